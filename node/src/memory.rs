@@ -112,28 +112,6 @@ impl Drop for Held {
     }
 }
 
-/// Has the system's allocator give large buffers back as soon as they are freed. By default it
-/// keeps them, for each thread apart: a node that had handled objects of 20 MiB held twice the
-/// memory.
-#[cfg(all(target_os = "linux", target_env = "gnu"))]
-#[expect(unsafe_code, reason = "glibc's settings have no safe wrapper")]
-pub(crate) fn tune_allocator() {
-    const LARGE_BYTES: libc::c_int = 256 << 10;
-    const ARENAS: libc::c_int = 4;
-    // SAFETY: it is called before any other thread is started, and both settings are documented.
-    let is_set = unsafe {
-        libc::mallopt(libc::M_MMAP_THRESHOLD, LARGE_BYTES) == 1
-            && libc::mallopt(libc::M_ARENA_MAX, ARENAS) == 1
-    };
-    if !is_set {
-        tracing::warn!("the allocator keeps its settings: the node may take more memory");
-    }
-}
-
-/// Other allocators are left as they are.
-#[cfg(not(all(target_os = "linux", target_env = "gnu")))]
-pub(crate) fn tune_allocator() {}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -7,7 +7,6 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::{
     config::NodeConfig,
     error::NodeError,
-    memory::tune_allocator,
     node::{Node, Options, Routes},
     process,
     quarantine::set_aside,
@@ -50,7 +49,6 @@ pub fn run(config: NodeConfig, routes: Option<Routes>) -> Result<ExitReason, Nod
         process::die_with_parent().map_err(system("die_with_parent"))?;
     }
     process::allow_open_files(config.connections);
-    tune_allocator();
     let runtime = match config.io_threads {
         1 => tokio::runtime::Builder::new_current_thread().enable_all().build(),
         threads => tokio::runtime::Builder::new_multi_thread()
