@@ -47,6 +47,11 @@ pub struct Ledger {
     /// Keys of which a record was damaged: what an owner lacks of them may come to matter when the
     /// owner comes to a raised view.
     damaged: BTreeSet<RecordKey>,
+    /// The disks that have lost their copy of one key, and nothing else, since the last quiet
+    /// point.
+    lost_copies: BTreeMap<RecordKey, BTreeSet<usize>>,
+    /// The dots of entries that were gone from an object when it was reaped.
+    reaped: BTreeMap<RecordKey, BTreeSet<Dot>>,
 }
 
 /// A promise about one entry.
@@ -196,7 +201,7 @@ impl Ledger {
     /// Checks what a step has made of a record.
     ///
     /// # Errors
-    /// A dot names two entries, or a copy was dropped that was promised.
+    /// A dot names two entries, a reaped one is back, or a copy was dropped that was promised.
     pub fn written(
         &mut self,
         key: &RecordKey,
@@ -210,6 +215,7 @@ impl Ledger {
                 self.name(key, *dot, id_of(entry))?;
             }
         }
+        self.check_gone(key, after)?;
         for (dot, entry) in before_entries {
             if after_entries.binary_search_by_key(dot, |(dot, _)| *dot).is_err() {
                 self.check(key, id_of(entry), copies)?;
@@ -225,6 +231,51 @@ impl Ledger {
     /// Notes that the disk has damaged a record.
     pub fn damaged(&mut self, key: &RecordKey) {
         self.damaged.insert(key.clone());
+    }
+
+    /// Notes that a disk loses its copy of one key, unless `most` others have since the last quiet
+    /// point. Returns whether it may.
+    pub fn maybe_lose_copy(&mut self, key: &RecordKey, disk: usize, most: usize) -> bool {
+        let disks = self.lost_copies.entry(key.clone()).or_default();
+        let may = disks.contains(&disk) || disks.len() < most;
+        if may {
+            disks.insert(disk);
+            self.damaged(key);
+        }
+        may
+    }
+
+    /// Notes that an owner has reaped a record: what was gone from it must be nowhere, now and
+    /// later (rules T1 and V6).
+    ///
+    /// # Errors
+    /// One of the copies holds such an entry.
+    pub fn reaped<'a>(
+        &mut self,
+        key: &RecordKey,
+        before: &Stored,
+        mut copies: impl Iterator<Item = &'a Stored>,
+    ) -> Result<(), Violation> {
+        let Stored::Found(record) = before else { return Ok(()) };
+        let is_gone = |dot: &&Dot| {
+            record.object.seen().covers(**dot)
+                && entries(before).binary_search_by_key(*dot, |(dot, _)| *dot).is_err()
+        };
+        let gone = self.named.get(key).into_iter().flat_map(BTreeMap::keys).filter(is_gone);
+        self.reaped.entry(key.clone()).or_default().extend(gone);
+        copies.try_for_each(|copy| self.check_gone(key, copy))
+    }
+
+    fn check_gone(&self, key: &RecordKey, copy: &Stored) -> Result<(), Violation> {
+        let Some(reaped) = self.reaped.get(key) else { return Ok(()) };
+        let Some((_, entry)) = entries(copy).iter().find(|(dot, _)| reaped.contains(dot)) else {
+            return Ok(());
+        };
+        Err(Violation {
+            property: Property::ReapedStaysReaped,
+            about: Some((key.clone(), id_of(entry))),
+            why: "on a disk, although an owner has reaped its removal".to_owned(),
+        })
     }
 
     /// Checks strict reads after an owner has come to another view: one in which the layouts are
@@ -297,6 +348,7 @@ impl Ledger {
             Spread::Node => lost.len(),
             Spread::Zone => lost.iter().collect::<BTreeSet<_>>().len(),
         };
+        let lost = lost + self.lost_copies.get(key).map_or(0, BTreeSet::len);
         let needed = promise.copies.saturating_sub(lost);
         let found = copies.count(key, entry, promise.spread);
         if found >= needed {
@@ -327,6 +379,7 @@ impl Ledger {
     pub fn quiet(&mut self, copies: &impl Copies) -> Result<(), Violation> {
         let lost_before = self.lost.len();
         self.damaged.clear();
+        self.lost_copies.clear();
         let promises = self.promises.values_mut().flat_map(BTreeMap::values_mut);
         promises.for_each(|promise| promise.lost_before = lost_before);
         let removed = self.removed.iter().flat_map(|(key, all)| all.iter().map(move |e| (key, *e)));
@@ -378,118 +431,4 @@ impl fmt::Display for Violation {
 }
 
 #[cfg(test)]
-mod tests {
-    use cartwheel_protocol::{
-        bucket::{BucketName, Kind},
-        id::Incarnation,
-        key::{Key, Partition},
-        object::Addition,
-        record::Record,
-        version::{Actor, VersionVector},
-    };
-
-    use super::*;
-
-    /// So many disks hold everything.
-    struct On(usize);
-
-    impl Copies for On {
-        fn count(&self, _: &RecordKey, _: u128, _: Spread) -> usize {
-            self.0
-        }
-
-        /// Three owners, of which two answer a strict read.
-        fn may_miss(&self, _: &RecordKey, has: &dyn Fn(&Object) -> bool) -> bool {
-            assert!(!has(&Object::new()), "nothing has no write");
-            3 - self.0 >= 2
-        }
-    }
-
-    const WRITTEN: Response = Response::Written { slots: 2, nodes: 2, zones: 1 };
-
-    fn cart() -> (Bucket, RecordKey) {
-        let name = BucketName::new("carts").expect("a valid name");
-        let key = Key::new(name.clone(), &b"c"[..]);
-        (Bucket::new(name, Kind::Cart, 3), RecordKey { partition: Partition(0), key })
-    }
-
-    fn change(key: &RecordKey, cancel: &[u128], add: Option<u128>) -> Request {
-        let add = add.map(|id| Addition { add_id: AddId(id), sku: "milk".into(), quantity: 1 });
-        let cancel = cancel.iter().map(|id| AddId(*id)).collect();
-        let operation = Operation::Change { cancel, add, context: None };
-        Request { key: key.key.clone(), operation, quorum: None, strict: false, timeout_ms: 0 }
-    }
-
-    /// A copy with one addition.
-    fn holding(counter: u64, id: u128) -> Stored {
-        let actor = Actor { incarnation: Incarnation(1), n: 1 };
-        let dot = Dot { actor, counter };
-        let addition = Addition { add_id: AddId(id), sku: "milk".into(), quantity: 1 };
-        let seen = VersionVector::from_dots([dot]);
-        let object = Object::from_parts(seen, vec![(dot, Entry::Addition(addition))], vec![]);
-        Stored::Found(Record { object, ..Record::default() })
-    }
-
-    fn ledger(bucket: &Bucket, key: &RecordKey) -> Ledger {
-        let mut ledger = Ledger::default();
-        ledger.invoked(1, key, &change(key, &[], Some(5)), bucket, ClusterId(1));
-        ledger
-    }
-
-    #[test]
-    fn an_acknowledged_addition_is_on_as_many_disks_as_it_was_promised_on() {
-        let (bucket, key) = cart();
-        let mut early = ledger(&bucket, &key);
-        let violation = early.answered(1, &WRITTEN, &On(1)).expect_err("one disk is too few");
-        assert_eq!(violation.property, Property::AcknowledgedIsDurable);
-        let mut ledger = ledger(&bucket, &key);
-        assert_eq!(ledger.answered(1, &WRITTEN, &On(2)), Ok(()));
-        let (held, gone) = (holding(1, 5), Stored::Absent);
-        assert_eq!(ledger.written(&key, &held, &gone, &On(2)), Ok(()));
-        assert!(ledger.written(&key, &held, &gone, &On(1)).is_err(), "a copy was dropped");
-        ledger.lost_disk(0);
-        assert_eq!(ledger.written(&key, &held, &gone, &On(1)), Ok(()));
-        assert_eq!(ledger.quiet(&On(2)), Ok(()));
-        assert!(ledger.written(&key, &held, &gone, &On(1)).is_err(), "it was on all owners");
-        ledger.invoked(2, &key, &change(&key, &[5], None), &bucket, ClusterId(1));
-        assert_eq!(ledger.written(&key, &held, &gone, &On(0)), Ok(()), "it was cancelled");
-        assert_eq!(ledger.quiet(&On(1)), Ok(()), "nobody has acknowledged that");
-        assert_eq!(ledger.answered(2, &WRITTEN, &On(0)), Ok(()));
-        assert!(ledger.quiet(&On(1)).is_err(), "it is back");
-    }
-
-    #[test]
-    fn what_is_cancelled_before_it_is_acknowledged_is_not_promised() {
-        let (bucket, key) = cart();
-        let mut ledger = ledger(&bucket, &key);
-        ledger.invoked(2, &key, &change(&key, &[5], None), &bucket, ClusterId(1));
-        assert_eq!(ledger.answered(1, &WRITTEN, &On(0)), Ok(()));
-    }
-
-    #[test]
-    fn a_dot_names_one_entry() {
-        let (_, key) = cart();
-        let mut ledger = Ledger::default();
-        for (counter, id, is_sound) in [(1, 5, true), (2, 6, true), (1, 5, true), (2, 5, false)] {
-            let named = ledger.written(&key, &Stored::Absent, &holding(counter, id), &On(3));
-            assert_eq!(named.is_ok(), is_sound, "{counter} {id}");
-        }
-    }
-
-    #[test]
-    fn a_strict_write_is_in_every_strict_read_that_could_begin() {
-        let (bucket, key) = cart();
-        let mut ledger = Ledger::default();
-        let add = Request { strict: true, ..change(&key, &[], Some(5)) };
-        ledger.invoked(1, &key, &add, &bucket, ClusterId(1));
-        assert_eq!(ledger.answered(1, &WRITTEN, &On(2)), Ok(()));
-        assert_eq!(ledger.viewed(true, &On(2)), Ok(()));
-        let missed = ledger.viewed(true, &On(1)).expect_err("two owners lack it");
-        assert_eq!(missed.property, Property::StrictReadsSeeStrictWrites);
-        assert_eq!(ledger.viewed(false, &On(1)), Ok(()), "nothing was damaged");
-        assert_eq!(ledger.written(&key, &holding(1, 5), &Stored::Damaged, &On(2)), Ok(()));
-        assert!(ledger.viewed(false, &On(1)).is_err());
-        let mended = ledger.written(&key, &Stored::Damaged, &Stored::Absent, &On(1));
-        assert!(mended.is_err(), "what is mended answers again");
-    }
-}
+mod tests;

@@ -164,6 +164,19 @@ impl Cluster {
         self.note_violation(checked);
     }
 
+    /// Checks that no disk holds an entry whose removal the last step at a host has forgotten.
+    pub(crate) fn check_reaped(&mut self, host: usize) {
+        let mut checked = Ok(());
+        for (key, before, _) in self.hosts[host].disk.written() {
+            let view = self.hosts[host].view_of(key.partition);
+            let listed =
+                self.hosts.iter().filter(|at| view.is_some_and(|view| view.lists(at.id())));
+            let copies = listed.flat_map(|at| [at.disk.record(key), at.disk.durable(key)]);
+            checked = checked.and(self.ledger.reaped(key, before, copies));
+        }
+        self.note_violation(checked);
+    }
+
     pub(crate) fn note_violation(&mut self, checked: Result<(), Violation>) {
         if let (Err(violation), None) = (checked, &self.violation) {
             self.violation = Some(violation);

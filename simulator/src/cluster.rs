@@ -1,5 +1,6 @@
 //! The cluster as one value, and the loop that lets its events happen.
 
+pub(crate) mod adversary;
 mod nodes;
 mod operator;
 mod peers;
@@ -56,6 +57,8 @@ pub struct Cluster {
     trace: u64,
     pub(crate) counts: Counts,
     mishaps: Vec<String>,
+    adversary_rests: bool,
+    has_lost_power: bool,
     pub(crate) watched: Option<Watch>,
     pub(crate) ledger: Ledger,
     pub(crate) decrees: Decrees,
@@ -90,6 +93,10 @@ pub struct Counts {
     pub held: u64,
     /// Messages for which there was no connection.
     pub unconnected: u64,
+    /// Messages that the adversary has jammed.
+    pub jammed: u64,
+    /// Crashes, damaged records and changes that the adversary has caused.
+    pub strikes: u64,
     /// Unsynced steps that crashes have lost.
     pub steps_lost: u64,
     /// Copies that have reached a node, by the ways of [`WAYS`].
@@ -119,6 +126,8 @@ impl Counts {
             late: self.late + other.late,
             held: self.held + other.held,
             unconnected: self.unconnected + other.unconnected,
+            jammed: self.jammed + other.jammed,
+            strikes: self.strikes + other.strikes,
             steps_lost: self.steps_lost + other.steps_lost,
             ways: std::array::from_fn(|way| self.ways[way] + other.ways[way]),
         }
@@ -143,6 +152,7 @@ pub(crate) enum Purpose {
     Choice,
     Client,
     Start,
+    Strike,
 }
 
 impl Cluster {
@@ -179,6 +189,8 @@ impl Cluster {
             trace: 0,
             counts: Counts::default(),
             mishaps: Vec::new(),
+            adversary_rests: false,
+            has_lost_power: false,
             watched: None,
             ledger: Ledger::default(),
             decrees: Decrees::default(),
@@ -230,6 +242,7 @@ impl Cluster {
     pub fn request(&mut self, host: usize, request: Request) -> u64 {
         self.requests += 1;
         let number = self.requests;
+        self.adversary_rests &= request.operation.is_read();
         if host >= self.hosts.len() {
             self.answer(host, number, Answer::Refused);
             return number;
@@ -292,6 +305,7 @@ impl Cluster {
             Event::Synced { of, step } => self.synced(of, step),
             Event::Dial { of, node } => self.dial(of, node),
             Event::Connection { of, evidence } => self.connection(of, evidence),
+            Event::Strike { of, strike } => self.strike(of, &strike),
             Event::Seeds { of } => self.ask_seeds(of),
             Event::Request { to, number, request } => self.take_request(to, number, *request),
             Event::Answer { number, answer } => self.answers.push((number, answer)),
@@ -351,6 +365,8 @@ impl Cluster {
         process.taken += 1;
         let in_run = process.taken;
         process.requests.insert(in_run, (number, shard));
+        let run = process.run;
+        self.maybe_strike_layout(run);
         self.check_request(number, &request);
         self.step_shard(to, shard, Input::Request { number: in_run, request });
     }

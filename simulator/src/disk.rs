@@ -150,6 +150,11 @@ impl Disk {
         first.or_else(|| self.records.get(key)).unwrap_or(&Stored::Absent)
     }
 
+    /// Whether the last write of a record is on disk.
+    pub(crate) fn is_synced(&self, key: &RecordKey) -> bool {
+        !self.tail.iter().any(|write| matches!(&write.before, Before::Record(of, _) if of == key))
+    }
+
     /// Damages a record for good, as a failing checksum shows it.
     pub(crate) fn damage(&mut self, key: &RecordKey) {
         if let Some(stored) = self.records.get_mut(key) {

@@ -9,7 +9,7 @@ use cartwheel_protocol::{
     request::Request,
 };
 
-use crate::cluster::Answer;
+use crate::cluster::{Answer, adversary::Strike};
 
 /// Something that will happen.
 #[derive(Clone, Debug)]
@@ -28,6 +28,8 @@ pub(crate) enum Event {
     Connection { of: Run, evidence: Evidence },
     /// A node asks who answers at the seeds' addresses.
     Seeds { of: Run },
+    /// The adversary strikes.
+    Strike { of: Run, strike: Strike },
     /// A client's request arrives.
     Request { to: usize, number: u64, request: Box<Request> },
     /// A client learns what became of its request.
@@ -82,6 +84,7 @@ impl Event {
             Self::Seeds { of } => (Some(of.host), 7),
             Self::Request { to, .. } => (Some(*to), 8),
             Self::Answer { .. } => (None, 9),
+            Self::Strike { .. } => (None, 10),
         }
     }
 }

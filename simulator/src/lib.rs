@@ -21,7 +21,7 @@
 //! prefix of each shard's unsynced steps, are paused, start with another number of shards, lose
 //! their disks, and have damaged records, full disks and wrong clocks. Whoever drives the cluster
 //! keeps to what is promised (`docs/rules.md`): a cluster that loses more disks than a write was
-//! promised on may lose the write.
+//! promised on may lose the write. An [`Adversary`] aims its faults at single steps.
 //!
 //! # What is checked
 //!
@@ -54,7 +54,7 @@ mod views;
 pub use cartwheel_properties::{Property, Violation};
 /// The core, for who drives a cluster.
 pub use cartwheel_protocol as protocol;
-pub use cluster::{Answer, Cluster, Counts, WAYS};
+pub use cluster::{Answer, Cluster, Counts, WAYS, adversary::Adversary};
 pub use life::{Life, Subject};
 pub use links::{Cut, Link};
 pub use rng::Rng;

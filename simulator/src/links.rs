@@ -118,9 +118,10 @@ impl Cluster {
             wire.busy_until_us = now + backlog_us + takes;
             delay_us += backlog_us + takes;
         }
+        let Some(jammed_us) = self.jam(from, to, &parcel) else { return };
         let network = self.settings.network;
         let mut rng = self.random(Purpose::Delay, to as u64);
-        delay_us += network.delay_us.draw(&mut rng);
+        delay_us += jammed_us + network.delay_us.draw(&mut rng);
         if rng.below(1_000_000) < network.late_ppm {
             self.counts.late += 1;
             delay_us += network.late_us.draw(&mut rng);

@@ -4,7 +4,7 @@ use cartwheel_protocol::{Config, bucket::Bucket, id::ClusterId, key::Partitions}
 
 use serde::{Deserialize, Serialize};
 
-use crate::rng::Rng;
+use crate::{cluster::adversary::Adversary, rng::Rng};
 
 /// A range of numbers, both ends included.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -73,6 +73,8 @@ pub struct Settings {
     pub network: Network,
     /// The disks.
     pub disk: DiskSpeed,
+    /// Faults that are aimed at steps of the protocol.
+    pub adversary: Option<Adversary>,
     /// Whether every message is encoded and decoded on its way.
     pub encodes: bool,
     /// The wall clock at the beginning, in microseconds since 1970.
@@ -125,6 +127,7 @@ impl Settings {
             suspect_after: 10,
             network: Network::SOUND,
             disk: DiskSpeed::SOUND,
+            adversary: None,
             encodes: false,
             // 2026-01-01.
             epoch_us: 1_767_225_600_000_000,

@@ -4,21 +4,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     fault::{
-        Need, Nemesis, NodeNumber,
+        Nemesis, NodeNumber,
         inject::ProcessCluster,
         lost_disk::{LostDisk, nemesis},
     },
     schedule::{Drawn, Planner},
 };
 
-pub(super) static NEMESIS: Nemesis = Nemesis {
-    needs: &[Need::SecondCopy, Need::Processes],
-    ..nemesis(
-        "clone",
-        "a copy of a member's store is started elsewhere while the member runs",
-        draw,
-    )
-};
+pub(super) static NEMESIS: Nemesis =
+    nemesis("clone", "a copy of a member's store is started elsewhere while the member runs", draw);
 
 /// A store is copied while its node is stopped for a moment, and a process serves the copy at an
 /// address of its own until the end. What goes there is lost.

@@ -312,6 +312,7 @@ fn table(summary: &Summary, jobs: usize) -> String {
             counts.sent, counts.lost, counts.twice, counts.late, counts.held
         ),
         format!("  crashes  have lost {} unsynced steps", counts.steps_lost),
+        format!("  aimed    {} strikes, {} messages jammed", counts.strikes, counts.jammed),
         format!("  copies   {ways}"),
         format!("  failures {}{kinds}", failures.len()),
     ]

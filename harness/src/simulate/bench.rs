@@ -21,7 +21,7 @@ pub(super) fn bench() -> String {
 }
 
 fn measure(seed: u64) -> f64 {
-    let mut scenario = Scenario::draw(seed);
+    let mut scenario = Scenario::draw_scheduled(seed);
     let time_limit_ms = LASTS.as_millis() as u64;
     let (faults, quiet_at_ms) = (Vec::new(), Vec::new());
     scenario.schedule = Schedule { seed, nodes: 5, zones: 1, time_limit_ms, faults, quiet_at_ms };

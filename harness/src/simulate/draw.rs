@@ -43,6 +43,19 @@ enum Storm {
 impl Scenario {
     /// Draws the scenario of a seed: the same everywhere and always.
     pub fn draw(seed: u64) -> Self {
+        let (mut scenario, mut rng) = (Self::draw_scheduled(seed), Rng::of(seed, STREAM + 1));
+        match rng.below(16) {
+            0 | 1 => scenario.aim_at_reaping(&mut rng),
+            2 | 3 => scenario.aim_at_mending(&mut rng),
+            4 | 5 => scenario.aim_at_changes(&mut rng),
+            6 => scenario.make_owners_late(&mut rng),
+            _ => {}
+        }
+        scenario
+    }
+
+    /// Draws a scenario whose faults are all in its schedule.
+    pub(super) fn draw_scheduled(seed: u64) -> Self {
         let mut rng = Rng::of(seed, STREAM);
         let nodes = rng.between(4, 9) as usize;
         let zones = if rng.chance(0.25) { 3 } else { 1 };
@@ -137,6 +150,7 @@ fn draw_cluster(n: u8, has_zones: bool, rng: &mut Rng) -> ClusterPlan {
             older_than_ms: rng.between(1, 1_500),
         }),
         fallbacks: true,
+        adversary: None,
         limits,
         network: rng.chance(0.6).then(|| Network {
             delay_us: Span::new(50, rng.between(200, 20_000)),

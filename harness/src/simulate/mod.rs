@@ -4,6 +4,7 @@
 //! is [played](play) by the campaign's own code in virtual time. A scenario that fails is
 //! [shrunk](Shrinking) and [told](tell).
 
+mod aim;
 mod args;
 mod bench;
 mod decided;

@@ -205,8 +205,7 @@ fn judge(scenario: &Scenario, events: &[Event], missing: &[String]) -> Option<Fa
     let reaps = scenario.cluster.reaping;
     let is_in_time =
         reaps.is_none_or(|reaps| u128::from(reaps.older_than_ms) >= plan.timeout.as_millis());
-    // Without fallbacks a write waits for the owners alone, and for what the network has lost.
-    if let Some(may_miss) = plan.may_miss().filter(|_| scenario.cluster.fallbacks) {
+    if let Some(may_miss) = plan.may_miss().filter(|_| scenario.must_be_writable()) {
         let found = writable::check(events, may_miss);
         let is_wrong = |refused: &&writable::Refused| is_in_time || !may_be_too_old(refused);
         if let Some(first) = found.refused.iter().find(is_wrong) {
@@ -223,9 +222,8 @@ fn judge(scenario: &Scenario, events: &[Event], missing: &[String]) -> Option<Fa
     let unsent = events.iter().filter(|event| reached_nobody(event)).count() as u64;
     let sent = attempts.saturating_sub(unsent);
     let is_idle = acknowledged * 100 < sent * LEAST_ACKNOWLEDGED || acknowledged == 0;
-    // Of a scenario that was shrunk anything may be left, and without fallbacks a cluster in which
-    // owners are cut off from each other all the time takes next to nothing.
-    (is_idle && scenario.operations.is_none() && scenario.cluster.fallbacks)
+    // Of a scenario that was shrunk anything may be left.
+    (is_idle && scenario.operations.is_none() && scenario.must_be_writable())
         .then(|| Failure::new(Kind::Idle, format!("{acknowledged} of {sent} additions")))
 }
 

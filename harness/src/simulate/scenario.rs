@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, fmt, str::FromStr, time::Duration};
 
 use cartwheel_simulator::{
-    DiskSpeed, Network, Settings,
+    Adversary, DiskSpeed, Network, Settings,
     protocol::{
         bucket::{Bucket, BucketName, Kind},
         key::Partitions,
@@ -92,6 +92,9 @@ pub struct ClusterPlan {
     /// The time that disks take; little if missing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk: Option<DiskSpeed>,
+    /// Faults that are aimed at steps of the protocol; none if missing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub adversary: Option<Adversary>,
 }
 
 /// As campaigns have it.
@@ -171,6 +174,7 @@ impl Scenario {
             suspect_after: cluster.suspect_after,
             network: cluster.network.unwrap_or(Network::SOUND),
             disk: cluster.disk.unwrap_or(DiskSpeed::SOUND),
+            adversary: cluster.adversary,
             ..Settings::new(*seed, schedule.nodes)
         };
         let core = &mut settings.core;
@@ -216,6 +220,12 @@ impl Scenario {
             fewest_additions: 1,
             schedule: schedule.clone(),
         }
+    }
+
+    /// Whether writes must succeed while the schedule leaves them their quorum. Without fallbacks a
+    /// write waits for the owners alone, and an adversary's faults are in no history.
+    pub(super) fn must_be_writable(&self) -> bool {
+        self.cluster.fallbacks && self.cluster.adversary.is_none()
     }
 
     /// The same with the operations that its clients were seen to make.

@@ -39,6 +39,12 @@ pub fn tell(scenario: &Scenario, failure: &Failure, rules: Rules) -> String {
         line("decided", &format!("after {seconds:.3} s, when it {text}"));
         line("", &format!("with other delays and losses from the start {from_start} of 10 fail"));
     }
+    if let Some(adversary) = scenario.cluster.adversary {
+        line(
+            "aimed",
+            &format!("{} strikes of an adversary that {adversary}", played.counts.strikes),
+        );
+    }
     let actions = actions(scenario);
     line("actions", &format!("{} that it takes", actions.len()));
     actions.iter().take(MOST_LINES).for_each(|action| line("", action));

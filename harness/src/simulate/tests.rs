@@ -47,7 +47,7 @@ fn a_seed_and_its_operations_give_the_same_run_again() {
 /// Where the last write wins additions are lost: the control that shows that losses are noticed.
 #[test]
 fn a_lost_addition_is_noticed_shrunk_told_and_found_again_in_its_file() {
-    let mut scenario = Scenario::draw(1);
+    let mut scenario = Scenario::draw_scheduled(1);
     scenario.clients.workload = Workload::LwwCart;
     scenario.clients.carts = 1;
     scenario.schedule.time_limit_ms = 2_000;

@@ -8,7 +8,7 @@ use cartwheel_protocol::{
     key::RecordKey,
     layout::{Command, Member},
     membership::{
-        Claim, Contacts, MemberConfig, MemberInput, Membership, Sighting, Testimony, judge,
+        Claim, Contacts, MemberConfig, MemberInput, Membership, Past, Sighting, Testimony, judge,
     },
 };
 
@@ -177,16 +177,29 @@ impl Cluster {
         self.hosts[host].disk = *copy;
         self.ledger.lost_disk(self.hosts[host].zone);
         self.note_life(host, || "its disk is put back to an earlier state".to_owned());
-        let (me, past) = (self.hosts[host].id(), self.hosts[host].disk.past.clone());
+        matches!(self.claim(host, &self.hosts[host].disk.past), Claim::Behind(_))
+    }
+
+    /// Whether a process that is started on the copy of a disk may serve now (rule I3): the node
+    /// itself does not answer, and nobody who does knows more of it than the copy holds.
+    pub fn may_copy_serve(&self, host: usize) -> bool {
+        self.hosts[host].copy.as_ref().is_some_and(|copy| {
+            let past = copy.past.begin(Incarnation(u64::MAX), copy.commits);
+            self.claim(host, &past) == Claim::Free
+        })
+    }
+
+    /// Asks all nodes that answer whether a store with this past may run as the node at a host.
+    fn claim(&self, host: usize, past: &Past) -> Claim {
+        let me = self.hosts[host].id();
         let answer = |other: usize| Testimony {
             from: self.sighting(other),
             waits: false,
             knows: self.hosts[other].disk.known.last(me).cloned(),
         };
-        let others = (0..self.hosts.len()).filter(|other| *other != host);
-        let heard: Vec<Testimony> =
-            others.filter(|other| self.hosts[*other].answers()).map(answer).collect();
-        matches!(judge(me, &past, &heard, self.settings.core.rules), Claim::Behind(_))
+        let answering = (0..self.hosts.len()).filter(|other| self.hosts[*other].answers());
+        let heard: Vec<Testimony> = answering.map(answer).collect();
+        judge(me, past, &heard, self.settings.core.rules)
     }
 
     /// Damages some of the records at a host, whose process must have ended: a few at each of these

@@ -33,6 +33,7 @@ impl Cluster {
         }
         self.effects = effects;
         self.check_written(host);
+        self.maybe_strike_record(run);
         view.iter().for_each(|view| self.check_reads(host, shard, view));
         self.maybe_sync(host);
         if let Some(cause) = cause {
@@ -89,7 +90,8 @@ impl Cluster {
             Fact::ReapEnded { end, rounds, .. } => {
                 return self.reaped(host, shard, end, rounds.into());
             }
-            Fact::Compared { .. } | Fact::Judged { .. } | Fact::Reaped(_) => return,
+            Fact::Reaped(_) => return self.check_reaped(host),
+            Fact::Compared { .. } | Fact::Judged { .. } => return,
             Fact::Newer(_)
             | Fact::Adopted(_)
             | Fact::CaughtUp(_)
@@ -134,6 +136,7 @@ impl Cluster {
             }
             MemberEffect::Save { saved, ticket } => {
                 self.check_save(host, &saved);
+                self.maybe_strike_voter(run, saved.accepted.is_some());
                 let at = &mut self.hosts[host];
                 let Some(process) = &mut at.process else { return };
                 let step = at.disk.begin_step();

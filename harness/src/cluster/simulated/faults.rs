@@ -80,7 +80,11 @@ impl SimulatedCluster {
                 self.roll(id, job, &self.members());
             }
             Fault::Rollback(rollback) => self.simulation_mut().copy_disk(rollback.node.0),
-            Fault::CloneStore(_) => return false,
+            Fault::CloneStore(clone) => {
+                self.simulation_mut().crash(clone.node.0);
+                self.simulation_mut().copy_disk(clone.node.0);
+                self.enforce();
+            }
         }
         true
     }
@@ -270,6 +274,22 @@ impl SimulatedCluster {
         self.simulation_mut().crash(node.0);
         if self.simulation_mut().put_back(node.0) {
             self.wipe(node, WayBack::Replace);
+        }
+    }
+
+    /// Has each copied store ask whether it may serve. One that may takes its node's place, at an
+    /// address of its own.
+    pub(super) fn poll_copies(&self) {
+        let copied = |fault: &Fault| {
+            let Fault::CloneStore(clone) = fault else { return None };
+            Some(clone.node)
+        };
+        let nodes: Vec<NodeNumber> = self.state().active.values().filter_map(copied).collect();
+        for node in nodes {
+            if self.simulation().may_copy_serve(node.0) {
+                self.roll_back(node);
+                self.readdress(&[node]);
+            }
         }
     }
 

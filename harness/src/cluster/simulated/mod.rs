@@ -195,12 +195,14 @@ impl Cluster for SimulatedCluster {
     async fn poll(&self) -> anyhow::Result<()> {
         self.poll_reaping();
         self.poll_rolling();
+        self.poll_copies();
         self.poll_members();
         Ok(())
     }
 
     async fn unsettled(&self, within: Duration, tell: &mut dyn FnMut(&[String])) -> Vec<String> {
         let deadline = self.now() + within;
+        self.simulation_mut().calm_adversary();
         loop {
             let waits = self.waits_for();
             if waits.is_empty() {

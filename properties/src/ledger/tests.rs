@@ -1,0 +1,124 @@
+use cartwheel_protocol::{
+    bucket::{BucketName, Kind},
+    id::Incarnation,
+    key::{Key, Partition},
+    object::Addition,
+    record::Record,
+    version::{Actor, VersionVector},
+};
+
+use super::*;
+
+/// So many disks hold everything.
+struct On(usize);
+
+impl Copies for On {
+    fn count(&self, _: &RecordKey, _: u128, _: Spread) -> usize {
+        self.0
+    }
+
+    /// Three owners, of which two answer a strict read.
+    fn may_miss(&self, _: &RecordKey, has: &dyn Fn(&Object) -> bool) -> bool {
+        assert!(!has(&Object::new()), "nothing has no write");
+        3 - self.0 >= 2
+    }
+}
+
+const WRITTEN: Response = Response::Written { slots: 2, nodes: 2, zones: 1 };
+
+fn cart() -> (Bucket, RecordKey) {
+    let name = BucketName::new("carts").expect("a valid name");
+    let key = Key::new(name.clone(), &b"c"[..]);
+    (Bucket::new(name, Kind::Cart, 3), RecordKey { partition: Partition(0), key })
+}
+
+fn change(key: &RecordKey, cancel: &[u128], add: Option<u128>) -> Request {
+    let add = add.map(|id| Addition { add_id: AddId(id), sku: "milk".into(), quantity: 1 });
+    let cancel = cancel.iter().map(|id| AddId(*id)).collect();
+    let operation = Operation::Change { cancel, add, context: None };
+    Request { key: key.key.clone(), operation, quorum: None, strict: false, timeout_ms: 0 }
+}
+
+/// A copy with one addition.
+fn holding(counter: u64, id: u128) -> Stored {
+    let actor = Actor { incarnation: Incarnation(1), n: 1 };
+    let dot = Dot { actor, counter };
+    let addition = Addition { add_id: AddId(id), sku: "milk".into(), quantity: 1 };
+    let seen = VersionVector::from_dots([dot]);
+    let object = Object::from_parts(seen, vec![(dot, Entry::Addition(addition))], vec![]);
+    Stored::Found(Record { object, ..Record::default() })
+}
+
+fn ledger(bucket: &Bucket, key: &RecordKey) -> Ledger {
+    let mut ledger = Ledger::default();
+    ledger.invoked(1, key, &change(key, &[], Some(5)), bucket, ClusterId(1));
+    ledger
+}
+
+#[test]
+fn an_acknowledged_addition_is_on_as_many_disks_as_it_was_promised_on() {
+    let (bucket, key) = cart();
+    let mut early = ledger(&bucket, &key);
+    let violation = early.answered(1, &WRITTEN, &On(1)).expect_err("one disk is too few");
+    assert_eq!(violation.property, Property::AcknowledgedIsDurable);
+    let mut ledger = ledger(&bucket, &key);
+    assert_eq!(ledger.answered(1, &WRITTEN, &On(2)), Ok(()));
+    let (held, gone) = (holding(1, 5), Stored::Absent);
+    assert_eq!(ledger.written(&key, &held, &gone, &On(2)), Ok(()));
+    assert!(ledger.written(&key, &held, &gone, &On(1)).is_err(), "a copy was dropped");
+    ledger.lost_disk(0);
+    assert_eq!(ledger.written(&key, &held, &gone, &On(1)), Ok(()));
+    assert_eq!(ledger.quiet(&On(2)), Ok(()));
+    assert!(ledger.written(&key, &held, &gone, &On(1)).is_err(), "it was on all owners");
+    ledger.invoked(2, &key, &change(&key, &[5], None), &bucket, ClusterId(1));
+    assert_eq!(ledger.written(&key, &held, &gone, &On(0)), Ok(()), "it was cancelled");
+    assert_eq!(ledger.quiet(&On(1)), Ok(()), "nobody has acknowledged that");
+    assert_eq!(ledger.answered(2, &WRITTEN, &On(0)), Ok(()));
+    assert!(ledger.quiet(&On(1)).is_err(), "it is back");
+}
+
+#[test]
+fn what_is_cancelled_before_it_is_acknowledged_is_not_promised() {
+    let (bucket, key) = cart();
+    let mut ledger = ledger(&bucket, &key);
+    ledger.invoked(2, &key, &change(&key, &[5], None), &bucket, ClusterId(1));
+    assert_eq!(ledger.answered(1, &WRITTEN, &On(0)), Ok(()));
+}
+
+#[test]
+fn a_dot_names_one_entry() {
+    let (_, key) = cart();
+    let mut ledger = Ledger::default();
+    for (counter, id, is_sound) in [(1, 5, true), (2, 6, true), (1, 5, true), (2, 5, false)] {
+        let named = ledger.written(&key, &Stored::Absent, &holding(counter, id), &On(3));
+        assert_eq!(named.is_ok(), is_sound, "{counter} {id}");
+    }
+}
+
+#[test]
+fn a_strict_write_is_in_every_strict_read_that_could_begin() {
+    let (bucket, key) = cart();
+    let mut ledger = Ledger::default();
+    let add = Request { strict: true, ..change(&key, &[], Some(5)) };
+    ledger.invoked(1, &key, &add, &bucket, ClusterId(1));
+    assert_eq!(ledger.answered(1, &WRITTEN, &On(2)), Ok(()));
+    assert_eq!(ledger.viewed(true, &On(2)), Ok(()));
+    let missed = ledger.viewed(true, &On(1)).expect_err("two owners lack it");
+    assert_eq!(missed.property, Property::StrictReadsSeeStrictWrites);
+    assert_eq!(ledger.viewed(false, &On(1)), Ok(()), "nothing was damaged");
+    assert_eq!(ledger.written(&key, &holding(1, 5), &Stored::Damaged, &On(2)), Ok(()));
+    assert!(ledger.viewed(false, &On(1)).is_err());
+    let mended = ledger.written(&key, &Stored::Damaged, &Stored::Absent, &On(1));
+    assert!(mended.is_err(), "what is mended answers again");
+}
+
+#[test]
+fn an_entry_that_was_gone_when_its_record_was_reaped_must_be_nowhere() {
+    let (_, key) = cart();
+    let (mut ledger, held) = (Ledger::default(), holding(1, 5));
+    assert_eq!(ledger.written(&key, &Stored::Absent, &held, &On(3)), Ok(()));
+    assert_eq!(ledger.reaped(&key, &held, [&held].into_iter()), Ok(()), "it is live");
+    assert!(ledger.reaped(&key, &holding(2, 6), [&held].into_iter()).is_err(), "a disk has it");
+    let back = ledger.written(&key, &Stored::Absent, &held, &On(3)).expect_err("it is back");
+    assert_eq!(back.property, Property::ReapedStaysReaped);
+}

@@ -1,0 +1,223 @@
+//! The adversary: faults that are aimed at steps of the protocol.
+//!
+//! Many rules matter for a few milliseconds only, while a vote is saved or a record is mended, and
+//! only for a write that one owner lacks. A fault on a schedule hardly ever meets such a moment.
+//! The adversary makes the moments long and frequent, and strikes within them (as FoundationDB's
+//! `BUGGIFY` does, but from outside the core). It rests while the cluster is to become quiet.
+
+use std::fmt;
+
+use cartwheel_protocol::{
+    Way,
+    key::RecordKey,
+    layout::Command,
+    membership::MemberMessage,
+    record::Stored,
+    request::{Operation, Request},
+};
+use serde::{Deserialize, Serialize};
+
+use super::{Cluster, Purpose};
+use crate::{
+    event::{Event, Parcel, Run},
+    rng::Rng,
+};
+
+/// The longest time from a step to the strike that it provokes, in microseconds.
+const STRIKES_WITHIN_US: u64 = 20_000;
+/// One of so many crashes after a vote is a power loss of all nodes.
+const POWER_LOSS_ONE_IN: u64 = 2;
+/// The ids of the adversary's changes lie above those of operators.
+const FIRST_CHANGE: u128 = 1 << 100;
+
+/// The means of an adversary. Chances are in parts per million; the default does nothing.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Adversary {
+    /// The length of a jam, in microseconds.
+    pub jam_us: u64,
+    /// Chance that one kind of message to one node is jammed: lost, or held until the jam is over.
+    pub jam_ppm: u64,
+    /// Whether owners are kept from having writes: most replicas are lost or late, and all repairs
+    /// are lost.
+    pub starves: bool,
+    /// Chance that a node crashes, and starts again, soon after it has saved a view or a vote.
+    pub crash_ppm: u64,
+    /// Chance that a record is damaged soon after it was written, while its node runs. It spends
+    /// the promise's whole budget for that key, so nothing else may lose a disk.
+    pub damage_ppm: u64,
+    /// Chance that a client's request is followed by a change of some member's weight.
+    pub change_ppm: u64,
+}
+
+impl fmt::Display for Adversary {
+    /// `jams messages, damages records`.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let means = [
+            (self.jam_ppm > 0, "jams messages"),
+            (self.starves, "keeps writes from owners"),
+            (self.crash_ppm > 0, "crashes nodes that save a view or a vote"),
+            (self.damage_ppm > 0, "damages records"),
+            (self.change_ppm > 0, "changes weights"),
+        ];
+        let used: Vec<&str> = means.iter().filter(|(is, _)| *is).map(|(_, what)| *what).collect();
+        f.write_str(&used.join(", "))
+    }
+}
+
+/// A fault that the adversary has decided on.
+#[derive(Clone, Debug)]
+pub(crate) enum Strike {
+    Crash,
+    PowerLoss,
+    Damage(RecordKey),
+    Change,
+}
+
+impl Cluster {
+    /// Has the adversary rest, until a client writes again.
+    pub fn calm_adversary(&mut self) {
+        if std::mem::replace(&mut self.adversary_rests, true) || self.settings.adversary.is_none() {
+            return;
+        }
+        // Damage that nobody reads is found by a scan after many minutes, or at the next start.
+        for host in 0..self.hosts.len() {
+            if self.hosts[host].disk.records().values().any(|stored| *stored == Stored::Damaged) {
+                self.restart(host);
+            }
+        }
+    }
+
+    fn adversary(&self) -> Option<Adversary> {
+        self.settings.adversary.filter(|_| !self.adversary_rests)
+    }
+
+    /// Returns the delay that a jam adds to a message, in microseconds; `None` if it is lost.
+    pub(crate) fn jam(&mut self, from: usize, to: usize, parcel: &Parcel) -> Option<u64> {
+        let Some(adversary) = self.adversary() else { return Some(0) };
+        if let Parcel::Shard(message) = parcel
+            && adversary.starves
+            && let Some((way, _)) = message.copies(self.hosts[to].id())
+        {
+            let mut rng = self.random(Purpose::Strike, to as u64);
+            let is_lost = matches!(way, Way::Repaired | Way::Exchanged);
+            if is_lost || (way == Way::Replicated && rng.chance(0.7)) {
+                self.counts.jammed += 1;
+                return (!is_lost && rng.chance(0.6)).then(|| rng.below(adversary.jam_us));
+            }
+        }
+        let (jam_us, target) = (adversary.jam_us.max(1), (to as u64) << 8 | kind_of(parcel));
+        // Jams of different targets begin at different times, and so overlap.
+        let shifted_us = self.now_us + Rng::of(self.settings.seed, target).below(jam_us);
+        let mut rng = Rng::of(self.settings.seed ^ target << 40, shifted_us / jam_us);
+        let is_jammed = rng.below(1_000_000) < adversary.jam_ppm;
+        let senders = if rng.chance(0.5) { u64::MAX } else { rng.bits() };
+        if !is_jammed || senders.rotate_right(from as u32) & 1 == 0 {
+            return Some(0);
+        }
+        self.counts.jammed += 1;
+        rng.chance(0.5).then(|| jam_us - shifted_us % jam_us)
+    }
+
+    /// A node has saved a view or a vote.
+    pub(super) fn maybe_strike_voter(&mut self, run: Run, has_voted: bool) {
+        let Some(adversary) = self.adversary() else { return };
+        let is_all = has_voted && self.random(Purpose::Strike, 0).below(POWER_LOSS_ONE_IN) == 0;
+        let strike = if is_all { Strike::PowerLoss } else { Strike::Crash };
+        self.maybe_strike(run, adversary.crash_ppm, strike);
+    }
+
+    /// A shard has taken a step.
+    pub(super) fn maybe_strike_record(&mut self, run: Run) {
+        let Some(adversary) = self.adversary() else { return };
+        let written = self.hosts[run.host].disk.written().next().map(|(key, _, _)| key.clone());
+        if let Some(key) = written {
+            self.maybe_strike(run, adversary.damage_ppm, Strike::Damage(key));
+        }
+    }
+
+    /// A node has taken a client's request.
+    pub(super) fn maybe_strike_layout(&mut self, run: Run) {
+        let Some(adversary) = self.adversary() else { return };
+        self.maybe_strike(run, adversary.change_ppm, Strike::Change);
+    }
+
+    fn maybe_strike(&mut self, of: Run, chance_ppm: u64, strike: Strike) {
+        let mut rng = self.random(Purpose::Strike, of.host as u64);
+        if rng.below(1_000_000) < chance_ppm {
+            let at_us = self.now_us + (rng.below(STRIKES_WITHIN_US) >> rng.below(4));
+            self.events.add(at_us, Event::Strike { of, strike });
+        }
+    }
+
+    pub(super) fn strike(&mut self, of: Run, strike: &Strike) {
+        if self.adversary().is_none() || !self.hosts[of.host].is_run(of) {
+            return;
+        }
+        let struck = match strike {
+            Strike::Crash => self.restart(of.host),
+            Strike::PowerLoss => {
+                self.has_lost_power = true;
+                (0..self.hosts.len()).filter(|host| self.restart(*host)).count() > 0
+            }
+            Strike::Damage(key) => self.damage_record(of.host, key),
+            // The next change would finish a vote that the power loss has left.
+            Strike::Change => !self.has_lost_power && self.change_weight(of.host),
+        };
+        self.counts.strikes += u64::from(struck);
+    }
+
+    fn restart(&mut self, host: usize) -> bool {
+        let answers = self.hosts[host].answers();
+        if answers {
+            self.crash(host);
+            self.start(host);
+        }
+        answers
+    }
+
+    /// Damages a record that is on disk, if the promise allows one more lost copy of its key.
+    fn damage_record(&mut self, host: usize, key: &RecordKey) -> bool {
+        let bucket = self.settings.buckets.iter().find(|bucket| bucket.name == key.key.bucket);
+        let most = bucket.map_or(0, |bucket| usize::from(bucket.w.min(bucket.strict_w)) - 1);
+        let disk = &mut self.hosts[host].disk;
+        let is_on_disk = matches!(disk.record(key), Stored::Found(_)) && disk.is_synced(key);
+        if !is_on_disk || !self.ledger.maybe_lose_copy(key, host, most) {
+            return false;
+        }
+        disk.damage(key);
+        self.note_life(host, || "the record is damaged".to_owned());
+        // Somebody reads it, so that it is mended while its write is still under way.
+        let (key, operation) = (key.key.clone(), Operation::GetLocal);
+        self.request(host, Request { key, operation, quorum: None, strict: false, timeout_ms: 0 });
+        true
+    }
+
+    /// Stages another weight for the node at a host, unless that has a staged change.
+    fn change_weight(&mut self, host: usize) -> bool {
+        let process = self.hosts[host].process.as_ref();
+        if process.is_none_or(|process| process.membership.staged().next().is_some()) {
+            return false;
+        }
+        let mut rng = self.random(Purpose::Strike, host as u64);
+        let command = Command::Weight(self.hosts[host].id(), 1 << rng.below(4));
+        self.stage(host, FIRST_CHANGE + u128::from(self.counts.strikes), command).is_ok()
+    }
+}
+
+/// A number for each kind of message that is jammed by itself.
+fn kind_of(parcel: &Parcel) -> u64 {
+    let message = match parcel {
+        Parcel::Shard(message) => return 8 + message.kind() as u64,
+        Parcel::Member(message) => message,
+    };
+    match **message {
+        MemberMessage::Gossip { .. } | MemberMessage::GossipOk { .. } => 0,
+        MemberMessage::AskView | MemberMessage::View(_) => 1,
+        MemberMessage::Prepare(..) => 2,
+        MemberMessage::Promise(..) | MemberMessage::Rejected(..) => 3,
+        MemberMessage::Accept(..) => 4,
+        MemberMessage::Accepted(..) => 5,
+        MemberMessage::AskClock | MemberMessage::Clock(_) => 6,
+    }
+}
