@@ -68,6 +68,15 @@ pub(crate) struct KeyFormat {
 }
 
 impl KeyFormat {
+    /// A key as it is printed. One that is no plain text is escaped.
+    pub(crate) fn text(&self, key: &[u8]) -> String {
+        match str::from_utf8(key) {
+            _ if self.key_hex => key.iter().map(|byte| format!("{byte:02x}")).collect(),
+            Ok(text) if !text.contains(char::is_control) => text.to_owned(),
+            Ok(_) | Err(_) => key.escape_ascii().to_string(),
+        }
+    }
+
     /// The bytes of a key as it was given.
     pub(crate) fn bytes(&self, key: &str) -> Result<Vec<u8>, Failure> {
         if !self.key_hex {

@@ -15,6 +15,7 @@ mod exit;
 mod init;
 mod inspect;
 mod key;
+mod list;
 mod member;
 mod model;
 mod output;
@@ -27,6 +28,7 @@ mod register;
 mod restore;
 mod serve;
 mod simulate;
+mod sweep;
 
 use std::process::ExitCode;
 
@@ -83,6 +85,8 @@ Exit codes: 0 all properties hold (with --mutant: it is caught), 1 not, 2 incomp
     Get(register::GetArgs),
     /// Delete what a read has shown
     Delete(register::DeleteArgs),
+    /// List the keys of a bucket, in pages
+    List(list::Args),
     /// Add to, remove from, change or show a shopping cart
     Cart(cart::Args),
     /// Ask every node how it is
@@ -91,7 +95,7 @@ Exit codes: 0 all properties hold (with --mutant: it is caught), 1 not, 2 incomp
     Ring(inspect::RingArgs),
     /// List and change the members
     Member(member::MemberArgs),
-    /// List, create and change buckets
+    /// List, create, change and delete buckets
     Bucket(member::BucketArgs),
     /// Give up what is lost of a single damaged record
     Record(record::RecordArgs),
@@ -100,6 +104,8 @@ Exit codes: 0 all properties hold (with --mutant: it is caught), 1 not, 2 incomp
     /// Free what tombstones, cancelled additions and old clocks take, where nobody needs it any
     /// more
     Reap(reap::ReapArgs),
+    /// Delete expired items and deleted tables of DynamoDB's API now
+    Sweep(sweep::Args),
     /// Back up a live cluster, or verify a backup
     Backup(backup::Args),
     /// Write a backup into new buckets of a cluster
@@ -153,6 +159,8 @@ fn run(cli: Cli) -> Exit {
         Command::Put(args) => register::put(&args),
         Command::Get(args) => register::get(&args),
         Command::Delete(args) => register::delete(&args),
+        Command::List(args) => list::run(&args),
+        Command::Sweep(args) => sweep::run(&args),
         Command::Cart(args) => cart::run(&args),
         Command::Status(args) => inspect::status(&args),
         Command::Ring(args) => inspect::ring(&args),

@@ -1,6 +1,7 @@
 //! `cartwheel member` and `cartwheel bucket`: changes of the layout, their plans and their
 //! progress.
 
+mod buckets;
 mod follow;
 mod show;
 
@@ -9,10 +10,11 @@ use std::collections::BTreeMap;
 use cartwheel_client::{
     Client, Error,
     members::{Disposition, Members, NewChange, RowSeen, StageError, StagedChange},
-    service::{BucketEntry, Directory, Seat, Status},
+    service::{Seat, Status},
     verdict::state_of,
 };
 
+pub(crate) use self::buckets::{BucketArgs, bucket, no_bucket};
 use crate::{
     connect::{LONGEST_WAIT_S, Target, block_on, failure},
     exit::{Exit, Failure},
@@ -122,74 +124,6 @@ enum MemberCommand {
     },
 }
 
-/// Arguments of `cartwheel bucket`.
-#[derive(clap::Args)]
-#[command(after_help = "Examples:
-  cartwheel bucket list
-  cartwheel bucket create orders --kind cart
-  cartwheel bucket create sessions --conflict last-write-wins -n 2
-  cartwheel bucket set orders -r 1 -w 3")]
-pub(crate) struct BucketArgs {
-    #[command(subcommand)]
-    command: BucketCommand,
-}
-
-#[derive(clap::Subcommand)]
-enum BucketCommand {
-    /// List the buckets
-    List {
-        #[command(flatten)]
-        target: Target,
-    },
-    /// Create a bucket: all but r and w is fixed from then on
-    Create {
-        /// Its name
-        name: String,
-        /// register or cart
-        #[arg(long, default_value = "register", value_parser = ["register", "cart"])]
-        kind: String,
-        /// siblings or last-write-wins
-        #[arg(long, default_value = "siblings", value_parser = ["siblings", "last-write-wins"])]
-        conflict: String,
-        /// Whether copies are spread over nodes or over zones
-        #[arg(long, default_value = "node", value_parser = ["node", "zone"])]
-        spread: String,
-        /// How many owners a key has
-        #[arg(short = 'n', default_value_t = 3)]
-        n: u8,
-        /// The least r of a strict read [default: a majority]
-        #[arg(long)]
-        strict_r: Option<u8>,
-        /// The least w of a strict write [default: a majority]
-        #[arg(long)]
-        strict_w: Option<u8>,
-        /// How many cancelled additions a cart remembers
-        #[arg(long, default_value_t = 2_048)]
-        cancelled_bound: u32,
-        /// How many nodes must answer a read [default: a majority]
-        #[arg(short = 'r')]
-        r: Option<u8>,
-        /// How many slots must hold a write [default: a majority]
-        #[arg(short = 'w')]
-        w: Option<u8>,
-        #[command(flatten)]
-        how: How,
-    },
-    /// Change the defaults of r and w
-    Set {
-        /// The bucket
-        name: String,
-        /// How many nodes must answer a read
-        #[arg(short = 'r')]
-        r: Option<u8>,
-        /// How many slots must hold a write
-        #[arg(short = 'w')]
-        w: Option<u8>,
-        #[command(flatten)]
-        how: How,
-    },
-}
-
 /// Flags of every change.
 #[derive(clap::Args)]
 struct How {
@@ -266,58 +200,6 @@ pub(crate) fn member(args: &MemberArgs) -> Result<Exit, Failure> {
             None => Ok(Exit::Done),
         }
     })
-}
-
-/// Runs `cartwheel bucket`.
-pub(crate) fn bucket(args: &BucketArgs) -> Result<Exit, Failure> {
-    block_on(async {
-        let (how, change) = match &args.command {
-            BucketCommand::List { target } => return buckets(target).await,
-            BucketCommand::Create {
-                name,
-                kind,
-                conflict,
-                spread,
-                n,
-                strict_r,
-                strict_w,
-                cancelled_bound,
-                r,
-                w,
-                how,
-            } => {
-                let majority = n / 2 + 1;
-                let entry = BucketEntry {
-                    name: name.clone(),
-                    n: *n,
-                    is_cart: kind == "cart",
-                    is_last_write_wins: conflict == "last-write-wins",
-                    is_spread_over_zones: spread == "zone",
-                    strict_r: strict_r.unwrap_or(majority),
-                    strict_w: strict_w.unwrap_or(majority),
-                    cancelled_bound: *cancelled_bound,
-                    r: r.unwrap_or(majority),
-                    w: w.unwrap_or(majority),
-                };
-                (how, StagedChange::BucketCreate(entry))
-            }
-            BucketCommand::Set { name, r, w, how } => {
-                let directory = how.target.directory().await?;
-                let known = directory.bucket(name).ok_or_else(|| no_bucket(&directory, name))?;
-                let (r, w) = (r.unwrap_or(known.r), w.unwrap_or(known.w));
-                (how, StagedChange::BucketSet { name: name.clone(), r, w })
-            }
-        };
-        let client = how.target.connect().await?;
-        let members = client.members(how.target.within()).await.map_err(failure)?;
-        carry_out(&client, &members, change, how).await
-    })
-}
-
-/// The failure if there is no such bucket.
-pub(crate) fn no_bucket(directory: &Directory, name: &str) -> Failure {
-    let names: Vec<&str> = directory.buckets.iter().map(|bucket| bucket.name.as_str()).collect();
-    Failure::arguments(format!("there is no bucket {name}; there are {}", names.join(", ")))
 }
 
 /// The node of that name or id.
@@ -444,26 +326,6 @@ async fn list(target: &Target) -> Result<Exit, Failure> {
     }
     for id in members.view.iter().flat_map(|view| &view.under_way) {
         output::line(format!("under way {id:032x}"));
-    }
-    Ok(Exit::Done)
-}
-
-async fn buckets(target: &Target) -> Result<Exit, Failure> {
-    let directory = target.directory().await?;
-    if target.json {
-        output::json(&directory.buckets)?;
-        return Ok(Exit::Done);
-    }
-    for bucket in &directory.buckets {
-        let kind = if bucket.is_cart { "cart" } else { "register" };
-        let conflict = if bucket.is_last_write_wins { "last-write-wins" } else { "siblings" };
-        let spread = if bucket.is_spread_over_zones { "zone" } else { "node" };
-        let BucketEntry { name, n, r, w, strict_r, strict_w, .. } = bucket;
-        let closed = if bucket.is_closed() { " closed: a restore fills it" } else { "" };
-        output::line(format!(
-            "{name:<16} {kind:<8} {conflict:<15} spread {spread} n={n} r={r} w={w} \
-             strict r={strict_r} w={strict_w}{closed}"
-        ));
     }
     Ok(Exit::Done)
 }

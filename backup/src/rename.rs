@@ -37,7 +37,7 @@ impl Name {
     /// The same for the same backup, cluster and bucket.
     pub(crate) fn new(backup: &str, cluster: u64, bucket: &str) -> Self {
         let hash = xxh3_128(format!("{backup} {cluster:016x} {bucket}").as_bytes());
-        let number = ((hash >> 64) as u32).max(1);
+        let number = ((hash >> 64) as u32).clamp(1, RestoreId::NEVER.0.get() - 1);
         let restore = RestoreId::new(number).expect("it is at least 1");
         Self { restore, incarnation: Incarnation(hash as u64) }
     }

@@ -31,6 +31,8 @@ pub struct Cart {
 pub struct Shown {
     /// The items, sorted by article.
     pub items: Vec<Item>,
+    /// The cancelled add_ids that the cart remembers, oldest first (rule C1).
+    pub cancelled: Vec<AddId>,
     /// The read's context. Cart operations need none.
     pub context: Context,
     /// The number of owners that answered.
@@ -88,7 +90,8 @@ impl Cart {
     pub async fn show(&self) -> Result<Shown, Error> {
         let read = self.client.read(&self.name, Operation::Get, &self.options).await?;
         let (owners, fallbacks) = (read.owners, read.fallbacks);
-        Ok(Shown { items: items(&read.object)?, context: read.context, owners, fallbacks })
+        let (items, cancelled) = (items(&read.object)?, read.object.cancelled().to_vec());
+        Ok(Shown { items, cancelled, context: read.context, owners, fallbacks })
     }
 
     /// Reads the own copy of the node that the options name, merged with no other.

@@ -31,7 +31,9 @@ pub use cart::{Added, Cart, Item, Removed, Shown};
 /// The core's types that this crate's functions take and return.
 pub use cartwheel_protocol::{
     id::{AddId, NodeId},
+    limits::MAX_SKU,
     object::Addition,
+    request::Refusal,
 };
 pub use cartwheel_rpc::{
     TARPC_LOG_FILTER, copies, handshake,

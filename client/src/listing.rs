@@ -1,17 +1,26 @@
 //! Listing: the keys of a bucket, partition by partition.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     time::{Duration, Instant},
 };
 
 use cartwheel_protocol::{
     bucket::BucketName,
     key::{Key, Partition},
+    request::Refusal,
+    version::{Dot, VersionVector},
 };
-use cartwheel_rpc::copies::{CopyPage, CopyQuery};
+use cartwheel_rpc::copies::{CopyError, CopyPage, CopyQuery};
+use futures::{StreamExt, stream::FuturesUnordered};
 
 use crate::{admin::left, client::Client, error::Error};
+
+/// The versions of one copy, without its values.
+struct Versions {
+    seen: VersionVector,
+    live: Vec<Dot>,
+}
 
 impl Client {
     /// The number of partitions of the cluster: their numbers begin with zero.
@@ -27,7 +36,7 @@ impl Client {
 
     /// The keys of a bucket in one partition, sorted. So many owners are asked that every
     /// acknowledged write is at one of them; what fallbacks still hold for all of these is missing.
-    /// Keys of deleted registers and emptied carts are among them until they are reaped.
+    /// Deleted registers and emptied carts are left out. It needs the rights of an operator.
     ///
     /// # Errors
     /// [`Error::Unavailable`] if too few owners answer, and [`Error::BucketName`] if there is no
@@ -44,20 +53,30 @@ impl Client {
             None => self.refresh().await?,
         };
         let entry = directory.bucket(bucket).ok_or_else(|| Error::BucketName(bucket.to_owned()))?;
+        if entry.is_closed() {
+            return Err(Error::Refused(Refusal::Closed));
+        }
         let owners = directory.owners_in(bucket, Partition(partition));
         let (need, mut have) = ((entry.n + 1).saturating_sub(entry.w).max(1), 0);
-        let mut keys = BTreeSet::new();
+        // All are asked, so that one that hangs keeps nobody waiting.
+        let mut asked = FuturesUnordered::new();
         for owner in owners {
-            if have == need {
-                break;
-            }
-            // An owner that does not answer is one of those that may be missing.
-            if let Ok(found) = self.keys_at(&owner.address, bucket, partition, deadline).await {
-                keys.extend(found);
-                have += 1;
+            asked.push(self.keys_at(&owner.address, bucket, partition, deadline));
+        }
+        let mut keys: BTreeMap<Vec<u8>, Vec<Versions>> = BTreeMap::new();
+        while have < need {
+            match asked.next().await.ok_or(Error::Unavailable { have, need })? {
+                Ok(found) => {
+                    found
+                        .into_iter()
+                        .for_each(|(key, copy)| keys.entry(key).or_default().push(copy));
+                    have += 1;
+                }
+                Err(Error::Forbidden) => return Err(Error::Forbidden),
+                Err(error) => tracing::debug!(%error, partition, "an owner lists nothing"),
             }
         }
-        if have < need { Err(Error::Unavailable { have, need }) } else { Ok(keys) }
+        Ok(keys.into_iter().filter(|(_, copies)| is_live(copies)).map(|(key, _)| key).collect())
     }
 
     async fn keys_at(
@@ -66,16 +85,20 @@ impl Client {
         bucket: &str,
         partition: u32,
         deadline: Instant,
-    ) -> Result<Vec<Vec<u8>>, Error> {
+    ) -> Result<Vec<(Vec<u8>, Versions)>, Error> {
         let (mut keys, mut after) = (Vec::new(), None);
         loop {
             let query = CopyQuery { partition, bucket: Some(bucket.to_owned()), after };
             let page = self.copies_at(address, query, left(deadline)).await?;
+            if page == Err(CopyError::Forbidden) {
+                return Err(Error::Forbidden);
+            }
             let page = page.map_err(|error| Error::Unreachable(error.to_string()))?;
             for (key, record) in &page.copies {
-                let (key, _) = CopyPage::decode(key, record)
+                let (key, object) = CopyPage::decode(key, record)
                     .map_err(|error| Error::Unexpected(error.to_string()))?;
-                keys.push(key.key.name.to_vec());
+                let live = object.entries().iter().map(|(dot, _)| *dot).collect();
+                keys.push((key.key.name.to_vec(), Versions { seen: object.seen().clone(), live }));
             }
             after = page.next;
             if after.is_none() {
@@ -83,4 +106,10 @@ impl Client {
             }
         }
     }
+}
+
+/// Whether some entry of a key was replaced or removed in none of its copies.
+fn is_live(copies: &[Versions]) -> bool {
+    let stays = |dot: &Dot| copies.iter().all(|of| !of.seen.covers(*dot) || of.live.contains(dot));
+    copies.iter().flat_map(|copy| &copy.live).any(stays)
 }

@@ -10,12 +10,13 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use cartwheel_client::{Client, ClientConfig, Connecting};
+use serde::Deserialize;
 use serde_json::Value as Json;
-use uuid::Uuid;
 
 use crate::{
     Gateway,
     access::{self, Caller, Right},
+    call::Call,
     error::{ApiError, JSON, Kind, Result},
     operations::check_fields,
 };
@@ -23,7 +24,8 @@ use crate::{
 /// The version of the API, with which each operation's name begins.
 const VERSION: &str = "DynamoDB_20120810.";
 /// Operations that need agreement, or what this store does not have.
-const REFUSED: [(&str, &str); 5] = [
+const REFUSED: [(&str, &str); 6] = [
+    ("UpdateTable", "there are no indexes, no streams and no provisioned throughput"),
     ("TransactGetItems", TRANSACTIONS),
     ("TransactWriteItems", TRANSACTIONS),
     ("ExecuteTransaction", TRANSACTIONS),
@@ -42,9 +44,7 @@ pub(crate) async fn dynamodb(
 ) -> Response {
     let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     let target = text("x-amz-target").unwrap_or_default();
-    // Its retries have the same.
-    let id = text("amz-sdk-invocation-id").and_then(|id| id.parse().ok());
-    match gateway.answer(&caller, target, id.unwrap_or_else(Uuid::new_v4), &body).await {
+    match gateway.answer(&caller, target, text("amz-sdk-invocation-id"), &body).await {
         Ok(answer) => ([(CONTENT_TYPE, JSON)], answer.to_string()).into_response(),
         Err(error) => error.into_response(),
     }
@@ -65,7 +65,13 @@ fn check_rights(caller: &Caller, operation: &str, request: &Json) -> Result<()> 
 }
 
 impl Gateway {
-    async fn answer(&self, caller: &Caller, target: &str, id: Uuid, body: &[u8]) -> Result<Json> {
+    async fn answer(
+        &self,
+        caller: &Caller,
+        target: &str,
+        invocation: Option<&str>,
+        body: &[u8],
+    ) -> Result<Json> {
         let operation = target.strip_prefix(VERSION).unwrap_or_default();
         if let Some((name, why)) = REFUSED.iter().find(|(name, _)| *name == operation) {
             return Err(ApiError::invalid(format!("{name}: {why}")));
@@ -75,25 +81,40 @@ impl Gateway {
         if !request.is_object() {
             return Err(ApiError::new(Kind::Serialization, "a request is a JSON object"));
         }
-        check_fields(operation, &request)?;
+        check_fields(&request)?;
         check_rights(caller, operation, &request)?;
-        match operation {
+        let in_detail = match request["ReturnConsumedCapacity"].as_str() {
+            None | Some("NONE") => None,
+            Some(wanted @ ("TOTAL" | "INDEXES")) => Some(wanted == "INDEXES"),
+            Some(_) => {
+                return Err(ApiError::invalid("ReturnConsumedCapacity is INDEXES, TOTAL or NONE"));
+            }
+        };
+        let call = Call::new(self, self.client().await?, invocation, body);
+        let mut answer = match operation {
             "CreateTable" => self.create_table(request).await,
             "DeleteTable" => self.delete_table(request).await,
             "DescribeTable" => self.describe_table(request).await,
             "ListTables" => self.list_tables(request, caller).await,
-            "GetItem" => self.get_item(request).await,
-            "PutItem" => self.put_item(request).await,
-            "DeleteItem" => self.delete_item(request).await,
-            "UpdateItem" => self.update_item(request, id).await,
-            "Query" => self.query(request).await,
-            "Scan" => self.scan(request).await,
+            "GetItem" => call.get_item(request).await,
+            "PutItem" => call.put_item(request).await,
+            "DeleteItem" => call.delete_item(request).await,
+            "UpdateItem" => call.update_item(request).await,
+            "Query" => call.query(request).await,
+            "Scan" => call.scan(request).await,
             "UpdateTimeToLive" => self.update_time_to_live(request).await,
             "DescribeTimeToLive" => self.describe_time_to_live(request).await,
-            "BatchGetItem" => self.batch_get(request).await,
-            "BatchWriteItem" => self.batch_write(request).await,
+            "BatchGetItem" => call.batch_get(request).await,
+            "BatchWriteItem" => call.batch_write(request).await,
             _ => Err(ApiError::new(Kind::UnknownOperation, format!("there is no {target:?}"))),
+        }?;
+        if let Some(in_detail) = in_detail {
+            let mut consumed = call.into_consumed(in_detail);
+            let is_batch = operation.starts_with("Batch");
+            answer["ConsumedCapacity"] =
+                if is_batch { consumed.into() } else { consumed.pop().into() };
         }
+        Ok(answer)
     }
 
     /// The client of the cluster, connected when it is first needed.
@@ -103,4 +124,14 @@ impl Gateway {
         let connect = || Client::connect_with([self.node.to_string()], config);
         Ok(self.client.get_or_try_init(connect).await?)
     }
+}
+
+/// Reads a request's fields. JSON of the wrong shape is an error of serialization, as in DynamoDB,
+/// and a value that is missing or not allowed one of validation.
+pub(crate) fn parse<T: for<'a> Deserialize<'a>>(request: Json) -> Result<T> {
+    serde_json::from_value(request).map_err(|error| {
+        let why = error.to_string();
+        let is_of_shape = why.starts_with("invalid type") || why.starts_with("Base64");
+        ApiError::new(if is_of_shape { Kind::Serialization } else { Kind::Validation }, why)
+    })
 }

@@ -1,17 +1,19 @@
 //! Batches: several gets, or several puts and deletions, each by itself.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::{join_all, try_join_all};
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use crate::{
-    Gateway,
+    api::parse,
+    call::Call,
     error::{ApiError, Result},
-    operations::GetItem,
-    tables::parse,
-    value::Attributes,
+    operations::Reading,
+    storage::Write,
+    tables::Place,
+    value::{Attributes, check_item},
 };
 
 /// The most items of a `BatchGetItem`.
@@ -29,60 +31,73 @@ struct BatchGetItem {
 #[serde(rename_all = "PascalCase")]
 struct KeysOfTable {
     keys: Vec<Attributes>,
-    #[serde(default)]
-    consistent_read: bool,
-    projection_expression: Option<String>,
-    #[serde(default)]
-    expression_attribute_names: BTreeMap<String, String>,
+    #[serde(flatten)]
+    reading: Reading,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct BatchWriteItem {
-    request_items: BTreeMap<String, Vec<Write>>,
+    request_items: BTreeMap<String, Vec<WriteRequest>>,
 }
 
 #[derive(Debug, Deserialize)]
-enum Write {
+enum WriteRequest {
     #[serde(rename_all = "PascalCase")]
     PutRequest { item: Attributes },
     #[serde(rename_all = "PascalCase")]
     DeleteRequest { key: Attributes },
 }
 
-impl Gateway {
+impl Call<'_> {
     pub(crate) async fn batch_get(&self, request: Json) -> Result<Json> {
         let BatchGetItem { request_items } = parse(request)?;
         check_count(request_items.values().map(|of| of.keys.len()).sum(), MOST_GETS)?;
         let mut responses = BTreeMap::new();
-        for (table_name, of) in request_items {
-            let get = |key| GetItem {
-                table_name: table_name.clone(),
-                key,
-                consistent_read: of.consistent_read,
-                projection_expression: of.projection_expression.clone(),
-                expression_attribute_names: of.expression_attribute_names.clone(),
-            };
-            let found = try_join_all(of.keys.into_iter().map(|key| self.find(get(key)))).await?;
-            responses.insert(table_name, found.into_iter().flatten().collect::<Vec<_>>());
+        for (name, KeysOfTable { keys, reading }) in request_items {
+            let table = self.gateway.table(&name).await?;
+            let places = keys.iter().map(|key| table.place(key)).collect::<Result<Vec<_>>>()?;
+            check_distinct(places.iter())?;
+            let found = places.iter().map(|place| self.find(&table, place, &reading));
+            let found: Vec<_> = try_join_all(found).await?.into_iter().flatten().collect();
+            responses.insert(name, found);
         }
         Ok(json!({ "Responses": responses, "UnprocessedKeys": {} }))
     }
 
+    /// Validates all writes before it begins one.
     pub(crate) async fn batch_write(&self, request: Json) -> Result<Json> {
         let BatchWriteItem { request_items } = parse(request)?;
         check_count(request_items.values().map(Vec::len).sum(), MOST_WRITES)?;
-        let writes = request_items
-            .iter()
-            .flat_map(|(table, writes)| writes.iter().map(move |write| (table, write)));
-        let writing = writes.map(async |(table, write)| match write {
-            Write::PutRequest { item } => self.put(table, item.clone()).await,
-            Write::DeleteRequest { key } => self.delete(table, key).await,
-        });
+        let (id, mut writes) = (self.write_id(), Vec::new());
+        for (name, requests) in request_items {
+            let table = self.gateway.table(&name).await?;
+            for request in requests {
+                let (place, write) = match request {
+                    WriteRequest::PutRequest { item } => {
+                        check_item(&item)?;
+                        (table.place_of_item(&item)?, Write::Put(item))
+                    }
+                    WriteRequest::DeleteRequest { key } => (table.place(&key)?, Write::Delete),
+                };
+                writes.push((table.clone(), place, write, id.nth(writes.len())));
+            }
+        }
+        check_distinct(writes.iter().map(|(_, place, ..)| place))?;
+        let writing =
+            writes.iter().map(|(table, place, write, id)| self.write(table, place, write, *id));
         // Each is over, so that none goes on behind an answer.
         join_all(writing).await.into_iter().collect::<Result<Vec<_>>>()?;
         Ok(json!({ "UnprocessedItems": {} }))
     }
+}
+
+fn check_distinct<'a>(mut places: impl Iterator<Item = &'a Place>) -> Result<()> {
+    let mut seen = BTreeSet::new();
+    if places.all(|place| seen.insert((&place.record, &place.sort))) {
+        return Ok(());
+    }
+    Err(ApiError::invalid("Provided list of item keys contains duplicates"))
 }
 
 fn check_count(count: usize, most: usize) -> Result<()> {

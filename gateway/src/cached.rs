@@ -11,20 +11,24 @@ use tokio::sync::Mutex;
 /// The time for which a value is used after it was read.
 pub(crate) const KEPT_FOR: Duration = Duration::from_secs(1);
 
-/// A register, as it was at most [`KEPT_FOR`] ago.
-#[derive(Debug)]
-pub(crate) struct Cached<T>(Mutex<Option<(Instant, Arc<T>)>>);
+/// The time for which callers wait for a newer value, if there is an old one.
+const PATIENCE: Duration = Duration::from_millis(250);
 
-impl<T> Default for Cached<T> {
-    fn default() -> Self {
-        Self(Mutex::default())
-    }
+/// A register whose merge only grows, as it was at most [`KEPT_FOR`] ago.
+#[derive(Debug, Default)]
+pub(crate) struct Cached<T>(Mutex<Kept<T>>);
+
+#[derive(Debug, Default)]
+struct Kept<T> {
+    value: Arc<T>,
+    /// The time of the last read.
+    read: Option<Instant>,
 }
 
-impl<T: Default> Cached<T> {
+impl<T: Clone> Cached<T> {
     /// Returns the value of the register `key`, read now if the one that is kept is too old.
     /// Callers wait for one read. If it fails the old value is used on: so a node that is cut off
-    /// still knows its callers.
+    /// still knows its callers. What is read is merged in, since fallbacks may answer with nothing.
     pub(crate) async fn get(
         &self,
         client: &Client,
@@ -32,27 +36,32 @@ impl<T: Default> Cached<T> {
         resolver: &impl Resolver<Value = T>,
     ) -> Result<Arc<T>, Error> {
         let mut kept = self.0.lock().await;
-        if let Some((read, value)) = &*kept
-            && read.elapsed() < KEPT_FOR
-        {
-            return Ok(value.clone());
+        let options = match kept.read {
+            Some(read) if read.elapsed() < KEPT_FOR => return Ok(kept.value.clone()),
+            Some(_) => Options::default().within(PATIENCE),
+            None => Options::default(),
+        };
+        match client.resolve(key, resolver, &options).await {
+            Ok(found) => kept.merge(found.value, resolver),
+            Err(error) if kept.read.is_none() => return Err(error),
+            Err(error) => tracing::debug!(%error, "the value that was read before is used on"),
         }
-        match (client.resolve(key, resolver, &Options::default()).await, &mut *kept) {
-            (Ok(found), kept) => {
-                let value = Arc::new(found.value.unwrap_or_default());
-                *kept = Some((Instant::now(), value.clone()));
-                Ok(value)
-            }
-            (Err(_), Some((read, value))) => {
-                *read = Instant::now();
-                Ok(value.clone())
-            }
-            (Err(error), None) => Err(error),
-        }
+        kept.read = Some(Instant::now());
+        Ok(kept.value.clone())
     }
 
-    /// Has the next caller read the register.
-    pub(crate) async fn forget(&self) {
-        *self.0.lock().await = None;
+    /// Takes in a value that was read or written just now, and returns all that is known.
+    pub(crate) async fn learn(&self, value: T, resolver: &impl Resolver<Value = T>) -> Arc<T> {
+        let mut kept = self.0.lock().await;
+        kept.merge(Some(value), resolver);
+        kept.value.clone()
+    }
+}
+
+impl<T: Clone> Kept<T> {
+    fn merge(&mut self, newer: Option<T>, resolver: &impl Resolver<Value = T>) {
+        if let Some(newer) = newer {
+            self.value = Arc::new(resolver.merge(T::clone(&self.value), newer));
+        }
     }
 }

@@ -7,11 +7,14 @@ use axum::{
     http::{StatusCode, header::CONTENT_TYPE},
     response::{IntoResponse, Response},
 };
-use cartwheel_client::Error as ClientError;
+use cartwheel_client::{Error as ClientError, Refusal};
 use serde_json::json;
 
 /// Media type of requests and responses.
 pub(crate) const JSON: &str = "application/x-amz-json-1.0";
+
+/// The beginning of many of DynamoDB's messages.
+pub(crate) const INVALID: &str = "One or more parameter values were invalid:";
 
 /// A request that failed.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
@@ -42,6 +45,8 @@ pub(crate) enum Kind {
     NotFound,
     /// There is such a table already.
     InUse,
+    /// The items of one partition key are too many.
+    CollectionFull,
     /// The cluster did not answer in time. Clients repeat the request by themselves.
     Internal,
 }
@@ -70,6 +75,11 @@ impl ApiError {
 /// an addition has the same id.
 impl From<ClientError> for ApiError {
     fn from(error: ClientError) -> Self {
+        if let ClientError::Refused(Refusal::CartFull(most)) = error {
+            let advice = "delete items, or SET the numbers that were added to";
+            let why = format!("A partition key holds {most} items and ADDs at most; {advice}");
+            return Self::new(Kind::CollectionFull, why);
+        }
         Self::new(Kind::Internal, error.to_string())
     }
 }
@@ -90,6 +100,7 @@ impl IntoResponse for ApiError {
             Kind::Denied => (400, "com.amazon.coral.service", "AccessDeniedException"),
             Kind::NotFound => (400, DYNAMODB, "ResourceNotFoundException"),
             Kind::InUse => (400, DYNAMODB, "ResourceInUseException"),
+            Kind::CollectionFull => (400, DYNAMODB, "ItemCollectionSizeLimitExceededException"),
             Kind::Internal => (500, DYNAMODB, "InternalServerError"),
         };
         let body = json!({ "__type": format!("{space}#{name}"), "message": self.message });

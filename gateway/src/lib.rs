@@ -7,6 +7,7 @@
 //! | --- | --- |
 //! | a table | a line in one register, the catalogue |
 //! | an item | a register; its siblings are merged attribute by attribute |
+//! | the items of a partition key, with a sort key | a cart; each write is an addition |
 //! | `UpdateItem` and `PutItem` | a read, and a put with the context of that read |
 //! | `ADD` of a number | an entry under an id that a retry repeats: each counts once |
 //! | `ConsistentRead` | a strict read |
@@ -20,13 +21,15 @@ mod access;
 mod api;
 mod batch;
 mod cached;
+mod call;
 mod console;
 mod error;
 mod expression;
-mod item;
 mod operations;
 mod plain;
 mod scan;
+mod storage;
+mod sweep;
 mod tables;
 mod value;
 
@@ -47,6 +50,7 @@ use cartwheel_client::{Client, Tls};
 use tokio::sync::{OnceCell, Semaphore};
 
 pub use self::access::{AccessKey, Right, create_key, list_keys, revoke_key};
+pub use self::sweep::{Swept, sweep_partition};
 use self::{access::Keys, cached::Cached, tables::Catalogue};
 
 /// The longest request, in bytes: DynamoDB's own limit for a batch.
@@ -82,7 +86,7 @@ struct Gateway {
     bodies: Arc<Semaphore>,
 }
 
-/// The routes of a gateway.
+/// The routes of a gateway. It sweeps in a task of the present runtime as long as they exist.
 pub fn routes(site: Site) -> Router {
     let Site { node, tls, is_local, needs_keys, pages } = site;
     let gateway = Arc::new(Gateway {
@@ -95,6 +99,7 @@ pub fn routes(site: Site) -> Router {
         catalogue: Cached::default(),
         bodies: Arc::new(Semaphore::new(BODIES)),
     });
+    tokio::spawn(sweep::keep_sweeping(Arc::downgrade(&gateway)));
     let limit = DefaultBodyLimit::max(MOST_BYTES);
     let keys = get(plain::get_key).put(plain::put_key).delete(plain::delete_key);
     Router::new()

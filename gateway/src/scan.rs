@@ -1,7 +1,7 @@
 //! Scans: all items of a table in pages, in the order of their partitions; and queries, which find
-//! the one item of a partition key.
+//! the items of a partition key.
 
-use std::collections::BTreeMap;
+use std::{cmp::Ordering, collections::BTreeMap};
 
 use cartwheel_client::Options;
 use futures::future::try_join_all;
@@ -9,24 +9,27 @@ use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use crate::{
-    Gateway,
+    api::parse,
+    call::Call,
     error::{ApiError, Result},
-    expression::{Comparison, Condition, Operand, Path, Scope, condition, projection},
-    operations::project,
-    tables::{Table, parse},
-    value::{Attributes, Value},
+    expression::{Comparison, Condition, Operand, Path, Scope, condition, project},
+    operations::wanted_paths,
+    tables::{Place, Table},
+    value::{Attributes, Value, bytes_of},
 };
 
-/// The number of partitions whose keys are asked for at once.
-const AT_ONCE: u32 = 32;
-/// The most bytes of a page, as JSON.
+/// The number of partitions that are listed at once, and of records that are read at once.
+const AT_ONCE: usize = 32;
+/// The most conditions of a `ScanFilter`.
+const MOST_FILTERS: usize = 300;
+/// The most bytes of a page's items.
 const MOST_BYTES: usize = 1 << 20;
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Scan {
     table_name: String,
-    limit: Option<usize>,
+    limit: Option<i64>,
     exclusive_start_key: Option<Attributes>,
     #[serde(default)]
     segment: u32,
@@ -34,8 +37,8 @@ struct Scan {
     total_segments: u32,
     #[serde(default)]
     consistent_read: bool,
-    #[serde(default)]
-    select: String,
+    select: Option<String>,
+    scan_index_forward: Option<bool>,
     key_condition_expression: Option<String>,
     filter_expression: Option<String>,
     projection_expression: Option<String>,
@@ -62,6 +65,8 @@ struct Wanted {
     filter: Option<Condition>,
     paths: Option<Vec<Path>>,
     counts_only: bool,
+    /// The most items that are looked at.
+    limit: usize,
 }
 
 /// A page in the making.
@@ -71,26 +76,39 @@ struct Page {
     count: usize,
     scanned: usize,
     bytes: usize,
+    /// The key of the last item, once the page is full.
+    last: Option<Attributes>,
 }
 
 fn one() -> u32 {
     1
 }
 
-impl Gateway {
+impl Call<'_> {
     pub(crate) async fn query(&self, request: Json) -> Result<Json> {
         let (request, wanted, key) = read(parse(request)?)?;
-        let table = self.table(&request.table_name).await?;
-        let only_equal =
-            "Query condition missed key schema element: allowed is the partition key = :value";
-        let (path, value) = key.and_then(equality).ok_or(ApiError::invalid(only_equal))?;
-        if path.attribute != table.key || !path.steps.is_empty() {
-            return Err(ApiError::invalid(format!("{only_equal}; the key is {}", table.key)));
+        let key = key.ok_or(ApiError::invalid("A query needs a KeyConditionExpression"))?;
+        let table = self.gateway.table(&request.table_name).await?;
+        let record = table.record(&key.partition_key(&table)?)?;
+        let after = request.start(&table)?;
+        if after.as_ref().is_some_and(|after| after.record != record) {
+            return Err(ApiError::invalid("The provided starting key is outside query boundaries"));
         }
-        let key = table.record_key(&request.table_name, &[(path.attribute, value)].into())?;
+        let mut items = self.storage(&table).items(&record, request.consistent_read).await?;
+        let mut onwards = Ordering::Greater;
+        if request.scan_index_forward == Some(false) {
+            items.reverse();
+            onwards = Ordering::Less;
+        }
         let mut page = Page::default();
-        page.add(self.live(&table, &key, request.consistent_read).await?, &wanted)?;
-        Ok(page.answer(&wanted, None))
+        for item in items {
+            let is_next = |after: &Place| table.sort_key(&item).cmp(&after.sort) == onwards;
+            if page.last.is_none() && after.as_ref().is_none_or(is_next) && key.holds(&item)? {
+                page.add(item, &table, &wanted)?;
+            }
+        }
+        self.count_read(&table, page.bytes, request.consistent_read);
+        Ok(page.answer(&wanted))
     }
 
     pub(crate) async fn scan(&self, request: Json) -> Result<Json> {
@@ -100,61 +118,51 @@ impl Gateway {
                 "Scan has no KeyConditionExpression, and Segment is less than TotalSegments",
             ));
         }
-        let name = &request.table_name;
-        let table = self.table(name).await?;
-        let after = request.exclusive_start_key.as_ref().map(|key| table.record_key(name, key));
-        let after = after.transpose()?;
-        let (client, prefix) = (self.client().await?, table.prefix(name));
-        let first = after.as_ref().and_then(|key| client.partition_of("default", key)).unwrap_or(0);
-        let (mut page, limit) = (Page::default(), request.limit.unwrap_or(usize::MAX).max(1));
+        let table = self.gateway.table(&request.table_name).await?;
+        let page = self.scan_page(&table, &request, &wanted).await?;
+        self.count_read(&table, page.bytes, request.consistent_read);
+        Ok(page.answer(&wanted))
+    }
+
+    async fn scan_page(&self, table: &Table, request: &Scan, wanted: &Wanted) -> Result<Page> {
+        let (client, bucket, prefix) = (self.client, table.bucket(), table.prefix());
+        let after = request.start(table)?;
+        let (from, from_sort) = after.map(|after| (after.record, after.sort)).unwrap_or_default();
+        let first = client.partition_of(bucket, &from).filter(|_| !from.is_empty()).unwrap_or(0);
         let partitions: Vec<u32> = (first..client.partitions())
             .filter(|partition| partition % request.total_segments == request.segment)
             .collect();
-        for partitions in partitions.chunks(AT_ONCE as usize) {
-            let within = Options::default().timeout;
-            let keys = partitions.iter().map(|of| client.keys_in("default", *of, within));
-            for (partition, keys) in partitions.iter().zip(try_join_all(keys).await?) {
-                let is_next = |key: &Vec<u8>| {
-                    *partition > first || after.as_ref().is_none_or(|after| key > after)
-                };
-                let keys: Vec<Vec<u8>> = keys
-                    .into_iter()
-                    .filter(|key| key.starts_with(&prefix) && is_next(key))
-                    .collect();
-                let items = keys.iter().map(|key| self.live(&table, key, request.consistent_read));
-                for item in try_join_all(items).await? {
-                    let last = item.as_ref().and_then(|item| item.get(&table.key).cloned());
-                    page.add(item, &wanted)?;
-                    if page.scanned >= limit || page.bytes >= MOST_BYTES {
-                        let last = last.map(|value| json!({ &table.key: value }));
-                        return Ok(page.answer(&wanted, last));
+        let (mut page, within) = (Page::default(), Options::default().timeout);
+        for partitions in partitions.chunks(AT_ONCE) {
+            let listed = partitions.iter().map(|of| client.keys_in(bucket, *of, within));
+            let mut records = Vec::new();
+            for (partition, keys) in partitions.iter().zip(try_join_all(listed).await?) {
+                let keys = keys.into_iter().filter(|key| key.starts_with(&prefix));
+                records.extend(keys.filter(|key| (*partition, key) >= (first, &from)));
+            }
+            for records in records.chunks(AT_ONCE) {
+                let storage = self.storage(table);
+                let read = records.iter().map(|key| storage.items(key, request.consistent_read));
+                for (record, mut items) in records.iter().zip(try_join_all(read).await?) {
+                    items.retain(|item| *record != from || table.sort_key(item) > from_sort);
+                    for item in items {
+                        page.add(item, table, wanted)?;
+                        if page.last.is_some() {
+                            return Ok(page);
+                        }
                     }
                 }
             }
         }
-        Ok(page.answer(&wanted, None))
-    }
-
-    /// Reads an item, unless it has expired.
-    pub(crate) async fn live(
-        &self,
-        table: &Table,
-        key: &[u8],
-        is_consistent: bool,
-    ) -> Result<Option<Attributes>> {
-        let options = Options::default();
-        let options = if is_consistent { options.strict() } else { options };
-        let found = self.client().await?.resolve(key, &crate::item::Items, &options).await?;
-        let attributes = found.value.map(|item| item.attributes());
-        Ok(attributes.filter(|item| !table.has_expired(item)))
+        Ok(page)
     }
 }
 
-/// The path and the value that a condition says are equal, if it says nothing else.
-fn equality(condition: Condition) -> Option<(Path, Value)> {
-    let Condition::Compare(left, Comparison::Equal, right) = condition else { return None };
-    let (Operand::Path(path), Operand::Value(value)) = (left, right) else { return None };
-    Some((path, value))
+impl Scan {
+    /// The place after which the page begins.
+    fn start(&self, table: &Table) -> Result<Option<Place>> {
+        self.exclusive_start_key.as_ref().map(|key| table.place(key)).transpose()
+    }
 }
 
 /// Reads the expressions of a request: what it wants, and its condition on the key.
@@ -165,17 +173,29 @@ fn read(request: Scan) -> Result<(Scan, Wanted, Option<Condition>)> {
         |text: &Option<String>| text.as_deref().map(|text| condition(text, &mut scope)).transpose();
     let (key, filter) =
         (parse(&request.key_condition_expression)?, parse(&request.filter_expression)?);
-    let paths = request.projection_expression.as_deref().map(|text| projection(text, &mut scope));
-    let whole = |attribute: &String| Path { attribute: attribute.clone(), steps: Vec::new() };
-    let old_paths = request.attributes_to_get.as_ref().map(|all| all.iter().map(whole).collect());
-    let paths = paths.transpose()?.or(old_paths);
+    let (text, names) = (&request.projection_expression, &request.attributes_to_get);
+    let paths = wanted_paths(text.as_deref(), names.as_deref(), &mut scope)?;
+    if request.scan_filter.len() > MOST_FILTERS {
+        return Err(ApiError::invalid(format!("ScanFilter has at most {MOST_FILTERS} conditions")));
+    }
     scope.finish()?;
-    let old = request.scan_filter.iter().map(|(name, filter)| filter.condition(whole(name)));
+    let old = request.scan_filter.iter().map(|(name, filter)| filter.condition(Path::of(name)));
     let filter = old
         .chain(filter.map(Ok))
         .reduce(|left, right| Ok(Condition::And(Box::new(left?), Box::new(right?))));
-    let wanted =
-        Wanted { filter: filter.transpose()?, paths, counts_only: request.select == "COUNT" };
+    let counts_only = match (request.select.as_deref(), &paths) {
+        (Some("COUNT"), None) => true,
+        (None, _) | (Some("ALL_ATTRIBUTES"), None) | (Some("SPECIFIC_ATTRIBUTES"), Some(_)) => {
+            false
+        }
+        (Some(_), _) => {
+            let allowed = "SPECIFIC_ATTRIBUTES with a projection, ALL_ATTRIBUTES or COUNT without";
+            return Err(ApiError::invalid(format!("Select: allowed is {allowed}")));
+        }
+    };
+    let limit = usize::try_from(request.limit.unwrap_or(i64::MAX)).ok().filter(|limit| *limit > 0);
+    let limit = limit.ok_or(ApiError::invalid("Limit must be greater than or equal to 1"))?;
+    let wanted = Wanted { filter: filter.transpose()?, paths, counts_only, limit };
     Ok((request, wanted, key))
 }
 
@@ -202,10 +222,12 @@ impl OldFilter {
 }
 
 impl Page {
-    fn add(&mut self, item: Option<Attributes>, wanted: &Wanted) -> Result<()> {
-        let Some(item) = item else { return Ok(()) };
+    fn add(&mut self, item: Attributes, table: &Table, wanted: &Wanted) -> Result<()> {
         self.scanned += 1;
-        self.bytes += serde_json::to_string(&item).map_or(0, |text| text.len());
+        self.bytes += bytes_of(&item);
+        if self.scanned >= wanted.limit || self.bytes >= MOST_BYTES {
+            self.last = Some(table.key_of(&item));
+        }
         if !wanted.filter.as_ref().map_or(Ok(true), |filter| filter.holds(&item))? {
             return Ok(());
         }
@@ -219,13 +241,13 @@ impl Page {
         Ok(())
     }
 
-    fn answer(self, wanted: &Wanted, last: Option<Json>) -> Json {
+    fn answer(self, wanted: &Wanted) -> Json {
         let mut answer = json!({ "Count": self.count, "ScannedCount": self.scanned });
         if !wanted.counts_only {
             answer["Items"] = json!(self.items);
         }
-        if let Some(last) = last {
-            answer["LastEvaluatedKey"] = last;
+        if let Some(last) = self.last {
+            answer["LastEvaluatedKey"] = json!(last);
         }
         answer
     }

@@ -11,6 +11,7 @@ pub mod cluster;
 pub mod dev;
 pub mod fault;
 pub mod history;
+mod http;
 mod options;
 pub mod progress;
 pub mod proxy;

@@ -105,6 +105,12 @@ impl BucketName {
 }
 
 impl Bucket {
+    /// Whether it was deleted. It stays in the layout, so that reap rounds find its owners and no
+    /// new bucket of its name shows a copy that was left.
+    pub fn is_deleted(&self) -> bool {
+        self.restore == Some(RestoreId::NEVER)
+    }
+
     /// The most owners a key can have.
     pub const MAX_N: u8 = 16;
     /// How many live entries a cart may have when a client adds to it.
@@ -166,6 +172,10 @@ impl Bucket {
 }
 
 impl RestoreId {
+    /// The mark of a deleted bucket: it is closed for a restore that never comes, and cannot be
+    /// opened again.
+    pub const NEVER: Self = Self(NonZeroU32::MAX);
+
     /// The id with this number; `None` for zero.
     pub fn new(number: u32) -> Option<Self> {
         NonZeroU32::new(number).map(Self)

@@ -250,7 +250,12 @@ impl Directory {
             hash: layout.hash().0,
             partitions: partitions.count(),
             members: members.collect(),
-            buckets: layout.buckets().iter().map(BucketEntry::new).collect(),
+            buckets: layout
+                .buckets()
+                .iter()
+                .filter(|of| !of.is_deleted())
+                .map(BucketEntry::new)
+                .collect(),
             width: (owners.len() / partitions.count() as usize) as u8,
             owners,
         }

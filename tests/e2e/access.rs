@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// Makes an access key with these arguments. Returns its id and secret, as curl takes them.
-fn key(node: &str, arguments: &[&str]) -> (String, String) {
+pub(crate) fn key(node: &str, arguments: &[&str]) -> (String, String) {
     let (code, said) =
         cartwheel(&[&["key", "create", "--json", "--node", node][..], arguments].concat());
     assert_eq!(code, 0, "{said}");

@@ -1,25 +1,22 @@
 //! DynamoDB's API at every node's HTTP port, spoken as its clients speak it.
 
 use std::{
-    fs,
     io::{Read as _, Write as _},
     net::{SocketAddr, TcpStream},
 };
 
+use cartwheel_harness::fault::NodeNumber;
 use serde_json::{Value, json};
 
 use crate::cluster::TestCluster;
 
 /// The HTTP address of a node, as its log has it.
 pub(crate) fn http(cluster: &TestCluster, node: usize) -> SocketAddr {
-    let log = cluster.log(node);
-    let text = fs::read_to_string(&log).expect("the node has a log");
-    let address = text.split("http=").nth(1).and_then(|rest| rest.split_whitespace().next());
-    address.and_then(|address| address.parse().ok()).unwrap_or_else(|| panic!("no port in {text}"))
+cluster.nodes.http_address(NodeNumber(node)).expect("the node has an HTTP port")
 }
 
 /// Sends a request. `id` is what its retries have in common. Returns the status and the answer.
-fn send(to: SocketAddr, operation: &str, id: u128, request: &Value) -> (u16, Value) {
+pub(crate) fn send(to: SocketAddr, operation: &str, id: u128, request: &Value) -> (u16, Value) {
     let (body, id) = (request.to_string(), uuid::Uuid::from_u128(id));
     exchange(
         to,
@@ -44,11 +41,14 @@ pub(crate) fn exchange(to: SocketAddr, request: &str) -> (u16, Value) {
 }
 
 /// Sends a request that must succeed.
-fn ask(to: SocketAddr, operation: &str, request: &Value) -> Value {
+pub(crate) fn ask(to: SocketAddr, operation: &str, request: &Value) -> Value {
     let (status, answer) = send(to, operation, rand_id(), request);
     assert_eq!(status, 200, "{operation}: {answer}");
     answer
 }
+
+/// A time of expiry.
+pub(crate) fn seconds_ago(seconds: u64) -> u64 { std::time::UNIX_EPOCH.elapsed().expect("it is after 1970").as_secs() - seconds }
 
 fn rand_id() -> u128 {
     uuid::Uuid::new_v4().as_u128()
@@ -63,7 +63,7 @@ fn get(to: SocketAddr, id: &str) -> Value {
     ask(to, "GetItem", &request)["Item"].clone()
 }
 
-fn create(to: SocketAddr) -> Value {
+pub(crate) fn create(to: SocketAddr) -> Value {
     ask(
         to,
         "CreateTable",
@@ -135,8 +135,7 @@ async fn what_cannot_be_honoured_is_refused_by_name() {
         (
             "PutItem",
             with("Item", json!({ "id": { "N": "x" } })),
-            "SerializationException",
-            "numeric",
+"ValidationException","numeric",
         ),
         (
             "PutItem",
@@ -145,6 +144,7 @@ async fn what_cannot_be_honoured_is_refused_by_name() {
             "ALL_OLD or NONE",
         ),
         ("GetItem", no_such_table, "ResourceNotFoundException", "Other"),
+("Scan", with("IndexName", json!("ByPrice")), "ValidationException", "no indexes"),
         ("ExecuteStatement", json!({}), "ValidationException", "PartiQL"),
         ("TransactWriteItems", json!({}), "ValidationException", "transactions"),
         ("FlyToTheMoon", json!({}), "UnknownOperationException", "FlyToTheMoon"),
@@ -165,7 +165,7 @@ async fn a_table_is_scanned_in_pages_and_shows_nothing_that_has_expired() {
     let expires = json!({ "TableName": "Products", "TimeToLiveSpecification": expires });
     ask(first, "UpdateTimeToLive", &expires);
     let puts = (0..25).map(|n: u64| {
-        let until = if n < 5 { 1_000 } else { 9_999_999_999_u64 };
+        let until = if n < 5 { seconds_ago(10) } else { 9_999_999_999_u64 };
         let item = json!({ "id": { "S": format!("p{n}") }, "n": { "N": n.to_string() },
             "until": { "N": until.to_string() } });
         json!({ "PutRequest": { "Item": item } })

@@ -12,6 +12,8 @@ mod dev;
 mod durability;
 mod dynamodb;
 mod founding;
+mod fuzz;
+mod sort_keys;
 mod large_objects;
 mod layouts;
 mod members;

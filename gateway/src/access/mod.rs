@@ -133,8 +133,10 @@ impl Gateway {
         let caller = Caller { right: key.right, prefix: key.prefix.as_str().into() };
         let Some(signature) = signature else {
             let is_right = password.is_some_and(|(_, shown)| is_same(&shown, secret));
-            let room = self.room(request.headers()).await?;
-            return if is_right { Ok((caller, room, request)) } else { Err(unknown()) };
+            if !is_right {
+                return Err(unknown());
+            }
+            return Ok((caller, self.room(request.headers()).await?, request));
         };
         let room = self.room(request.headers()).await?;
         let (parts, body) = request.into_parts();

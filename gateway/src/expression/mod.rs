@@ -2,6 +2,7 @@
 
 mod condition;
 mod conditions;
+mod key;
 mod operand;
 mod parser;
 mod path;
@@ -13,12 +14,15 @@ pub(crate) use self::{
     condition::{Comparison, Condition},
     operand::{Operand, wrong_type},
     parser::{condition, projection, update},
-    path::Path,
+    path::{Path, project},
 };
 use crate::{
     error::{ApiError, Result},
     value::Value,
 };
+
+/// Limit of all that the placeholders of a request stand for, in bytes, as in DynamoDB.
+const MOST_SUBSTITUTED: usize = 2 << 20;
 
 /// One change of an update.
 #[derive(Clone, Debug, PartialEq)]
@@ -51,23 +55,35 @@ pub(crate) struct Scope {
     names: BTreeMap<String, String>,
     values: BTreeMap<String, Value>,
     used: BTreeSet<String>,
+    /// The size of all that placeholders were replaced by.
+    bytes: usize,
 }
 
 impl Scope {
     pub(crate) fn new(names: BTreeMap<String, String>, values: BTreeMap<String, Value>) -> Self {
-        Self { names, values, used: BTreeSet::new() }
+        Self { names, values, used: BTreeSet::new(), bytes: 0 }
     }
 
     fn name(&mut self, placeholder: &str) -> Result<String> {
         let name = self.names.get(placeholder).cloned();
         self.used.insert(placeholder.to_owned());
+        self.count(name.as_ref().map_or(0, String::len))?;
         name.ok_or_else(|| undefined("name", placeholder))
     }
 
     fn value(&mut self, placeholder: &str) -> Result<Value> {
         let value = self.values.get(placeholder).cloned();
         self.used.insert(placeholder.to_owned());
+        self.count(value.as_ref().map_or(0, Value::bytes))?;
         value.ok_or_else(|| undefined("value", placeholder))
+    }
+
+    fn count(&mut self, bytes: usize) -> Result<()> {
+        self.bytes += bytes;
+        if self.bytes <= MOST_SUBSTITUTED {
+            return Ok(());
+        }
+        Err(ApiError::invalid(format!("Names and values take more than {MOST_SUBSTITUTED} bytes")))
     }
 
     /// Checks that every name and value was used: one that was not is mostly a mistake.

@@ -3,7 +3,7 @@
 use super::Path;
 use crate::{
     error::{ApiError, Result},
-    value::{Attributes, Value},
+    value::{Attributes, Value, check_size},
 };
 
 /// A value that is computed from the item before the update.
@@ -28,10 +28,11 @@ pub(crate) enum Operand {
 impl Operand {
     /// The same where it is no error that a path leads nowhere.
     pub(crate) fn find(&self, item: &Attributes) -> Result<Option<Value>> {
-        if let Self::Path(path) | Self::Size(path) = self
-            && path.get(item).is_none()
-        {
-            return Ok(None);
+        if let Self::Path(path) = self {
+            return Ok(path.get(item).cloned());
+        }
+        if let Self::Size(path) = self {
+            return Ok(path.get(item).and_then(Value::size).map(Value::N));
         }
         self.evaluate(item).map(Some)
     }
@@ -55,7 +56,10 @@ impl Operand {
             },
             Self::ListAppend(first, second) => {
                 match (first.evaluate(item)?, second.evaluate(item)?) {
-                    (Value::L(first), Value::L(second)) => Ok(Value::L([first, second].concat())),
+                    (Value::L(first), Value::L(second)) => {
+                        let both = Value::L([first, second].concat());
+                        check_size(both.bytes()).map(|()| both)
+                    }
                     (Value::L(_), other) | (other, _) => Err(wrong_type(&other)),
                 }
             }

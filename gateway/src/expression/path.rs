@@ -1,5 +1,7 @@
 //! Document paths: `cart.lines[2].sku`.
 
+use std::collections::BTreeMap;
+
 use crate::{
     error::{ApiError, Result},
     value::{Attributes, Value},
@@ -9,7 +11,7 @@ use crate::{
 pub(super) const MOST_STEPS: usize = 32;
 
 /// A path to an attribute, or into one.
-#[derive(Clone, Debug, Eq, PartialEq)]
+#[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) struct Path {
     /// The attribute's name.
     pub(crate) attribute: String,
@@ -18,7 +20,7 @@ pub(crate) struct Path {
 }
 
 /// A step into a value.
-#[derive(Clone, Debug, Eq, PartialEq)]
+#[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) enum Step {
     /// `.name`
     Key(String),
@@ -27,6 +29,11 @@ pub(crate) enum Step {
 }
 
 impl Path {
+    /// The path to a whole attribute.
+    pub(crate) fn of(attribute: &str) -> Self {
+        Self { attribute: attribute.to_owned(), steps: Vec::new() }
+    }
+
     /// What is there.
     pub(crate) fn get<'a>(&self, attributes: &'a Attributes) -> Option<&'a Value> {
         let first = attributes.get(&self.attribute)?;
@@ -79,33 +86,43 @@ impl Path {
         Ok(())
     }
 
-    /// Shows a value at this path in an item that shows nothing else: maps have only what is asked
-    /// for, and lists are as short as that.
-    pub(crate) fn show(&self, shown: &mut Attributes, value: &Value) {
-        let Some((first, rest)) = self.steps.split_first() else {
-            shown.insert(self.attribute.clone(), value.clone());
-            return;
-        };
-        let empty = || match first {
-            Step::Key(_) => Value::M(Attributes::new()),
-            Step::Index(_) => Value::L(Vec::new()),
-        };
-        match (shown.entry(self.attribute.clone()).or_insert_with(empty), first) {
-            (Value::M(map), Step::Key(key)) => {
-                Self { attribute: key.clone(), steps: rest.to_vec() }.show(map, value);
-            }
-            (Value::L(list), Step::Index(_)) => {
-                let mut element = Attributes::new();
-                Self { attribute: String::new(), steps: rest.to_vec() }.show(&mut element, value);
-                list.extend(element.into_values());
-            }
-            _ => {}
-        }
-    }
-
     /// Whether one lies within the other: an update cannot change both.
     pub(crate) fn overlaps(&self, other: &Self) -> bool {
         let common = self.steps.len().min(other.steps.len());
         self.attribute == other.attribute && self.steps[..common] == other.steps[..common]
     }
+}
+
+/// The values at these paths, and the maps and lists around them. Lists keep their order.
+pub(crate) fn project(item: &Attributes, paths: &[Path]) -> Attributes {
+    let mut ways: BTreeMap<&String, Vec<&[Step]>> = BTreeMap::new();
+    paths.iter().for_each(|path| ways.entry(&path.attribute).or_default().push(&path.steps));
+    let shown = ways.iter();
+    shown
+        .filter_map(|(name, ways)| Some(((*name).clone(), part(item.get(*name)?, ways)?)))
+        .collect()
+}
+
+/// The part of a value to which these ways lead.
+fn part(value: &Value, ways: &[&[Step]]) -> Option<Value> {
+    let mut further: BTreeMap<&Step, Vec<&[Step]>> = BTreeMap::new();
+    for way in ways {
+        let Some((first, rest)) = way.split_first() else { return Some(value.clone()) };
+        further.entry(first).or_default().push(rest);
+    }
+    let (mut members, mut elements) = (Attributes::new(), Vec::new());
+    for (step, ways) in further {
+        let part = |inner| part(inner, &ways);
+        match (value, step) {
+            (Value::M(map), Step::Key(key)) => {
+                members.extend(map.get(key).and_then(part).map(|part| (key.clone(), part)));
+            }
+            (Value::L(list), Step::Index(index)) => {
+                elements.extend(list.get(*index).and_then(part))
+            }
+            _ => {}
+        }
+    }
+    let map = (!members.is_empty()).then_some(Value::M(members));
+    map.or((!elements.is_empty()).then_some(Value::L(elements)))
 }

@@ -111,3 +111,11 @@ fn conditions_hold_or_do_not() {
     assert!(condition(&"(".repeat(100_000), &mut scope()).is_err());
     assert!(condition(&"NOT ".repeat(100_000), &mut scope()).is_err());
 }
+
+/// A chain of a hundred thousand overflowed the stack, which ended the node.
+#[test]
+fn a_long_chain_of_conditions_is_refused() {
+    let chain = |links: usize| condition(&vec!["a=b"; links].join(" OR "), &mut scope());
+    assert_eq!(chain(580).and_then(|chain| chain.holds(&item())), Ok(false));
+    assert!(chain(100_000).is_err_and(|error| error.message.contains("4096")));
+}

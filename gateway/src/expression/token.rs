@@ -4,6 +4,9 @@ use std::fmt;
 
 use crate::error::{ApiError, Result};
 
+/// The longest expression, in bytes, as in DynamoDB. It bounds the depth of a chain of `AND`s too.
+const LONGEST: usize = 4_096;
+
 /// A token.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) enum Token {
@@ -21,6 +24,10 @@ pub(super) enum Token {
 
 /// Splits an expression into tokens.
 pub(super) fn tokens(expression: &str) -> Result<Vec<Token>> {
+    if expression.len() > LONGEST || expression.trim().is_empty() {
+        let why = format!("it has {} bytes; 1 to {LONGEST} are allowed", expression.trim().len());
+        return Err(ApiError::invalid(format!("Invalid expression: {why}")));
+    }
     let (mut tokens, mut rest) = (Vec::new(), expression.trim_start());
     while let Some(first) = rest.chars().next() {
         let begins = usize::from(matches!(first, '#' | ':'));

@@ -3,9 +3,12 @@
 use clap::{Args, ValueEnum};
 
 use crate::{
-    bench::{Spread, gap},
+    bench::{Spread, gap, saved},
     workload::LWW_BUCKET,
 };
+
+/// The flags that a comparison cannot have.
+const NOT_COMPARED: [&str; 6] = ["against", "gap", "join", "restart", "repair", "hints"];
 
 /// Arguments of `cartwheel bench`.
 #[derive(Args, Clone, Debug)]
@@ -13,6 +16,9 @@ use crate::{
   cartwheel bench                                   (puts with 64 clients and with one, gets)
   cartwheel bench --operation get --clients 64 --spread zipf
   cartwheel bench --operation put --rate 2000       (open loop: latency from when each was due)
+  cartwheel bench --against-peers --gateway         (by turns with etcd, Redis and DynamoDB's API)
+  cartwheel bench --save main                       (and after a change of the code:)
+  cartwheel bench --baseline main --fail-on-regression 10%
   cartwheel bench --gap                             (the longest time without writes as nodes die)
   cartwheel bench --join --time 60                  (latencies while a node joins)
   cartwheel bench --restart get --keys 1000000      (until a killed node serves and has its trees)
@@ -23,6 +29,22 @@ pub struct BenchArgs {
     /// A node of a running cluster, host:port [default: a cluster of its own]
     #[arg(long, value_name = "ADDRESS")]
     pub against: Option<String>,
+    /// Take turns with etcd and Redis, as far as they are on the PATH, and print ratios
+    #[arg(long, conflicts_with_all = NOT_COMPARED)]
+    pub against_peers: bool,
+    /// Take turns with PutItem and GetItem of DynamoDB's API, on the same nodes
+    #[arg(long, conflicts_with_all = NOT_COMPARED)]
+    pub gateway: bool,
+    /// Keep the report, this program and the nodes' options in store/bench/NAME
+    #[arg(long, value_name = "NAME", value_parser = crate::options::parse_name)]
+    pub save: Option<String>,
+    /// Take turns with the program that --save has kept under this name
+    #[arg(long, value_name = "NAME", value_parser = saved::parse_saved,
+        conflicts_with_all = NOT_COMPARED)]
+    pub baseline: Option<String>,
+    /// Exit with 1 if an operation is so much slower than the baseline in two rounds of three: 10%
+    #[arg(long, value_name = "PERCENT", requires = "baseline", value_parser = parse_percent)]
+    pub fail_on_regression: Option<u8>,
     /// The number of nodes of a cluster of its own
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=32))]
     pub nodes: u16,
@@ -105,6 +127,22 @@ pub struct BenchArgs {
     /// Any option of `serve`, as NAME=VALUE; may be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = crate::options::parse)]
     pub node_option: Vec<(String, String)>,
+}
+
+impl BenchArgs {
+    /// The operations to measure, each with its number of clients.
+    pub(super) fn plan(&self) -> Vec<(Operation, u64)> {
+        let all = self.clients;
+        match self.operation {
+            Some(operation) => vec![(operation, all)],
+            None => vec![(Operation::Put, all), (Operation::Put, 1), (Operation::Get, all)],
+        }
+    }
+}
+
+fn parse_percent(text: &str) -> Result<u8, String> {
+    let percent = text.strip_suffix('%').unwrap_or(text).parse().ok();
+    percent.filter(|percent| *percent < 100).ok_or_else(|| "allowed is 0% to 99%".to_owned())
 }
 
 /// An operation that is measured.

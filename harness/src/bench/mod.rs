@@ -6,14 +6,18 @@
 //! own in it.
 
 mod args;
+mod compare;
 mod gap;
 mod impact;
 mod keys;
 mod load;
 mod messages;
+mod peers;
 mod raw_log;
 mod report;
 mod requests;
+mod saved;
+mod standing;
 
 use std::{
     cell::{Cell, RefCell},
@@ -30,6 +34,7 @@ pub use keys::{Keys, Spread};
 pub use load::{Load, Measured};
 pub use raw_log::{Append, Baseline};
 pub use report::{Report, Row};
+pub use standing::Standing;
 
 use crate::{
     bench::{
@@ -37,6 +42,7 @@ use crate::{
         report::ServerWork,
         requests::{Draws, Requests},
     },
+    campaign::Stop,
     cluster::process::{ClusterSpec, ProcessCluster, SharedClient},
     progress::say,
     runtime,
@@ -52,7 +58,11 @@ pub fn run(args: &BenchArgs, program: &Path, baseline: Baseline<'_>) -> anyhow::
     std::fs::create_dir_all(&folder).with_context(|| folder.display().to_string())?;
     let measured = measure(args, program, baseline, &folder);
     std::fs::remove_dir_all(&folder).with_context(|| folder.display().to_string())?;
-    measured
+    let report = measured?;
+    if let Some(name) = &args.save {
+        saved::write(name, args, program, &report)?;
+    }
+    Ok(report)
 }
 
 fn measure(
@@ -62,6 +72,13 @@ fn measure(
     folder: &Path,
 ) -> anyhow::Result<Report> {
     let runtime = runtime::new()?;
+    if args.against_peers || args.gateway || args.baseline.is_some() {
+        let stop = Stop::default();
+        // Peers do not end with their parent: they must be dropped.
+        runtime.spawn(runtime::request_on_interrupt(stop.clone()));
+        let standings = runtime.block_on(stop.unless(compare::measure(args, program, folder)));
+        return Ok(Report { standings: standings.context("interrupted")??, ..Report::new(args) });
+    }
     let subject = runtime.block_on(Subject::start(args, program, folder))?;
     if let Some(own) = &subject.own {
         let report = runtime.block_on(measure_disturbed(args, own, &subject.client)).transpose();
@@ -71,12 +88,7 @@ fn measure(
         }
     }
     let mut rows = Vec::new();
-    let all = args.clients;
-    let plan = match args.operation {
-        Some(operation) => vec![(operation, all)],
-        None => vec![(Operation::Put, all), (Operation::Put, 1), (Operation::Get, all)],
-    };
-    for (operation, clients) in plan {
+    for (operation, clients) in args.plan() {
         if !args.json {
             say(&format!("{} with {clients} clients, {} s …", operation.name(), args.time));
         }
@@ -137,6 +149,13 @@ impl Subject {
         Ok(Self { own, client })
     }
 
+    async fn pids(&self) -> Vec<u32> {
+        match &self.own {
+            Some(own) => own.pids().await,
+            None => Vec::new(),
+        }
+    }
+
     async fn stop(&self) {
         if let Some(own) = &self.own {
             own.stop().await;
@@ -150,10 +169,7 @@ impl Subject {
         if matches!(operation, Operation::Get) {
             requests.fill(draws.keys.count()).await?;
         }
-        let pids = match &self.own {
-            Some(own) => own.pids().await,
-            None => Vec::new(),
-        };
+        let pids = self.pids().await;
         let time = Duration::from_secs(args.time);
         let load = Load::new(args, time.min(Duration::from_secs(2)), time);
         let messages = Messages::of(&self.client).await;

@@ -8,6 +8,7 @@ use crate::bench::{
     BenchArgs, Measured, Operation, Spread,
     gap::{self, Gap},
     impact::ImpactReport,
+    standing::{self, Standing},
 };
 
 /// All measurements of one run, and the arguments that matter for them.
@@ -26,6 +27,8 @@ pub struct Report {
     pub processors: usize,
     /// Plain measurements.
     pub rows: Vec<Row>,
+    /// The sides of a comparison, if one was made.
+    pub standings: Vec<Standing>,
     /// The write gap with each fault, if that was measured.
     pub gaps: Vec<Gap>,
     /// The impact of a disturbance under its name, if that was measured.
@@ -82,6 +85,7 @@ impl Report {
             value_bytes: args.value_bytes,
             processors: std::thread::available_parallelism().map_or(1, usize::from),
             rows: Vec::new(),
+            standings: Vec::new(),
             gaps: Vec::new(),
             impacts: BTreeMap::new(),
         }
@@ -91,6 +95,7 @@ impl Report {
     pub fn table(&self) -> String {
         let impacts: String = self.impacts.values().map(ImpactReport::table).collect();
         let mut table = match (&impacts[..], &self.gaps[..]) {
+            _ if !self.standings.is_empty() => standing::table(&self.standings),
             ("", []) => self.table_of_rows(),
             ("", gaps) => gap::table(gaps),
             (_, _) => impacts,

@@ -74,15 +74,8 @@ impl Requests<'_> {
         context: Option<Vec<u8>>,
         number: u64,
     ) -> Result<(), String> {
-        let value = self.value(number);
+        let value = value(self.args, number);
         self.call(key, Action::Put { context, value }).await.map(|_| ())
-    }
-
-    /// The value that a number makes.
-    pub(super) fn value(&self, number: u64) -> Vec<u8> {
-        let mut value = number.to_le_bytes().to_vec();
-        value.resize(self.args.value_bytes as usize, 0x5a);
-        value
     }
 
     async fn call(&self, key: String, action: Action) -> Result<Answer, String> {
@@ -117,4 +110,11 @@ impl Requests<'_> {
             None => Ok(()),
         }
     }
+}
+
+/// The value that a number makes.
+pub(super) fn value(args: &BenchArgs, number: u64) -> Vec<u8> {
+    let mut value = number.to_le_bytes().to_vec();
+    value.resize(args.value_bytes as usize, 0x5a);
+    value
 }

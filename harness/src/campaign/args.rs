@@ -12,6 +12,7 @@ use crate::{
     },
     cluster::process::RESERVE_MIB,
     fault::{NEMESES, Need, Nemesis},
+    options::parse_name,
     schedule::{Pace, Schedule},
     simulate::SeedRange,
     workload::{Mix, Workload},
@@ -27,6 +28,7 @@ use crate::{
   cartwheel campaign --nodes 6 --zones 3 --nemesis kill,zone,zone-destroy
   cartwheel campaign --nodes 5 --nemesis kill,partition,disk-full      (as root)
   cartwheel campaign --workload lww-cart --nemesis none      (the control that must fail)
+  cartwheel campaign --client dynamodb
   cartwheel campaign --seeds 1..20 --time-limit 30
   cartwheel campaign --schedule store/latest/schedule.json
   cartwheel campaign --w 1 --carts 2 --node-option handoff-every-ms=20
@@ -36,6 +38,9 @@ pub struct CampaignArgs {
     /// The ground on which it takes place: processes, or simulator, where time is virtual
     #[arg(long, value_enum, default_value_t = Ground::Processes, value_name = "GROUND")]
     pub on: Ground,
+    /// The clients' API: rust, or dynamodb, where the first answer to each addition is lost
+    #[arg(long, value_enum, default_value_t = Api::Rust, value_name = "API")]
+    pub client: Api,
     /// The number of nodes at the beginning
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=32))]
     pub nodes: u16,
@@ -140,6 +145,15 @@ pub enum Ground {
     Simulator,
 }
 
+/// The API that a campaign's clients use.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, clap::ValueEnum)]
+pub enum Api {
+    /// The client library.
+    Rust,
+    /// DynamoDB's API at the nodes' HTTP ports, which has no strict writes.
+    Dynamodb,
+}
+
 /// The nemeses that `--nemesis` names, in the order of the table.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Nemeses(pub Vec<&'static Nemesis>);
@@ -180,6 +194,7 @@ impl CampaignArgs {
     pub fn plan(&self, seed: u64) -> Result<CampaignPlan, BadArguments> {
         let time_limit = Duration::from_secs(self.time_limit);
         self.check_quorum()?;
+        let workload = self.workload_of_client()?;
         self.check_nemesis()?;
         let schedule = self.schedule(seed)?;
         self.check_engine(&schedule)?;
@@ -189,14 +204,14 @@ impl CampaignArgs {
         };
         Ok(CampaignPlan {
             seed,
-            workload: self.workload,
+            workload,
             concurrency: self.concurrency,
             rate: self.rate as f64,
             time_limit,
             mix: Mix {
                 adds: self.add_fraction,
                 removes: self.remove_fraction,
-                strict: self.strict_fraction,
+                strict: if self.client == Api::Rust { self.strict_fraction } else { 0.0 },
                 ..Mix::default()
             },
             stubborn: self.stubborn,
@@ -212,6 +227,18 @@ impl CampaignArgs {
             fewest_additions: FEWEST_ADDITIONS,
             schedule,
         })
+    }
+
+    fn workload_of_client(&self) -> Result<Workload, BadArguments> {
+        match (self.client, self.on, self.workload, self.r.or(self.w)) {
+            (Api::Rust, ..) => Ok(self.workload),
+            (Api::Dynamodb, Ground::Processes, Workload::Cart, None) => Ok(Workload::DynamodbCart),
+            (Api::Dynamodb, ..) => Err(BadArguments::Field {
+                field: "--client",
+                value: "dynamodb".to_owned(),
+                allowed: "rust, where --on, --workload, --r or --w is given".to_owned(),
+            }),
+        }
     }
 
     /// Checks that writes have a quorum while nothing is broken. Fewer than three nodes are fewer
@@ -267,7 +294,7 @@ impl CampaignArgs {
         Err(BadArguments::Field {
             field: "--node-option",
             value: format!("{}={}", IN_MEMORY.0, IN_MEMORY.1),
-            allowed: format!("sled, or a nemesis of {keep}: {why}"),
+            allowed: format!("one with a disk, or a nemesis of {keep}: {why}"),
         })
     }
 
@@ -339,6 +366,9 @@ impl CampaignArgs {
         if self.on == Ground::Simulator {
             flag("on", "simulator".to_owned());
         }
+        if self.client == Api::Dynamodb {
+            flag("client", "dynamodb".to_owned());
+        }
         flag("nodes", self.nodes.to_string());
         if self.zones > 1 {
             flag("zones", self.zones.to_string());
@@ -409,19 +439,6 @@ fn parse_fraction(text: &str) -> Result<f64, String> {
         Ok(number)
     } else {
         Err("allowed is a number from 0 to 1".to_owned())
-    }
-}
-
-fn parse_name(text: &str) -> Result<String, String> {
-    let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
-    let valid = (1..=64).contains(&text.len())
-        && text.bytes().all(allowed)
-        && !text.starts_with('.')
-        && text != "latest";
-    if valid {
-        Ok(text.to_owned())
-    } else {
-        Err("allowed are 1 to 64 of a-z, A-Z, 0-9, -, _ and ., but not latest".to_owned())
     }
 }
 

@@ -23,7 +23,7 @@ use crate::{
     cluster::{Action, Cluster, OwnCopy},
     fault::NodeNumber,
     history::{Invocation, Kept},
-    workload::{Manner, Shown},
+    workload::{Manner, Shown, Workload},
 };
 
 /// The time between two checks of what is not quiet yet.
@@ -144,7 +144,8 @@ impl<C: Cluster> Campaign<'_, C> {
     /// copies are moved and mended then.
     async fn count_thin(&self) -> Option<u64> {
         let mut faults = self.plan.schedule.faults.iter().map(|planned| &planned.fault);
-        if faults.any(|fault| fault.cost().moves_copies()) {
+        let is_opaque = self.plan.workload == Workload::DynamodbCart;
+        if is_opaque || faults.any(|fault| fault.cost().moves_copies()) {
             return None;
         }
         let checks = self.recorder.carts().into_iter().map(|cart| async move {

@@ -47,11 +47,12 @@ pub use store::Folder;
 use crate::{
     cluster::{
         Cluster,
-        process::{ClusterSpec, ProcessCluster, make_private},
+        process::{ClusterSpec, ProcessCluster, gateway_option, make_private},
     },
     history::Recorder,
     progress::{Progress, say},
     report, runtime,
+    workload::{CART_TABLE, Workload},
 };
 
 /// Exit code: the arguments cannot be used.
@@ -127,9 +128,12 @@ async fn run_on_processes(
     let interrupts = tokio::spawn(runtime::request_on_interrupt(stop.clone()));
     let folder = Folder::create(&args.store, args.name())?;
     folder.write_json("schedule.json", &plan.schedule)?;
+    let has_gateways = plan.workload == Workload::DynamodbCart;
+    let mut options = args.options_on_disks(plan.needs_own_disks());
+    options.extend(has_gateways.then(gateway_option));
     let spec = ClusterSpec {
         zones: args.zones.into(),
-        options: args.options_on_disks(plan.needs_own_disks()),
+        options,
         has_proxies: true,
         has_diaries: true,
         own_disks: plan.needs_own_disks(),
@@ -153,6 +157,9 @@ async fn run_on_processes(
         }
         Some(cluster) => {
             let cluster = cluster?;
+            if has_gateways {
+                cluster.create_table(CART_TABLE, &["cart", "id"]).await?;
+            }
             epoch = unix_time().saturating_sub(cluster.now());
             let driven = drive(&cluster, plan, &recorder, &stop, epoch).await;
             cluster.stop().await;
@@ -251,7 +258,10 @@ fn check_history(
     };
     let bands = driven.bands.clone();
     let mut results = Results::new(plan, driven, found);
-    if diaries.is_some() && results.check.valid == Verdict::Invalid {
+    if diaries.is_some()
+        && args.client == args::Api::Rust
+        && results.check.valid == Verdict::Invalid
+    {
         say("trying the same flags on simulated clusters");
         results.simulated = Some(simulated::also_fails(args, plan.seed));
     }

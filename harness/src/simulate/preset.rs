@@ -124,7 +124,7 @@ impl Preset {
             Workload::PaperCart | Workload::LwwCart => {
                 vec![format!("get at n{at}{how}"), format!("put at n{at}{how}")]
             }
-            Workload::Cart => {
+            Workload::Cart | Workload::DynamodbCart => {
                 let made = operation.cancel.iter().find_map(|add_id| self.task_of(add_id));
                 let cancel = made.map(|task| format!("cancel {task} at n{at}{how}"));
                 let add = operation.add.as_ref();
@@ -239,7 +239,7 @@ impl Preset {
         let (seed, kind) = (scenario.seed, failure.kind.name());
         line(&format!("why: A simulated cluster failed, seed {seed}: {kind}.{left_out}"));
         match scenario.clients.workload {
-            Workload::Cart => line("kind: cart"),
+            Workload::Cart | Workload::DynamodbCart => line("kind: cart"),
             Workload::LwwCart => line("conflict: last-write-wins"),
             Workload::PaperCart => {}
         }

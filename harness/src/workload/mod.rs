@@ -28,6 +28,9 @@ pub const PAPER_BUCKET: &str = "paper";
 /// The bucket of the `lww-cart` workload: a register where the last write wins.
 pub const LWW_BUCKET: &str = "lww";
 
+/// The table of carts that are written through DynamoDB's API. No bucket can have this name.
+pub const CART_TABLE: &str = "Carts";
+
 /// The buckets of the workloads. With several zones their copies are spread over them.
 pub(crate) fn buckets(n: u8, has_zones: bool) -> Vec<Bucket> {
     let named = |name: &str, kind, conflict| Bucket {
@@ -54,6 +57,9 @@ pub enum Workload {
     /// The same in a bucket where the last write wins. It loses additions, and so is the control
     /// that shows that the checker would notice.
     LwwCart,
+    /// As items of a table with a sort key, through DynamoDB's API (`--client dynamodb`).
+    #[serde(skip_deserializing)]
+    DynamodbCart,
 }
 
 /// The circumstances of a client's requests.
@@ -83,7 +89,7 @@ pub struct Shown {
 }
 
 impl Workload {
-    /// All workloads.
+    /// The workloads that `--workload` names.
     pub const ALL: [Self; 3] = [Self::Cart, Self::PaperCart, Self::LwwCart];
 
     /// The name in flags and results.
@@ -92,6 +98,7 @@ impl Workload {
             Self::Cart => "cart",
             Self::PaperCart => "paper-cart",
             Self::LwwCart => "lww-cart",
+            Self::DynamodbCart => "dynamodb-cart",
         }
     }
 
@@ -101,6 +108,7 @@ impl Workload {
             Self::Cart => CART_BUCKET,
             Self::PaperCart => PAPER_BUCKET,
             Self::LwwCart => LWW_BUCKET,
+            Self::DynamodbCart => CART_TABLE,
         }
     }
 
@@ -119,7 +127,7 @@ impl Workload {
             return Ok(CartValue::Read { cart: cart.clone(), items: Some(shown.items) });
         }
         match self {
-            Self::Cart => {
+            Self::Cart | Self::DynamodbCart => {
                 let action = cart_change(operation);
                 cluster.call(manner.call(self.bucket(), operation.cart(), action)).await?;
             }

@@ -135,6 +135,9 @@ impl fmt::Display for Command {
                 write!(f, "bucket {name} {kind} n={} r={} w={}", bucket.n, bucket.r, bucket.w)
             }
             Self::BucketSet { name, r, w } => write!(f, "bucket {name} r={r} w={w}"),
+            Self::BucketRestore { name, restore: Some(RestoreId::NEVER) } => {
+                write!(f, "bucket {name} deleted")
+            }
             Self::BucketRestore { name, restore: Some(restore) } => {
                 write!(f, "bucket {name} closed for {restore}")
             }

@@ -37,7 +37,7 @@ pub struct Reapable {
 /// The part of an object that a reap round drops.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum Goes {
-    /// The whole object: nothing in it is live.
+    /// The whole object: nothing in it is live, or its bucket is deleted.
     Whole,
     /// The cancelled add_ids at or below the floor, and these actors' entries in `seen`, ascending,
     /// where nothing of theirs is live.

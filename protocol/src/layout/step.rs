@@ -185,7 +185,10 @@ impl Draft {
     }
 
     fn bucket(&mut self, name: &BucketName) -> Result<&mut Bucket, LayoutError> {
-        self.buckets.get_mut(name).ok_or_else(|| LayoutError::NoSuchBucket(name.clone()))
+        self.buckets
+            .get_mut(name)
+            .filter(|bucket| !bucket.is_deleted())
+            .ok_or_else(|| LayoutError::NoSuchBucket(name.clone()))
     }
 
     fn join(&mut self, member: Member) -> Result<(), LayoutError> {

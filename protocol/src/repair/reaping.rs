@@ -338,13 +338,17 @@ impl Run {
             let Some(bucket) = env.bucket(&place) else { continue };
             let is_first = env.view.owners(partition, bucket.n).first() == Some(&env.me);
             // What a restore has written it may write again (I5).
-            if !is_first || bucket.restore.is_some() {
+            if !is_first || (bucket.restore.is_some() && !bucket.is_deleted()) {
                 continue;
             }
             let has_ended = |incarnation| {
                 incarnation != me && !running.values().any(|other| *other == incarnation)
             };
-            let goes = Goes::of(&object, self.bound, |actor| has_ended(actor.incarnation));
+            let goes = if bucket.is_deleted() {
+                Some((Goes::Whole, None))
+            } else {
+                Goes::of(&object, self.bound, |actor| has_ended(actor.incarnation))
+            };
             let Some((goes, newest)) = goes else { continue };
             floor = floor.max(newest);
             let digest = object.digest(&place.key);

@@ -5,8 +5,8 @@
 pub const MAX_KEY: usize = 1_024;
 /// The longest value of a register, in bytes.
 pub const MAX_VALUE: usize = 1 << 20;
-/// The longest name of an article, in bytes.
-pub const MAX_SKU: usize = 1_024;
+/// The longest text of an addition, in bytes: the article's name, and what travels with it.
+pub const MAX_SKU: usize = 8_192;
 /// The largest quantity of one addition.
 pub const MAX_QUANTITY: u32 = 1_000_000;
 /// Siblings that a register may have and still take a put that resolves none of them.

@@ -120,7 +120,7 @@ pub enum Refusal {
     KeyTooLong(usize),
     /// The value has this many bytes; 1 MiB is allowed.
     ValueTooLong(usize),
-    /// The article's name has this many bytes; 1 to 1,024 are allowed.
+    /// The article's name has this many bytes; 1 to 8,192 are allowed.
     SkuLength(usize),
     /// The layout has no such bucket.
     UnknownBucket,

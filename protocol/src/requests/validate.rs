@@ -41,6 +41,7 @@ pub(crate) fn quorum_of(
 /// at what a node holds.
 fn check_open(operation: &Operation, bucket: &Bucket) -> Result<(), Refusal> {
     match operation {
+        _ if bucket.is_deleted() && !operation.is_local() => Err(Refusal::UnknownBucket),
         Operation::Restore { restore, .. } if bucket.restore == Some(*restore) => Ok(()),
         Operation::Restore { .. } => Err(Refusal::OtherRestore),
         Operation::GetLocal | Operation::AcceptLoss => Ok(()),

@@ -123,6 +123,26 @@ fn reap_rounds_pass_a_closed_bucket_over() {
 }
 
 #[test]
+fn a_deleted_bucket_takes_nothing_never_opens_and_is_reaped_with_all_that_is_live() {
+    let first = Arc::new(View::new(Arc::new(layout([1], 1))));
+    let (mut replica, mut disk) = started(&first);
+    ask(&mut replica, &mut disk, put(5, b"live".to_vec()));
+    assert!(!disk.is_empty() && !reaps(&mut replica, &mut disk));
+    let deleted = changed(&first, Some(RestoreId::NEVER));
+    step(&mut replica, &mut disk, Input::View(deleted.clone()));
+    for operation in [Operation::Get, put(6, b"new".to_vec()), restored(RestoreId::NEVER)] {
+        let refused = Response::Refused(Refusal::UnknownBucket);
+        assert_eq!(ask(&mut replica, &mut disk, operation), refused);
+    }
+    let name = BucketName::new("default").expect("a name");
+    let again = Command::BucketCreate(first.bucket(&name).expect("it was there").clone());
+    for command in [again, Command::BucketRestore { name, restore: None }] {
+        assert!(deleted.layout().step(&[command], false).is_err());
+    }
+    assert!(reaps(&mut replica, &mut disk));
+}
+
+#[test]
 fn pages_for_a_backup_have_every_copy_once_and_only_of_the_asked_bucket() {
     let view = view(1..=3, 1);
     let (replica, mut disk) = started(&view);

@@ -123,6 +123,11 @@ impl Members {
             StagedChange::BucketSet { name, r, w } => {
                 bucket(name).is_some_and(|bucket| (bucket.r, bucket.w) == (*r, *w))
             }
+            StagedChange::BucketRestore { name, .. }
+                if change.change == StagedChange::bucket_delete(name) =>
+            {
+                bucket(name).is_none()
+            }
             StagedChange::BucketRestore { name, restore } => {
                 bucket(name).is_some_and(|bucket| bucket.is_closed() == (*restore != 0))
             }

@@ -123,6 +123,12 @@ impl NewChange {
 }
 
 impl StagedChange {
+    /// The change that deletes a bucket for good. Reap rounds drop its records, and its name is
+    /// never used again.
+    pub fn bucket_delete(name: &str) -> Self {
+        Self::BucketRestore { name: name.to_owned(), restore: RestoreId::NEVER.0.get() }
+    }
+
     /// Converts the change to the core's type.
     ///
     /// # Errors

@@ -20,7 +20,7 @@ use crate::{
             Bench, Disturbance, Disturbed, Figure, Figures, WITHIN,
             trees::{self, POLL_EVERY},
         },
-        requests::{FILLERS, TIMEOUT},
+        requests::{value, FILLERS, TIMEOUT},
     },
     cluster::{Action, Answer, Call, Cluster},
     fault::{Kill, NodeNumber},
@@ -160,7 +160,7 @@ async fn holds(bench: &Bench<'_>, node: NodeNumber, key: u64, number: u64) -> bo
         timeout: TIMEOUT,
     };
     match bench.cluster.call(call).await {
-        Ok(Answer::Register { values, .. }) => values.contains(&bench.requests.value(number)),
+        Ok(Answer::Register { values, .. }) => values.contains(&value(bench.requests.args, number)),
         Ok(Answer::Cart { .. } | Answer::Written) | Err(_) => false,
     }
 }

@@ -11,6 +11,7 @@ mod damaged;
 mod disks;
 mod faults;
 mod fresh;
+mod gateways;
 mod impostors;
 mod links;
 mod moves;
@@ -38,16 +39,19 @@ use tokio::sync::Mutex as AsyncMutex;
 
 pub use changes::Changes;
 pub use disks::{Disk, RESERVE_MIB, make_private};
+pub(crate) use gateways::gateway_option;
 pub use node::NodeProcess;
 pub use roster::Roster;
 pub use shared_client::SharedClient;
 pub use slot::{NodeSlot, Role};
+pub(crate) use spec::reserve;
 pub use spec::{ClusterSpec, Origin, Prepared};
 
 use crate::{
     cluster::{Answer, Call, CallError, Cluster, rolling::Rolling},
     fault::{Fault, NodeNumber},
     proxy::{Links, Proxy},
+    workload::{CART_BUCKET, CART_TABLE},
 };
 
 /// Timeout for a node's first answer, and for the first one after its faults have ended.
@@ -70,6 +74,7 @@ pub struct ProcessCluster {
     roster: Arc<Roster>,
     links: Arc<Links>,
     client: SharedClient,
+    gateways: gateways::Gateways,
     /// The addresses of the nodes with which it began.
     addresses: Vec<SocketAddr>,
     /// Faults that have begun and not ended, by their numbers in the schedule.
@@ -125,6 +130,7 @@ impl ProcessCluster {
             links,
             client: SharedClient::with_roster(known, roster),
             addresses,
+            gateways: Mutex::default(),
             active: Mutex::default(),
             changes: Mutex::default(),
             rolling: Mutex::default(),
@@ -291,8 +297,11 @@ impl Cluster for ProcessCluster {
         tokio::time::sleep_until((self.began + at).into())
     }
 
-    fn call(&self, call: Call) -> impl Future<Output = Result<Answer, CallError>> {
-        self.client.call(call)
+    async fn call(&self, call: Call) -> Result<Answer, CallError> {
+        if call.bucket == CART_TABLE {
+            return Box::pin(self.call_gateway(call)).await;
+        }
+        self.client.call(call).await
     }
 
     fn clients_clock_ms(&self) -> i64 {
@@ -348,6 +357,9 @@ impl Cluster for ProcessCluster {
     }
 
     async fn owners(&self, bucket: &str, key: &str) -> anyhow::Result<Vec<NodeNumber>> {
+        if bucket == CART_TABLE {
+            return self.client.owners(CART_BUCKET, &gateways::record_of(key)).await;
+        }
         self.client.owners(bucket, key).await
     }
 

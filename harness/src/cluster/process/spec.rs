@@ -337,7 +337,7 @@ impl ClusterSpec {
 }
 
 /// A free loopback port, kept as long as the socket lives.
-pub(super) fn reserve() -> io::Result<(SocketAddr, TcpSocket)> {
+pub(crate) fn reserve() -> io::Result<(SocketAddr, TcpSocket)> {
     let socket = TcpSocket::new_v4()?;
     socket.set_reuseaddr(true)?;
     socket.bind(SocketAddr::from(([127, 0, 0, 1], 0)))?;

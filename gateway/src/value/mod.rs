@@ -1,10 +1,14 @@
 //! Attribute values, in the JSON that DynamoDB has for them: `{"S": "milk"}`, `{"N": "3"}`.
 
+mod size;
+
 use std::{collections::BTreeMap, fmt, ops::Add, str::FromStr};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bigdecimal::{BigDecimal, Zero};
 use serde::{Deserialize, Serialize};
+
+pub(crate) use self::size::{bytes_of, check_item, check_size};
 
 /// Attributes by name.
 pub(crate) type Attributes = BTreeMap<String, Value>;
@@ -37,6 +41,14 @@ pub(crate) enum Value {
     /// Distinct byte strings.
     #[serde(rename = "BS")]
     Binaries(Set<Binary>),
+}
+
+/// The value of a key's attribute. Texts and bytes are ordered byte by byte.
+#[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(crate) enum Scalar {
+    S(String),
+    N(Number),
+    B(Binary),
 }
 
 /// A decimal number of up to 38 digits.
@@ -81,9 +93,28 @@ impl Value {
             Self::Binaries(_) => "BS",
         }
     }
-}
 
-impl Value {
+    /// The number, if it is one.
+    pub(crate) fn number(&self) -> Option<&Number> {
+        if let Self::N(number) = self { Some(number) } else { None }
+    }
+
+    /// The value as a key, if its type allows that.
+    pub(crate) fn scalar(&self) -> Option<Scalar> {
+        match self {
+            Self::S(text) => Some(Scalar::S(text.clone())),
+            Self::N(number) => Some(Scalar::N(number.clone())),
+            Self::B(bytes) => Some(Scalar::B(bytes.clone())),
+            Self::Bool(_)
+            | Self::Null(_)
+            | Self::M(_)
+            | Self::L(_)
+            | Self::Texts(_)
+            | Self::Numbers(_)
+            | Self::Binaries(_) => None,
+        }
+    }
+
     /// The length of a text or of bytes, and the number of elements of other values that have some.
     pub(crate) fn size(&self) -> Option<Number> {
         let size = match self {
@@ -112,6 +143,17 @@ impl Value {
     }
 }
 
+impl Scalar {
+    /// Its bytes in the key of a record.
+    pub(crate) fn bytes(&self) -> Vec<u8> {
+        match self {
+            Self::S(text) => text.as_bytes().to_vec(),
+            Self::N(number) => number.to_string().into_bytes(),
+            Self::B(bytes) => bytes.0.clone(),
+        }
+    }
+}
+
 impl Number {
     /// Nothing.
     pub(crate) fn zero() -> Self {
@@ -133,10 +175,12 @@ impl Number {
         Self::checked(&self.0 + &other.0)
     }
 
+    /// Validates a number's digits and exponent.
     fn checked(number: BigDecimal) -> Result<Self, String> {
         // Of the digits and the exponent first: to write a number out may take gigabytes.
-        let (digits, exponent) = (number.digits() as i64, -number.as_bigint_and_exponent().1);
-        if !number.is_zero() && !EXPONENTS.contains(&(exponent + digits - 1)) {
+        let (digits, exponent) =
+            (number.digits() as i64, number.fractional_digit_count().saturating_neg());
+        if !number.is_zero() && !EXPONENTS.contains(&exponent.saturating_add(digits - 1)) {
             return Err(
                 "Number overflow. Attempting to store a number with magnitude larger than \
                         supported range"
@@ -230,7 +274,7 @@ impl<T: Ord> TryFrom<Vec<T>> for Set<T> {
         elements.sort_unstable();
         elements.dedup();
         match elements.len() {
-            0 => Err("An set may not be empty"),
+            0 => Err("A set may not be empty"),
             distinct if distinct < count => Err("Input collection contains duplicates"),
             _ => Ok(Self(elements)),
         }

@@ -20,8 +20,8 @@ use crate::{
 
 /// The most additions to one number since it was set. To fold them could count one twice.
 const MOST_ADDITIONS: usize = 1_000;
-/// The largest item, in bytes of JSON.
-const MOST_BYTES: usize = 400 << 10;
+/// The largest item as it is stored, in bytes of JSON: the limit of a register.
+const MOST_BYTES: usize = 1 << 20;
 
 /// The moment of a change: microseconds since 1970, and a random number where two are equal. A
 /// change is later than everything that its client has read, whatever the clocks say.
@@ -94,7 +94,17 @@ impl Attribute {
 impl Item {
     /// An item that was written as a whole, after this one.
     pub(crate) fn replaced(&self, attributes: Attributes) -> Self {
-        let whole = self.next_moment();
+        Self::new(attributes, self.next_moment())
+    }
+
+    /// The empty item that is left when this one has expired. Its moment does not depend on who
+    /// notices that, so that two writers who do so at once do not replace each other's additions.
+    pub(crate) fn expired(&self) -> Self {
+        Self::new(Attributes::new(), Moment(self.newest().0 + 1, 0))
+    }
+
+    /// An item that was written as a whole.
+    pub(crate) fn new(attributes: Attributes, whole: Moment) -> Self {
         let set = |value| Attribute { set: whole, value: Some(value), ..Attribute::default() };
         let attributes = attributes.into_iter().map(|(name, value)| (name, set(value)));
         Self { whole, attributes: attributes.collect() }
@@ -108,8 +118,16 @@ impl Item {
 
     /// The moment of the next change.
     pub(crate) fn next_moment(&self) -> Moment {
-        let newest = self.attributes.values().map(Attribute::newest);
-        Moment::after(Some(newest.fold(self.whole, Moment::max)))
+        Moment::after(Some(self.newest()))
+    }
+
+    /// The moment at which an attribute was last set or removed.
+    pub(crate) fn set_at(&self, name: &str) -> Moment {
+        self.attributes.get(name).map_or(self.whole, |attribute| attribute.set)
+    }
+
+    fn newest(&self) -> Moment {
+        self.attributes.values().map(Attribute::newest).fold(self.whole, Moment::max)
     }
 
     /// Sets an attribute, or removes it.
@@ -247,6 +265,17 @@ mod tests {
             },
         );
         assert_eq!(merged["stock"], Value::N(number(3)));
+    }
+
+    #[test]
+    fn two_additions_to_an_item_that_has_expired_both_count() {
+        let anew = |id| {
+            move |item: &mut Item| {
+                *item = item.expired();
+                add(item, id, 2);
+            }
+        };
+        assert_eq!(at_once(anew(1), anew(2))["stock"], Value::N(number(4)));
     }
 
     #[test]

@@ -1,0 +1,96 @@
+//! One call of DynamoDB's API: the id that its retries repeat, and the capacity that it consumes.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, PoisonError},
+};
+
+use cartwheel_client::Client;
+use ring::digest::{Context, SHA256};
+use serde_json::{Value as Json, json};
+use uuid::Uuid;
+
+use crate::{Gateway, storage::Storage, tables::Table};
+
+/// The bytes of one read capacity unit.
+const READ_UNIT: usize = 4_096;
+/// The bytes of one write capacity unit.
+const WRITE_UNIT: usize = 1_024;
+
+/// A request under way.
+pub(crate) struct Call<'a> {
+    pub(crate) gateway: &'a Gateway,
+    pub(crate) client: &'a Client,
+    /// The header `amz-sdk-invocation-id`.
+    invocation: Option<&'a str>,
+    body: &'a [u8],
+    /// Capacity units by table.
+    consumed: Mutex<BTreeMap<String, f64>>,
+}
+
+/// The id of one write of an item: the same in every retry. All its bits are random.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct WriteId(pub(crate) Uuid);
+
+impl WriteId {
+    /// The id of the write at this place in a batch.
+    pub(crate) fn nth(self, place: usize) -> Self {
+        Self(Uuid::from_u128(self.0.as_u128() ^ place as u128))
+    }
+}
+
+impl<'a> Call<'a> {
+    pub(crate) fn new(
+        gateway: &'a Gateway,
+        client: &'a Client,
+        invocation: Option<&'a str>,
+        body: &'a [u8],
+    ) -> Self {
+        Self { gateway, client, invocation, body, consumed: Mutex::default() }
+    }
+
+    pub(crate) fn storage(&self, table: &'a Table) -> Storage<'a> {
+        Storage { client: self.client, table }
+    }
+
+    /// The id of the request's write. The body is part of it: a client that uses one invocation id
+    /// for two different writes loses neither.
+    pub(crate) fn write_id(&self) -> WriteId {
+        let Some(invocation) = self.invocation.filter(|id| !id.is_empty()) else {
+            return WriteId(Uuid::new_v4());
+        };
+        let mut hash = Context::new(&SHA256);
+        [invocation.as_bytes(), b"\n", self.body].into_iter().for_each(|part| hash.update(part));
+        let hash = hash.finish();
+        WriteId(Uuid::from_bytes(std::array::from_fn(|at| hash.as_ref()[at])))
+    }
+
+    /// Counts a read of so many bytes, as DynamoDB would bill it.
+    pub(crate) fn count_read(&self, table: &Table, bytes: usize, is_consistent: bool) {
+        let units = bytes.div_ceil(READ_UNIT).max(1) as f64;
+        self.count(table, if is_consistent { units } else { units / 2.0 });
+    }
+
+    /// Counts a write of so many bytes, as DynamoDB would bill it.
+    pub(crate) fn count_write(&self, table: &Table, bytes: usize) {
+        self.count(table, bytes.div_ceil(WRITE_UNIT).max(1) as f64);
+    }
+
+    fn count(&self, table: &Table, units: f64) {
+        let mut consumed = self.consumed.lock().unwrap_or_else(PoisonError::into_inner);
+        *consumed.entry(table.name.clone()).or_default() += units;
+    }
+
+    /// `ConsumedCapacity` of each table; `in_detail` is for `INDEXES`.
+    pub(crate) fn into_consumed(self, in_detail: bool) -> Vec<Json> {
+        let of_table = |(name, units)| {
+            let mut consumed = json!({ "TableName": name, "CapacityUnits": units });
+            if in_detail {
+                consumed["Table"] = json!({ "CapacityUnits": units });
+            }
+            consumed
+        };
+        let consumed = self.consumed.into_inner().unwrap_or_else(PoisonError::into_inner);
+        consumed.into_iter().map(of_table).collect()
+    }
+}

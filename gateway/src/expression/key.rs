@@ -1,0 +1,76 @@
+//! Key conditions: the partition key of a query, and its range of sort keys.
+
+use super::{Comparison, Condition, Operand, Path};
+use crate::{
+    error::{ApiError, INVALID, Result},
+    tables::Table,
+    value::{Scalar, Value},
+};
+
+impl Condition {
+    /// Validates a `KeyConditionExpression`, and returns the partition key that it names.
+    pub(crate) fn partition_key(&self, table: &Table) -> Result<Scalar> {
+        let (mut terms, mut partition, mut range) = (Vec::new(), None, Vec::new());
+        self.collect_terms(&mut terms)?;
+        for (path, comparison, value) in terms {
+            let key = table.keys().find(|key| key.name == path.attribute && path.steps.is_empty());
+            let key = key.ok_or_else(|| missed(table))?;
+            let value = key.scalar(value)?;
+            if *key != table.partition {
+                range.push((comparison, value));
+            } else if comparison != Some(Comparison::Equal) || partition.replace(value).is_some() {
+                return Err(unsupported());
+            }
+        }
+        match range.as_slice() {
+            [(None, Scalar::N(_)) | (Some(Comparison::NotEqual), _)] => return Err(unsupported()),
+            [] | [_] => {}
+            [(Some(Comparison::GreaterOrEqual), low), (Some(Comparison::LessOrEqual), high)] => {
+                if low > high {
+                    let why = "BETWEEN requires an upper bound that is not less than the lower one";
+                    return Err(ApiError::invalid(format!("{INVALID} {why}")));
+                }
+            }
+            _ => return Err(unsupported()),
+        }
+        partition.ok_or_else(|| missed(table))
+    }
+
+    /// Collects what `AND` joins. `begins_with` has no comparison.
+    fn collect_terms<'a>(
+        &'a self,
+        terms: &mut Vec<(&'a Path, Option<Comparison>, &'a Value)>,
+    ) -> Result<()> {
+        match self {
+            Self::And(left, right) => {
+                left.collect_terms(terms)?;
+                right.collect_terms(terms)?;
+            }
+            Self::Compare(Operand::Path(path), comparison, Operand::Value(value)) => {
+                terms.push((path, Some(*comparison), value));
+            }
+            Self::BeginsWith(path, Operand::Value(value)) => terms.push((path, None, value)),
+            Self::Compare(..)
+            | Self::BeginsWith(..)
+            | Self::In(..)
+            | Self::Exists(_)
+            | Self::HasType(..)
+            | Self::Contains(..)
+            | Self::Or(..)
+            | Self::Not(_) => return Err(unsupported()),
+        }
+        Ok(())
+    }
+}
+
+fn missed(table: &Table) -> ApiError {
+    let names: Vec<&str> = table.keys().map(|key| key.name.as_str()).collect();
+    ApiError::invalid(format!("Query condition missed key schema element: {}", names.join(", ")))
+}
+
+fn unsupported() -> ApiError {
+    ApiError::invalid(
+        "Query key condition not supported: allowed is the partition key = :value, and for the \
+         sort key one of =, <, <=, >, >=, BETWEEN and begins_with",
+    )
+}

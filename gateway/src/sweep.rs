@@ -1,0 +1,106 @@
+//! Sweeping: expired items and the items of deleted tables are deleted, as any client would.
+//!
+//! Reads hide both at once, so a sweep only frees space. What it leaves are tombstones, which reap
+//! rounds remove (rule T1).
+
+use std::{sync::Weak, time::Duration};
+
+use cartwheel_client::{Client, Options};
+use tokio::time::sleep;
+use uuid::Uuid;
+
+use crate::{
+    Gateway,
+    error::Result,
+    storage::{CARTS, REGISTERS, Storage},
+    tables::{Catalogue, Fate},
+};
+
+/// The time for which an expired item is left alone, in seconds. A write that extends its life may
+/// still be on its way, and the sweeper's clock may be ahead.
+const GRACE_S: u64 = 3_600;
+/// The time in which each gateway goes through all partitions.
+const ROUND: Duration = Duration::from_secs(24 * 3_600);
+/// The pause before a gateway first sweeps.
+const FIRST_PAUSE: Duration = Duration::from_secs(60);
+/// The number of add_ids that one change cancels.
+const CANCELLED_AT_ONCE: usize = 1_000;
+
+/// The deletions of a sweep.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct Swept {
+    /// Items that expired more than an hour ago.
+    pub expired: u64,
+    /// Partition keys of deleted tables.
+    pub of_deleted_tables: u64,
+}
+
+/// Sweeps one partition of the cluster, and adds its deletions to `swept`.
+///
+/// # Errors
+/// A sentence: too few owners answer, or the client is no operator's. It may be repeated.
+pub async fn sweep_partition(
+    client: &Client,
+    partition: u32,
+    swept: &mut Swept,
+) -> std::result::Result<(), String> {
+    sweep(client, partition, swept).await.map_err(|error| error.message.into_owned())
+}
+
+async fn sweep(client: &Client, partition: u32, swept: &mut Swept) -> Result<()> {
+    let catalogue = Catalogue::read(client, &Options::default().strict()).await?;
+    if !catalogue.needs_sweeping() {
+        return Ok(());
+    }
+    for bucket in [REGISTERS, CARTS] {
+        for record in client.keys_in(bucket, partition, Options::default().timeout).await? {
+            match catalogue.fate(bucket, &record) {
+                Fate::Stays => {}
+                Fate::Expires(table) => {
+                    let storage = Storage { client, table };
+                    swept.expired += storage.delete_expired(&record, GRACE_S).await?;
+                }
+                Fate::Deleted => {
+                    empty(client, bucket, &record).await?;
+                    swept.of_deleted_tables += 1;
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+async fn empty(client: &Client, bucket: &str, record: &[u8]) -> Result<()> {
+    let options = Options::bucket(bucket).strict();
+    if bucket == REGISTERS {
+        let found = client.get(record, &options).await?;
+        client.delete(record, Some(&found.context), &options).await?;
+        return Ok(());
+    }
+    let cart = client.cart_with(record, options);
+    let additions = cart.show().await?.items.into_iter().flat_map(|item| item.additions);
+    let add_ids: Vec<_> = additions.map(|addition| addition.add_id).collect();
+    for some in add_ids.chunks(CANCELLED_AT_ONCE) {
+        cart.cancel(some).await?;
+    }
+    Ok(())
+}
+
+/// Sweeps one partition after the other, from a random one on, as long as the gateway exists.
+pub(crate) async fn keep_sweeping(gateway: Weak<Gateway>) {
+    let (mut turn, mut pause) = (Uuid::new_v4().as_fields().0, FIRST_PAUSE);
+    loop {
+        sleep(pause).await;
+        let Some(gateway) = gateway.upgrade() else { return };
+        let swept = async {
+            let client = gateway.client().await?;
+            let partitions = client.partitions().max(1);
+            pause = ROUND / partitions;
+            sweep(client, turn % partitions, &mut Swept::default()).await
+        };
+        if let Err(error) = swept.await {
+            tracing::warn!(%error, "a partition was not swept; the next round tries again");
+        }
+        turn = turn.wrapping_add(1);
+    }
+}

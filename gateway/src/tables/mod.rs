@@ -1,0 +1,183 @@
+//! Tables: one register, the catalogue, says which there are and what their keys are.
+//!
+//! Two clients that create a table of one name at once create the same one: its items lie under the
+//! table's name and the number of tables of that name before it. So nothing written to either is
+//! lost, and a table that is created again does not show what an earlier one held.
+
+mod operations;
+mod schema;
+
+use std::collections::BTreeMap;
+
+use cartwheel_client::{Client, Options, Resolver};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value as Json, json};
+
+pub(crate) use self::schema::Place;
+use self::schema::{KeyAttribute, table_of};
+use crate::{
+    Gateway,
+    error::{ApiError, Kind, Result},
+    storage::{CARTS, Moment, REGISTERS},
+    value::{Attributes, Value},
+};
+
+/// The key of the catalogue. No table's name begins like this.
+const CATALOGUE: &[u8] = b"\0cartwheel/tables";
+/// A time of expiry that lies more than five years back means "never", as in DynamoDB.
+const OLDEST_EXPIRY_S: u64 = 5 * 365 * 24 * 3_600;
+
+/// All tables that there are or were, by name.
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+pub(crate) struct Catalogue(BTreeMap<String, Table>);
+
+/// A table.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub(crate) struct Table {
+    /// The name under which the catalogue has it.
+    #[serde(skip)]
+    pub(crate) name: String,
+    /// The number of tables of this name before it.
+    number: u32,
+    changed: Moment,
+    /// The time of its creation, in seconds since 1970; `None` once it is deleted.
+    created_s: Option<u64>,
+    /// The partition key.
+    #[serde(flatten)]
+    pub(crate) partition: KeyAttribute,
+    /// The sort key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) sort: Option<KeyAttribute>,
+    /// The attribute with the second, since 1970, in which an item expires.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    expires: Option<String>,
+}
+
+/// The fate of a record in a sweep.
+pub(crate) enum Fate<'a> {
+    /// It is of no table, or of one whose items never expire.
+    Stays,
+    /// Its items expire.
+    Expires(&'a Table),
+    /// Its table was deleted.
+    Deleted,
+}
+
+struct Catalogues;
+
+impl Resolver for Catalogues {
+    type Value = Catalogue;
+
+    fn decode(&self, bytes: &[u8]) -> std::result::Result<Catalogue, String> {
+        let mut catalogue: Catalogue = serde_json::from_slice(bytes)
+            .map_err(|error| format!("it is no catalogue: {error}"))?;
+        catalogue.0.iter_mut().for_each(|(name, table)| table.name.clone_from(name));
+        Ok(catalogue)
+    }
+
+    fn encode(&self, catalogue: &Catalogue) -> Vec<u8> {
+        serde_json::to_vec(catalogue).unwrap_or_default()
+    }
+
+    fn merge(&self, mut left: Catalogue, right: Catalogue) -> Catalogue {
+        for (name, table) in right.0 {
+            let is_newer =
+                |known: &Table| (known.number, known.changed) < (table.number, table.changed);
+            if left.0.get(&name).is_none_or(is_newer) {
+                left.0.insert(name, table);
+            }
+        }
+        left
+    }
+}
+
+impl Catalogue {
+    pub(crate) async fn read(client: &Client, options: &Options) -> Result<Self> {
+        Ok(client.resolve(CATALOGUE, &Catalogues, options).await?.value.unwrap_or_default())
+    }
+
+    /// Whether some table was deleted, or has items that expire.
+    pub(crate) fn needs_sweeping(&self) -> bool {
+        self.0.values().any(|of| of.number > 0 || of.created_s.is_none() || of.expires.is_some())
+    }
+
+    /// The fate of a record. One of a table that is newer than this catalogue stays.
+    pub(crate) fn fate(&self, bucket: &str, record: &[u8]) -> Fate<'_> {
+        let known = table_of(record).and_then(|(name, number)| Some((self.0.get(name)?, number)));
+        match known {
+            Some((table, number)) if number > table.number => Fate::Stays,
+            Some((table, number)) if number < table.number || table.created_s.is_none() => {
+                Fate::Deleted
+            }
+            Some((table, _)) if table.expires.is_some() && table.bucket() == bucket => {
+                Fate::Expires(table)
+            }
+            Some(_) | None => Fate::Stays,
+        }
+    }
+}
+
+impl Table {
+    /// The bucket of its records.
+    pub(crate) fn bucket(&self) -> &'static str {
+        if self.sort.is_some() { CARTS } else { REGISTERS }
+    }
+
+    /// Whether an item's time was over `ago_s` seconds ago.
+    pub(crate) fn has_expired(&self, item: &Attributes, ago_s: u64) -> bool {
+        let Some(Value::N(at)) = self.expires.as_ref().and_then(|name| item.get(name)) else {
+            return false;
+        };
+        let then_s = Moment::after(None).seconds().saturating_sub(ago_s);
+        at.is_at_most(then_s) && !at.is_at_most(then_s.saturating_sub(OLDEST_EXPIRY_S))
+    }
+
+    fn description(&self) -> Json {
+        let (key_schema, definitions) = self.schema();
+        let adds = if self.sort.is_some() {
+            "until a write that has read it replaces it"
+        } else {
+            "until the number is set later"
+        };
+        json!({
+            "TableName": self.name,
+            "TableStatus": "ACTIVE",
+            "TableArn": format!("arn:aws:dynamodb:cartwheel:000000000000:table/{}", self.name),
+            "CreationDateTime": self.created_s,
+            "KeySchema": key_schema,
+            "AttributeDefinitions": definitions,
+            "BillingModeSummary": { "BillingMode": "PAY_PER_REQUEST" },
+            "CartwheelPromises": {
+                "PutItem": "durable; the later one wins",
+                "SET": "durable; of each attribute the later one wins",
+                "ADD": format!("a number counts once however often it is retried, {adds}"),
+            },
+        })
+    }
+}
+
+impl Gateway {
+    /// The catalogue as it is now.
+    async fn catalogue(&self) -> Result<Catalogue> {
+        let read = Catalogue::read(self.client().await?, &Options::default()).await?;
+        Ok(Catalogue::clone(&*self.catalogue.learn(read, &Catalogues).await))
+    }
+
+    /// The table of a name, as it was at most a moment ago. One that is not known is looked for
+    /// again: another node may just have made it.
+    ///
+    /// # Errors
+    /// There is none, or the cluster does not answer.
+    pub(crate) async fn table(&self, name: &str) -> Result<Table> {
+        let find = |of: &Catalogue| of.0.get(name).filter(|of| of.created_s.is_some()).cloned();
+        let kept = self.catalogue.get(self.client().await?, CATALOGUE, &Catalogues).await?;
+        match find(&kept) {
+            Some(table) => Ok(table),
+            None => find(&self.catalogue().await?).ok_or_else(|| not_found(name)),
+        }
+    }
+}
+
+fn not_found(name: &str) -> ApiError {
+    ApiError::new(Kind::NotFound, format!("Requested resource not found: Table: {name} not found"))
+}

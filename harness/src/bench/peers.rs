@@ -1,0 +1,126 @@
+//! Peers: etcd and Redis, each as three processes that make every write durable.
+
+use std::{
+    cell::RefCell,
+    net::SocketAddr,
+    path::{Path, PathBuf},
+};
+
+use anyhow::ensure;
+use base64::{Engine, engine::general_purpose::STANDARD};
+use tokio::{
+    io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
+    net::TcpStream,
+};
+
+use crate::{
+    cluster::process::{NodeProcess, reserve},
+    http::Http,
+};
+
+/// The number of processes of each peer.
+const NODES: usize = 3;
+
+/// An etcd cluster, asked through its JSON gateway. Its reads are linearizable.
+pub(super) struct Etcd {
+    pub(super) processes: Vec<NodeProcess>,
+    members: Vec<Http>,
+}
+
+/// A Redis primary with two replicas. All append to a file that is synced at every write, and a put
+/// waits for one replica.
+pub(super) struct Redis {
+    pub(super) processes: Vec<NodeProcess>,
+    primary: SocketAddr,
+    idle: RefCell<Vec<BufReader<TcpStream>>>,
+}
+
+/// Finds a program on the `PATH`.
+pub(super) fn installed(name: &str) -> Option<PathBuf> {
+    let folders = std::env::var_os("PATH")?;
+    std::env::split_paths(&folders).map(|folder| folder.join(name)).find(|path| path.is_file())
+}
+
+fn free_addresses(count: usize) -> std::io::Result<Vec<SocketAddr>> {
+    let reserved: std::io::Result<Vec<_>> = (0..count).map(|_| reserve()).collect();
+    Ok(reserved?.into_iter().map(|(address, _)| address).collect())
+}
+
+/// Starts a process whose arguments are these words, followed by a folder of its own.
+fn start(program: &Path, name: String, words: &str, folder: &Path) -> anyhow::Result<NodeProcess> {
+    let data = folder.join(&name);
+    std::fs::create_dir_all(&data)?;
+    let words = words.split_whitespace().map(str::to_owned).chain([data.display().to_string()]);
+    let mut process = NodeProcess::new(name, program, words.collect(), data.with_extension("log"));
+    process.start()?;
+    Ok(process)
+}
+
+impl Etcd {
+    pub(super) fn start(program: &Path, folder: &Path) -> anyhow::Result<Self> {
+        let addresses = free_addresses(2 * NODES)?;
+        let (clients, peers) = addresses.split_at(NODES);
+        let all: Vec<_> = (0..NODES).map(|at| format!("e{at}=http://{}", peers[at])).collect();
+        let member = |at: usize| {
+            let (client, peer, all) = (clients[at], peers[at], all.join(","));
+            let words = format!(
+                "--name e{at} --initial-cluster {all} --listen-peer-urls http://{peer} \
+                 --initial-advertise-peer-urls http://{peer} --listen-client-urls http://{client} \
+                 --advertise-client-urls http://{client} --data-dir"
+            );
+            start(program, format!("etcd-{at}"), &words, folder)
+        };
+        let processes = (0..NODES).map(member).collect::<anyhow::Result<_>>()?;
+        Ok(Self { processes, members: clients.iter().copied().map(Http::new).collect() })
+    }
+
+    /// Puts a value, or gets one if there is none to put.
+    pub(super) async fn operate(&self, key: u64, value: Option<&[u8]>) -> anyhow::Result<()> {
+        let (member, key) =
+            (&self.members[key as usize % NODES], STANDARD.encode(format!("key-{key}")));
+        let (path, body) = match value.map(|value| STANDARD.encode(value)) {
+            Some(value) => ("/v3/kv/put", format!(r#"{{"key":"{key}","value":"{value}"}}"#)),
+            None => ("/v3/kv/range", format!(r#"{{"key":"{key}"}}"#)),
+        };
+        member.post(path, &[], body).await.map(drop)
+    }
+}
+
+impl Redis {
+    pub(super) fn start(program: &Path, folder: &Path) -> anyhow::Result<Self> {
+        let addresses = free_addresses(NODES)?;
+        let primary = addresses[0];
+        let server = |at: usize| {
+            let follows = (at > 0).then(|| format!("--replicaof 127.0.0.1 {}", primary.port()));
+            let (port, follows) = (addresses[at].port(), follows.unwrap_or_default());
+            let words = format!(
+                "--bind 127.0.0.1 --port {port} --appendonly yes --appendfsync always \
+                 --save 86400 1 --repl-diskless-sync-delay 0 {follows} --dir"
+            );
+            start(program, format!("redis-{at}"), &words, folder)
+        };
+        let processes = (0..NODES).map(server).collect::<anyhow::Result<_>>()?;
+        Ok(Self { processes, primary, idle: RefCell::default() })
+    }
+
+    pub(super) async fn put(&self, key: u64, value: &[u8]) -> anyhow::Result<()> {
+        let idle = self.idle.borrow_mut().pop();
+        let mut stream = match idle {
+            Some(stream) => stream,
+            None => {
+                let stream = TcpStream::connect(self.primary).await?;
+                stream.set_nodelay(true)?;
+                BufReader::new(stream)
+            }
+        };
+        let key = format!("key-{key}");
+        let set = format!("*3\r\n$3\r\nSET\r\n${}\r\n{key}\r\n${}\r\n", key.len(), value.len());
+        stream.write_all(&[set.as_bytes(), value, b"\r\nWAIT 1 5000\r\n"].concat()).await?;
+        let mut answers = String::new();
+        stream.read_line(&mut answers).await?;
+        stream.read_line(&mut answers).await?;
+        ensure!(["+OK\r\n:1\r\n", "+OK\r\n:2\r\n"].contains(&&*answers), "Redis says {answers:?}");
+        self.idle.borrow_mut().push(stream);
+        Ok(())
+    }
+}
