@@ -171,7 +171,8 @@ pub(crate) fn check_node_options(options: &[(String, String)]) -> Result<(), Fai
 /// ones.
 fn log_levels() -> Result<Targets, Failure> {
     let chosen = std::env::var("CARTWHEEL_LOG").ok().filter(|levels| !levels.is_empty());
-    let levels = chosen.unwrap_or_else(|| format!("info,{TARPC_LOG_FILTER},sled=warn"));
+    let levels = chosen
+        .unwrap_or_else(|| format!("info,{TARPC_LOG_FILTER},sled=warn,fjall=warn,lsm_tree=warn"));
     levels.parse().map_err(|error| {
         Failure::arguments(format!(
             "CARTWHEEL_LOG `{levels}`: {error}; allowed are off, error, warn, info, debug and \

@@ -16,6 +16,7 @@ mod clock;
 pub mod committer;
 pub mod config;
 mod control;
+mod convert;
 mod diary;
 mod doors;
 #[doc(hidden)]
@@ -54,6 +55,7 @@ mod waiting;
 
 pub use axum::Router;
 pub use config::{ClusterFile, ConfigError, EngineKind, NodeConfig};
+pub use convert::convert_store;
 pub use error::NodeError;
 pub use node::{EXIT_FAIL_STOP, Node, OnFailure, Options, Routes, Site};
 pub use run::{ExitReason, run};

@@ -156,7 +156,7 @@ mod tests {
     use crate::{
         committer::STEP_PREFIX,
         config::EngineKind,
-        store::{SLED, format_store, store_id},
+        store::{format_store, store_id},
     };
 
     const HOME: Binding = Binding { cluster: ClusterId(7), layout: None, engine: EngineKind::Sled };
@@ -176,7 +176,7 @@ mod tests {
     fn a_store_that_cannot_serve_again_is_set_aside_whole_and_a_new_one_has_its_name() {
         let folder = tempfile::tempdir().expect("a folder");
         let data = folder.path().join("data");
-        let damage = || fs::remove_file(data.join(SLED).join("db")).expect("its log");
+        let damage = || fs::remove_file(data.join("sled").join("db")).expect("its log");
         let open = |may_replace| {
             let store = if may_replace { reopen(&data, HOME) } else { open_sound(&data, HOME, 1) }?;
             store.begin()?;
@@ -194,7 +194,7 @@ mod tests {
             assert!(new.name == "n1" && !ids.contains(&new.id), "{new:?}");
             let aside = folder.path().join(format!("data.set-aside-{number}"));
             assert_eq!(store_id(&aside).expect("the old store").id, ids[number - 1]);
-            assert!(aside.join(SLED).join("conf").exists(), "nothing was deleted");
+            assert!(aside.join("sled").join("conf").exists(), "nothing was deleted");
             ids.push(new.id);
         }
     }
@@ -251,7 +251,7 @@ mod tests {
         };
         let (first, store) = begun();
         drop(store);
-        fs::write(data.join(SLED).join("damaged"), "page 7\n").expect("a note");
+        fs::write(data.join("sled").join("damaged"), "page 7\n").expect("a note");
         let said = open_sound(&data, HOME, 1).err().expect("it is refused").to_string();
         assert!(said.contains("page 7") && said.contains("rule W1"), "{said}");
         assert_ne!(reopen(&data, HOME).expect("a new store").id.id, first);
@@ -265,7 +265,7 @@ mod tests {
         drop(store);
         let said = reopen(&data, HOME).err().expect("it is refused").to_string();
         assert!(said.contains("format 255; a later build wrote it"), "{said}");
-        assert!(data.join(SLED).join("db").exists(), "it is left where it was");
+        assert!(data.join("sled").join("db").exists(), "it is left where it was");
     }
 
     #[test]
@@ -278,10 +278,10 @@ mod tests {
         };
         format_store(&data, "n1").expect("a store");
         drop(Store::open(&data, HOME, 1).expect("a start that fails later"));
-        fs::remove_file(data.join(SLED).join("db")).expect("its log");
+        fs::remove_file(data.join("sled").join("db")).expect("its log");
         let error = refused(HOME);
         assert!(matches!(error, StoreError::Engine(EngineError::CannotOpen { .. })), "{error}");
-        fs::remove_dir_all(data.join(SLED)).expect("it was never served");
+        fs::remove_dir_all(data.join("sled")).expect("it was never served");
         let serves = Store::open(&data, HOME, 1).expect("its first run");
         serves.begin().expect("it is noted");
         assert!(matches!(refused(HOME), StoreError::InUse { .. }));

@@ -25,11 +25,12 @@ use cartwheel_protocol::{
 };
 
 use crate::{
+    config::EngineKind,
     control::read_saved,
-    engine::{Engine, EngineError, Entry, SledEngine, checksum, copy_store},
+    engine::{self, Engine, EngineError, Entry, Options, checksum, copy_store},
     identity::read_identity,
     shard::{RECORDS_END, engine_key},
-    store::{LOCK, SLED, StoreError},
+    store::{LOCK, StoreError},
 };
 
 /// Records that are read at a time. Each may be large.
@@ -37,7 +38,7 @@ const PAGE: usize = 16;
 
 /// A store that can be read. Its copy is removed when it is dropped.
 pub struct Salvage {
-    engine: SledEngine,
+    engine: Arc<dyn Engine>,
     identity: Option<(NodeId, String, Option<ClusterId>)>,
     view: Option<Arc<View>>,
     damaged: Cell<u64>,
@@ -67,12 +68,15 @@ impl Salvage {
             // A copied store may have no lock, or lie on a disk that has none.
             Ok(Ok(()) | Err(TryLockError::Error(_))) | Err(_) => {}
         }
-        copy_store(&data.join(SLED), copy).map_err(failed)?;
-        let engine = SledEngine::open(copy)?;
-        let identity = read_identity(data)
-            .ok()
+        let identity = read_identity(data).ok();
+        let bound = identity.as_ref().and_then(|(_, served)| Some(served.as_ref()?.engine));
+        let found = EngineKind::ON_DISK.into_iter().find(|kind| kind.folder(data).exists());
+        let kind = bound.or(found).unwrap_or(EngineKind::Sled);
+        copy_store(&kind.folder(data), copy).map_err(failed)?;
+        let engine = engine::open(kind, copy, &Options::default())?;
+        let identity = identity
             .map(|(store, served)| (store.id, store.name, served.map(|served| served.cluster)));
-        let view = read_saved(&engine).ok().flatten().map(|saved| saved.view);
+        let view = read_saved(engine.as_ref()).ok().flatten().map(|saved| saved.view);
         Ok(Self { engine, identity, view, damaged: Cell::new(0), copy: copy.to_owned() })
     }
 

@@ -4,7 +4,7 @@
 //! node.toml        format, id, name; once it has served, its cluster, first layout and engine
 //! lock             held by the process that serves the store
 //! clean-shutdown   there if the last run ended by draining; gone while one runs
-//! sled/            the engine's
+//! sled/ or fjall/  the engine's
 //! ```
 //!
 //! A node *is* its disk: its id is drawn when the folder is formatted, and never again. So a wiped
@@ -15,6 +15,8 @@ use std::{
     io,
     path::{Path, PathBuf},
     sync::Arc,
+    thread::sleep,
+    time::{Duration, Instant},
 };
 
 use cartwheel_protocol::{
@@ -25,14 +27,16 @@ use cartwheel_protocol::{
 use crate::{
     config::EngineKind,
     durable,
-    engine::{Engine, EngineError, MemoryEngine, Options, SledEngine},
+    engine::{self, Engine, EngineError, Options},
     identity::{IDENTITY, read_identity, write_identity},
 };
 
 pub(crate) const LOCK: &str = "lock";
 const CLEAN: &str = "clean-shutdown";
-/// Folder of sled's store within the node's.
-pub(crate) const SLED: &str = "sled";
+/// Longest wait for the lock of a process that is just ending.
+const LOCK_WAIT: Duration = Duration::from_secs(1);
+/// Interval between attempts to lock.
+const LOCK_RETRY: Duration = Duration::from_millis(10);
 
 /// Identity of a formatted store.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -93,7 +97,11 @@ pub enum StoreError {
         asked: LayoutHash,
     },
     /// The store belongs to another engine.
-    #[error("the store in {} is kept by the engine {stored}, not by {asked}", path.display())]
+    #[error(
+        "the store in {} is kept by the engine {stored}, not by {asked}; give --engine {stored}, \
+         or run `cartwheel store convert`",
+        path.display()
+    )]
     OtherEngine {
         /// Folder of the store.
         path: PathBuf,
@@ -266,13 +274,8 @@ impl Store {
         if let Some(served) = served {
             check_binding(data, served, asked)?;
         }
-        let engine: Arc<dyn Engine> = match asked.engine {
-            EngineKind::Memory => Arc::new(MemoryEngine::new()),
-            EngineKind::Sled => {
-                let options = Options { cache_bytes: cache_mib << 20, ..Options::default() };
-                Arc::new(SledEngine::open_with(&data.join(SLED), &options)?)
-            }
-        };
+        let options = Options { cache_bytes: cache_mib << 20, ..Options::default() };
+        let engine = engine::open(asked.engine, &asked.engine.folder(data), &options)?;
         let has_served = served.is_some();
         let was_clean = data.join(CLEAN).exists() || !has_served;
         let data = data.to_owned();
@@ -318,10 +321,12 @@ fn check_binding(data: &Path, bound: Binding, asked: Binding) -> Result<(), Stor
         let (stored, asked) = (bound.engine, asked.engine);
         return Err(StoreError::OtherEngine { path, stored, asked });
     }
-    let records = data.join(SLED);
+    let records = bound.engine.folder(data);
     match bound.engine {
         EngineKind::Memory => Err(StoreError::Forgotten { path }),
-        EngineKind::Sled => match fs::read_dir(&records).map(|mut entries| entries.next()) {
+        EngineKind::Sled | EngineKind::Fjall => match fs::read_dir(&records)
+            .map(|mut entries| entries.next())
+        {
             Ok(Some(Ok(_))) => Ok(()),
             Ok(None) => Err(StoreError::Lost { path, records }),
             Err(source) if source.kind() == io::ErrorKind::NotFound => {
@@ -338,10 +343,16 @@ pub(crate) fn lock(data: &Path) -> Result<File, StoreError> {
     let path = data.join(LOCK);
     let failed = |source| StoreError::Io { path: path.clone(), source };
     let file = File::options().create(true).append(true).open(&path).map_err(failed)?;
-    match file.try_lock() {
-        Ok(()) => Ok(file),
-        Err(TryLockError::WouldBlock) => Err(StoreError::InUse { path: data.to_owned() }),
-        Err(TryLockError::Error(source)) => Err(failed(source)),
+    let began = Instant::now();
+    loop {
+        match file.try_lock() {
+            Ok(()) => return Ok(file),
+            Err(TryLockError::WouldBlock) if began.elapsed() < LOCK_WAIT => sleep(LOCK_RETRY),
+            Err(TryLockError::WouldBlock) => {
+                return Err(StoreError::InUse { path: data.to_owned() });
+            }
+            Err(TryLockError::Error(source)) => return Err(failed(source)),
+        }
     }
 }
 

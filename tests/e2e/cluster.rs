@@ -40,8 +40,10 @@ impl TestCluster {
         Self::start_as(nodes, &[], |spec| spec.partitions = Some(64)).await
     }
 
-/// Three nodes with HTTP ports, and few partitions.
-pub(crate) async fn start_with_gateways() -> Self { Self::start_as(3, &[("http", "127.0.0.1:0")], |spec| spec.partitions = Some(16)).await }
+    /// Three nodes with HTTP ports, and few partitions.
+    pub(crate) async fn start_with_gateways() -> Self {
+        Self::start_as(3, &[("http", "127.0.0.1:0")], |spec| spec.partitions = Some(16)).await
+    }
 
     /// The same with these options of `serve`, without dashes, and their values.
     pub(crate) async fn start_with(nodes: usize, options: &[(&str, &str)]) -> Self {

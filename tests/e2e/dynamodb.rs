@@ -12,7 +12,7 @@ use crate::cluster::TestCluster;
 
 /// The HTTP address of a node, as its log has it.
 pub(crate) fn http(cluster: &TestCluster, node: usize) -> SocketAddr {
-cluster.nodes.http_address(NodeNumber(node)).expect("the node has an HTTP port")
+    cluster.nodes.http_address(NodeNumber(node)).expect("the node has an HTTP port")
 }
 
 /// Sends a request. `id` is what its retries have in common. Returns the status and the answer.
@@ -48,7 +48,9 @@ pub(crate) fn ask(to: SocketAddr, operation: &str, request: &Value) -> Value {
 }
 
 /// A time of expiry.
-pub(crate) fn seconds_ago(seconds: u64) -> u64 { std::time::UNIX_EPOCH.elapsed().expect("it is after 1970").as_secs() - seconds }
+pub(crate) fn seconds_ago(seconds: u64) -> u64 {
+    std::time::UNIX_EPOCH.elapsed().expect("it is after 1970").as_secs() - seconds
+}
 
 fn rand_id() -> u128 {
     uuid::Uuid::new_v4().as_u128()
@@ -132,11 +134,7 @@ async fn what_cannot_be_honoured_is_refused_by_name() {
             "agreement",
         ),
         ("PutItem", with("Item", json!({})), "ValidationException", "Missing the key id"),
-        (
-            "PutItem",
-            with("Item", json!({ "id": { "N": "x" } })),
-"ValidationException","numeric",
-        ),
+        ("PutItem", with("Item", json!({ "id": { "N": "x" } })), "ValidationException", "numeric"),
         (
             "PutItem",
             with("ReturnValues", json!("ALL_NEW")),
@@ -144,7 +142,7 @@ async fn what_cannot_be_honoured_is_refused_by_name() {
             "ALL_OLD or NONE",
         ),
         ("GetItem", no_such_table, "ResourceNotFoundException", "Other"),
-("Scan", with("IndexName", json!("ByPrice")), "ValidationException", "no indexes"),
+        ("Scan", with("IndexName", json!("ByPrice")), "ValidationException", "no indexes"),
         ("ExecuteStatement", json!({}), "ValidationException", "PartiQL"),
         ("TransactWriteItems", json!({}), "ValidationException", "transactions"),
         ("FlyToTheMoon", json!({}), "UnknownOperationException", "FlyToTheMoon"),

@@ -1,12 +1,24 @@
-//! Fuzzing of the HTTP port: sound requests with a few bytes changed, from strangers and from known callers.
+//! Fuzzing of the HTTP port: sound requests with a few bytes changed, from strangers and from known
+//! callers.
 //!
 //! `CARTWHEEL_FUZZ=10000000 cargo test --release --test e2e fuzz -- --nocapture` sends more.
 
-use std::{collections::BTreeMap, io::{BufRead, BufReader, Read, Write}, net::{Shutdown, SocketAddr, TcpStream}, thread};
+use std::{
+    collections::BTreeMap,
+    io::{BufRead, BufReader, Read, Write},
+    net::{Shutdown, SocketAddr, TcpStream},
+    thread,
+};
 
 use cartwheel_harness::rng::Rng;
 
-use crate::{access::key, cluster::TestCluster, dynamodb::{create, http}, running::PATIENCE, sort_keys::create_lines};
+use crate::{
+    access::key,
+    cluster::TestCluster,
+    dynamodb::{create, http},
+    running::PATIENCE,
+    sort_keys::create_lines,
+};
 
 const SEED: u64 = 1;
 /// The number of requests that are sent over one connection.
@@ -14,8 +26,32 @@ const PIPELINED: usize = 32;
 /// The most that a node's resident memory may grow after the first tenth of a run, in KiB.
 const MOST_GROWTH_KIB: u64 = 32 << 10;
 
-const PIECES: [&str; 16] = ["%00", "%", "é", "/", ",", ";", "=", " ", "(", "[0]", ".m", " AND ", "-", ":n", "e9223372036854775807", "99999999999999999999"];
-const ROUTES: [&str; 6] = ["POST /", "GET /metrics", "GET /v1/carts/ann", "PUT /v1/buckets/default/keys/k?context=AAAA&a=%20", "GET /v1/copies/carts/ann", "GET /v1/status"];
+const PIECES: [&str; 16] = [
+    "%00",
+    "%",
+    "é",
+    "/",
+    ",",
+    ";",
+    "=",
+    " ",
+    "(",
+    "[0]",
+    ".m",
+    " AND ",
+    "-",
+    ":n",
+    "e9223372036854775807",
+    "99999999999999999999",
+];
+const ROUTES: [&str; 6] = [
+    "POST /",
+    "GET /metrics",
+    "GET /v1/carts/ann",
+    "PUT /v1/buckets/default/keys/k?context=AAAA&a=%20",
+    "GET /v1/copies/carts/ann",
+    "GET /v1/status",
+];
 const VALUES: &str = r#""ExpressionAttributeValues":{":n":{"N":"1.5"},":s":{"S":"a"}}"#;
 const OPERATIONS: [(&str, &str); 5] = [
     ("PutItem", r#""Item":{KEY,"m":{"M":{"l":{"L":[{"B":"aGk="},{"NS":["1","2e3"]}]}}}}"#),
@@ -46,7 +82,8 @@ fn mutated(text: &str, rng: &mut Rng) -> Vec<u8> {
     bytes
 }
 
-/// Sends requests over one connection, and returns the statuses of the answers. A node ends the connection at the first that is no HTTP.
+/// Sends requests over one connection, and returns the statuses of the answers. A node ends the
+/// connection at the first that is no HTTP.
 fn statuses(to: SocketAddr, requests: &[u8]) -> Vec<u16> {
     let stream = TcpStream::connect(to).expect("the node listens");
     stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
@@ -75,11 +112,16 @@ fn next_status(answers: &mut impl BufRead) -> std::io::Result<Option<u16>> {
 }
 
 /// Sends requests until so many are answered, and counts the answers by status.
-fn fuzz(cluster: &TestCluster, count: u64, mut request: impl FnMut() -> Vec<u8>) -> BTreeMap<u16, u64> {
+fn fuzz(
+    cluster: &TestCluster,
+    count: u64,
+    mut request: impl FnMut() -> Vec<u8>,
+) -> BTreeMap<u16, u64> {
     let (to, mut counts) = (http(cluster, 0), BTreeMap::new());
     while counts.values().sum::<u64>() < count {
         // The last ones end a request that has lost its own end.
-        let requests: Vec<Vec<u8>> = (0..PIPELINED).map(|_| request()).chain([b"\r\n\r\n\0\r\n\r\n".to_vec()]).collect();
+        let requests: Vec<Vec<u8>> =
+            (0..PIPELINED).map(|_| request()).chain([b"\r\n\r\n\0\r\n\r\n".to_vec()]).collect();
         for status in statuses(to, &requests.concat()) {
             *counts.entry(status).or_default() += 1;
         }
@@ -92,7 +134,8 @@ fn fuzz(cluster: &TestCluster, count: u64, mut request: impl FnMut() -> Vec<u8>)
 #[tokio::test(flavor = "multi_thread")]
 #[expect(clippy::print_stdout, reason = "the figures of a long run")]
 async fn fuzzed_requests_of_strangers_are_refused_and_leave_nothing_behind() {
-    let cluster = TestCluster::start_with(2, &[("http", "127.0.0.1:0"), ("require-keys", "true")]).await;
+    let cluster =
+        TestCluster::start_with(2, &[("http", "127.0.0.1:0"), ("require-keys", "true")]).await;
     let (id, _) = key(&cluster.nodes.addresses()[0].to_string(), &[]);
     let now = time::OffsetDateTime::now_utc();
     let day = now.date().to_string().replace('-', "");
@@ -130,7 +173,8 @@ async fn fuzzed_operations_are_carried_out_or_refused() {
     create_lines(http(&cluster, 0));
     let counts = fuzz(&cluster, (count() / 50).max(1_000), || {
         let (operation, fields) = rng.pick(&OPERATIONS).expect("there are some");
-        let (table, more) = if rng.chance(0.5) { ("Products", "") } else { ("Lines", r#","line":{"N":"1"}"#) };
+        let (table, more) =
+            if rng.chance(0.5) { ("Products", "") } else { ("Lines", r#","line":{"N":"1"}"#) };
         let fields = fields.replace("KEY", &format!(r#""id":{{"S":"a"}}{more}"#));
         let body = mutated(&format!(r#"{{"TableName":"{table}",{fields},{VALUES}}}"#), &mut rng);
         let head = format!(

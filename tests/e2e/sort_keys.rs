@@ -4,7 +4,12 @@ use std::net::SocketAddr;
 
 use serde_json::{Value, json};
 
-use crate::{campaigns::{UNHURRIED, campaign}, cluster::TestCluster, command::cartwheel, dynamodb::{ask, create, http, seconds_ago, send}};
+use crate::{
+    campaigns::{UNHURRIED, campaign},
+    cluster::TestCluster,
+    command::cartwheel,
+    dynamodb::{ask, create, http, seconds_ago, send},
+};
 
 pub(crate) fn create_lines(to: SocketAddr) {
     let request = json!({
@@ -108,7 +113,9 @@ async fn a_bucket_is_listed_in_pages_deleted_and_reaped() {
     run(&cluster, "bucket create notes");
     run(&cluster, "quiet");
     run(&cluster, "put kept yes");
-    ["a", "b", "c"].iter().for_each(|key| drop(run(&cluster, &format!("put {key} v --bucket notes"))));
+    ["a", "b", "c"]
+        .iter()
+        .for_each(|key| drop(run(&cluster, &format!("put {key} v --bucket notes"))));
     let all = run(&cluster, "list --bucket notes");
     let all: Vec<&str> = all.lines().collect();
     let page = run(&cluster, &format!("list --bucket notes --limit 1 --after {}", all[0]));

@@ -34,14 +34,27 @@ use crate::{control::Schedule, memory::Memory, pace::Limits};
 pub enum EngineKind {
     /// sled, on disk.
     Sled,
+    /// fjall, on disk.
+    Fjall,
     /// The process's memory: all data is gone when the process ends, so the store serves only once.
     Memory,
+}
+
+impl EngineKind {
+    /// The engines that keep their records on a disk.
+    pub const ON_DISK: [Self; 2] = [Self::Sled, Self::Fjall];
+
+    /// The engine's folder within a node's.
+    pub fn folder(self, data: &std::path::Path) -> PathBuf {
+        data.join(self.to_string())
+    }
 }
 
 impl fmt::Display for EngineKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Sled => "sled",
+            Self::Fjall => "fjall",
             Self::Memory => "memory",
         })
     }

@@ -113,7 +113,7 @@ node_options! {
         shards: u16 = half_the_cores(), Number(1, 64);
         /// Storage engine. With memory all data is gone when the process ends, and its store cannot
         /// serve again.
-        engine: EngineKind = EngineKind::Sled, OneOf(&["sled", "memory"]);
+        engine: EngineKind = EngineKind::Sled, OneOf(&["sled", "fjall", "memory"]);
         /// Memory for the whole node, in MiB: the storage engine's cache and all that waits.
         /// Clients' requests beyond it are refused as overloaded.
         memory_mib: u64 = 512, Number(64, 1 << 20);

@@ -26,7 +26,7 @@ fn a_value_that_is_not_allowed_is_named_with_its_option_and_what_is_allowed() {
         ("zone = \"\"", "zone is \"\"; allowed is text of 1 to 64 bytes"),
         ("seed = \"a:1\"", "seed is \"a:1\"; allowed is a list of HOST:PORT that can be dialled"),
         ("seed = [\"n1\"]", "seed is [\"n1\"]; allowed is a list of HOST:PORT that can be dialled"),
-        ("engine = \"paper\"", "engine is \"paper\"; allowed is sled or memory"),
+        ("engine = \"paper\"", "engine is \"paper\"; allowed is sled or fjall or memory"),
         (
             "listen = \"nowhere\"",
             "listen is \"nowhere\"; allowed is an IP address and a port, such as 127.0.0.1:7400",
@@ -69,7 +69,7 @@ fn every_value_is_written_and_read_back() {
     };
     let text = toml::to_string(&config).expect("a configuration is TOML");
     assert_eq!(parse(&text).ok(), Some(config));
-    for kind in [EngineKind::Sled, EngineKind::Memory] {
+    for kind in [EngineKind::Sled, EngineKind::Fjall, EngineKind::Memory] {
         let config = parse(&format!("engine = \"{kind}\"")).expect("it is allowed");
         assert_eq!(config.engine, kind);
     }

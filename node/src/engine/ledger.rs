@@ -1,11 +1,11 @@
-//! Commit ledger: the number of the last durable commit, in a file beside sled's log.
+//! Commit ledger: the number of the last durable commit, in a file beside the engine's log.
 //!
-//! At a start sled reads its log up to the first entry whose checksum fails, and takes that for the
-//! end, which is right after a power loss. A flipped bit in the middle of the log looks the same,
-//! and everything behind it would silently be gone: a store rolled back, which may not serve under
-//! its old id (rule W1). So each commit carries its number in the log, and once it is durable that
-//! number is written to the ledger. A log that ends before the ledger's number has lost commits
-//! that may have been acknowledged.
+//! At a start an engine reads its log up to the first entry whose checksum fails, and takes that
+//! for the end, which is right after a power loss. A flipped bit in the middle of the log looks the
+//! same, and everything behind it would silently be gone: a store rolled back, which may not serve
+//! under its old id (rule W1). So each commit carries its number in the log, and once it is durable
+//! that number is written to the ledger. A log that ends before the ledger's number has lost
+//! commits that may have been acknowledged.
 //!
 //! The ledger is created with the store, and fsynced with it, before the store serves. After that
 //! it is never fsynced: its few bytes lie in one sector, so a power loss leaves the newest number
@@ -15,9 +15,9 @@
 
 use std::{fs::File, io, os::unix::fs::FileExt, path::Path};
 
-use super::checksum;
+use super::{EngineError, checksum};
 
-/// Name of the file in sled's folder.
+/// Name of the file in the engine's folder.
 pub(super) const FILE: &str = "commits";
 /// Seed of the file's checksum.
 const NAME: &[u8] = FILE.as_bytes();
@@ -33,8 +33,29 @@ impl Ledger {
         Self(file).note(0)
     }
 
-    /// Opens the ledger in sled's folder; `None` if it is missing.
-    pub(super) fn open(folder: &Path) -> io::Result<Option<Self>> {
+    /// Opens the ledger of a store whose log ends with this commit, and refuses a store that has
+    /// lost some.
+    pub(super) fn confirming(path: &Path, commits: u64) -> Result<Self, EngineError> {
+        let cannot_open = |reason| EngineError::CannotOpen { path: path.to_owned(), reason };
+        let unknown = |is: &str| {
+            cannot_open(format!(
+                "the file that tells how many commits were durable is {is}, so nobody can tell \
+                 whether its log is whole"
+            ))
+        };
+        let ledger = Self::open(path)?.ok_or_else(|| unknown("gone"))?;
+        let noted = ledger.noted()?.ok_or_else(|| unknown("damaged"))?;
+        if commits < noted {
+            return Err(cannot_open(format!(
+                "its log ends with commit {commits} and commit {noted} was durable: what came \
+                 after is damaged or gone"
+            )));
+        }
+        Ok(ledger)
+    }
+
+    /// Opens the ledger in the engine's folder; `None` if it is missing.
+    fn open(folder: &Path) -> io::Result<Option<Self>> {
         match File::options().read(true).write(true).open(folder.join(FILE)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             opened => opened.map(|file| Some(Self(file))),

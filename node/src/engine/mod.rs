@@ -9,6 +9,8 @@
 //! the engine, so that a damaged value reads as damaged in every engine.
 
 pub mod checksum;
+mod fjall_engine;
+mod folder;
 mod layer;
 mod ledger;
 mod memory;
@@ -18,17 +20,21 @@ pub mod rawlog;
 mod sled_engine;
 mod sled_folder;
 
-use std::{collections::BTreeMap, io, path::PathBuf};
+use std::{
+    collections::BTreeMap,
+    io,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use bytes::Bytes;
 
-pub(crate) use self::sled_folder::copy_store;
+pub(crate) use self::folder::copy_store;
 pub use self::{
-    layer::Layer,
-    memory::MemoryEngine,
-    overlay::Overlay,
-    sled_engine::{Options, SledEngine},
+    fjall_engine::FjallEngine, layer::Layer, memory::MemoryEngine, overlay::Overlay,
+    sled_engine::SledEngine,
 };
+use crate::config::EngineKind;
 
 /// An ordered map of bytes on a disk.
 ///
@@ -76,6 +82,40 @@ pub trait Engine: Send + Sync + 'static {
     /// # Errors
     /// When the file system does not say.
     fn space(&self) -> Result<DiskSpace, EngineError>;
+}
+
+/// Options of an engine on a disk.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// Memory for the engine's cache and write buffers, in bytes. sled's own default is 1 GiB, too
+    /// much for a machine that runs a whole cluster.
+    pub cache_bytes: u64,
+    /// Whether a commit ends in `fdatasync`. Only the test that shows what is lost without it turns
+    /// it off.
+    #[doc(hidden)]
+    pub fdatasync: bool,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self { cache_bytes: 128 * 1024 * 1024, fdatasync: true }
+    }
+}
+
+/// Opens the store of an engine in the folder `path`, and creates it if there is none.
+///
+/// # Errors
+/// [`EngineError::InUse`], [`EngineError::CannotOpen`], or an error of the disk.
+pub fn open(
+    kind: EngineKind,
+    path: &Path,
+    options: &Options,
+) -> Result<Arc<dyn Engine>, EngineError> {
+    Ok(match kind {
+        EngineKind::Sled => Arc::new(SledEngine::open_with(path, options)?),
+        EngineKind::Fjall => Arc::new(FjallEngine::open(path, options)?),
+        EngineKind::Memory => Arc::new(MemoryEngine::new()),
+    })
 }
 
 /// Space of the file system that holds the store.

@@ -23,29 +23,11 @@ use std::{
 use bytes::Bytes;
 
 use super::{
-    Batch, DiskSpace, Engine, EngineError, Entry, Unreadable,
+    Batch, DiskSpace, Engine, EngineError, Entry, Options, Unreadable, folder,
     ledger::Ledger,
     pieces::{self, BATCH_PIECES, Cut, Head},
     sled_folder::{self, LOG_FILE},
 };
-
-/// Options of a [`SledEngine`].
-#[derive(Clone, Debug)]
-pub struct Options {
-    /// Memory for sled's page cache, in bytes. sled's own default is 1 GiB, too much for a machine
-    /// that runs a whole cluster.
-    pub cache_bytes: u64,
-    /// Whether a commit ends in `fdatasync`. Only the test that shows what is lost without it turns
-    /// it off.
-    #[doc(hidden)]
-    pub fdatasync: bool,
-}
-
-impl Default for Options {
-    fn default() -> Self {
-        Self { cache_bytes: 128 * 1024 * 1024, fdatasync: true }
-    }
-}
 
 /// An [`Engine`] on one sled tree.
 #[derive(Debug)]
@@ -84,22 +66,8 @@ impl SledEngine {
     pub fn open_with(path: &Path, options: &Options) -> Result<Self, EngineError> {
         let db = sled_folder::open(path, options.cache_bytes)?;
         let log = File::open(path.join(LOG_FILE))?;
-        let cannot_open = |reason| EngineError::CannotOpen { path: path.to_owned(), reason };
-        let unknown = |is: &str| {
-            cannot_open(format!(
-                "the file that tells how many commits were durable is {is}, so nobody can tell \
-                 whether its log is whole"
-            ))
-        };
-        let ledger = Ledger::open(path)?.ok_or_else(|| unknown("gone"))?;
         let commits = last_commit(&db)?;
-        let noted = ledger.noted()?.ok_or_else(|| unknown("damaged"))?;
-        if commits < noted {
-            return Err(cannot_open(format!(
-                "its log ends with commit {commits} and commit {noted} was durable: what came \
-                 after is damaged or gone"
-            )));
-        }
+        let ledger = Ledger::confirming(path, commits)?;
         for entry_key in db.scan_prefix(pieces::all_strays()).keys() {
             Strays::find(&db, pieces::key_of(&entry_key?))?.remove(&db)?;
         }
@@ -253,13 +221,7 @@ impl Engine for SledEngine {
         until: Option<&[u8]>,
         limit: usize,
     ) -> Result<Vec<Entry>, EngineError> {
-        let page = || self.page(from, until, limit);
-        // Read twice: if the second read succeeds, the page on the disk is sound.
-        let page = page().or_else(|_| page());
-        if let Err(EngineError::Damaged(what)) = &page {
-            self.note_damage(what);
-        }
-        page
+        folder::list(&self.path, || self.page(from, until, limit))
     }
 
     fn commit(&self, batch: Batch) -> Result<(), EngineError> {
@@ -271,22 +233,11 @@ impl Engine for SledEngine {
     }
 
     fn space(&self) -> Result<DiskSpace, EngineError> {
-        let stat = rustix::fs::statvfs(&self.path).map_err(std::io::Error::from)?;
-        let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
-        Ok(DiskSpace { free_bytes: bytes(stat.f_bavail), total_bytes: bytes(stat.f_blocks) })
+        folder::space(&self.path)
     }
 }
 
 impl SledEngine {
-    /// Marks the store as damaged, when it cannot be told which records a page has. That stops the
-    /// node, and would stop it again after each start, because a starting node lists all its
-    /// records.
-    fn note_damage(&self, what: &str) {
-        if let Err(error) = sled_folder::note_damage(&self.path, what) {
-            tracing::error!(%error, what, "that the store is damaged could not be noted");
-        }
-    }
-
     fn page(
         &self,
         from: &[u8],

@@ -6,6 +6,7 @@ use cartwheel_protocol::{bucket::BucketName, key::Key, record::Record};
 
 use super::*;
 use crate::engine::Batch;
+use crate::engine::SledEngine;
 
 const KEYS: u32 = 100;
 
@@ -17,7 +18,7 @@ fn place(number: u32) -> RecordKey {
 
 /// A node's folder with records in ten partitions. One of them is damaged.
 fn store(data: &Path) {
-    let engine = SledEngine::open(&data.join(SLED)).expect("a store");
+    let engine = SledEngine::open(&data.join("sled")).expect("a store");
     for number in 0..KEYS {
         let key = engine_key(&place(number));
         let sealed = checksum::seal(&key, &v1::encode_record(&Record::default()));
@@ -42,7 +43,7 @@ fn a_store_that_was_found_damaged_is_read_and_left_as_it_was() {
     let folder = tempfile::tempdir().expect("a folder");
     let (data, copy) = (folder.path().join("n1"), folder.path().join("copy"));
     store(&data);
-    let sled = data.join(SLED);
+    let sled = data.join("sled");
     fs::write(sled.join("damaged"), "a page\n").expect("a file");
     fs::remove_file(sled.join("commits")).expect("it is there");
     SledEngine::open(&sled).expect_err("no node would serve it");

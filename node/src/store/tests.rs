@@ -116,10 +116,10 @@ fn a_store_that_has_served_and_lost_its_records_is_refused() {
     drop(on_disk().expect("a second run"));
     let said = refused(open(folder.path(), Binding { engine: EngineKind::Memory, ..HOME }));
     assert!(said.contains("engine sled, not by memory"), "{said}");
-    fs::remove_dir_all(folder.path().join(SLED)).expect("its records go");
+    fs::remove_dir_all(folder.path().join("sled")).expect("its records go");
     let error = on_disk().err().expect("it is refused");
     assert!(matches!(error, StoreError::Lost { .. }), "{error}");
-    fs::create_dir(folder.path().join(SLED)).expect("an empty folder");
+    fs::create_dir(folder.path().join("sled")).expect("an empty folder");
     let error = on_disk().err().expect("it is refused");
     assert!(matches!(error, StoreError::Lost { .. }), "{error}");
 }
@@ -129,7 +129,7 @@ fn a_store_whose_records_cannot_be_listed_is_not_taken_for_lost() {
     let folder = folder();
     format_store(folder.path(), "n1").expect("a store");
     drop(open(folder.path(), HOME).expect("its only run"));
-    let records = folder.path().join(SLED);
+    let records = folder.path().join("sled");
     fs::rename(&records, folder.path().join("elsewhere")).expect("it is moved");
     fs::write(&records, "no folder").expect("something else is there");
     let error = open(folder.path(), HOME).err().expect("it is refused");

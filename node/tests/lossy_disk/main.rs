@@ -17,10 +17,15 @@ mod shards;
 use std::{
     fs::{self, File},
     io::Write,
+    path::Path,
+    sync::Arc,
 };
 
 use bytes::Bytes;
-use cartwheel_node::engine::{Batch, Engine, Options, SledEngine};
+use cartwheel_node::{
+    config::EngineKind,
+    engine::{self, Batch, Engine, EngineError, Options},
+};
 
 use self::{disk::LossyDisks, shards::Lives};
 
@@ -39,6 +44,18 @@ fn mount_or_skip() -> Option<LossyDisks> {
             None
         }
     }
+}
+
+/// Runs a test for each engine, on disks of its own.
+fn on_each_engine(test: impl Fn(&LossyDisks, EngineKind)) {
+    for kind in EngineKind::ON_DISK {
+        let Some(disks) = mount_or_skip() else { return };
+        test(&disks, kind);
+    }
+}
+
+fn open(kind: EngineKind, path: &Path) -> Result<Arc<dyn Engine>, EngineError> {
+    engine::open(kind, path, &Options::default())
 }
 
 #[test]
@@ -73,68 +90,74 @@ fn the_disk_keeps_what_was_synced_and_forgets_the_rest() {
 
 #[test]
 fn fifty_power_losses_keep_everything_acknowledged() {
-    let Some(disks) = mount_or_skip() else { return };
-    let mut lives = Lives::begin(&disks, Options { cache_bytes: 8 << 20, ..Options::default() });
-    for seed in 0..POWER_LOSSES {
-        if let Err(loss) = lives.live_until_power_loss(seed) {
-            panic!("power loss {seed}: {loss}");
+    on_each_engine(|disks, kind| {
+        let mut lives =
+            Lives::begin(disks, kind, Options { cache_bytes: 2 << 20, ..Options::default() });
+        for seed in 0..POWER_LOSSES {
+            if let Err(loss) = lives.live_until_power_loss(seed) {
+                panic!("{kind}, power loss {seed}: {loss}");
+            }
         }
-    }
+    });
 }
 
 #[test]
 fn without_the_barrier_something_is_lost() {
-    let Some(disks) = mount_or_skip() else { return };
-    let options = Options { cache_bytes: 8 << 20, fdatasync: false };
-    let mut lives = Lives::begin(&disks, options);
-    let lost = (0..POWER_LOSSES).any(|seed| lives.live_until_power_loss(seed).is_err());
-    assert!(
-        lost,
-        "{POWER_LOSSES} power losses without fdatasync lost nothing: the disk is not lossy"
-    );
+    on_each_engine(|disks, kind| {
+        let options = Options { cache_bytes: 2 << 20, fdatasync: false };
+        let mut lives = Lives::begin(disks, kind, options);
+        let lost = (0..POWER_LOSSES).any(|seed| lives.live_until_power_loss(seed).is_err());
+        assert!(
+            lost,
+            "{POWER_LOSSES} power losses without fdatasync lost nothing: the disk is not lossy"
+        );
+    });
 }
 
 #[test]
 fn what_a_killed_process_left_unsynced_is_durable_once_it_is_read() {
-    let Some(disks) = mount_or_skip() else { return };
-    for seed in 0..5 {
-        let folder = disks.format("before");
-        let mut batch = Batch::new();
-        batch.write(Bytes::from("k"), Some(Bytes::from("v")));
-        let killed = Options { fdatasync: false, ..Options::default() };
-        SledEngine::open_with(&folder.join("store"), &killed).unwrap().commit(batch).unwrap();
+    on_each_engine(|disks, kind| {
+        for seed in 0..5 {
+            let folder = disks.format("before");
+            let mut batch = Batch::new();
+            batch.write(Bytes::from("k"), Some(Bytes::from("v")));
+            let killed = Options { fdatasync: false, ..Options::default() };
+            engine::open(kind, &folder.join("store"), &killed).unwrap().commit(batch).unwrap();
 
-        let next = SledEngine::open(&folder.join("store")).unwrap();
-        assert_eq!(next.read(b"k").unwrap().as_deref(), Some(b"v".as_ref()));
-        let after = disks.power_loss("before", "after", seed);
-        let engine = SledEngine::open(&after.join("store")).unwrap();
-        assert_eq!(engine.read(b"k").unwrap().as_deref(), Some(b"v".as_ref()));
-        drop((next, engine));
-        disks.discard("before");
-        disks.discard("after");
-    }
+            let next = open(kind, &folder.join("store")).unwrap();
+            assert_eq!(next.read(b"k").unwrap().as_deref(), Some(b"v".as_ref()));
+            let after = disks.power_loss("before", "after", seed);
+            let engine = open(kind, &after.join("store")).unwrap();
+            assert_eq!(engine.read(b"k").unwrap().as_deref(), Some(b"v".as_ref()));
+            drop((next, engine));
+            disks.discard("before");
+            disks.discard("after");
+        }
+    });
 }
 
 #[test]
 fn a_creation_that_loses_power_leaves_no_store_or_a_good_one() {
-    let Some(disks) = mount_or_skip() else { return };
-    for number in 1..MAX_CHANGES {
-        let folder = disks.format("before");
-        disks.power_loss_before_change(number, "before", "after", number);
-        let engine = SledEngine::open(&folder.join("store")).unwrap();
-        if disks.cancel_power_loss() {
-            assert!(number > 10, "a creation makes more than {number} changes");
-            return;
+    on_each_engine(|disks, kind| {
+        for number in 1..MAX_CHANGES {
+            let folder = disks.format("before");
+            disks.power_loss_before_change(number, "before", "after", number);
+            let engine = open(kind, &folder.join("store")).unwrap();
+            if disks.cancel_power_loss() {
+                assert!(number > 10, "a creation makes more than {number} changes");
+                return;
+            }
+            let after = open(kind, &disks.folder("after").join("store")).unwrap_or_else(|error| {
+                panic!("{kind}, power loss before change {number}: {error}")
+            });
+            assert_eq!(after.scan(b"", None, 1).unwrap(), []);
+            let mut batch = Batch::new();
+            batch.write(Bytes::from("k"), Some(Bytes::from("v")));
+            after.commit(batch).unwrap();
+            drop((engine, after));
+            disks.discard("before");
+            disks.discard("after");
         }
-        let after = SledEngine::open(&disks.folder("after").join("store"))
-            .unwrap_or_else(|error| panic!("power loss before change {number}: {error}"));
-        assert_eq!(after.scan(b"", None, 1).unwrap(), []);
-        let mut batch = Batch::new();
-        batch.write(Bytes::from("k"), Some(Bytes::from("v")));
-        after.commit(batch).unwrap();
-        drop((engine, after));
-        disks.discard("before");
-        disks.discard("after");
-    }
-    panic!("a creation makes more than {MAX_CHANGES} changes");
+        panic!("a creation makes more than {MAX_CHANGES} changes");
+    });
 }

@@ -14,7 +14,8 @@ use std::{
 use bytes::Bytes;
 use cartwheel_node::{
     committer::{CommitSender, Committer, Config, ShardId, Watermarks, durable_step},
-    engine::{Engine, Options, Overlay, SledEngine, Unreadable, checksum},
+    config::EngineKind,
+    engine::{self, Engine, Options, Overlay, Unreadable, checksum},
 };
 
 use crate::{disk::LossyDisks, random::Random};
@@ -44,6 +45,7 @@ struct Known {
 /// Lives of a store, each on a new disk.
 pub(crate) struct Lives<'a> {
     disks: &'a LossyDisks,
+    kind: EngineKind,
     options: Options,
     life: u64,
     folder: PathBuf,
@@ -51,9 +53,9 @@ pub(crate) struct Lives<'a> {
 }
 
 impl<'a> Lives<'a> {
-    pub(crate) fn begin(disks: &'a LossyDisks, options: Options) -> Self {
+    pub(crate) fn begin(disks: &'a LossyDisks, kind: EngineKind, options: Options) -> Self {
         let shards = (0..SHARDS).map(|_| Known::default()).collect();
-        Self { disks, options, life: 0, folder: disks.format("life 0"), shards }
+        Self { disks, kind, options, life: 0, folder: disks.format("life 0"), shards }
     }
 
     /// Opens the store, writes until the power fails, and checks what is left for the next life.
@@ -108,9 +110,8 @@ impl<'a> Lives<'a> {
     }
 
     fn open(&self) -> Result<Arc<dyn Engine>, String> {
-        let engine = SledEngine::open_with(&self.folder.join("store"), &self.options)
-            .map_err(|error| error.to_string())?;
-        Ok(Arc::new(engine))
+        engine::open(self.kind, &self.folder.join("store"), &self.options)
+            .map_err(|error| error.to_string())
     }
 
     fn durable(&self) -> Vec<u64> {

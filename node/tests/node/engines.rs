@@ -13,7 +13,7 @@ use std::{
 
 use bytes::Bytes;
 use cartwheel_node::engine::{
-    Batch, Engine, EngineError, MemoryEngine, Options, SledEngine, Unreadable,
+    Batch, Engine, EngineError, FjallEngine, MemoryEngine, Options, SledEngine, Unreadable,
 };
 
 /// Runs `test` on an empty store of each engine.
@@ -21,6 +21,7 @@ fn on_each_engine(test: impl Fn(&dyn Engine)) {
     test(&MemoryEngine::new());
     let folder = tempfile::tempdir().unwrap();
     test(&open(folder.path()));
+    test(&FjallEngine::open(&folder.path().join("fjall"), &Options::default()).unwrap());
 }
 
 fn open(folder: &Path) -> SledEngine {

@@ -1,10 +1,13 @@
 //! Bits flipped in the folder of a stopped store: a committed value is there or reads as damaged,
 //! or the store does not open. A value is never absent, and never an older one.
 
-use std::{fs::File, os::unix::fs::FileExt};
+use std::{fs::File, os::unix::fs::FileExt, path::Path, sync::Arc};
 
 use bytes::Bytes;
-use cartwheel_node::engine::{Batch, Engine, EngineError, SledEngine, checksum};
+use cartwheel_node::{
+    config::EngineKind,
+    engine::{self, Batch, Engine, EngineError, Options, SledEngine, checksum},
+};
 
 use crate::flips::{Random, copy, flip};
 
@@ -23,10 +26,19 @@ fn value(number: usize, round: usize) -> Bytes {
     checksum::seal(&key(number), &bytes)
 }
 
+/// Opens a store with so little memory that fjall writes tables too.
+fn open(kind: EngineKind, folder: &Path) -> Result<Arc<dyn Engine>, EngineError> {
+    engine::open(
+        kind,
+        &kind.folder(folder),
+        &Options { cache_bytes: 6 << 20, ..Options::default() },
+    )
+}
+
 /// A folder with a store in which every key was written in each round.
-fn store() -> tempfile::TempDir {
+fn store(kind: EngineKind) -> tempfile::TempDir {
     let folder = tempfile::tempdir().expect("a folder");
-    let engine = SledEngine::open(&folder.path().join("sled")).expect("a new store");
+    let engine = open(kind, folder.path()).expect("a new store");
     for round in 0..ROUNDS {
         for first in (0..KEYS).step_by(30) {
             let mut batch = Batch::new();
@@ -35,6 +47,11 @@ fn store() -> tempfile::TempDir {
             }
             engine.commit(batch).expect("it commits");
         }
+    }
+    drop(engine);
+    if kind == EngineKind::Fjall {
+        // A start cuts the 64 MiB of zeros off its journal.
+        drop(open(kind, folder.path()).expect("a sound store"));
     }
     folder
 }
@@ -51,7 +68,7 @@ struct Effects {
 }
 
 /// Whether a key has its last value; `None` if it is damaged.
-fn is_whole(engine: &SledEngine, number: usize) -> Option<bool> {
+fn is_whole(engine: &dyn Engine, number: usize) -> Option<bool> {
     match engine.read(&key(number)) {
         Err(EngineError::Damaged(_)) => None,
         Err(error) => panic!("{error}"),
@@ -61,18 +78,27 @@ fn is_whole(engine: &SledEngine, number: usize) -> Option<bool> {
 }
 
 #[test]
-fn a_flipped_bit_hides_nothing() {
-    let whole = store();
+fn a_flipped_bit_hides_nothing_in_sled() {
+    flips_hide_nothing(EngineKind::Sled);
+}
+
+#[test]
+fn a_flipped_bit_hides_nothing_in_fjall() {
+    flips_hide_nothing(EngineKind::Fjall);
+}
+
+fn flips_hide_nothing(kind: EngineKind) {
+    let whole = store(kind);
     let (mut effects, mut random) = (Effects::default(), Random(0x1234_5678_9abc_def1));
     for number in 0..FLIPS {
         let folder = tempfile::tempdir().expect("a folder");
         copy(whole.path(), folder.path());
         let what = flip(folder.path(), number, &mut random);
-        let Ok(engine) = SledEngine::open(&folder.path().join("sled")) else {
+        let Ok(engine) = open(kind, folder.path()) else {
             effects.refused += 1;
             continue;
         };
-        let reads: Vec<Option<bool>> = (0..KEYS).map(|at| is_whole(&engine, at)).collect();
+        let reads: Vec<Option<bool>> = (0..KEYS).map(|at| is_whole(&*engine, at)).collect();
         assert!(!reads.contains(&Some(false)), "{what}: something is gone or old");
         match engine.scan(&[], None, 2 * KEYS) {
             Ok(page) => {

@@ -43,7 +43,10 @@ fn used(path: &Path) -> u64 {
 pub(crate) fn flip(folder: &Path, number: usize, random: &mut Random) -> String {
     let mut all = files(folder);
     all.retain(|path| used(path) > 0);
-    let log = all.iter().position(|path| path.ends_with("sled/db")).expect("sled has a log");
+    let log = all
+        .iter()
+        .position(|path| path.ends_with("sled/db") || path.ends_with("0.jnl"))
+        .expect("the engine has a log");
     let any = random.below(all.len() as u64) as usize;
     let path = &all[if number.is_multiple_of(4) { any } else { log }];
     let at = random.below(used(path));

@@ -56,6 +56,7 @@ async fn three_nodes_in_memory_serve_puts_gets_and_carts() {
 #[tokio::test]
 async fn three_nodes_on_disk_serve_puts_gets_and_carts() {
     serves(EngineKind::Sled).await;
+    serves(EngineKind::Fjall).await;
 }
 
 #[tokio::test]

@@ -20,7 +20,7 @@ use crate::{
             Bench, Disturbance, Disturbed, Figure, Figures, WITHIN,
             trees::{self, POLL_EVERY},
         },
-        requests::{value, FILLERS, TIMEOUT},
+        requests::{FILLERS, TIMEOUT, value},
     },
     cluster::{Action, Answer, Call, Cluster},
     fault::{Kill, NodeNumber},

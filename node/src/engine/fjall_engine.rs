@@ -1,0 +1,200 @@
+//! Storage engine on fjall, a log-structured merge tree.
+//!
+//! Properties of fjall 3.1, and what this file does about them:
+//! * A journal that is damaged in the middle may end there, without an error: see
+//!   [`ledger`](super::ledger).
+//! * There can be several journals, so commits can be missing before the last one too. Each commit
+//!   writes a mark with its number and removes that of the commit before: after a gap two are left.
+//! * Without its version file fjall begins a new store: the file is looked for first.
+
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::{Mutex, PoisonError},
+};
+
+use bytes::Bytes;
+use fjall::{
+    Database, Keyspace, KeyspaceCreateOptions, LsmError, PersistMode, config::PinningPolicy,
+};
+
+use super::{Batch, DiskSpace, Engine, EngineError, Entry, Options, folder, ledger::Ledger};
+
+/// The first byte of the keys that callers write.
+const DATA: u8 = 0;
+/// The first byte of commits' marks. Mark 0 is written with the store, and stays.
+const MARK: u8 = 1;
+/// The longest key that fjall takes after the first byte.
+const MAX_KEY_BYTES: usize = u16::MAX as usize - 1;
+/// The largest memtable, in bytes. A start replays what is in it.
+const MOST_MEMTABLE_BYTES: u64 = 16 << 20;
+/// The least limit of all journals together that fjall allows, in bytes.
+const JOURNAL_BYTES: u64 = 64 << 20;
+
+/// An [`Engine`] on one fjall keyspace.
+pub struct FjallEngine {
+    records: Keyspace,
+    db: Database,
+    path: PathBuf,
+    durability: PersistMode,
+    /// Number of the last commit; held during a commit.
+    commits: Mutex<u64>,
+    ledger: Ledger,
+}
+
+impl FjallEngine {
+    /// Opens the store in the folder `path`, and creates it if there is none.
+    ///
+    /// # Errors
+    /// [`EngineError::InUse`], [`EngineError::CannotOpen`], or an error of the disk.
+    pub fn open(path: &Path, options: &Options) -> Result<Self, EngineError> {
+        folder::create_if_absent(path, |beside| {
+            let (db, records) = open_database(beside, options)?;
+            records.insert(mark(0), [])?;
+            records.insert(mark(1), [])?;
+            Ok(db.persist(PersistMode::SyncAll)?)
+        })?;
+        folder::check_files(path, &["version"])?;
+        let (db, records) = open_database(path, options)?;
+        let marks = records.prefix([MARK]).map(|entry| Ok(number_of(&entry.key()?)));
+        let marks = marks.collect::<Result<Vec<_>, EngineError>>()?;
+        let commits = marks.last().copied().unwrap_or(0);
+        let ledger = Ledger::confirming(path, commits)?;
+        // The ledger of a copy that is salvaged asks for nothing.
+        if marks != [0, commits] && ledger.noted()? != Some(0) {
+            let reason = format!("commits are missing: the marks {marks:?} are left");
+            return Err(EngineError::CannotOpen { path: path.to_owned(), reason });
+        }
+        let durability =
+            if options.fdatasync { PersistMode::SyncData } else { PersistMode::Buffer };
+        Ok(Self { records, db, path: path.to_owned(), durability, commits: commits.into(), ledger })
+    }
+}
+
+/// Opens fjall, which syncs what a killed process has left in its journal.
+fn open_database(path: &Path, options: &Options) -> Result<(Database, Keyspace), EngineError> {
+    let memtable_bytes = (options.cache_bytes / 8).min(MOST_MEMTABLE_BYTES);
+    let open = || {
+        let builder = Database::builder(path).cache_size(options.cache_bytes - 2 * memtable_bytes);
+        let db = builder.max_journaling_size(JOURNAL_BYTES).open()?;
+        // Filters and indexes take 2 bytes a key, and every read needs them.
+        let keyspace = KeyspaceCreateOptions::default()
+            .max_memtable_size(memtable_bytes)
+            .filter_block_pinning_policy(PinningPolicy::all(true))
+            .index_block_pinning_policy(PinningPolicy::all(true));
+        let records = db.keyspace("records", || keyspace)?;
+        Ok((db, records))
+    };
+    folder::caught(path, open)?.map_err(|error: fjall::Error| {
+        let path = path.to_owned();
+        if matches!(error, fjall::Error::Locked) {
+            return EngineError::InUse { path };
+        }
+        let error = EngineError::from(error);
+        if let EngineError::Damaged(reason) = error {
+            EngineError::CannotOpen { path, reason }
+        } else {
+            error
+        }
+    })
+}
+
+fn data(key: &[u8]) -> Vec<u8> {
+    [&[DATA], key].concat()
+}
+
+fn mark(commit: u64) -> Vec<u8> {
+    [&[MARK][..], &commit.to_be_bytes()].concat()
+}
+
+fn number_of(mark: &[u8]) -> u64 {
+    mark.last_chunk().copied().map_or(0, u64::from_be_bytes)
+}
+
+impl Engine for FjallEngine {
+    fn read(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        Ok(self.records.get(data(key))?.map(Bytes::from_owner))
+    }
+
+    fn scan(
+        &self,
+        from: &[u8],
+        until: Option<&[u8]>,
+        limit: usize,
+    ) -> Result<Vec<Entry>, EngineError> {
+        let (from, until) = (data(from), until.map_or_else(|| vec![MARK], data));
+        if until <= from {
+            return Ok(Vec::new());
+        }
+        folder::list(&self.path, || {
+            let entries = self.records.range(&from[..]..&until[..]).take(limit);
+            let entries = entries.map(|entry| {
+                let (key, value) = entry.into_inner()?;
+                Ok((Bytes::copy_from_slice(&key[1..]), Ok(Bytes::from_owner(value))))
+            });
+            entries.collect()
+        })
+    }
+
+    fn commit(&self, batch: Batch) -> Result<(), EngineError> {
+        let mut commits = self.commits.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.db.batch().durability(Some(self.durability));
+        for (key, value) in batch {
+            if key.len() > MAX_KEY_BYTES {
+                return Err(EngineError::Failed(format!("a key of {} bytes", key.len())));
+            }
+            match value {
+                Some(value) => entries.insert(&self.records, data(&key), &value[..]),
+                None => entries.remove(&self.records, data(&key)),
+            }
+        }
+        entries.remove(&self.records, mark(*commits));
+        entries.insert(&self.records, mark(*commits + 1), []);
+        entries.commit()?;
+        *commits += 1;
+        Ok(self.ledger.note(*commits)?)
+    }
+
+    fn size_bytes(&self) -> Result<u64, EngineError> {
+        Ok(self.db.disk_space()?)
+    }
+
+    fn space(&self) -> Result<DiskSpace, EngineError> {
+        folder::space(&self.path)
+    }
+}
+
+impl From<fjall::Error> for EngineError {
+    /// fjall reports bytes that it cannot decode as errors of I/O too. Those have no code of the
+    /// system.
+    fn from(error: fjall::Error) -> Self {
+        let text = error.to_string();
+        if matches!(error, fjall::Error::Poisoned) {
+            return Self::Failed(text);
+        }
+        if let fjall::Error::Io(error) | fjall::Error::Storage(LsmError::Io(error)) = error
+            && error.raw_os_error().is_some()
+            && !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::InvalidInput)
+        {
+            return Self::Io(error);
+        }
+        Self::Damaged(text)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_store_that_lacks_a_commit_before_its_last_one_does_not_open() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let open = || FjallEngine::open(&folder.path().join("store"), &Options::default());
+        open().expect("a new store").commit(Batch::new()).expect("it commits");
+        let engine = open().expect("a sound store");
+        *engine.commits.lock().expect("nobody has panicked") += 1;
+        engine.commit(Batch::new()).expect("it commits");
+        drop(engine);
+        assert!(open().is_err_and(|error| error.to_string().contains("commits are missing")));
+    }
+}
