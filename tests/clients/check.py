@@ -1,6 +1,8 @@
 """What boto3 sees of three nodes, one of which is killed meanwhile. Arguments: the first HTTP port, and the command
 that kills the third node."""
 
+import os
+import runpy
 import subprocess
 import sys
 import threading
@@ -57,4 +59,11 @@ try:
     raise SystemExit("a condition was taken, and not kept")
 except db.meta.client.exceptions.ClientError as error:
     assert "agreement" in str(error), error
-print("boto3: all is as it should be")
+
+os.environ["CARTWHEEL"] = f"http://127.0.0.1:{port}"
+shop = runpy.run_path(os.path.join(os.path.dirname(__file__), "../../examples/python/shop.py"))["app"]
+visitor = shop.test_client()
+for _ in range(2):
+    visitor.post("/", data={"add": "milk"})
+assert "2 × milk" in visitor.get("/").text and "It is empty" in shop.test_client().get("/").text
+print("boto3, and the example shop with Flask-Session: all is as it should be")
