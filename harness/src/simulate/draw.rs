@@ -151,6 +151,7 @@ fn draw_cluster(n: u8, has_zones: bool, rng: &mut Rng) -> ClusterPlan {
         }),
         fallbacks: true,
         adversary: None,
+        retry_ms: None,
         limits,
         network: rng.chance(0.6).then(|| Network {
             delay_us: Span::new(50, rng.between(200, 20_000)),

@@ -77,6 +77,9 @@ pub struct ClusterPlan {
     pub handoff_every_ms: u32,
     /// Pause between two rotations of comparing trees, in milliseconds.
     pub anti_entropy_rest_ms: u32,
+    /// Pause before sources and judges are asked again, in milliseconds; the core's if missing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retry_ms: Option<u32>,
     /// The schedule by which nodes reap; none if missing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reaping: Option<Reaping>,
@@ -183,6 +186,9 @@ impl Scenario {
         core.fallback_after_ms = cluster.fallback_after_ms;
         core.handoff_every_ms = cluster.handoff_every_ms;
         core.anti_entropy_rest_ms = cluster.anti_entropy_rest_ms;
+        if let Some(ms) = cluster.retry_ms {
+            (core.mend_retry_ms, core.catch_up_retry_ms, core.reap_retry_ms) = (ms, ms, ms);
+        }
         for (name, value) in &cluster.limits {
             if let Some(limit) = core.limit_mut(name) {
                 *limit = *value;

@@ -44,6 +44,14 @@ fn a_seed_and_its_operations_give_the_same_run_again() {
     assert_ne!(one.trace, play(&Scenario::draw(4), Rules::sound()).trace);
 }
 
+/// The harness went on beginning runs while it waited for their end.
+#[test]
+fn a_quiet_point_is_reached_although_nodes_reap_on_a_close_schedule() {
+    let scenario = Scenario::draw(1749);
+    assert!(scenario.cluster.reaping.is_some() && !scenario.schedule.quiet_at_ms.is_empty());
+    assert_eq!(play(&scenario, Rules::sound()).failure, None);
+}
+
 /// Where the last write wins additions are lost: the control that shows that losses are noticed.
 #[test]
 fn a_lost_addition_is_noticed_shrunk_told_and_found_again_in_its_file() {

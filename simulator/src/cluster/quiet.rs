@@ -115,7 +115,8 @@ fn is_unsettled(host: &Host, process: &Process, newest: &View) -> Option<String>
             newest.owns(host.id(), key.partition, n)
         };
         let is_left = |key: &RecordKey, stored: &Stored| match stored {
-            Stored::Found(record) => record.owed.is_some() || !owns(key),
+            // An owner owes nobody, whatever its record says of an earlier view (rule H1).
+            Stored::Found(_) => !owns(key),
             Stored::Damaged => true,
             Stored::Absent => false,
         };

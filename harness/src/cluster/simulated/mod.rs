@@ -203,12 +203,16 @@ impl Cluster for SimulatedCluster {
     async fn unsettled(&self, within: Duration, tell: &mut dyn FnMut(&[String])) -> Vec<String> {
         let deadline = self.now() + within;
         self.simulation_mut().calm_adversary();
+        // Runs that begin on a schedule can overlap for ever.
+        let reaping = self.state().reaping.take();
         loop {
             let waits = self.waits_for();
             if waits.is_empty() {
                 self.simulation_mut().note_quiet();
             }
             if waits.is_empty() || self.now() >= deadline {
+                let now_ms = self.now().as_millis() as u64;
+                self.state().reaping = reaping.map(|(of, _)| (of, now_ms / of.every_ms.max(1)));
                 return waits;
             }
             tell(&waits[..1]);
