@@ -1,9 +1,7 @@
 //! Variants of presets: the small ones again, each with one thing more that may go wrong, or with
 //! one limit that is met.
 //!
-//! A preset shows what its author thought of. Of the changes that a reader of the core proposed as
-//! faster and that were wrong, most of those that passed all presets failed in a variant of one
-//! (`model/wrong-changes`).
+//! A preset shows what its author thought of. A variant shows what lies one step beside that.
 
 use std::{
     io::{self, Write},
@@ -19,6 +17,8 @@ use crate::{explore::Verdict, preset::Preset, replay::Scenario};
 
 /// The largest number of states of presets that are varied.
 const SMALL: u64 = 5_000;
+/// The same for `--fast`.
+const TINY: u64 = 1_000;
 /// The number of states after which a variant is given up: it has grown too much.
 const MOST_STATES: u64 = 60_000;
 
@@ -50,8 +50,8 @@ const SETTINGS: [&str; 6] = [
 ];
 
 /// All variants of small presets that can be explored.
-fn variants() -> Vec<Scenario> {
-    let small = |preset: &&Preset| preset.states.is_some_and(|states| states <= SMALL);
+fn variants(most_states: u64) -> Vec<Scenario> {
+    let small = |preset: &&Preset| preset.states.is_some_and(|states| states <= most_states);
     let mut all = Vec::new();
     for preset in Preset::all().iter().filter(small) {
         let more = ONCE_MORE.iter().map(|name| {
@@ -76,7 +76,7 @@ fn variants() -> Vec<Scenario> {
 
 /// Explores the variants until one violates a property. A sentence says which.
 pub(super) fn explore(check: &Check, out: &mut dyn Write) -> io::Result<Option<String>> {
-    let (begun, scenarios) = (Instant::now(), variants());
+    let (begun, scenarios) = (Instant::now(), variants(if check.fast { TINY } else { SMALL }));
     writeln!(out, "\nVariants of small presets, each with one line changed: {}", scenarios.len())?;
     out.flush()?;
     let limited = Check { max_states: MOST_STATES, ..check.clone() };
