@@ -65,7 +65,7 @@ pub(crate) async fn show_cart(
     Extension(caller): Known,
     Path(cart): Path<String>,
 ) -> Result<Answer> {
-    caller.check(Right::Read, CARTS)?;
+    caller.check_key(Right::Read, CARTS, &cart)?;
     let shown = gateway.client().await?.cart(cart).show().await?;
     let item = |Item { sku, quantity, additions }: &Item| {
         let ids = additions.iter().map(|addition| add_id_text(addition.add_id));
@@ -81,7 +81,7 @@ pub(crate) async fn add_item(
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Answer> {
-    caller.check(Right::Write, CARTS)?;
+    caller.check_key(Right::Write, CARTS, &cart)?;
     // A form of another site can send a body, but not with this type.
     let kind = headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
     if !kind.starts_with("application/json") {
@@ -109,7 +109,7 @@ pub(crate) async fn remove_item(
     Extension(caller): Known,
     Path((cart, sku)): Path<(String, String)>,
 ) -> Result<Answer> {
-    caller.check(Right::Write, CARTS)?;
+    caller.check_key(Right::Write, CARTS, &cart)?;
     let removed = gateway.client().await?.cart(cart).remove(&sku).await?;
     let ids = removed.cancelled.into_iter().map(add_id_text).collect::<Vec<_>>();
     Ok(Answer(json!({ "cancelled": ids, "written": removed.written.map(written) })))

@@ -52,22 +52,23 @@ async fn sweep(client: &Client, partition: u32, swept: &mut Swept) -> Result<()>
     if !catalogue.needs_sweeping() {
         return Ok(());
     }
+    // One record that cannot be read does not keep those after it.
+    let mut first_error = Ok(());
     for bucket in [REGISTERS, CARTS] {
         for record in client.keys_in(bucket, partition, Options::default().timeout).await? {
-            match catalogue.fate(bucket, &record) {
-                Fate::Stays => {}
-                Fate::Expires(table) => {
-                    let storage = Storage { client, table };
-                    swept.expired += storage.delete_expired(&record, GRACE_S).await?;
+            first_error = first_error.and(match catalogue.fate(bucket, &record) {
+                Fate::Stays => Ok(()),
+                Fate::Checked(table) => {
+                    let deleted = Storage { client, table }.delete_expired(&record, GRACE_S).await;
+                    deleted.map(|count| swept.expired += count)
                 }
                 Fate::Deleted => {
-                    empty(client, bucket, &record).await?;
-                    swept.of_deleted_tables += 1;
+                    empty(client, bucket, &record).await.map(|()| swept.of_deleted_tables += 1)
                 }
-            }
+            });
         }
     }
-    Ok(())
+    first_error
 }
 
 async fn empty(client: &Client, bucket: &str, record: &[u8]) -> Result<()> {

@@ -1,8 +1,10 @@
 //! Access at every port: callers with no access key or certificate, with another's, and with too
 //! few rights.
 
-use std::{path::Path, sync::Arc};
+use std::{path::Path, sync::Arc, time::Duration};
 
+use cartwheel_client::Client;
+use cartwheel_gateway::{Right, create_key};
 use serde_json::Value;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -46,6 +48,9 @@ async fn each_access_key_does_what_it_is_for_and_no_more() {
     };
     let bearer = |(id, secret): &(String, String)| format!("Bearer {id}.{secret}");
     let (carts, all) = (key(&node, &["--prefix", "carts"]), key(&node, &["--right", "read"]));
+    let client = Client::connect([&node]).await.expect("the node answers");
+    let expired = create_key(&client, Right::Admin, String::new(), Some(Duration::ZERO)).await;
+    let expired = bearer(&expired.expect("it is made"));
     let (carts_key, read) = (bearer(&carts), bearer(&all));
 
     let cart = "/v1/carts/ann";
@@ -54,11 +59,14 @@ async fn each_access_key_does_what_it_is_for_and_no_more() {
         assert_eq!(ask("", "GET", path, "").0, 401, "{path}");
         assert_eq!(ask(&format!("{read}x"), "GET", path, "").0, 401, "{path}");
         assert_eq!(ask(&bearer(&(all.0.clone(), carts.1.clone())), "GET", path, "").0, 401);
+        assert_eq!(ask(&expired, "GET", path, "").0, 401, "{path}");
         assert_eq!(ask(&read, "GET", path, "").0, 200, "{path}");
     }
     assert_eq!(ask(&carts_key, "DELETE", &format!("{cart}/items/milk"), "").0, 200);
     assert_eq!(ask(&carts_key, "GET", "/v1/buckets/default/keys/k", "").0, 403, "another bucket");
     assert_eq!(ask(&read, "DELETE", &format!("{cart}/items/milk"), "").0, 403, "it may only read");
+    assert_eq!(ask(&carts_key, "GET", "/v1/carts/Lines%000%00ann", "").0, 403, "a table's cart");
+    assert_eq!(ask(&carts_key, "GET", "/v1/buckets/lww/keys/carts%00k", "").0, 403, "no table");
     let own = "/v1/buckets/default/keys/%00cartwheel%2Fkeys";
     assert_eq!(ask(&read, "GET", own, "").0, 403, "the keys themselves");
 
@@ -77,7 +85,7 @@ fn until_refused(ask: impl Fn() -> u16) {
     let deadline = std::time::Instant::now() + crate::running::PATIENCE;
     while ask() != 401 {
         assert!(std::time::Instant::now() < deadline, "a revoked key is still taken");
-        std::thread::sleep(std::time::Duration::from_millis(50));
+        std::thread::sleep(Duration::from_millis(50));
     }
 }
 

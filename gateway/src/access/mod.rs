@@ -33,6 +33,7 @@ use crate::{
     Gateway, MOST_BYTES,
     error::{ApiError, Kind},
     plain,
+    storage::{CARTS, REGISTERS},
 };
 
 /// What a request may do.
@@ -43,7 +44,11 @@ pub(crate) struct Caller {
 }
 
 /// Memory that a request's body takes.
-type Room = OwnedSemaphorePermit;
+type Room = Option<OwnedSemaphorePermit>;
+
+/// Bodies of up to so many bytes wait for no room, so that large ones which never come cannot keep
+/// them out. The limit of connections bounds them.
+const SMALL_BYTES: usize = 64 << 10;
 
 /// The caller of a request, in a handler's arguments.
 pub(crate) type From = Extension<Caller>;
@@ -58,10 +63,11 @@ impl Caller {
             return Ok(());
         }
         let Self { right, prefix } = self;
-        let why = format!(
-            "{name}: that needs the right to {needed}; the access key has {right} \
-                           for names that begin with {prefix:?}"
-        );
+        let why = if self.sees(name) {
+            format!("{name}: that needs the right {needed}, and the access key has {right}")
+        } else {
+            format!("{name}: the access key is for names that begin with {prefix:?}")
+        };
         Err(ApiError::new(Kind::Denied, why))
     }
 
@@ -72,8 +78,8 @@ impl Caller {
     pub(crate) fn check_key(&self, needed: Right, bucket: &str, key: &str) -> Result<(), ApiError> {
         match key.split_once('\0') {
             Some(("", _)) => Err(ApiError::new(Kind::Denied, "the key is the gateway's own")),
-            Some((table, _)) => self.check(needed, table),
-            None => self.check(needed, bucket),
+            Some((table, _)) if [REGISTERS, CARTS].contains(&bucket) => self.check(needed, table),
+            Some(_) | None => self.check(needed, bucket),
         }
     }
 
@@ -158,8 +164,11 @@ impl Gateway {
         if bytes > MOST_BYTES {
             return Err(ApiError::invalid(format!("a request has at most {MOST_BYTES} bytes")));
         }
+        if bytes <= SMALL_BYTES {
+            return Ok(None);
+        }
         let room = self.bodies.clone().acquire_many_owned(bytes as u32).await;
-        room.map_err(|_| ApiError::new(Kind::Internal, "the gateway has ended"))
+        room.map(Some).map_err(|_| ApiError::new(Kind::Internal, "the gateway has ended"))
     }
 }
 

@@ -9,10 +9,14 @@
 //! gateway's time followed by 80 bits of the write's id, its *tag*. Lines with one tag are attempts
 //! of one write: they count once, and not at all if one of them is cancelled.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use cartwheel_client::{AddId, Addition, MAX_SKU, Resolver, Shown, new_add_id};
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
 use super::{
     Write, Written,
@@ -28,6 +32,8 @@ use crate::{
 
 /// The number of bits of an add_id that follow its time.
 const TAG_BITS: u32 = 80;
+/// The most replaced lines that a line names: they count to its size.
+const MOST_NAMED: usize = 32;
 
 /// A cart, read as items.
 pub(super) struct Collection<'a> {
@@ -47,6 +53,9 @@ struct Line {
     item: Item,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     add: BTreeMap<String, Number>,
+    /// Lines that its write cancelled, so that a retry can cancel them again.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    replaces: Vec<Uuid>,
 }
 
 /// The change of a cart that carries out a write.
@@ -83,16 +92,48 @@ impl<'a> Collection<'a> {
         Ok(Self { table, lines, live, cancelled })
     }
 
-    /// All items, in the order of their sort keys.
+    /// All items that have not expired, in the order of their sort keys.
     pub(super) fn items(&self) -> impl Iterator<Item = Attributes> {
-        self.lines.values().map(|lines| attributes(lines))
+        let items = self.lines.values().map(|lines| self.unexpired(lines, 0).0);
+        items.filter(|lines| !lines.is_empty()).map(|lines| attributes(&lines))
     }
 
     /// The add_ids of each item that expired at least `grace_s` seconds ago.
     pub(super) fn expired(&self, grace_s: u64) -> Vec<Vec<AddId>> {
-        let items = self.lines.values();
-        let expired = items.filter(|lines| self.table.has_expired(&attributes(lines), grace_s));
-        expired.map(|lines| lines.iter().map(|(add_id, _)| *add_id).collect()).collect()
+        let expired = self.lines.values().map(|lines| self.unexpired(lines, grace_s).1);
+        expired.filter(|add_ids| !add_ids.is_empty()).collect()
+    }
+
+    /// The attempts that came after another one of their write was cancelled. They must be
+    /// cancelled too, before a reap round forgets that one.
+    pub(super) fn late(&self) -> Vec<AddId> {
+        let late = self.live.iter().filter(|(tag, _)| self.cancelled.contains_key(tag));
+        late.flat_map(|(_, attempts)| attempts).map(|attempt| attempt.add_id).collect()
+    }
+
+    /// Splits an item's lines into those that count and those that expired `grace_s` seconds ago. A
+    /// write that began the item anew after its time does not expire with older lines that it has
+    /// not seen.
+    fn unexpired<'l>(
+        &self,
+        lines: &'l [(AddId, Line)],
+        grace_s: u64,
+    ) -> (Cow<'l, [(AddId, Line)]>, Vec<AddId>) {
+        let item = self.table.expiry().map(|_| attributes(lines));
+        let Some(item) = item.filter(|item| self.table.has_expired(item, grace_s)) else {
+            return (lines.into(), Vec::new());
+        };
+        let is_old = |line: &Line| self.table.has_expired(&line.item.attributes(), grace_s);
+        // A time of expiry may have been in the past when it was set.
+        let set_at = self.table.expiry().map(|name| merged(lines).set_at(name));
+        let is_anew = |(_, line): &(AddId, Line)| {
+            self.table.had_expired(&item, line.at.seconds())
+                && Some(line.at) > set_at
+                && !is_old(line)
+        };
+        let anew: Lines = lines.iter().filter(|line| is_anew(line)).cloned().collect();
+        let expired = others(lines, &anew);
+        (anew.into(), expired)
     }
 
     /// Returns the change that writes the item with this key.
@@ -104,30 +145,31 @@ impl<'a> Collection<'a> {
         id: WriteId,
     ) -> Result<CartChange> {
         let stored = self.lines.get(sort).map_or(&[][..], Vec::as_slice);
-        let lines = if self.table.has_expired(&attributes(stored), 0) { &[] } else { stored };
+        let lines = &*self.unexpired(stored, 0).0;
         let (old, own) = (attributes(lines), tag(id.0.as_u128()));
-        let unchanged = |add| {
+        let unchanged = |cancel, add| {
             let written = Written { old: old.clone(), new: old.clone() };
-            Ok(CartChange { cancel: Vec::new(), add: Some(add), written })
+            Ok(CartChange { cancel, add: Some(add), written })
         };
         // The earlier attempt may be on one disk only, so it is sent again (rule C1).
         if let Some(earlier) = self.live.get(&own).and_then(|attempts| attempts.first()) {
-            return unchanged(earlier.clone());
+            let line = stored.iter().filter(|(add_id, _)| *add_id == earlier.add_id);
+            let replaced = line.flat_map(|(_, line)| &line.replaces).map(|id| AddId(id.as_u128()));
+            return unchanged(replaced.collect(), earlier.clone());
         }
-        let (line, mut kept) = next_line(lines, &old, key, write)?;
+        let (mut line, mut kept) = next_line(lines, &old, key, write)?;
+        let mut cancel = others(stored, &kept);
+        if let Some(line) = &mut line {
+            line.replaces =
+                cancel.iter().take(MOST_NAMED).map(|id| Uuid::from_u128(id.0)).collect();
+        }
         let add_id = self.cancelled.get(&own).copied();
         let add_id = add_id.unwrap_or_else(|| with_time(new_add_id().time_ms(), own));
         let add = line.as_ref().map(|line| line.addition(add_id)).transpose()?;
         if let Some(add) = add.clone().filter(|_| self.cancelled.contains_key(&own)) {
-            return unchanged(add);
+            return unchanged(Vec::new(), add);
         }
-        // A cancelled attempt takes the others with it, so all stay where one does.
-        let kept_tags: BTreeSet<u128> = kept.iter().map(|(add_id, _)| tag(add_id.0)).collect();
-        let replaced =
-            stored.iter().map(|(id, _)| *id).filter(|id| !kept_tags.contains(&tag(id.0)));
-        let late = self.live.iter().filter(|(tag, _)| self.cancelled.contains_key(tag));
-        let late = late.flat_map(|(_, attempts)| attempts).map(|attempt| attempt.add_id);
-        let cancel = replaced.chain(late).collect();
+        cancel.extend(self.late());
         kept.extend(line.map(|line| (add_id, line)));
         Ok(CartChange { cancel, add, written: Written { old, new: attributes(&kept) } })
     }
@@ -156,7 +198,8 @@ impl Line {
         if text.len() > MAX_SKU {
             return Err(ApiError::invalid(format!(
                 "Item size has exceeded the maximum allowed size: it takes {} bytes as it is \
-                 stored, and in a table with a sort key {MAX_SKU} are allowed",
+                 stored, with the names of attributes that were removed since the last PutItem; \
+                 in a table with a sort key {MAX_SKU} are allowed",
                 text.len()
             )));
         }
@@ -180,16 +223,27 @@ fn next_line(
         Write::Delete => Ok((None, Vec::new())),
         Write::Put(attributes) => {
             let item = Item::new(attributes.clone(), at);
-            Ok((Some(Line { at, item, add: BTreeMap::new() }), Vec::new()))
+            Ok((Some(Line { at, item, add: BTreeMap::new(), replaces: Vec::new() }), Vec::new()))
         }
         Write::Update(changes) => {
             let Edits { set, add } = Edits::of(old, key, changes)?;
             let stays = |line: &Line| line.counted(&item).any(|(name, _)| !set.contains_key(name));
             let kept = lines.iter().filter(|(_, line)| stays(line)).cloned().collect();
             set.into_iter().for_each(|(name, value)| item.set(name, value, at));
-            Ok((Some(Line { at, item, add }), kept))
+            Ok((Some(Line { at, item, add, replaces: Vec::new() }), kept))
         }
     }
+}
+
+/// The add_ids of the lines that do not stay. A cancelled attempt takes the others of its write
+/// with it, so all stay where one does.
+fn others(lines: &[(AddId, Line)], staying: &[(AddId, Line)]) -> Vec<AddId> {
+    let tags: BTreeSet<u128> = staying.iter().map(|(add_id, _)| tag(add_id.0)).collect();
+    lines
+        .iter()
+        .map(|(add_id, _)| *add_id)
+        .filter(|add_id| !tags.contains(&tag(add_id.0)))
+        .collect()
 }
 
 fn merged(lines: &[(AddId, Line)]) -> Item {

@@ -54,15 +54,20 @@ impl Storage<'_> {
     /// Reads the items of a record that have not expired, in the order of their sort keys.
     pub(crate) async fn items(self, record: &[u8], is_consistent: bool) -> Result<Vec<Attributes>> {
         let options = Options { strict: is_consistent, ..Options::bucket(self.table.bucket()) };
-        let mut items: Vec<Attributes> = if self.table.sort.is_some() {
-            let shown = self.client.cart_with(record, options).show().await?;
-            Collection::of(self.table, shown)?.items().collect()
-        } else {
+        if self.table.sort.is_none() {
             let found = self.client.resolve(record, &Items, &options).await?;
-            found.value.iter().map(Item::attributes).collect()
-        };
-        items.retain(|item| !self.table.has_expired(item, 0));
-        Ok(items)
+            let item = found.value.iter().map(Item::attributes);
+            return Ok(item.filter(|item| !self.table.has_expired(item, 0)).collect());
+        }
+        let cart = self.client.cart_with(record, options);
+        let collection = Collection::of(self.table, cart.show().await?)?;
+        let late = collection.late();
+        if !late.is_empty()
+            && let Err(error) = cart.cancel(&late).await
+        {
+            tracing::debug!(%error, "late attempts are left for the next request or sweep");
+        }
+        Ok(collection.items().collect())
     }
 
     /// Writes an item. Attempts with the same id add to a number once.
@@ -127,8 +132,9 @@ impl Storage<'_> {
         let options = Options::bucket(self.table.bucket()).strict();
         if self.table.sort.is_some() {
             let cart = self.client.cart_with(record, options);
-            let expired = Collection::of(self.table, cart.show().await?)?.expired(grace_s);
-            for add_ids in &expired {
+            let collection = Collection::of(self.table, cart.show().await?)?;
+            let (expired, late) = (collection.expired(grace_s), collection.late());
+            for add_ids in expired.iter().chain([&late]).filter(|add_ids| !add_ids.is_empty()) {
                 cart.cancel(add_ids).await?;
             }
             return Ok(expired.len() as u64);

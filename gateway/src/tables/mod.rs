@@ -55,10 +55,10 @@ pub(crate) struct Table {
 
 /// The fate of a record in a sweep.
 pub(crate) enum Fate<'a> {
-    /// It is of no table, or of one whose items never expire.
+    /// It is of no table, or of one in which there is nothing to delete.
     Stays,
-    /// Its items expire.
-    Expires(&'a Table),
+    /// Its items may have expired, or have late attempts of writes.
+    Checked(&'a Table),
     /// Its table was deleted.
     Deleted,
 }
@@ -96,9 +96,9 @@ impl Catalogue {
         Ok(client.resolve(CATALOGUE, &Catalogues, options).await?.value.unwrap_or_default())
     }
 
-    /// Whether some table was deleted, or has items that expire.
+    /// Whether some table was deleted, or may hold something to delete.
     pub(crate) fn needs_sweeping(&self) -> bool {
-        self.0.values().any(|of| of.number > 0 || of.created_s.is_none() || of.expires.is_some())
+        self.0.values().any(|of| of.number > 0 || of.created_s.is_none() || of.is_swept())
     }
 
     /// The fate of a record. One of a table that is newer than this catalogue stays.
@@ -109,8 +109,8 @@ impl Catalogue {
             Some((table, number)) if number < table.number || table.created_s.is_none() => {
                 Fate::Deleted
             }
-            Some((table, _)) if table.expires.is_some() && table.bucket() == bucket => {
-                Fate::Expires(table)
+            Some((table, _)) if table.is_swept() && table.bucket() == bucket => {
+                Fate::Checked(table)
             }
             Some(_) | None => Fate::Stays,
         }
@@ -123,13 +123,27 @@ impl Table {
         if self.sort.is_some() { CARTS } else { REGISTERS }
     }
 
+    /// The attribute that says when an item expires.
+    pub(crate) fn expiry(&self) -> Option<&str> {
+        self.expires.as_deref()
+    }
+
     /// Whether an item's time was over `ago_s` seconds ago.
     pub(crate) fn has_expired(&self, item: &Attributes, ago_s: u64) -> bool {
+        let then_s = || Moment::after(None).seconds().saturating_sub(ago_s);
+        self.expires.is_some() && self.had_expired(item, then_s())
+    }
+
+    /// Whether an item's time was over in this second since 1970.
+    pub(crate) fn had_expired(&self, item: &Attributes, then_s: u64) -> bool {
         let Some(Value::N(at)) = self.expires.as_ref().and_then(|name| item.get(name)) else {
             return false;
         };
-        let then_s = Moment::after(None).seconds().saturating_sub(ago_s);
         at.is_at_most(then_s) && !at.is_at_most(then_s.saturating_sub(OLDEST_EXPIRY_S))
+    }
+
+    fn is_swept(&self) -> bool {
+        self.expires.is_some() || self.sort.is_some()
     }
 
     fn description(&self) -> Json {

@@ -200,9 +200,10 @@ impl Number {
 impl<'a> Add<&'a Self> for Number {
     type Output = Self;
 
-    /// The sum of what was stored: it may have more digits than one number.
+    /// The sum of what was stored: it is rounded where it has too many digits.
     fn add(self, other: &'a Self) -> Self {
-        Self(self.0 + &other.0)
+        let sum = self.0 + &other.0;
+        Self(if sum.digits() > MOST_DIGITS { sum.with_prec(MOST_DIGITS) } else { sum })
     }
 }
 

@@ -49,7 +49,7 @@ impl Value {
         match self {
             _ if depth > DEEPEST => Err(invalid("Nesting Levels have exceeded supported limits")),
             Self::Null(false) => Err(invalid("Null attribute value types must be true")),
-            // Additions that were made at once may have a sum of too many digits.
+            // Additions that were made at once may have a sum that is too large.
             Self::N(number) => {
                 Number::checked(number.0.clone()).map(drop).map_err(|why| invalid(&why))
             }

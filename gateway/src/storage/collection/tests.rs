@@ -1,7 +1,6 @@
 //! Tests of item collections, on copies of a cart that are merged by hand.
 
 use serde_json::json;
-use uuid::Uuid;
 
 use super::*;
 use crate::expression::{Scope, update};
@@ -15,7 +14,7 @@ struct Cart {
 
 fn table() -> Table {
     let table = json!({ "number": 0, "changed": [0, 0], "created_s": 0, "key": "user",
-        "key_type": "S", "sort": { "key": "sku", "key_type": "S" } });
+        "key_type": "S", "sort": { "key": "sku", "key_type": "S" }, "expires": "ttl" });
     serde_json::from_value(table).expect("a table")
 }
 
@@ -24,9 +23,11 @@ impl Cart {
         Collection::new(table, self.live.values().cloned(), &self.cancelled).expect("items")
     }
 
-    /// The copy after an update, or after a deletion if the expression is empty.
-    fn after(&self, id: u128, expression: &str) -> Self {
+    /// The change for an update, or for a deletion if the expression is empty.
+    fn change(&self, id: u128, expression: &str) -> CartChange {
         let values = (1..10).map(|n| (format!(":{n}"), n.to_string().parse().expect("a number")));
+        let past = (Moment::after(None).seconds() - 9).to_string().parse().expect("a number");
+        let values = values.chain([(":past".to_owned(), past)]);
         let values = values.map(|(name, number)| (name, Value::N(number))).collect();
         let write = match expression {
             "" => Write::Delete,
@@ -34,10 +35,18 @@ impl Cart {
         };
         let key = [("sku".to_owned(), Value::S("milk".to_owned()))].into();
         let (sort, id) = (Scalar::S("milk".to_owned()), WriteId(Uuid::from_u128(id)));
-        let change = self.read(&table()).change(&sort, &key, &write, id).expect("it is taken");
+        self.read(&table()).change(&sort, &key, &write, id).expect("it is taken")
+    }
+
+    fn after(&self, id: u128, expression: &str) -> Self {
+        let change = self.change(id, expression);
         let live = change.add.into_iter().map(|add| (add.add_id, add)).collect();
         let after = self.merge(&Self { live, cancelled: change.cancel });
-        assert_eq!(after.item(), change.written.new, "the answer shows what is stored");
+        let new = change.written.new;
+        assert!(
+            after.item() == new || table().has_expired(&new, 0),
+            "the answer shows what is stored"
+        );
         after
     }
 
@@ -110,4 +119,20 @@ fn setting_a_number_replaces_the_additions_to_it_and_no_others() {
     assert_eq!(cart.after(3, "SET a = a + :1").shown(), "a=5 b=2", "a retry");
     let cart = cart.after(4, "REMOVE b");
     assert_eq!((cart.live.len(), cart.shown().as_str()), (1, "a=5"));
+}
+
+#[test]
+fn an_addition_after_an_item_has_expired_outlives_old_lines_that_it_has_not_seen() {
+    let expired = Cart::default().after(1, "ADD n :1").after(2, "SET ttl = :past");
+    assert_eq!(expired.shown(), "");
+    let both = expired.merge(&Cart::default().after(3, "ADD n :5"));
+    assert_eq!(both.shown(), "n=5");
+    let swept = Cart { cancelled: both.read(&table()).expired(0).concat(), ..Cart::default() };
+    assert_eq!((both.merge(&swept).live.len(), both.merge(&swept).shown().as_str()), (1, "n=5"));
+}
+
+#[test]
+fn a_retry_cancels_again_what_its_first_attempt_has_cancelled_on_one_disk() {
+    let set = Cart::default().after(1, "ADD n :5").after(2, "SET n = :5");
+    assert_eq!((set.cancelled.len(), &set.change(2, "SET n = :5").cancel), (1, &set.cancelled));
 }
