@@ -62,7 +62,7 @@ pub(crate) struct Quorum {
 /// Flag of every command that takes a key.
 #[derive(clap::Args)]
 pub(crate) struct KeyFormat {
-    /// The key is given in hexadecimal digits: for keys that are no UTF-8
+    /// Keys are given and listed in hexadecimal digits: for keys that are no plain text
     #[arg(long)]
     key_hex: bool,
 }
@@ -108,6 +108,9 @@ impl Target {
     pub(crate) async fn connect(&self) -> Result<Client, Failure> {
         let config = ClientConfig { connecting: self.connecting()?, ..ClientConfig::default() };
         Client::connect_with(self.node.iter().cloned(), config).await.map_err(|error| {
+            if error.to_string().contains("TLS") {
+                return Failure::crashed(format!("{error} (--tls DIR, or CARTWHEEL_TLS)"));
+            }
             let hint = "is a cluster running? `cartwheel dev` starts one";
             Failure::crashed(format!("no answer, {hint}: {error}"))
         })

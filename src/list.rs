@@ -19,7 +19,8 @@ const AT_ONCE: usize = 16;
   cartwheel list --bucket carts
   cartwheel list --limit 100 --after colour      (the page after the key colour)
 
-Keys come in the order of their partitions. Those that only fallbacks hold yet are missing.")]
+Keys come in the order of their partitions. Those that only fallbacks hold yet are missing.
+Keys with \\x00 in them belong to the tables of DynamoDB's API.")]
 pub(crate) struct Args {
     /// The bucket
     #[arg(long, default_value = "default")]
@@ -57,6 +58,9 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
 
 /// Lists partitions until there are more keys than the limit.
 async fn page(args: &Args) -> Result<Vec<Vec<u8>>, Failure> {
+    if args.after.as_ref().is_some_and(|key| key.contains('\\')) {
+        return Err(Failure::arguments("--after looks escaped; page such keys with --key-hex"));
+    }
     let after = args.after.as_deref().map(|key| args.format.bytes(key)).transpose()?;
     let (client, bucket) = (&args.target.connect().await?, &args.bucket);
     if let Some(known) = client.directory().filter(|known| known.bucket(bucket).is_none()) {

@@ -31,3 +31,23 @@ jobs:
         with:
           name: simulated-${{ matrix.shard }}
           path: simulated
+
+  clients:
+    runs-on: ubuntu-latest
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+      - uses: dtolnay/rust-toolchain@stable
+      - run: cargo build --release --locked
+      - run: tests/clients/run
+      - run: target/release/cartwheel campaign --client dynamodb --node-option engine=fjall
+      - run: CARTWHEEL_FUZZ=10000000 cargo test --release --locked --test e2e fuzz -- --nocapture
+
+  # What docs/rules.md lists as not noticed gets 10,000 seeds. The job ends with the table, whatever is in it.
+  mutants:
+    runs-on: ubuntu-latest
+    timeout-minutes: 350
+    steps:
+      - uses: actions/checkout@v4
+      - uses: dtolnay/rust-toolchain@stable
+      - run: cargo run --release --locked --features mutants -- simulate --mutants --most 10000 || [ $? = 1 ]

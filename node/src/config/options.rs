@@ -111,8 +111,8 @@ node_options! {
         http: Option<SocketAddr> = None, SocketAddress;
         /// Number of shards: threads that share the partitions.
         shards: u16 = half_the_cores(), Number(1, 64);
-        /// Storage engine. With memory all data is gone when the process ends, and its store cannot
-        /// serve again.
+        /// Storage engine: sled, fjall or memory. With memory all data is gone when the process
+        /// ends, and its store cannot serve again.
         engine: EngineKind = EngineKind::Sled, OneOf(&["sled", "fjall", "memory"]);
         /// Memory for the whole node, in MiB: the storage engine's cache and all that waits.
         /// Clients' requests beyond it are refused as overloaded.

@@ -95,7 +95,9 @@ impl fmt::Display for LayoutError {
                  allowed is a node of zone {old_zone}"
             ),
             Self::Bucket(name, error) => write!(f, "bucket {name}: {error}"),
-            Self::BucketExists(name) => write!(f, "bucket {name} exists already, or was deleted"),
+            Self::BucketExists(name) => {
+                write!(f, "bucket {name} exists already, or was deleted: take another name")
+            }
             Self::NoSuchBucket(name) => write!(f, "there is no bucket {name}"),
             Self::ZonesLost { n, partitions, zones, needed } => write!(
                 f,
