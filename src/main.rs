@@ -37,10 +37,6 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, error::ErrorKind}
 
 use crate::exit::Exit;
 
-/// A fifth of the time of nodes and of simulated clusters went to the system's allocator.
-#[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
-
 /// A Dynamo-style, always-writable key-value store whose protocol core is model-checked.
 #[derive(Parser)]
 #[command(name = "cartwheel", max_term_width = 100, disable_help_subcommand = true)]

@@ -10,6 +10,12 @@ use std::sync::Arc;
 
 use crate::gate::Gate;
 
+/// It stands here because the command's own crate is not optimized, and every allocation would pass
+/// through that.
+#[cfg(feature = "jemalloc")]
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
 /// What waits in memory.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Part {
