@@ -345,7 +345,8 @@ impl Endpoint {
 async fn ask_until_answered(routes: Weak<Routes>, address: String) {
     while let Some(routes) = routes.upgrade() {
         if routes.directory_of(&address, FAILURE_COUNTS_FOR).await.is_ok() {
-            return routes.mark_ok(&address);
+            // A failure counts on for its time: a node whose shards hang still tells its layout.
+            return routes.endpoint(&address).is_doubted.store(false, Ordering::Relaxed);
         }
         drop(routes);
         sleep(PROBE_EVERY).await;

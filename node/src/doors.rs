@@ -71,7 +71,7 @@ impl Doors {
     /// what is not for everybody is shown only where none are needed.
     pub(crate) fn add(&self, routes: Option<Routes>) {
         let Self { address, http_address, tls, needs_keys, .. } = self;
-        let pages = http::private(self.pages.clone());
+        let pages = http::private(&self.pages);
         let is_local = http_address.is_some_and(|address| address.ip().is_loopback());
         let (address, tls, needs_keys) = (*address, tls.clone(), *needs_keys);
         let site = Site { address, tls, is_local, needs_keys, pages };

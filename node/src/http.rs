@@ -1,7 +1,7 @@
 //! The HTTP port: `/metrics` and `/health`, for people and their monitoring, and further routes.
 
 use std::{
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    sync::{Arc, Mutex, OnceLock, PoisonError, Weak},
     time::Duration,
 };
 
@@ -84,9 +84,10 @@ impl Pages {
     }
 }
 
-/// Pages that are not for everybody.
-pub(crate) fn private(pages: Arc<Pages>) -> Router {
-    Router::new().route("/metrics", get(metrics_page)).with_state(pages)
+/// Pages that are not for everybody. They become routes of `pages`, so a strong reference would
+/// keep the node, and the lock of its store, for ever.
+pub(crate) fn private(pages: &Arc<Pages>) -> Router {
+    Router::new().route("/metrics", get(metrics_page)).with_state(Arc::downgrade(pages))
 }
 
 /// Serves the pages, within TLS if there is a certificate, until the task is aborted. Whoever
@@ -148,7 +149,10 @@ pub(crate) async fn upkeep() {
     }
 }
 
-async fn metrics_page(State(pages): State<Arc<Pages>>) -> (StatusCode, String) {
+async fn metrics_page(State(pages): State<Weak<Pages>>) -> (StatusCode, String) {
+    let Some(pages) = pages.upgrade() else {
+        return (StatusCode::SERVICE_UNAVAILABLE, "the node has ended\n".to_owned());
+    };
     let Some((node, server)) = pages.serving.get() else { return pages.waiting() };
     let Some(recorder) = recorder() else {
         let why = "this process records its metrics elsewhere\n".to_owned();

@@ -366,9 +366,7 @@ impl CampaignArgs {
         if self.on == Ground::Simulator {
             flag("on", "simulator".to_owned());
         }
-        if self.client == Api::Dynamodb {
-            flag("client", "dynamodb".to_owned());
-        }
+        flag("client", if self.client == Api::Rust { "rust" } else { "dynamodb" }.to_owned());
         flag("nodes", self.nodes.to_string());
         if self.zones > 1 {
             flag("zones", self.zones.to_string());

@@ -122,8 +122,6 @@ node_options! {
         /// Free disk space below which clients' writes are refused, in MiB. By default 256, or an
         /// eighth of a disk below 2 GiB.
         free_space_reserve_mib: Option<u64> = None, Number(0, 1 << 30);
-        /// Limit of open connections; one more is refused.
-        connections: usize = 4_096, Number(1, 1_000_000);
         /// Interval of the node's own runs of reap rounds, in seconds; 0 for none.
         reap_every_s: u32 = 0, Number(0, 31_536_000);
         /// Age from which such a run forgets cancelled additions, in seconds. An addition that is
@@ -131,10 +129,12 @@ node_options! {
         reap_older_than_s: u32 = 86_400, Number(1, 315_360_000);
         /// Rate limit of each kind of background transfer, in MiB a second.
         move_mib_per_s: u32 = core().move_bytes_per_s >> 20, Number(1, 1_000_000);
-        /// Time that a clean shutdown waits for requests in flight, in milliseconds.
-        drain_ms: u32 = 2_000, Number(0, 600_000);
     }
     Experts {
+        /// Limit of open connections; one more is refused.
+        connections: usize = 4_096, Number(1, 1_000_000);
+        /// Time that a clean shutdown waits for requests in flight, in milliseconds.
+        drain_ms: u32 = 2_000, Number(0, 600_000);
         /// Number of threads that move bytes between the network and the shards.
         io_threads: u16 = half_the_cores(), Number(1, 64);
         /// Silence of an owner after which a fallback gets its copy, in milliseconds.

@@ -129,7 +129,7 @@ fn a_deleted_bucket_takes_nothing_never_opens_and_is_reaped_with_all_that_is_liv
     ask(&mut replica, &mut disk, put(5, b"live".to_vec()));
     assert!(!disk.is_empty() && !reaps(&mut replica, &mut disk));
     let deleted = changed(&first, Some(RestoreId::NEVER));
-    step(&mut replica, &mut disk, Input::View(deleted.clone()));
+    let (mut replica, _) = started(&deleted);
     for operation in [Operation::Get, put(6, b"new".to_vec()), restored(RestoreId::NEVER)] {
         let refused = Response::Refused(Refusal::UnknownBucket);
         assert_eq!(ask(&mut replica, &mut disk, operation), refused);
