@@ -276,7 +276,10 @@ fn what_does_not_fit_is_refused_by_name() {
             "n8 of zone b cannot replace n1; allowed is a node of zone a",
         ),
         (Command::BucketCreate(bad), "bucket size-3: w is 4; allowed is 1 to n"),
-        (Command::BucketCreate(same), "bucket size-3 exists already"),
+        (
+            Command::BucketCreate(same),
+            "bucket size-3 exists already, or was deleted: take another name",
+        ),
         (unknown, "there is no bucket none"),
     ] {
         assert_eq!(refusal(&layout, command), words);
