@@ -8,14 +8,15 @@ use serde_json::Value;
 use crate::{command::cartwheel, running::Running};
 
 /// Flags for a campaign that must be valid. A write that could have been acknowledged and was not
-/// makes it invalid, so clients wait longer than the machine may stand still.
-pub(crate) const UNHURRIED: [&str; 2] = ["--timeout-ms", "5000"];
+/// makes it invalid, so clients wait longer than the machine may stand still. Too few additions make it
+/// unknown, so the schedule waits for them.
+pub(crate) const UNHURRIED: [&str; 4] = ["--timeout-ms", "10000", "--wait-for-additions", "200"];
 
 /// Runs a campaign in a folder of its own. Returns its exit code, its results and its output.
 pub(crate) fn campaign(store: &Path, arguments: &[&str]) -> (i32, Value, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_cartwheel"));
     let command = command.arg("campaign").args(arguments).arg("--store").arg(store);
-    let output = command.timeout(std::time::Duration::from_secs(180)).output().expect("it runs");
+    let output = command.timeout(std::time::Duration::from_secs(300)).output().expect("it runs");
     let said = format!(
         "{}{}",
         String::from_utf8_lossy(&output.stdout),
@@ -75,7 +76,7 @@ fn the_control_that_must_fail_fails_without_any_fault() {
     let store = tempfile::tempdir().expect("a folder");
     let arguments =
         ["--workload", "lww-cart", "--nemesis", "none", "--time-limit", "5", "--seed", "3"];
-    let (code, results, said) = campaign(store.path(), &arguments);
+    let (code, results, said) = campaign(store.path(), &[&arguments[..], &UNHURRIED].concat());
     assert_eq!((code, &results["valid?"]), (1, &Value::Bool(false)), "{said}");
     assert!(results["lost-count"].as_u64() > Some(0), "{said}");
 }
@@ -86,7 +87,7 @@ fn the_control_that_must_fail_fails_without_any_fault() {
 fn the_papers_cart_loses_no_addition_and_at_most_brings_removed_ones_back() {
     let store = tempfile::tempdir().expect("a folder");
     let arguments = ["--workload", "paper-cart", "--nemesis", "kill,pause", "--time-limit", "8"];
-    let more = ["--seed", "5", "--fault-every-ms", "1500"];
+    let more = ["--seed", "5", "--fault-every-ms", "1500", "--wait-for-additions", "100"];
     let (code, results, said) = campaign(store.path(), &[&arguments[..], &more].concat());
     assert_eq!(results["workload"], "paper-cart");
     assert!(results["acknowledged-count"].as_u64() > Some(30), "too little was tried: {said}");

@@ -78,6 +78,10 @@ pub struct CampaignArgs {
     /// The number of operations that all clients together begin in a second
     #[arg(long, default_value_t = 400, value_parser = clap::value_parser!(u64).range(1..=100_000))]
     pub rate: u64,
+    /// For slow or busy machines: the schedule and the time limit wait while clients lag behind
+    /// this many acknowledged additions, for at most --quiet-within in all
+    #[arg(long, default_value_t = 0, value_name = "ADDITIONS")]
+    pub wait_for_additions: u64,
     /// How long a client waits for one operation, in milliseconds
     #[arg(long, default_value_t = 2_000, value_name = "MS",
         value_parser = clap::value_parser!(u64).range(10..=60_000))]
@@ -225,6 +229,7 @@ impl CampaignArgs {
             quiet_within: Duration::from_secs(self.quiet_within),
             nemeses,
             fewest_additions: FEWEST_ADDITIONS,
+            awaited_additions: self.wait_for_additions,
             schedule,
         })
     }
@@ -381,6 +386,9 @@ impl CampaignArgs {
         }
         flag("concurrency", self.concurrency.to_string());
         flag("rate", self.rate.to_string());
+        if self.wait_for_additions > 0 {
+            flag("wait-for-additions", self.wait_for_additions.to_string());
+        }
         flag("timeout-ms", self.timeout_ms.to_string());
         flag("stubborn", self.stubborn.to_string());
         flag("carts", self.carts.to_string());

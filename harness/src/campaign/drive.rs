@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use futures::future::{Either, join, join_all, select};
+use futures::{
+    future::{Either, join, select},
+    stream::{FuturesOrdered, StreamExt},
+};
 
 use crate::{
     campaign::{CampaignPlan, FinalPhase, Gate, Stop, injector::Injector, worker::Worker},
@@ -77,7 +80,9 @@ impl<C: Cluster> Campaign<'_, C> {
         let workers = (0..self.plan.concurrency)
             .map(|thread| Worker::new(self, thread, began, Arc::clone(&carts)).run());
         let injector = Injector::new(self, began);
-        let (processes, injected) = join(join_all(workers), injector.run()).await;
+        // Unlike `join_all` this polls only the workers that were woken.
+        let workers = workers.collect::<FuturesOrdered<_>>().collect::<Vec<_>>();
+        let (processes, injected) = join(workers, injector.run()).await;
         let mut final_phase = match injected.failed {
             Some(failed) => FinalPhase::unknown(vec![failed]),
             None => self.final_phase(&processes).await,
@@ -87,6 +92,19 @@ impl<C: Cluster> Campaign<'_, C> {
         let quiet_points = injected.quiet_points;
         let bands = injected.bands.into_values().collect();
         Driven { faults: injected.faults, completed, bands, quiet_points, final_phase }
+    }
+
+    /// The cluster's time at which something is due that was planned for `after` the beginning. If
+    /// that has come by `now` and clients lag behind their additions, it is put off.
+    pub(super) fn due(&self, began: Duration, after: Duration, now: Duration) -> Duration {
+        let Self { plan, gate, recorder, .. } = self;
+        let due = || began + after + gate.paused_for();
+        let share = after.div_duration_f64(plan.time_limit).min(1.0);
+        let awaited = (plan.awaited_additions as f64 * share) as u64;
+        if now >= due() && recorder.tally().acknowledged < awaited {
+            gate.add_lag(now - due() + POLL_EVERY, plan.quiet_within);
+        }
+        due()
     }
 
     /// Polls the cluster until that fails.

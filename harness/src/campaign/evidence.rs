@@ -34,7 +34,7 @@ pub(super) fn lacking(
     if acknowledged < fewest {
         lacking.push(format!(
             "only {acknowledged} additions were acknowledged, and fewer than {fewest} prove \
-             nothing: let --time-limit be longer or --rate higher"
+             nothing: let --time-limit be longer or --rate higher, or give --wait-for-additions"
         ));
     }
     lacking

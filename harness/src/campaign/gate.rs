@@ -12,12 +12,14 @@ pub struct Gate {
     /// The number of operations under way.
     under_way: watch::Sender<usize>,
     paused_for: Cell<Duration>,
+    /// How long the clock has waited for clients that lag.
+    lag: Cell<Duration>,
 }
 
 impl Default for Gate {
     fn default() -> Self {
         let (open, under_way) = (watch::Sender::new(true), watch::Sender::new(0));
-        Self { open, under_way, paused_for: Cell::default() }
+        Self { open, under_way, paused_for: Cell::default(), lag: Cell::default() }
     }
 }
 
@@ -49,9 +51,16 @@ impl Gate {
         self.open.send_replace(true);
     }
 
-    /// How long the gate was shut so far. Everything planned happens that much later.
+    /// Has the clock wait this much longer for clients that lag, and `most` in all.
+    pub(super) fn add_lag(&self, more: Duration, most: Duration) {
+        if *self.open.borrow() {
+            self.lag.set((self.lag.get() + more).min(most));
+        }
+    }
+
+    /// How long the clock has stood still so far. Everything planned happens that much later.
     pub fn paused_for(&self) -> Duration {
-        self.paused_for.get()
+        self.paused_for.get() + self.lag.get()
     }
 }
 

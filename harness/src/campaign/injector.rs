@@ -39,10 +39,9 @@ impl<'a, C: Cluster> Injector<'a, C> {
 
     /// Carries out the whole schedule, unless it fails or is stopped.
     pub(super) async fn run(mut self) -> Injected {
-        let Campaign { cluster, plan, stop, gate, .. } = *self.campaign;
+        let Campaign { plan, stop, .. } = *self.campaign;
         for timed in plan.schedule.acts() {
-            let at = self.began + Duration::from_millis(timed.at_ms) + gate.paused_for();
-            if stop.unless(cluster.sleep_until(at)).await.is_none() {
+            if stop.unless(self.until_due(Duration::from_millis(timed.at_ms))).await.is_none() {
                 break;
             }
             if let Err(error) = self.act(timed).await {
@@ -52,6 +51,18 @@ impl<'a, C: Cluster> Injector<'a, C> {
             }
         }
         self.injected
+    }
+
+    async fn until_due(&self, after: Duration) {
+        let cluster = self.campaign.cluster;
+        let mut reached = None;
+        loop {
+            let due = self.campaign.due(self.began, after, cluster.now());
+            if reached.replace(due) == Some(due) {
+                return;
+            }
+            cluster.sleep_until(due).await;
+        }
     }
 
     async fn act(&mut self, timed: TimedAct) -> anyhow::Result<()> {

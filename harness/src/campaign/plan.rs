@@ -59,6 +59,8 @@ pub struct CampaignPlan {
     pub nemeses: Vec<&'static Nemesis>,
     /// The fewest acknowledged additions that prove something.
     pub fewest_additions: u64,
+    /// The acknowledged additions with which the campaign's clock keeps step; 0 for none.
+    pub awaited_additions: u64,
     /// The faults.
     pub schedule: Schedule,
 }

@@ -45,6 +45,7 @@ fn plan(workload: Workload) -> CampaignPlan {
         nemeses: schedule.nemeses(),
         // The machine may be busy.
         fewest_additions: 5,
+        awaited_additions: 0,
         schedule,
     }
 }
@@ -312,4 +313,19 @@ async fn a_campaign_with_hardly_any_addition_proves_nothing() {
     assert_eq!(results.check.valid, Verdict::Unknown);
     let error = results.check.error.expect("a reason");
     assert!(error.contains("additions were acknowledged, and fewer than 100"), "{error}");
+}
+
+#[tokio::test]
+async fn a_campaign_waits_for_slow_clients_if_it_is_told_to() {
+    let cluster = FakeCluster::new(5, Flaws::default());
+    let plan = CampaignPlan {
+        rate: 100.0,
+        time_limit: Duration::from_millis(500),
+        quiet_within: Duration::from_secs(60),
+        fewest_additions: 100,
+        awaited_additions: 100,
+        ..plan_of(&[], &[])
+    };
+    let results = campaign_of(&cluster, plan, &Stop::default()).await;
+    assert_eq!(results.check.valid, Verdict::Valid, "{:?}", results.check.error);
 }

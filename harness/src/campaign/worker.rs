@@ -55,11 +55,11 @@ impl<'a, C: Cluster> Worker<'a, C> {
                 cluster.sleep_until(due).await;
                 gate.opened().await;
             };
-            let end = || self.began + plan.time_limit + gate.paused_for();
-            let is_over = at >= end() || stop.unless(ready).await.is_none();
+            let end = |at| self.campaign.due(self.began, plan.time_limit, at);
+            let is_over = at >= end(at) || stop.unless(ready).await.is_none();
             // While the gate was shut the end moved as well.
             at = at.max(cluster.now());
-            if is_over || at >= end() {
+            if is_over || at >= end(at) {
                 return self.process;
             }
             gate.enter();

@@ -224,6 +224,7 @@ impl Scenario {
             quiet_within: Duration::from_secs(900),
             nemeses: schedule.nemeses(),
             fewest_additions: 1,
+            awaited_additions: 0,
             schedule: schedule.clone(),
         }
     }

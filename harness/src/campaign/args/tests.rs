@@ -32,6 +32,7 @@ fn the_command_that_repeats_a_run_says_the_same() {
     let drawn = "--on simulator --nodes 3 --zones 3 --time-limit 7 --workload paper-cart \
         --nemesis kill,zone \
         --fault-every-ms 700 --concurrency 3 --rate 50 --timeout-ms 900 --stubborn 2 --carts 2 \
+        --wait-for-additions 70 \
         --cart-size 9 --add-fraction 0.7 --remove-fraction 0.1 --strict-fraction 0.2 \
         --r 2 --w 1 --quiet-within 120 \
         --mutant expire-hints --fallback-after-ms 30 --handoff-every-ms 40 --fallbacks off \
