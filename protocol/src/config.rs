@@ -16,6 +16,10 @@ pub struct Config {
     /// The fallback that is asked first, by its place among those of the partition: which of them
     /// holds a slot must not matter.
     pub first_fallback: usize,
+    /// One of so many reads asks all owners at once, so that read repair reaches each of them. The
+    /// others ask as many as they need, and the rest when an answer is late or differs. With 1, as
+    /// in the paper, every read asks all; with 0 none does.
+    pub read_all_one_in: usize,
     /// The longest time-out of a request, in milliseconds; a longer one is cut to this.
     pub max_timeout_ms: u32,
     /// Entries of a version vector that a coordinator leaves, as the paper truncates its clocks
@@ -110,6 +114,7 @@ impl Config {
             fallback_after_ms: 50,
             fallbacks: true,
             first_fallback: 0,
+            read_all_one_in: 1,
             max_timeout_ms: 10_000,
             clock_entries: None,
             handoff_every_ms: 500,
@@ -152,6 +157,7 @@ impl Config {
             "handoff-page" => Some(&mut self.handoff_page),
             "first-source" => Some(&mut self.first_source),
             "first-fallback" => Some(&mut self.first_fallback),
+            "read-all-one-in" => Some(&mut self.read_all_one_in),
             "max-siblings" => Some(&mut self.max_siblings),
             "max-cart-entries" => Some(&mut self.max_cart_entries),
             "max-loss-requests" => Some(&mut self.max_loss_requests),

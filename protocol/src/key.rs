@@ -3,7 +3,7 @@
 use alloc::sync::Arc;
 use core::fmt;
 
-use xxhash_rust::xxh3::Xxh3;
+use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
 use crate::bucket::BucketName;
 
@@ -91,8 +91,15 @@ impl Key {
     /// The key's place in the 128-bit hash space: xxh3-128 over the bucket's length (one byte), the
     /// bucket and the name.
     pub fn hash128(&self) -> u128 {
-        let mut hasher = Xxh3::new();
         let bucket = self.bucket.as_str().as_bytes();
+        // A hasher takes longer to set up than a short key takes to hash.
+        if let Some(bytes) = [0; 96].get_mut(..1 + bucket.len() + self.name.len()) {
+            bytes[0] = bucket.len() as u8;
+            bytes[1..=bucket.len()].copy_from_slice(bucket);
+            bytes[1 + bucket.len()..].copy_from_slice(&self.name);
+            return xxh3_128(bytes);
+        }
+        let mut hasher = Xxh3::new();
         hasher.update(&[bucket.len() as u8]);
         hasher.update(bucket);
         hasher.update(&self.name);
@@ -131,5 +138,18 @@ impl fmt::Display for Key {
 impl fmt::Display for RecordKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.key.fmt(f)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn short_and_long_keys_are_hashed_alike() {
+        for name in (0..200).map(|length| alloc::vec![7; length]) {
+            let key = Key::new(BucketName::new("carts").expect("a valid name"), &name[..]);
+            assert_eq!(key.hash128(), xxh3_128(&[b"\x05carts", &name[..]].concat()));
+        }
     }
 }

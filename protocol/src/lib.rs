@@ -244,7 +244,7 @@ pub mod membership;
 pub use config::Config;
 pub use key::shard_of;
 pub use layout::{reap_page, view};
-pub use merkle::{MAX_DEPTH as MAX_TREE_DEPTH, Sum, TreeId};
+pub use merkle::{KeptTrees, MAX_DEPTH as MAX_TREE_DEPTH, Sum, TreeId};
 pub use message::{MESSAGE_KINDS, Message, Priority, Way};
 pub use repair::copies::{CopyPage, CopyQuery};
 pub use replica::Replica;

@@ -2,10 +2,10 @@
 //!
 //! A leaf holds the sum of the digests of all objects whose keys' hashes begin with the same
 //! digits; an inner node's sum is the sum of its children. So a write changes a tree without
-//! reading what else is in it: the old digest is taken away and the new one is added. Only leaves
-//! are stored.
+//! reading what else is in it: the old digest is taken away and the new one is added. Only the
+//! leaves and the root are stored.
 
-use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
+use alloc::{sync::Arc, vec::Vec};
 use core::{fmt, ops::RangeInclusive};
 
 use crate::{
@@ -54,7 +54,21 @@ pub(crate) type Differing = (Branch, Arc<[(u8, Sum)]>);
 /// One tree: the sums of the leaves that are not empty.
 #[derive(Clone, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub(crate) struct Tree {
-    leaves: BTreeMap<u16, Sum>,
+    root: Sum,
+    /// The digits of the leaves, sorted. Apart from the sums a search reads few cache lines.
+    digits: Vec<u16>,
+    sums: Vec<Sum>,
+}
+
+/// Complete trees of a node that has stopped, for its next run.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct KeptTrees(pub(crate) Vec<(TreeId, Tree)>);
+
+impl FromIterator<Self> for KeptTrees {
+    /// The trees of several shards.
+    fn from_iter<I: IntoIterator<Item = Self>>(shards: I) -> Self {
+        Self(shards.into_iter().flat_map(|kept| kept.0).collect())
+    }
 }
 
 impl Branch {
@@ -122,18 +136,35 @@ impl Sum {
 impl Tree {
     /// Exchanges what one object contributes to a leaf.
     pub(crate) fn replace(&mut self, leaf: u16, before: Sum, after: Sum) {
-        let sum = self.leaves.get(&leaf).copied().unwrap_or_default().replace(before, after);
-        if sum == Sum::default() {
-            self.leaves.remove(&leaf);
-        } else {
-            self.leaves.insert(leaf, sum);
+        self.root = self.root.replace(before, after);
+        let at = self.digits.binary_search(&leaf).unwrap_or_else(|at| {
+            self.digits.insert(at, leaf);
+            self.sums.insert(at, Sum::default());
+            at
+        });
+        self.sums[at] = self.sums[at].replace(before, after);
+        if self.sums[at] == Sum::default() {
+            self.digits.remove(at);
+            self.sums.remove(at);
         }
+    }
+
+    /// The leaves that are not empty, in order.
+    pub(crate) fn leaves(&self) -> impl Iterator<Item = (u16, Sum)> + '_ {
+        self.digits.iter().copied().zip(self.sums.iter().copied())
     }
 
     /// The sum of a branch; `depth` is the tree's.
     pub(crate) fn sum(&self, branch: Branch, depth: u8) -> Sum {
-        let below = self.leaves.range(branch.leaves(depth));
-        below.fold(Sum::default(), |all, (_, sum)| all.replace(Sum::default(), *sum))
+        if branch == Branch::ROOT {
+            return self.root;
+        }
+        let leaves = branch.leaves(depth);
+        let first = self.digits.partition_point(|leaf| leaf < leaves.start());
+        let end = self.digits.partition_point(|leaf| leaf <= leaves.end());
+        self.sums[first..end]
+            .iter()
+            .fold(Sum::default(), |all, sum| all.replace(Sum::default(), *sum))
     }
 
     /// The children of a branch that are not empty; none below a leaf.

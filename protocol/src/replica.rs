@@ -9,7 +9,7 @@ use crate::{
     id::{AddId, Incarnation, NodeId, RequestId},
     key::{Partition, Shard},
     layout::view::View,
-    merkle::{Sum, TreeId},
+    merkle::{KeptTrees, Sum, TreeId},
     message::Message,
     record::Storage,
     repair::{
@@ -89,6 +89,21 @@ impl Replica {
     #[must_use]
     pub fn of_shard(self, index: u16, count: u16) -> Self {
         Self { shard: Shard { index, count }, ..self }
+    }
+
+    /// The same with the trees of the last run, which spares it a scan of all records. The storage
+    /// MUST hold every step of that run and no other, and `tree_depth` MUST be the same.
+    #[must_use]
+    pub fn with_trees(self, kept: &KeptTrees) -> Self {
+        if self.config.anti_entropy_every_ms == 0 {
+            return self;
+        }
+        Self { trees: Trees::from_kept(kept, self.shard), ..self }
+    }
+
+    /// Ends the replica, and returns its trees for [`Replica::with_trees`].
+    pub fn into_trees(self) -> KeptTrees {
+        self.trees.into_kept()
     }
 
     /// Takes one input and appends its effects. The same state and input give the same effects.

@@ -132,6 +132,11 @@ fn draw_cluster(n: u8, has_zones: bool, rng: &mut Rng) -> ClusterPlan {
             limits.insert(name.to_owned(), rng.between(1, most) as usize);
         }
     }
+    // From a stream of its own, so that all else stays what a seed has drawn before.
+    let mut apart = Rng::of(rng.clone().bits(), STREAM);
+    if apart.chance(0.5) {
+        limits.insert("read-all-one-in".to_owned(), apart.between(2, 16) as usize);
+    }
     ClusterPlan {
         n,
         // It must bear the loss of as many disks.

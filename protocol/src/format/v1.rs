@@ -16,6 +16,7 @@ use crate::{
     key::RecordKey,
     layout::view::View,
     membership::{MemberMessage, Saved, Sighting},
+    merkle::KeptTrees,
     message::Message,
     record::Record,
     requests::request::{Request, Response},
@@ -59,6 +60,16 @@ pub fn encode_record(record: &Record) -> Vec<u8> {
 /// Reads what [`encode_record`] wrote.
 pub fn decode_record(bytes: &[u8]) -> Result<Record, DecodeError> {
     object::into_record(parse("record", content(bytes)?)?)
+}
+
+/// Encodes the trees that a node keeps over a clean stop.
+pub fn encode_trees(kept: &KeptTrees) -> Vec<u8> {
+    frame(0, &tree::kept(kept))
+}
+
+/// Reads what [`encode_trees`] wrote.
+pub fn decode_trees(bytes: &[u8]) -> Result<KeptTrees, DecodeError> {
+    Ok(tree::into_kept(parse("trees", content(bytes)?)?))
 }
 
 /// Encodes a message between replicas, with the sender's view and the partition.

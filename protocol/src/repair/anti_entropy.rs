@@ -136,8 +136,8 @@ impl AntiEntropy {
             let later = partners(tree).into_iter().find(|partner| *partner > last);
             later.map(|partner| Pair { tree, partner })
         });
-        let mut later = env.trees.after(self.last.map(|last| last.tree));
         next.or_else(|| {
+            let mut later = env.trees.after(self.last.map(|last| last.tree));
             later.find_map(|tree| Some(Pair { tree, partner: *partners(tree).first()? }))
         })
     }

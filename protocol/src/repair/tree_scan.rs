@@ -1,7 +1,7 @@
 //! Scans that build Merkle trees: one page of records a step, while requests are served (paper
 //! §4.7).
 //!
-//! Trees live in memory, so all are built after a start. A tree that may disagree with its data is
+//! Trees live in memory, so all are built after a crash. A tree that may disagree with its data is
 //! built again in the same way, while the old one goes on; and so is each in rotation, for what a
 //! disk has lost silently.
 

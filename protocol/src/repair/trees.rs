@@ -19,7 +19,7 @@ use crate::{
     id::NodeId,
     key::{Key, Partition, RecordKey, Shard},
     layout::view::View,
-    merkle::{Branch, Sum, Tree, TreeId},
+    merkle::{Branch, KeptTrees, Sum, Tree, TreeId},
     rules::{Mutant, Rules},
     versions::object::Object,
 };
@@ -79,11 +79,12 @@ impl<'a> TreeOwners<'a> {
         if catches_up(self.me) {
             return Vec::new();
         }
-        let fallbacks = if self.rules.mutant(Mutant::TreesWithFallbacks) { usize::MAX } else { 0 };
-        let fallbacks = self.view.fallbacks(partition, n).take(fallbacks);
-        let all = self.view.all_owners(partition, n).chain(fallbacks);
-        let others = all.filter(|node| *node != self.me && !catches_up(*node));
-        let mut partners: Vec<NodeId> = others.collect();
+        let mut partners = self.view.owners(partition, n).to_vec();
+        partners.extend_from_slice(self.view.next_owners(partition, n).unwrap_or_default());
+        if self.rules.mutant(Mutant::TreesWithFallbacks) {
+            partners.extend(self.view.fallbacks(partition, n));
+        }
+        partners.retain(|node| *node != self.me && !catches_up(*node));
         partners.sort_unstable();
         partners.dedup();
         partners
@@ -91,6 +92,19 @@ impl<'a> TreeOwners<'a> {
 }
 
 impl Trees {
+    /// A shard's part of the trees of the last run.
+    pub(crate) fn from_kept(kept: &KeptTrees, shard: Shard) -> Self {
+        let own = kept.0.iter().filter(|(id, _)| shard.holds(id.partition));
+        Self { complete: own.cloned().collect(), ..Self::default() }
+    }
+
+    /// The trees that agree with the records: complete, and not to be built again.
+    pub(crate) fn into_kept(mut self) -> KeptTrees {
+        self.queue.extend(self.scan.map(|scan| scan.partition));
+        self.complete.retain(|id, _| !self.queue.contains(&id.partition));
+        KeptTrees(self.complete.into_iter().collect())
+    }
+
     /// Drops the trees of partitions that the node does not own any more, and queues those that it
     /// newly owns. A tree belongs to its partition and not to a view, so all others stay,
     /// unfinished ones too.

@@ -38,6 +38,8 @@ pub(crate) struct Get {
     /// Of the next layout, for a strict read in a joint view.
     next: Vec<NodeId>,
     fallbacks: Vec<NodeId>,
+    /// The owners that are not asked yet, because the others are enough.
+    spared: Vec<NodeId>,
     /// In the order of the nodes, each at most once.
     answers: Vec<(NodeId, Answer)>,
     /// The nodes whose answers lack an entry that they hold and that others have replaced.
@@ -67,6 +69,7 @@ impl Get {
             owners: Vec::new(),
             next: Vec::new(),
             fallbacks: Vec::new(),
+            spared: Vec::new(),
             answers: Vec::new(),
             behind: Vec::new(),
             bytes: 0,
@@ -91,8 +94,30 @@ impl Get {
         self.forget_answers();
     }
 
-    /// Forgets all answers: the same nodes are asked again.
+    /// Leaves out the owners that the quorum does not need. The coordinator `me` asks those whose
+    /// ids follow its own: mostly the same ones, so that its messages make large batches.
+    pub(crate) fn spare_owners(&mut self, me: NodeId) {
+        let mut owners = self.owners.clone();
+        owners.sort_unstable_by_key(|owner| owner.0.wrapping_sub(me.0));
+        owners.drain(..owners.len().min(self.need.into()));
+        self.spared = owners;
+    }
+
+    /// Whether spared owners must be asked at once: a copy is damaged, or two differ.
+    pub(crate) fn needs_spared(&self) -> bool {
+        let is_odd =
+            |(_, answer): &(_, Answer)| *answer == Answer::Damaged || *answer != self.answers[0].1;
+        !self.spared.is_empty() && (!self.behind.is_empty() || self.answers.iter().any(is_odd))
+    }
+
+    /// Returns the spared owners, which count as asked from now on.
+    pub(crate) fn take_spared(&mut self) -> Vec<NodeId> {
+        core::mem::take(&mut self.spared)
+    }
+
+    /// Forgets all answers: all owners are asked again.
     pub(crate) fn forget_answers(&mut self) {
+        self.spared.clear();
         self.answers.clear();
         self.behind.clear();
         self.bytes = 0;
@@ -139,17 +164,20 @@ impl Get {
         !self.strict || rules.mutant(Mutant::FallbackNotfoundCounts)
     }
 
-    /// The owners that have not answered.
+    /// The owners that have not answered, and are not spared.
     pub(crate) fn missing_owners(&self) -> impl Iterator<Item = NodeId> {
         let added = self.next.iter().filter(|node| !self.owners.contains(node));
-        self.owners.iter().chain(added).copied().filter(|owner| !self.has_answered(*owner))
+        let is_missing =
+            |owner: &NodeId| !self.has_answered(*owner) && !self.spared.contains(owner);
+        self.owners.iter().chain(added).copied().filter(is_missing)
     }
 
     /// Whether the read must count anew in this view: a strict one always (L2), a sloppy one if it
     /// waits for an owner that is none any more.
     pub(crate) fn must_restart(&self, view: &View, n: u8, rules: Rules) -> bool {
         let owners = view.owners(self.key.partition, n);
-        let awaits_former = || self.missing_owners().any(|owner| !owners.contains(&owner));
+        let awaited = || self.missing_owners().chain(self.spared.iter().copied());
+        let awaits_former = || awaited().any(|owner| !owners.contains(&owner));
         self.strict || (!rules.mutant(Mutant::FormerOwnerAwaited) && awaits_former())
     }
 

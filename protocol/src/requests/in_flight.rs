@@ -6,8 +6,8 @@ use alloc::{
 };
 
 use self::messages::{
-    ask_missing_owners, patience_ms, repair_stale_owners, send_again, send_get, send_put,
-    send_to_missing, send_whole,
+    ask_missing_owners, ask_spared_owners, may_spare_owners, patience_ms, repair_stale_owners,
+    send_again, send_get, send_put, send_to_missing, send_whole,
 };
 use crate::{
     bucket::{Bucket, Spread},
@@ -137,6 +137,9 @@ impl InFlight {
         if env.mutant(Mutant::ReadsShareAnswers) {
             self.gets.values().for_each(|(_, other)| get.share(other, rules));
         }
+        if may_spare_owners(env, id, &get, bucket.n) {
+            get.spare_owners(env.me);
+        }
         let silent = ask_missing_owners(env, id, &get);
         for owner in &silent {
             if env.is_suspected(*owner) {
@@ -239,6 +242,9 @@ impl InFlight {
         // The client's answer is there beside the copies that it is made of.
         self.sizes.set(id, 2 * get.bytes(), env.config);
         let Some(bucket) = env.bucket(&get.key) else { return };
+        if get.needs_spared() {
+            ask_spared_owners(env, id, get);
+        }
         if get.enough() && !get.replied {
             get.replied = true;
             let binding = Binding::new(env.config.cluster, &get.key.key);
@@ -312,15 +318,19 @@ impl InFlight {
         } else if let Some((_, get)) = self.gets.get_mut(&id) {
             bytes = get.bytes();
             let Some(bucket) = env.bucket(&get.key) else { return };
-            for owner in get.missing_owners().collect::<Vec<_>>() {
+            let silent: Vec<NodeId> = get.missing_owners().collect();
+            let waits_for_spared = ask_spared_owners(env, id, get);
+            for owner in silent {
                 if !get.may_have_answered(env.view.id()) {
                     env.report_silence(owner);
                 }
                 // A get that has its reply needs no more fallbacks: messages stay constant in the
                 // number of nodes.
-                again |= !get.replied && ask_fallback_to_read(env, get, id, bucket, false);
+                again |= !get.replied
+                    && !waits_for_spared
+                    && ask_fallback_to_read(env, get, id, bucket, false);
             }
-            if !get.replied {
+            if !get.replied && !waits_for_spared {
                 // An answer may have come in a view in which it does not count (L2), or may not be
                 // merged (T1).
                 again |= !ask_missing_owners(env, id, get).is_empty();

@@ -7,7 +7,7 @@
 
 use core::fmt;
 
-use xxhash_rust::xxh3::Xxh3;
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{id::ClusterId, key::Key, versions::version::VersionVector};
 
@@ -29,10 +29,8 @@ pub struct DamagedContext;
 impl Binding {
     /// The binding of a key in a cluster.
     pub fn new(cluster: ClusterId, key: &Key) -> Self {
-        let mut hasher = Xxh3::new();
-        hasher.update(&cluster.0.to_le_bytes());
-        hasher.update(&key.hash128().to_le_bytes());
-        Self(hasher.digest())
+        let (cluster, hash) = (cluster.0.to_le_bytes(), key.hash128().to_le_bytes());
+        Self(xxh3_64(&[&cluster[..], &hash].concat()))
     }
 }
 

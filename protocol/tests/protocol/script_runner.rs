@@ -361,6 +361,7 @@ fn parse_setup(args: &mut ArgumentConsumer<'_>) -> Result<Setup, Failed> {
     config.max_replied = parse_option(args, "replied")?.unwrap_or(config.max_replied);
     config.clock_entries = parse_option(args, "clocks")?;
     config.large_object_bytes = parse_option(args, "large")?.unwrap_or(config.large_object_bytes);
+    config.read_all_one_in = parse_option(args, "read_all")?.unwrap_or(config.read_all_one_in);
     config.max_object_bytes = parse_option(args, "bytes")?.unwrap_or(config.max_object_bytes);
     if args.take_key("fallbacks").is_some_and(|fallbacks| fallbacks == "off") {
         config.fallbacks = false;

@@ -12,8 +12,8 @@ use crate::{
             primitive::Id128,
         },
     },
-    key::Key as LiveKey,
-    merkle::{Branch as LiveBranch, Differing as LiveDiffering, Sum},
+    key::{Key as LiveKey, Partition},
+    merkle::{Branch as LiveBranch, Differing as LiveDiffering, KeptTrees, Sum, Tree, TreeId},
     versions::object::Digest,
 };
 
@@ -73,4 +73,21 @@ pub(super) fn into_keys(
     keys: &[(Key<'_>, Id128)],
 ) -> Result<Arc<[(LiveKey, Digest)]>, DecodeError> {
     keys.iter().map(|(key, digest)| Ok((key::into_key(key)?, Digest(digest.0)))).collect()
+}
+
+/// A whole tree: its partition, its `n`, and its leaves.
+type Kept = (u32, u8, Vec<(u16, Id128)>);
+
+pub(super) fn kept(kept: &KeptTrees) -> Vec<Kept> {
+    let leaves = |tree: &Tree| tree.leaves().map(|(leaf, sum)| (leaf, Id128(sum.0))).collect();
+    kept.0.iter().map(|(id, tree)| (id.partition.0, id.n, leaves(tree))).collect()
+}
+
+pub(super) fn into_kept(kept: Vec<Kept>) -> KeptTrees {
+    let tree = |(partition, n, leaves): Kept| {
+        let mut tree = Tree::default();
+        leaves.into_iter().for_each(|(leaf, sum)| tree.replace(leaf, Sum::default(), Sum(sum.0)));
+        (TreeId { partition: Partition(partition), n }, tree)
+    };
+    KeptTrees(kept.into_iter().map(tree).collect())
 }

@@ -11,6 +11,7 @@ use crate::{
     records,
     requests::{get::Get, put::Put},
     rules::Mutant,
+    step::Timer,
     versions::delta::Delta,
 };
 
@@ -44,6 +45,34 @@ pub(super) fn send_again<S: Storage>(env: &mut Env<'_, S>, id: RequestId, put: &
             send_put(env, node, owner, id, put);
         }
     }
+}
+
+/// Whether a read asks only as many owners as it needs. That takes an owner as coordinator, one
+/// layout, and owners that are trusted and near: across zones the quickest answer is to count.
+pub(super) fn may_spare_owners<S>(env: &Env<'_, S>, id: RequestId, get: &Get, n: u8) -> bool {
+    // Drivers number requests in strides, which a remainder alone would follow.
+    let drawn = (id.number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) as usize;
+    if drawn.checked_rem(env.config.read_all_one_in) == Some(0) || env.view.next().is_some() {
+        return false;
+    }
+    let (owners, zone) = (env.view.owners(get.key.partition, n), env.view.zone(env.me));
+    owners.contains(&env.me)
+        && owners.iter().all(|owner| !env.is_suspected(*owner) && env.view.zone(*owner) == zone)
+}
+
+/// Asks the owners that a read has spared, and returns whether there were any. Their time to answer
+/// begins now.
+pub(super) fn ask_spared_owners<S: Storage>(
+    env: &mut Env<'_, S>,
+    id: RequestId,
+    get: &mut Get,
+) -> bool {
+    let spared = get.take_spared();
+    if !spared.is_empty() {
+        spared.iter().for_each(|owner| send_get(env, *owner, id, get));
+        env.set_timer(Timer::Fallback(id), patience_ms(env, get.bytes()));
+    }
+    !spared.is_empty()
 }
 
 /// Asks the owners that have not answered, and returns them.
