@@ -10,7 +10,10 @@ use std::{
     time::Duration,
 };
 
-use cartwheel_checker::{Event, EventType, HistoryWriter, Process, Value, cart::CartValue};
+use cartwheel_checker::{
+    Event, EventType, HistoryWriter, Process, Value,
+    cart::{self, CartValue},
+};
 
 /// The history being written, and what the campaign needs to know of it. Shared by all clients.
 #[derive(Debug)]
@@ -34,7 +37,36 @@ struct Log {
 #[derive(Debug)]
 enum Sink {
     File(HistoryWriter<BufWriter<File>>),
-    Memory(Vec<Event>),
+    Memory(History),
+}
+
+/// A history in memory. Clients' values stay typed: as untyped ones they took a sixth of a
+/// simulated campaign's time.
+#[derive(Debug, Default)]
+pub struct History(Vec<(Event, Option<CartValue>)>);
+
+impl History {
+    /// Checks the carts.
+    pub fn check(&self) -> cart::Results {
+        cart::check_typed(self.0.iter().map(|(event, value)| (event, value.as_ref())))
+    }
+
+    /// The events, those of clients without their values.
+    pub fn outline(&self) -> impl Iterator<Item = &Event> {
+        self.0.iter().map(|(event, _)| event)
+    }
+
+    /// The events as a file would have them.
+    pub fn to_events(&self) -> Vec<Event> {
+        self.0.iter().cloned().map(|(event, value)| with_value(event, value)).collect()
+    }
+}
+
+fn with_value(mut event: Event, value: Option<CartValue>) -> Event {
+    if let Some(value) = value {
+        event.value = value.into();
+    }
+    event
 }
 
 /// The additions of a cart, by add_id.
@@ -94,7 +126,7 @@ impl Recorder {
 
     /// Starts a history that is kept in memory.
     pub fn in_memory() -> Self {
-        Self::new(Sink::Memory(Vec::new()))
+        Self::new(Sink::Memory(History::default()))
     }
 
     fn new(sink: Sink) -> Self {
@@ -124,8 +156,8 @@ impl Recorder {
         if let Some(additions) = log.carts.get_mut(value.cart()) {
             additions.cancelled.extend(cancelled.iter().cloned());
         }
-        let event = invocation.event(EventType::Invoke, value);
-        log.append(now, event);
+        let event = invocation.event(EventType::Invoke, &value);
+        log.append(now, event, Some(value));
     }
 
     /// Records that a client learns that its operation happened.
@@ -143,8 +175,8 @@ impl Recorder {
             | CartValue::Cancel { .. }
             | CartValue::Read { .. } => {}
         }
-        let event = invocation.event(EventType::Ok, value);
-        log.append(now, event);
+        let event = invocation.event(EventType::Ok, &value);
+        log.append(now, event, Some(value));
     }
 
     /// Records that a client learns that its operation did not happen (`definite`), or does not
@@ -160,13 +192,13 @@ impl Recorder {
         let mut log = self.log();
         log.unknown += u64::from(!definite);
         let event_type = if definite { EventType::Fail } else { EventType::Info };
-        let event = invocation.event(event_type, value).with_error(why);
-        log.append(now, event);
+        let event = invocation.event(event_type, &value).with_error(why);
+        log.append(now, event, Some(value));
     }
 
     /// Records an event of the nemesis.
     pub fn nemesis(&self, now: Duration, f: &str, value: impl Into<Value>) {
-        self.log().append(now, Event::nemesis(f, value));
+        self.log().append(now, Event::nemesis(f, value), None);
     }
 
     /// Counts a fault that changed something.
@@ -210,11 +242,11 @@ impl Recorder {
         }
     }
 
-    /// The events of a history that was kept in memory; none of a file's.
-    pub fn into_events(self) -> Vec<Event> {
+    /// The history that was kept in memory; an empty one for a file.
+    pub fn into_history(self) -> History {
         match self.log.into_inner().unwrap_or_else(PoisonError::into_inner).sink {
-            Sink::Memory(events) => events,
-            Sink::File(_) => Vec::new(),
+            Sink::Memory(history) => history,
+            Sink::File(_) => History::default(),
         }
     }
 
@@ -225,16 +257,18 @@ impl Recorder {
 }
 
 impl Log {
-    fn append(&mut self, now: Duration, event: Event) {
+    fn append(&mut self, now: Duration, event: Event, value: Option<CartValue>) {
         if self.failed.is_some() {
             return;
         }
         let time = i64::try_from(now.as_nanos()).unwrap_or(i64::MAX);
         let event = event.at(self.next_index, time);
         let appended = match &mut self.sink {
-            Sink::File(writer) => writer.append(&event).and_then(|()| writer.flush()),
-            Sink::Memory(events) => {
-                events.push(event);
+            Sink::File(writer) => {
+                writer.append(&with_value(event, value)).and_then(|()| writer.flush())
+            }
+            Sink::Memory(History(events)) => {
+                events.push((event, value));
                 Ok(())
             }
         };
@@ -252,8 +286,9 @@ impl Invocation {
         Self { process, node: None, strict, final_read, local, digest: None }
     }
 
-    fn event(&self, event_type: EventType, value: CartValue) -> Event {
-        let mut event = Event::new(event_type, Process::Client(self.process), value.f(), value);
+    fn event(&self, event_type: EventType, value: &CartValue) -> Event {
+        let mut event =
+            Event::new(event_type, Process::Client(self.process), value.f(), Value::Nil);
         event.node.clone_from(&self.node);
         event.strict = self.strict;
         event.final_read = self.final_read;

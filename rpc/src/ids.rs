@@ -39,7 +39,7 @@ pub fn parse_node_id(text: &str) -> Option<NodeId> {
 
 /// An add_id as people see it: a UUID.
 pub fn add_id_text(add_id: AddId) -> String {
-    Uuid::from_u128(add_id.0).to_string()
+    Uuid::from_u128(add_id.0).hyphenated().encode_lower(&mut Uuid::encode_buffer()).to_owned()
 }
 
 /// Parses the text that [`add_id_text`] gives.

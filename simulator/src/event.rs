@@ -55,7 +55,9 @@ pub(crate) struct Run {
 /// Events by time, those of one moment in the order in which they were added.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Events {
-    queue: BinaryHeap<Reverse<Entry>>,
+    /// Messages and syncs, and apart from them the timers: those are many and far away, and every
+    /// message would have to pass them in one heap.
+    queues: [BinaryHeap<Reverse<Entry>>; 2],
     /// The events of the queue, each in its place: they are large, and the queue moves its entries.
     places: Vec<Option<Event>>,
     free: Vec<u32>,
@@ -97,8 +99,13 @@ impl Events {
             self.places.push(None);
             self.places.len() as u32 - 1
         });
+        let is_timer = matches!(event, Event::Timer { .. });
         self.places[place as usize] = Some(event);
-        self.queue.push(Reverse(Entry { at_us, number: self.added, place }));
+        self.queues[usize::from(is_timer)].push(Reverse(Entry {
+            at_us,
+            number: self.added,
+            place,
+        }));
         self.added
     }
 
@@ -109,11 +116,13 @@ impl Events {
 
     /// Takes the next event that happens at `until_us` or before, with its time.
     pub(crate) fn next_until(&mut self, until_us: u64) -> Option<(u64, Event)> {
-        let Reverse(next) = self.queue.peek()?;
+        let [others, timers] = &mut self.queues;
+        let queue = if others.peek() > timers.peek() { others } else { timers };
+        let Reverse(next) = queue.peek()?;
         if next.at_us > until_us {
             return None;
         }
-        let Reverse(Entry { at_us, place, .. }) = self.queue.pop()?;
+        let Reverse(Entry { at_us, place, .. }) = queue.pop()?;
         self.free.push(place);
         self.places[place as usize].take().map(|event| (at_us, event))
     }

@@ -1,11 +1,12 @@
 //! Simulated clusters as whoever drives them sees them.
 
 use cartwheel_protocol::{
-    bucket::BucketName,
+    bucket::{Bucket, BucketName, Kind, RestoreId},
     id::AddId,
     key::Key,
-    object::Addition,
-    request::{Operation, Request, Response},
+    layout::Command,
+    object::{Addition, Object},
+    request::{Operation, Refusal, Request, Response},
 };
 use cartwheel_simulator::{Answer, Cluster, DiskSpeed, Network, Settings, Span};
 
@@ -27,6 +28,7 @@ fn call(cluster: &mut Cluster, host: usize, request: Request) -> Answer {
     let deadline = cluster.now_us() + 10 * SECOND;
     while cluster.now_us() < deadline {
         cluster.run_until(deadline);
+        assert!(cluster.violation().is_none(), "{:?}", cluster.violation());
         if let Some((_, answer)) = cluster.take_answers().into_iter().find(|(of, _)| *of == number)
         {
             return answer;
@@ -40,6 +42,7 @@ fn settle(cluster: &mut Cluster) {
     while !cluster.unsettled().is_empty() {
         assert!(cluster.now_us() < deadline, "{:?}", cluster.unsettled());
         cluster.run_until(cluster.now_us() + SECOND / 10);
+        assert!(cluster.violation().is_none(), "{:?}", cluster.violation());
     }
 }
 
@@ -101,4 +104,65 @@ fn acknowledged_additions_survive_a_crash_a_pause_and_a_bad_network() {
 fn one_seed_has_one_trace() {
     assert_eq!(play(7), play(7));
     assert_ne!(play(7), play(8));
+}
+
+#[test]
+fn a_deleted_bucket_is_reaped_from_every_disk_and_takes_nothing_with_it() {
+    let name = BucketName::new("old").expect("a valid name");
+    let old = |id: u128| Key::new(name.clone(), [id as u8 % 8]);
+    for seed in 0..20 {
+        let mut settings = rough(seed);
+        settings.buckets.push(Bucket::new(name.clone(), Kind::Cart, 3));
+        let mut cluster = Cluster::new(settings).expect("the layout forms");
+        let mut kept = Vec::new();
+        // One node misses writes and the decree, so that there are hints of the deleted bucket.
+        for id in 1..40 {
+            let delete =
+                Command::BucketRestore { name: name.clone(), restore: Some(RestoreId::NEVER) };
+            match id {
+                10 => cluster.crash(1),
+                20 => cluster.stage(0, 1, delete).expect("it is staged"),
+                30 => cluster.start(1),
+                _ => {}
+            }
+            call(&mut cluster, 2, add(old(id), id));
+            let answer = call(&mut cluster, 3, add(cart("kept"), 100 + id));
+            kept.extend(
+                matches!(answer, Answer::Response(Response::Written { .. })).then_some(100 + id),
+            );
+        }
+        settle(&mut cluster);
+        let refused = Answer::Response(Response::Refused(Refusal::UnknownBucket));
+        assert_eq!(call(&mut cluster, 1, add(old(0), 99)), refused, "seed {seed}");
+        let copies = |cluster: &mut Cluster| {
+            (0..8).map(|id| holders(cluster, &old(id)).len()).sum::<usize>()
+        };
+        assert!(copies(&mut cluster) > 0, "seed {seed}: nothing was written");
+        for run in 0.. {
+            if copies(&mut cluster) == 0 {
+                break;
+            }
+            assert!(run < 100, "seed {seed}: records are left");
+            cluster.reap(run % 5, None);
+            settle(&mut cluster);
+        }
+        let holds_all = |copy: &Object| {
+            kept.iter().all(|id| copy.additions().iter().any(|one| one.add_id.0 == *id))
+        };
+        let copies = holders(&mut cluster, &cart("kept"));
+        assert!(copies.len() == 3 && copies.iter().all(holds_all), "seed {seed}");
+    }
+}
+
+/// The copies that nodes store of a key.
+fn holders(cluster: &mut Cluster, key: &Key) -> Vec<Object> {
+    let read = Request { operation: Operation::GetLocal, ..add(key.clone(), 0) };
+    let held = |host| {
+        let Answer::Response(Response::Held { object, .. }) = call(cluster, host, read.clone())
+        else {
+            panic!("host {host} does not show its copy");
+        };
+        object
+    };
+    (0..5).map(held).filter(|object| !object.is_new()).collect()
 }

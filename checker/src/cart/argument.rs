@@ -48,7 +48,32 @@ struct Change<'a> {
     add: Option<Object<Item<'a>>>,
 }
 
-impl Argument<'_> {
+impl<'a> Argument<'a> {
+    /// The argument in a typed value, if the checker needs it.
+    ///
+    /// # Errors
+    /// What is wrong with the event, in words.
+    pub(crate) fn of_typed(
+        event: Subject<'_>,
+        value: &'a CartValue,
+    ) -> Result<Option<Self>, String> {
+        if operation_with_value(event)?.is_none() {
+            return Ok(None);
+        }
+        let (items, cancel): (&[_], &[_]) = match value {
+            CartValue::Add { item, .. } => (std::slice::from_ref(item), &[]),
+            CartValue::Cancel { add_ids, .. } => (&[], add_ids),
+            CartValue::Change { cancel, add, .. } => (add.as_slice(), cancel),
+            CartValue::Read { items, .. } => (shown(event, items.as_deref())?, &[]),
+        };
+        let text = |text: &'a String| Text(text.into());
+        let item = |value::Item { add_id, sku, quantity }: &'a _| {
+            Object(Item { add_id: text(add_id), sku: text(sku), quantity: *quantity })
+        };
+        let (items, cancel) = (items.iter().map(item).collect(), cancel.iter().map(text).collect());
+        Ok(Some(Self { cart: Text(value.cart().into()), items, cancel }))
+    }
+
     /// The argument in an event's value, if the checker needs it.
     ///
     /// # Errors
@@ -68,10 +93,10 @@ impl Argument<'_> {
 }
 
 /// The items that a read shows: none before it succeeded.
-fn shown<T>(event: Subject<'_>, items: Option<Vec<T>>) -> Result<Vec<T>, String> {
+fn shown<T: Default>(event: Subject<'_>, items: Option<T>) -> Result<T, String> {
     match event.event_type {
         EventType::Ok => items.ok_or_else(|| SHOWS_NOTHING.to_owned()),
-        EventType::Invoke | EventType::Fail | EventType::Info => Ok(Vec::new()),
+        EventType::Invoke | EventType::Fail | EventType::Info => Ok(T::default()),
     }
 }
 

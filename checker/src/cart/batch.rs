@@ -106,6 +106,13 @@ impl Batch {
         }
     }
 
+    /// Removes all operations, and keeps their room.
+    pub(crate) fn clear(&mut self) {
+        self.operations.clear();
+        self.items.clear();
+        self.texts.clear();
+    }
+
     /// Appends an event. Those of the nemesis are passed over.
     ///
     /// # Errors

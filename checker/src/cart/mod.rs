@@ -45,9 +45,17 @@ use crate::{
 /// A history that makes no sense (a completion without invocation, a value of another shape) is
 /// unknown, and the result's `error` names the event.
 pub fn check<'a>(events: impl IntoIterator<Item = &'a Event>) -> Results {
-    let mut checker = CartChecker::default();
-    for event in events {
-        if let Err(reason) = observe(&mut checker, event) {
+    check_typed(events.into_iter().map(|event| (event, None)))
+}
+
+/// The same as [`check`], where a typed value beside an event stands for the event's own. It saves
+/// whoever has the operations in memory from making an untyped map of every item.
+pub fn check_typed<'a>(
+    events: impl IntoIterator<Item = (&'a Event, Option<&'a CartValue>)>,
+) -> Results {
+    let (mut checker, mut batch) = (CartChecker::default(), Batch::default());
+    for (event, typed) in events {
+        if let Err(reason) = observe(&mut checker, &mut batch, event, typed) {
             return Results::unreadable(format!("event {}: {reason}", event.index));
         }
     }
@@ -67,10 +75,18 @@ pub fn check_file(path: impl AsRef<Path>) -> Results {
     results.unwrap_or_else(|error| Results::unreadable(error.to_string()))
 }
 
-fn observe(checker: &mut CartChecker, event: &Event) -> Result<(), String> {
+fn observe(
+    checker: &mut CartChecker,
+    batch: &mut Batch,
+    event: &Event,
+    typed: Option<&CartValue>,
+) -> Result<(), String> {
     let draft = Draft::from(event);
-    let argument = Argument::of(draft.subject()?, &event.value)?;
-    let mut batch = Batch::default();
+    let argument = match typed {
+        Some(value) => Argument::of_typed(draft.subject()?, value)?,
+        None => Argument::of(draft.subject()?, &event.value)?,
+    };
+    batch.clear();
     batch.push(0, &draft, argument)?;
-    batch.operations.iter().try_for_each(|operation| checker.observe(&batch, operation))
+    batch.operations.iter().try_for_each(|operation| checker.observe(batch, operation))
 }

@@ -7,7 +7,7 @@ use std::{
 };
 
 use anyhow::{Context as _, bail};
-use cartwheel_checker::{Verdict, cart};
+use cartwheel_checker::Verdict;
 use cartwheel_simulator::{
     Cluster as Simulation, Settings,
     protocol::rules::{Mutant, Rules},
@@ -96,7 +96,7 @@ fn try_seeds(args: &CampaignArgs, seed: u64) -> String {
 fn fails(args: &CampaignArgs, seed: u64) -> anyhow::Result<bool> {
     let (plan, recorder) = (args.plan(seed)?, Recorder::in_memory());
     let played = play(args, &plan, &recorder)?;
-    let check = cart::check(&recorder.into_events());
+    let check = recorder.into_history().check();
     Ok(played.violation.is_some() || check.valid == Verdict::Invalid)
 }
 

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use cartwheel_checker::{Event, EventType, Value, Verdict, cart, writable};
+use cartwheel_checker::{Event, EventType, Value, Verdict, writable};
 use cartwheel_simulator::{
     Cluster as Simulation, Counts, Life, Property, Settings, Subject, protocol::rules::Rules,
 };
@@ -15,7 +15,7 @@ use super::{Scenario, subject};
 use crate::{
     campaign::{Campaign, Gate, Stop},
     cluster::simulated::{Covered, Moments, SimulatedCluster},
-    history::Recorder,
+    history::{History, Recorder},
     workload::Workload,
 };
 
@@ -37,7 +37,7 @@ pub struct Played {
     /// The running hash of all events.
     pub trace: u64,
     /// The history.
-    pub events: Vec<Event>,
+    pub history: History,
     /// What each node was about at the end.
     pub nodes: Vec<String>,
     /// The life of the entry that was watched.
@@ -118,7 +118,7 @@ fn play_with(scenario: &Scenario, settings: Settings, subject: Option<Subject>) 
     let (plan, stop, gate) = (&scenario.plan(), &Stop::default(), &Gate::default());
     let campaign = Campaign { cluster: &cluster, plan, recorder: &recorder, stop, gate, epoch };
     let driven = catch_unwind(AssertUnwindSafe(|| cluster.run(campaign.drive())));
-    let events = recorder.into_events();
+    let history = recorder.into_history();
     let mut faults = Vec::new();
     let failure = match driven {
         Err(panic) => {
@@ -129,7 +129,7 @@ fn play_with(scenario: &Scenario, settings: Settings, subject: Option<Subject>) 
         Ok(None) => violation(&cluster),
         Ok(Some(driven)) => {
             faults = driven.faults.into_iter().collect();
-            judge(scenario, &events, &driven.final_phase.missing).or_else(|| mishap(&cluster))
+            judge(scenario, &history, &driven.final_phase.missing).or_else(|| mishap(&cluster))
         }
     };
     let simulation = cluster.simulation();
@@ -148,7 +148,7 @@ fn play_with(scenario: &Scenario, settings: Settings, subject: Option<Subject>) 
         moments: cluster.moments(),
         lasted: Duration::from_micros(simulation.now_us()),
         trace: simulation.trace(),
-        events,
+        history,
         nodes: simulation.describe(),
         life: simulation.life().to_vec(),
         steps,
@@ -169,8 +169,8 @@ fn mishap(cluster: &SimulatedCluster) -> Option<Failure> {
     Some(Failure::new(Kind::Mishap, simulation.mishaps().first()?))
 }
 
-fn judge(scenario: &Scenario, events: &[Event], missing: &[String]) -> Option<Failure> {
-    let check = cart::check(events);
+fn judge(scenario: &Scenario, history: &History, missing: &[String]) -> Option<Failure> {
+    let check = history.check();
     let diverged: Vec<String> = check.diverged.iter().map(|cart| cart.cart.clone()).collect();
     let found = [
         (Kind::Lost, check.lost_count, &check.lost),
@@ -191,9 +191,9 @@ fn judge(scenario: &Scenario, events: &[Event], missing: &[String]) -> Option<Fa
         let subject = if kind == Kind::Diverged {
             subject::of_cart(scenario, &first)
         } else if kind == Kind::Stale {
-            subject::of_stale_read(scenario, events, &first)
+            subject::of_stale_read(scenario, &history.to_events(), &first)
         } else {
-            subject::of_addition(scenario, events, &first)
+            subject::of_addition(scenario, &history.to_events(), &first)
         };
         return Some(Failure { kind, what: format!("{first}{others}"), subject });
     }
@@ -206,7 +206,7 @@ fn judge(scenario: &Scenario, events: &[Event], missing: &[String]) -> Option<Fa
     let is_in_time =
         reaps.is_none_or(|reaps| u128::from(reaps.older_than_ms) >= plan.timeout.as_millis());
     if let Some(may_miss) = plan.may_miss().filter(|_| scenario.must_be_writable()) {
-        let found = writable::check(events, may_miss);
+        let found = writable::check(history.outline(), may_miss);
         let is_wrong = |refused: &&writable::Refused| is_in_time || !may_be_too_old(refused);
         if let Some(first) = found.refused.iter().find(is_wrong) {
             let why = first.error.as_ref().map(ToString::to_string).unwrap_or_default();
@@ -219,7 +219,7 @@ fn judge(scenario: &Scenario, events: &[Event], missing: &[String]) -> Option<Fa
         return Some(Failure::new(Kind::Endless, missing.join("; ")));
     }
     let (acknowledged, attempts) = (check.acknowledged_count, check.attempt_count);
-    let unsent = events.iter().filter(|event| reached_nobody(event)).count() as u64;
+    let unsent = history.outline().filter(|event| reached_nobody(event)).count() as u64;
     let sent = attempts.saturating_sub(unsent);
     let is_idle = acknowledged * 100 < sent * LEAST_ACKNOWLEDGED || acknowledged == 0;
     // Of a scenario that was shrunk anything may be left.

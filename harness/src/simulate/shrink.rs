@@ -36,7 +36,7 @@ impl Shrinking {
         let deadline = Instant::now() + within;
         let scenario = scenario.clone();
         let mut shrinking = Self { scenario, failure, played: 0, rules, deadline };
-        let given = shrinking.scenario.with_history(&played.events);
+        let given = shrinking.scenario.with_history(&played.history.to_events());
         shrinking.try_scenario(given).then_some(shrinking)
     }
 

@@ -40,7 +40,8 @@ fn machines_that_share_seeds_play_each_once() {
 fn a_seed_and_its_operations_give_the_same_run_again() {
     let scenario = Scenario::draw(3);
     let (one, other) = (play(&scenario, Rules::sound()), play(&scenario, Rules::sound()));
-    assert_eq!((one.trace, one.events.len()), (other.trace, other.events.len()));
+    assert_eq!((one.trace, one.history.to_events()), (other.trace, other.history.to_events()));
+    assert_eq!(one.history.check(), cartwheel_checker::cart::check(&one.history.to_events()));
     assert_ne!(one.trace, play(&Scenario::draw(4), Rules::sound()).trace);
 }
 

@@ -54,7 +54,7 @@ impl SharedClient {
     /// No node tells the layout.
     pub async fn connect(&self) -> Result<Client, Error> {
         let connected = Arc::clone(&self.connected.lock().unwrap_or_else(PoisonError::into_inner));
-        let connect = || Client::connect(&connected.addresses);
+        let connect = || Box::pin(Client::connect(&connected.addresses));
         connected.client.get_or_try_init(connect).await.cloned()
     }
 

@@ -78,8 +78,10 @@ impl SimulatedCluster {
         let foreign = {
             let mut state = self.state();
             state.ids += 1;
-            let is_due = state.ids.is_multiple_of(FOREIGN_EVERY);
-            let others = state.seen.iter().filter(|(key, _)| **key != request.key && is_due);
+            if !state.ids.is_multiple_of(FOREIGN_EVERY) {
+                return;
+            }
+            let others = state.seen.iter().filter(|(key, _)| **key != request.key);
             others.map(|(_, context)| context.clone()).next()
         };
         let mut request = request.clone();
@@ -255,7 +257,7 @@ fn answer(
     }
     let item = |addition: &&Addition| Item {
         add_id: add_id_text(addition.add_id),
-        sku: addition.sku.to_string(),
+        sku: String::from(&*addition.sku),
         quantity: addition.quantity,
     };
     Answer::Cart { items: object.additions().iter().map(item).collect(), copy }
