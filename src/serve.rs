@@ -206,8 +206,15 @@ pub(crate) fn run(args: Args) -> Result<Exit, Failure> {
 
 /// The gateway at a node's HTTP port.
 fn gateway(site: Site) -> Router {
-    let Site { address: node, tls, is_local, needs_keys, pages } = site;
-    cartwheel_gateway::routes(cartwheel_gateway::Site { node, tls, is_local, needs_keys, pages })
+    let Site { address: node, local, tls, is_local, needs_keys, pages } = site;
+    cartwheel_gateway::routes(cartwheel_gateway::Site {
+        node,
+        local: Some(local),
+        tls,
+        is_local,
+        needs_keys,
+        pages,
+    })
 }
 
 /// Arguments of `cartwheel format`.

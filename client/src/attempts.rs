@@ -8,7 +8,7 @@
 
 use std::{
     future::Future,
-    pin::Pin,
+    pin::{Pin, pin},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -23,7 +23,7 @@ use crate::{
     error::Error,
     outcome::Outcome,
     route::Routes,
-    service::RequestError,
+    service::{LocalNode, RequestError},
     values::{Options, Target},
 };
 
@@ -79,7 +79,7 @@ impl<'a> Attempts<'a> {
             let routes = self.routes();
             if routes.may_refresh() {
                 // If this fails the known directory stays in use.
-                let _: Result<_, String> = routes.refresh(self.left()).await;
+                let _: Result<_, String> = Box::pin(routes.refresh(self.left())).await;
             }
         }
     }
@@ -193,18 +193,15 @@ async fn attempt(
     connect_timeout: Duration,
     within: Duration,
 ) -> Attempt {
-    let attempt = match timeout(connect_timeout, routes.member_connection(address)).await {
-        Ok(Ok(connection)) => {
-            let in_flight = routes.track(address);
-            let attempt = connection.request(request, within).await;
-            // Without an answer it counts as given up.
-            if !matches!(attempt, Attempt::Silent(_)) {
-                in_flight.end();
+    let attempt = match routes.local_at(address) {
+        Some(local) => tracked(routes, address, pin!(ask_local(local, request, within))).await,
+        None => match timeout(connect_timeout, routes.member_connection(address)).await {
+            Ok(Ok(connection)) => {
+                tracked(routes, address, pin!(connection.request(request, within))).await
             }
-            attempt
-        }
-        Ok(Err(why)) => Attempt::NotSent(why),
-        Err(_) => Attempt::NotSent(format!("no connection within {connect_timeout:?}")),
+            Ok(Err(why)) => Attempt::NotSent(why),
+            Err(_) => Attempt::NotSent(format!("no connection within {connect_timeout:?}")),
+        },
     };
     let refuses_all = matches!(
         &attempt,
@@ -230,4 +227,26 @@ async fn attempt(
         ) => {}
     }
     attempt
+}
+
+/// Counts an attempt as in flight. Without an answer it counts as given up.
+async fn tracked(
+    routes: &Arc<Routes>,
+    address: &str,
+    attempt: impl Future<Output = Attempt>,
+) -> Attempt {
+    let in_flight = routes.track(address);
+    let attempt = attempt.await;
+    if !matches!(attempt, Attempt::Silent(_)) {
+        in_flight.end();
+    }
+    attempt
+}
+
+async fn ask_local(local: &dyn LocalNode, request: &Request, within: Duration) -> Attempt {
+    match timeout(within, local.request(request.clone())).await {
+        Ok(Ok(response)) => Attempt::Answered(response),
+        Ok(Err(rejected)) => Attempt::Rejected(rejected),
+        Err(_) => Attempt::Silent(format!("not within {within:?}")),
+    }
 }

@@ -16,7 +16,7 @@ use crate::{
     connection::Connecting,
     error::{Ambiguity, Error},
     route::Routes,
-    service::Directory,
+    service::{Directory, LocalNode},
     values::{Context, Found, Held, Options, Written},
 };
 
@@ -31,6 +31,8 @@ pub struct ClientConfig {
     /// The time beyond an operation's own for which its answer is waited for: a node answers
     /// *unavailable* just when the operation's time is over.
     pub grace: Duration,
+    /// A node in this process. It is the first of a key's owners to be asked.
+    pub local: Option<Arc<dyn LocalNode>>,
 }
 
 impl Default for ClientConfig {
@@ -39,6 +41,7 @@ impl Default for ClientConfig {
             connecting: Connecting::default(),
             patience: Duration::from_millis(100),
             grace: Duration::from_millis(250),
+            local: None,
         }
     }
 }
@@ -79,7 +82,9 @@ impl Client {
         config: ClientConfig,
     ) -> Result<Self, Error> {
         let seeds = addresses.into_iter().map(Into::into).collect();
-        let routes = Arc::new(Routes::new(config.connecting.clone(), seeds));
+        let routes = Arc::new(
+            Routes::new(config.connecting.clone(), seeds).with_local(config.local.clone()),
+        );
         let within = config.connecting.connect + config.connecting.handshake;
         routes.refresh(within.max(Duration::from_secs(5))).await.map_err(Error::Unreachable)?;
         Ok(Self { routes, config })
@@ -207,7 +212,13 @@ impl Client {
         match self.carry_out(request, options).await? {
             Response::Held { object, owes } => {
                 let (digest, is_stored) = (object.digest(&key).0, owes > 0 || !object.is_new());
-                Ok(Held { content: content(&object)?, digest, is_stored, owes })
+                let clock = object
+                    .seen()
+                    .dots()
+                    .iter()
+                    .map(|dot| (dot.actor.to_string(), dot.counter))
+                    .collect();
+                Ok(Held { content: content(&object)?, clock, digest, is_stored, owes })
             }
             other @ (Response::Found { .. } | Response::Written { .. } | Response::Refused(_)) => {
                 Err(Error::Unexpected(other.to_string()))

@@ -2,7 +2,7 @@
 //! tried.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::{BTreeMap, HashSet},
     sync::{
         Arc, Mutex, MutexGuard, PoisonError, Weak,
         atomic::{AtomicBool, Ordering},
@@ -19,7 +19,7 @@ use tokio::{runtime::Handle, sync::Mutex as AsyncMutex, time::sleep};
 
 use crate::{
     connection::{Closed, Connecting, Connection},
-    service::Directory,
+    service::{Directory, LocalNode},
     values::Target,
 };
 
@@ -45,7 +45,8 @@ pub(crate) struct Routes {
     seeds: Vec<String>,
     directory: Mutex<Option<Arc<Directory>>>,
     refreshed: Mutex<Option<Instant>>,
-    endpoints: Mutex<HashMap<String, Arc<Endpoint>>>,
+    endpoints: Mutex<BTreeMap<String, Arc<Endpoint>>>,
+    local: Option<Arc<dyn LocalNode>>,
 }
 
 /// One address: its connection, its last failure, its requests in flight.
@@ -86,7 +87,18 @@ impl Routes {
             directory: Mutex::default(),
             refreshed: Mutex::default(),
             endpoints: Mutex::default(),
+            local: None,
         }
+    }
+
+    pub(crate) fn with_local(self, local: Option<Arc<dyn LocalNode>>) -> Self {
+        Self { local, ..self }
+    }
+
+    /// The node in this process, if the layout lists it under this address.
+    pub(crate) fn local_at(&self, address: &str) -> Option<&dyn LocalNode> {
+        let local = self.local.as_deref()?;
+        (self.directory()?.member(local.id()?)?.address == address).then_some(local)
     }
 
     pub(crate) fn directory(&self) -> Option<Arc<Directory>> {
@@ -110,18 +122,26 @@ impl Routes {
         }
         let mut candidates: Vec<String> = Vec::new();
         if let Some(directory) = &directory {
-            candidates.extend(directory.owners(key).iter().map(|seat| seat.address.clone()));
-            candidates.sort_by_key(|address| self.is_silent(address, now));
-            candidates.extend(directory.members.iter().map(|seat| seat.address.clone()));
+            let (mut seats, local) =
+                (directory.owners(key), self.local.as_ref().and_then(|local| local.id()));
+            seats.sort_by_key(|seat| {
+                (self.is_silent(&seat.address, now), Some(NodeId(seat.node)) != local)
+            });
+            for seat in seats.into_iter().chain(&directory.members) {
+                if !candidates.contains(&seat.address) {
+                    candidates.push(seat.address.clone());
+                }
+            }
         } else {
             candidates.extend_from_slice(&self.seeds);
         }
         candidates.sort_by_key(|address| self.is_avoided(address, now));
-        if let Target::First(node) = target {
-            candidates.splice(0..0, address(node));
+        if let Target::First(node) = target
+            && let Some(first) = address(node)
+        {
+            candidates.retain(|address| *address != first);
+            candidates.insert(0, first);
         }
-        let mut listed = HashSet::new();
-        candidates.retain(|address| listed.insert(address.clone()));
         candidates
     }
 
@@ -170,7 +190,8 @@ impl Routes {
             return Err(why.clone());
         }
         let connecting = Connecting { cluster, ..self.connecting.clone() };
-        match Connection::open(address, &connecting).await {
+        // Boxed, or every request would carry the room for a handshake.
+        match Box::pin(Connection::open(address, &connecting)).await {
             Ok(connection) => {
                 let connection = Arc::new(connection);
                 *lock(&endpoint.connection) = Some(connection.clone());
@@ -331,7 +352,9 @@ impl Routes {
     }
 
     fn endpoint(&self, address: &str) -> Arc<Endpoint> {
-        lock(&self.endpoints).entry(address.to_owned()).or_default().clone()
+        let mut endpoints = lock(&self.endpoints);
+        let known = endpoints.get(address).cloned();
+        known.unwrap_or_else(|| endpoints.entry(address.to_owned()).or_default().clone())
     }
 }
 
@@ -377,104 +400,4 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 #[cfg(test)]
-mod tests {
-    use cartwheel_protocol::bucket::BucketName;
-
-    use super::*;
-    use crate::service::{BucketEntry, Seat};
-
-    /// Four nodes; the first three own everything, in this order.
-    fn routes() -> Arc<Routes> {
-        let seat = |at: u64| Seat {
-            node: at,
-            name: format!("n{at}"),
-            address: format!("n{at}"),
-            zone: "z".into(),
-            weight: 1,
-        };
-        let bucket = BucketEntry {
-            name: "default".into(),
-            n: 3,
-            is_cart: false,
-            is_last_write_wins: false,
-            is_spread_over_zones: false,
-            strict_r: 2,
-            strict_w: 2,
-            cancelled_bound: 2_048,
-            r: 2,
-            w: 2,
-        };
-        let directory = Directory {
-            cluster: 1,
-            layout: 1,
-            hash: 1,
-            partitions: 1,
-            members: (1..=4).map(seat).collect(),
-            buckets: vec![bucket],
-            width: 3,
-            owners: vec![0, 1, 2],
-        };
-        let routes = Routes::new(Connecting::default(), Vec::new());
-        *lock(&routes.directory) = Some(Arc::new(directory));
-        Arc::new(routes)
-    }
-
-    fn candidates_at(routes: &Routes, now: Instant) -> Vec<String> {
-        let bucket = BucketName::new("default").expect("a name");
-        routes.candidates_at(&Key::new(bucket, *b"k"), Target::Owners, now)
-    }
-
-    #[test]
-    fn an_owner_that_leaves_its_requests_unanswered_is_tried_after_the_other_owners() {
-        let routes = routes();
-        let began = Instant::now();
-        let (first, second) = (routes.track("n1"), routes.track("n1"));
-        assert_eq!(candidates_at(&routes, began), ["n1", "n2", "n3", "n4"], "it has just got them");
-        let later = Instant::now() + SILENT_AFTER;
-        assert_eq!(candidates_at(&routes, later), ["n2", "n3", "n1", "n4"]);
-        drop(first);
-        assert_eq!(
-            candidates_at(&routes, later),
-            ["n2", "n3", "n1", "n4"],
-            "the second still waits"
-        );
-        drop(second);
-        assert_eq!(candidates_at(&routes, later), ["n1", "n2", "n3", "n4"], "nobody waits");
-    }
-
-    #[test]
-    fn an_answer_ends_the_silence_and_a_failure_is_worse_than_it() {
-        let routes = routes();
-        let _in_flight = routes.track("n1");
-        let later = Instant::now() + SILENT_AFTER;
-        routes.mark_ok("n1");
-        assert_eq!(candidates_at(&routes, later - SILENT_AFTER), ["n1", "n2", "n3", "n4"]);
-        let silent = Instant::now() + SILENT_AFTER;
-        routes.mark_failed("n2", "a failure");
-        assert_eq!(candidates_at(&routes, silent), ["n3", "n1", "n4", "n2"]);
-    }
-
-    #[tokio::test]
-    async fn who_let_an_application_wait_until_it_gave_up_is_tried_last_until_it_answers() {
-        let routes = routes();
-        let given_up = routes.track("n1");
-        lock(&given_up.endpoint.unanswered).since = Some(Instant::now() - SILENT_AFTER);
-        drop(given_up);
-        let much_later = Instant::now() + 10 * FAILURE_COUNTS_FOR;
-        assert_eq!(candidates_at(&routes, much_later), ["n2", "n3", "n4", "n1"]);
-        routes.mark_ok("n1");
-        assert_eq!(candidates_at(&routes, much_later), ["n1", "n2", "n3", "n4"]);
-        let ended = routes.track("n1");
-        lock(&ended.endpoint.unanswered).since = Some(Instant::now() - SILENT_AFTER);
-        ended.end();
-        assert_eq!(candidates_at(&routes, much_later), ["n1", "n2", "n3", "n4"], "it has answered");
-    }
-
-    #[test]
-    fn if_all_owners_are_silent_they_are_tried_in_their_order() {
-        let routes = routes();
-        let _in_flight = ["n1", "n2", "n3"].map(|address| routes.track(address));
-        let later = Instant::now() + SILENT_AFTER;
-        assert_eq!(candidates_at(&routes, later), ["n1", "n2", "n3", "n4"]);
-    }
-}
+mod tests;

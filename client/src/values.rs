@@ -62,6 +62,9 @@ pub struct Held<T> {
     /// The hash of all that nodes exchange of the copy, including what it does not show:
     /// cancellations and the version vector. Two copies are equal if their digests are.
     pub digest: u128,
+    /// Its version vector: each coordinator of the key, with the number of its writes that are
+    /// seen.
+    pub clock: Vec<(String, u64)>,
     /// Whether the node stores a record of the key at all.
     pub is_stored: bool,
     /// The number of owners that lack it as far as the node knows: it keeps a hint for each of

@@ -10,6 +10,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use cartwheel_client::{Client, ClientConfig, Connecting};
+use futures::FutureExt;
 use serde::Deserialize;
 use serde_json::Value as Json;
 
@@ -91,23 +92,30 @@ impl Gateway {
             }
         };
         let call = Call::new(self, self.client().await?, invocation, body);
-        let mut answer = match operation {
-            "CreateTable" => self.create_table(request).await,
-            "DeleteTable" => self.delete_table(request).await,
-            "DescribeTable" => self.describe_table(request).await,
-            "ListTables" => self.list_tables(request, caller).await,
-            "GetItem" => call.get_item(request).await,
-            "PutItem" => call.put_item(request).await,
-            "DeleteItem" => call.delete_item(request).await,
-            "UpdateItem" => call.update_item(request).await,
-            "Query" => call.query(request).await,
-            "Scan" => call.scan(request).await,
-            "UpdateTimeToLive" => self.update_time_to_live(request).await,
-            "DescribeTimeToLive" => self.describe_time_to_live(request).await,
-            "BatchGetItem" => call.batch_get(request).await,
-            "BatchWriteItem" => call.batch_write(request).await,
-            _ => Err(ApiError::new(Kind::UnknownOperation, format!("there is no {target:?}"))),
-        }?;
+        // Boxed, or every request would move a future as large as the largest of them.
+        let answering = match operation {
+            "CreateTable" => self.create_table(request).boxed(),
+            "DeleteTable" => self.delete_table(request).boxed(),
+            "DescribeTable" => self.describe_table(request).boxed(),
+            "ListTables" => self.list_tables(request, caller).boxed(),
+            "GetItem" => call.get_item(request).boxed(),
+            "PutItem" => call.put_item(request).boxed(),
+            "DeleteItem" => call.delete_item(request).boxed(),
+            "UpdateItem" => call.update_item(request).boxed(),
+            "Query" => call.query(request).boxed(),
+            "Scan" => call.scan(request).boxed(),
+            "UpdateTimeToLive" => self.update_time_to_live(request).boxed(),
+            "DescribeTimeToLive" => self.describe_time_to_live(request).boxed(),
+            "BatchGetItem" => call.batch_get(request).boxed(),
+            "BatchWriteItem" => call.batch_write(request).boxed(),
+            _ => {
+                return Err(ApiError::new(
+                    Kind::UnknownOperation,
+                    format!("there is no {target:?}"),
+                ));
+            }
+        };
+        let mut answer = answering.await?;
         if let Some(in_detail) = in_detail {
             let mut consumed = call.into_consumed(in_detail);
             let is_batch = operation.starts_with("Batch");
@@ -119,9 +127,12 @@ impl Gateway {
 
     /// The client of the cluster, connected when it is first needed.
     pub(crate) async fn client(&self) -> Result<&Client> {
-        let connecting = Connecting { tls: self.tls.clone(), ..Connecting::default() };
-        let config = ClientConfig { connecting, ..ClientConfig::default() };
-        let connect = || Client::connect_with([self.node.to_string()], config);
+        let connect = || {
+            let connecting = Connecting { tls: self.tls.clone(), ..Connecting::default() };
+            let config =
+                ClientConfig { connecting, local: self.local.clone(), ..ClientConfig::default() };
+            Box::pin(Client::connect_with([self.node.to_string()], config))
+        };
         Ok(self.client.get_or_try_init(connect).await?)
     }
 }

@@ -41,7 +41,7 @@ impl<T: Clone> Cached<T> {
             Some(_) => Options::default().within(PATIENCE),
             None => Options::default(),
         };
-        match client.resolve(key, resolver, &options).await {
+        match Box::pin(client.resolve(key, resolver, &options)).await {
             Ok(found) => kept.merge(found.value, resolver),
             Err(error) if kept.read.is_none() => return Err(error),
             Err(error) => tracing::debug!(%error, "the value that was read before is used on"),

@@ -101,18 +101,19 @@ async fn held(client: &Client, key: &str, is_cart: bool, options: Options) -> Js
         let held = client.cart_with(key, options).show_local().await;
         held.map(|held| {
             let line = |item: &Item| format!("{} × {}", item.quantity, item.sku);
-            (held.content.iter().map(line).collect::<Vec<_>>(), held.digest, held.owes)
+            (held.content.iter().map(line).collect::<Vec<_>>(), held.clock, held.digest, held.owes)
         })
     } else {
         let held = client.get_local(key.as_bytes(), &options).await;
         held.map(|held| {
             let line = |value: &Vec<u8>| String::from_utf8_lossy(value).chars().take(200).collect();
-            (held.content.iter().map(line).collect(), held.digest, held.owes)
+            (held.content.iter().map(line).collect(), held.clock, held.digest, held.owes)
         })
     };
     match held {
-        Ok((content, digest, owes)) => {
-            json!({ "content": content, "digest": format!("{digest:032x}"), "owes": owes })
+        Ok((content, clock, digest, owes)) => {
+            let digest = format!("{digest:032x}");
+            json!({ "content": content, "clock": clock, "digest": digest, "owes": owes })
         }
         Err(error) => json!({ "why": error.to_string() }),
     }

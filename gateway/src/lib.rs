@@ -46,7 +46,7 @@ use axum::{
     response::{IntoResponse, Response},
     routing::{delete, get, post},
 };
-use cartwheel_client::{Client, Tls};
+use cartwheel_client::{Client, Tls, service::LocalNode};
 use tokio::sync::{OnceCell, Semaphore};
 
 pub use self::access::{AccessKey, Right, create_key, list_keys, revoke_key};
@@ -64,6 +64,8 @@ const BODIES: usize = 64 << 20;
 pub struct Site {
     /// The address of its node.
     pub node: SocketAddr,
+    /// The node itself, if it is in this process.
+    pub local: Option<Arc<dyn LocalNode>>,
     /// The certificate that it shows there.
     pub tls: Option<Tls>,
     /// Whether only programs on this machine can reach it.
@@ -77,6 +79,7 @@ pub struct Site {
 /// The gateway of one node.
 struct Gateway {
     node: SocketAddr,
+    local: Option<Arc<dyn LocalNode>>,
     tls: Option<Tls>,
     is_local: bool,
     needs_keys: bool,
@@ -88,9 +91,10 @@ struct Gateway {
 
 /// The routes of a gateway. It sweeps in a task of the present runtime as long as they exist.
 pub fn routes(site: Site) -> Router {
-    let Site { node, tls, is_local, needs_keys, pages } = site;
+    let Site { node, local, tls, is_local, needs_keys, pages } = site;
     let gateway = Arc::new(Gateway {
         node,
+        local,
         tls,
         is_local,
         needs_keys,
@@ -113,26 +117,31 @@ pub fn routes(site: Site) -> Router {
         .route("/v1/buckets/{bucket}/keys/{key}", keys)
         .with_state(gateway.clone())
         .merge(pages)
-        .layer(limit)
-        .layer(from_fn_with_state(gateway.clone(), access::identify))
-        .layer(from_fn_with_state(gateway, check_host))
+        .layer((from_fn_with_state(gateway, admit), limit))
+}
+
+/// Lets a request of a known caller in.
+async fn admit(State(gateway): State<Arc<Gateway>>, request: Request, next: Next) -> Response {
+    match check_host(&gateway, &request) {
+        Ok(()) => access::identify(&gateway, request, next).await,
+        Err(why) => (StatusCode::FORBIDDEN, why).into_response(),
+    }
 }
 
 /// Refuses requests for another host: a page of any site can have its name lead to this machine,
 /// and would read and write here with its visitor's browser. Where access keys are needed
 /// it has none, and beyond loopback nodes have names of their own.
-async fn check_host(State(gateway): State<Arc<Gateway>>, request: Request, next: Next) -> Response {
+fn check_host(gateway: &Gateway, request: &Request) -> Result<(), String> {
     if gateway.needs_keys || !gateway.is_local {
-        return next.run(request).await;
+        return Ok(());
     }
     let host = request.headers().get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
     let name = host.rsplit_once(':').map_or(host, |(name, _)| name).trim_matches(['[', ']']);
     let is_here = name == "localhost" || name.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
     if is_here {
-        return next.run(request).await;
+        return Ok(());
     }
-    let why = format!("host: {host} is not this one; allowed are localhost and 127.0.0.1\n");
-    (StatusCode::FORBIDDEN, why).into_response()
+    Err(format!("host: {host} is not this one; allowed are localhost and 127.0.0.1\n"))
 }
 
 #[cfg(test)]
@@ -155,7 +164,8 @@ mod tests {
     async fn every_route_that_is_described_is_there() {
         let node = SocketAddr::from(([127, 0, 0, 1], 0));
         let (tls, pages) = (None, Router::new());
-        let mut router = routes(Site { node, tls, is_local: false, needs_keys: false, pages });
+        let mut router =
+            routes(Site { node, local: None, tls, is_local: false, needs_keys: false, pages });
         let described: Json = serde_json::from_str(plain::DESCRIPTION).expect("it is JSON");
         let paths = described["paths"].as_object().expect("there are paths");
         assert!(methods(&mut router, "/v1/nothing").await.is_empty());

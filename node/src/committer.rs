@@ -16,6 +16,7 @@ mod backlog;
 mod watermark;
 
 use std::{
+    collections::BTreeMap,
     io,
     panic::{self, AssertUnwindSafe},
     sync::{
@@ -105,7 +106,7 @@ impl Default for Config {
             queue: 4096,
             queued_bytes: Arc::new(Gate::new(64 * 1024 * 1024)),
             round_bytes: 8 * 1024 * 1024,
-            rest: Duration::from_millis(4),
+            rest: Duration::from_millis(2),
         }
     }
 }
@@ -209,16 +210,20 @@ pub fn commit_round(
 ) -> Result<(), EngineError> {
     let mut batch = Batch::new();
     let mut steps: Vec<(ShardId, u64)> = Vec::with_capacity(commits.len());
+    let mut wrote_last = BTreeMap::new();
     for Commit { shard, step, writes } in commits {
         if !writes.is_empty() {
-            let key = step_key(shard);
-            let value = checksum::seal(&key, &step.to_be_bytes());
-            batch.write(key, Some(value));
+            wrote_last.insert(shard, step);
         }
         for (key, value) in writes {
             batch.write(key, value);
         }
         steps.push((shard, step));
+    }
+    for (shard, step) in wrote_last {
+        let key = step_key(shard);
+        let value = checksum::seal(&key, &step.to_be_bytes());
+        batch.write(key, Some(value));
     }
     // Without writes these steps are durable already: the rounds before this one have ended.
     if !batch.is_empty() {

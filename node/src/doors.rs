@@ -23,6 +23,7 @@ use crate::{
     config::NodeConfig,
     error::NodeError,
     http::{self, Pages},
+    local::OwnNode,
     node::{Routes, Site},
     transport::Limits,
 };
@@ -74,7 +75,8 @@ impl Doors {
         let pages = http::private(&self.pages);
         let is_local = http_address.is_some_and(|address| address.ip().is_loopback());
         let (address, tls, needs_keys) = (*address, tls.clone(), *needs_keys);
-        let site = Site { address, tls, is_local, needs_keys, pages };
+        let local = Arc::new(OwnNode(Arc::downgrade(&self.pages)));
+        let site = Site { address, local, tls, is_local, needs_keys, pages };
         match routes {
             Some(routes) => self.pages.add(routes(site)),
             None if !needs_keys => self.pages.add(site.pages),

@@ -1,6 +1,7 @@
 //! The HTTP port: `/metrics` and `/health`, for people and their monitoring, and further routes.
 
 use std::{
+    convert::Infallible,
     sync::{Arc, Mutex, OnceLock, PoisonError, Weak},
     time::Duration,
 };
@@ -9,16 +10,12 @@ use axum::{
     BoxError, Router,
     extract::{Request, State},
     http::StatusCode,
-    middleware::{Next, from_fn},
     response::{IntoResponse, Response},
     routing::get,
 };
 use cartwheel_rpc::{connect::set_options, members::Standing, tls::Tls};
-use hyper::server::conn::http1;
-use hyper_util::{
-    rt::{TokioIo, TokioTimer},
-    service::TowerToHyperService,
-};
+use hyper::{body::Incoming, server::conn::http1, service::service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use metrics::{counter, gauge};
 use tokio::{
     net::{TcpListener, TcpStream},
@@ -77,6 +74,11 @@ impl Pages {
         assert!(is_first, "a node begins to serve once");
     }
 
+    /// The node, once it serves.
+    pub(crate) fn node(&self) -> Option<Arc<NodeHandle>> {
+        self.serving.get().map(|(node, _)| node.clone())
+    }
+
     fn waiting(&self) -> (StatusCode, String) {
         let why = self.waits_for.lock().unwrap_or_else(PoisonError::into_inner);
         let why = if why.is_empty() { "the node starts" } else { why.as_str() };
@@ -93,11 +95,6 @@ pub(crate) fn private(pages: &Arc<Pages>) -> Router {
 /// Serves the pages, within TLS if there is a certificate, until the task is aborted. Whoever
 /// connects is not known yet: their number, their time and their headers are bounded.
 pub(crate) async fn serve(listener: TcpListener, tls: Option<Tls>, pages: Arc<Pages>) {
-    let pages = Router::new()
-        .route("/health", get(health_page))
-        .fallback(further)
-        .layer(from_fn(in_time))
-        .with_state(pages);
     let room = Arc::new(Semaphore::new(CONNECTIONS));
     loop {
         let (stream, from) = match listener.accept().await {
@@ -122,7 +119,7 @@ pub(crate) async fn serve(listener: TcpListener, tls: Option<Tls>, pages: Arc<Pa
     }
 }
 
-async fn answer(stream: TcpStream, tls: Option<Tls>, pages: Router) -> Result<(), BoxError> {
+async fn answer(stream: TcpStream, tls: Option<Tls>, pages: Arc<Pages>) -> Result<(), BoxError> {
     set_options(&stream)?;
     let stream = match tls {
         Some(tls) => timeout(HEADERS_WITHIN, tls.accept_stranger(stream)).await??,
@@ -130,14 +127,18 @@ async fn answer(stream: TcpStream, tls: Option<Tls>, pages: Router) -> Result<()
     };
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(HEADERS_WITHIN).max_buf_size(HEADER_BYTES);
-    let service = TowerToHyperService::new(pages);
+    let service = service_fn(|request| route(&pages, request));
     Ok(http.serve_connection(TokioIo::new(stream), service).await?)
 }
 
-/// Ends a request that takes too long: its body may never come.
-async fn in_time(request: Request, next: Next) -> Response {
-    let answered = timeout(ANSWERED_WITHIN, next.run(request)).await;
-    answered.unwrap_or_else(|_| StatusCode::REQUEST_TIMEOUT.into_response())
+/// Answers a request, or ends one that takes too long: its body may never come.
+async fn route(pages: &Pages, request: Request<Incoming>) -> Result<Response, Infallible> {
+    if request.uri().path() == "/health" {
+        return Ok(health_page(pages).into_response());
+    }
+    let Some(routes) = pages.routes.get() else { return Ok(StatusCode::NOT_FOUND.into_response()) };
+    let answered = timeout(ANSWERED_WITHIN, routes.clone().call(request)).await;
+    answered.unwrap_or_else(|_| Ok(StatusCode::REQUEST_TIMEOUT.into_response()))
 }
 
 /// Keeps the recorder's buffers small, until the runtime ends.
@@ -201,16 +202,8 @@ async fn metrics_page(State(pages): State<Weak<Pages>>) -> (StatusCode, String) 
     (StatusCode::OK, recorder.render())
 }
 
-/// Passes a request on to the further routes.
-async fn further(State(pages): State<Arc<Pages>>, request: Request) -> Response {
-    match pages.routes.get() {
-        Some(routes) => routes.clone().call(request).await.into_response(),
-        None => StatusCode::NOT_FOUND.into_response(),
-    }
-}
-
 /// 200 while the node takes requests and its disk answers.
-async fn health_page(State(pages): State<Arc<Pages>>) -> (StatusCode, String) {
+fn health_page(pages: &Pages) -> (StatusCode, String) {
     let Some((node, _)) = pages.serving.get() else { return pages.waiting() };
     let (name, id) = (node.name(), node.id());
     match ailment(node.standing(), node.is_draining(), node.space.commit_age()) {

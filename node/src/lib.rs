@@ -29,6 +29,8 @@ pub mod gate;
 mod http;
 mod identity;
 mod isolation;
+mod kept_trees;
+mod local;
 mod memory;
 mod metrics;
 mod node;

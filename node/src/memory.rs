@@ -6,9 +6,9 @@
 //! load cannot take the room of another. A limit always admits one item where nothing else waits:
 //! an object can be larger than any limit.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
-use crate::gate::Gate;
+use crate::{engine::Engine, gate::Gate};
 
 /// It stands here because the command's own crate is not optimized, and every allocation would pass
 /// through that.
@@ -109,6 +109,23 @@ impl Memory {
     pub(crate) fn has_room(&self) -> bool {
         let waiting: usize = self.parts.iter().map(|part| part.within()).sum();
         waiting <= self.waiting_limit
+    }
+}
+
+/// Warns once when the store has outgrown its cache.
+pub(crate) async fn watch_cache(engine: Arc<dyn Engine>, cache_mib: u64) {
+    /// Engines keep journals and old versions, which no read needs.
+    const ON_DISK_PER_CACHED: u64 = 3;
+    loop {
+        tokio::time::sleep(Duration::from_secs(60)).await;
+        let engine = engine.clone();
+        // A disk that does not answer is reported by whoever watches its space.
+        if let Ok(Ok(bytes)) = tokio::task::spawn_blocking(move || engine.size_bytes()).await
+            && bytes >> 20 > ON_DISK_PER_CACHED * cache_mib
+        {
+            let why = "the store has outgrown its cache; with more --memory-mib reads are faster";
+            return tracing::warn!(store_mib = bytes >> 20, cache_mib, "{why}");
+        }
     }
 }
 

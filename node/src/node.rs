@@ -7,11 +7,14 @@ use std::{
 };
 
 use cartwheel_protocol::{
-    Config as CoreConfig, Input,
+    Config as CoreConfig, Input, KeptTrees,
     id::{ClusterId, Incarnation},
     membership::{MemberConfig, Membership, Saved},
 };
-use cartwheel_rpc::{service::Status, tls::Tls};
+use cartwheel_rpc::{
+    service::{LocalNode, Status},
+    tls::Tls,
+};
 use tokio::{
     sync::watch,
     task::{JoinError, JoinSet},
@@ -28,7 +31,8 @@ use crate::{
     doors::Doors,
     error::NodeError,
     http, isolation,
-    memory::Part,
+    kept_trees::TreeFile,
+    memory::{Part, watch_cache},
     metrics,
     outbound::ShardOutbound,
     pace::Pace,
@@ -70,6 +74,8 @@ pub type Routes = Arc<dyn Fn(Site) -> axum::Router + Send + Sync>;
 pub struct Site {
     /// Address at which the node serves clients.
     pub address: SocketAddr,
+    /// The node itself, for requests that need no connection.
+    pub local: Arc<dyn LocalNode>,
     /// Certificate with which the routes can be clients of it.
     pub tls: Option<Tls>,
     /// Whether the HTTP port is on loopback.
@@ -95,6 +101,7 @@ pub struct Node {
     address: SocketAddr,
     http_address: Option<SocketAddr>,
     drain: Duration,
+    trees: TreeFile,
 }
 
 impl Node {
@@ -144,6 +151,7 @@ impl Node {
             incarnation,
             core: core.clone(),
             engine: Arc::new(WatchedEngine { engine: store.engine.clone(), space: space.clone() }),
+            trees: TreeFile::of(&config).take(&store),
             fail_stop: fail_stop(options.on_failure),
         };
         let outbound = |id| ShardOutbound::new(id, peers.clone(), control.clone());
@@ -209,8 +217,9 @@ impl Node {
         if let Some(server) = self.server.take() {
             drained &= server.shutdown(DRAIN_CHECK).await;
         }
-        let store = self.end().await;
+        let (store, trees) = self.end().await;
         if let Some(store) = store.filter(|_| drained) {
+            self.trees.write(&store, &trees);
             store.mark_clean(self.handle.incarnation)?;
         }
         Ok(drained)
@@ -223,7 +232,7 @@ impl Node {
     }
 
     /// Disconnects the node and joins its threads.
-    async fn end(&mut self) -> Option<Store> {
+    async fn end(&mut self) -> (Option<Store>, KeptTrees) {
         self.cut_off();
         if let Some(control) = self.control.take() {
             // A panic of this thread has stopped the node already. Without the thread nobody is
@@ -232,10 +241,10 @@ impl Node {
         }
         self.handle.peers.shutdown().await;
         self.tasks.shutdown().await;
-        if let Some(shards) = self.shards.take() {
-            join_shards(shards).await;
-        }
-        self.store.take()
+        let shards = self.shards.take();
+        // A shard's panic has stopped the node already.
+        let joined = tokio::task::spawn_blocking(move || shards.map(Shards::join)).await;
+        (self.store.take(), joined.ok().flatten().unwrap_or_default())
     }
 
     fn cut_off(&mut self) {
@@ -307,7 +316,7 @@ impl Starting {
             store: store.id.clone(),
             cluster,
             incarnation,
-            engine_kind: config.engine,
+            engine_kind: store.binding.engine,
             engine: store.engine.clone(),
             space: space.clone(),
             pace: pace.clone(),
@@ -328,11 +337,12 @@ impl Starting {
         tasks.spawn(isolation::watch(handle.clone(), server.counter(), identity.address));
         tasks.spawn(http::upkeep());
         tasks.spawn(space.watch());
+        tasks.spawn(watch_cache(store.engine.clone(), config.cache_mib()));
         tasks.spawn(pace.watch(handle.router.clone()));
         let view = handle.view_text();
         tracing::info!(
             node = %handle.id(), name = handle.name(), %incarnation, %address, %cluster, view,
-            engine = %config.engine, shards = config.shards, was_clean = store.was_clean,
+            engine = %handle.engine_kind, shards = config.shards, was_clean = store.was_clean,
             http = http_address.map(tracing::field::display),
             "the node serves"
         );
@@ -341,8 +351,19 @@ impl Starting {
         }
         let drain = Duration::from_millis(config.drain_ms.into());
         let (server, shards, store) = (Some(server), Some(shards), Some(store));
-        let control = Some(thread);
-        Ok(Node { handle, server, control, shards, store, tasks, address, http_address, drain })
+        let (control, trees) = (Some(thread), TreeFile::of(&config));
+        Ok(Node {
+            handle,
+            server,
+            control,
+            shards,
+            store,
+            tasks,
+            address,
+            http_address,
+            drain,
+            trees,
+        })
     }
 }
 
@@ -350,12 +371,6 @@ impl Drop for Node {
     fn drop(&mut self) {
         self.cut_off();
     }
-}
-
-/// Stops the shards and waits until they have ended.
-async fn join_shards(shards: Shards) {
-    // A shard's panic has stopped the node already.
-    let _: Result<(), JoinError> = tokio::task::spawn_blocking(move || shards.join()).await;
 }
 
 /// Limits of the transport: the configured ones, and the defaults for the others.

@@ -4,11 +4,13 @@ use std::sync::Arc;
 
 use cartwheel_protocol::{Fact, Message, format::v1, id::NodeId};
 use metrics::{Counter, counter};
+use tokio::{runtime::Handle, sync::oneshot};
 
 use crate::{
     committer::ShardId,
     control::ControlInbox,
     metrics::{dropped, unconnected},
+    reply::Reply,
     shard::Outbound,
     transport::{Dropped, PeerTransport},
 };
@@ -26,6 +28,9 @@ pub(crate) struct ShardOutbound {
     waiting: Vec<(NodeId, Message)>,
     /// Size of these messages.
     bytes: usize,
+    /// Replies of this turn.
+    replies: Vec<(oneshot::Sender<Reply>, Reply)>,
+    network: Handle,
     sent: Counter,
     full: Counter,
     unconnected: Counter,
@@ -39,7 +44,18 @@ impl ShardOutbound {
     ) -> Self {
         let sent = counter!("cartwheel_messages_sent_total");
         let (full, unconnected) = (dropped("peer"), unconnected("peer"));
-        Self { shard, transport, control, waiting: Vec::new(), bytes: 0, sent, full, unconnected }
+        Self {
+            shard,
+            transport,
+            control,
+            waiting: Vec::new(),
+            bytes: 0,
+            replies: Vec::new(),
+            network: Handle::current(),
+            sent,
+            full,
+            unconnected,
+        }
     }
 }
 
@@ -52,16 +68,35 @@ impl Outbound for ShardOutbound {
         }
     }
 
+    fn reply(&mut self, to: oneshot::Sender<Reply>, reply: Reply) {
+        self.replies.push((to, reply));
+    }
+
     fn flush(&mut self) {
+        if self.waiting.is_empty() && self.replies.is_empty() {
+            return;
+        }
         self.bytes = 0;
+        let mut peers = Vec::new();
         // To the protocol, a dropped message is lost on the network.
         for (to, message) in self.waiting.drain(..) {
-            match self.transport.send(to, &message) {
+            if !peers.contains(&to) {
+                peers.push(to);
+            }
+            match self.transport.queue(to, &message) {
                 Ok(()) => self.sent.increment(1),
                 Err(Dropped::Full) => self.full.increment(1),
                 Err(Dropped::NotConnected | Dropped::UnknownPeer) => self.unconnected.increment(1),
             }
         }
+        // The network's thread is woken once. Woken for each, it would take this one's processor,
+        // and write each to its socket alone.
+        let (transport, replies) = (self.transport.clone(), std::mem::take(&mut self.replies));
+        self.network.spawn(async move {
+            peers.into_iter().for_each(|peer| transport.flush(peer));
+            // A client may have gone away.
+            replies.into_iter().for_each(|(to, reply)| drop(to.send(reply)));
+        });
     }
 
     fn report(&mut self, fact: Fact) {

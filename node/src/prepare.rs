@@ -17,13 +17,14 @@ use cartwheel_protocol::{
 };
 
 use crate::{
-    config::{ClusterFile, ConfigError, NodeConfig, member_line},
+    config::{ClusterFile, ConfigError, EngineKind, NodeConfig, member_line},
     control::read_saved,
     doors::Doors,
     error::NodeError,
+    identity::read_identity,
     node::Routes,
     quarantine::{open_sound, set_aside},
-    store::{Binding, Store, StoreError, StoreId, format_store, served_cluster, store_id},
+    store::{Binding, Store, StoreError, StoreId, format_store, store_id},
     succession::{await_successor, may_follow},
     waiting::{Founder, Heading, Waiting},
 };
@@ -66,14 +67,14 @@ pub(crate) async fn prepare(
         }
         let id = find_store(&config)?;
         let file = read_cluster_file(&config.cluster)?;
-        let served = served_cluster(&config.data)?;
+        let served = read_identity(&config.data)?.1;
         Ok((config, file, id, served))
     })
     .await?;
     let (cluster, waited) = match (&file, served) {
         // If the store belongs to another cluster than the file describes, opening it fails.
         (Some(file), _) => (file.cluster, None),
-        (None, Some(served)) => (served, None),
+        (None, Some(served)) => (served.cluster, None),
         (None, None) => {
             let doors = Doors::open(given.take(), &config).await?;
             let address = own_address(&config, doors.address)?;
@@ -85,7 +86,8 @@ pub(crate) async fn prepare(
         }
     };
     let layout = file.as_ref().map(|file| file.layout().map(|layout| layout.hash())).transpose()?;
-    let binding = Binding { cluster, layout, engine: config.engine };
+    let engine = config.engine.or(served.map(|served| served.engine)).unwrap_or(EngineKind::Fjall);
+    let binding = Binding { cluster, layout, engine };
     let store = open_store(&config, binding, &id).await?;
     read_disk(move || {
         let founds = waited.as_ref().is_some_and(|(_, heading)| heading.founder.is_some());

@@ -1,6 +1,6 @@
-//! Process settings: death with the parent process, and the limit of open files.
+//! Process settings: death with the parent process, and the limits of open files and memory.
 
-use std::io;
+use std::{fs, io, path::Path};
 
 /// Has the system kill this process when the thread that started it ends, so that not even a killed
 /// harness leaves nodes behind.
@@ -57,5 +57,53 @@ pub(crate) fn allow_open_files(connections: usize) {
             "this process may open fewer files than its connections need: raise the limit, or \
              allow fewer connections"
         );
+    }
+}
+
+/// Memory of the machine, or the limit of this process's control groups where that is less; `None`
+/// where the system does not tell.
+pub(crate) fn memory_bytes() -> Option<u64> {
+    least_memory_bytes(|path| fs::read_to_string(path).ok())
+}
+
+fn least_memory_bytes(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+    let machine = field_bytes(&read("/proc/meminfo".as_ref())?, "MemTotal:");
+    let groups = read("/proc/self/cgroup".as_ref()).unwrap_or_default();
+    let own = Path::new(groups.lines().find_map(|line| line.strip_prefix("0::/")).unwrap_or(""));
+    let files = own.ancestors().map(|group| group.join("memory.max"));
+    let files = files.chain(["memory/memory.limit_in_bytes".into()]);
+    let limit = |file| read(&Path::new("/sys/fs/cgroup").join(file))?.trim().parse().ok();
+    files.filter_map(limit).chain(machine).min()
+}
+
+/// Resident memory of this process; `None` where the system does not tell.
+pub(crate) fn resident_bytes() -> Option<u64> {
+    field_bytes(&fs::read_to_string("/proc/self/status").ok()?, "VmRSS:")
+}
+
+/// Reads a line such as `MemTotal: 1024 kB`.
+fn field_bytes(text: &str, name: &str) -> Option<u64> {
+    let value = text.lines().find_map(|line| line.strip_prefix(name))?;
+    Some(value.split_whitespace().next()?.parse::<u64>().ok()? << 10)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_limit_of_a_control_group_above_counts_where_it_is_less_than_the_machine() {
+        for (limit, expected) in [("max\n", 8_192), ("9000\n", 8_192), ("4096\n", 4_096)] {
+            let files = [
+                ("/proc/meminfo", "MemTotal:       8 kB\nMemFree: 1 kB\n"),
+                ("/proc/self/cgroup", "0::/pods/one\n"),
+                ("/sys/fs/cgroup/pods/one/memory.max", "max\n"),
+                ("/sys/fs/cgroup/pods/memory.max", limit),
+            ];
+            let read = |path: &Path| {
+                Some(files.iter().find(|file| path == Path::new(file.0))?.1.to_owned())
+            };
+            assert_eq!(least_memory_bytes(read), Some(expected), "{limit}");
+        }
     }
 }

@@ -26,6 +26,7 @@ use crate::{
     engine::Engine,
     memory::Part,
     pace::{Foreground, Pace},
+    process::resident_bytes,
     reply::Reply,
     router::Router,
     server::{NodeService, Overloaded},
@@ -150,6 +151,7 @@ impl NodeHandle {
             ("memory-cache-bytes".into(), memory.cache_bytes() as u64),
             ("memory-waiting-limit-bytes".into(), memory.waiting_limit() as u64),
         ]);
+        counts.extend(resident_bytes().map(|bytes| ("memory-resident-bytes".into(), bytes)));
         for (part, name) in Part::ALL {
             let waiting = memory.part(part).within();
             counts.push((format!("memory-{name}-bytes"), waiting as u64));

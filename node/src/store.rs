@@ -4,6 +4,7 @@
 //! node.toml        format, id, name; once it has served, its cluster, first layout and engine
 //! lock             held by the process that serves the store
 //! clean-shutdown   there if the last run ended by draining; gone while one runs
+//! trees            the Merkle trees of a run that was shut down; gone while one runs
 //! sled/ or fjall/  the engine's
 //! ```
 //!
@@ -261,7 +262,7 @@ pub(crate) struct Store {
     pub(crate) was_clean: bool,
     /// Whether the store has served before.
     pub(crate) has_served: bool,
-    binding: Binding,
+    pub(crate) binding: Binding,
     data: PathBuf,
     _lock: File,
 }

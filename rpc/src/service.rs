@@ -4,13 +4,14 @@
 //! of them: what tarpc sees of them never changes. Methods and values are encoded by position:
 //! those of a format stay as they are and in their order; new methods are added at the end.
 
-use std::fmt;
+use std::{fmt, pin::Pin};
 
 use cartwheel_protocol::{
     bucket::{Bucket, BucketName, Conflict, Kind, Spread},
     id::{ClusterId, NodeId},
     key::{Key, Partition, Partitions},
     layout::Layout,
+    request::{Request, Response},
 };
 use serde::{Deserialize, Serialize};
 
@@ -54,6 +55,18 @@ pub trait ClientApi {
     async fn reaping() -> ReapSeen;
     /// Returns a page of what the node itself holds of a partition, hints included.
     async fn copies(query: CopyQuery) -> Result<CopyPage, CopyError>;
+}
+
+/// The result of a request to a [`LocalNode`].
+pub type LocalAnswer = Pin<Box<dyn Future<Output = Result<Response, RequestError>> + Send>>;
+
+/// A node in its client's own process: it takes requests without a connection, and with all rights.
+pub trait LocalNode: fmt::Debug + Send + Sync {
+    /// The node's id, while it serves.
+    fn id(&self) -> Option<NodeId>;
+
+    /// Carries out one request. A write goes on when the future is dropped.
+    fn request(&self, request: Request) -> LocalAnswer;
 }
 
 /// A message, or a part of one that is too long for a batch. The parts of one message follow each

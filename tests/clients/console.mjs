@@ -21,6 +21,7 @@ try {
   await page.getByLabel("Key").fill("zoe");
   await page.getByRole("button", { name: "Look" }).click();
   await page.getByText("2 × tea").first().waitFor();
+  await page.getByRole("cell", { name: "w1:1" }).first().waitFor();
   assert(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), "it is wider than a phone");
   assert.deepEqual(errors, []);
   if (picture) await page.screenshot({ path: picture, fullPage: true });

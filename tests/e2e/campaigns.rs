@@ -8,8 +8,8 @@ use serde_json::Value;
 use crate::{command::cartwheel, running::Running};
 
 /// Flags for a campaign that must be valid. A write that could have been acknowledged and was not
-/// makes it invalid, so clients wait longer than the machine may stand still. Too few additions make it
-/// unknown, so the schedule waits for them.
+/// makes it invalid, so clients wait longer than the machine may stand still. Too few additions
+/// make it unknown, so the schedule waits for them.
 pub(crate) const UNHURRIED: [&str; 4] = ["--timeout-ms", "10000", "--wait-for-additions", "200"];
 
 /// Runs a campaign in a folder of its own. Returns its exit code, its results and its output.
@@ -128,7 +128,7 @@ fn ctrl_c_ends_a_campaign_which_then_knows_nothing_and_leaves_what_it_has() {
     for node in data {
         // A node that still runs holds the lock of its store.
         let folder = node.expect("an entry").path();
-        let lock = fs::File::open(folder.join("sled/db")).expect("a store");
+        let lock = fs::File::open(folder.join("lock")).expect("a store");
         assert!(lock.try_lock().is_ok(), "{} is still open", folder.display());
     }
 }

@@ -34,6 +34,7 @@ async fn cluster() -> (Cluster, Client) {
 
 async fn client_of(cluster: &Cluster) -> Client {
     let config = ClientConfig {
+        local: None,
         connecting: Connecting { cluster: Some(CLUSTER), ..Connecting::default() },
         patience: Duration::from_millis(500),
         grace: Duration::from_millis(500),
@@ -146,6 +147,7 @@ async fn where_every_disk_is_short_of_space_the_put_is_refused_for_certain() {
 async fn however_long_an_outage_lasts_patience_with_one_node_ends_with_the_request() {
     let mut cluster = Cluster::start().await;
     let config = ClientConfig {
+        local: None,
         connecting: Connecting { cluster: Some(CLUSTER), ..Connecting::default() },
         patience: Duration::MAX,
         grace: Duration::from_millis(500),

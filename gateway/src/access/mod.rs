@@ -11,7 +11,7 @@ use std::sync::Arc;
 use axum::{
     Extension,
     body::{Body, to_bytes},
-    extract::{Request, State},
+    extract::Request,
     http::{
         HeaderMap, StatusCode,
         header::{AUTHORIZATION, CONTENT_LENGTH, TRANSFER_ENCODING, WWW_AUTHENTICATE},
@@ -90,11 +90,7 @@ impl Caller {
 }
 
 /// Finds the caller of a request, or answers it.
-pub(crate) async fn identify(
-    State(gateway): State<Arc<Gateway>>,
-    request: Request,
-    next: Next,
-) -> Response {
+pub(crate) async fn identify(gateway: &Gateway, request: Request, next: Next) -> Response {
     let is_sdk = request.headers().contains_key("x-amz-target");
     match gateway.check(request).await {
         Ok((caller, _room, mut request)) => {

@@ -187,7 +187,7 @@ impl Gateway {
         let kept = self.catalogue.get(self.client().await?, CATALOGUE, &Catalogues).await?;
         match find(&kept) {
             Some(table) => Ok(table),
-            None => find(&self.catalogue().await?).ok_or_else(|| not_found(name)),
+            None => find(&Box::pin(self.catalogue()).await?).ok_or_else(|| not_found(name)),
         }
     }
 }

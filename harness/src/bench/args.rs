@@ -29,6 +29,9 @@ pub struct BenchArgs {
     /// A node of a running cluster, host:port [default: a cluster of its own]
     #[arg(long, value_name = "ADDRESS")]
     pub against: Option<String>,
+    /// That cluster has the keys from an earlier run: gets need not write them first
+    #[arg(long, requires = "against")]
+    pub filled: bool,
     /// Take turns with etcd and Redis, as far as they are on the PATH, and print ratios
     #[arg(long, conflicts_with_all = NOT_COMPARED)]
     pub against_peers: bool,

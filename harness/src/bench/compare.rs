@@ -144,7 +144,9 @@ impl Side<'_> {
     fn has(&self, operation: Operation) -> bool {
         match self.way {
             Way::Client(_) => true,
-            Way::Gateways(_) | Way::Etcd(_) => matches!(operation, Operation::Put | Operation::Get),
+            // `PutItem` reads before it writes, as an update does.
+            Way::Gateways(_) => operation != Operation::CartAdd,
+            Way::Etcd(_) => matches!(operation, Operation::Put | Operation::Get),
             Way::Redis(_) => operation == Operation::Put,
         }
     }

@@ -166,7 +166,7 @@ impl Subject {
     async fn measure(&self, args: &BenchArgs, operation: Operation) -> anyhow::Result<Row> {
         let draws = Draws::new(args, args.keys);
         let requests = Requests { args, operation, w: args.w, client: &self.client };
-        if matches!(operation, Operation::Get) {
+        if operation == Operation::Get && !args.filled {
             requests.fill(draws.keys.count()).await?;
         }
         let pids = self.pids().await;

@@ -214,6 +214,7 @@ impl NodeConfig {
             cluster,
             fallback_after_ms: self.fallback_after_ms,
             fallbacks: self.fallbacks,
+            read_all_one_in: self.read_all_one_in,
             clock_entries: self.clock_entries,
             max_timeout_ms: self.max_timeout_ms,
             handoff_every_ms: self.handoff_every_ms,

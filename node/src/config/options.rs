@@ -111,12 +111,14 @@ node_options! {
         http: Option<SocketAddr> = None, SocketAddress;
         /// Number of shards: threads that share the partitions.
         shards: u16 = half_the_cores(), Number(1, 64);
-        /// Storage engine: sled, fjall or memory. With memory all data is gone when the process
-        /// ends, and its store cannot serve again.
-        engine: EngineKind = EngineKind::Sled, OneOf(&["sled", "fjall", "memory"]);
+        /// Storage engine: sled, fjall or memory. By default the store's own, and fjall for a new
+        /// one. With memory all data is gone when the process ends, and its store cannot serve
+        /// again.
+        engine: Option<EngineKind> = None, OneOf(&["sled", "fjall", "memory"]);
         /// Memory for the whole node, in MiB: the storage engine's cache and all that waits.
-        /// Clients' requests beyond it are refused as overloaded.
-        memory_mib: u64 = 512, Number(64, 1 << 20);
+        /// Clients' requests beyond it are refused as overloaded. By default an eighth of the
+        /// machine's or the container's, and at least 512.
+        memory_mib: u64 = share_of_memory_mib(), Number(64, 1 << 20);
         /// Part of it for the storage engine's page cache, in MiB. By default a quarter.
         cache_mib: Option<u64> = None, Number(1, 1 << 20);
         /// Free disk space below which clients' writes are refused, in MiB. By default 256, or an
@@ -145,6 +147,9 @@ node_options! {
         /// Number of entries to which a key's version vector is truncated when it is written, as in
         /// the paper; by default all are kept. Values that were replaced may come back.
         clock_entries: Option<usize> = core().clock_entries, Number(1, 1_000_000);
+        /// One of so many reads asks all owners, for read repair. The others ask as many as they
+        /// need, and the rest when an answer is late or differs. With 1 all do, with 0 none.
+        read_all_one_in: usize = 16, Number(0, 1_000_000);
         /// Longest timeout of a request, in milliseconds.
         max_timeout_ms: u32 = core().max_timeout_ms, Number(1, 600_000);
         /// Interval of gossip, in milliseconds.
@@ -206,6 +211,10 @@ const NEWEST: i64 = Formats::SPOKEN.newest as i64;
 /// The core's own defaults.
 fn core() -> CoreConfig {
     CoreConfig::new(ClusterId(0))
+}
+
+fn share_of_memory_mib() -> u64 {
+    ((crate::process::memory_bytes().unwrap_or(0) / 8) >> 20).clamp(512, 1 << 20)
 }
 
 fn half_the_cores() -> u16 {

@@ -63,7 +63,7 @@ fn every_value_is_written_and_read_back() {
     let config = NodeConfig {
         data: "somewhere".into(),
         http: Some(SocketAddr::from(([127, 0, 0, 1], 7500))),
-        engine: EngineKind::Memory,
+        engine: Some(EngineKind::Memory),
         clock_offset_ms: -40,
         ..NodeConfig::default()
     };
@@ -71,7 +71,7 @@ fn every_value_is_written_and_read_back() {
     assert_eq!(parse(&text).ok(), Some(config));
     for kind in [EngineKind::Sled, EngineKind::Fjall, EngineKind::Memory] {
         let config = parse(&format!("engine = \"{kind}\"")).expect("it is allowed");
-        assert_eq!(config.engine, kind);
+        assert_eq!(config.engine, Some(kind));
     }
 }
 

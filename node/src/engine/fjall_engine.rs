@@ -15,7 +15,8 @@ use std::{
 
 use bytes::Bytes;
 use fjall::{
-    Database, Keyspace, KeyspaceCreateOptions, LsmError, PersistMode, config::PinningPolicy,
+    Database, Keyspace, KeyspaceCreateOptions, LsmError, PersistMode,
+    config::{HashRatioPolicy, PinningPolicy},
 };
 
 use super::{Batch, DiskSpace, Engine, EngineError, Entry, Options, folder, ledger::Ledger};
@@ -80,6 +81,7 @@ fn open_database(path: &Path, options: &Options) -> Result<(Database, Keyspace),
         // Filters and indexes take 2 bytes a key, and every read needs them.
         let keyspace = KeyspaceCreateOptions::default()
             .max_memtable_size(memtable_bytes)
+            .data_block_hash_ratio_policy(HashRatioPolicy::all(1.33))
             .filter_block_pinning_policy(PinningPolicy::all(true))
             .index_block_pinning_policy(PinningPolicy::all(true));
         let records = db.keyspace("records", || keyspace)?;

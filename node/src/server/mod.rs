@@ -7,6 +7,7 @@
 mod answers;
 mod client;
 mod peer;
+mod receipts;
 mod refusals;
 #[cfg(test)]
 pub(crate) mod scripted;

@@ -9,9 +9,9 @@ use std::{
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
-        mpsc::{self, Receiver, RecvTimeoutError, Sender},
+        mpsc::{self, Receiver, Sender, TryRecvError},
     },
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use cartwheel_protocol::{
@@ -19,11 +19,14 @@ use cartwheel_protocol::{
 };
 use tokio::sync::oneshot;
 
-use super::Reply;
+use super::{Reply, bell::Bell};
 use crate::{
     gate::Gate,
     memory::{Memory, Part},
 };
+
+/// Longest wait without a timer. The last sender does not ring when it is dropped.
+const LONGEST_WAIT: Duration = Duration::from_secs(1);
 
 /// Event for a shard.
 pub(crate) enum ShardEvent {
@@ -61,6 +64,7 @@ struct Gates {
     messages: QueueLimits,
     /// Whether the shard was told to end.
     has_stopped: AtomicBool,
+    bell: Arc<Bell>,
 }
 
 /// Limits of one kind of load: a number for this shard, and bytes for all shards.
@@ -117,6 +121,7 @@ pub(crate) fn inbox(requests: usize, messages: usize, memory: &Memory) -> (Inbox
         requests: QueueLimits::new(requests, memory.part(Part::Requests)),
         messages: QueueLimits::new(messages, memory.part(Part::Messages)),
         has_stopped: AtomicBool::new(false),
+        bell: Arc::default(),
     });
     (Inbox { sender, gates: gates.clone() }, Outlet { receiver, gates })
 }
@@ -150,7 +155,9 @@ impl Inbox {
         if matches!(event, ShardEvent::Stop) {
             self.gates.has_stopped.store(true, Ordering::Relaxed);
         }
-        self.send(event)
+        self.sender.send(event).map_err(|_| Refused::Stopped)?;
+        self.gates.bell.ring();
+        Ok(())
     }
 
     /// Number of queued requests and of queued messages.
@@ -159,7 +166,9 @@ impl Inbox {
     }
 
     fn send(&self, event: ShardEvent) -> Result<(), Refused> {
-        self.sender.send(event).map_err(|_| Refused::Stopped)
+        self.sender.send(event).map_err(|_| Refused::Stopped)?;
+        self.gates.bell.ring_soon();
+        Ok(())
     }
 }
 
@@ -172,17 +181,20 @@ impl Outlet {
     /// Takes the next event, or waits for it until `until`; `None` if none comes.
     pub(crate) fn receive(
         &self,
-        now: Instant,
+        mut now: Instant,
         until: Option<Instant>,
     ) -> Result<Option<ShardEvent>, Closed> {
-        let got = match until {
-            None => self.receiver.recv().map_err(|_| RecvTimeoutError::Disconnected),
-            Some(until) => self.receiver.recv_timeout(until.saturating_duration_since(now)),
-        };
-        match got {
-            Ok(event) => Ok(Some(self.release(event))),
-            Err(RecvTimeoutError::Timeout) => Ok(None),
-            Err(RecvTimeoutError::Disconnected) => Err(Closed),
+        loop {
+            match self.receiver.try_recv() {
+                Ok(event) => return Ok(Some(self.release(event))),
+                Err(TryRecvError::Disconnected) => return Err(Closed),
+                Err(TryRecvError::Empty) if until.is_some_and(|until| until <= now) => {
+                    return Ok(None);
+                }
+                Err(TryRecvError::Empty) => {}
+            }
+            self.gates.bell.wait(until.map_or(LONGEST_WAIT, |until| until - now));
+            now = Instant::now();
         }
     }
 

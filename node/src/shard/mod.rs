@@ -10,6 +10,7 @@
 //! **Invariant:** nothing here looks into a message or decides anything about a request: that is
 //! the core's task. Only sending to the committer may block.
 
+mod bell;
 mod exchanges;
 mod freed;
 mod inbox;
@@ -19,14 +20,14 @@ mod storage;
 mod timers;
 
 use std::{
-    collections::{HashMap, VecDeque},
+    collections::{BTreeMap, VecDeque},
     ops::ControlFlow,
     sync::{Arc, atomic::Ordering},
     time::{Duration, Instant},
 };
 
 use cartwheel_protocol::{
-    Effect, Fact, Input, Message, Priority, Replica, Ticket, Timer,
+    Effect, Fact, Input, KeptTrees, Message, Priority, Replica, Ticket, Timer,
     id::NodeId,
     request::{Operation, Refusal, Request, Response},
 };
@@ -59,6 +60,12 @@ pub(crate) trait Outbound: Send {
     /// Queues a message for a peer until [`Outbound::flush`], or sends it at once if it is large.
     fn send(&mut self, to: NodeId, message: Message);
 
+    /// Replies to a client, at the latest with [`Outbound::flush`].
+    fn reply(&mut self, to: oneshot::Sender<Reply>, reply: Reply) {
+        // The client may have gone away.
+        let _ = to.send(reply);
+    }
+
     /// Sends what this turn has queued.
     fn flush(&mut self);
 
@@ -88,7 +95,7 @@ pub(crate) struct Shard<O> {
     parts: Parts<O>,
     timers: Timers,
     /// Clients' requests in flight, by number.
-    replies: HashMap<u64, Waiting>,
+    replies: BTreeMap<u64, Waiting>,
     /// Number of the next request. Numbers are unique among all shards, for the run of the node.
     next_number: u64,
     /// Barriers that are not durable yet, in the order of their steps.
@@ -132,7 +139,7 @@ impl<O: Outbound> Shard<O> {
             next_number: u64::from(parts.id.0),
             parts,
             timers: Timers::default(),
-            replies: HashMap::new(),
+            replies: BTreeMap::new(),
             barriers: VecDeque::new(),
             page_queue: PageQueue::default(),
             commits: Vec::new(),
@@ -145,17 +152,18 @@ impl<O: Outbound> Shard<O> {
         }
     }
 
-    /// Runs until the shard is told to stop.
-    pub(crate) fn run(mut self) {
+    /// Runs until the shard is told to stop, and returns its trees.
+    pub(crate) fn run(mut self) -> KeptTrees {
         loop {
             self.now = Instant::now();
             let until = self.timers.next().into_iter().chain(self.page_queue.next()).min();
-            let Ok(first) = self.parts.outlet.receive(self.now, until) else { return };
+            let Ok(first) = self.parts.outlet.receive(self.now, until) else { break };
             self.now = Instant::now();
             if self.run_turn(first) == ControlFlow::Break(()) {
-                return;
+                break;
             }
         }
+        self.parts.replica.into_trees()
     }
 
     /// Processes queued events and due timers, then sends what follows from them.
@@ -246,9 +254,7 @@ impl<O: Outbound> Shard<O> {
             let refused = Response::Refused(Refusal::Overloaded);
             let kind = RequestKind::of(&request.operation);
             self.parts.metrics.answered(kind, &refused, Duration::ZERO);
-            // The client may have gone away.
-            let _ = reply.send(refused.into());
-            return;
+            return self.parts.outbound.reply(reply, refused.into());
         }
         let number = self.next_number;
         self.next_number += u64::from(self.parts.shards);
@@ -440,8 +446,7 @@ impl<O: Outbound> Shard<O> {
             );
         };
         self.parts.metrics.answered(kind, &response, began.elapsed());
-        // The client may have gone away.
-        let _ = reply.send(Reply::counted(response, &self.parts.memory));
+        self.parts.outbound.reply(reply, Reply::counted(response, &self.parts.memory));
     }
 
     /// Ends the turn: sends what it has brought forth.

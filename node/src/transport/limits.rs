@@ -113,7 +113,7 @@ impl Default for Limits {
             queued_messages: 16_384,
             queued_bytes: 64 << 20,
             batch_bytes: 256 << 10,
-            batches_in_flight: 16,
+            batches_in_flight: 24,
             bytes_in_flight: 4 << 20,
             piece_bytes: 1 << 20,
             connections: 4_096,

@@ -116,9 +116,12 @@ impl Link {
         }
         queue.bytes[usize::from(is_long)] += message.len();
         queue.messages.push_back(message);
-        drop(queue);
-        self.filled.notify_one();
         Ok(())
+    }
+
+    /// Wakes whoever waits for a batch.
+    pub(super) fn flush(&self) {
+        self.filled.notify_one();
     }
 
     pub(super) fn push_gossip(&self, message: Vec<u8>, limits: &Limits) -> Result<(), Dropped> {

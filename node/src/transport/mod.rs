@@ -51,8 +51,17 @@ use crate::gate::Gate;
 /// Messages are sent in order and delivered at most once. A mode that holds, releases or drops
 /// single messages of a live cluster is another implementation of this trait.
 pub(crate) trait PeerTransport: Send + Sync + 'static {
-    /// Queues a message and returns at once.
-    fn send(&self, to: NodeId, message: &Message) -> Result<(), Dropped>;
+    /// Queues a message and returns at once. It may wait for [`PeerTransport::flush`].
+    fn queue(&self, to: NodeId, message: &Message) -> Result<(), Dropped>;
+
+    /// Sends what is queued for a peer.
+    fn flush(&self, to: NodeId);
+
+    /// Sends one message.
+    #[cfg(test)]
+    fn send(&self, to: NodeId, message: &Message) -> Result<(), Dropped> {
+        self.queue(to, message).map(|()| self.flush(to))
+    }
 }
 
 /// Why a message was dropped at once.
@@ -203,7 +212,13 @@ fn note_panic(ended: Result<(), JoinError>) {
 }
 
 impl PeerTransport for TcpPeers {
-    fn send(&self, to: NodeId, message: &Message) -> Result<(), Dropped> {
+    fn flush(&self, to: NodeId) {
+        if let Some(link) = self.routes.borrow().get(&to) {
+            link.flush();
+        }
+    }
+
+    fn queue(&self, to: NodeId, message: &Message) -> Result<(), Dropped> {
         let link = self.routes.borrow().get(&to).cloned().ok_or(Dropped::UnknownPeer)?;
         link.push(v1::encode_message(message), &self.limits)
     }

@@ -89,7 +89,8 @@ impl Cluster {
         let data = self.folder.path().join(format!("data{}", number + 1));
         format_store(&data, name).expect("a new store");
         let (listen, socket) = reserve();
-        let mut config = config(data, PathBuf::new(), listen, self.configs[0].engine);
+        let mut config =
+            config(data, PathBuf::new(), listen, self.configs[0].engine.expect("it was given"));
         config.seed = seeds.iter().map(|seed| self.configs[*seed].listen.to_string()).collect();
         config.join = true;
         let node = started(&config, Options::default()).await.expect("the node starts");
@@ -196,7 +197,7 @@ fn config(data: PathBuf, cluster: PathBuf, listen: SocketAddr, engine: EngineKin
         data,
         cluster,
         listen,
-        engine,
+        engine: Some(engine),
         shards: 2,
         gossip_every_ms: 50,
         // The disk of the temporary folders may be small.

@@ -4,7 +4,11 @@
 use std::time::{Duration, Instant};
 
 use cartwheel_client::{Connecting, Connection, members::Members};
-use cartwheel_node::EngineKind;
+use cartwheel_node::{
+    EngineKind,
+    engine::{Batch, Engine, FjallEngine, Options},
+};
+use cartwheel_protocol::request::Request;
 
 use crate::cluster::{Cluster, PATIENCE, get_local, page, put};
 
@@ -89,4 +93,39 @@ async fn an_owner_that_missed_writes_becomes_equal_without_a_read_and_then_nothi
     })
     .await;
     assert_eq!(repaired(&again), count, "nothing is repaired while nothing is written");
+}
+
+/// A record that is removed behind the node's back tells which trees it has: built ones lack it and
+/// have it repaired, kept ones do not until their partition is scanned again.
+#[tokio::test]
+async fn trees_are_kept_over_a_clean_stop_and_those_of_an_earlier_stop_are_not_used() {
+    let mut cluster = Cluster::start_with(NODES, EngineKind::Fjall, |_, config| {
+        (config.anti_entropy_rest_ms, config.tree_rescan_every_ms) = (20, 0);
+    })
+    .await;
+    cluster.client(0).await.write(&put("k", b"v")).await;
+    let is_there =
+        async |cluster: &Cluster| !cluster.client(2).await.values(&get_local("k")).await.is_empty();
+    wait_for(&cluster, "all trees are equal", is_equal).await;
+    assert!(is_there(&cluster).await);
+    assert!(cluster.take(2).shutdown().await.expect("it ends"), "it has drained");
+    let data = cluster.configs[2].data.clone();
+    let kept = std::fs::read(data.join("trees")).expect("the trees are kept");
+    {
+        let engine = FjallEngine::open(&data.join("fjall"), &Options::default()).expect("a store");
+        let mut batch = Batch::new();
+        batch.write(engine.scan(&[0x10], Some(&[0x11]), 1).expect("a record").remove(0).0, None);
+        engine.commit(batch).expect("it commits");
+    }
+    cluster.configs[2].shards += 1;
+    cluster.restart(2).await.expect("the store is sound");
+    wait_for(&cluster, "kept trees are equal", is_equal).await;
+    assert!(!is_there(&cluster).await, "the trees were built from the records");
+
+    cluster.client(2).await.write(&Request { quorum: Some(3), ..put("later", b"v") }).await;
+    cluster.kill(2).await;
+    std::fs::write(data.join("trees"), kept).expect("old trees are put back");
+    cluster.restart(2).await.expect("the store is sound");
+    wait_for(&cluster, "built trees are equal", is_equal).await;
+    assert!(is_there(&cluster).await, "trees of an earlier stop were used");
 }

@@ -102,7 +102,7 @@ impl One {
         };
         let cluster = folder.path().join("cluster.toml");
         ClusterFile::new(ClusterId(1), vec![member]).write(&cluster).expect("a file");
-        let (engine, defaults) = (EngineKind::Sled, NodeConfig::default());
+        let (engine, defaults) = (Some(EngineKind::Sled), NodeConfig::default());
         let mut config = NodeConfig { data, cluster, listen, engine, ..defaults };
         change(&mut config);
         let text = toml::to_string(&config).expect("a configuration is TOML");
