@@ -34,8 +34,8 @@ const ARROWS: &[(&str, &[&str])] = &[
 ];
 
 /// Dependencies that tests may have beside [`ARROWS`]: the node is tested through the client, and
-/// members by the properties that the model and the simulator check.
-const TEST_ARROWS: &[(&str, &str)] = &[("node", "client"), ("protocol", "properties")];
+/// the core in the simulator's scripted clusters.
+const TEST_ARROWS: &[(&str, &str)] = &[("node", "client"), ("protocol", "simulator")];
 
 /// The tables in which a manifest names dependencies.
 const KINDS: [&str; 3] = ["dependencies", "dev-dependencies", "build-dependencies"];

@@ -5,6 +5,7 @@ mod nodes;
 mod operator;
 mod peers;
 mod quiet;
+pub mod scripted;
 mod steps;
 
 use std::{
@@ -24,6 +25,7 @@ use cartwheel_protocol::{
     view::View,
 };
 
+use self::scripted::Part;
 use crate::{
     event::{Event, Events, Parcel, Run},
     host::{Host, member},
@@ -45,6 +47,9 @@ pub struct Cluster {
     pub(crate) wires: BTreeMap<(usize, usize), Wire>,
     /// The hosts whose addresses every node is started with.
     pub(crate) seeds: Vec<usize>,
+    part: Part,
+    /// The number of reap rounds for which all nodes were fit.
+    pub(crate) fit_rounds: u64,
     /// Inputs that follow from the present event.
     follow: VecDeque<Follow>,
     effects: Vec<Effect>,
@@ -161,6 +166,13 @@ impl Cluster {
     /// # Errors
     /// The layout that these members and buckets cannot have.
     pub fn new(settings: Settings) -> Result<Self, LayoutError> {
+        let mut cluster = Self::found(settings, Part::Whole)?;
+        (0..cluster.hosts.len()).for_each(|host| cluster.start(host));
+        Ok(cluster)
+    }
+
+    /// Founds a cluster in which no node runs yet.
+    fn found(settings: Settings, part: Part) -> Result<Self, LayoutError> {
         let zones = settings.zones.iter().enumerate();
         let members: Vec<Member> = zones.map(|(host, zone)| member(host, 0, *zone)).collect();
         let partitions: Partitions = settings.partitions;
@@ -173,13 +185,15 @@ impl Cluster {
             host.disk.sync(1);
             host
         });
-        let mut cluster = Self {
+        Ok(Self {
             hosts: hosts.collect(),
             seeds: (0..settings.zones.len().min(3)).collect(),
             settings: Arc::new(settings),
             now_us: 0,
             events: Events::default(),
             wires: BTreeMap::new(),
+            part,
+            fit_rounds: 0,
             follow: VecDeque::new(),
             effects: Vec::new(),
             member_effects: Vec::new(),
@@ -195,9 +209,7 @@ impl Cluster {
             ledger: Ledger::default(),
             decrees: Decrees::default(),
             violation: None,
-        };
-        (0..cluster.hosts.len()).for_each(|host| cluster.start(host));
-        Ok(cluster)
+        })
     }
 
     /// The virtual time since the cluster was founded, in microseconds.
@@ -224,13 +236,20 @@ impl Cluster {
     /// property is violated. Time stands still while there are answers that nobody has taken.
     pub fn run_until(&mut self, until_us: u64) {
         while self.answers.is_empty() && self.violation.is_none() {
-            let Some((at_us, event)) = self.events.next_until(until_us) else {
-                self.now_us = self.now_us.max(until_us);
-                return;
-            };
-            self.now_us = at_us;
+            let Some(event) = self.advance(until_us) else { return };
             self.happen(event);
         }
+    }
+
+    /// Takes the next event and moves the clock to it, or to this time if that comes first.
+    #[inline]
+    fn advance(&mut self, until_us: u64) -> Option<Event> {
+        let Some((at_us, event)) = self.events.next_until(until_us) else {
+            self.now_us = self.now_us.max(until_us);
+            return None;
+        };
+        self.now_us = at_us;
+        Some(event)
     }
 
     /// Takes what clients have learned, by the numbers of their requests.

@@ -162,7 +162,8 @@ impl Disk {
         }
     }
 
-    fn set(&mut self, key: RecordKey, stored: Stored) -> Stored {
+    /// Replaces a record outside of any step, and returns what was there.
+    pub(crate) fn set(&mut self, key: RecordKey, stored: Stored) -> Stored {
         let before = match stored {
             Stored::Absent => self.records.remove(&key),
             Stored::Found(_) | Stored::Damaged => self.records.insert(key, stored),

@@ -12,7 +12,7 @@ use cartwheel_protocol::{
     layout::{Command, Member},
     membership::{Contacts, MemberTicket, MemberTimer, Membership},
     shard_of,
-    view::{Era, View},
+    view::{Era, View, ViewId},
 };
 
 use crate::{
@@ -35,6 +35,10 @@ pub(crate) struct Host {
     pub(crate) runs: u64,
     /// The command that makes the node a member, if it was none at the beginning.
     pub(crate) joins: Option<Command>,
+    /// The hosts whose addresses this node is started with, beside the cluster's seeds.
+    pub(crate) seeds: Vec<usize>,
+    /// The newest view that stubs of shards have adopted. Real shards adopt a view at once.
+    pub(crate) adopted: Option<ViewId>,
     pub(crate) disk: Disk,
     /// A copy of the disk, to be put back.
     pub(crate) copy: Option<Box<Disk>>,
@@ -106,6 +110,8 @@ impl Host {
             disks_lost: 0,
             runs: 0,
             joins: None,
+            seeds: Vec::new(),
+            adopted: None,
             disk: Disk::default(),
             copy: None,
             process: None,

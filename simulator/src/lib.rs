@@ -37,6 +37,10 @@
 //! [`Cluster::watch`] follows one entry of one key: who took it in, when it was durable there,
 //! and which step, caused by what, dropped it. That is its [life line](`Life`).
 //!
+//! # By hand
+//!
+//! Tests of the core drive the same cluster step by step: see [`scripted`].
+//!
 //! [`Membership`]: cartwheel_protocol::membership::Membership
 //! [`Replica`]: cartwheel_protocol::Replica
 
@@ -54,7 +58,7 @@ mod views;
 pub use cartwheel_properties::{Property, Violation};
 /// The core, for who drives a cluster.
 pub use cartwheel_protocol as protocol;
-pub use cluster::{Answer, Cluster, Counts, WAYS, adversary::Adversary};
+pub use cluster::{Answer, Cluster, Counts, WAYS, adversary::Adversary, scripted};
 pub use life::{Life, Subject};
 pub use links::{Cut, Link};
 pub use rng::Rng;

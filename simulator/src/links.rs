@@ -38,6 +38,8 @@ pub enum Cut {
     Stalls,
     /// They are closed at both ends.
     Resets,
+    /// They stay, silent. What is sent is lost.
+    Drops,
 }
 
 /// A link, and what it carries.
@@ -101,7 +103,9 @@ impl Cluster {
     fn carry(&mut self, from: usize, to: usize, sender: NodeId, parcel: Parcel) {
         let (now, wire) = (self.now_us, self.wire(from, to));
         if wire.link.cut.is_some() {
-            if wire.held.len() < MOST_HELD {
+            if wire.link.cut == Some(Cut::Drops) {
+                self.counts.lost += 1;
+            } else if wire.held.len() < MOST_HELD {
                 wire.held.push((sender, parcel));
                 self.counts.held += 1;
             }

@@ -1,6 +1,8 @@
 //! Settings of a simulated cluster.
 
-use cartwheel_protocol::{Config, bucket::Bucket, id::ClusterId, key::Partitions};
+use cartwheel_protocol::{
+    Config, bucket::Bucket, id::ClusterId, key::Partitions, membership::MemberConfig,
+};
 
 use serde::{Deserialize, Serialize};
 
@@ -69,6 +71,8 @@ pub struct Settings {
     pub gossip_every_ms: u32,
     /// The number of periods without a heartbeat after which a node is suspected.
     pub suspect_after: u32,
+    /// The step of the random pause before a proposal, in milliseconds.
+    pub backoff_ms: u32,
     /// The network between nodes.
     pub network: Network,
     /// The disks.
@@ -125,6 +129,7 @@ impl Settings {
             core: Config::new(ClusterId(1)),
             gossip_every_ms: 1_000,
             suspect_after: 10,
+            backoff_ms: MemberConfig::new("", "").backoff_ms,
             network: Network::SOUND,
             disk: DiskSpeed::SOUND,
             adversary: None,

@@ -23,7 +23,7 @@ impl Cluster {
         let finishes = view.next().is_none() && !self.decrees.is_known(view);
         let unseen = finishes.then(|| self.decrees.unseen(view, |node| self.seen_by(node)));
         self.decrees.awaits(view, 1);
-        self.decrees.view_installed(node, view, now_ms);
+        self.fit_rounds += u64::from(self.decrees.view_installed(node, view, now_ms));
         if unseen.flatten().is_some() {
             self.decrees.violate(Property::ChangesAreSeen);
         }
@@ -35,7 +35,7 @@ impl Cluster {
         let host = &self.hosts[self.host_of(node)?];
         let saved = || host.disk.saved().map(|saved| saved.view.id());
         let given = host.process.as_ref().and_then(|process| process.membership.view());
-        given.map(|view| view.id()).or_else(saved)
+        host.adopted.or(given.map(|view| view.id())).or_else(saved)
     }
 
     /// Notes that a shard has caught up in a view. The node has when all its shards have.
@@ -63,7 +63,7 @@ impl Cluster {
         is_gossip.then(|| self.known(host)).flatten()
     }
 
-    fn known(&self, host: usize) -> Option<Known> {
+    pub(crate) fn known(&self, host: usize) -> Option<Known> {
         Some(known_rows(self.hosts[host].process.as_ref()?.membership.rows()))
     }
 

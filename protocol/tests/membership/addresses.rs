@@ -11,22 +11,14 @@ use cartwheel_protocol::{
     },
     rules::Rules,
 };
-
-use crate::{
-    cluster::{Cluster, Faults, bucket, change},
-    random::with_seeds,
-};
+use cartwheel_simulator::scripted::members::{Members, ROUGH, SOUND, bucket, change, with_seeds};
 
 const LONG: u64 = 60_000;
 
 /// Whether each node decides on changes and hears of the others.
-fn is_one_cluster(cluster: &Cluster) -> bool {
-    let nodes = cluster.nodes.keys();
+fn is_one_cluster(cluster: &Members) -> bool {
     cluster.is_settled()
-        && nodes.into_iter().all(|node| {
-            let suspected = cluster.membership(*node).suspected();
-            suspected.is_empty()
-        })
+        && cluster.nodes().all(|node| cluster.membership(node).suspected().is_empty())
 }
 
 /// All nodes of a cluster were stopped and started at new addresses, with correct seeds: each
@@ -34,15 +26,15 @@ fn is_one_cluster(cluster: &Cluster) -> bool {
 #[test]
 fn a_whole_cluster_that_moves_finds_itself_by_its_seeds() {
     with_seeds(0..20, |seed, rules| {
-        let mut cluster = Cluster::new(seed, rules, 5, bucket(2, 2));
-        cluster.faults = Faults::SOME;
+        let mut cluster = Members::new(seed, rules, 5, bucket(2, 2));
+        cluster.set_network(ROUGH);
         cluster.run(3_000)?;
         (1..=5).for_each(|node| cluster.crash(node));
         for node in 1..=5 {
-            cluster.node_mut(node).seeds = vec![1, 2];
+            cluster.set_seeds(node, &[1, 2]);
             cluster.start_elsewhere(node);
         }
-        cluster.faults = Faults::NONE;
+        cluster.set_network(SOUND);
         cluster.wait(LONG, "they find each other", is_one_cluster)?;
         cluster.stage(3, change(1, 1, Command::Weight(NodeId(1), 5)));
         // The nodes' own changes of address are decided too, in layouts before or after.
@@ -56,7 +48,7 @@ fn a_whole_cluster_that_moves_finds_itself_by_its_seeds() {
 #[test]
 fn a_node_that_moves_is_found_by_all_though_it_has_no_seed() {
     with_seeds(0..20, |seed, rules| {
-        let mut cluster = Cluster::new(seed, rules, 5, bucket(2, 2));
+        let mut cluster = Members::new(seed, rules, 5, bucket(2, 2));
         for _ in 0..2 {
             cluster.run(2_000)?;
             cluster.crash(4);
@@ -70,7 +62,7 @@ fn a_node_that_moves_is_found_by_all_though_it_has_no_seed() {
 #[test]
 fn a_node_that_moves_while_it_is_cut_off_has_its_new_address_in_the_layout_afterwards() {
     with_seeds(0..20, |seed, rules| {
-        let mut cluster = Cluster::new(seed, rules, 5, bucket(2, 2));
+        let mut cluster = Members::new(seed, rules, 5, bucket(2, 2));
         let before = cluster.member(4).address;
         cluster.cut(&[4, 5]);
         cluster.crash(4);
@@ -97,8 +89,8 @@ fn sighting(start: u64, address: &str) -> Sighting {
 }
 
 fn node_in_a_cluster() -> Membership {
-    let cluster = Cluster::new(0, Rules::sound(), 3, bucket(2, 2));
-    let config = MemberConfig { run: run(3), ..MemberConfig::new("n1", "host1:1") };
+    let cluster = Members::new(0, Rules::sound(), 3, bucket(2, 2));
+    let config = MemberConfig { run: run(3), ..MemberConfig::new("n1", "host1:7400") };
     let mut node = Membership::new(NodeId(1), config);
     let saved = Saved::new(cluster.view(1).expect("a view").clone());
     node.step(MemberInput::Start(Some(Arc::new(saved))), &mut Vec::new());

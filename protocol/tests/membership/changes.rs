@@ -10,27 +10,21 @@ use cartwheel_protocol::{
     Fact,
     id::NodeId,
     layout::{Command, Member, PartitionCount},
-    membership::{
-        Decree, Disposition, Evidence, MemberInput, Staged, StagedChange, Status, outcome,
-    },
+    membership::{Decree, Disposition, Evidence, Staged, StagedChange, Status, outcome},
     reap_page::Reaped,
     rules::Rules,
     view::{View, ViewId},
 };
-
-use crate::{
-    cluster::{Cluster, Faults, bucket, change},
-    random::with_seeds,
-};
+use cartwheel_simulator::scripted::members::{Members, ROUGH, SOUND, bucket, change, with_seeds};
 
 const SEEDS: std::ops::Range<u64> = 0..40;
 /// A long time, in milliseconds: changes take tenths of seconds, and the gossip period is one
 /// tenth.
 const LONG: u64 = 60_000;
 
-fn cluster(seed: u64, rules: Rules, members: u64) -> Cluster {
-    let mut cluster = Cluster::new(seed, rules, members, bucket(2, 2));
-    cluster.faults = Faults::SOME;
+fn cluster(seed: u64, rules: Rules, members: u64) -> Members {
+    let mut cluster = Members::new(seed, rules, members, bucket(2, 2));
+    cluster.set_network(ROUGH);
     cluster
 }
 
@@ -87,9 +81,9 @@ fn a_node_that_leaves_drains_and_is_forgotten() {
 fn a_node_that_leaves_is_listed_until_it_has_drained() {
     with_seeds(SEEDS, |seed, rules| {
         let mut cluster = cluster(seed, rules, 4);
-        cluster.node_mut(3).is_stuck = true;
+        cluster.stuck.insert(3);
         cluster.stage(2, change(1, 1, Command::Leave(NodeId(3))));
-        let is_out = |c: &Cluster| c.is_settled() && !c.is_member(3);
+        let is_out = |c: &Members| c.is_settled() && !c.is_member(3);
         cluster.wait(LONG, "n3 is no member", is_out)?;
         cluster.run(5_000)?;
         assert!(cluster.view(1).expect("a view").lists(NodeId(3)), "n3 has not drained");
@@ -107,8 +101,7 @@ fn a_node_with_an_empty_disk_replaces_its_dead_namesake_by_itself() {
         let mut cluster = cluster(seed, rules, 3);
         cluster.crash(2);
         let heir = Member { id: NodeId(22), ..cluster.member(2) };
-        cluster.add(22, Some(Command::Join(heir)), &[1]);
-        cluster.start(22);
+        cluster.add_as(heir, &[1]);
         cluster.wait(LONG, "n22 has the place of n2", |c| c.is_member(22) && c.is_settled())?;
         assert_eq!(cluster.members(1), set([1, 3, 22]));
         assert_eq!(cluster.status(1, 2), Some(Status::Leaving), "n2 may hold hints");
@@ -117,12 +110,11 @@ fn a_node_with_an_empty_disk_replaces_its_dead_namesake_by_itself() {
 }
 
 /// Three members, and n22, which would join under the name of the second.
-fn with_namesake_of_the_second(seed: u64, rules: Rules) -> Cluster {
+fn with_namesake_of_the_second(seed: u64, rules: Rules) -> Members {
     let mut cluster = cluster(seed, rules, 3);
-    cluster.faults = Faults::NONE;
+    cluster.set_network(SOUND);
     let heir = Member { id: NodeId(22), ..cluster.member(2) };
-    cluster.add(22, Some(Command::Join(heir)), &[1]);
-    cluster.start(22);
+    cluster.add_as(heir, &[1]);
     cluster
 }
 
@@ -145,7 +137,7 @@ fn a_namesake_whose_heart_beats_is_not_evicted_by_a_node_that_cannot_reach_it() 
         cluster.wait(LONG, "n22 has a view", |c| c.view(22).is_some())?;
         for _ in 0..200 {
             // Messages of n2 get through and end the suspicion, so that n22 has to find out again.
-            cluster.step(22, MemberInput::Evidence(Evidence::Closed(NodeId(2))));
+            cluster.notice(22, Evidence::Closed(NodeId(2)));
             assert!(cluster.membership(22).suspected().contains(&NodeId(2)), "n22 cannot reach it");
             cluster.run(100)?;
         }
@@ -162,7 +154,7 @@ fn a_namesake_that_only_a_cut_off_joiner_found_dead_is_not_evicted() {
         let mut cluster = with_namesake_of_the_second(seed, rules);
         cluster.wait(LONG, "n22 has a view", |c| c.view(22).is_some())?;
         cluster.cut(&[22]);
-        let has_staged = |c: &Cluster, node: u64| {
+        let has_staged = |c: &Members, node: u64| {
             let is_replacement = |staged: &&Staged| {
                 matches!(
                     &staged.change,
@@ -185,8 +177,8 @@ fn a_namesake_that_only_a_cut_off_joiner_found_dead_is_not_evicted() {
 #[test]
 fn a_dead_owner_blocks_its_removal_until_the_loss_is_accepted() {
     with_seeds(SEEDS, |seed, rules| {
-        let mut cluster = Cluster::new(seed, rules, 3, bucket(3, 1));
-        cluster.faults = Faults::SOME;
+        let mut cluster = Members::new(seed, rules, 3, bucket(3, 1));
+        cluster.set_network(ROUGH);
         cluster.crash(2);
         // Messages that it sent before still arrive, and count as answers.
         cluster.run(2_000)?;
@@ -215,7 +207,7 @@ fn a_dead_owner_blocks_its_removal_until_the_loss_is_accepted() {
 fn a_leaver_that_dies_while_it_leaves_is_named_as_lost_within_the_change() {
     let named = AtomicU64::new(0);
     with_seeds(SEEDS, |seed, rules| {
-        let mut cluster = Cluster::new(seed, rules, 4, bucket(1, 3));
+        let mut cluster = Members::new(seed, rules, 4, bucket(1, 3));
         cluster.stage(1, change(1, 1, Command::Leave(NodeId(2))));
         cluster.wait(LONG, "the change has begun", |c| {
             c.view(1).is_some_and(|view| view.next().is_some())
@@ -247,12 +239,12 @@ fn a_leaver_that_dies_while_it_leaves_is_named_as_lost_within_the_change() {
 /// stays.
 #[test]
 fn a_loss_that_is_named_within_a_change_changes_nothing_else_of_it() {
-    let new = Cluster::new(0, Rules::sound(), 4, bucket(1, 3)).member(9);
+    let new = Members::new(0, Rules::sound(), 4, bucket(1, 3)).member(9);
     let replace = change(1, 1, Command::Replace { old: NodeId(2), new });
     let leave = change(1, 1, Command::Leave(NodeId(2)));
     let loss = accepting(2, Command::Remove(NodeId(2)));
     for first in [replace, leave] {
-        let before = Cluster::new(0, Rules::sound(), 4, bucket(1, 3));
+        let before = Members::new(0, Rules::sound(), 4, bucket(1, 3));
         let view = before.view(1).expect("a view").clone();
         let joint = |view: &View, commands: &[Staged]| {
             let (commands, withdrawn) = (commands.into(), [].into());
@@ -273,7 +265,7 @@ fn a_loss_that_is_named_within_a_change_changes_nothing_else_of_it() {
 #[test]
 fn a_loss_that_is_taken_back_in_time_is_not_named() {
     with_seeds(0..10, |seed, rules| {
-        let mut cluster = Cluster::new(seed, rules, 4, bucket(1, 3));
+        let mut cluster = Members::new(seed, rules, 4, bucket(1, 3));
         cluster.stage(1, change(1, 1, Command::Leave(NodeId(2))));
         cluster.wait(LONG, "the change has begun", |c| {
             c.view(1).is_some_and(|view| view.next().is_some())
@@ -291,7 +283,7 @@ fn a_loss_that_is_taken_back_in_time_is_not_named() {
 #[test]
 fn a_dead_owner_that_comes_back_unblocks_its_removal() {
     with_seeds(SEEDS, |seed, rules| {
-        let mut cluster = Cluster::new(seed, rules, 4, bucket(3, 1));
+        let mut cluster = Members::new(seed, rules, 4, bucket(3, 1));
         cluster.crash(2);
         cluster.stage(1, change(1, 1, Command::Remove(NodeId(2))));
         cluster.run(3_000)?;
@@ -368,15 +360,15 @@ fn the_join_of_a_node_that_died_is_taken_back() {
 fn a_dead_node_that_a_change_waits_for_is_removed_within_it() {
     with_seeds(SEEDS, |seed, rules| {
         let mut cluster = cluster(seed, rules, 4);
-        cluster.node_mut(2).is_stuck = true;
-        cluster.node_mut(4).is_stuck = true;
+        cluster.stuck.insert(2);
+        cluster.stuck.insert(4);
         cluster.stage(1, change(1, 1, Command::Leave(NodeId(3))));
         cluster.wait(LONG, "the change has begun", |c| {
             c.view(1).is_some_and(|view| view.next().is_some())
         })?;
         cluster.run(3_000)?;
         cluster.crash(2);
-        cluster.node_mut(4).is_stuck = false;
+        cluster.stuck.remove(&4);
         cluster.crash(4);
         cluster.start(4);
         cluster.stage(1, change(2, 1, Command::Remove(NodeId(2))));
@@ -411,7 +403,7 @@ fn a_forgotten_node_does_not_join_again_by_itself_after_any_restart() {
         cluster.add_joiner(9, &[1]);
         cluster.wait(LONG, "n9 is a member", |c| c.is_member(9) && c.is_settled())?;
         cluster.stage(1, change(1, 2, Command::Leave(NodeId(9))));
-        let is_gone = |c: &Cluster| c.is_settled() && c.status(9, 9) == Some(Status::Removed);
+        let is_gone = |c: &Members| c.is_settled() && c.status(9, 9) == Some(Status::Removed);
         cluster.wait(LONG, "n9 is removed", is_gone)?;
         [1, 2, 3, 9].into_iter().for_each(|node| cluster.crash(node));
         [1, 2, 3, 9].into_iter().for_each(|node| cluster.start(node));
@@ -440,11 +432,10 @@ fn a_change_that_is_withdrawn_in_time_is_never_carried_out() {
 /// Node 2 has lost its disk, and node 9 starts under its name and at this address, and may move on.
 /// Returns whether the cluster forgets node 2, once node 9 has compared all trees or before.
 fn is_forgotten(address: &str, moves: bool, has_compared: bool) -> Result<bool, String> {
-    let mut cluster = Cluster::new(3, Rules::sound(), 4, bucket(2, 2));
+    let mut cluster = Members::new(3, Rules::sound(), 4, bucket(2, 2));
     cluster.crash(2);
     let new = Member { id: NodeId(9), address: address.into(), ..cluster.member(2) };
-    cluster.add(9, Some(Command::Join(new)), &[1]);
-    cluster.start(9);
+    cluster.add_as(new, &[1]);
     cluster.wait(60_000, "the new node takes the place", |cluster| cluster.is_member(9))?;
     cluster.run(20_000)?;
     if moves {
@@ -455,7 +446,7 @@ fn is_forgotten(address: &str, moves: bool, has_compared: bool) -> Result<bool, 
     if has_compared {
         let view = cluster.view_id(9).expect("it is a member");
         let fact = Fact::ComparedAll(view);
-        cluster.step(9, MemberInput::Report { shard: 0, fact });
+        cluster.report(9, fact);
     }
     cluster.run(20_000)?;
     Ok(!cluster.view(1).expect("a view").lists(NodeId(2)))
@@ -463,9 +454,9 @@ fn is_forgotten(address: &str, moves: bool, has_compared: bool) -> Result<bool, 
 
 #[test]
 fn who_cannot_drain_is_forgotten_when_its_successor_has_compared_all() -> Result<(), String> {
-    assert!(is_forgotten("host2:1", false, true)?);
-    assert!(is_forgotten("host2:1", true, true)?, "its place moves with its successor");
-    assert!(!is_forgotten("host2:1", false, false)?, "an owner may still lack what it held");
+    assert!(is_forgotten("host2:7400", false, true)?);
+    assert!(is_forgotten("host2:7400", true, true)?, "its place moves with its successor");
+    assert!(!is_forgotten("host2:7400", false, false)?, "an owner may still lack what it held");
     assert!(!is_forgotten("elsewhere:1", false, true)?, "its disk may be there and come back");
     Ok(())
 }

@@ -2,9 +2,9 @@
 //!
 //! | nodes | periods until all know (worst of some seeds) | bytes sent per node and period |
 //! | ----- | -------------------------------------------- | ------------------------------ |
-//! | 10    | 3                                            | 459                            |
-//! | 100   | 5                                            | 4,033                          |
-//! | 1,000 | 7                                            | 39,837                         |
+//! | 10    | 4                                            | 488                            |
+//! | 100   | 6                                            | 4,176                          |
+//! | 1,000 | 6                                            | 41,128                         |
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -19,10 +19,9 @@ use cartwheel_protocol::{
     },
     view::View,
 };
-
-use crate::{
-    cluster::{bucket, change},
-    random::Random,
+use cartwheel_simulator::{
+    Rng,
+    scripted::members::{bucket, change},
 };
 
 /// The result of one run.
@@ -36,7 +35,7 @@ struct Spread {
 
 struct Nodes {
     nodes: Vec<Membership>,
-    random: Random,
+    random: Rng,
     bytes: u64,
     on_the_way: VecDeque<(usize, MemberInput)>,
 }
@@ -61,7 +60,7 @@ impl Nodes {
             membership
         };
         let nodes = (0..count).map(start).collect();
-        Self { nodes, random: Random::new(seed), bytes: 0, on_the_way: VecDeque::new() }
+        Self { nodes, random: Rng::new(seed), bytes: 0, on_the_way: VecDeque::new() }
     }
 
     fn step(&mut self, at: usize, input: MemberInput) {

@@ -14,12 +14,7 @@ use cartwheel_protocol::{
     rules::Rules,
     view::{Raise, View, ViewId},
 };
-
-use crate::{
-    agreement::disturb,
-    cluster::{Cluster, Faults, bucket, change},
-    random::{seeds, with_seeds},
-};
+use cartwheel_simulator::scripted::members::{Members, bucket, change};
 
 pub(crate) fn step(membership: &mut Membership, input: MemberInput) -> Vec<MemberEffect> {
     let mut effects = Vec::new();
@@ -29,7 +24,7 @@ pub(crate) fn step(membership: &mut Membership, input: MemberInput) -> Vec<Membe
 
 /// The first of three members as it starts.
 pub(crate) fn first_of_three() -> (Membership, Arc<View>) {
-    let cluster = Cluster::new(0, Rules::sound(), 3, bucket(2, 2));
+    let cluster = Members::new(0, Rules::sound(), 3, bucket(2, 2));
     let view = cluster.view(1).expect("a view").clone();
     let config = MemberConfig { shards: 2, ..MemberConfig::new("n1", "host:1") };
     let mut node = Membership::new(NodeId(1), config);
@@ -161,33 +156,4 @@ fn what_a_decree_leads_to_is_not_raised() {
 
 pub(crate) fn weight(weight: u32) -> Command {
     Command::Weight(NodeId(1), weight)
-}
-
-/// A walk in which views are raised at random moments while decrees run and nodes crash.
-pub(crate) fn walk_raised(seed: u64, rules: Rules) -> Result<(), String> {
-    let members = 3 + seed % 3;
-    let mut cluster = Cluster::new(seed, rules, members, bucket(2, 2));
-    cluster.faults = Faults { delay_ms: 20 << (seed % 4), ..Faults::SOME };
-    let mut changes = 0;
-    for _ in 0..60 {
-        cluster.run(10 + cluster.seed % 5 * 20)?;
-        for node in 1..=members {
-            if cluster.random.percent(30) {
-                cluster.find_damage(node);
-            }
-        }
-        if cluster.random.percent(50) {
-            disturb(&mut cluster, members, &mut changes);
-        }
-    }
-    cluster.heal();
-    cluster.faults = Faults::NONE;
-    let down: Vec<u64> = cluster.nodes.keys().copied().filter(|n| !cluster.is_up(*n)).collect();
-    down.into_iter().for_each(|node| cluster.start(node));
-    cluster.wait(120_000, "everything is settled", Cluster::is_settled)
-}
-
-#[test]
-fn one_decree_has_one_outcome_however_often_its_view_is_raised() {
-    with_seeds(seeds(300), walk_raised);
 }

@@ -11,16 +11,11 @@ use cartwheel_protocol::{
     },
     object::Digest,
     reap_page::{Goes, ReapPage, Reapable, Reaped},
-    rules::Rules,
     view::{Raise, View, ViewId},
 };
+use cartwheel_simulator::scripted::members::{Members, bucket, change, with_seeds};
 
-use crate::{
-    agreement::disturb,
-    cluster::{Cluster, Faults, bucket, change},
-    raises::{first_of_three, saves, step, told, weight},
-    random::{seeds, with_seeds},
-};
+use crate::raises::{first_of_three, saves, step, told, weight};
 
 const FLOOR: Option<AddId> = Some(AddId(7));
 
@@ -31,16 +26,9 @@ fn page() -> Arc<ReapPage> {
     Arc::new(ReapPage { partition: Partition(0), items: [item].into() })
 }
 
-/// Has a shard of the node ask for a round.
-fn want_round(cluster: &mut Cluster, node: u64) {
-    let Some(view) = cluster.view_id(node) else { return };
-    let floor = AddId(cluster.random.below(1_000).into());
-    want_floor(cluster, node, view, floor);
-}
-
-fn want_floor(cluster: &mut Cluster, node: u64, view: ViewId, floor: AddId) {
+fn want_floor(cluster: &mut Members, node: u64, view: ViewId, floor: AddId) {
     let fact = Fact::Reap { view, page: page(), floor: Some(floor) };
-    cluster.step(node, MemberInput::Report { shard: 0, fact });
+    cluster.report(node, fact);
 }
 
 /// A machine ten years ahead used a cart and reaped: every addition in the cluster was refused as
@@ -49,11 +37,11 @@ fn want_floor(cluster: &mut Cluster, node: u64, view: ViewId, floor: AddId) {
 fn no_floor_lies_beyond_the_least_of_all_clocks() {
     const HOUR_MS: u64 = 3_600_000;
     let floor = |hours: u64| AddId(u128::from(hours * HOUR_MS) << 80);
-    let floor_at = |c: &Cluster, node| c.view(node).and_then(|view| view.reaped().floor);
+    let floor_at = |c: &Members, node| c.view(node).and_then(|view| view.reaped().floor);
     with_seeds(0..20, |seed, rules| {
-        let mut cluster = Cluster::new(seed, rules, 3, bucket(2, 2));
+        let mut cluster = Members::new(seed, rules, 3, bucket(2, 2));
         for (node, hours) in [(1, 20), (2, 20), (3, 10)] {
-            cluster.node_mut(node).clock_ahead_ms = hours * HOUR_MS;
+            cluster.set_clock(node, hours * HOUR_MS);
         }
         cluster.run(2_000)?;
         let view = cluster.view_id(1).expect("it has a view");
@@ -61,7 +49,7 @@ fn no_floor_lies_beyond_the_least_of_all_clocks() {
         cluster.run(5_000)?;
         assert_eq!(floor_at(&cluster, 1), None, "n3's clock is five hours behind it");
         want_floor(&mut cluster, 1, view, floor(10));
-        let begins = |c: &Cluster| floor_at(c, 2) == Some(floor(10));
+        let begins = |c: &Members| floor_at(c, 2) == Some(floor(10));
         cluster.wait(10_000, "a round begins whose floor is of the past", begins)
     });
 }
@@ -180,43 +168,4 @@ fn what_a_decree_leads_to_carries_what_the_decree_names() {
     assert_eq!(outcomes[0], outcomes[1]);
     let finished = outcomes[0].finished().expect("there is a change to finish");
     assert_eq!((outcomes[0].reaped(), finished.reaped()), (reaped, reaped));
-}
-
-/// A walk in which rounds begin and views are raised at random moments while decrees run and nodes
-/// crash. Returns the number of rounds for which all nodes were fit.
-pub(crate) fn walk_reaped(seed: u64, rules: Rules) -> Result<u64, String> {
-    let members = 3 + seed % 3;
-    let mut cluster = Cluster::new(seed, rules, members, bucket(2, 2));
-    cluster.faults = Faults { delay_ms: 10 << (seed % 4), loss: 5, ..Faults::SOME };
-    let mut changes = 0;
-    for _ in 0..80 {
-        cluster.run(20 + cluster.seed % 5 * 20)?;
-        for node in 1..=members {
-            if cluster.random.percent(20) {
-                want_round(&mut cluster, node);
-            }
-            if cluster.random.percent(3) {
-                cluster.find_damage(node);
-            }
-        }
-        if cluster.random.percent(30) {
-            disturb(&mut cluster, members, &mut changes);
-        }
-    }
-    cluster.heal();
-    cluster.faults = Faults::NONE;
-    let down: Vec<u64> = cluster.nodes.keys().copied().filter(|n| !cluster.is_up(*n)).collect();
-    down.into_iter().for_each(|node| cluster.start(node));
-    cluster.wait(120_000, "everything is settled", Cluster::is_settled)?;
-    Ok(cluster.checks.completed)
-}
-
-#[test]
-fn no_view_forgets_a_round_that_everybody_was_fit_for() {
-    let completed = std::cell::Cell::new(0);
-    with_seeds(seeds(300), |seed, rules| {
-        completed.set(completed.get() + walk_reaped(seed, rules)?);
-        Ok(())
-    });
-    assert!(completed.get() > 0, "rounds are completed");
 }

@@ -14,12 +14,9 @@ use cartwheel_protocol::{
     rules::Rules,
     view::View,
 };
+use cartwheel_simulator::scripted::members::{Members, bucket, change, network, with_seeds};
 
-use crate::{
-    cluster::{Cluster, Faults, bucket, change},
-    raises::{first_of_three, saves},
-    random::with_seeds,
-};
+use crate::raises::{first_of_three, saves};
 
 const LONG: u64 = 60_000;
 
@@ -31,7 +28,7 @@ fn step(membership: &mut Membership, input: MemberInput) -> Vec<MemberEffect> {
 
 /// The view of three nodes, and the joint view in which this change is carried out.
 fn views(staged: &Staged) -> (Arc<View>, Arc<View>) {
-    let cluster = Cluster::new(0, Rules::sound(), 3, bucket(2, 2));
+    let cluster = Members::new(0, Rules::sound(), 3, bucket(2, 2));
     let view = cluster.view(1).expect("a view").clone();
     let StagedChange::Change { command, .. } = &staged.change else { panic!("it changes nothing") };
     let next: Layout = view.layout().step(std::slice::from_ref(command), false).expect("it fits");
@@ -77,11 +74,18 @@ fn a_vote_is_finished_although_its_proposer_has_forgotten_the_change() {
     with_seeds(0..50, finish_forgotten_vote);
 }
 
-pub(crate) fn finish_forgotten_vote(seed: u64, rules: Rules) -> Result<(), String> {
-    let mut cluster = Cluster::new(seed, rules, 3, bucket(2, 2));
-    let has_voted = |c: &Cluster, node: u64| {
-        c.nodes[&node].disk.as_ref().is_some_and(|saved| saved.accepted.is_some())
-    };
+#[cfg(feature = "mutants")]
+#[test]
+fn a_vote_that_nobody_finishes_is_noticed() {
+    let rules = Rules::without(cartwheel_protocol::rules::Mutant::VoteNotDue);
+    let why = (0..1_000).find_map(|seed| finish_forgotten_vote(seed, rules).err());
+    assert!(why.as_ref().is_some_and(|why| why.contains("no vote is left")), "{why:?}");
+}
+
+fn finish_forgotten_vote(seed: u64, rules: Rules) -> Result<(), String> {
+    let mut cluster = Members::new(seed, rules, 3, bucket(2, 2));
+    let has_voted =
+        |c: &Members, node: u64| c.saved(node).is_some_and(|saved| saved.accepted.is_some());
     cluster.run(2_000)?;
     cluster.cut(&[3]);
     cluster.stage(1, change(1, 1, Command::Weight(NodeId(2), 5)));
@@ -89,7 +93,7 @@ pub(crate) fn finish_forgotten_vote(seed: u64, rules: Rules) -> Result<(), Strin
     cluster.crash(1);
     cluster.heal();
     cluster.start(1);
-    cluster.wait(LONG, "no vote is left", |c| c.nodes.keys().all(|node| !has_voted(c, *node)))
+    cluster.wait(LONG, "no vote is left", |c| c.nodes().all(|node| !has_voted(c, node)))
 }
 
 /// The pause before the next attempt did not grow: where four messages took longer, no attempt ever
@@ -97,8 +101,8 @@ pub(crate) fn finish_forgotten_vote(seed: u64, rules: Rules) -> Result<(), Strin
 #[test]
 fn slow_links_do_not_keep_a_decree_from_being_decided() {
     with_seeds(0..10, |seed, rules| {
-        let mut cluster = Cluster::new(seed, rules, 3, bucket(2, 2));
-        cluster.faults = Faults { loss: 0, twice: 0, delay_ms: 250 };
+        let mut cluster = Members::new(seed, rules, 3, bucket(2, 2));
+        cluster.set_network(network(0, 0, 250));
         cluster.stage(1, change(1, 1, Command::Weight(NodeId(2), 5)));
         cluster.wait(LONG, "the change is done", |c| {
             c.is_settled() && c.view_id(1).is_some_and(|view| view.layout == 2)
@@ -111,7 +115,7 @@ fn slow_links_do_not_keep_a_decree_from_being_decided() {
 #[test]
 fn what_rests_on_a_withdrawn_join_is_given_up_with_it() {
     with_seeds(0..10, |seed, rules| {
-        let mut cluster = Cluster::new(seed, rules, 3, bucket(2, 2));
+        let mut cluster = Members::new(seed, rules, 3, bucket(2, 2));
         let member = cluster.member(9);
         cluster.stage(1, change(1, 1, Command::Join(member)));
         cluster.stage(1, change(2, 1, Command::Weight(NodeId(9), 5)));
@@ -119,7 +123,7 @@ fn what_rests_on_a_withdrawn_join_is_given_up_with_it() {
             c.view(1).is_some_and(|view| view.change().commands.len() == 2)
         })?;
         cluster.stage(2, Staged { id: 3, base: 1, change: StagedChange::Withdraw(1) });
-        cluster.wait(LONG, "the change is amended", Cluster::is_settled)?;
+        cluster.wait(LONG, "the change is amended", Members::is_settled)?;
         assert!(!cluster.members(1).contains(&9));
         Ok(())
     });
@@ -129,7 +133,7 @@ fn what_rests_on_a_withdrawn_join_is_given_up_with_it() {
 /// until then.
 #[test]
 fn a_change_to_what_is_so_already_is_not_kept() {
-    let mut cluster = Cluster::new(0, Rules::sound(), 3, bucket(2, 2));
+    let mut cluster = Members::new(0, Rules::sound(), 3, bucket(2, 2));
     let member = cluster.member(2);
     for (id, command) in [
         Command::Weight(NodeId(1), 1),
@@ -152,12 +156,13 @@ fn a_change_to_what_is_so_already_is_not_kept() {
 /// A change that the layout refused was settled together with others, and nobody was told.
 #[test]
 fn a_refused_change_stays_and_says_why() {
-    let mut cluster = Cluster::with_zones(0, Rules::sound(), 3, bucket(2, 2), 3);
+    let mut cluster = Members::with_zones(0, Rules::sound(), 3, bucket(2, 2), 3);
     let leave = change(1, 1, Command::Leave(NodeId(3)));
     cluster.stage(1, leave.clone());
     cluster.stage(1, change(2, 1, Command::Weight(NodeId(1), 2)));
-    let done = cluster.wait(LONG, "the other one is done", |c| {
-        (1..=3).all(|n| c.view_id(n).is_some_and(|view| view.layout == 2))
+    let done = cluster.wait(LONG, "the other one is done, and gossip has reached n2", |c| {
+        c.membership(2).staged().next().is_some()
+            && (1..=3).all(|n| c.view_id(n).is_some_and(|view| view.layout == 2))
     });
     assert_eq!(done, Ok(()));
     let staged: Vec<Staged> = cluster.membership(2).staged().cloned().collect();
@@ -175,7 +180,7 @@ fn a_refused_change_stays_and_says_why() {
 #[test]
 fn a_restarted_node_learns_its_own_claims_from_others() {
     with_seeds(0..10, |seed, rules| {
-        let mut cluster = Cluster::new(seed, rules, 3, bucket(2, 2));
+        let mut cluster = Members::new(seed, rules, 3, bucket(2, 2));
         cluster.add_joiner(9, &[1]);
         cluster.wait(LONG, "n9 is a member", |c| c.is_member(9) && c.is_settled())?;
         cluster.run(1_000)?;
@@ -195,12 +200,12 @@ fn a_restarted_node_learns_its_own_claims_from_others() {
 #[test]
 fn a_peer_that_falls_silent_after_it_opened_is_suspected_again() {
     with_seeds(0..10, |seed, rules| {
-        let mut cluster = Cluster::new(seed, rules, 3, bucket(2, 2));
+        let mut cluster = Members::new(seed, rules, 3, bucket(2, 2));
         cluster.cut(&[3]);
-        let suspects = |c: &Cluster| c.membership(1).suspected().contains(&NodeId(3));
+        let suspects = |c: &Members| c.membership(1).suspected().contains(&NodeId(3));
         cluster.wait(10_000, "n3 is suspected", suspects)?;
         let evidence = Evidence::Opened(NodeId(3));
-        cluster.step(1, MemberInput::Evidence(evidence));
+        cluster.notice(1, evidence);
         assert!(!suspects(&cluster));
         cluster.wait(10_000, "n3 is suspected again", suspects)
     });
@@ -211,17 +216,15 @@ fn a_peer_that_falls_silent_after_it_opened_is_suspected_again() {
 #[test]
 fn a_joiner_that_lives_hands_off_when_its_join_is_taken_back() {
     with_seeds(0..10, |seed, rules| {
-        let mut cluster = Cluster::new(seed, rules, 3, bucket(2, 2));
-        let joins = Command::Join(cluster.member(9));
-        cluster.add(9, Some(joins), &[1]);
-        cluster.node_mut(9).is_stuck = true;
-        cluster.start(9);
+        let mut cluster = Members::new(seed, rules, 3, bucket(2, 2));
+        cluster.stuck.insert(9);
+        cluster.add_joiner(9, &[1]);
         cluster.wait(LONG, "its join is under way", |c| {
             c.view(9).is_some_and(|view| view.next().is_some())
         })?;
         let of_nine = cluster.view(9).expect("a view").change().commands[0].id;
         cluster.stage(2, Staged { id: 3, base: 1, change: StagedChange::Withdraw(of_nine) });
-        cluster.wait(LONG, "the change is amended", Cluster::is_settled)?;
+        cluster.wait(LONG, "the change is amended", Members::is_settled)?;
         let view = cluster.view(9).expect("a view");
         assert!(view.lists(NodeId(9)) && !view.is_member(NodeId(9)), "it drains");
         assert_eq!(cluster.status(1, 9), Some(Status::Leaving));
@@ -234,12 +237,12 @@ fn a_joiner_that_lives_hands_off_when_its_join_is_taken_back() {
 #[test]
 fn nodes_that_suspect_each_other_and_have_nothing_to_say_are_taken_back() {
     with_seeds(0..20, |seed, rules| {
-        let mut cluster = Cluster::new(seed, rules, 7, bucket(2, 2));
+        let mut cluster = Members::new(seed, rules, 7, bucket(2, 2));
         cluster.run(5_000)?;
-        let silent = |node| MemberInput::Evidence(Evidence::Silent(NodeId(node)));
-        cluster.step(1, silent(3));
-        cluster.step(3, silent(1));
-        let suspects = |cluster: &Cluster, node| !cluster.membership(node).suspected().is_empty();
+        let silent = |node| Evidence::Silent(NodeId(node));
+        cluster.notice(1, silent(3));
+        cluster.notice(3, silent(1));
+        let suspects = |cluster: &Members, node| !cluster.membership(node).suspected().is_empty();
         assert!(suspects(&cluster, 1) && suspects(&cluster, 3));
         cluster.wait(1_000, "they are taken back", |cluster| {
             !suspects(cluster, 1) && !suspects(cluster, 3)
@@ -332,7 +335,7 @@ fn what_is_told_of_a_newer_run_is_not_taken_for_the_older_one() {
     let row = |heartbeat, start, commits| Row {
         heartbeat,
         run: Run { start, incarnation: Incarnation(start), commits },
-        ..Row::new(NodeId(2), "n2".into(), "host2:1".into())
+        ..Row::new(NodeId(2), "n2".into(), "host2:7400".into())
     };
     let gossip = |beats: &[Beat], rows: &[Row]| {
         let (beats, rows) = (beats.into(), rows.into());

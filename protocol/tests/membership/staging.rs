@@ -12,16 +12,15 @@ use cartwheel_protocol::{
     rules::Rules,
     view::{Change, View},
 };
-
-use crate::cluster::{Cluster, bucket, change};
+use cartwheel_simulator::scripted::members::{Members, bucket, change};
 
 fn accepting(id: u128, command: Command) -> Staged {
     Staged { id, base: 1, change: StagedChange::Change { command, accept_loss: true } }
 }
 
 /// Five members of which 2 and 4 are alone in their zone.
-fn in_two_zones() -> Cluster {
-    Cluster::with_zones(0, Rules::sound(), 5, bucket(2, 2), 2)
+fn in_two_zones() -> Members {
+    Members::with_zones(0, Rules::sound(), 5, bucket(2, 2), 2)
 }
 
 #[test]
@@ -60,14 +59,14 @@ fn a_loss_that_is_accepted_for_one_command_is_not_accepted_for_another() {
 #[test]
 fn an_owner_that_is_not_suspected_is_not_named_as_lost() {
     let mut cluster = in_two_zones();
-    let named = |cluster: &Cluster, staged: &Staged| {
+    let named = |cluster: &Members, staged: &Staged| {
         cluster.membership(1).names_a_living_owner(&staged.change)
     };
     let removes = accepting(1, Command::Remove(NodeId(2)));
     assert_eq!(named(&cluster, &removes), Some(NodeId(2)));
     assert_eq!(named(&cluster, &change(1, 1, Command::Remove(NodeId(2)))), None);
     assert_eq!(named(&cluster, &accepting(1, Command::Leave(NodeId(2)))), None);
-    cluster.step(1, MemberInput::Evidence(Evidence::Closed(NodeId(2))));
+    cluster.notice(1, Evidence::Closed(NodeId(2)));
     assert_eq!(named(&cluster, &removes), None);
 }
 
@@ -82,7 +81,7 @@ fn after_twenty_layouts(settled: usize) -> Membership {
         let joint = view.joint(1, Arc::new(next), change, view.reaped());
         view = joint.finished().expect("it is joint");
     }
-    let mut node = Membership::new(NodeId(1), MemberConfig::new("n1", "host1:1"));
+    let mut node = Membership::new(NodeId(1), MemberConfig::new("n1", "host1:7400"));
     let saved = Arc::new(Saved::new(Arc::new(view)));
     node.step(MemberInput::Start(Some(saved)), &mut Vec::new());
     node

@@ -1,7 +1,6 @@
 //! Tests of the core through its public interface: golden scripts, laws of its values, and clusters
 //! of replicas whose network, disks and timers are plain values.
 
-mod anti_entropy;
 mod catching_up;
 mod former_owners;
 mod handing_over;

@@ -8,12 +8,9 @@ use cartwheel_protocol::{
     record::Stored,
     request::Request,
 };
+use cartwheel_simulator::scripted::{NodeEffect, Replicas, Setup};
 
-use crate::support::{
-    cluster::{Cluster, NodeEffect},
-    requests::{key, put, sloppy},
-    setup::Setup,
-};
+use crate::support::requests::{key, put, sloppy};
 
 const N1: NodeId = NodeId(1);
 const N2: NodeId = NodeId(2);
@@ -22,13 +19,13 @@ const MANY: usize = 4_100;
 const FEW: usize = 100;
 
 /// Starts two owners and writes all records. The keys are in the order in which a shard scans them.
-fn filled() -> (Cluster, Vec<RecordKey>) {
+fn filled() -> (Replicas, Vec<RecordKey>) {
     let config = Config { mend_parallel: 256, ..Config::new(ClusterId(7)) };
-    let mut cluster = Cluster::new(&Setup { nodes: 2, n: 2, config, ..Setup::default() });
+    let mut cluster = Replicas::new(&Setup { nodes: 2, n: 2, config, ..Setup::default() });
     let mut keys = Vec::new();
     for number in 0..(MANY + FEW) as u128 {
         let key = key("default", format!("k{number}"));
-        keys.push(cluster.record_key(key.clone()));
+        keys.push(cluster.view.place(key.clone()));
         let request = Request { quorum: Some(2), ..sloppy(key, put(number, *b"v")) };
         cluster.request(N1, request);
         cluster.run_until_idle();
@@ -37,13 +34,12 @@ fn filled() -> (Cluster, Vec<RecordKey>) {
     (cluster, keys)
 }
 
-fn damage(cluster: &mut Cluster, id: NodeId, keys: &[RecordKey]) {
-    let disk = &mut cluster.nodes.get_mut(&id).expect("a node").disk;
-    keys.iter().for_each(|key| disk.damage(key));
+fn damage(cluster: &mut Replicas, id: NodeId, keys: &[RecordKey]) {
+    keys.iter().for_each(|key| cluster.spoil(id, key, Stored::Damaged));
 }
 
 /// Damages all records of n1 and the lost ones of n2, and restarts n1.
-fn damage_and_restart(cluster: &mut Cluster, all: &[RecordKey], lost: &[RecordKey]) {
+fn damage_and_restart(cluster: &mut Replicas, all: &[RecordKey], lost: &[RecordKey]) {
     damage(cluster, N1, all);
     damage(cluster, N2, lost);
     cluster.crash(N1, 0);
@@ -51,18 +47,18 @@ fn damage_and_restart(cluster: &mut Cluster, all: &[RecordKey], lost: &[RecordKe
     cluster.adopt_own(N1);
 }
 
-fn is_mended(cluster: &Cluster, key: &RecordKey) -> bool {
+fn is_mended(cluster: &Replicas, key: &RecordKey) -> bool {
     matches!(cluster.stored(N1, key), Stored::Found(record) if record.damaged.is_none())
 }
 
 /// Whether a shard has found damage that is mended in a newer view only.
-fn wants_newer_view(cluster: &Cluster, effects: &[NodeEffect]) -> bool {
+fn wants_newer_view(cluster: &Replicas, effects: &[NodeEffect]) -> bool {
     let found = Effect::Report(Fact::Damaged(cluster.view.id()));
     effects.iter().any(|by| by.effect == found)
 }
 
 /// Fires n1's timer for damage once, and raises the view if n1 wants that.
-fn mend_some(cluster: &mut Cluster) {
+fn mend_some(cluster: &mut Replicas) {
     let mut effects = cluster.fire(N1, Timer::Mend);
     effects.extend(cluster.run_until_idle());
     if wants_newer_view(cluster, &effects) {
@@ -72,7 +68,7 @@ fn mend_some(cluster: &mut Cluster) {
     }
 }
 
-fn mend_all(cluster: &mut Cluster, mendable: &[RecordKey]) {
+fn mend_all(cluster: &mut Replicas, mendable: &[RecordKey]) {
     let mut turns = 0;
     while !mendable.iter().all(|key| is_mended(cluster, key)) {
         turns += 1;
@@ -98,12 +94,12 @@ fn records_that_wait_for_a_silent_owner_are_mended_when_it_answers() {
     let (mut cluster, keys) = filled();
     let (mendable, lost) = keys.split_at(MANY - FEW);
     damage_and_restart(&mut cluster, &keys, lost);
-    let n2 = cluster.nodes.get_mut(&N2).and_then(|node| node.replica.take());
+    cluster.set_silent(N2, true);
     for _ in 0..200 {
         mend_some(&mut cluster);
     }
     assert!(mendable.iter().all(|key| !is_mended(&cluster, key)), "n2 is down");
-    cluster.nodes.get_mut(&N2).expect("a node").replica = n2;
+    cluster.set_silent(N2, false);
     cluster.adopt(N2);
     mend_all(&mut cluster, mendable);
     assert!(lost.iter().all(|key| !is_mended(&cluster, key)));

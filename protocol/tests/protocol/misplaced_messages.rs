@@ -2,7 +2,10 @@
 //! says, since the peer counts other partitions, or about a key that no client could write. That is
 //! the peer's fault, and the message is ignored; above all it does not stop the node.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use cartwheel_protocol::{
     Config, Effect, Effects, Input, Message, Replica,
@@ -10,18 +13,18 @@ use cartwheel_protocol::{
     id::{ClusterId, Incarnation, NodeId},
     key::RecordKey,
     limits::MAX_KEY,
-    record::Storage,
+    record::{Record, Storage},
     request::{Operation, Request},
     view::View,
 };
+use cartwheel_simulator::scripted::{Flight, Replicas, Setup};
 
 use crate::support::{
-    cluster::{Cluster, Flight},
-    disk::Disk,
     layouts::view,
     requests::{key, put, sloppy},
-    setup::Setup,
 };
+
+type Disk = BTreeMap<RecordKey, Record>;
 
 const NODES: [u64; 3] = [1, 2, 3];
 
@@ -95,7 +98,7 @@ fn what_a_peer_says_of_a_key_in_another_partition_is_ignored() {
 
 #[test]
 fn what_a_peer_says_of_a_key_that_is_too_long_is_ignored() {
-    let mut cluster = Cluster::new(&Setup::default());
+    let mut cluster = Replicas::new(&Setup::default());
     let name = vec![b'k'; MAX_KEY];
     cluster.request(NodeId(1), sloppy(key("default", &name), put(1, *b"v")));
     let flight = cluster.net.iter().find(|flight| flight.to == NodeId(2)).expect("a put").clone();
@@ -114,8 +117,6 @@ fn what_a_peer_says_of_a_key_that_is_too_long_is_ignored() {
     assert_eq!(message.partition(), flight.message.partition());
 
     assert_eq!(cluster.deliver(Flight { message, ..flight.clone() }), []);
-    let partition = flight.message.partition();
     assert_ne!(cluster.deliver(flight), [], "the longest key that is allowed is taken");
-    let first = RecordKey::start_of(partition);
-    assert_eq!(cluster.nodes[&NodeId(2)].disk.scan(&first, None, 10).len(), 1);
+    assert_eq!(cluster.records(NodeId(2)), 1);
 }

@@ -45,6 +45,7 @@ use cartwheel_protocol::{
     record::Stored,
     request::Response,
 };
+use cartwheel_simulator::scripted::{Flight, Replicas, Setup};
 use goldenscript::{ArgumentConsumer, Command};
 
 use crate::{
@@ -53,16 +54,14 @@ use crate::{
         arguments::{
             Failed, ScriptedRequest, node_named, parse_key, parse_node, parse_option, parse_range,
         },
-        cluster::{Cluster, Flight},
         requests::{add_milk, put, sloppy},
-        setup::Setup,
     },
 };
 
 /// The state of one script.
 #[derive(Default)]
 pub(crate) struct Runner {
-    cluster: Option<Cluster>,
+    cluster: Option<Replicas>,
     /// Contexts that the script has kept, by name.
     contexts: BTreeMap<String, Context>,
     /// Requests whose context is to be kept, with its name.
@@ -138,16 +137,16 @@ impl Runner {
             "trees" => {
                 let nodes = self.one_or_all(args)?;
                 let cluster = self.cluster()?;
-                lines(nodes.into_iter().flat_map(|node| cluster.trees(node)))
+                lines(nodes.into_iter().flat_map(|node| trees(cluster, node)))
             }
             "network" => lines(&self.cluster()?.net),
-            "timers" => lines(&self.cluster()?.nodes[&parse_node(args)?].timers),
+            "timers" => lines(self.cluster()?.timers(parse_node(args)?)),
             "fill" => self.fill(args)?,
             request => self.send_request(request, args)?,
         })
     }
 
-    fn cluster(&mut self) -> Result<&mut Cluster, Failed> {
+    fn cluster(&mut self) -> Result<&mut Replicas, Failed> {
         self.cluster.as_mut().ok_or_else(|| "a script begins with the command cluster".into())
     }
 
@@ -160,7 +159,7 @@ impl Runner {
 
     fn form_cluster(&mut self, args: &mut ArgumentConsumer<'_>) -> Result<String, Failed> {
         let setup = parse_setup(args)?;
-        let cluster = Cluster::new(&setup);
+        let cluster = Replicas::new(&setup);
         let view = &cluster.view;
         let partition = view.partitions().iter().next().ok_or("no partition")?;
         let name_all = |nodes: &[NodeId]| {
@@ -235,9 +234,9 @@ impl Runner {
         let kind = args.next_pos().ok_or("a timer is missing")?;
         let name = args.next_pos().map_or(kind.to_owned(), |request| format!("{kind} {request}@"));
         let cluster = self.cluster()?;
-        let set = cluster.nodes[&node].timers.iter();
+        let set = cluster.timers(node);
         let matching: Vec<Timer> =
-            set.filter(|timer| timer.to_string().starts_with(&name)).copied().collect();
+            set.filter(|timer| timer.to_string().starts_with(&name)).collect();
         match matching[..] {
             [timer] => Ok(lines(cluster.fire(node, timer))),
             _ => Err(format!("{} timers are called {name}", matching.len()).into()),
@@ -247,9 +246,7 @@ impl Runner {
     fn crash(&mut self, args: &mut ArgumentConsumer<'_>) -> Result<String, Failed> {
         let node = parse_node(args)?;
         let keep = parse_option(args, "keep")?.unwrap_or(0);
-        let cluster = self.cluster()?;
-        let lost = cluster.nodes[&node].disk.unsynced().saturating_sub(keep);
-        cluster.crash(node, keep);
+        let lost = self.cluster()?.crash(node, keep);
         Ok(format!("{node} loses {lost} unsynced steps\n"))
     }
 
@@ -285,13 +282,8 @@ impl Runner {
         let node = parse_node(args)?;
         let key = parse_key(args, "default")?;
         let cluster = self.cluster()?;
-        let key = cluster.record_key(key);
-        let disk = &mut cluster.nodes.get_mut(&node).ok_or("no such node")?.disk;
-        if name == "damage" {
-            disk.damage(&key)
-        } else {
-            disk.lose(&key)
-        }
+        let key = cluster.view.place(key);
+        cluster.spoil(node, &key, if name == "damage" { Stored::Damaged } else { Stored::Absent });
         Ok(String::new())
     }
 
@@ -303,7 +295,7 @@ impl Runner {
         let key = parse_key(args, "default")?;
         let nodes = self.one_or_all(args)?;
         let cluster = self.cluster()?;
-        let key = cluster.record_key(key);
+        let key = cluster.view.place(key);
         Ok(lines(nodes.iter().map(|node| match (name, cluster.stored(*node, &key)) {
             ("count", Stored::Found(record)) => {
                 format!("{node} {} live entries", record.object.entries().len())
@@ -345,6 +337,14 @@ impl Runner {
         }
         Ok(())
     }
+}
+
+/// The sum of each whole tree of a node, and the number of partitions still to be scanned.
+fn trees(cluster: &Replicas, id: NodeId) -> Vec<String> {
+    let Some(replica) = cluster.replica(id) else { return Vec::new() };
+    let sums = replica.trees().map(|(tree, sum)| format!("{id} {tree} {sum}"));
+    let left = replica.trees_left();
+    sums.chain((left > 0).then(|| format!("{id} {left} to scan"))).collect()
 }
 
 fn parse_setup(args: &mut ArgumentConsumer<'_>) -> Result<Setup, Failed> {

@@ -65,19 +65,39 @@ impl Cluster {
 
     /// Starts the node at a host, unless it runs.
     pub fn start(&mut self, host: usize) {
-        let at = &mut self.hosts[host];
+        let at = &self.hosts[host];
         if at.process.is_some() {
             return;
         }
+        let incarnation = Incarnation((host as u64 + 1) << 12 | (at.runs + 1));
+        let run = self.spawn(host, incarnation);
+        let at = &self.hosts[host];
+        let (saved, known) = (at.disk.saved(), at.disk.known.clone());
+        self.decrees.node_started(at.id());
+        self.step_member(host, MemberInput::Start(saved));
+        let known: Vec<Sighting> = known.iter().cloned().collect();
+        let known = known.into_iter().map(|known| Follow::Member(host, MemberInput::Met(known)));
+        self.follow.extend(known);
+        if self.hosts[host].is_full {
+            self.tell_shards(host, &Input::Space { short: true });
+        }
+        let soon = self.random(Purpose::Start, host as u64).below(20_000);
+        self.events.add(self.now_us + soon, Event::Seeds { of: run });
+        self.settle();
+    }
+
+    /// Creates the process at a host. It has taken no input yet.
+    pub(super) fn spawn(&mut self, host: usize, incarnation: Incarnation) -> Run {
+        let at = &mut self.hosts[host];
         at.runs += 1;
         let run = Run { host, number: at.runs };
-        let incarnation = Incarnation((host as u64 + 1) << 12 | at.runs);
         at.disk.past = at.disk.past.begin(incarnation, at.disk.commits);
         let (me, core) = (at.id(), self.settings.core.clone());
         let config = MemberConfig {
             shards: at.shards,
             gossip_every_ms: self.settings.gossip_every_ms,
             suspect_after: self.settings.suspect_after,
+            backoff_ms: self.settings.backoff_ms,
             run: at.disk.past.last(),
             joins: at.joins.clone(),
             rules: core.rules,
@@ -104,18 +124,7 @@ impl Cluster {
             reaping: None,
             rounds: 0,
         });
-        let (saved, known) = (at.disk.saved(), at.disk.known.clone());
-        self.decrees.node_started(me);
-        self.step_member(host, MemberInput::Start(saved));
-        let known: Vec<Sighting> = known.iter().cloned().collect();
-        let known = known.into_iter().map(|known| Follow::Member(host, MemberInput::Met(known)));
-        self.follow.extend(known);
-        if self.hosts[host].is_full {
-            self.tell_shards(host, &Input::Space { short: true });
-        }
-        let soon = self.random(Purpose::Start, host as u64).below(20_000);
-        self.events.add(self.now_us + soon, Event::Seeds { of: run });
-        self.settle();
+        run
     }
 
     /// Ends a process at once. Of each shard's unsynced steps any first few survive.

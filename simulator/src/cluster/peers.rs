@@ -134,7 +134,8 @@ impl Cluster {
             return;
         }
         let mut again_us = ASK_ALL_AGAIN_US;
-        for seed in self.seeds.clone().into_iter().filter(|seed| *seed != host) {
+        let seeds = [&self.seeds[..], &self.hosts[host].seeds].concat();
+        for seed in seeds.into_iter().filter(|seed| *seed != host) {
             if !self.hosts[seed].answers() || self.is_cut(host, seed) || self.is_cut(seed, host) {
                 again_us = ASK_AGAIN_US;
                 continue;

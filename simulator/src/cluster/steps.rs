@@ -6,7 +6,10 @@ use cartwheel_protocol::{
     request::Response,
 };
 
-use super::{Answer, Cluster, Follow, Purpose};
+use super::{
+    Answer, Cluster, Follow, Purpose,
+    scripted::{NodeEffect, Part},
+};
 use crate::{
     disk::ShardDisk,
     event::{Event, Parcel, Run},
@@ -28,6 +31,10 @@ impl Cluster {
         let mut effects = std::mem::take(&mut self.effects);
         let mut disk = ShardDisk { disk: &mut at.disk, shard, shards };
         process.shards[usize::from(shard)].replica.step(&mut disk, input, &mut effects);
+        if let Part::Shards(seen) = &mut self.part {
+            seen.extend(effects.iter().cloned().map(|effect| NodeEffect { node: at.id(), effect }));
+            effects.retain(|effect| !matches!(effect, Effect::Report(_)));
+        }
         for effect in effects.drain(..) {
             self.carry_out(run, shard, step, effect);
         }
@@ -80,7 +87,7 @@ impl Cluster {
     }
 
     /// Hands a shard's fact to membership, as far as that is interested.
-    fn report(&mut self, host: usize, shard: u16, fact: Fact) {
+    pub(super) fn report(&mut self, host: usize, shard: u16, fact: Fact) {
         if let Fact::CaughtUp(view) = fact {
             self.shard_caught_up(host, shard, view);
         }
@@ -121,6 +128,9 @@ impl Cluster {
         let run = process.run;
         let mut effects = std::mem::take(&mut self.member_effects);
         process.membership.step(input, &mut effects);
+        if let Part::Membership(seen) = &mut self.part {
+            seen.extend(effects.iter().map(|effect| (host, effect.clone())));
+        }
         for effect in effects.drain(..) {
             self.carry_out_member(run, effect);
         }
@@ -135,7 +145,9 @@ impl Cluster {
                 self.send(host, to, Parcel::Member(Box::new(message)));
             }
             MemberEffect::Save { saved, ticket } => {
-                self.check_save(host, &saved);
+                if self.checks_saves() {
+                    self.check_save(host, &saved);
+                }
                 self.maybe_strike_voter(run, saved.accepted.is_some());
                 let at = &mut self.hosts[host];
                 let Some(process) = &mut at.process else { return };
@@ -177,6 +189,9 @@ impl Cluster {
 
     /// Gives an input to every shard of a node.
     pub(super) fn tell_shards(&mut self, host: usize, input: &Input) {
+        if let Part::Membership(_) = self.part {
+            return;
+        }
         let shards = self.hosts[host].process.as_ref().map_or(0, |process| process.shards.len());
         let inputs = (0..shards as u16).map(|shard| Follow::Shard(host, shard, input.clone()));
         self.follow.extend(inputs);

@@ -10,12 +10,9 @@ use cartwheel_protocol::{
     record::Stored,
     request::{Operation, Response},
 };
+use cartwheel_simulator::scripted::{Replicas, Setup};
 
-use crate::support::{
-    cluster::Cluster,
-    requests::{add_milk, cancel, key, sloppy},
-    setup::Setup,
-};
+use crate::support::requests::{add_milk, cancel, key, sloppy};
 
 const OWNERS: u64 = 3;
 
@@ -53,7 +50,7 @@ pub(crate) struct Shown {
 
 /// A key that is written through each of its three owners.
 pub(crate) struct WrittenKey {
-    cluster: Cluster,
+    cluster: Replicas,
     key: Key,
     workload: Workload,
     /// Number of writes until now.
@@ -64,7 +61,7 @@ impl WrittenKey {
     /// A key without a record, in a cluster that truncates clocks to `clock_entries`, if any.
     pub(crate) fn new(workload: Workload, clock_entries: Option<usize>) -> Self {
         let config = Config { clock_entries, ..Config::new(ClusterId(7)) };
-        let cluster = Cluster::new(&Setup { nodes: OWNERS, config, ..Setup::default() });
+        let cluster = Replicas::new(&Setup { nodes: OWNERS, config, ..Setup::default() });
         let bucket = match workload {
             Workload::Register => "default",
             Workload::Cart => "carts",
@@ -117,7 +114,7 @@ impl WrittenKey {
 
     /// Measures the record as it is now.
     pub(crate) fn cost(&mut self) -> Cost {
-        let record_key = self.cluster.record_key(self.key.clone());
+        let record_key = self.cluster.view.place(self.key.clone());
         let stored = self.cluster.stored(NodeId(1), &record_key);
         let Stored::Found(record) = stored else { panic!("n1 stores no record: {stored}") };
         let content = |entry: &Entry| match entry {

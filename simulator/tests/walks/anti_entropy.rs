@@ -2,6 +2,8 @@
 //! only compare their trees. No fallback is asked, no hint is handed over and nothing is read. Once
 //! the owners are equal, an exchange is two messages without an object.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
 use cartwheel_protocol::{
     Compared, Config, Effect, Fact, Timer,
     id::{AddId, NodeId},
@@ -10,17 +12,15 @@ use cartwheel_protocol::{
     request::{Operation, Request},
     rules::Rules,
 };
+use cartwheel_simulator::scripted::{
+    NodeEffect, Replicas, Setup,
+    requests::{key, put, sloppy},
+};
 use proptest::{
     collection::vec,
     prelude::*,
     sample::Index,
-    test_runner::{TestCaseResult, TestRng, TestRunner},
-};
-
-use crate::support::{
-    cluster::{Cluster, NodeEffect},
-    requests::{key, put, sloppy},
-    setup::Setup,
+    test_runner::{TestCaseResult, TestError, TestRng, TestRunner},
 };
 
 /// Three nodes own every key, and the fourth owns nothing.
@@ -98,7 +98,7 @@ struct Round {
 }
 
 struct Owners {
-    cluster: Cluster,
+    cluster: Replicas,
     /// The last add_id or put_id that was given out.
     last_id: u128,
 }
@@ -108,7 +108,7 @@ impl Owners {
     fn new(change: impl FnOnce(Config) -> Config) -> Self {
         let setup = Setup { nodes: NODES, ..Setup::default() };
         let config = change(Config { anti_entropy_every_ms: 5, ..setup.config.clone() });
-        Self { cluster: Cluster::new(&Setup { config, ..setup }), last_id: 0 }
+        Self { cluster: Replicas::new(&Setup { config, ..setup }), last_id: 0 }
     }
 
     fn apply(&mut self, event: &Event) {
@@ -148,6 +148,40 @@ impl Owners {
         }
     }
 
+    /// Names the action that an event is now; `None` if it would do nothing.
+    fn name(&self, event: &Event) -> Option<String> {
+        let is_up = |at| self.cluster.is_up(NodeId(at));
+        let flight = |which| Some(&self.cluster.net[self.choose_flight(which)?]);
+        let (id, letter) = (self.last_id + 1, |key| char::from(b'a' + key));
+        match *event {
+            Event::Put { at, key } => {
+                is_up(at).then(|| format!("put n{at} {} id={id:x}", letter(key)))
+            }
+            Event::Change { at, key, cancel } => is_up(at)
+                .then(|| format!("change n{at} {} add={id:x} cancel={cancel}", letter(key))),
+            Event::Deliver(ref which) => Some(format!("deliver {}", flight(which)?)),
+            Event::Drop(ref which) => Some(format!("drop {}", flight(which)?)),
+            Event::Sync(at) => is_up(at).then(|| format!("sync n{at}")),
+            Event::Fire { at, timer } => {
+                self.is_set(at, timer).then(|| format!("fire n{at} {timer}"))
+            }
+            Event::Crash { at, keep } => is_up(at).then(|| format!("crash n{at} keep={keep}")),
+            Event::Restart(at) => (!is_up(at)).then(|| format!("restart n{at}")),
+        }
+    }
+
+    /// Plays events, and returns a line for each action, up to the one at which a node panics.
+    fn story(mut self, events: &[Event]) -> String {
+        let mut story = Vec::new();
+        for event in events {
+            story.extend(self.name(event));
+            if catch_unwind(AssertUnwindSafe(|| self.apply(event))).is_err() {
+                break;
+            }
+        }
+        story.join("\n")
+    }
+
     /// Sends a write that one copy is enough for, unless the node is down.
     fn write(&mut self, at: u64, bucket: &str, number: u8, operation: Operation) {
         if self.cluster.is_up(NodeId(at)) {
@@ -162,9 +196,11 @@ impl Owners {
     }
 
     fn fire_if_set(&mut self, at: u64, timer: Timer) -> Vec<NodeEffect> {
-        let at = NodeId(at);
-        let is_set = self.cluster.nodes[&at].timers.contains(&timer);
-        if is_set { self.cluster.fire(at, timer) } else { Vec::new() }
+        if self.is_set(at, timer) { self.cluster.fire(NodeId(at), timer) } else { Vec::new() }
+    }
+
+    fn is_set(&self, at: u64, timer: Timer) -> bool {
+        self.cluster.timers(NodeId(at)).any(|set| set == timer)
     }
 
     /// Starts every node that is down, loses what is in flight, and completes all trees.
@@ -182,7 +218,7 @@ impl Owners {
     }
 
     fn trees_left(&self, at: u64) -> usize {
-        self.cluster.nodes[&NodeId(at)].replica.as_ref().map_or(0, |replica| replica.trees_left())
+        self.cluster.replica(NodeId(at)).map_or(0, |replica| replica.trees_left())
     }
 
     /// Lets each owner complete an exchange with each other owner.
@@ -217,14 +253,19 @@ impl Owners {
                 let first = self.object(1, bucket, number);
                 for owner in 2..=OWNERS {
                     let other = self.object(owner, bucket, number);
-                    prop_assert_eq!(&other, &first, "n{} differs in {}/{}", owner, bucket, number);
+                    let key = key(bucket, [b'a' + number]);
+                    prop_assert!(other == first, "{key} is {first} at n1, and {other} at n{owner}");
                 }
                 let elsewhere = self.stored(NODES, bucket, number);
-                prop_assert_eq!(elsewhere, Stored::Absent, "a node that owns nothing got a copy");
+                prop_assert!(
+                    elsewhere == Stored::Absent,
+                    "a node that owns nothing got {elsewhere}"
+                );
             }
         }
         let Round { outcomes, messages } = self.compare_all();
-        prop_assert!(outcomes.iter().all(|outcome| *outcome == Compared::Equal), "{:?}", outcomes);
+        let are_equal = outcomes.iter().all(|outcome| *outcome == Compared::Equal);
+        prop_assert!(are_equal, "the trees of equal owners differ: {outcomes:?}");
         prop_assert_eq!(messages, 2 * outcomes.len());
         Ok(())
     }
@@ -238,29 +279,37 @@ impl Owners {
     }
 
     fn stored(&self, at: u64, bucket: &str, number: u8) -> Stored {
-        let record_key = self.cluster.record_key(key(bucket, [b'a' + number]));
+        let record_key = self.cluster.view.place(key(bucket, [b'a' + number]));
         self.cluster.stored(NodeId(at), &record_key)
     }
 }
 
-/// Searches for events after which the owners do not become equal.
+/// Searches for events after which the owners do not become equal, and tells them, shrunk.
 fn search(rules: Rules, cases: u32) -> Result<(), String> {
     let config = ProptestConfig { cases, failure_persistence: None, ..Default::default() };
     let seeded = TestRng::deterministic_rng(config.rng_algorithm);
     let mut runner = TestRunner::new_with_rng(config, seeded);
-    let run = |(trees, events): (TreeSettings, Vec<Event>)| {
-        let mut owners = Owners::new(|config| Config {
+    let start = |trees: TreeSettings| {
+        Owners::new(|config| Config {
             rules,
             anti_entropy_batch: trees.batch,
             tree_depth: trees.depth,
             tree_page: trees.page,
             ..config
-        });
+        })
+    };
+    let run = |(trees, events): (TreeSettings, Vec<Event>)| {
+        let mut owners = start(trees);
         events.iter().for_each(|event| owners.apply(event));
         owners.check_convergence()
     };
     let strategy = (tree_settings(), vec(event(), 10..120));
-    runner.run(&strategy, run).map_err(|error| error.to_string())
+    runner.run(&strategy, run).map_err(|error| match error {
+        TestError::Fail(why, (trees, events)) => {
+            format!("{why}\nwith {trees:?}, after:\n{}", start(trees).story(&events))
+        }
+        TestError::Abort(why) => why.to_string(),
+    })
 }
 
 #[test]
@@ -279,7 +328,8 @@ mod mutants {
 
     #[test]
     fn a_tree_that_misses_an_update_is_rejected() {
-        assert!(search(Rules::without(Mutant::TreeMissesAnUpdate), 1_500).is_err());
+        let why = search(Rules::without(Mutant::TreeMissesAnUpdate), 1_500).expect_err("noticed");
+        assert!(why.contains("\nput n") && !why.contains("Index("), "no story: {why}");
     }
 
     #[test]

@@ -3,12 +3,7 @@
 use cartwheel_properties::Property;
 use cartwheel_protocol::rules::{Mutant, Rules};
 
-use crate::{
-    agreement::{walk, walk_amended, walk_read_one},
-    raises::walk_raised,
-    reaps::walk_reaped,
-    regressions::finish_forgotten_vote,
-};
+use crate::agreement::{walk, walk_amended, walk_read_one, walk_reaped, walk_rivals};
 
 /// Asserts that the mutant fails with some seed, by breaking that invariant.
 fn is_noticed(mutant: Mutant, by: &str, story: impl Fn(u64, Rules) -> Result<(), String>) {
@@ -17,21 +12,22 @@ fn is_noticed(mutant: Mutant, by: &str, story: impl Fn(u64, Rules) -> Result<(),
     let seen = (0..SEEDS).find_map(|seed| Some((seed, story(seed, rules).err()?)));
     let (seed, why) = seen.unwrap_or_else(|| panic!("{mutant} survives {SEEDS} seeds"));
     assert!(why.contains(by), "{mutant}, seed {seed}: {why}");
+    assert!(why.contains(" goes by "), "{mutant}, seed {seed} tells no story: {why}");
 }
 
 #[test]
 fn two_decrees_are_noticed() {
-    is_noticed(Mutant::TwoDecrees, Property::OneViewANumber.name(), walk);
+    is_noticed(Mutant::TwoDecrees, Property::OneViewANumber.name(), walk_rivals);
 }
 
 #[test]
 fn a_forgotten_decree_is_noticed() {
-    is_noticed(Mutant::ForgetDecree, Property::OneViewANumber.name(), walk);
+    is_noticed(Mutant::ForgetDecree, Property::OneViewANumber.name(), walk_rivals);
 }
 
 #[test]
 fn a_raise_that_forgets_votes_is_noticed() {
-    is_noticed(Mutant::RaiseForgetsVotes, Property::OneViewANumber.name(), walk_raised);
+    is_noticed(Mutant::RaiseForgetsVotes, Property::OneViewANumber.name(), walk_rivals);
 }
 
 #[test]
@@ -65,9 +61,4 @@ fn a_voter_that_takes_part_in_a_round_is_noticed() {
 fn a_decree_that_forgets_a_round_is_noticed() {
     let story = |seed, rules| walk_reaped(seed, rules).map(|_| ());
     is_noticed(Mutant::DecreeForgetsRound, Property::RoundsAreKept.name(), story);
-}
-
-#[test]
-fn a_vote_that_nobody_finishes_is_noticed() {
-    is_noticed(Mutant::VoteNotDue, "no vote is left", finish_forgotten_vote);
 }

@@ -13,19 +13,19 @@ use cartwheel_protocol::{
 
 /// What varies between clusters.
 #[derive(Clone, Debug)]
-pub(crate) struct Setup {
+pub struct Setup {
     /// Number of nodes.
-    pub(crate) nodes: u64,
+    pub nodes: u64,
     /// Owners of each key.
-    pub(crate) n: u8,
+    pub n: u8,
     /// The limit of `cancelled` in every bucket.
-    pub(crate) cancelled_bound: u32,
+    pub cancelled_bound: u32,
     /// Zones, which the nodes are assigned to in turn.
-    pub(crate) zones: Vec<String>,
+    pub zones: Vec<String>,
     /// Whether copies are spread over zones.
-    pub(crate) spread: Spread,
+    pub spread: Spread,
     /// The configuration of every replica.
-    pub(crate) config: Config,
+    pub config: Config,
 }
 
 impl Default for Setup {
@@ -54,7 +54,7 @@ impl Setup {
     /// The first view: n1, n2 and so on own the only partition, and the remaining nodes are
     /// fallbacks. Hashes of ids decide who owns what, so strangers form the layout first, and each
     /// is then replaced by the node that belongs at its position of the preference list.
-    pub(crate) fn view(&self) -> View {
+    pub fn view(&self) -> View {
         let member = |id: u64, zone: &Zone| Member {
             id: NodeId(id),
             name: format!("n{id:x}").into(),

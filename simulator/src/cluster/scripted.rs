@@ -1,0 +1,38 @@
+//! Scripted clusters: a test runs one half of every node, and plays the other half itself.
+//!
+//! Both kinds are a [`Cluster`], with its hosts, disks and links and its way to carry out effects.
+//! [`Replicas`] runs shards, and the test decides on views. [`Members`] runs memberships, whose
+//! shards are stubs. Nodes count from one: n1 is at the first host.
+
+pub mod members;
+mod replicas;
+pub mod requests;
+mod setup;
+
+use cartwheel_protocol::{membership::MemberEffect, rules::Rules};
+pub use members::Members;
+pub use replicas::{Flight, NodeEffect, Replicas};
+pub use setup::Setup;
+
+use super::Cluster;
+
+/// The part of every node that runs. A half keeps its effects until the script has seen them.
+#[derive(Clone, Debug)]
+pub(super) enum Part {
+    Whole,
+    Shards(Vec<NodeEffect>),
+    Membership(Vec<(usize, MemberEffect)>),
+}
+
+impl Cluster {
+    /// Whether a wrong save is a violation. A script's mutant goes on after one, so that its test
+    /// shows that the walk reaches the harm itself, such as two views under one number.
+    pub(super) fn checks_saves(&self) -> bool {
+        matches!(self.part, Part::Whole) || self.settings.core.rules == Rules::sound()
+    }
+}
+
+/// The host of a node.
+fn host(node: u64) -> usize {
+    node as usize - 1
+}

@@ -1,0 +1,367 @@
+//! Replicas without memberships: the test decides on views, and on what happens next.
+
+use std::{collections::BTreeMap, fmt, sync::Arc};
+
+use cartwheel_protocol::{
+    Config, Effect, Fact, Input, Message, Replica, Timer,
+    id::{AddId, Incarnation, NodeId},
+    key::RecordKey,
+    layout::Command,
+    reap_page::ReapPage,
+    record::Stored,
+    request::{Request, Response},
+    view::{Change, View, ViewId},
+};
+
+use super::{Part, Setup, host};
+use crate::{
+    Cluster, Settings, Span,
+    disk::Disk,
+    event::Events,
+    host::{Host, Process},
+};
+
+/// A cluster of nodes with one shard each, in which nothing happens by itself. Each action returns
+/// its effects. A script may break the promise on purpose, so violated properties stop nothing.
+#[derive(Clone, Debug)]
+pub struct Replicas {
+    /// The newest view that was decided.
+    pub view: Arc<View>,
+    /// The messages that wait to be delivered by hand, oldest first.
+    pub net: Vec<Flight>,
+    /// Every reply to a client, by request number.
+    pub replies: BTreeMap<u64, Response>,
+    cluster: Cluster,
+    nodes: BTreeMap<NodeId, Node>,
+    /// Whether links carry the messages, and the queue of events is in use.
+    is_timed: bool,
+}
+
+/// The script's notes on one node.
+#[derive(Clone, Debug, Default)]
+struct Node {
+    /// The last view that the node went by. A restarted node comes back with it.
+    view: Option<Arc<View>>,
+    wanted_round: Option<WantedRound>,
+    /// The process, while the node is silent.
+    silenced: Option<Process>,
+}
+
+/// A reap round that a node asks its Membership for.
+#[derive(Clone, Debug)]
+struct WantedRound {
+    /// The view that must be raised for it.
+    view: ViewId,
+    page: Arc<ReapPage>,
+    floor: Option<AddId>,
+}
+
+/// A message in flight.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Flight {
+    /// The sender.
+    pub from: NodeId,
+    /// The receiver.
+    pub to: NodeId,
+    /// The message.
+    pub message: Message,
+}
+
+/// An effect, and the node that caused it.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct NodeEffect {
+    /// The node that took the step.
+    pub node: NodeId,
+    /// The effect.
+    pub effect: Effect,
+}
+
+impl Replicas {
+    /// Starts a cluster with one partition, whose preference list is n1, n2, n3 and so on.
+    pub fn new(setup: &Setup) -> Self {
+        let settings = Settings { core: setup.config.clone(), ..Settings::new(0, 1) };
+        Self::found(Arc::new(setup.view()), settings, false)
+    }
+
+    /// Starts a cluster that goes on by [`Self::tick`]. Each message and each sync takes this long.
+    pub fn timed(view: Arc<View>, core: Config, latency_ms: u64) -> Self {
+        let mut settings = Settings { core, ..Settings::new(0, 1) };
+        let latency = Span::new(latency_ms * 1_000, latency_ms * 1_000);
+        (settings.network.delay_us, settings.disk.sync_us) = (latency, latency);
+        Self::found(view, settings, true)
+    }
+
+    fn found(view: Arc<View>, settings: Settings, is_timed: bool) -> Self {
+        let cluster = Cluster::found(settings, Part::Shards(Vec::new())).expect("a valid layout");
+        let (net, replies, nodes) = Default::default();
+        let mut replicas = Self { view: view.clone(), net, replies, cluster, nodes, is_timed };
+        for member in view.layout().members() {
+            replicas.start(member.id);
+            replicas.adopt(member.id);
+        }
+        replicas
+    }
+
+    /// Has the members decide on a change, or on an amendment of the one under way. Joiners are
+    /// started without a view.
+    pub fn change(&mut self, commands: &[Command], lost: &[NodeId]) -> Result<(), String> {
+        let next = self.view.layout().step(commands, !lost.is_empty());
+        let next = Arc::new(next.map_err(|error| error.to_string())?);
+        let change = Change { accepted_losses: lost.into(), ..Change::default() };
+        for member in next.members() {
+            if !self.nodes.contains_key(&member.id) {
+                self.start(member.id);
+            }
+        }
+        let (decree, reaped) = (self.view.id().decree + 1, self.view.reaped());
+        self.view = Arc::new(self.view.joint(decree, next, change, reaped));
+        Ok(())
+    }
+
+    /// Has the members decide that the change is done.
+    pub fn finish(&mut self) -> Result<(), String> {
+        let finished = self.view.finished().ok_or("there is no change to finish")?;
+        self.view = Arc::new(finished);
+        Ok(())
+    }
+
+    /// Has a node raise the newest view and adopt it. If the node wants a reap round, the raised
+    /// view begins it.
+    pub fn raise(&mut self, id: NodeId) -> Vec<NodeEffect> {
+        let wanted = self.nodes[&id].wanted_round.clone();
+        self.view = Arc::new(match wanted.filter(|round| round.view == self.view.id()) {
+            Some(WantedRound { page, floor, .. }) => self.view.reaping(id, page, floor),
+            None => self.view.raised(id),
+        });
+        self.adopt(id)
+    }
+
+    /// Has a node run all the reap rounds that it can, with every node taking part.
+    pub fn reap(&mut self, id: NodeId, bound: Option<AddId>) {
+        self.step(id, Input::Reap { bound });
+        for _ in 0..1_000 {
+            let node = &self.nodes[&id];
+            if self.replica(id).is_none_or(|replica| replica.reaps_at().is_none()) {
+                return;
+            }
+            if node.wanted_round.as_ref().is_some_and(|round| round.view == self.view.id()) {
+                self.raise(id);
+                for other in self.ids().into_iter().filter(|other| *other != id) {
+                    self.adopt(other);
+                }
+            } else {
+                self.fire(id, Timer::Reap);
+            }
+            self.run_until_idle();
+        }
+        panic!("the reap rounds of {id} do not end");
+    }
+
+    /// Loses a node together with its disk.
+    pub fn wipe(&mut self, id: NodeId) {
+        self.crash(id, 0);
+        self.host_mut(id).disk = Disk::default();
+        *self.node_mut(id) = Node::default();
+    }
+
+    /// Replaces a record on a node's disk, unnoticed by its process.
+    pub fn spoil(&mut self, id: NodeId, key: &RecordKey, stored: Stored) {
+        self.host_mut(id).disk.set(key.clone(), stored);
+    }
+
+    /// Makes a node miss all inputs, or lets it go on where it was.
+    pub fn set_silent(&mut self, id: NodeId, is_silent: bool) {
+        let process = self.host_mut(id).process.take().or(self.node_mut(id).silenced.take());
+        if is_silent {
+            self.node_mut(id).silenced = process;
+        } else {
+            self.host_mut(id).process = process;
+        }
+    }
+
+    /// Lets a node take one step. A node that is down does nothing.
+    pub fn step(&mut self, id: NodeId, input: Input) -> Vec<NodeEffect> {
+        self.cluster.step_shard(host(id.0), 0, input);
+        self.take_effects()
+    }
+
+    /// Lets the next event of a timed cluster happen; `None` if there is none up to this time.
+    pub fn tick(&mut self, until_ms: u64) -> Option<Vec<NodeEffect>> {
+        let event = self.cluster.advance(until_ms * 1_000)?;
+        self.cluster.happen(event);
+        Some(self.take_effects())
+    }
+
+    /// Sends a client's request to a node that is up, and returns the request's number.
+    pub fn request(&mut self, id: NodeId, request: Request) -> u64 {
+        let number = self.next_request();
+        self.request_as(number, id, request);
+        number
+    }
+
+    /// Returns a new number for a request.
+    pub fn next_request(&mut self) -> u64 {
+        self.cluster.requests += 1;
+        self.cluster.requests
+    }
+
+    /// Sends a client's request under this number, which must be unique among those of the process.
+    pub fn request_as(&mut self, number: u64, id: NodeId, request: Request) -> Vec<NodeEffect> {
+        self.process_mut(id).requests.insert(number, (number, 0));
+        self.step(id, Input::Request { number, request })
+    }
+
+    /// Delivers a message that was taken out of `net`.
+    pub fn deliver(&mut self, Flight { from, to, message }: Flight) -> Vec<NodeEffect> {
+        self.step(to, Input::Message { from, message })
+    }
+
+    /// Makes a node's writes durable, and hands back the tickets that waited for that.
+    pub fn sync(&mut self, id: NodeId) -> Vec<NodeEffect> {
+        let Host { process: Some(process), disk, .. } = self.host(id) else { return Vec::new() };
+        self.cluster.synced(process.run, disk.step());
+        self.cluster.settle();
+        self.take_effects()
+    }
+
+    /// Fires a timer that is set.
+    pub fn fire(&mut self, id: NodeId, timer: Timer) -> Vec<NodeEffect> {
+        let set = self.process_mut(id).shards[0].timers.remove(&timer);
+        assert!(set.is_some(), "the timer is not set");
+        self.step(id, Input::Timeout(timer))
+    }
+
+    /// Ends a process. Of the steps that its disk had not synced, the first `keep` survive.
+    /// Returns the number of steps that are lost.
+    pub fn crash(&mut self, id: NodeId, keep: usize) -> u64 {
+        self.node_mut(id).wanted_round = None;
+        self.host_mut(id).process = None;
+        self.host_mut(id).disk.crash(|_| keep as u64)
+    }
+
+    /// Starts a process without a view. Incarnations count the starts in the whole cluster.
+    pub fn start(&mut self, id: NodeId) {
+        self.nodes.entry(id).or_default();
+        self.cluster.add_host(host(id.0), 0);
+        let runs: u64 = self.cluster.hosts.iter().map(|host| host.runs).sum();
+        self.cluster.spawn(host(id.0), Incarnation(runs + 1));
+        if self.is_timed {
+            for process in self.cluster.hosts.iter_mut().flat_map(|host| &mut host.process) {
+                process.connected = self.nodes.keys().map(|id| (*id, host(id.0))).collect();
+            }
+        }
+    }
+
+    /// Gives a node the newest view.
+    pub fn adopt(&mut self, id: NodeId) -> Vec<NodeEffect> {
+        let newest = self.view.clone();
+        self.node_mut(id).view = Some(newest.clone());
+        self.step(id, Input::View(newest))
+    }
+
+    /// Gives a restarted node the view that it went by before.
+    pub fn adopt_own(&mut self, id: NodeId) -> Vec<NodeEffect> {
+        let own = self.nodes[&id].view.clone();
+        own.map_or_else(Vec::new, |view| self.step(id, Input::View(view)))
+    }
+
+    /// Delivers and syncs until no message is in flight and no ticket waits.
+    pub fn run_until_idle(&mut self) -> Vec<NodeEffect> {
+        let mut effects = Vec::new();
+        for _ in 0..10_000 {
+            let mut processes = self.cluster.hosts.iter().flat_map(|host| &host.process);
+            if self.net.is_empty() && processes.all(|process| process.barriers.is_empty()) {
+                return effects;
+            }
+            for flight in std::mem::take(&mut self.net) {
+                effects.extend(self.deliver(flight));
+            }
+            for id in self.ids() {
+                effects.extend(self.sync(id));
+            }
+        }
+        panic!("the cluster does not become idle: {} messages in flight", self.net.len());
+    }
+
+    /// The virtual time of a timed cluster.
+    pub fn now_ms(&self) -> u64 {
+        self.cluster.now_us / 1_000
+    }
+
+    /// The ids of all nodes, up or down.
+    pub fn ids(&self) -> Vec<NodeId> {
+        self.nodes.keys().copied().collect()
+    }
+
+    /// A node's record, as it was last written.
+    pub fn stored(&self, id: NodeId, key: &RecordKey) -> Stored {
+        self.host(id).disk.record(key).clone()
+    }
+
+    /// The number of records that a node stores.
+    pub fn records(&self, id: NodeId) -> usize {
+        self.host(id).disk.records().len()
+    }
+
+    /// Whether the node's process runs.
+    pub fn is_up(&self, id: NodeId) -> bool {
+        self.replica(id).is_some()
+    }
+
+    /// A node's replica, unless the node is down.
+    pub fn replica(&self, id: NodeId) -> Option<&Replica> {
+        Some(&self.host(id).process.as_ref()?.shards[0].replica)
+    }
+
+    /// The timers that a node has set, in their order.
+    pub fn timers(&self, id: NodeId) -> impl Iterator<Item = Timer> {
+        self.host(id).process.iter().flat_map(|process| process.shards[0].timers.keys().copied())
+    }
+
+    /// Takes the effects of the last action, and notes those that the script acts on later.
+    fn take_effects(&mut self) -> Vec<NodeEffect> {
+        let Part::Shards(seen) = &mut self.cluster.part else { unreachable!("shards run") };
+        let effects = std::mem::take(seen);
+        for NodeEffect { node, effect } in effects.iter().cloned() {
+            if let Effect::Reply { number, response } = effect {
+                self.replies.insert(number, response);
+            } else if let Effect::Report(Fact::Reap { view, page, floor }) = effect {
+                self.node_mut(node).wanted_round = Some(WantedRound { view, page, floor });
+            } else if let (Effect::Send { to, message }, false) = (effect, self.is_timed) {
+                self.net.push(Flight { from: node, to, message });
+            }
+        }
+        if !self.is_timed {
+            self.cluster.events = Events::default();
+        }
+        effects
+    }
+
+    fn host(&self, id: NodeId) -> &Host {
+        &self.cluster.hosts[host(id.0)]
+    }
+
+    fn host_mut(&mut self, id: NodeId) -> &mut Host {
+        &mut self.cluster.hosts[host(id.0)]
+    }
+
+    fn process_mut(&mut self, id: NodeId) -> &mut Process {
+        self.host_mut(id).process.as_mut().expect("the node runs")
+    }
+
+    fn node_mut(&mut self, id: NodeId) -> &mut Node {
+        self.nodes.get_mut(&id).expect("a node of the cluster")
+    }
+}
+
+impl fmt::Display for Flight {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} → {} {}", self.from, self.to, self.message)
+    }
+}
+
+impl fmt::Display for NodeEffect {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.node, self.effect)
+    }
+}
