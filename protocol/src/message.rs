@@ -241,6 +241,25 @@ impl Message {
         self.partition
     }
 
+    /// The key, if the message names exactly one.
+    pub fn key(&self) -> Option<&Key> {
+        self.body.key()
+    }
+
+    /// The request that the message belongs to, unless it is about a large object.
+    pub fn request(&self) -> Option<RequestId> {
+        let (Body::Put { request, .. }
+        | Body::PutOk { request, .. }
+        | Body::Get { request, .. }
+        | Body::GetOk { request, .. }
+        | Body::Forward { request, .. }
+        | Body::ForwardOk { request, .. }) = self.body
+        else {
+            return None;
+        };
+        Some(request)
+    }
+
     /// The copies of objects that the message brings to the node `to`, and the way they take.
     /// Deltas of large objects are no copies.
     pub fn copies(&self, to: NodeId) -> Option<(Way, Vec<&Object>)> {

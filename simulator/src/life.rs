@@ -1,12 +1,19 @@
 //! Life lines: what became of one entry of one key, at every node.
 
-use std::{collections::VecDeque, fmt};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    fmt,
+};
 
 use cartwheel_protocol::{
     Input, Priority, Timer,
+    id::{NodeId, RequestId},
     key::RecordKey,
     object::{Entry, Object, Value},
     record::Stored,
+    request::Response,
+    shard_of,
+    view::View,
 };
 
 use crate::cluster::Cluster;
@@ -30,6 +37,11 @@ pub(crate) struct Watch {
     text: String,
     /// What each host holds, by number.
     holds: Vec<Holds>,
+    /// The record of each host, as the steps told it last.
+    records: Vec<Stored>,
+    /// The requests for the key: of clients, by host and number, and between nodes.
+    asked: BTreeSet<(usize, u64)>,
+    requests: BTreeSet<RequestId>,
     pub(crate) lives: Vec<Life>,
     /// The last steps of shards that had to do with the key, in words.
     steps: VecDeque<String>,
@@ -38,7 +50,7 @@ pub(crate) struct Watch {
 }
 
 /// The number of steps that are remembered.
-const MOST_STEPS: usize = 40;
+const MOST_STEPS: usize = 60;
 
 /// One event in the life of an entry.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -51,7 +63,7 @@ pub struct Life {
     pub what: &'static str,
     /// The input of the node that caused it, or the fault.
     pub cause: String,
-    /// The number of hosts that hold it durably from then on.
+    /// The number of hosts that hold it durably from then on, and have not dropped it.
     pub durable: usize,
 }
 
@@ -68,6 +80,9 @@ impl Cluster {
             text: hyphenated(subject.entry),
             subject,
             holds: Vec::new(),
+            records: Vec::new(),
+            asked: BTreeSet::new(),
+            requests: BTreeSet::new(),
             lives: Vec::new(),
             steps: VecDeque::new(),
             steps_to_change: VecDeque::new(),
@@ -93,8 +108,8 @@ impl Cluster {
 
     /// Notes a step that has to do with the watched key.
     pub(crate) fn note_step(&mut self, host: usize, what: impl FnOnce() -> String) {
-        let (at_us, what) = (self.now_us, what());
         let Some(watch) = &mut self.watched else { return };
+        let (at_us, what) = (self.now_us, what());
         if at_us > watch.subject.until_us {
             return;
         }
@@ -105,29 +120,50 @@ impl Cluster {
         watch.steps.push_back(format!("{seconds}.{millis:03} s n{} {what}", host + 1));
     }
 
-    /// Whether an input of a shard has to do with the watched key. Comparing trees has not, until a
-    /// difference is found.
-    pub(crate) fn is_watched(&self, input: &Input) -> bool {
-        let Some(watch) = &self.watched else { return false };
-        match input {
-            Input::Request { request, .. } => request.key == watch.subject.key.key,
-            Input::Message { message, .. } => {
-                let is_about = message.partition() == watch.subject.key.partition;
-                is_about && (message.priority() == Priority::Request || message.names_keys())
+    /// Notes an input of a shard, if it has to do with the watched key.
+    pub(crate) fn note_input(&mut self, host: usize, shard: u16, input: &Input) {
+        let (Some(watch), Some(process)) = (&mut self.watched, &self.hosts[host].process) else {
+            return;
+        };
+        let partition = watch.subject.key.partition;
+        if !watch.follows(host, input) || shard_of(partition, process.shards.len() as u16) != shard
+        {
+            return;
+        }
+        let own = self.hosts[host].view_of(partition);
+        let more = match (input, own) {
+            (Input::View(view), _) => format!("; owners {}", watch.owners(view)),
+            (Input::Request { .. }, Some(view)) => {
+                format!("; owners in {}: {}", view.id(), watch.owners(view))
             }
-            Input::Timeout(Timer::Fallback(_) | Timer::Deadline(_)) => true,
-            Input::Timeout(_)
-            | Input::Synced(_)
-            | Input::View(_)
-            | Input::Suspect { .. }
-            | Input::Space { .. }
-            | Input::Reap { .. }
-            | Input::Abandon { .. } => false,
+            (Input::Message { message, .. }, Some(view)) if message.view() != view.id() => {
+                format!("; sent in {}, taken in {}", message.view(), view.id())
+            }
+            _ => String::new(),
+        };
+        self.note_step(host, || format!("{input}{more}"));
+    }
+
+    /// Notes the reply to a request for the watched key.
+    pub(crate) fn note_reply(&mut self, host: usize, number: u64, response: &Response) {
+        if self.watched.as_mut().is_some_and(|watch| watch.asked.remove(&(host, number))) {
+            self.note_step(host, || format!("answers r{number}: {response}"));
+        }
+    }
+
+    /// Notes a host's record of the watched key, if it has changed.
+    fn note_record(&mut self, host: usize) {
+        let Some(watch) = &mut self.watched else { return };
+        let now = self.hosts[host].disk.record(&watch.subject.key).clone();
+        watch.records.resize(self.hosts.len(), Stored::Absent);
+        if std::mem::replace(&mut watch.records[host], now.clone()) != now {
+            self.note_step(host, || format!("  its record is now {now}"));
         }
     }
 
     /// Takes note if a host holds the watched entry now and did not before, or the other way round.
     pub(crate) fn note_life(&mut self, host: usize, cause: impl FnOnce() -> String) {
+        self.note_record(host);
         let Some(watch) = &mut self.watched else { return };
         let disk = &self.hosts[host].disk;
         let now = Holds {
@@ -143,13 +179,56 @@ impl Cluster {
             (Holds { durable: false, .. }, Holds { durable: true, .. }) => "has it on disk",
             (Holds { .. }, Holds { .. }) => "no longer has it on disk",
         };
-        let durable = watch.holds.iter().filter(|holds| holds.durable).count();
+        let durable = watch.holds.iter().filter(|holds| holds.durable && holds.written).count();
         watch.steps_to_change.clone_from(&watch.steps);
         watch.lives.push(Life { at_us: self.now_us, host, what, cause: cause(), durable });
     }
 }
 
 impl Watch {
+    /// Whether an input of a shard has to do with the key. Comparing trees has not, until a
+    /// difference is found.
+    fn follows(&mut self, host: usize, input: &Input) -> bool {
+        let RecordKey { partition, key } = &self.subject.key;
+        match input {
+            Input::Request { number, request } => {
+                // A run before may have had a request of this number.
+                self.asked.remove(&(host, *number));
+                request.key == *key && self.asked.insert((host, *number))
+            }
+            Input::Message { message, .. } => match (message.key(), message.request()) {
+                (Some(named), request) => {
+                    self.requests.extend(request.filter(|_| named == key));
+                    named == key
+                }
+                (None, Some(request)) => self.requests.contains(&request),
+                (None, None) => {
+                    message.partition() == *partition
+                        && (message.priority() != Priority::Background || message.names_keys())
+                }
+            },
+            Input::Timeout(Timer::Fallback(id) | Timer::Deadline(id)) => {
+                self.requests.contains(id) || self.asked.contains(&(host, id.number))
+            }
+            Input::Space { short } => *short,
+            Input::View(_) | Input::Reap { .. } => true,
+            Input::Timeout(_)
+            | Input::Synced(_)
+            | Input::Suspect { .. }
+            | Input::Abandon { .. } => false,
+        }
+    }
+
+    /// The key's owners in a view: `n1 n2 n3, then n1 n2 n4`.
+    fn owners(&self, view: &View) -> String {
+        let RecordKey { partition, key } = &self.subject.key;
+        let n = view.bucket(&key.bucket).map_or(0, |bucket| bucket.n);
+        let layouts = [Some(view.owners(*partition, n)), view.next_owners(*partition, n)];
+        let names =
+            |owners: &[NodeId]| owners.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" ");
+        layouts.into_iter().flatten().map(names).collect::<Vec<_>>().join(", then ")
+    }
+
     /// Whether a record shows the entry, or a value in which it is named.
     fn is_in(&self, stored: &Stored) -> bool {
         let Stored::Found(record) = stored else { return false };

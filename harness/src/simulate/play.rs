@@ -70,6 +70,8 @@ pub enum Kind {
     Resurrected,
     /// An addition is shown twice, or was never made.
     Invented,
+    /// An addition is there that was refused for certain.
+    Denied,
     /// A strict read missed a strict write.
     Stale,
     /// Owners hold different copies at the end.
@@ -133,8 +135,10 @@ fn play_with(scenario: &Scenario, settings: Settings, subject: Option<Subject>) 
         }
     };
     let simulation = cluster.simulation();
-    // What a read missed is there all the time.
-    let is_gone = failure.as_ref().is_some_and(|failure: &Failure| failure.kind != Kind::Stale);
+    // What a read missed is there all the time, and a violation ends with its last step.
+    let is_gone = failure.as_ref().is_some_and(|failure: &Failure| {
+        !matches!(failure.kind, Kind::Stale | Kind::Denied | Kind::Violation(_))
+    });
     let steps = if is_gone && !simulation.life().is_empty() {
         simulation.steps_to_last_change().map(str::to_owned).collect()
     } else {
@@ -177,7 +181,7 @@ fn judge(scenario: &Scenario, history: &History, missing: &[String]) -> Option<F
         (Kind::Resurrected, check.resurrected_count, &check.resurrected),
         (Kind::Invented, check.duplicated_count, &check.duplicated),
         (Kind::Invented, check.phantom_count, &check.phantom),
-        (Kind::Stale, check.denied_count, &check.denied),
+        (Kind::Denied, check.denied_count, &check.denied),
         (Kind::Stale, check.stale_strict_count, &check.stale_strict),
         (Kind::Diverged, check.diverged_count, &diverged),
     ];
@@ -190,6 +194,8 @@ fn judge(scenario: &Scenario, history: &History, missing: &[String]) -> Option<F
         let others = if count > 1 { format!(" and {} more", count - 1) } else { String::new() };
         let subject = if kind == Kind::Diverged {
             subject::of_cart(scenario, &first)
+        } else if kind == Kind::Denied {
+            subject::of_refusal(scenario, &history.to_events(), &first)
         } else if kind == Kind::Stale {
             subject::of_stale_read(scenario, &history.to_events(), &first)
         } else {
@@ -272,6 +278,9 @@ impl Kind {
             Self::Lost => "An acknowledged addition is lost.",
             Self::Resurrected => "A cancelled addition is back.",
             Self::Invented => "An addition is shown twice, or was never made.",
+            Self::Denied => {
+                "An addition is there, and its client was told that nothing was stored."
+            }
             Self::Stale => "A strict read missed a strict write.",
             Self::Diverged => "Owners hold different copies for good.",
             Self::Refused => "A write failed although its quorum was there.",
@@ -289,6 +298,7 @@ impl Kind {
             Self::Lost => "lost",
             Self::Resurrected => "resurrected",
             Self::Invented => "invented",
+            Self::Denied => "denied",
             Self::Stale => "stale",
             Self::Diverged => "diverged",
             Self::Refused => "refused",

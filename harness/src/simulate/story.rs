@@ -30,7 +30,7 @@ pub fn tell(scenario: &Scenario, failure: &Failure, rules: Rules) -> String {
         played.nodes.iter().for_each(|node| line("", node));
     }
     if !played.steps.is_empty() {
-        line("steps", "the last ones about its key: what nodes received and answered");
+        line("steps", "the last ones about its key: what nodes received, stored and answered");
         played.steps.iter().for_each(|step| line("", step));
     }
     if let Some(Decided { at, from_start }) = decided::find(scenario, failure, played.lasted, rules)

@@ -49,6 +49,16 @@ pub(super) fn of_stale_read(
     Some(Subject { until_us, ..subject })
 }
 
+/// An addition until its client is told that it has failed.
+pub(super) fn of_refusal(scenario: &Scenario, events: &[Event], add_id: &str) -> Option<Subject> {
+    let mut failed = events.iter().filter(|event| event.event_type == EventType::Fail);
+    let refusal = failed.find(|event| added(event).is_some_and(|(_, id)| id == add_id))?;
+    Some(Subject {
+        until_us: refusal.time as u64 / 1_000,
+        ..of_addition(scenario, events, add_id)?
+    })
+}
+
 /// The cart and the add_id of an event that adds something.
 fn added(event: &Event) -> Option<(String, String)> {
     match CartValue::from_event(event).ok()? {

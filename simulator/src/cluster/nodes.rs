@@ -129,6 +129,7 @@ impl Cluster {
 
     /// Ends a process at once. Of each shard's unsynced steps any first few survive.
     pub fn crash(&mut self, host: usize) {
+        self.note_step(host, || "crashes".to_owned());
         self.hosts[host].held_up = None;
         let Some(process) = self.hosts[host].process.take() else { return };
         let mut rng = self.random(Purpose::Crash, host as u64);

@@ -20,9 +20,7 @@ impl Cluster {
     /// Lets a shard take an input, and carries out what follows.
     pub(super) fn step_shard(&mut self, host: usize, shard: u16, input: Input) {
         let cause = self.watched.is_some().then(|| input.to_string());
-        if self.is_watched(&input) {
-            self.note_step(host, || cause.clone().unwrap_or_default());
-        }
+        self.note_input(host, shard, &input);
         let at = &mut self.hosts[host];
         let Some(process) = &mut at.process else { return };
         let (run, shards) = (process.run, process.shards.len() as u16);
@@ -76,12 +74,10 @@ impl Cluster {
     }
 
     fn reply(&mut self, host: usize, number: u64, response: Response) {
+        self.note_reply(host, number, &response);
         let process = self.hosts[host].process.as_mut();
         let first = process.and_then(|process| process.requests.remove(&number));
         let Some((number, _)) = first else { panic!("a second reply to r{number}: {response}") };
-        if self.watched.is_some() {
-            self.note_step(host, || format!("answers r{number}: {response}"));
-        }
         self.check_response(number, &response);
         self.answer(host, number, Answer::Response(response));
     }
