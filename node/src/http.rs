@@ -74,9 +74,9 @@ impl Pages {
         assert!(is_first, "a node begins to serve once");
     }
 
-    /// The node, once it serves.
-    pub(crate) fn node(&self) -> Option<Arc<NodeHandle>> {
-        self.serving.get().map(|(node, _)| node.clone())
+    /// The node and its server, once it serves.
+    pub(crate) fn serving(&self) -> Option<&(Arc<NodeHandle>, Counter)> {
+        self.serving.get()
     }
 
     fn waiting(&self) -> (StatusCode, String) {

@@ -4,28 +4,33 @@ use std::sync::{Arc, Weak};
 
 use cartwheel_protocol::{id::NodeId, request::Request};
 use cartwheel_rpc::service::{LocalAnswer, LocalNode, RequestError};
+use tokio::sync::OwnedSemaphorePermit;
 
-use crate::{http::Pages, server::NodeService, service::NodeHandle};
+use crate::{http::Pages, router::Router, server::NodeService};
 
 /// The node behind these pages. They hold the gateway, so a strong reference would be a cycle.
 #[derive(Debug)]
 pub(crate) struct OwnNode(pub(crate) Weak<Pages>);
 
 impl OwnNode {
-    fn handle(&self) -> Option<Arc<NodeHandle>> {
-        self.0.upgrade()?.node()
+    /// Admits a request as the server does.
+    fn admit(&self) -> Result<(Arc<Router>, OwnedSemaphorePermit), RequestError> {
+        let pages = self.0.upgrade().ok_or(RequestError::ShuttingDown)?;
+        let (node, server) = pages.serving().ok_or(RequestError::ShuttingDown)?;
+        node.refuses().map_or_else(|| Ok((node.router.clone(), server.admit_request()?)), Err)
     }
 }
 
 impl LocalNode for OwnNode {
     fn id(&self) -> Option<NodeId> {
-        Some(self.handle()?.id())
+        self.0.upgrade()?.serving().map(|(node, _)| node.id())
     }
 
     fn request(&self, request: Request) -> LocalAnswer {
-        let node = self.handle().ok_or(RequestError::ShuttingDown);
-        let router =
-            node.and_then(|node| node.refuses().map_or_else(|| Ok(node.router.clone()), Err));
-        Box::pin(async move { Ok(router?.request(request).await.response) })
+        let admitted = self.admit();
+        Box::pin(async move {
+            let (router, _permit) = admitted?;
+            Ok(router.request(request).await.response)
+        })
     }
 }

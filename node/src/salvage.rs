@@ -27,7 +27,9 @@ use cartwheel_protocol::{
 use crate::{
     config::EngineKind,
     control::read_saved,
-    engine::{self, Engine, EngineError, Entry, Options, checksum, copy_store},
+    engine::{
+        self, Engine, EngineError, Entry, Options, checksum, copy_store, cut_damaged_journals,
+    },
     identity::read_identity,
     shard::{RECORDS_END, engine_key},
     store::{LOCK, StoreError},
@@ -73,11 +75,18 @@ impl Salvage {
         let found = EngineKind::ON_DISK.into_iter().find(|kind| kind.folder(data).exists());
         let kind = bound.or(found).unwrap_or(EngineKind::Sled);
         copy_store(&kind.folder(data), copy).map_err(failed)?;
+        let was_cut = kind == EngineKind::Fjall && cut_damaged_journals(copy)?;
         let engine = engine::open(kind, copy, &Options::default())?;
         let identity = identity
             .map(|(store, served)| (store.id, store.name, served.map(|served| served.cluster)));
         let view = read_saved(engine.as_ref()).ok().flatten().map(|saved| saved.view);
-        Ok(Self { engine, identity, view, damaged: Cell::new(0), copy: copy.to_owned() })
+        Ok(Self {
+            engine,
+            identity,
+            view,
+            damaged: Cell::new(was_cut.into()),
+            copy: copy.to_owned(),
+        })
     }
 
     /// The node's id and name, if the store still tells them.
@@ -95,7 +104,8 @@ impl Salvage {
         self.view.as_ref()
     }
 
-    /// The number of records, and of partitions' ends, that could not be read so far.
+    /// The number of records, and of ends of partitions and journals, that could not be read so
+    /// far.
     pub fn damaged(&self) -> u64 {
         self.damaged.get()
     }

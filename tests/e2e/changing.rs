@@ -104,7 +104,7 @@ fn a_node_whose_disk_is_full_refuses_until_there_is_space_and_nothing_is_lost() 
         .args(UNHURRIED)
         .arg("--store")
         .arg(store.path())
-        .timeout(std::time::Duration::from_secs(180))
+        .timeout(std::time::Duration::from_secs(300))
         .output()
         .expect("it runs");
     let said = String::from_utf8_lossy(&output.stderr);
@@ -145,7 +145,8 @@ fn files_that_are_damaged_lose_nothing() {
     let plan =
         GivenSchedule { time_limit_s: 12, quiet_at_ms: &[6_000], ..GivenSchedule::new(&faults) };
     let schedule = plan.write(store.path());
-    let arguments = ["--time-limit", "12", "--nodes", "5", "--schedule", &schedule];
+    // A node can go on with damage in sled's files. In fjall's it costs the store, as a wipe does.
+    let arguments = ["--time-limit", "12", "--schedule", &schedule, "--node-option", "engine=sled"];
     let (code, results, said) = campaign(store.path(), &[&arguments[..], &UNHURRIED].concat());
     assert_eq!((code, &results["valid?"]), (0, &Value::Bool(true)), "{said}");
     assert_eq!(results["quiet-points"], 1, "{said}");

@@ -5,10 +5,13 @@
 //!   [`ledger`](super::ledger).
 //! * There can be several journals, so commits can be missing before the last one too. Each commit
 //!   writes a mark with its number and removes that of the commit before: after a gap two are left.
-//! * Without its version file fjall begins a new store: the file is looked for first.
+//! * Without its version file fjall begins a new store, and it removes a keyspace that lacks its
+//!   marker: these files are looked for first.
+//! * `Database::disk_space` waits for the running commit: sizes are read from the files.
 
 use std::{
-    io,
+    fs, io,
+    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     sync::{Mutex, PoisonError},
 };
@@ -31,6 +34,9 @@ const MAX_KEY_BYTES: usize = u16::MAX as usize - 1;
 const MOST_MEMTABLE_BYTES: u64 = 16 << 20;
 /// The least limit of all journals together that fjall allows, in bytes.
 const JOURNAL_BYTES: u64 = 64 << 20;
+
+/// The files without which fjall must not open a store.
+const NEEDED_FILES: [&str; 3] = ["version", "keyspaces/0/current", "keyspaces/1/current"];
 
 /// An [`Engine`] on one fjall keyspace.
 pub struct FjallEngine {
@@ -55,7 +61,7 @@ impl FjallEngine {
             records.insert(mark(1), [])?;
             Ok(db.persist(PersistMode::SyncAll)?)
         })?;
-        folder::check_files(path, &["version"])?;
+        folder::check_files(path, &NEEDED_FILES)?;
         let (db, records) = open_database(path, options)?;
         let marks = records.prefix([MARK]).map(|entry| Ok(number_of(&entry.key()?)));
         let marks = marks.collect::<Result<Vec<_>, EngineError>>()?;
@@ -70,6 +76,36 @@ impl FjallEngine {
             if options.fdatasync { PersistMode::SyncData } else { PersistMode::Buffer };
         Ok(Self { records, db, path: path.to_owned(), durability, commits: commits.into(), ledger })
     }
+}
+
+/// Cuts the journals of a store's *copy* back until fjall opens it: one wrong checksum in a journal
+/// keeps it from all records. Returns whether anything was cut.
+pub(crate) fn cut_damaged_journals(copy: &Path) -> Result<bool, EngineError> {
+    folder::check_files(copy, &NEEDED_FILES)?;
+    let mut was_cut = false;
+    for journal in journals(copy)?.iter().rev() {
+        while let Ok(Err(fjall::Error::JournalRecovery(_))) =
+            folder::caught(copy, || Database::builder(copy).open())
+        {
+            let file = fs::File::options().write(true).open(journal)?;
+            let length = file.metadata()?.len();
+            if length == 0 {
+                break;
+            }
+            file.set_len(length / 8 * 7)?;
+            was_cut = true;
+        }
+    }
+    Ok(was_cut)
+}
+
+/// The journals of a store, oldest first.
+fn journals(store: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut files =
+        fs::read_dir(store)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
+    files.retain(|path| path.extension().is_some_and(|extension| extension == "jnl"));
+    files.sort_by_key(|path| (path.as_os_str().len(), path.clone()));
+    Ok(files)
 }
 
 /// Opens fjall, which syncs what a killed process has left in its journal.
@@ -158,7 +194,9 @@ impl Engine for FjallEngine {
     }
 
     fn size_bytes(&self) -> Result<u64, EngineError> {
-        Ok(self.db.disk_space()?)
+        // A journal is a sparse file, and may have been removed since it was listed.
+        let journals = journals(&self.path)?.into_iter().filter_map(|path| path.metadata().ok());
+        Ok(self.records.disk_space() + journals.map(|file| file.blocks() * 512).sum::<u64>())
     }
 
     fn space(&self) -> Result<DiskSpace, EngineError> {

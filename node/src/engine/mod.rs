@@ -29,11 +29,11 @@ use std::{
 
 use bytes::Bytes;
 
-pub(crate) use self::folder::copy_store;
 pub use self::{
     fjall_engine::FjallEngine, layer::Layer, memory::MemoryEngine, overlay::Overlay,
     sled_engine::SledEngine,
 };
+pub(crate) use self::{fjall_engine::cut_damaged_journals, folder::copy_store};
 use crate::config::EngineKind;
 
 /// An ordered map of bytes on a disk.
@@ -200,8 +200,8 @@ pub enum EngineError {
         /// Folder of the store.
         path: PathBuf,
     },
-    /// The store exists and cannot be opened; nothing in it was changed. The caller decides what
-    /// becomes of the node.
+    /// The store exists and cannot be opened. Its log may have been cut where it cannot be read.
+    /// The caller decides what becomes of the node.
     #[error("the store in {} cannot be opened: {reason}", path.display())]
     CannotOpen {
         /// Folder of the store.

@@ -17,8 +17,8 @@ fn place(number: u32) -> RecordKey {
 }
 
 /// A node's folder with records in ten partitions. One of them is damaged.
-fn store(data: &Path) {
-    let engine = SledEngine::open(&data.join("sled")).expect("a store");
+fn store(data: &Path, kind: EngineKind) {
+    let engine = engine::open(kind, &kind.folder(data), &Options::default()).expect("a store");
     for number in 0..KEYS {
         let key = engine_key(&place(number));
         let sealed = checksum::seal(&key, &v1::encode_record(&Record::default()));
@@ -42,7 +42,7 @@ fn files(folder: &Path) -> Vec<(OsString, Vec<u8>)> {
 fn a_store_that_was_found_damaged_is_read_and_left_as_it_was() {
     let folder = tempfile::tempdir().expect("a folder");
     let (data, copy) = (folder.path().join("n1"), folder.path().join("copy"));
-    store(&data);
+    store(&data, EngineKind::Sled);
     let sled = data.join("sled");
     fs::write(sled.join("damaged"), "a page\n").expect("a file");
     fs::remove_file(sled.join("commits")).expect("it is there");
@@ -58,4 +58,20 @@ fn a_store_that_was_found_damaged_is_read_and_left_as_it_was() {
     drop(store);
     assert_eq!(files(&sled), before, "the store has changed");
     assert!(!copy.exists(), "the copy is left");
+}
+
+#[test]
+fn a_flipped_bit_in_a_journal_leaves_what_came_before_it() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (data, copy) = (folder.path().join("n1"), folder.path().join("copy"));
+    store(&data, EngineKind::Fjall);
+    let journal = data.join("fjall/0.jnl");
+    let mut bytes = fs::read(&journal).expect("a journal");
+    let at = bytes.windows(4).position(|part| part == b"k080").expect("a key");
+    bytes[at] ^= 1;
+    fs::write(&journal, bytes).expect("a file");
+    let store = Salvage::open(&data, &copy).expect("it is read all the same");
+    let read = store.records(Partition(0)).count();
+    assert!((60..80).contains(&read), "{read} records");
+    assert_eq!(store.damaged(), 2, "one record, and the journal");
 }

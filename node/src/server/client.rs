@@ -1,9 +1,6 @@
 //! A client's connection: concurrent requests, and queries of the cluster's state.
 
-use std::{
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use cartwheel_protocol::{
     format::{DecodeError, v1},
@@ -101,10 +98,7 @@ impl<S: NodeService> ClientApi for ClientLink<S> {
         if let Some(why) = self.service.refuses() {
             return Err(why);
         }
-        let Ok(permit) = self.common.requests.clone().try_acquire_owned() else {
-            self.common.overloaded_requests.fetch_add(1, Ordering::Relaxed);
-            return Err(RequestError::Overloaded);
-        };
+        let permit = self.common.admit_request()?;
         let mut request = v1::decode_request(&request.0).map_err(|error| {
             if error == DecodeError::DamagedContext {
                 return RequestError::DamagedContext;

@@ -43,7 +43,7 @@ use cartwheel_rpc::{
 use tarpc::{ChannelError, ClientMessage};
 use tokio::{
     net::{TcpListener, TcpStream},
-    sync::{Semaphore, watch},
+    sync::{OwnedSemaphorePermit, Semaphore, watch},
     task::JoinHandle,
     time::timeout,
 };
@@ -157,6 +157,11 @@ struct Common {
 pub(crate) struct Counter(Arc<Common>);
 
 impl Counter {
+    /// Counts a request that comes over no connection; see [`Common::admit_request`].
+    pub(crate) fn admit_request(&self) -> Result<OwnedSemaphorePermit, RequestError> {
+        self.0.admit_request()
+    }
+
     /// Returns the server's counters.
     pub(crate) fn counts(&self) -> ServerCounts {
         self.0.counts()
@@ -164,6 +169,14 @@ impl Counter {
 }
 
 impl Common {
+    /// Counts a request in flight until the permit is dropped, unless there are too many.
+    fn admit_request(&self) -> Result<OwnedSemaphorePermit, RequestError> {
+        self.requests.clone().try_acquire_owned().map_err(|_| {
+            self.overloaded_requests.fetch_add(1, Ordering::Relaxed);
+            RequestError::Overloaded
+        })
+    }
+
     fn counts(&self) -> ServerCounts {
         let under_way = self.limits.requests_in_flight - self.requests.available_permits();
         ServerCounts {
