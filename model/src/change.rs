@@ -138,6 +138,7 @@ impl World {
             | PlannedCommand::Leave(_)
             | PlannedCommand::Replace { .. }
             | PlannedCommand::Address(_)
+            | PlannedCommand::DeleteBucket
             | PlannedCommand::Weight(..) => true,
         }
     }

@@ -49,7 +49,7 @@ impl World {
                 | Property::OneReplyPerRequest => when_quiet(),
                 Property::HintsCanEnd => !self.hints_can_end(),
                 Property::OwnersCanMend => !self.owners_can_mend(),
-                Property::ReapedStaysReaped => !self.reaped_is_gone(),
+                Property::ReapedStaysReaped => !self.is_deleted() && !self.reaped_is_gone(),
                 Property::EqualTreesMeanEqualCopies => !self.equal_trees_mean_equal_copies(),
                 Property::MendingCanEnd => !self.mending_can_end(),
                 Property::HeldIsAcknowledged => !self.held_is_acknowledged(),
@@ -151,8 +151,18 @@ impl World {
         })
     }
 
+    /// The writes that must be kept: all acknowledged ones, until their bucket is deleted.
     pub(crate) fn acknowledged(&self) -> impl Iterator<Item = &InvokedWrite> {
-        self.ghost.writes().filter(|write| write.status == WriteStatus::Acknowledged)
+        let is_kept = !self.is_deleted();
+        self.ghost
+            .writes()
+            .filter(move |write| is_kept && write.status == WriteStatus::Acknowledged)
+    }
+
+    /// Whether the change that deletes the bucket is finished, so that it cannot be aborted.
+    fn is_deleted(&self) -> bool {
+        self.decreed > 0
+            && self.newest().layout().buckets().iter().any(|bucket| bucket.is_deleted())
     }
 
     /// Number of disks on which an acknowledged write must still be: its quorum, or all members if

@@ -3,13 +3,14 @@
 use std::{fmt, sync::Arc};
 
 use cartwheel_protocol::{
+    bucket::RestoreId,
     id::{NodeId, Zone},
     layout::{Command, Layout, Member},
     membership::{Decree, Staged, StagedChange, outcome},
     view::View,
 };
 
-use crate::{client::Op, plan::WorldPlan};
+use crate::{client::Op, plan::WorldPlan, setup::bucket};
 
 /// A command of a planned decree. Nodes are named by their number.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
@@ -39,6 +40,8 @@ pub enum PlannedCommand {
     Address(u8),
     /// A node comes to weigh this much: all others weigh one.
     Weight(u8, u8),
+    /// The bucket is deleted.
+    DeleteBucket,
 }
 
 /// A decree that a plan lists.
@@ -77,13 +80,14 @@ impl PlannedDecree {
     pub(crate) fn nodes(&self) -> impl Iterator<Item = u8> {
         let commands = self.commands.iter().flatten().flat_map(|command| match *command {
             PlannedCommand::Replace { old, new } | PlannedCommand::ReplaceLost { old, new } => {
-                [old, new]
+                vec![old, new]
             }
             PlannedCommand::Join(node)
             | PlannedCommand::Leave(node)
             | PlannedCommand::Forget(node)
             | PlannedCommand::Address(node)
-            | PlannedCommand::Weight(node, _) => [node, node],
+            | PlannedCommand::Weight(node, _) => vec![node, node],
+            PlannedCommand::DeleteBucket => Vec::new(),
         });
         commands.chain(self.owners.iter().copied())
     }
@@ -103,6 +107,10 @@ impl PlannedCommand {
             Self::Forget(node) => (Command::Forget(id(node)), false),
             Self::Address(node) => (Command::Address(id(node), Arc::from("elsewhere")), false),
             Self::Weight(node, weight) => (Command::Weight(id(node), weight.into()), false),
+            Self::DeleteBucket => (
+                Command::BucketRestore { name: bucket(plan).name, restore: Some(RestoreId::NEVER) },
+                false,
+            ),
         };
         StagedChange::Change { command, accept_loss }
     }
@@ -181,6 +189,7 @@ impl fmt::Display for PlannedCommand {
             Self::Forget(node) => write!(f, "forget {}", name(node)),
             Self::Address(node) => write!(f, "address {}", name(node)),
             Self::Weight(node, weight) => write!(f, "weight {} {weight}", name(node)),
+            Self::DeleteBucket => f.write_str("delete-bucket"),
         }
     }
 }

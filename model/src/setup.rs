@@ -52,7 +52,7 @@ struct Views {
 }
 
 /// The bucket of all keys.
-fn bucket(plan: &WorldPlan) -> Bucket {
+pub(crate) fn bucket(plan: &WorldPlan) -> Bucket {
     let name = BucketName::new("b").expect("a valid bucket name");
     Bucket {
         strict_r: plan.quorums.r,

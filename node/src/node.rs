@@ -100,8 +100,7 @@ pub struct Node {
     tasks: JoinSet<()>,
     address: SocketAddr,
     http_address: Option<SocketAddr>,
-    drain: Duration,
-    trees: TreeFile,
+    config: NodeConfig,
 }
 
 impl Node {
@@ -142,7 +141,7 @@ impl Node {
         let clock = WallClock::with_offset(config.clock_offset_ms);
         let (router, pace) = (Arc::new(inboxes.router(clock)), inboxes.pace());
         let (control, outlet) = control::inbox();
-        let events = Arc::new(control.clone());
+        let (events, woken) = (Arc::new(control.clone()), control.clone());
         let queued = inboxes.memory().part(Part::Peers).clone();
         let peers = Arc::new(TcpPeers::new(identity.clone(), limits(&config), events, queued));
         let space = watch_space(&store, &config, router.clone())?;
@@ -155,7 +154,6 @@ impl Node {
             fail_stop: fail_stop(options.on_failure),
         };
         let outbound = |id| ShardOutbound::new(id, peers.clone(), control.clone());
-        let woken = control.clone();
         let wake = move || woken.notify(ControlEvent::Durable);
         let shards = inboxes.start(&common, &config, outbound, wake)?;
 
@@ -207,8 +205,8 @@ impl Node {
     /// When the store cannot be marked; nothing acknowledged is lost.
     pub async fn shutdown(mut self) -> Result<bool, NodeError> {
         self.handle.router.drain();
-        let began = Instant::now();
-        while !self.handle.is_idle() && began.elapsed() < self.drain {
+        let (began, drain) = (Instant::now(), Duration::from_millis(self.config.drain_ms.into()));
+        while !self.handle.is_idle() && began.elapsed() < drain {
             tokio::time::sleep(DRAIN_CHECK).await;
         }
         // The last answers may still be on their way to the clients.
@@ -219,7 +217,7 @@ impl Node {
         }
         let (store, trees) = self.end().await;
         if let Some(store) = store.filter(|_| drained) {
-            self.trees.write(&store, &trees);
+            TreeFile::of(&self.config).write(&store, &trees);
             store.mark_clean(self.handle.incarnation)?;
         }
         Ok(drained)
@@ -349,21 +347,9 @@ impl Starting {
         if let Some(founder) = founder {
             founder.welcome(cluster, handle.id(), identity.runs.past().last());
         }
-        let drain = Duration::from_millis(config.drain_ms.into());
         let (server, shards, store) = (Some(server), Some(shards), Some(store));
-        let (control, trees) = (Some(thread), TreeFile::of(&config));
-        Ok(Node {
-            handle,
-            server,
-            control,
-            shards,
-            store,
-            tasks,
-            address,
-            http_address,
-            drain,
-            trees,
-        })
+        let control = Some(thread);
+        Ok(Node { handle, server, control, shards, store, tasks, address, http_address, config })
     }
 }
 

@@ -9,8 +9,10 @@ use crate::{command::cartwheel, running::Running};
 
 /// Flags for a campaign that must be valid. A write that could have been acknowledged and was not
 /// makes it invalid, so clients wait longer than the machine may stand still. Too few additions
-/// make it unknown, so the schedule waits for them.
-pub(crate) const UNHURRIED: [&str; 4] = ["--timeout-ms", "10000", "--wait-for-additions", "200"];
+/// make it unknown, so the schedule waits for them. At this rate several campaigns fit on two
+/// processors.
+pub(crate) const UNHURRIED: [&str; 6] =
+    ["--rate", "100", "--timeout-ms", "10000", "--wait-for-additions", "200"];
 
 /// Runs a campaign in a folder of its own. Returns its exit code, its results and its output.
 pub(crate) fn campaign(store: &Path, arguments: &[&str]) -> (i32, Value, String) {
@@ -76,7 +78,8 @@ fn the_control_that_must_fail_fails_without_any_fault() {
     let store = tempfile::tempdir().expect("a folder");
     let arguments =
         ["--workload", "lww-cart", "--nemesis", "none", "--time-limit", "5", "--seed", "3"];
-    let (code, results, said) = campaign(store.path(), &[&arguments[..], &UNHURRIED].concat());
+    let enough = ["--wait-for-additions", "500"];
+    let (code, results, said) = campaign(store.path(), &[&arguments[..], &enough].concat());
     assert_eq!((code, &results["valid?"]), (1, &Value::Bool(false)), "{said}");
     assert!(results["lost-count"].as_u64() > Some(0), "{said}");
 }

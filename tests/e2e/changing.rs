@@ -174,7 +174,7 @@ fn reap_rounds_among_other_faults_lose_nothing() {
     let arguments = ["--time-limit", "30", "--nodes", "5", "--schedule", &schedule];
     // On a busy machine rounds would yield to requests until the campaign is over, and slow nodes
     // would be suspected.
-    let patient = ["--rate", "100", "--node-option", "background-least-percent=100"];
+    let patient = ["--node-option", "background-least-percent=100"];
     let patient = [&patient[..], &["--node-option", "fallback-after-ms=1000"]].concat();
     let arguments = [&arguments[..], &UNHURRIED, &patient].concat();
     let (code, results, said) = campaign(store.path(), &arguments);

@@ -124,6 +124,7 @@ pub(super) fn decree(text: &str) -> Result<PlannedDecree, Complaint> {
             "leave" => commands.push(PlannedCommand::Leave(words.node()?)),
             "forget" => commands.push(PlannedCommand::Forget(words.node()?)),
             "address" => commands.push(PlannedCommand::Address(words.node()?)),
+            "delete-bucket" => commands.push(PlannedCommand::DeleteBucket),
             "weight" => commands.push(PlannedCommand::Weight(words.node()?, words.number()?)),
             "replace" | "replace-lost" => {
                 let old = words.node()?;
@@ -139,7 +140,7 @@ pub(super) fn decree(text: &str) -> Result<PlannedDecree, Complaint> {
             _ => {
                 return Err(format!(
                     "there is no command `{word}`; there are join, leave, replace, replace-lost, \
-                     forget, address, weight, abort, finish"
+                     forget, address, weight, delete-bucket, abort, finish"
                 ));
             }
         }

@@ -184,8 +184,8 @@ async fn a_restart_finds_what_was_acknowledged_and_goes_on_counting_steps() {
     }
 }
 
-#[test]
-fn shards_that_are_dropped_stop_and_let_go_of_the_store() {
+#[tokio::test]
+async fn shards_that_are_dropped_stop_and_let_go_of_the_store() {
     let engine: Arc<dyn Engine> = Arc::new(MemoryEngine::new());
     let host = start(1, &view(1), engine.clone());
     assert!(Arc::strong_count(&engine) > 1, "they hold it");
