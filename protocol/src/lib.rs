@@ -126,7 +126,8 @@
 //! The coordinator asks all owners, answers at r, merges what came, and afterwards repairs the
 //! owners that answered with less (*read repair*, §5). A strict read counts owners only: a
 //! fallback's "not found" is no evidence of absence (Q2). With Rs + Ws > n a strict read sees every
-//! strict write acknowledged before it began.
+//! strict write acknowledged before it began. Most reads of a real node ask only r owners at first
+//! ([`Config::read_all_one_in`]), which to the protocol is the same as slow questions to the rest.
 //!
 //! # Hints
 //!
