@@ -72,7 +72,11 @@ impl World {
                 | Property::ChangesWaitForShards
                 | Property::WantedViewsCome
                 | Property::ChangesAreSeen
-                | Property::FloorsAreOfThePast => false,
+                | Property::FloorsAreOfThePast
+                | Property::CaughtUpHoldsStrictWrites
+                | Property::QuorumsShareAView
+                | Property::VerdictsAreTrue
+                | Property::FloorsBind => false,
             }
     }
 

@@ -24,9 +24,13 @@ use cartwheel_protocol::{
     record::Stored,
     request::{Operation, Request, Response},
     version::Dot,
+    view::ViewId,
 };
 
+use self::strict::{Acknowledged, Effect};
 use crate::Property;
+
+mod strict;
 
 /// The promises to clients, and the names of all entries.
 #[derive(Clone, Debug, Default)]
@@ -52,6 +56,10 @@ pub struct Ledger {
     lost_copies: BTreeMap<RecordKey, BTreeSet<usize>>,
     /// The dots of entries that were gone from an object when it was reaped.
     reaped: BTreeMap<RecordKey, BTreeSet<Dot>>,
+    /// The effects of acknowledged strict writes.
+    strict: BTreeMap<RecordKey, Vec<(Effect, Acknowledged)>>,
+    /// The newest view that a shard has adopted.
+    newest: Option<ViewId>,
 }
 
 /// A promise about one entry.
@@ -181,6 +189,12 @@ impl Ledger {
         };
         if !matches!(response, Response::Written { .. }) {
             return Ok(());
+        }
+        if let Some(view) = self.newest.filter(|_| promise.is_strict) {
+            let at = Acknowledged { view, lost_before: promise.lost_before };
+            let effects =
+                removes.iter().copied().map(Effect::Removed).chain(entry.map(Effect::Made));
+            self.strict.entry(key.clone()).or_default().extend(effects.map(|effect| (effect, at)));
         }
         if !removes.is_empty() {
             self.removed.entry(key.clone()).or_default().extend(removes);

@@ -3,9 +3,10 @@
 
 use std::fmt;
 
-/// A property. The last ones are about decrees, the others about worlds. Those about replies are
-/// checked when a client hears the reply, those about records when they are written, the others in
-/// every world.
+/// A property. The first ones are about worlds, then come decrees and claims.
+///
+/// Those about replies are checked when a client hears the reply, those about records when they are
+/// written, the others in every world.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum Property {
     /// Every acknowledged write is durable on at least w distinct disks, less those lost since its
@@ -83,6 +84,17 @@ pub enum Property {
     ChangesAreSeen,
     /// No reap round has a floor that lies beyond the least of all clocks by more than the margin.
     FloorsAreOfThePast,
+    /// An owner that has caught up, or has mended a record, holds every strict write that was
+    /// acknowledged before the change began, or before the damage was found.
+    CaughtUpHoldsStrictWrites,
+    /// A strict write is acknowledged when a quorum has come to its view, and a record is mended
+    /// when no quorum is left in the view of its damage.
+    QuorumsShareAView,
+    /// A node that says it is fit was so when it first came to the round's view, and that is on
+    /// disk. Nothing is reaped unless all were.
+    VerdictsAreTrue,
+    /// No coordinator makes an addition at or below the floor of its view.
+    FloorsBind,
 }
 
 impl Property {
@@ -125,6 +137,15 @@ impl Property {
         Self::FloorsAreOfThePast,
     ];
 
+    /// The properties of claims, which the simulator checks. The model reaches the losses that
+    /// follow from a false claim instead.
+    pub const OF_CLAIMS: [Self; 4] = [
+        Self::CaughtUpHoldsStrictWrites,
+        Self::QuorumsShareAView,
+        Self::VerdictsAreTrue,
+        Self::FloorsBind,
+    ];
+
     /// Its name in reports and replay files.
     pub const fn name(self) -> &'static str {
         match self {
@@ -159,6 +180,10 @@ impl Property {
             Self::ChangesWaitForShards => "changes wait for shards",
             Self::ChangesAreSeen => "changes are seen by owners",
             Self::FloorsAreOfThePast => "floors are of the past",
+            Self::CaughtUpHoldsStrictWrites => "caught up holds strict writes",
+            Self::QuorumsShareAView => "quorums share a view",
+            Self::VerdictsAreTrue => "verdicts are true",
+            Self::FloorsBind => "floors bind",
         }
     }
 
@@ -210,12 +235,22 @@ impl Property {
                 "A change finishes when no strict read can be answered without it (rule L3)."
             }
             Self::FloorsAreOfThePast => "No floor lies in the future of all clocks (rule T1).",
+            Self::CaughtUpHoldsStrictWrites => {
+                "Who has caught up or mended holds all earlier strict writes (rules L3, W1)."
+            }
+            Self::QuorumsShareAView => {
+                "Strict writes and mending count owners that have come to their view (L2, W1)."
+            }
+            Self::VerdictsAreTrue => {
+                "Who counts as fit in a reap round was fit on coming to it, durably (rule T1)."
+            }
+            Self::FloorsBind => "No addition at or below the floor is taken (rule T1).",
         }
     }
 
     /// The property of that name.
     pub fn named(name: &str) -> Option<Self> {
-        let mut all = Self::ALL.into_iter().chain(Self::OF_DECREES);
+        let mut all = Self::ALL.into_iter().chain(Self::OF_DECREES).chain(Self::OF_CLAIMS);
         all.find(|property| property.name() == name)
     }
 }

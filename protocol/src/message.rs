@@ -296,6 +296,11 @@ impl Message {
         !matches!(self.body, Body::Compare { .. } | Body::CompareOk { .. } | Body::Sync { .. })
     }
 
+    /// Whether the sender says that it is fit in the reap round of its view (T1).
+    pub fn claims_fitness(&self) -> bool {
+        matches!(self.body, Body::JudgeOk { fit: true, .. })
+    }
+
     /// The view of the sender.
     pub fn view(&self) -> ViewId {
         self.view

@@ -122,3 +122,27 @@ fn an_entry_that_was_gone_when_its_record_was_reaped_must_be_nowhere() {
     let back = ledger.written(&key, &Stored::Absent, &held, &On(3)).expect_err("it is back");
     assert_eq!(back.property, Property::ReapedStaysReaped);
 }
+
+#[test]
+fn a_copy_that_has_caught_up_holds_earlier_strict_writes_and_removals() {
+    let (bucket, key) = cart();
+    let (mut ledger, held) = (Ledger::default(), holding(1, 5));
+    let write = |ledger: &mut Ledger, number, request| {
+        ledger.adopted(ViewId::of_layout(number));
+        ledger.invoked(number, &key, &Request { strict: true, ..request }, &bucket, ClusterId(1));
+        assert_eq!(ledger.answered(number, &WRITTEN, &On(2)), Ok(()));
+    };
+    let passes = |ledger: &Ledger, copy: &Stored, layout| {
+        ledger.claimed(&key, copy, |view| view.layout < layout, String::new).is_ok()
+    };
+    assert_eq!(ledger.written(&key, &Stored::Absent, &held, &On(2)), Ok(()));
+    write(&mut ledger, 1, change(&key, &[], Some(5)));
+    assert!(passes(&ledger, &held, 2) && !passes(&ledger, &Stored::Absent, 2));
+    assert!(passes(&ledger, &Stored::Absent, 1), "the write came later");
+    assert!(passes(&ledger, &Stored::Damaged, 2), "it answers no read");
+    write(&mut ledger, 2, change(&key, &[5], None));
+    assert!(!passes(&ledger, &held, 3) && !passes(&ledger, &Stored::Absent, 3));
+    assert!(passes(&ledger, &holding(2, 6), 3), "it has seen the entry go");
+    assert_eq!(ledger.reaped(&key, &holding(2, 6), [].into_iter()), Ok(()));
+    assert!(passes(&ledger, &Stored::Absent, 3), "the removal was reaped");
+}

@@ -1,0 +1,91 @@
+//! Strict writes at one owner: who has caught up or mended holds all that were acknowledged before
+//! (rules L3 and W1). That is checked at the claim, long before a read would miss one.
+
+use std::collections::BTreeMap;
+
+use cartwheel_protocol::{
+    bucket::Bucket, id::AddId, key::RecordKey, object::Object, record::Stored, version::Dot,
+    view::ViewId,
+};
+
+use super::{Ledger, Violation, is_readable};
+use crate::Property;
+
+/// The circumstances in which a strict write was acknowledged.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Acknowledged {
+    /// The newest view of any shard at that time.
+    pub(super) view: ViewId,
+    /// The number of disks that were lost before the write was invoked.
+    pub(super) lost_before: usize,
+}
+
+/// An entry that a strict write has made or removed.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Effect {
+    Made(u128),
+    Removed(u128),
+}
+
+impl Ledger {
+    /// Notes that a shard has adopted a view.
+    pub fn adopted(&mut self, view: ViewId) {
+        self.newest = self.newest.max(Some(view));
+    }
+
+    /// The keys of acknowledged strict writes.
+    pub fn strict_keys(&self) -> impl Iterator<Item = &RecordKey> {
+        self.strict.keys()
+    }
+
+    /// Checks a copy that is claimed to hold the strict writes of the views that `is_due` names. A
+    /// damaged copy claims nothing, and no write is demanded after which a disk was lost.
+    ///
+    /// # Errors
+    /// The copy lacks such a write. `claim` tells who has claimed what.
+    pub fn claimed(
+        &self,
+        key: &RecordKey,
+        copy: &Stored,
+        is_due: impl Fn(ViewId) -> bool,
+        claim: impl FnOnce() -> String,
+    ) -> Result<(), Violation> {
+        if !is_readable(copy) {
+            return Ok(());
+        }
+        let object = if let Stored::Found(record) = copy { &record.object } else { &Object::new() };
+        let writes = self.strict.get(key).into_iter().flatten();
+        let mut due = writes.filter(|(_, at)| is_due(at.view) && at.lost_before == self.lost.len());
+        let (entry, what) = match due.find(|(effect, _)| self.lacks(key, object, *effect)) {
+            None => return Ok(()),
+            Some((Effect::Made(entry), _)) => (*entry, "written"),
+            Some((Effect::Removed(entry), _)) => (*entry, "removed"),
+        };
+        Err(Violation {
+            property: Property::CaughtUpHoldsStrictWrites,
+            about: Some((key.clone(), entry)),
+            why: format!("{what} strictly, and {} without that", claim()),
+        })
+    }
+
+    /// Whether an object lacks an effect that no later write or reap round may have undone.
+    fn lacks(&self, key: &RecordKey, object: &Object, effect: Effect) -> bool {
+        let (Effect::Made(entry) | Effect::Removed(entry)) = effect;
+        let named = self.named.get(key).into_iter().flat_map(BTreeMap::iter);
+        let dots = named.filter(|(_, id)| **id == entry).map(|(dot, _)| *dot);
+        let mut seen = dots.filter(|dot| object.seen().covers(*dot));
+        let is_live = |dot: Dot| object.entries().iter().any(|(live, _)| *live == dot);
+        match effect {
+            Effect::Made(_) => {
+                let is_promised = self.promises.get(key).is_some_and(|of| of.contains_key(&entry));
+                is_promised && seen.next().is_none()
+            }
+            Effect::Removed(_) => {
+                let cancelled = object.cancelled();
+                let may_be_cut = cancelled.len() >= Bucket::CANCELLED_BOUND as usize;
+                let may_be_forgotten = may_be_cut || self.reaped.contains_key(key);
+                !may_be_forgotten && !cancelled.contains(&AddId(entry)) && seen.all(is_live)
+            }
+        }
+    }
+}
