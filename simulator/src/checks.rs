@@ -14,7 +14,7 @@ use cartwheel_protocol::{
     view::ViewId,
 };
 
-use crate::{cluster::Cluster, host::Host, life::shows};
+use crate::{cluster::Cluster, host::Host, life::shows, quorums::Write};
 
 /// The disks of a cluster, or only those of nodes that run.
 pub(crate) struct Disks<'a> {
@@ -137,13 +137,22 @@ impl Cluster {
         Ok(())
     }
 
-    pub(crate) fn check_request(&mut self, number: u64, request: &Request) {
+    /// Notes the request that a node has taken last.
+    pub(crate) fn check_request(&mut self, host: usize, number: u64, request: &Request) {
         let buckets = &self.settings.buckets;
         if let Some(bucket) = buckets.iter().find(|bucket| bucket.name == request.key.bucket) {
             let partition = self.settings.partitions.of(&request.key);
             let key = RecordKey { partition, key: request.key.clone() };
             let cluster = self.settings.core.cluster;
             self.ledger.invoked(number, &key, request, bucket, cluster);
+            let at = &mut self.hosts[host];
+            let is_own =
+                |of: &Write| at.view_of(partition).is_some_and(|view| of.has_slot(at.id(), view));
+            if let Some(write) = Write::of(key, request, bucket).filter(is_own)
+                && let Some(process) = &mut at.process
+            {
+                process.writes.insert(process.taken, write);
+            }
         }
     }
 
@@ -156,10 +165,11 @@ impl Cluster {
     /// Checks what the last step at a host has written.
     pub(crate) fn check_written(&mut self, host: usize) {
         let disks = Disks { hosts: &self.hosts, must_run: false };
-        let ledger = &mut self.ledger;
         let mut checked = Ok(());
         for (key, before, after) in self.hosts[host].disk.written() {
-            checked = checked.and(ledger.written(key, before, after, &disks));
+            checked = checked.and(self.ledger.written(key, before, after, &disks));
+            checked = checked.and_then(|()| self.check_mended(host, key, before));
+            checked = checked.and_then(|()| self.check_floor(host, key, before, after));
         }
         self.note_violation(checked);
     }
@@ -173,6 +183,7 @@ impl Cluster {
                 self.hosts.iter().filter(|at| view.is_some_and(|view| view.lists(at.id())));
             let copies = listed.flat_map(|at| [at.disk.record(key), at.disk.durable(key)]);
             checked = checked.and(self.ledger.reaped(key, before, copies));
+            checked = checked.and_then(|()| self.check_cleared(key, before));
         }
         self.note_violation(checked);
     }

@@ -22,7 +22,7 @@ use cartwheel_protocol::{
     membership::{MemberEffect, MemberInput, Saved},
     request::{Operation, Request, Response},
     shard_of,
-    view::View,
+    view::{View, ViewId},
 };
 
 use self::scripted::Part;
@@ -31,7 +31,9 @@ use crate::{
     host::{Host, member},
     life::Watch,
     links::Wire,
+    quorums::Probes,
     rng::Rng,
+    rounds::Rounds,
     settings::Settings,
 };
 
@@ -67,6 +69,10 @@ pub struct Cluster {
     pub(crate) watched: Option<Watch>,
     pub(crate) ledger: Ledger,
     pub(crate) decrees: Decrees,
+    pub(crate) rounds: Rounds,
+    pub(crate) probes: Probes,
+    /// The newest view that a shard of each node has ever adopted.
+    pub(crate) adopted: BTreeMap<NodeId, ViewId>,
     pub(crate) violation: Option<Violation>,
 }
 
@@ -208,6 +214,9 @@ impl Cluster {
             watched: None,
             ledger: Ledger::default(),
             decrees: Decrees::default(),
+            rounds: Rounds::default(),
+            probes: Probes::default(),
+            adopted: BTreeMap::new(),
             violation: None,
         })
     }
@@ -310,6 +319,7 @@ impl Cluster {
                 {
                     process.shards[usize::from(shard)].timers.remove(&timer);
                     self.step_shard(of.host, shard, Input::Timeout(timer));
+                    self.maybe_plan_probe(of.host, timer);
                 }
             }
             Event::MemberTimer { of, timer, set } => {
@@ -340,6 +350,7 @@ impl Cluster {
                 Follow::Member(host, input) => self.step_member(host, input),
             }
         }
+        self.run_probes();
     }
 
     fn process_of(&mut self, run: Run) -> Option<&mut crate::host::Process> {
@@ -386,7 +397,7 @@ impl Cluster {
         process.requests.insert(in_run, (number, shard));
         let run = process.run;
         self.maybe_strike_layout(run);
-        self.check_request(number, &request);
+        self.check_request(to, number, &request);
         self.step_shard(to, shard, Input::Request { number: in_run, request });
     }
 

@@ -18,6 +18,7 @@ use cartwheel_protocol::{
 use crate::{
     disk::Disk,
     event::{Event, Run},
+    quorums::Write,
 };
 
 /// A place for a node. One node after another may be there: a lost disk makes another one.
@@ -71,6 +72,8 @@ pub(crate) struct Process {
     /// Requests that have no reply yet, by their numbers in this run: the client's number, and the
     /// shard.
     pub(crate) requests: BTreeMap<u64, (u64, u16)>,
+    /// The writes among them that the node coordinates as an owner.
+    pub(crate) writes: BTreeMap<u64, Write>,
     /// The run of reap rounds, if there is one.
     pub(crate) reaping: Option<Reaping>,
     /// The number of reap rounds that were completed.

@@ -32,6 +32,10 @@
 //! [violation](Cluster::violation). [`Cluster::unsettled`] tells what has not ended once the faults
 //! have.
 //!
+//! Claims are checked in the step that makes them: that a shard has caught up, has mended a record,
+//! has a strict write's quorum, or is fit in a reap round. Writes that wait are probed on a clone
+//! of their coordinator.
+//!
 //! # Why a write is gone
 //!
 //! [`Cluster::watch`] follows one entry of one key: who took it in, when it was durable there,
@@ -45,13 +49,16 @@
 //! [`Replica`]: cartwheel_protocol::Replica
 
 mod checks;
+mod claims;
 mod cluster;
 mod disk;
 mod event;
 mod host;
 mod life;
 mod links;
+mod quorums;
 pub mod rng;
+mod rounds;
 mod settings;
 mod views;
 

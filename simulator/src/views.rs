@@ -75,11 +75,22 @@ impl Cluster {
         }
     }
 
-    /// Checks strict reads after a shard has come to a view.
-    pub(crate) fn check_reads(&mut self, host: usize, shard: u16, view: &Arc<View>) {
-        let Some(process) = &mut self.hosts[host].process else { return };
+    /// Notes the view that a shard is about to adopt. Returns whether its layouts are others.
+    pub(crate) fn note_view(&mut self, host: usize, shard: u16, view: &Arc<View>) -> bool {
+        self.judge_disk(host, shard, view);
+        self.ledger.adopted(view.id());
+        let newest = self.adopted.entry(self.hosts[host].id()).or_insert(view.id());
+        *newest = view.id().max(*newest);
+        let Some(process) = &mut self.hosts[host].process else { return false };
         let before = process.shards[usize::from(shard)].view.replace(view.clone());
-        let has_other_layouts = before.is_none_or(|before| before.id().era() != view.id().era());
+        if shard == 0 && before.as_ref().is_some_and(|of| of.id().layout != view.id().layout) {
+            self.plan_probes(host, view);
+        }
+        before.is_none_or(|before| before.id().era() != view.id().era())
+    }
+
+    /// Checks strict reads after a shard has come to a view.
+    pub(crate) fn check_reads(&mut self, has_other_layouts: bool) {
         let disks = Disks { hosts: &self.hosts, must_run: false };
         let checked = self.ledger.viewed(has_other_layouts, &disks);
         self.note_violation(checked);

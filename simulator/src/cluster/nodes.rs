@@ -121,6 +121,7 @@ impl Cluster {
             is_syncing: false,
             taken: 0,
             requests: BTreeMap::new(),
+            writes: BTreeMap::new(),
             reaping: None,
             rounds: 0,
         });

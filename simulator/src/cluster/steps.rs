@@ -21,10 +21,14 @@ impl Cluster {
     pub(super) fn step_shard(&mut self, host: usize, shard: u16, input: Input) {
         let cause = self.watched.is_some().then(|| input.to_string());
         self.note_input(host, shard, &input);
+        let has_other_layouts = if let Input::View(view) = &input {
+            Some(self.note_view(host, shard, view))
+        } else {
+            None
+        };
         let at = &mut self.hosts[host];
         let Some(process) = &mut at.process else { return };
         let (run, shards) = (process.run, process.shards.len() as u16);
-        let view = if let Input::View(view) = &input { Some(view.clone()) } else { None };
         let step = at.disk.begin_step();
         let mut effects = std::mem::take(&mut self.effects);
         let mut disk = ShardDisk { disk: &mut at.disk, shard, shards };
@@ -39,7 +43,7 @@ impl Cluster {
         self.effects = effects;
         self.check_written(host);
         self.maybe_strike_record(run);
-        view.iter().for_each(|view| self.check_reads(host, shard, view));
+        has_other_layouts.into_iter().for_each(|has| self.check_reads(has));
         self.maybe_sync(host);
         if let Some(cause) = cause {
             self.note_life(host, || cause);
@@ -50,7 +54,12 @@ impl Cluster {
         let host = run.host;
         match effect {
             Effect::Reply { number, response } => self.reply(host, number, response),
-            Effect::Send { to, message } => self.send(host, to, Parcel::Shard(Box::new(message))),
+            Effect::Send { to, message } => {
+                if message.claims_fitness() {
+                    self.note_violation(self.check_fit(run, message.view()));
+                }
+                self.send(host, to, Parcel::Shard(Box::new(message)));
+            }
             Effect::Sync(ticket) => {
                 if let Some(process) = &mut self.hosts[host].process {
                     process.barriers.push_back((step, Barrier::Shard(shard, ticket)));
@@ -75,10 +84,16 @@ impl Cluster {
 
     fn reply(&mut self, host: usize, number: u64, response: Response) {
         self.note_reply(host, number, &response);
-        let process = self.hosts[host].process.as_mut();
+        let mut process = self.hosts[host].process.as_mut();
+        let write = process.as_mut().and_then(|process| process.writes.remove(&number));
         let first = process.and_then(|process| process.requests.remove(&number));
         let Some((number, _)) = first else { panic!("a second reply to r{number}: {response}") };
         self.check_response(number, &response);
+        if let (Some(write), Response::Written { .. }) =
+            (write.filter(|of| of.is_strict), &response)
+        {
+            self.note_violation(self.check_strict_quorum(host, &write));
+        }
         self.answer(host, number, Answer::Response(response));
     }
 
@@ -86,6 +101,7 @@ impl Cluster {
     pub(super) fn report(&mut self, host: usize, shard: u16, fact: Fact) {
         if let Fact::CaughtUp(view) = fact {
             self.shard_caught_up(host, shard, view);
+            self.note_violation(self.check_caught_up(host, shard));
         }
         let input = match fact {
             Fact::Answered(node) => MemberInput::Evidence(Evidence::Answered(node)),
@@ -222,6 +238,7 @@ impl Cluster {
         let Some(process) = at.process.as_mut().filter(|process| process.run == of) else { return };
         process.is_syncing = false;
         at.disk.sync(step);
+        self.rounds.synced(of, step);
         while process.barriers.front().is_some_and(|(of_step, _)| *of_step <= step) {
             let Some((_, barrier)) = process.barriers.pop_front() else { break };
             self.follow.push_back(match barrier {

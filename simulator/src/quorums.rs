@@ -1,0 +1,168 @@
+//! Probes of waiting writes: a sloppy write that needs two copies must find its quorum as long as
+//! its coordinator reaches any one other member, of another zone where zones count (rules Q1, Q3,
+//! L4).
+//!
+//! A history hardly shows a write that waits in vain: its client tries another node. So a probe
+//! clones the coordinator's shard, loses all messages in flight, and lets one member answer from
+//! then on. The cluster itself is not touched.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
+
+use cartwheel_properties::{Property, Violation};
+use cartwheel_protocol::{
+    Effect, Input, Replica, Ticket, Timer,
+    bucket::{Bucket, Spread},
+    id::{Incarnation, NodeId, RequestId},
+    key::RecordKey,
+    record::Record,
+    request::{Request, Response},
+    view::View,
+};
+
+use crate::{
+    cluster::Cluster,
+    host::{Barrier, Process},
+};
+
+/// The least time between two probes that time-outs cause, in microseconds.
+const PROBE_GAP_US: u64 = 500_000;
+
+/// A client's write that an owner coordinates and has not answered.
+#[derive(Clone, Debug)]
+pub(crate) struct Write {
+    pub(crate) key: RecordKey,
+    pub(crate) n: u8,
+    pub(crate) quorum: u8,
+    pub(crate) is_strict: bool,
+    by_zone: bool,
+}
+
+/// The schedule of probes.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Probes {
+    /// The writes to probe after the present event: the host, and the number in its run.
+    due: Vec<(usize, u64)>,
+    next_us: u64,
+}
+
+impl Write {
+    /// The write of a request; `None` if it is a read or stays at one node.
+    pub(crate) fn of(key: RecordKey, request: &Request, bucket: &Bucket) -> Option<Self> {
+        let is_write = !request.operation.is_read() && !request.operation.is_local();
+        let default = if request.strict { bucket.strict_w } else { bucket.w };
+        let (quorum, by_zone) = (request.quorum.unwrap_or(default), bucket.spread == Spread::Zone);
+        is_write.then_some(Self { key, n: bucket.n, quorum, is_strict: request.strict, by_zone })
+    }
+
+    /// Whether a node has one of the key's n slots in a view.
+    pub(crate) fn has_slot(&self, node: NodeId, view: &View) -> bool {
+        let owners = view.owners(self.key.partition, self.n);
+        owners.len() == usize::from(self.n) && owners.contains(&node)
+    }
+}
+
+impl Cluster {
+    /// Plans a probe of a write whose owners were silent, now and then.
+    pub(crate) fn maybe_plan_probe(&mut self, host: usize, timer: Timer) {
+        if let Timer::Fallback(id) = timer
+            && self.now_us >= self.probes.next_us
+        {
+            self.probes.due.push((host, id.number));
+        }
+    }
+
+    /// Plans probes of the writes that wait at a node which has come to another layout.
+    pub(crate) fn plan_probes(&mut self, host: usize, view: &View) {
+        let node = self.hosts[host].id();
+        let Some(process) = &mut self.hosts[host].process else { return };
+        // A sloppy write may keep the slots of the older layout, whose zones were others.
+        process.writes.retain(|_, write| write.has_slot(node, view) && !write.by_zone);
+        self.probes.due.extend(process.writes.keys().map(|number| (host, *number)));
+    }
+
+    /// Runs the probes that are due. No input may wait for a shard.
+    pub(crate) fn run_probes(&mut self) {
+        while let Some((host, number)) = self.probes.due.pop() {
+            if let Some(checked) = self.probe(host, number) {
+                self.probes.next_us = self.now_us + PROBE_GAP_US;
+                self.note_violation(checked);
+            }
+        }
+    }
+
+    /// Probes a write with each member that could complete its quorum; `None` if there is no such
+    /// write to probe.
+    fn probe(&self, host: usize, number: u64) -> Option<Result<(), Violation>> {
+        let at = &self.hosts[host];
+        let process = at.process.as_ref().filter(|_| self.settings.core.fallbacks)?;
+        let write = process.writes.get(&number).filter(|of| !of.is_strict && of.quorum == 2)?;
+        let (view, (_, shard)) = (at.view_of(write.key.partition)?, process.requests.get(&number)?);
+        let mut others = view.layout().members().iter().filter(|member| {
+            member.id != at.id() && (!write.by_zone || Some(&member.zone) != view.zone(at.id()))
+        });
+        Some(others.try_for_each(|member| {
+            let peer = Replica::new(member.id, Incarnation(u64::MAX), self.settings.core.clone());
+            if is_acknowledged(process, *shard, number, [at.id(), member.id], peer, view) {
+                return Ok(());
+            }
+            let (name, key, other) = (&at.member.name, &write.key.key, &member.name);
+            let why = format!("{name} would never acknowledge {key} if only {other} answered");
+            Err(Violation { property: Property::QuorumsAreFound, about: None, why })
+        }))
+    }
+}
+
+/// Plays a write to its end between a clone of its coordinator and one peer, which `nodes` names in
+/// this order. Both have empty stores: the write carries its object.
+fn is_acknowledged(
+    process: &Process,
+    shard: u16,
+    number: u64,
+    nodes: [NodeId; 2],
+    peer: Replica,
+    view: &Arc<View>,
+) -> bool {
+    let is_probed = |id: &RequestId| id.number == number && id.caller == id.coordinator;
+    let is_its = |timer: &Timer| matches!(timer, Timer::Fallback(id) if is_probed(id));
+    let coordinator = &process.shards[usize::from(shard)];
+    let mut timer = coordinator.timers.keys().copied().find(is_its);
+    let mut replicas = [coordinator.replica.clone(), peer];
+    let mut stores: [BTreeMap<RecordKey, Record>; 2] = Default::default();
+    let mut inputs = VecDeque::from([(1, Input::View(view.clone()))]);
+    for (_, barrier) in &process.barriers {
+        if let Barrier::Shard(_, ticket @ Ticket::Coordinated(id, _)) = barrier
+            && is_probed(id)
+        {
+            inputs.push_back((0, Input::Synced(ticket.clone())));
+        }
+    }
+    // Each time-out asks at least one more fallback, and then all of them again.
+    for _ in 0..2 * view.listed().len() {
+        inputs.extend(timer.take().map(|timer| (0, Input::Timeout(timer))));
+        while let Some((at, input)) = inputs.pop_front() {
+            let mut effects = Vec::new();
+            replicas[at].step(&mut stores[at], input, &mut effects);
+            for effect in effects {
+                match effect {
+                    Effect::Reply { number: of, response } if of == number => {
+                        return matches!(response, Response::Written { .. });
+                    }
+                    Effect::Send { to, message } if to == nodes[1 - at] => {
+                        inputs.push_back((1 - at, Input::Message { from: nodes[at], message }));
+                    }
+                    Effect::Sync(ticket) => inputs.push_back((at, Input::Synced(ticket))),
+                    Effect::SetTimer { timer: set, .. } if is_its(&set) => timer = Some(set),
+                    Effect::Reply { .. }
+                    | Effect::Send { .. }
+                    | Effect::SetTimer { .. }
+                    | Effect::CancelTimer(_)
+                    | Effect::Report(_) => {}
+                }
+            }
+        }
+    }
+    false
+}
