@@ -8,9 +8,9 @@ use cartwheel_simulator::{Adversary, DiskSpeed, Network, Span};
 use super::Scenario;
 use crate::{
     cluster::simulated::Reaping,
-    fault::NEMESES,
+    fault::{Fault, Leave, NEMESES, NodeNumber, Remove},
     rng::Rng,
-    schedule::{Pace, Schedule},
+    schedule::{Pace, Planned, Schedule},
     workload::Workload,
 };
 
@@ -21,13 +21,14 @@ impl Scenario {
         adversary.jam_ppm /= 2;
         adversary.starves = false;
         adversary.crash_ppm = sometimes(0.6, 60_000, rng);
-        self.cluster.adversary = Some(adversary);
         self.cluster.reaping = Some(Reaping { every_ms: rng.between(50, 300), older_than_ms: 1 });
         self.cluster.partitions = 1;
         self.cluster.limits.insert("reap-page".to_owned(), rng.between(1, 4) as usize);
         self.clients.rate = rng.between(20, 100) as u32;
         (self.clients.carts, self.clients.removes, self.clients.strict) = (1, 90, 10);
         (self.clients.adds, self.clients.cart_size) = (35, rng.between(1, 6));
+        adversary.unfit_crash_ppm = sometimes(0.4, 1_000_000, rng);
+        self.cluster.adversary = Some(adversary);
     }
 
     /// Records are damaged while strict writes to them are under way.
@@ -51,6 +52,37 @@ impl Scenario {
         self.cluster.n = *rng.pick(&[1, 3, 3, 3, 5]).unwrap_or(&3);
         self.cluster.other_n = self.cluster.n;
         self.clients.removes = rng.between(20, 90) as u8;
+    }
+
+    /// The sources of catching up and mending are few: one is enough, or one goes for good.
+    pub(super) fn aim_at_sources(&mut self, rng: &mut Rng) {
+        let mut adversary = self.make_small(rng);
+        self.plan_faults(1, &[], rng);
+        let nodes = self.schedule.nodes;
+        let node = NodeNumber(rng.below(nodes as u64) as usize);
+        let fault = match rng.below(4) {
+            // Every node is an owner, so all partitions get fewer owners.
+            0 => {
+                (self.cluster.n, self.cluster.other_n) = (nodes as u8, nodes as u8);
+                Some(Fault::Leave(Leave { node }))
+            }
+            // Any one owner answers a strict read, so a dead one must be named as lost.
+            1 => {
+                self.cluster.writes_all = true;
+                adversary = Adversary { accepts_losses: true, ..Adversary::default() };
+                Some(Fault::Remove(Remove { node, returns: false }))
+            }
+            _ => {
+                self.cluster.writes_all = true;
+                (adversary.starves, adversary.accepts_losses) = (false, rng.chance(0.5));
+                adversary.damage_ppm = rng.between(20_000, 200_000);
+                adversary.change_ppm = rng.between(10_000, 60_000);
+                None
+            }
+        };
+        let (at_ms, for_ms) = (rng.between(1_000, 2_000), 1_500);
+        self.schedule.faults.extend(fault.map(|fault| Planned { at_ms, for_ms, fault }));
+        self.cluster.adversary = Some(adversary);
     }
 
     /// Two owners in two of three zones answer later than their fallbacks are asked.

@@ -49,6 +49,7 @@ impl Scenario {
             2 | 3 => scenario.aim_at_mending(&mut rng),
             4 | 5 => scenario.aim_at_changes(&mut rng),
             6 => scenario.make_owners_late(&mut rng),
+            7 => scenario.aim_at_sources(&mut rng),
             _ => {}
         }
         scenario
@@ -141,6 +142,7 @@ fn draw_cluster(n: u8, has_zones: bool, rng: &mut Rng) -> ClusterPlan {
         n,
         // It must bear the loss of as many disks.
         other_n: if has_zones { n } else { rng.between(n.max(3).into(), 5) as u8 },
+        writes_all: false,
         partitions: 1 << rng.between(1, 5),
         shards: rng.between(1, 3) as u16,
         shards_vary: rng.chance(0.3),

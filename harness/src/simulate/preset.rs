@@ -69,6 +69,9 @@ pub fn as_preset(scenario: &Scenario, failure: &Failure) -> String {
         preset.suspect(&planned.fault.condition(), &nodes, usize::from(members));
     }
     preset.network(scenario);
+    if scenario.cluster.writes_all {
+        preset.lines.extend(["r: 1".to_owned(), format!("w: {owners}")]);
+    }
     preset.may(&[("crash", 1), ("silence", 1), ("deadline", 1), ("handoff", 1)]);
     if operations.len() == 1 {
         preset.may(&[("duplicate", 1), ("handoff", 2)]);

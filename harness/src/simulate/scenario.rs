@@ -59,6 +59,9 @@ pub struct ClusterPlan {
     pub n: u8,
     /// The number of owners in a bucket that nobody uses: a node owns partitions for it too.
     pub other_n: u8,
+    /// Whether a write needs all owners and a read one, in place of majorities.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub writes_all: bool,
     /// The number of partitions.
     pub partitions: u32,
     /// The number of shards of each node.
@@ -180,6 +183,9 @@ impl Scenario {
             adversary: cluster.adversary,
             ..Settings::new(*seed, schedule.nodes)
         };
+        for bucket in settings.buckets.iter_mut().filter(|_| cluster.writes_all) {
+            (bucket.w, bucket.strict_w, bucket.r, bucket.strict_r) = (bucket.n, bucket.n, 1, 1);
+        }
         let core = &mut settings.core;
         core.rules = rules;
         core.fallbacks = cluster.fallbacks;
@@ -230,9 +236,10 @@ impl Scenario {
     }
 
     /// Whether writes must succeed while the schedule leaves them their quorum. Without fallbacks a
-    /// write waits for the owners alone, and an adversary's faults are in no history.
+    /// write waits for the owners alone, an adversary's faults are in no history, and the checker
+    /// takes a majority for the quorum.
     pub(super) fn must_be_writable(&self) -> bool {
-        self.cluster.fallbacks && self.cluster.adversary.is_none()
+        self.cluster.fallbacks && self.cluster.adversary.is_none() && !self.cluster.writes_all
     }
 
     /// The same with the operations that its clients were seen to make.

@@ -27,6 +27,8 @@ use crate::{
 const STRIKES_WITHIN_US: u64 = 20_000;
 /// One of so many crashes after a vote is a power loss of all nodes.
 const POWER_LOSS_ONE_IN: u64 = 2;
+/// The time-out of a request to accept a loss, in milliseconds.
+const ACCEPTS_WITHIN_MS: u32 = 2_000;
 /// The ids of the adversary's changes lie above those of operators.
 const FIRST_CHANGE: u128 = 1 << 100;
 
@@ -43,11 +45,17 @@ pub struct Adversary {
     pub starves: bool,
     /// Chance that a node crashes, and starts again, soon after it has saved a view or a vote.
     pub crash_ppm: u64,
+    /// Chance that a node which was not fit in the present reap round crashes, and starts again,
+    /// soon after it has written a record: it may look fit by then.
+    pub unfit_crash_ppm: u64,
     /// Chance that a record is damaged soon after it was written, while its node runs. It spends
     /// the promise's whole budget for that key, so nothing else may lose a disk.
     pub damage_ppm: u64,
     /// Chance that a client's request is followed by a change of some member's weight.
     pub change_ppm: u64,
+    /// Whether an operator accepts the loss of every damaged record and removed node at once.
+    /// Within the promise's budget that loses nothing.
+    pub accepts_losses: bool,
 }
 
 impl fmt::Display for Adversary {
@@ -57,8 +65,10 @@ impl fmt::Display for Adversary {
             (self.jam_ppm > 0, "jams messages"),
             (self.starves, "keeps writes from owners"),
             (self.crash_ppm > 0, "crashes nodes that save a view or a vote"),
+            (self.unfit_crash_ppm > 0, "crashes nodes that are not fit in a reap round"),
             (self.damage_ppm > 0, "damages records"),
             (self.change_ppm > 0, "changes weights"),
+            (self.accepts_losses, "accepts losses"),
         ];
         let used: Vec<&str> = means.iter().filter(|(is, _)| *is).map(|(_, what)| *what).collect();
         f.write_str(&used.join(", "))
@@ -86,6 +96,11 @@ impl Cluster {
                 self.restart(host);
             }
         }
+    }
+
+    /// Whether operators accept losses.
+    pub(super) fn accepts_losses(&self) -> bool {
+        self.settings.adversary.is_some_and(|adversary| adversary.accepts_losses)
     }
 
     fn adversary(&self) -> Option<Adversary> {
@@ -132,6 +147,11 @@ impl Cluster {
         let Some(adversary) = self.adversary() else { return };
         let written = self.hosts[run.host].disk.written().next().map(|(key, _, _)| key.clone());
         if let Some(key) = written {
+            let at = &self.hosts[run.host];
+            let view = at.view_of(key.partition).filter(|_| adversary.unfit_crash_ppm > 0);
+            if view.is_some_and(|view| self.rounds.was_unfit(view.id(), at.id())) {
+                self.maybe_strike(run, adversary.unfit_crash_ppm, Strike::Crash);
+            }
             self.maybe_strike(run, adversary.damage_ppm, Strike::Damage(key));
         }
     }
@@ -188,8 +208,13 @@ impl Cluster {
         disk.damage(key);
         self.note_life(host, || "the record is damaged".to_owned());
         // Somebody reads it, so that it is mended while its write is still under way.
-        let (key, operation) = (key.key.clone(), Operation::GetLocal);
-        self.request(host, Request { key, operation, quorum: None, strict: false, timeout_ms: 0 });
+        let (operation, timeout_ms) = if self.accepts_losses() {
+            (Operation::AcceptLoss, ACCEPTS_WITHIN_MS)
+        } else {
+            (Operation::GetLocal, 0)
+        };
+        let key = key.key.clone();
+        self.request(host, Request { key, operation, quorum: None, strict: false, timeout_ms });
         true
     }
 

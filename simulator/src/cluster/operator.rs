@@ -32,7 +32,8 @@ impl Cluster {
         let process = self.hosts[host].process.as_ref().filter(|_| self.hosts[host].answers());
         let membership = &process.ok_or("the node does not answer")?.membership;
         let view = membership.view().ok_or("the node has no view")?;
-        let change = StagedChange::Change { command, accept_loss: false };
+        let accept_loss = self.accepts_losses() && matches!(command, Command::Remove(_));
+        let change = StagedChange::Change { command, accept_loss };
         let staged = Staged { id, base: view.layout().number(), change };
         let mut all: Vec<Staged> = membership.staged().cloned().collect();
         if all.iter().all(|known| known.id != id) {
