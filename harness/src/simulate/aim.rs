@@ -85,7 +85,7 @@ impl Scenario {
         self.cluster.adversary = Some(adversary);
     }
 
-    /// Two owners in two of three zones answer later than their fallbacks are asked.
+    /// Owners in two zones answer later than their fallbacks are asked.
     pub(super) fn make_owners_late(&mut self, rng: &mut Rng) {
         self.make_small(rng);
         self.plan_faults(3, &[], rng);
@@ -96,6 +96,11 @@ impl Scenario {
         self.cluster.disk = None;
         (self.clients.workload, self.clients.strict) = (Workload::Cart, 0);
         self.clients.concurrency = 3;
+        if rng.chance(0.3) {
+            // Two of three owners share a zone, and a hint reaches one before the third has a copy.
+            self.plan_faults(2, &[], rng);
+            (self.cluster.n, self.cluster.other_n, self.cluster.handoff_every_ms) = (3, 3, 20);
+        }
     }
 
     /// Makes the cluster small and quick, with few faults in its schedule. Returns an adversary
