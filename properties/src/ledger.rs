@@ -16,7 +16,7 @@ use std::{
 };
 
 use cartwheel_protocol::{
-    bucket::{Bucket, Conflict, Spread},
+    bucket::{Bucket, BucketName, Conflict, Spread},
     context::{Binding, Context},
     id::{AddId, ClusterId},
     key::RecordKey,
@@ -240,6 +240,12 @@ impl Ledger {
         }
         self.damaged.insert(key.clone());
         if is_readable(after) { self.check_reads(key, copies) } else { Ok(()) }
+    }
+
+    /// Notes that a bucket is deleted: nothing is promised of its keys any more.
+    pub fn bucket_deleted(&mut self, bucket: &BucketName) {
+        self.promises.retain(|key, _| key.key.bucket != *bucket);
+        self.strict.retain(|key, _| key.key.bucket != *bucket);
     }
 
     /// Notes that the disk has damaged a record.

@@ -20,6 +20,8 @@ impl Cluster {
     /// Checks a view that a node gives to its shards.
     pub(crate) fn check_view(&mut self, host: usize, view: &View) {
         let (node, now_ms) = (self.hosts[host].id(), self.wall_clock_ms());
+        let deleted = view.layout().buckets().iter().filter(|bucket| bucket.is_deleted());
+        deleted.for_each(|bucket| self.ledger.bucket_deleted(&bucket.name));
         let finishes = view.next().is_none() && !self.decrees.is_known(view);
         let unseen = finishes.then(|| self.decrees.unseen(view, |node| self.seen_by(node)));
         self.decrees.awaits(view, 1);
