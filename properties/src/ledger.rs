@@ -223,7 +223,7 @@ impl Ledger {
         after: &Stored,
         copies: &impl Copies,
     ) -> Result<(), Violation> {
-        let (before_entries, after_entries) = (entries(before), entries(after));
+        let [before_entries, after_entries] = differing(entries(before), entries(after));
         for (dot, entry) in after_entries {
             if before_entries.binary_search_by_key(dot, |(dot, _)| *dot).is_err() {
                 self.name(key, *dot, id_of(entry))?;
@@ -437,6 +437,14 @@ fn id_of(entry: &Entry) -> u128 {
         Entry::Value(value) => value.put_id.0,
         Entry::Addition(addition) => addition.add_id.0,
     }
+}
+
+/// Two lists of entries without the dots that both begin and end with: most writes change one.
+fn differing<'a, T>(one: &'a [(Dot, T)], other: &'a [(Dot, T)]) -> [&'a [(Dot, T)]; 2] {
+    let first = one.iter().zip(other).take_while(|(a, b)| a.0 == b.0).count();
+    let (one, other) = (&one[first..], &other[first..]);
+    let last = one.iter().rev().zip(other.iter().rev()).take_while(|(a, b)| a.0 == b.0).count();
+    [&one[..one.len() - last], &other[..other.len() - last]]
 }
 
 impl fmt::Display for Violation {
