@@ -63,13 +63,18 @@ const MAX_SUMS: usize = 1 << 8;
 impl AntiEntropy {
     /// Ends all exchanges in a new view: there may be other partners. In a view that was raised
     /// there are not, and a comparison of keys goes on with the page that it had come to: while
-    /// nodes reap the view is raised so often that one from the start might never end.
+    /// nodes reap the view is raised so often that one from the start might never end. A rest goes
+    /// on too, or every reap round would have all trees compared.
     pub(crate) fn adopt<S: Storage>(&mut self, env: &mut Env<'_, S>, is_raised: bool) {
+        let rests = self.last.is_none()
+            && self.open.is_none()
+            && self.asked.is_empty()
+            && self.differing.is_empty();
         let open = self.open.take().filter(|_| is_raised).and_then(Exchange::asking_again);
         let left_off = self.left_off.take().filter(|_| is_raised);
         *self = Self { last: self.last, open, left_off, ..Self::default() };
         let every_ms = env.config.anti_entropy_every_ms;
-        if every_ms > 0 {
+        if every_ms > 0 && !(is_raised && rests) {
             env.pause(Timer::AntiEntropy, every_ms);
         }
     }
