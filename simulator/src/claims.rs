@@ -26,7 +26,7 @@ impl Cluster {
                 && n.is_some_and(|n| view.must_catch_up(at.id(), key.partition, n))
         };
         let is_due = |written: ViewId| written.era() < view.id().era();
-        let claim = || format!("{} has caught up in {}", at.member.name, view.id());
+        let claim = || format!("{} has caught up in {} on a disk", at.member.name, view.id());
         let mut keys = self.ledger.strict_keys().filter(is_claimed);
         keys.try_for_each(|key| self.ledger.claimed(key, at.disk.durable(key), is_due, claim))
     }

@@ -211,9 +211,10 @@ impl Watch {
                 self.requests.contains(id) || self.asked.contains(&(host, id.number))
             }
             Input::Space { short } => *short,
-            Input::View(_) | Input::Reap { .. } => true,
+            Input::View(_) => true,
             Input::Timeout(_)
             | Input::Synced(_)
+            | Input::Reap { .. }
             | Input::Suspect { .. }
             | Input::Abandon { .. } => false,
         }

@@ -48,7 +48,7 @@ fn a_seed_and_its_operations_give_the_same_run_again() {
 /// The harness went on beginning runs while it waited for their end.
 #[test]
 fn a_quiet_point_is_reached_although_nodes_reap_on_a_close_schedule() {
-    let scenario = Scenario::draw(1749);
+    let scenario = Scenario::draw_scheduled(1749);
     assert!(scenario.cluster.reaping.is_some() && !scenario.schedule.quiet_at_ms.is_empty());
     assert_eq!(play(&scenario, Rules::sound()).failure, None);
 }
