@@ -78,7 +78,7 @@ pub struct CampaignArgs {
     /// The number of operations that all clients together begin in a second
     #[arg(long, default_value_t = 400, value_parser = clap::value_parser!(u64).range(1..=100_000))]
     pub rate: u64,
-    /// For slow or busy machines: the schedule and the time limit wait while clients lag behind
+    /// For slow or busy machines: between faults and at the end, wait while clients lag behind
     /// this many acknowledged additions, for at most --quiet-within in all
     #[arg(long, default_value_t = 0, value_name = "ADDITIONS")]
     pub wait_for_additions: u64,

@@ -53,8 +53,13 @@ impl<'a, C: Cluster> Injector<'a, C> {
         self.injected
     }
 
+    /// Waits for an act's time. Nothing waits for clients while a fault lasts: it may be what holds
+    /// them up.
     async fn until_due(&self, after: Duration) {
-        let cluster = self.campaign.cluster;
+        let Campaign { cluster, gate, .. } = *self.campaign;
+        if self.injected.bands.values().any(|band| band.to.is_none()) {
+            return cluster.sleep_until(self.began + after + gate.paused_for()).await;
+        }
         let mut reached = None;
         loop {
             let due = self.campaign.due(self.began, after, cluster.now());
