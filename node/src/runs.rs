@@ -33,6 +33,11 @@ impl Runs {
         self.past.as_far_as(self.commits.load(Ordering::Relaxed))
     }
 
+    /// Whether this node's store has, by now, all that is known of one of its runs.
+    pub(crate) fn holds(&self, known: &Run) -> bool {
+        self.past().holds(known, self.rules)
+    }
+
     /// Notes how many commits are durable. Call it before anybody is told.
     pub(crate) fn set_commits(&self, commits: u64) {
         self.commits.fetch_max(commits, Ordering::Relaxed);

@@ -283,7 +283,16 @@ impl Dialler {
         let Limits { connect, handshake, .. } = self.limits;
         let hello = self.identity.hello();
         let (address, tls) = (&self.link.address, self.identity.tls.as_ref());
-        let (stream, welcome) = dial(address, &hello, tls, connect, handshake).await?;
+        let (stream, welcome) = match dial(address, &hello, tls, connect, handshake).await {
+            // Gossip has overtaken the hello with a later count of this very run: the next one has
+            // it.
+            Err(Closed::Handshake(HandshakeError::Refused(Refused::Behind(known))))
+                if self.identity.runs.holds(&known.run) =>
+            {
+                return Err(Closed::Ended);
+            }
+            dialled => dialled?,
+        };
         if welcome.node != self.node {
             counter!("cartwheel_mistaken_peers_total").increment(1);
             let (expected, found) = (self.node, welcome.node);

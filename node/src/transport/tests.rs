@@ -11,10 +11,11 @@ use cartwheel_protocol::{
     Message,
     bucket::BucketName,
     format::{Formats, v1},
-    id::NodeId,
+    id::{Incarnation, NodeId},
     key::Key,
-    membership::{GossipDigest, MemberMessage, Past, Run, Sighting},
+    membership::{GossipDigest, MemberMessage, Past, Run, Sighting, Sightings},
     request::{Operation, Request},
+    rules::Rules,
 };
 use cartwheel_rpc::{
     connect::Closed,
@@ -25,9 +26,12 @@ use tokio::{
     net::{TcpListener, TcpStream},
 };
 
-use super::{Dropped, Limits, PeerEvents, PeerTransport, TcpPeers};
+use super::{
+    Dialler, Dropped, Identity, Limits, Link, PeerEvents, PeerTransport, TcpPeers, is_behind,
+};
 use crate::{
     gate::Gate,
+    runs::Runs,
     server::{
         Server,
         scripted::{CLUSTER, Cluster, LAYOUT, identity, node_id, until},
@@ -184,7 +188,8 @@ async fn a_node_that_is_behind_is_told_so_although_it_was_not_connected_before()
     let address = listener.local_addr().unwrap().to_string();
     let refuses = tokio::spawn(async move {
         drop(listener.accept().await.unwrap());
-        let known = Sighting { node: DIALLER, run: Run::UNKNOWN, address: "elsewhere:1".into() };
+        let run = Run { start: 1, ..Run::UNKNOWN };
+        let known = Sighting { node: DIALLER, run, address: "elsewhere:1".into() };
         loop {
             let (mut stream, _) = listener.accept().await.unwrap();
             let refused = |_: &Hello| Answer::Refused(Refused::Behind(known.clone()));
@@ -198,6 +203,39 @@ async fn a_node_that_is_behind_is_told_so_although_it_was_not_connected_before()
         .await;
     peers.shutdown().await;
     refuses.abort();
+}
+
+/// A sound node took itself for a store that was put back, and ended.
+#[tokio::test]
+async fn a_node_is_not_behind_where_gossip_has_overtaken_its_hello() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address: Arc<str> = listener.local_addr().unwrap().to_string().into();
+    let past = Past::default().begin(Incarnation(1), 70);
+    let runs = Arc::new(Runs::new(past, Sightings::default(), Rules::sound()));
+    let dialler = Dialler {
+        node: node_id(0),
+        identity: Identity { runs: runs.clone(), ..identity(DIALLER, "127.0.0.1:1") },
+        limits: Limits { handshake: Duration::from_secs(30), ..quick() },
+        events: Arc::new(Events::default()),
+        link: Arc::new(Link::new(address.clone(), Arc::new(Gate::new(0)))),
+    };
+    for (commits, expected) in [(78, false), (79, true)] {
+        let refuse = |_: &Hello| {
+            runs.set_commits(78);
+            let run = Run { commits, ..runs.past().last() };
+            Answer::Refused(Refused::Behind(Sighting {
+                node: DIALLER,
+                run,
+                address: address.clone(),
+            }))
+        };
+        let refuses = async {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            handshake::receive(&mut stream, Duration::from_secs(30), refuse).await.unwrap_err();
+        };
+        let (dialled, ()) = tokio::join!(dialler.connect(), refuses);
+        assert_eq!(dialled.err().map(|closed| is_behind(&closed)), Some(expected), "{commits}");
+    }
 }
 
 #[tokio::test]
