@@ -1,11 +1,10 @@
-//! Part: one file of a backup, with the records of a range of partitions in the order of their
-//! keys.
+//! Part: one file of a backup, with the records of a range of partitions. A reader relies on no
+//! order within a partition: earlier builds wrote them in another.
 //!
 //! A part begins with [`MAGIC`] and the number of its format. Frames follow: a length (four bytes,
 //! little-endian), the content, and the xxh3 of the content under the frame's number. So a flipped
 //! bit is found, and a frame that is missing or out of its place. A record's frame has the key's
-//! length (two bytes), the key and the record, both as a store keeps them. An empty frame is the
-//! last.
+//! length (two bytes), the key and the record, both in [`v1`]. An empty frame is the last.
 
 use std::{
     fs::File,

@@ -293,7 +293,10 @@ mod tests {
         let disk = disk_with_three_batches();
         assert_eq!(disk.read(&key("a")), Stored::Absent);
         assert_eq!(disk.read(&key("b")), Stored::Found(record(2)));
-        assert_eq!(disk.scan(&key(""), None, 9), [(key("b"), Stored::Found(record(2)))]);
+        assert_eq!(
+            disk.scan(&RecordKey::start_of(Partition(0)), None, 9),
+            [(key("b"), Stored::Found(record(2)))]
+        );
     }
 
     #[test]
@@ -314,6 +317,9 @@ mod tests {
         disk.crash(2);
         disk.damage(&key("a"));
         assert_eq!(disk.read(&key("a")), Stored::Damaged);
-        assert_eq!(disk.scan(&key(""), None, 1), [(key("a"), Stored::Damaged)]);
+        assert_eq!(
+            disk.scan(&RecordKey::start_of(Partition(0)), None, 2),
+            [(key("b"), Stored::Found(record(2))), (key("a"), Stored::Damaged)]
+        );
     }
 }

@@ -117,7 +117,10 @@ impl Setup {
             let names = (b'k'..=b'z').chain(b'a'..b'k').map(|n| Key::new(bucket.clone(), [n]));
             let placed = names.map(|key| first.place(key));
             let here = placed.filter(|key| key.partition == Partition(0));
-            here.take(count.into()).collect()
+            let mut keys: Vec<RecordKey> = here.take(count.into()).collect();
+            // Presets number their keys in the order in which pages meet them.
+            keys.sort_unstable();
+            keys
         };
         let (keys, other_keys) =
             (keys(name, plan.keys), keys(other_bucket(plan, "a").name, plan.others.keys));

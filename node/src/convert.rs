@@ -26,7 +26,8 @@ const CACHE_MIB: u64 = 64;
 /// it has never served, or has that engine. `progress` is told the number so far.
 ///
 /// # Errors
-/// The store is in use or cannot be read, or the disk has no room for both. It is unchanged then.
+/// The store is in use or cannot be read, or the disk has no room for both. It keeps its engine
+/// and its records then.
 ///
 /// # Panics
 /// If the engine is not one of [`EngineKind::ON_DISK`].

@@ -16,7 +16,9 @@ use crate::{
 };
 
 /// Format of the store's folder.
-const FORMAT: u32 = 1;
+const FORMAT: u32 = 2;
+/// Oldest format that is read. Such a store is migrated when it is opened.
+const OLDEST: u32 = 1;
 pub(crate) const IDENTITY: &str = "node.toml";
 
 /// Content of the identity file.
@@ -52,6 +54,16 @@ impl Identity {
 
 /// Reads the identity of the store in `data`, and to what it is bound.
 pub(crate) fn read_identity(data: &Path) -> Result<(StoreId, Option<Binding>), StoreError> {
+    read_with_format(data).map(|(_, store, served)| (store, served))
+}
+
+/// Gives a locked store the present format, durably: from then on earlier builds refuse it.
+pub(crate) fn raise_format(data: &Path) -> Result<(), StoreError> {
+    let (format, store, served) = read_with_format(data)?;
+    if format == FORMAT { Ok(()) } else { write_identity(data, &store, served) }
+}
+
+fn read_with_format(data: &Path) -> Result<(u32, StoreId, Option<Binding>), StoreError> {
     let path = data.join(IDENTITY);
     let text = match fs::read_to_string(&path) {
         Ok(text) => text,
@@ -63,8 +75,9 @@ pub(crate) fn read_identity(data: &Path) -> Result<(StoreId, Option<Binding>), S
     let bad = |reason: String| StoreError::Identity { path: path.clone(), reason };
     let identity: Identity =
         toml::from_str(&text).map_err(|error| bad(error.message().replace('\n', " ")))?;
-    if identity.format != FORMAT {
-        return Err(bad(format!("format is {}; this build reads {FORMAT}", identity.format)));
+    let format = identity.format;
+    if !(OLDEST..=FORMAT).contains(&format) {
+        return Err(bad(format!("format is {format}; this build reads {OLDEST} to {FORMAT}")));
     }
     let counted = identity.count().map_err(&bad)?;
     if identity.checksum.as_ref() != Some(&counted) {
@@ -96,7 +109,7 @@ pub(crate) fn read_identity(data: &Path) -> Result<(StoreId, Option<Binding>), S
             return Err(bad("cluster and engine come together or not at all".to_owned()));
         }
     };
-    Ok((StoreId { id, name: identity.name }, served))
+    Ok((format, StoreId { id, name: identity.name }, served))
 }
 
 /// Writes the identity durably, in place of the old one.

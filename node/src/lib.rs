@@ -33,6 +33,7 @@ mod kept_trees;
 mod local;
 mod memory;
 mod metrics;
+mod migrate;
 mod node;
 mod outbound;
 mod pace;

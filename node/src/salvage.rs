@@ -4,12 +4,16 @@
 //! acknowledged (rule W1). A backup merges what is left with what other stores hold, so here
 //! everything that can be read counts. Opening a store changes it, so a copy is opened: the store
 //! stays as it was, for another attempt.
+//!
+//! The copy is not migrated, for a damaged store may take no writes. Records of format 1 are read
+//! where they lie, and sorted in memory, a partition at a time.
 
 use std::{
     cell::Cell,
-    collections::VecDeque,
+    collections::{BTreeMap, VecDeque},
     fs::{self, File, TryLockError},
     io,
+    iter::Peekable,
     panic::{AssertUnwindSafe, catch_unwind},
     path::{Path, PathBuf},
     sync::Arc,
@@ -17,7 +21,7 @@ use std::{
 
 use bytes::Bytes;
 use cartwheel_protocol::{
-    format::v1,
+    format::{v1, v2},
     id::{ClusterId, NodeId},
     key::{Partition, Partitions, RecordKey},
     object::Object,
@@ -31,7 +35,8 @@ use crate::{
         self, Engine, EngineError, Entry, Options, checksum, copy_store, cut_damaged_journals,
     },
     identity::read_identity,
-    shard::{RECORDS_END, engine_key},
+    migrate::OLD_RECORDS,
+    shard::RECORDS,
     store::{LOCK, StoreError},
 };
 
@@ -50,7 +55,18 @@ pub struct Salvage {
 /// The records of a store in the order of their keys. Damaged ones are counted and passed over;
 /// where the keys of a partition cannot be listed, the next partition follows.
 pub struct Records<'a> {
+    new: Peekable<Scan<'a>>,
+    /// The records of format 1. After an interrupted migration a store has both.
+    old: Peekable<Scan<'a>>,
+    /// The rest of one partition of `old`.
+    sorted: BTreeMap<RecordKey, Object>,
+}
+
+/// The records of one format, in the engine's order.
+struct Scan<'a> {
     store: &'a Salvage,
+    /// The first byte of their keys.
+    prefix: u8,
     /// The place in the engine where the next page begins.
     from: Option<Bytes>,
     page: VecDeque<(RecordKey, Object)>,
@@ -112,8 +128,11 @@ impl Salvage {
 
     /// The records from this partition on.
     pub fn records(&self, from: Partition) -> Records<'_> {
-        let from = Some(engine_key(&RecordKey::start_of(from)));
-        Records { store: self, from, page: VecDeque::new() }
+        let scan = |prefix| {
+            let from = Some(start_of(prefix, from.0));
+            Scan { store: self, prefix, from, page: VecDeque::new() }.peekable()
+        };
+        Records { new: scan(RECORDS), old: scan(OLD_RECORDS), sorted: BTreeMap::new() }
     }
 }
 
@@ -124,19 +143,34 @@ impl Drop for Salvage {
     }
 }
 
-impl Records<'_> {
+impl Iterator for Records<'_> {
+    type Item = (RecordKey, Object);
+
+    fn next(&mut self) -> Option<Self::Item> {
+        if self.sorted.is_empty() {
+            let partition = self.old.peek().map(|(key, _)| key.partition);
+            let next = || self.old.next_if(|(key, _)| Some(key.partition) == partition);
+            self.sorted.extend(std::iter::from_fn(next));
+        }
+        let old = self.sorted.keys().next();
+        let new = self.new.next_if(|(key, _)| old.is_none_or(|old| key < old));
+        new.or_else(|| self.sorted.pop_first())
+    }
+}
+
+impl Scan<'_> {
     /// Reads the page that begins at `from`.
     fn read(&mut self, from: &Bytes) {
         let engine = &self.store.engine;
         // The engine panics on some damaged pages.
-        let scan = || engine.scan(from, Some(RECORDS_END), PAGE);
+        let scan = || engine.scan(from, Some(&[self.prefix + 1]), PAGE);
         let page = catch_unwind(AssertUnwindSafe(scan));
         let page = page.unwrap_or_else(|_| Err(EngineError::Damaged("a page".to_owned())));
         let Ok(page) = page else {
             self.count_damage();
             let next = partition_of(from).map(|partition| partition + 1);
             let next = next.filter(|next| *next < Partitions::MAX);
-            self.from = next.map(|next| engine_key(&RecordKey::start_of(Partition(next))));
+            self.from = next.map(|next| start_of(self.prefix, next));
             return;
         };
         let last = page.last().filter(|_| page.len() == PAGE);
@@ -154,7 +188,7 @@ impl Records<'_> {
     }
 }
 
-impl Iterator for Records<'_> {
+impl Iterator for Scan<'_> {
     type Item = (RecordKey, Object);
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -166,6 +200,11 @@ impl Iterator for Records<'_> {
     }
 }
 
+/// The place in the engine where a partition begins, in both formats.
+fn start_of(prefix: u8, partition: u32) -> Bytes {
+    [&[prefix][..], &partition.to_be_bytes()].concat().into()
+}
+
 /// The partition in the key of a record, which begins with one byte for all records.
 fn partition_of(key: &[u8]) -> Option<u32> {
     key.get(1..)?.first_chunk().map(|partition| u32::from_be_bytes(*partition))
@@ -175,7 +214,8 @@ fn partition_of(key: &[u8]) -> Option<u32> {
 fn open((key, value): Entry) -> Option<(RecordKey, Object)> {
     let sealed = value.ok()?;
     let record = v1::decode_record(&checksum::open(&key, &sealed).ok()?).ok()?;
-    Some((v1::parse_record_key(&key[1..]).ok()?, record.object))
+    let parse = if key[0] == OLD_RECORDS { v1::parse_record_key } else { v2::parse_record_key };
+    Some((parse(&key[1..]).ok()?, record.object))
 }
 
 #[cfg(test)]

@@ -29,7 +29,8 @@ use crate::{
     config::EngineKind,
     durable,
     engine::{self, Engine, EngineError, Options},
-    identity::{IDENTITY, read_identity, write_identity},
+    identity::{IDENTITY, raise_format, read_identity, write_identity},
+    migrate,
 };
 
 pub(crate) const LOCK: &str = "lock";
@@ -268,7 +269,7 @@ pub(crate) struct Store {
 }
 
 impl Store {
-    /// Opens and locks the store. It is not bound before [`Store::begin`].
+    /// Opens, locks and migrates the store. It is not bound before [`Store::begin`].
     pub(crate) fn open(data: &Path, asked: Binding, cache_mib: u64) -> Result<Self, StoreError> {
         let (id, served) = read_identity(data)?;
         let lock = lock(data)?;
@@ -277,6 +278,9 @@ impl Store {
         }
         let options = Options { cache_bytes: cache_mib << 20, ..Options::default() };
         let engine = engine::open(asked.engine, &asked.engine.folder(data), &options)?;
+        // In this order: an earlier build would take a moved record for absent.
+        raise_format(data)?;
+        migrate::move_records(engine.as_ref())?;
         let has_served = served.is_some();
         let was_clean = data.join(CLEAN).exists() || !has_served;
         let data = data.to_owned();

@@ -71,10 +71,12 @@ fn key_lookup(c: &mut Criterion) {
     let layout = layout(1024, 30);
     for bytes in [8, 64, 1_024] {
         let bucket = Bucket::new(BucketName::new("carts").expect("a name"), Kind::Cart, 3);
-        let key = Key { bucket: bucket.name, name: vec![b'k'; bytes].into() };
+        let key = Key::new(bucket.name, vec![b'k'; bytes]);
         group.bench_function(BenchmarkId::from_parameter(format!("{bytes} B")), |b| {
             b.iter(|| {
-                let partition = layout.partitions().of(black_box(&key));
+                // A key is hashed when it is made.
+                let key = Key::new(key.bucket.clone(), black_box(&key).name.clone());
+                let partition = layout.partitions().of(&key);
                 layout.owner_indexes(partition)[0]
             });
         });

@@ -17,12 +17,20 @@ pub struct Partition(pub u32);
 pub struct Partitions(u32);
 
 /// A key's full name: the bucket is part of it, of its hash and of its contexts.
+///
+/// Keys are ordered by bucket, then by the bits of their hash that choose a Merkle leaf, then by
+/// name: a bucket is one range of a partition, and a leaf is one range of a bucket. [`Key::new`]
+/// computes these bits, so another bucket or name needs a new key.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Key {
     /// The namespace.
     pub bucket: BucketName,
+    /// The first bits of the hash's lower half.
+    leaf_bits: u16,
     /// 1 to 1,024 opaque bytes.
     pub name: Arc<[u8]>,
+    /// The first bits of the hash's upper half.
+    partition_bits: u16,
 }
 
 /// Where a key's record stands in the ordered store: partition first, so that a partition is one
@@ -77,15 +85,32 @@ impl Partitions {
 
     /// The partition of a key: the top bits of its hash.
     pub fn of(self, key: &Key) -> Partition {
-        let top = (key.hash128() >> 64) as u64;
-        Partition(((u128::from(top) * u128::from(self.0)) >> 64) as u32)
+        Partition((u32::from(key.partition_bits) * self.0) >> u16::BITS)
     }
 }
 
 impl Key {
     /// A key from its parts.
     pub fn new(bucket: impl Into<BucketName>, name: impl Into<Arc<[u8]>>) -> Self {
-        Self { bucket: bucket.into(), name: name.into() }
+        let key = Self::bound(bucket.into(), 0, name.into());
+        let hash = key.hash128();
+        Self { leaf_bits: (hash >> 48) as u16, partition_bits: (hash >> 112) as u16, ..key }
+    }
+
+    /// The bound below all keys of a bucket with these or higher leaf bits: where a scan begins.
+    pub(crate) fn start_of(bucket: BucketName, leaf_bits: u16) -> Self {
+        Self::bound(bucket, leaf_bits, Arc::from([]))
+    }
+
+    /// A place in the order of keys, whatever the hash of its name. It must not be stored or sent:
+    /// it would be decoded as a key in another place.
+    fn bound(bucket: BucketName, leaf_bits: u16, name: Arc<[u8]>) -> Self {
+        Self { bucket, leaf_bits, name, partition_bits: 0 }
+    }
+
+    /// The bits of the hash that choose the key's Merkle leaf, in trees of any depth.
+    pub(crate) fn leaf_bits(&self) -> u16 {
+        self.leaf_bits
     }
 
     /// The key's place in the 128-bit hash space: xxh3-128 over the bucket's length (one byte), the
@@ -110,14 +135,14 @@ impl Key {
 impl RecordKey {
     /// The least record key of a partition: where its scan begins.
     pub fn start_of(partition: Partition) -> Self {
-        Self { partition, key: Key { bucket: BucketName::least(), name: Arc::from([]) } }
+        Self { partition, key: Key::start_of(BucketName::least(), 0) }
     }
 
-    /// The least record key above this one: where a scan goes on.
+    /// The least bound above this record key: where a scan goes on. It is never sent.
     pub(crate) fn successor(self) -> Self {
         let mut name = self.key.name.to_vec();
         name.push(0);
-        let key = Key { bucket: self.key.bucket, name: name.into() };
+        let key = Key::bound(self.key.bucket, self.key.leaf_bits, name.into());
         Self { partition: self.partition, key }
     }
 }
@@ -150,6 +175,18 @@ mod tests {
         for name in (0..200).map(|length| alloc::vec![7; length]) {
             let key = Key::new(BucketName::new("carts").expect("a valid name"), &name[..]);
             assert_eq!(key.hash128(), xxh3_128(&[b"\x05carts", &name[..]].concat()));
+        }
+    }
+
+    #[test]
+    fn partition_and_leaf_are_the_first_bits_of_the_halves_of_the_hash() {
+        for name in 0..=u8::MAX {
+            let key = Key::new(BucketName::new("carts").expect("a valid name"), [name]);
+            assert_eq!(u64::from(key.leaf_bits()), key.hash128() as u64 >> 48);
+            for bits in 0..=Partitions::MAX.ilog2() {
+                let partition = Partitions(1 << bits).of(&key);
+                assert_eq!(u128::from(partition.0), key.hash128() >> 64 >> (64 - bits));
+            }
         }
     }
 }

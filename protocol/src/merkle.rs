@@ -79,19 +79,13 @@ impl Branch {
 
     /// The branch at `depth` above a key.
     pub(crate) fn of(key: &Key, depth: u8) -> Self {
-        Self::at(key.hash128(), depth)
+        let below = u16::BITS - DIGIT_BITS * u32::from(depth);
+        Self { depth, digits: (u32::from(key.leaf_bits()) >> below) as u16 }
     }
 
-    /// All branches above a key, the root first.
-    pub(crate) fn all_of(key: &Key) -> impl Iterator<Item = Self> {
-        let hash = key.hash128();
-        (0..=MAX_DEPTH).map(move |depth| Self::at(hash, depth))
-    }
-
-    fn at(hash: u128, depth: u8) -> Self {
-        // The upper half of the hash has chosen the partition.
-        let lower = u128::from(hash as u64);
-        Self { depth, digits: (lower >> (u64::BITS - DIGIT_BITS * u32::from(depth))) as u16 }
+    /// The leaf bits of the keys below this branch.
+    pub(crate) fn leaf_bits(self) -> RangeInclusive<u16> {
+        self.leaves((u16::BITS / DIGIT_BITS) as u8)
     }
 
     /// The branch with these digits, if a tree can have it.

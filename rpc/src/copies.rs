@@ -5,7 +5,7 @@
 use cartwheel_protocol::{
     CopyPage as CorePage, CopyQuery as CoreQuery,
     bucket::BucketName,
-    format::{DecodeError, v1},
+    format::{DecodeError, v1, v2},
     id::NodeId,
     key::{Key, Partition, RecordKey},
     object::Object,
@@ -79,7 +79,7 @@ impl CopyQuery {
         let after = match &self.after {
             None => None,
             Some(place) => {
-                let place = v1::parse_record_key(&place.0);
+                let place = v2::parse_record_key(&place.0);
                 Some(place.map_err(|error| CopyError::Invalid(error.to_string()))?.key)
             }
         };
@@ -90,7 +90,7 @@ impl CopyQuery {
 impl CopyPage {
     /// Encodes a page that `node` has read.
     pub fn new(node: NodeId, partition: Partition, page: CorePage) -> Self {
-        let place = |key: Key| v1::record_key_bytes(&RecordKey { partition, key }).into();
+        let place = |key: Key| v2::record_key_bytes(&RecordKey { partition, key }).into();
         let record = |object: Object| v1::encode_record(&Record { object, ..Record::default() });
         let copies = page.copies.into_iter();
         Self {
@@ -114,6 +114,6 @@ impl CopyPage {
     /// # Errors
     /// The key or the record cannot be decoded.
     pub fn decode(key: &Bytes, record: &Bytes) -> Result<(RecordKey, Object), DecodeError> {
-        Ok((v1::parse_record_key(&key.0)?, v1::decode_record(&record.0)?.object))
+        Ok((v2::parse_record_key(&key.0)?, v1::decode_record(&record.0)?.object))
     }
 }

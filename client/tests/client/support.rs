@@ -162,7 +162,7 @@ async fn serve_client(mut stream: TcpStream, welcome: Welcome, node: Arc<Node>) 
     if node.is_slow.load(Ordering::Relaxed) {
         stream = slow(stream).await;
     }
-    let channel = BaseChannel::with_defaults(Frames::of_acceptor(1).over(stream));
+    let channel = BaseChannel::with_defaults(Frames::of_acceptor(2).over(stream));
     let requests = channel.requests().take_while(|next| std::future::ready(next.is_ok()));
     let serving = requests.for_each_concurrent(None, |request| {
         let serve = Link(node.clone()).serve();
@@ -215,7 +215,7 @@ impl Cluster {
             let listener = TcpListener::bind(address).await.unwrap();
             let node = Arc::new(Node::default());
             let welcome =
-                Welcome { cluster: CLUSTER, node: node_id(at), format: 1, run: Run::UNKNOWN };
+                Welcome { cluster: CLUSTER, node: node_id(at), format: 2, run: Run::UNKNOWN };
             cluster.serving.push(tokio::spawn(serve(listener, welcome, node.clone())));
             cluster.nodes.push(node);
             cluster.addresses.push(address.to_string());
@@ -271,7 +271,7 @@ impl Cluster {
         let listener = TcpListener::bind(self.addresses[at].as_str()).await.unwrap();
         let node = Arc::new(Node::default());
         *node.directory.lock().unwrap() = Some(self.directory());
-        let welcome = Welcome { cluster, node: id, format: 1, run: Run::UNKNOWN };
+        let welcome = Welcome { cluster, node: id, format: 2, run: Run::UNKNOWN };
         self.serving[at] = tokio::spawn(serve(listener, welcome, node.clone()));
         node
     }

@@ -7,6 +7,7 @@ use cartwheel_protocol::{bucket::BucketName, key::Key, record::Record};
 use super::*;
 use crate::engine::Batch;
 use crate::engine::SledEngine;
+use crate::shard::engine_key;
 
 const KEYS: u32 = 100;
 
@@ -51,10 +52,11 @@ fn a_store_that_was_found_damaged_is_read_and_left_as_it_was() {
 
     let store = Salvage::open(&data, &copy).expect("it is read all the same");
     let read: Vec<RecordKey> = store.records(Partition(0)).map(|(key, _)| key).collect();
-    let whole: Vec<RecordKey> = (0..KEYS).filter(|number| *number != 7).map(place).collect();
+    let mut whole: Vec<RecordKey> = (0..KEYS).filter(|number| *number != 7).map(place).collect();
+    whole.sort();
     assert_eq!(read, whole);
     assert_eq!(store.damaged(), 1);
-    assert_eq!(store.records(Partition(4)).next().map(|(key, _)| key), Some(place(40)));
+    assert_eq!(store.records(Partition(4)).next().map(|(key, _)| key), (40..50).map(place).min());
     drop(store);
     assert_eq!(files(&sled), before, "the store has changed");
     assert!(!copy.exists(), "the copy is left");

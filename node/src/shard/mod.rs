@@ -38,7 +38,7 @@ pub(crate) use self::{
     freed::FreedCounts,
     inbox::{Inbox, Outlet, Refused, ShardEvent, inbox},
     status::ShardStatus,
-    storage::{RECORDS_END, ShardStorage, engine_key, shard_of},
+    storage::{RECORDS, ShardStorage, engine_key, shard_of},
 };
 use self::{page_queue::PageQueue, timers::Timers};
 use crate::{

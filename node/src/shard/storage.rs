@@ -12,7 +12,7 @@ use std::{cell::RefCell, collections::BTreeSet};
 use bytes::Bytes;
 use cartwheel_protocol::{
     Input,
-    format::v1,
+    format::{v1, v2},
     key::{Partition, RecordKey},
     record::{Record, Storage, Stored},
 };
@@ -24,10 +24,10 @@ use crate::{
     engine::{EngineError, Entry, Overlay, Unreadable, checksum},
 };
 
-/// First byte of records' keys in the engine.
-const RECORDS: u8 = 0x10;
+/// First byte of records' keys in the engine. Stores of format 1 have the one before.
+pub(crate) const RECORDS: u8 = 0x11;
 /// First key after all records.
-pub(crate) const RECORDS_END: &[u8] = &[RECORDS + 1];
+const RECORDS_END: &[u8] = &[RECORDS + 1];
 /// Number of damaged records that are remembered, so that each is logged once.
 const LOGGED_AT_MOST: usize = 1_024;
 
@@ -144,7 +144,7 @@ impl ShardStorage {
         let last = page.last().filter(|_| page.len() >= asked);
         let after = last.map(|(last, _)| Bytes::from([last.as_ref(), &[0]].concat()));
         for (bytes, value) in page {
-            let key = match v1::parse_record_key(&bytes[1..]) {
+            let key = match v2::parse_record_key(&bytes[1..]) {
                 Ok(key) => key,
                 Err(error) => {
                     self.note_damage(&bytes, &error.to_string());
@@ -225,7 +225,7 @@ impl Storage for ShardStorage {
 
 /// Key of a record in the engine.
 pub(crate) fn engine_key(key: &RecordKey) -> Bytes {
-    let bytes = v1::record_key_bytes(key);
+    let bytes = v2::record_key_bytes(key);
     Bytes::from([&[RECORDS], bytes.as_slice()].concat())
 }
 
@@ -307,7 +307,7 @@ mod tests {
             batch.write(at.clone(), Some(bytes.into()));
             engine.commit(batch).expect("memory");
             assert_eq!(storage.read(&key(1, "k")), Stored::Damaged, "byte {byte}");
-            let scanned = storage.scan(&key(1, ""), None, 9);
+            let scanned = storage.scan(&RecordKey::start_of(Partition(1)), None, 9);
             assert_eq!(scanned, [(key(1, "k"), Stored::Damaged)], "byte {byte}");
         }
     }
@@ -335,19 +335,20 @@ mod tests {
                 }
             }
         }
-        let expected: Vec<RecordKey> = [1, 4, 7, 10]
+        let mut expected: Vec<RecordKey> = [1, 4, 7, 10]
             .into_iter()
             .flat_map(|partition| ["a", "b", "c"].map(|name| key(partition, name)))
             .collect();
+        expected.sort();
         for limit in 1..=13 {
-            let page = shards[1].scan(&key(0, ""), None, limit);
+            let page = shards[1].scan(&RecordKey::start_of(Partition(0)), None, limit);
             let keys: Vec<RecordKey> = page.into_iter().map(|(key, _)| key).collect();
             assert_eq!(keys, expected[..limit.min(12)], "limit {limit}");
         }
         let from_within = shards[1].scan(&key(4, "b"), None, 3);
         assert_eq!(from_within.first().map(|(key, _)| key.clone()), Some(key(4, "b")));
         assert_eq!(shards[1].scan(&key(11, "x"), None, 5), []);
-        let below = shards[1].scan(&key(0, ""), Some(Partition(4)), 99);
+        let below = shards[1].scan(&RecordKey::start_of(Partition(0)), Some(Partition(4)), 99);
         assert!(below.iter().all(|(key, _)| key.partition == Partition(1)), "{below:?}");
         assert!(!below.is_empty());
     }
@@ -401,7 +402,7 @@ mod tests {
     }
 
     fn found(engine: &Arc<Broken>, limit: usize) -> Vec<(RecordKey, bool)> {
-        let page = storage(engine, 1).scan(&key(1, ""), None, limit);
+        let page = storage(engine, 1).scan(&RecordKey::start_of(Partition(1)), None, limit);
         page.into_iter().map(|(key, stored)| (key, stored != Stored::Damaged)).collect()
     }
 
@@ -409,9 +410,10 @@ mod tests {
     fn a_scan_shows_a_value_that_cannot_be_read_as_damaged_and_goes_on() {
         for broken_name in ["a", "b", "c"] {
             let engine = broken(Some(&key(1, broken_name)), None);
-            let all = [(1, "a"), (1, "b"), (1, "c"), (4, "a"), (4, "b"), (4, "c")].map(
+            let mut all = [(1, "a"), (1, "b"), (1, "c"), (4, "a"), (4, "b"), (4, "c")].map(
                 |(partition, name)| (key(partition, name), (partition, name) != (1, broken_name)),
             );
+            all.sort();
             for limit in 1..=7 {
                 assert_eq!(found(&engine, limit), all[..limit.min(6)], "{broken_name}, {limit}");
             }

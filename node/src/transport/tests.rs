@@ -250,7 +250,7 @@ async fn a_full_queue_drops_and_counts_and_a_silent_peer_is_given_up() {
             let welcome = handshake::Welcome {
                 cluster: CLUSTER,
                 node: node_id(0),
-                format: 1,
+                format: 2,
                 run: Run::UNKNOWN,
             };
             handshake::receive(&mut stream, Duration::from_secs(5), |_| Answer::Welcome(welcome))

@@ -15,7 +15,7 @@ const KEYS: usize = 100;
 fn spoil_all(cluster: &Cluster, number: usize) -> usize {
     let path = cluster.configs[number].data.join("sled");
     let engine = SledEngine::open(&path).expect("the store of a node that has ended");
-    let records = engine.scan(&[0x10], Some(&[0x11]), 10 * KEYS).expect("it can be listed");
+    let records = engine.scan(&[0x11], Some(&[0x12]), 10 * KEYS).expect("it can be listed");
     let mut batch = Batch::new();
     for (key, value) in &records {
         let mut bytes = value.clone().expect("it can be read").to_vec();

@@ -114,7 +114,7 @@ async fn trees_are_kept_over_a_clean_stop_and_those_of_an_earlier_stop_are_not_u
     {
         let engine = FjallEngine::open(&data.join("fjall"), &Options::default()).expect("a store");
         let mut batch = Batch::new();
-        batch.write(engine.scan(&[0x10], Some(&[0x11]), 1).expect("a record").remove(0).0, None);
+        batch.write(engine.scan(&[0x11], Some(&[0x12]), 1).expect("a record").remove(0).0, None);
         engine.commit(batch).expect("it commits");
     }
     cluster.configs[2].shards += 1;

@@ -106,7 +106,7 @@ impl World {
     /// sled's.
     fn flip_in_values(&mut self, folder: PathBuf, count: usize) -> String {
         let engine = SledEngine::open(&folder.join("sled")).expect("a sound store");
-        let mut records = engine.scan(&[0x10], Some(&[0x11]), 2 * KEYS).expect("it can be listed");
+        let mut records = engine.scan(&[0x11], Some(&[0x12]), 2 * KEYS).expect("it can be listed");
         assert_eq!(records.len(), KEYS);
         let mut batch = Batch::new();
         let mut what = Vec::new();

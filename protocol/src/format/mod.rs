@@ -13,16 +13,18 @@
 
 mod context;
 pub mod v1;
+pub mod v2;
 
 use core::fmt;
 
 use crate::versions::context::DamagedContext;
 
-/// The oldest format that this build reads and writes.
-pub const OLDEST: u8 = 1;
+/// The oldest format that this build speaks. In format 1 pages are in the order of names: a cursor
+/// that passed between the two orders would skip keys.
+pub const OLDEST: u8 = 2;
 
-/// The newest format that this build reads and writes.
-pub const NEWEST: u8 = 1;
+/// The newest format that this build speaks.
+pub const NEWEST: u8 = 2;
 
 /// A range of formats, both ends included.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
@@ -110,7 +112,7 @@ impl fmt::Display for DecodeError {
         match self {
             Self::Empty => f.write_str("no bytes, not even the format's number"),
             Self::Format(format) => {
-                write!(f, "format {format}; this build reads {}", Formats::SPOKEN)
+                write!(f, "format {format}; this build reads {}", v1::VERSION)
             }
             Self::Malformed { what, why } => write!(f, "not a {what}: {why}"),
             Self::Trailing { what, bytes } => write!(f, "{bytes} bytes left over after a {what}"),
@@ -142,6 +144,11 @@ mod tests {
         let refused = ours.highest_common(theirs).expect_err("1 to 2 and 3 have nothing in common");
         assert_eq!(refused, DisjointFormats { ours, theirs });
         assert_eq!(refused.to_string(), "no common format: this side speaks 1 to 2, the other 3");
+    }
+
+    #[test]
+    fn a_build_that_pages_in_the_order_of_names_is_refused() {
+        assert!(Formats::SPOKEN.highest_common(Formats { oldest: 1, newest: 1 }).is_err());
     }
 
     #[test]

@@ -24,7 +24,7 @@ use crate::{
 };
 
 mod decree;
-mod key;
+pub(crate) mod key;
 mod layout;
 mod membership;
 mod message;
@@ -143,10 +143,9 @@ pub fn decode_sightings(bytes: &[u8]) -> Result<Vec<Sighting>, DecodeError> {
     Ok(runs::into_sightings(&parse::<Vec<_>>("runs", content(bytes)?)?))
 }
 
-/// Encodes the key under which a store of bytes keeps a record: the partition (four bytes,
-/// big-endian), the bucket, a zero byte, the key's name. No bucket's name holds a zero byte, so
-/// these bytes are ordered exactly as [`RecordKey`] is, and [`RecordKey::start_of`] comes before
-/// all keys of its partition. There is no format byte: it would be the same in all of a store.
+/// Encodes the key of a record in a backup, or in a store of format 1: the partition (four bytes,
+/// big-endian), the bucket, a zero byte, the key's name. Within a bucket these bytes are not
+/// ordered as [`RecordKey`] is; those of [format 2](super::v2) are.
 pub fn record_key_bytes(key: &RecordKey) -> Vec<u8> {
     key::record_key_bytes(key)
 }

@@ -31,6 +31,7 @@ use crate::{
     repair::{
         compared::ComparedPairs,
         exchange::{Exchange, LeftOff, Pair, Stage},
+        leaves::Leaves,
         pages::{self, KeyPage, KeyPageReply, PartitionPage},
         tree_scan,
     },
@@ -403,11 +404,8 @@ fn read_leaves<S: Storage>(
     leaves: &[Branch],
     after: Option<&Key>,
 ) -> PartitionPage {
-    let leaves: BTreeSet<Branch> = leaves.iter().copied().collect();
-    pages::read_partition(env.storage, partition, after, env.config.tree_page, |key| {
-        let of_size = env.view.bucket(&key.bucket).is_some_and(|bucket| bucket.n == n);
-        of_size && Branch::all_of(key).any(|branch| leaves.contains(&branch))
-    })
+    let leaves = Leaves::new(env.view.layout().buckets(), n, leaves);
+    leaves.read(env.storage, partition, after, env.config.tree_page)
 }
 
 /// Answers a peer that compares sums with this node's tree.

@@ -53,7 +53,7 @@ pub struct CopyPage {
 /// Reads the page of copies that `query` asks for.
 pub(crate) fn read(me: NodeId, view: &View, storage: &impl Storage, query: &CopyQuery) -> CopyPage {
     let CopyQuery { partition, bucket, after } = query;
-    let start = bucket.clone().map(|bucket| Key { bucket, name: [].into() });
+    let start = bucket.clone().map(|bucket| Key::start_of(bucket, 0));
     let after = after.as_ref().max(start.as_ref());
     let is_asked = |key: &Key| bucket.as_ref().is_none_or(|bucket| key.bucket == *bucket);
     let page = pages::read_partition(storage, *partition, after, PAGE, is_asked);

@@ -9,6 +9,7 @@ pub(crate) mod copies;
 pub(crate) mod damage;
 mod exchange;
 pub(crate) mod hints;
+mod leaves;
 pub(crate) mod loss_requests;
 pub(crate) mod marks;
 pub(crate) mod owed;

@@ -21,8 +21,8 @@ use crate::{
 pub(crate) const PAGE_BYTES: usize = 1 << 18;
 /// Records that are read at a time, at first and at most: should they be large, not much more than
 /// fits is read. A single one may take as much memory as a node can spare.
-const MIN_READ: usize = 1;
-const MAX_READ: usize = 16;
+pub(super) const MIN_READ: usize = 1;
+pub(super) const MAX_READ: usize = 16;
 
 /// A page of what is stored.
 pub(crate) struct Page {

@@ -2,6 +2,7 @@
 //! of replicas whose network, disks and timers are plain values.
 
 mod catching_up;
+mod exchange_reads;
 mod former_owners;
 mod handing_over;
 mod many_marks;

@@ -57,8 +57,11 @@ pub(super) fn into_page(page: &Page<'_>) -> Result<ReapPage, DecodeError> {
     Ok(ReapPage { partition: Partition(page.partition), items })
 }
 
+/// Items are encoded in the order of buckets and names, as in the views that stores have saved.
 pub(super) fn items(items: &[LiveReapable]) -> Vec<Reapable<'_>> {
-    items.iter().map(reapable).collect()
+    let mut items: Vec<&LiveReapable> = items.iter().collect();
+    items.sort_unstable_by_key(|item| (&item.key.bucket, &item.key.name));
+    items.into_iter().map(reapable).collect()
 }
 
 pub(super) fn into_items(items: &[Reapable<'_>]) -> Result<Arc<[LiveReapable]>, DecodeError> {
@@ -68,7 +71,9 @@ pub(super) fn into_items(items: &[Reapable<'_>]) -> Result<Arc<[LiveReapable]>, 
     });
     let why = "the keys of a reap round are not in ascending order";
     let live: Vec<LiveReapable> = live.collect::<Result<_, DecodeError>>()?;
-    Ok(ascending(live, |item| item.key.clone(), why)?.into())
+    let mut live = ascending(live, |item| (item.key.bucket.clone(), item.key.name.clone()), why)?;
+    live.sort_unstable();
+    Ok(live.into())
 }
 
 fn reapable(item: &LiveReapable) -> Reapable<'_> {
@@ -116,4 +121,23 @@ pub(super) fn items_size_hint(items: &[LiveReapable]) -> usize {
         LiveGoes::Spent(actors) => 16 * actors.len(),
     };
     items.iter().map(|item| 40 + item.key.name.len() + actors(item)).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::format::v1::samples;
+
+    #[test]
+    fn a_page_that_was_saved_in_the_order_of_names_is_read() {
+        let mut live = ["a", "b", "c", "d", "e"].map(|name| LiveReapable {
+            key: samples::key("default", name),
+            digest: Digest(1),
+            goes: LiveGoes::Whole,
+        });
+        assert!(!live.is_sorted(), "the two orders differ");
+        let read = into_items(&live.each_ref().map(reapable));
+        live.sort_unstable();
+        assert_eq!(read.as_deref(), Ok(&live[..]));
+    }
 }

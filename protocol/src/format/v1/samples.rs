@@ -30,7 +30,7 @@ use crate::{
 
 pub(super) fn key(bucket: &str, name: &str) -> Key {
     let bucket = BucketName::new(bucket).expect("a valid name");
-    Key { bucket, name: Arc::from(name.as_bytes()) }
+    Key::new(bucket, name.as_bytes())
 }
 
 pub(super) fn dot(incarnation: u64, n: u64, counter: u64) -> Dot {
@@ -293,9 +293,8 @@ fn any_exchange() -> impl Strategy<Value = Body> {
 }
 
 pub(super) fn any_key() -> impl Strategy<Value = Key> {
-    ("[a-z0-9_-]{1,64}", vec_of(any::<u8>(), 0..40)).prop_map(|(bucket, name)| Key {
-        bucket: BucketName::new(&bucket).expect("the pattern allows valid names only"),
-        name: name.into(),
+    ("[a-z0-9_-]{1,64}", vec_of(any::<u8>(), 0..40)).prop_map(|(bucket, name)| {
+        Key::new(BucketName::new(&bucket).expect("the pattern allows valid names only"), name)
     })
 }
 
@@ -472,6 +471,6 @@ pub(super) fn any_record_key() -> impl Strategy<Value = crate::key::RecordKey> {
     let key = ("[a-c_-]{1,3}", vec_of(0u8..3, 0..4));
     (0u32..3, key).prop_map(|(partition, (bucket, name))| crate::key::RecordKey {
         partition: Partition(partition << 20 | partition),
-        key: Key { bucket: BucketName::new(&bucket).expect("valid"), name: name.into() },
+        key: Key::new(BucketName::new(&bucket).expect("valid"), name),
     })
 }

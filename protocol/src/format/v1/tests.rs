@@ -8,7 +8,10 @@ use core::fmt::Debug;
 use proptest::prelude::*;
 
 use super::{samples::*, *};
-use crate::key::Partition;
+use crate::{
+    format::v2,
+    key::{Key, Partition},
+};
 
 /// A decoder and the encoder that it belongs to.
 struct Codec<T: 'static> {
@@ -102,7 +105,10 @@ proptest! {
             RESPONSE.is_total(&bytes)?;
         }
         if let Ok(key) = parse_record_key(&bytes) {
-            prop_assert_eq!(record_key_bytes(&key), bytes);
+            prop_assert_eq!(&record_key_bytes(&key), &bytes);
+        }
+        if let Ok(key) = v2::parse_record_key(&bytes) {
+            prop_assert_eq!(v2::record_key_bytes(&key), bytes);
         }
     }
 
@@ -123,12 +129,33 @@ proptest! {
 
     #[test]
     fn record_keys_are_ordered_as_their_bytes(a in any_record_key(), b in any_record_key()) {
-        let (a_bytes, b_bytes) = (record_key_bytes(&a), record_key_bytes(&b));
-        prop_assert_eq!(a.cmp(&b), a_bytes.cmp(&b_bytes));
-        let start = record_key_bytes(&RecordKey::start_of(b.partition));
+        let a_bytes = v2::record_key_bytes(&a);
+        let start = v2::record_key_bytes(&RecordKey::start_of(b.partition));
         prop_assert_eq!(a_bytes < start, a.partition < b.partition);
-        prop_assert_eq!(parse_record_key(&a_bytes), Ok(a));
+        let with_key = |key| RecordKey { partition: a.partition, key };
+        let neighbour = with_key(Key::new(a.key.bucket.clone(), b.key.name.clone()));
+        let leaf = with_key(Key::start_of(a.key.bucket.clone(), b.key.leaf_bits()));
+        prop_assert_eq!(a < leaf, a_bytes < v2::record_key_bytes(&leaf));
+        for other in [b, neighbour] {
+            prop_assert_eq!(a.cmp(&other), a_bytes.cmp(&v2::record_key_bytes(&other)));
+            prop_assert_eq!(a < other, a.clone().successor() <= other);
+        }
+        let successor = v2::record_key_bytes(&a.clone().successor());
+        prop_assert_eq!(successor, [&a_bytes[..], &[0]].concat());
+        prop_assert_eq!(parse_record_key(&record_key_bytes(&a)), Ok(a.clone()));
+        prop_assert_eq!(v2::parse_record_key(&a_bytes), Ok(a));
     }
+}
+
+#[test]
+fn record_keys_keep_their_bytes_and_fit_their_hashes() {
+    let key = RecordKey { partition: Partition(258), key: key("carts", "k") };
+    assert_eq!(record_key_bytes(&key), b"\0\0\x01\x02carts\0k");
+    let mut bytes = v2::record_key_bytes(&key);
+    assert_eq!(bytes, b"\0\0\x01\x02carts\0\xc4\x59k");
+    assert!(reason(v2::parse_record_key, bytes[..11].to_vec()).contains("cut short"));
+    bytes[12] ^= 1;
+    assert!(reason(v2::parse_record_key, bytes).contains("does not fit its hash"));
 }
 
 #[test]
