@@ -243,7 +243,10 @@ fn choose_nodes(plan: &WorldPlan, bucket: &Bucket) -> Option<(Vec<NodeId>, Vec<A
         let first = &nodes[..usize::from(members)];
         let listed = first.iter().enumerate().map(|(at, id)| member(*id, plan.zone(at)));
         let buckets = [other_bucket(plan, "a"), bucket.clone(), other_bucket(plan, "c")];
-        let buckets = buckets.into_iter().filter(|bucket| bucket.n > 0);
+        // An exchange meets the keys of "a" only where it seeks in an empty bucket before them.
+        let name = BucketName::new("0").expect("a valid bucket name");
+        let empty = (plan.others.keys > 0).then(|| Bucket { name, ..bucket.clone() });
+        let buckets = empty.into_iter().chain(buckets).filter(|bucket| bucket.n > 0);
         let layout = Layout::form(listed, partitions, buckets).ok()?;
         let view = View::new(Arc::new(layout));
         let owns = |partition| view.owns(first[0], partition, bucket.n);
