@@ -44,6 +44,7 @@ struct Write {
 
 /// What was there before a write.
 #[derive(Clone, Debug)]
+#[expect(clippy::large_enum_variant, reason = "nearly every write is of a record")]
 enum Before {
     Record(RecordKey, Stored),
     Saved(Option<Arc<Saved>>),
