@@ -7,31 +7,42 @@
 //!   writes a mark with its number and removes that of the commit before: after a gap two are left.
 //! * Without its version file fjall begins a new store, and it removes a keyspace that lacks its
 //!   marker: these files are looked for first.
+//! * Its first worker does not compact, and spins while a compaction is due and all others are
+//!   busy. With two workers, its default on two cores, that is during every compaction.
+//! * An entry is in memory several times while it is written: values are cut into
+//!   [pieces](super::pieces).
 //! * `Database::disk_space` waits for the running commit: sizes are read from the files.
 
 use std::{
     fs, io,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
-    sync::{Mutex, PoisonError},
+    sync::{Arc, Mutex, PoisonError},
 };
 
 use bytes::Bytes;
 use fjall::{
     Database, Keyspace, KeyspaceCreateOptions, LsmError, PersistMode,
+    compaction::Leveled,
     config::{HashRatioPolicy, PinningPolicy},
 };
 
-use super::{Batch, DiskSpace, Engine, EngineError, Entry, Options, folder, ledger::Ledger};
+use super::{
+    Batch, DiskSpace, Engine, EngineError, Entry, Options, folder,
+    ledger::Ledger,
+    pieces::Tags,
+    values::{Tree, Values, Writes},
+};
 
-/// The first byte of the keys that callers write.
-const DATA: u8 = 0;
 /// The first byte of commits' marks. Mark 0 is written with the store, and stays.
 const MARK: u8 = 1;
-/// The longest key that fjall takes after the first byte.
-const MAX_KEY_BYTES: usize = u16::MAX as usize - 1;
+/// The number of threads that flush and compact.
+const WORKERS: usize = 4;
 /// The largest memtable, in bytes. A start replays what is in it.
-const MOST_MEMTABLE_BYTES: u64 = 16 << 20;
+const MOST_MEMTABLE_BYTES: u64 = 24 << 20;
+/// The size of a table, in bytes. Four of them are the first level, which is written anew after
+/// every four memtables.
+const TABLE_BYTES: u64 = 32 << 20;
 /// The least limit of all journals together that fjall allows, in bytes.
 const JOURNAL_BYTES: u64 = 64 << 20;
 
@@ -47,6 +58,7 @@ pub struct FjallEngine {
     /// Number of the last commit; held during a commit.
     commits: Mutex<u64>,
     ledger: Ledger,
+    values: Values,
 }
 
 impl FjallEngine {
@@ -74,7 +86,28 @@ impl FjallEngine {
         }
         let durability =
             if options.fdatasync { PersistMode::SyncData } else { PersistMode::Buffer };
-        Ok(Self { records, db, path: path.to_owned(), durability, commits: commits.into(), ledger })
+        let (path, commits, values) = (path.to_owned(), commits.into(), Values::default());
+        let engine = Self { records, db, path, durability, commits, ledger, values };
+        engine.values.recover(&engine)?;
+        Ok(engine)
+    }
+
+    /// Applies writes as one commit, and returns its number. Pieces have marks too: without them a
+    /// head could name the pieces of an older value.
+    fn write(&self, writes: Writes, durability: PersistMode) -> Result<u64, EngineError> {
+        let mut commits = self.commits.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.db.batch().durability(Some(durability));
+        for (key, value) in writes {
+            match value {
+                Some(value) => entries.insert(&self.records, key, value),
+                None => entries.remove(&self.records, key),
+            }
+        }
+        entries.remove(&self.records, mark(*commits));
+        entries.insert(&self.records, mark(*commits + 1), []);
+        entries.commit()?;
+        *commits += 1;
+        Ok(*commits)
     }
 }
 
@@ -110,13 +143,14 @@ fn journals(store: &Path) -> io::Result<Vec<PathBuf>> {
 
 /// Opens fjall, which syncs what a killed process has left in its journal.
 fn open_database(path: &Path, options: &Options) -> Result<(Database, Keyspace), EngineError> {
-    let memtable_bytes = (options.cache_bytes / 8).min(MOST_MEMTABLE_BYTES);
+    let memtable_bytes = (options.cache_bytes / 4).min(MOST_MEMTABLE_BYTES);
     let open = || {
         let builder = Database::builder(path).cache_size(options.cache_bytes - 2 * memtable_bytes);
-        let db = builder.max_journaling_size(JOURNAL_BYTES).open()?;
+        let db = builder.worker_threads(WORKERS).max_journaling_size(JOURNAL_BYTES).open()?;
         // Filters and indexes take 2 bytes a key, and every read needs them.
         let keyspace = KeyspaceCreateOptions::default()
             .max_memtable_size(memtable_bytes)
+            .compaction_strategy(Arc::new(Leveled::default().with_table_target_size(TABLE_BYTES)))
             .data_block_hash_ratio_policy(HashRatioPolicy::all(1.33))
             .filter_block_pinning_policy(PinningPolicy::all(true))
             .index_block_pinning_policy(PinningPolicy::all(true));
@@ -137,10 +171,6 @@ fn open_database(path: &Path, options: &Options) -> Result<(Database, Keyspace),
     })
 }
 
-fn data(key: &[u8]) -> Vec<u8> {
-    [&[DATA], key].concat()
-}
-
 fn mark(commit: u64) -> Vec<u8> {
     [&[MARK][..], &commit.to_be_bytes()].concat()
 }
@@ -151,7 +181,7 @@ fn number_of(mark: &[u8]) -> u64 {
 
 impl Engine for FjallEngine {
     fn read(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        Ok(self.records.get(data(key))?.map(Bytes::from_owner))
+        self.values.read(self, key)
     }
 
     fn scan(
@@ -160,37 +190,11 @@ impl Engine for FjallEngine {
         until: Option<&[u8]>,
         limit: usize,
     ) -> Result<Vec<Entry>, EngineError> {
-        let (from, until) = (data(from), until.map_or_else(|| vec![MARK], data));
-        if until <= from {
-            return Ok(Vec::new());
-        }
-        folder::list(&self.path, || {
-            let entries = self.records.range(&from[..]..&until[..]).take(limit);
-            let entries = entries.map(|entry| {
-                let (key, value) = entry.into_inner()?;
-                Ok((Bytes::copy_from_slice(&key[1..]), Ok(Bytes::from_owner(value))))
-            });
-            entries.collect()
-        })
+        folder::list(&self.path, || self.values.scan(self, from, until, limit))
     }
 
     fn commit(&self, batch: Batch) -> Result<(), EngineError> {
-        let mut commits = self.commits.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut entries = self.db.batch().durability(Some(self.durability));
-        for (key, value) in batch {
-            if key.len() > MAX_KEY_BYTES {
-                return Err(EngineError::Failed(format!("a key of {} bytes", key.len())));
-            }
-            match value {
-                Some(value) => entries.insert(&self.records, data(&key), &value[..]),
-                None => entries.remove(&self.records, data(&key)),
-            }
-        }
-        entries.remove(&self.records, mark(*commits));
-        entries.insert(&self.records, mark(*commits + 1), []);
-        entries.commit()?;
-        *commits += 1;
-        Ok(self.ledger.note(*commits)?)
+        self.values.commit(self, &batch)
     }
 
     fn size_bytes(&self) -> Result<u64, EngineError> {
@@ -201,6 +205,34 @@ impl Engine for FjallEngine {
 
     fn space(&self) -> Result<DiskSpace, EngineError> {
         folder::space(&self.path)
+    }
+}
+
+impl Tree for FjallEngine {
+    /// Whole values have no tag, as in the stores of builds that cut none.
+    const TAGS: Tags = Tags { pieces: 2, whole: &[], cut: b"\xffin pieces" };
+
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        Ok(self.records.get(key)?.map(Bytes::from_owner))
+    }
+
+    fn range(
+        &self,
+        from: Vec<u8>,
+        until: Vec<u8>,
+    ) -> impl Iterator<Item = Result<(Bytes, Bytes), EngineError>> {
+        self.records.range(from..until).map(|entry| {
+            let (key, value) = entry.into_inner()?;
+            Ok((Bytes::from_owner(key), Bytes::from_owner(value)))
+        })
+    }
+
+    fn apply(&self, writes: Writes) -> Result<(), EngineError> {
+        self.write(writes, PersistMode::Buffer).map(drop)
+    }
+
+    fn apply_durably(&self, writes: Writes) -> Result<(), EngineError> {
+        Ok(self.ledger.note(self.write(writes, self.durability)?)?)
     }
 }
 
@@ -225,6 +257,45 @@ impl From<fjall::Error> for EngineError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn commit(engine: &FjallEngine, value: Option<&[u8]>) {
+        let mut batch = Batch::new();
+        batch.write(Bytes::from_static(b"k"), value.map(Bytes::copy_from_slice));
+        engine.commit(batch).expect("it commits");
+    }
+
+    fn pieces(engine: &FjallEngine) -> usize {
+        engine.records.prefix([FjallEngine::TAGS.pieces]).count()
+    }
+
+    #[test]
+    fn a_large_value_of_an_earlier_build_is_read_and_is_cut_when_it_is_written_again() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let open = || FjallEngine::open(&folder.path().join("store"), &Options::default());
+        let (engine, value) = (open().expect("a new store"), vec![1; 160 << 10]);
+        engine.records.insert(b"\0k", &value).expect("it is written");
+        assert_eq!(engine.read(b"k").expect("it is read").as_deref(), Some(&value[..]));
+        commit(&engine, Some(&value));
+        // What a crash leaves of the next value.
+        let strays = [&b"\x03k"[..], b"\x02\0\x01k\0\0\0\0\x01"];
+        engine.apply(strays.map(|key| (key.to_vec(), Some(vec![]))).into()).expect("written");
+        assert_eq!(pieces(&engine), 11);
+        drop(engine);
+        let engine = open().expect("a sound store");
+        assert_eq!(pieces(&engine), 10);
+        assert_eq!(engine.read(b"k").expect("it is read").as_deref(), Some(&value[..]));
+        commit(&engine, None);
+        assert_eq!(pieces(&engine), 0);
+    }
+
+    #[test]
+    fn a_value_that_looks_like_a_head_is_read_as_it_was_written() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let engine = FjallEngine::open(&folder.path().join("store"), &Options::default());
+        let (engine, value) = (engine.expect("a store"), [FjallEngine::TAGS.cut, &[0; 8]].concat());
+        commit(&engine, Some(&value));
+        assert_eq!(engine.read(b"k").expect("it is read").as_deref(), Some(&value[..]));
+    }
 
     #[test]
     fn a_store_that_lacks_a_commit_before_its_last_one_does_not_open() {

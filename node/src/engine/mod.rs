@@ -19,6 +19,7 @@ mod pieces;
 pub mod rawlog;
 mod sled_engine;
 mod sled_folder;
+mod values;
 
 use std::{
     collections::BTreeMap,

@@ -1,14 +1,14 @@
-//! Pieces: the entries of sled's tree that make up one value.
+//! Pieces: the entries of an engine's tree that make up one value.
 //!
-//! sled keeps a value that is too large for its log in a file of its own that it never fsyncs. So
-//! no entry may become large, and a value from [`CUT_FROM_BYTES`] on is cut into pieces.
+//! sled keeps a value that is too large for its log in a file of its own that it never fsyncs, and
+//! fjall holds several copies of an entry while it writes or compacts it. So no entry may become
+//! large, and a value from [`CUT_FROM_BYTES`] on is cut into pieces. Capitals are [`Tags`].
 //!
 //! ```text
-//! 0x00 key                                → 0x00 value          a value that fits
-//!                                         → 0x01 length, sides  a value in pieces (u64, bits)
-//! 0x01 length of key, key, number, side   → bytes of the value  a piece (u16, u32, u8)
-//! 0x02                                    → number of commits   see `ledger` (u64)
-//! 0x03 key                                → nothing             there may be stray pieces
+//! 0x00 key                                 → WHOLE value         a value that fits
+//!                                          → CUT length, sides   a value in pieces (u64, bits)
+//! PIECES length of key, key, number, side  → bytes of the value  a piece (u16, u32, u8)
+//! 0x03 key                                 → nothing             there may be stray pieces
 //! ```
 //!
 //! Numbers are big-endian. The heads, which begin with 0x00, are in the order of the keys.
@@ -21,7 +21,7 @@
 //! stays where it is: an object that grows by an entry is not written anew. What a crash leaves of
 //! all this, pieces that no head names, is *stray*.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::EngineError;
 
@@ -36,22 +36,24 @@ const PIECE_BYTES: usize = 16 * 1024;
 /// Number of pieces that are written or removed in one batch.
 pub(super) const BATCH_PIECES: usize = 32;
 
-/// Longest key, in bytes.
-pub(super) const MAX_KEY_BYTES: usize = u16::MAX as usize;
+/// Longest key, in bytes: fjall takes 65,535, and the entry key of a piece has eight more.
+pub(super) const MAX_KEY_BYTES: usize = u16::MAX as usize - 8;
 
 /// First byte of the entry keys of heads.
 const HEADS: u8 = 0;
-/// First byte of the entry keys of pieces.
-const PIECES: u8 = 1;
-/// Entry key of the number of the last commit.
-pub(super) const COMMITS: [u8; 1] = [2];
 /// First byte of the entry keys that name keys with stray pieces.
 const STRAYS: u8 = 3;
 
-/// First byte of a head that holds the value itself.
-const WHOLE: u8 = 0;
-/// First byte of a head whose value is in pieces.
-const CUT: u8 = 1;
+/// The first bytes by which an engine tells its entries apart.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) struct Tags {
+    /// Of the entry keys of pieces: 1 or 2. The other one is for the engine's own entries.
+    pub(super) pieces: u8,
+    /// Of a head that holds the value itself; may be empty.
+    pub(super) whole: &'static [u8],
+    /// Of a head whose value is in pieces.
+    pub(super) cut: &'static [u8],
+}
 
 /// Head: the entry of a key that holds its value, or tells which pieces do.
 pub(super) enum Head {
@@ -64,49 +66,56 @@ pub(super) enum Head {
 /// The pieces of one value.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) struct Cut {
+    tags: Tags,
     /// Length of the value.
     length: usize,
     /// The side of each piece: one bit, the lowest of a byte first.
     sides: Vec<u8>,
 }
 
+impl Tags {
+    /// Whether a value is too large to be whole, or would look like a head that names pieces.
+    pub(super) fn must_cut(self, value: &[u8]) -> bool {
+        value.len() >= CUT_FROM_BYTES || (self.whole.is_empty() && value.starts_with(self.cut))
+    }
+
+    /// Prefix of the entry keys of all pieces of `key`, which is at most [`MAX_KEY_BYTES`] long.
+    pub(super) fn pieces_of(self, key: &[u8]) -> Vec<u8> {
+        let length = u16::try_from(key.len()).expect("the engine refuses longer keys");
+        [&[self.pieces], length.to_be_bytes().as_slice(), key].concat()
+    }
+}
+
 impl Head {
     /// Parses a head.
-    pub(super) fn parse(entry: &[u8]) -> Result<Self, EngineError> {
+    pub(super) fn parse(tags: Tags, mut entry: Bytes) -> Result<Self, EngineError> {
         let damaged = || EngineError::Damaged("an entry of no known kind".into());
-        match entry {
-            [WHOLE, value @ ..] => Ok(Self::Whole(Bytes::copy_from_slice(value))),
-            [CUT, rest @ ..] => {
-                let (length, sides) = rest.split_first_chunk().ok_or_else(damaged)?;
-                let length = usize::try_from(u64::from_be_bytes(*length)).map_err(|_| damaged())?;
-                let cut = Cut { length, sides: sides.to_vec() };
-                let is_sound = sides.len() == length.div_ceil(PIECE_BYTES).div_ceil(8);
-                if is_sound { Ok(Self::Cut(cut)) } else { Err(damaged()) }
-            }
-            [..] => Err(damaged()),
+        if let Some(rest) = entry.strip_prefix(tags.cut) {
+            let (length, sides) = rest.split_first_chunk().ok_or_else(damaged)?;
+            let length = usize::try_from(u64::from_be_bytes(*length)).map_err(|_| damaged())?;
+            let cut = Cut { tags, length, sides: sides.to_vec() };
+            let is_sound = sides.len() == length.div_ceil(PIECE_BYTES).div_ceil(8);
+            return if is_sound { Ok(Self::Cut(cut)) } else { Err(damaged()) };
         }
+        if !entry.starts_with(tags.whole) {
+            return Err(damaged());
+        }
+        entry.advance(tags.whole.len());
+        Ok(Self::Whole(entry))
     }
 }
 
 impl Cut {
     /// A value of this length, whose pieces are on the same sides as those that it replaces.
-    pub(super) fn new(length: usize, replaced: Option<&Self>) -> Self {
+    pub(super) fn new(tags: Tags, length: usize, replaced: Option<&Self>) -> Self {
         let mut sides = replaced.map_or_else(Vec::new, |replaced| replaced.sides.clone());
         sides.resize(length.div_ceil(PIECE_BYTES).div_ceil(8), 0);
-        Self { length, sides }
-    }
-
-    /// The pieces that a head names, if it is sound and names any.
-    pub(super) fn of(head: &[u8]) -> Option<Self> {
-        match Head::parse(head) {
-            Ok(Head::Cut(cut)) => Some(cut),
-            Ok(Head::Whole(_)) | Err(_) => None,
-        }
+        Self { tags, length, sides }
     }
 
     /// The head that names these pieces.
     pub(super) fn head(&self) -> Vec<u8> {
-        [&[CUT], (self.length as u64).to_be_bytes().as_slice(), &self.sides].concat()
+        [self.tags.cut, (self.length as u64).to_be_bytes().as_slice(), &self.sides].concat()
     }
 
     /// Number of pieces.
@@ -122,23 +131,23 @@ impl Cut {
     /// Entry key of a piece of the value of `key`.
     pub(super) fn piece_key(&self, key: &[u8], number: u32) -> Vec<u8> {
         let side = self.sides.get(number as usize / 8).map_or(0, |bits| bits >> (number % 8) & 1);
-        [pieces_of(key).as_slice(), &number.to_be_bytes(), &[side]].concat()
+        [self.tags.pieces_of(key).as_slice(), &number.to_be_bytes(), &[side]].concat()
     }
 
     /// Whether the value of `key` has a piece with this entry key.
     pub(super) fn names(&self, key: &[u8], piece_key: &[u8]) -> bool {
-        let number = piece_key.get(pieces_of(key).len()..).and_then(<[u8]>::first_chunk);
+        let number = piece_key.get(self.tags.pieces_of(key).len()..).and_then(<[u8]>::first_chunk);
         let number = number.map(|number| u32::from_be_bytes(*number));
         number.is_some_and(|n| n < self.count() && self.piece_key(key, n) == piece_key)
     }
 
     /// Assembles the value of `key` from its pieces, which `piece` reads.
-    pub(super) fn assemble<P: AsRef<[u8]>>(
+    pub(super) fn assemble(
         &self,
         key: &[u8],
-        mut piece: impl FnMut(&[u8]) -> Result<Option<P>, EngineError>,
+        mut piece: impl FnMut(&[u8]) -> Result<Option<Bytes>, EngineError>,
     ) -> Result<Bytes, EngineError> {
-        let mut value = BytesMut::new();
+        let mut value = BytesMut::with_capacity(self.length);
         for number in 0..self.count() {
             let damaged = || EngineError::Damaged(format!("piece {number} of a value is missing"));
             let bytes = piece(&self.piece_key(key, number))?.ok_or_else(damaged)?;
@@ -155,19 +164,9 @@ impl Cut {
     }
 }
 
-/// Whether a value is cut.
-pub(super) fn is_cut(value: &[u8]) -> bool {
-    value.len() >= CUT_FROM_BYTES
-}
-
 /// The pieces of a value in order.
 pub(super) fn cut(value: &[u8]) -> std::slice::Chunks<'_, u8> {
     value.chunks(PIECE_BYTES)
-}
-
-/// The head that holds a value itself.
-pub(super) fn whole(value: &[u8]) -> Vec<u8> {
-    [&[WHOLE], value].concat()
 }
 
 /// Entry key of the head of `key`.
@@ -180,25 +179,9 @@ pub(super) fn strays_key(key: &[u8]) -> Vec<u8> {
     [&[STRAYS], key].concat()
 }
 
-/// Prefix of the entry keys of all pieces of `key`, which is at most [`MAX_KEY_BYTES`] long.
-pub(super) fn pieces_of(key: &[u8]) -> Vec<u8> {
-    let length = u16::try_from(key.len()).expect("the engine refuses longer keys");
-    [&[PIECES], length.to_be_bytes().as_slice(), key].concat()
-}
-
 /// First entry key after all heads.
 pub(super) fn end_of_heads() -> Vec<u8> {
-    vec![PIECES]
-}
-
-/// Prefix of the entry keys of all pieces.
-pub(super) fn all_pieces() -> [u8; 1] {
-    [PIECES]
-}
-
-/// Prefix of the entry keys that name keys with stray pieces.
-pub(super) fn all_strays() -> [u8; 1] {
-    [STRAYS]
+    vec![HEADS + 1]
 }
 
 /// Key to which the entry key of a head, or one that tells of stray pieces, belongs.

@@ -14,20 +14,21 @@
 use std::{
     fs::File,
     path::{Path, PathBuf},
-    sync::{
-        Mutex, PoisonError, RwLock,
-        atomic::{AtomicBool, AtomicU64, Ordering},
-    },
+    sync::atomic::{AtomicU64, Ordering},
 };
 
 use bytes::Bytes;
 
 use super::{
-    Batch, DiskSpace, Engine, EngineError, Entry, Options, Unreadable, folder,
+    Batch, DiskSpace, Engine, EngineError, Entry, Options, folder,
     ledger::Ledger,
-    pieces::{self, BATCH_PIECES, Cut, Head},
+    pieces::Tags,
     sled_folder::{self, LOG_FILE},
+    values::{Tree, Values, Writes},
 };
+
+/// Entry key of the number of the last commit (u64, big-endian).
+const COMMITS: [u8; 1] = [2];
 
 /// An [`Engine`] on one sled tree.
 #[derive(Debug)]
@@ -37,16 +38,10 @@ pub struct SledEngine {
     log: File,
     path: PathBuf,
     fdatasync: bool,
-    /// Held during a commit.
-    committing: Mutex<()>,
-    /// Locked for reading while a value in pieces is assembled. Who has had it for writing may
-    /// remove the pieces that no head names any more.
-    assembling: RwLock<()>,
     /// Number of the last commit.
     commits: AtomicU64,
     ledger: Ledger,
-    /// Whether any value is in pieces. While none is, a commit need not look for old pieces.
-    has_pieces: AtomicBool,
+    values: Values,
 }
 
 impl SledEngine {
@@ -68,139 +63,23 @@ impl SledEngine {
         let log = File::open(path.join(LOG_FILE))?;
         let commits = last_commit(&db)?;
         let ledger = Ledger::confirming(path, commits)?;
-        for entry_key in db.scan_prefix(pieces::all_strays()).keys() {
-            Strays::find(&db, pieces::key_of(&entry_key?))?.remove(&db)?;
-        }
-        let has_pieces = db.scan_prefix(pieces::all_pieces()).next().transpose()?.is_some();
-        Ok(Self {
+        let engine = Self {
             db,
             log,
             path: path.to_owned(),
             fdatasync: options.fdatasync,
             commits: AtomicU64::new(commits),
             ledger,
-            committing: Mutex::new(()),
-            assembling: RwLock::new(()),
-            has_pieces: AtomicBool::new(has_pieces),
-        })
-    }
-
-    /// Reads a value whose head says that it is in pieces. The head is read again: a commit may
-    /// have replaced it, and removed the pieces.
-    fn read_cut(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        let _stay = self.assembling.read().unwrap_or_else(PoisonError::into_inner);
-        let Some(entry) = self.db.get(pieces::head_key(key))? else { return Ok(None) };
-        match Head::parse(&entry)? {
-            Head::Whole(value) => Ok(Some(value)),
-            Head::Cut(cut) => cut.assemble(key, |piece| Ok(self.db.get(piece)?)).map(Some),
-        }
-    }
-
-    /// Adds the write of `key` to `batch`; pieces are written at once. Returns the entry keys of
-    /// pieces that are stray after the batch.
-    fn add(
-        &self,
-        batch: &mut sled::Batch,
-        key: &[u8],
-        value: Option<&[u8]>,
-    ) -> Result<Option<Strays>, EngineError> {
-        if key.len() > pieces::MAX_KEY_BYTES {
-            return Err(EngineError::Failed(format!("a key of {} bytes", key.len())));
-        }
-        let head_key = pieces::head_key(key);
-        let has_pieces = self.has_pieces.load(Ordering::Relaxed);
-        let before = if has_pieces { self.db.get(&head_key)? } else { None };
-        let before = before.and_then(|head| Cut::of(&head));
-        let after = match value {
-            Some(value) if pieces::is_cut(value) => {
-                self.has_pieces.store(true, Ordering::Relaxed);
-                let cut = self.write_pieces(key, value, before.as_ref())?;
-                batch.insert(head_key, cut.head());
-                Some(cut)
-            }
-            Some(value) => {
-                batch.insert(head_key, pieces::whole(value));
-                None
-            }
-            None => {
-                batch.remove(head_key);
-                None
-            }
+            values: Values::default(),
         };
-        if before.is_none() && after.is_none() {
-            return Ok(None);
-        }
-        batch.insert(pieces::strays_key(key), &[]);
-        let old = before.iter().flat_map(|cut| (0..cut.count()).map(|n| cut.piece_key(key, n)));
-        let is_stray = |piece: &Vec<u8>| !after.as_ref().is_some_and(|cut| cut.names(key, piece));
-        Ok(Some(Strays { key: key.to_vec(), pieces: old.filter(is_stray).collect() }))
-    }
-
-    /// Writes the pieces of a value that differ from those before, beside them.
-    fn write_pieces(
-        &self,
-        key: &[u8],
-        value: &[u8],
-        before: Option<&Cut>,
-    ) -> Result<Cut, EngineError> {
-        let mut cut = Cut::new(value.len(), before);
-        let (mut batch, mut count) = (sled::Batch::default(), 0);
-        batch.insert(pieces::strays_key(key), &[]);
-        for (number, piece) in (0..).zip(pieces::cut(value)) {
-            if before.is_some_and(|before| number < before.count()) {
-                // A piece that cannot be read is written anew.
-                let old = self.db.get(cut.piece_key(key, number));
-                if old.is_ok_and(|old| old.is_some_and(|old| old == piece)) {
-                    continue;
-                }
-                cut.turn(number);
-            }
-            batch.insert(cut.piece_key(key, number), piece);
-            count += 1;
-            if count % BATCH_PIECES == 0 {
-                self.db.apply_batch(std::mem::take(&mut batch))?;
-            }
-        }
-        self.db.apply_batch(batch)?;
-        Ok(cut)
-    }
-}
-
-/// Pieces of a key that no head names any more, by their entry keys.
-struct Strays {
-    key: Vec<u8>,
-    pieces: Vec<Vec<u8>>,
-}
-
-impl Strays {
-    /// Finds the stray pieces that a crash has left of a key.
-    fn find(db: &sled::Db, key: &[u8]) -> Result<Self, EngineError> {
-        let cut = db.get(pieces::head_key(key))?.and_then(|head| Cut::of(&head));
-        let mut found = Vec::new();
-        for piece in db.scan_prefix(pieces::pieces_of(key)).keys() {
-            let piece = piece?.to_vec();
-            if !cut.as_ref().is_some_and(|cut| cut.names(key, &piece)) {
-                found.push(piece);
-            }
-        }
-        Ok(Self { key: key.to_vec(), pieces: found })
-    }
-
-    /// Removes them, from the last one on: so sled copies less.
-    fn remove(self, db: &sled::Db) -> Result<(), EngineError> {
-        let mut batch = sled::Batch::default();
-        for some in self.pieces.rchunks(BATCH_PIECES) {
-            some.iter().rev().for_each(|piece| batch.remove(piece.as_slice()));
-            db.apply_batch(std::mem::take(&mut batch))?;
-        }
-        batch.remove(pieces::strays_key(&self.key));
-        Ok(db.apply_batch(batch)?)
+        engine.values.recover(&engine)?;
+        Ok(engine)
     }
 }
 
 /// Number of the last commit in sled's log.
 fn last_commit(db: &sled::Db) -> Result<u64, EngineError> {
-    let Some(number) = db.get(pieces::COMMITS)? else { return Ok(0) };
+    let Some(number) = db.get(COMMITS)? else { return Ok(0) };
     let number: Result<[u8; 8], _> = number.as_ref().try_into();
     let damaged = |_| EngineError::Damaged("the number of the last commit".to_owned());
     number.map(u64::from_be_bytes).map_err(damaged)
@@ -208,11 +87,7 @@ fn last_commit(db: &sled::Db) -> Result<u64, EngineError> {
 
 impl Engine for SledEngine {
     fn read(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        let Some(entry) = self.db.get(pieces::head_key(key))? else { return Ok(None) };
-        match Head::parse(&entry)? {
-            Head::Whole(value) => Ok(Some(value)),
-            Head::Cut(_) => self.read_cut(key),
-        }
+        self.values.read(self, key)
     }
 
     fn scan(
@@ -221,11 +96,11 @@ impl Engine for SledEngine {
         until: Option<&[u8]>,
         limit: usize,
     ) -> Result<Vec<Entry>, EngineError> {
-        folder::list(&self.path, || self.page(from, until, limit))
+        folder::list(&self.path, || self.values.scan(self, from, until, limit))
     }
 
     fn commit(&self, batch: Batch) -> Result<(), EngineError> {
-        self.write(&batch)
+        self.values.commit(self, &batch)
     }
 
     fn size_bytes(&self) -> Result<u64, EngineError> {
@@ -237,60 +112,45 @@ impl Engine for SledEngine {
     }
 }
 
-impl SledEngine {
-    fn page(
-        &self,
-        from: &[u8],
-        until: Option<&[u8]>,
-        limit: usize,
-    ) -> Result<Vec<Entry>, EngineError> {
-        if until.is_some_and(|until| until <= from) {
-            return Ok(Vec::new());
-        }
-        let until = until.map_or_else(pieces::end_of_heads, pieces::head_key);
-        let mut page = Vec::new();
-        for pair in self.db.range(pieces::head_key(from)..until) {
-            if page.len() >= limit {
-                break;
-            }
-            let (head_key, entry) = pair?;
-            let key = Bytes::copy_from_slice(pieces::key_of(&head_key));
-            let value = match Head::parse(&entry) {
-                Ok(Head::Whole(value)) => Ok(Some(value)),
-                Ok(Head::Cut(_)) => self.read_cut(&key),
-                Err(error) => Err(error),
-            };
-            match value {
-                Ok(Some(value)) => page.push((key, Ok(value))),
-                // The key was removed meanwhile.
-                Ok(None) => {}
-                Err(EngineError::Damaged(reason)) => page.push((key, Err(Unreadable(reason)))),
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(page)
+impl Tree for SledEngine {
+    const TAGS: Tags = Tags { pieces: 1, whole: &[0], cut: &[1] };
+
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        Ok(self.db.get(key)?.map(Bytes::from_owner))
     }
 
-    fn write(&self, batch: &Batch) -> Result<(), EngineError> {
-        let _alone = self.committing.lock().unwrap_or_else(PoisonError::into_inner);
-        let (mut entries, mut strays) = (sled::Batch::default(), Vec::new());
-        for (key, value) in batch.iter() {
-            strays.extend(self.add(&mut entries, key, value.map(AsRef::as_ref))?);
+    fn range(
+        &self,
+        from: Vec<u8>,
+        until: Vec<u8>,
+    ) -> impl Iterator<Item = Result<(Bytes, Bytes), EngineError>> {
+        self.db.range(from..until).map(|entry| {
+            let (key, value) = entry?;
+            Ok((Bytes::from_owner(key), Bytes::from_owner(value)))
+        })
+    }
+
+    fn apply(&self, writes: Writes) -> Result<(), EngineError> {
+        let mut batch = sled::Batch::default();
+        for (key, value) in writes {
+            match value {
+                Some(value) => batch.insert(key, value),
+                None => batch.remove(key),
+            }
         }
+        Ok(self.db.apply_batch(batch)?)
+    }
+
+    fn apply_durably(&self, mut writes: Writes) -> Result<(), EngineError> {
         let number = self.commits.load(Ordering::Relaxed) + 1;
-        entries.insert(&pieces::COMMITS, &number.to_be_bytes());
-        self.db.apply_batch(entries)?;
+        writes.push((COMMITS.to_vec(), Some(number.to_be_bytes().to_vec())));
+        self.apply(writes)?;
         self.db.flush()?;
         if self.fdatasync {
             self.log.sync_data()?;
         }
         self.commits.store(number, Ordering::Relaxed);
-        self.ledger.note(number)?;
-        if !strays.is_empty() {
-            // Whoever has read a head that is replaced now has its pieces by then.
-            drop(self.assembling.write().unwrap_or_else(PoisonError::into_inner));
-        }
-        strays.into_iter().try_for_each(|strays| strays.remove(&self.db))
+        Ok(self.ledger.note(number)?)
     }
 }
 

@@ -12,8 +12,12 @@ use std::{
 };
 
 use bytes::Bytes;
-use cartwheel_node::engine::{
-    Batch, Engine, EngineError, FjallEngine, MemoryEngine, Options, SledEngine, Unreadable,
+use cartwheel_node::{
+    EngineKind,
+    engine::{
+        self, Batch, Engine, EngineError, FjallEngine, MemoryEngine, Options, SledEngine,
+        Unreadable,
+    },
 };
 
 /// Runs `test` on an empty store of each engine.
@@ -137,19 +141,19 @@ fn pieces_that_a_crash_has_left_without_a_head_are_removed_at_the_next_start() {
 
 #[test]
 fn what_stays_the_same_of_a_large_value_is_not_written_again() {
-    let folder = tempfile::tempdir().unwrap();
-    let engine = open(folder.path());
-    let mut value: Vec<u8> = (0..8_000_000_u32).map(|at| (at / 1_000) as u8).collect();
-    put(&engine, &[("k", Some(&value))]);
-    let before = engine.size_bytes().unwrap();
-    for round in 0..20 {
-        value[4_000_000] = round;
-        value.extend([round; 10_000]);
-        put(&engine, &[("k", Some(&value))]);
-        assert_eq!(engine.read(b"k").unwrap().unwrap(), value);
-    }
-    let grown = engine.size_bytes().unwrap() - before;
-    assert!(grown < 4 * 8_000_000, "{grown} bytes for 20 small changes");
+    on_each_engine(|engine| {
+        let mut value: Vec<u8> = (0..8_000_000_u32).map(|at| (at / 1_000) as u8).collect();
+        put(engine, &[("k", Some(&value))]);
+        let before = engine.size_bytes().unwrap();
+        for round in 0..20 {
+            value[4_000_000] = round;
+            value.extend([round; 10_000]);
+            put(engine, &[("k", Some(&value))]);
+            assert_eq!(engine.read(b"k").unwrap().unwrap(), value);
+        }
+        let grown = engine.size_bytes().unwrap() - before;
+        assert!(grown < 4 * 8_000_000, "{grown} bytes for 20 small changes");
+    });
 }
 
 /// Longest wait for a lock.
@@ -200,6 +204,11 @@ fn a_scan_goes_on_behind_values_that_cannot_be_read() {
 
 #[test]
 fn an_engine_agrees_with_a_map_over_many_commits_and_restarts() {
+    [EngineKind::Sled, EngineKind::Fjall].into_iter().for_each(agrees_with_a_map);
+}
+
+fn agrees_with_a_map(kind: EngineKind) {
+    let options = Options { cache_bytes: 4 << 20, ..Options::default() };
     let folder = tempfile::tempdir().unwrap();
     let mut map = BTreeMap::new();
     let mut seed = 0x9E37_79B9_7F4A_7C15_u64;
@@ -210,7 +219,7 @@ fn an_engine_agrees_with_a_map_over_many_commits_and_restarts() {
         seed % below
     };
     for _restart in 0..3 {
-        let engine = open(folder.path());
+        let engine = engine::open(kind, &folder.path().join("store"), &options).unwrap();
         for _commit in 0..40 {
             let mut batch = Batch::new();
             for _write in 0..random(30) {
