@@ -43,6 +43,11 @@ pub const STEP_PREFIX: u8 = 0;
 /// which is put back to an earlier state tells (rule I3).
 const COMMITS: &[u8] = &[STEP_PREFIX];
 
+/// Number of times that the committer yields after a rest. On an idle processor they take no time.
+const MOST_YIELDS: usize = 16;
+/// Time after a rest from which the committer yields no more.
+const YIELDS_WITHIN: Duration = Duration::from_millis(3);
+
 /// Number of a shard within its node, from 0.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct ShardId(pub u16);
@@ -106,7 +111,7 @@ impl Default for Config {
             queue: 4096,
             queued_bytes: Arc::new(Gate::new(64 * 1024 * 1024)),
             round_bytes: 8 * 1024 * 1024,
-            rest: Duration::from_millis(2),
+            rest: Duration::from_micros(500),
         }
     }
 }
@@ -298,10 +303,11 @@ fn run(
     backlog: &Backlog,
     config: &Config,
 ) -> Result<(), EngineError> {
-    let mut rested = Instant::now();
+    let mut rested = None;
     while let Ok(first) = receiver.recv() {
-        // A sleep, not a wait on the queue: that would wake this thread with each step.
-        std::thread::sleep(rested.saturating_duration_since(Instant::now()));
+        if let Some(until) = rested {
+            gather(until);
+        }
         let began = Instant::now();
         let mut bytes = first.bytes();
         let mut commits = vec![first];
@@ -314,9 +320,20 @@ fn run(
         commit_round(engine, watermarks, commits)?;
         backlog.leave(bytes);
         let ended = Instant::now();
-        rested = ended + config.rest_after(steps, bytes, ended - began);
+        let rest = config.rest_after(steps, bytes, ended - began);
+        rested = (!rest.is_zero()).then(|| ended + rest);
     }
     Ok(())
+}
+
+/// Lets steps gather: until the rest is over, and then while other threads want this processor. A
+/// longer rest would leave it idle once all clients wait for this round.
+fn gather(rested: Instant) {
+    // A sleep, not a wait on the queue: that would wake this thread with each step.
+    std::thread::sleep(rested.saturating_duration_since(Instant::now()));
+    for _ in (0..MOST_YIELDS).take_while(|_| rested.elapsed() < YIELDS_WITHIN) {
+        std::thread::yield_now();
+    }
 }
 
 fn step_key(shard: ShardId) -> Bytes {
