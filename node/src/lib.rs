@@ -11,6 +11,8 @@
 //! requests are slow, `space.rs` watches the disk, and `memory.rs` counts the bytes that wait.
 //! [`config`] has all options.
 
+#[doc(hidden)]
+pub mod bell;
 mod claim;
 mod clock;
 pub mod committer;

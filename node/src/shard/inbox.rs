@@ -19,8 +19,9 @@ use cartwheel_protocol::{
 };
 use tokio::sync::oneshot;
 
-use super::{Reply, bell::Bell};
+use super::Reply;
 use crate::{
+    bell::Bell,
     gate::Gate,
     memory::{Memory, Part},
 };

@@ -4,15 +4,17 @@
 //! more requests to hand over, and makes a turn of each.
 
 use std::{
-    sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, PoisonError},
     time::Duration,
 };
 
 use tokio::runtime::Handle;
 
+use crate::sync::{Condvar, Mutex, MutexGuard};
+
 /// Rung after an event is queued, by any thread; one thread waits for it.
 #[derive(Default)]
-pub(super) struct Bell {
+pub struct Bell {
     state: Mutex<State>,
     rung: Condvar,
 }
@@ -30,12 +32,12 @@ struct Wake(Arc<Bell>);
 
 impl Bell {
     /// Ends the present wait, or the next one.
-    pub(super) fn ring(self: &Arc<Self>) {
+    pub fn ring(self: &Arc<Self>) {
         drop(self.undertake());
     }
 
     /// The same, but the thread is woken after the tasks of this runtime that are ready now.
-    pub(super) fn ring_soon(self: &Arc<Self>) {
+    pub fn ring_soon(self: &Arc<Self>) {
         if let Some(wake) = self.undertake()
             && let Ok(runtime) = Handle::try_current()
         {
@@ -43,12 +45,15 @@ impl Bell {
         }
     }
 
-    /// Waits until it is rung, at most for this long.
-    pub(super) fn wait(&self, longest: Duration) {
+    /// Waits until it is rung, at most for this long. It may end sooner.
+    pub fn wait(&self, longest: Duration) {
         let mut state = self.lock();
-        state.is_awaited = true;
-        let waited = self.rung.wait_timeout_while(state, longest, |state| !state.was_rung);
-        *waited.unwrap_or_else(PoisonError::into_inner).0 = State::default();
+        if !state.was_rung {
+            state.is_awaited = true;
+            let waited = self.rung.wait_timeout(state, longest);
+            state = waited.unwrap_or_else(PoisonError::into_inner).0;
+        }
+        *state = State::default();
     }
 
     fn undertake(self: &Arc<Self>) -> Option<Wake> {
