@@ -28,7 +28,7 @@ use crate::{
 };
 
 /// The result of an operation.
-type End = Result<Response, Error>;
+pub(crate) type End = Result<Response, Error>;
 
 /// One attempt under way, with its address.
 type Running<'a> = Pin<Box<dyn Future<Output = (String, Attempt)> + Send + 'a>>;

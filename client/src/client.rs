@@ -10,9 +10,10 @@ use cartwheel_protocol::{
     request::{Operation, Refusal, Request, Response},
 };
 use cartwheel_rpc::ids::new_put_id;
+use futures::{FutureExt, future::BoxFuture};
 
 use crate::{
-    attempts::Attempts,
+    attempts::{Attempts, End},
     connection::Connecting,
     error::{Ambiguity, Error},
     route::Routes,
@@ -242,9 +243,10 @@ impl Client {
     }
 
     /// Carries a request out at one node after the other until one answers it or the time is over.
-    async fn carry_out(&self, request: Request, options: &Options) -> Result<Response, Error> {
+    /// Boxed: else every caller's future holds it, and every caller's crate compiles it.
+    fn carry_out(&self, request: Request, options: &Options) -> BoxFuture<'_, End> {
         self.routes.keep_fresh(false);
-        Attempts::new(self, request, options).carry_out(options.timeout).await
+        Attempts::new(self, request, options).carry_out(options.timeout).boxed()
     }
 }
 

@@ -124,7 +124,7 @@ impl Routes {
         if let Some(directory) = &directory {
             let (mut seats, local) =
                 (directory.owners(key), self.local.as_ref().and_then(|local| local.id()));
-            seats.sort_by_key(|seat| {
+            seats.sort_by_cached_key(|seat| {
                 (self.is_silent(&seat.address, now), Some(NodeId(seat.node)) != local)
             });
             for seat in seats.into_iter().chain(&directory.members) {
@@ -135,7 +135,7 @@ impl Routes {
         } else {
             candidates.extend_from_slice(&self.seeds);
         }
-        candidates.sort_by_key(|address| self.is_avoided(address, now));
+        candidates.sort_by_cached_key(|address| self.is_avoided(address, now));
         if let Target::First(node) = target
             && let Some(first) = address(node)
         {

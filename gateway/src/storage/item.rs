@@ -22,6 +22,8 @@ use crate::{
 const MOST_ADDITIONS: usize = 1_000;
 /// The largest item as it is stored, in bytes of JSON: the limit of a register.
 const MOST_BYTES: usize = 1 << 20;
+/// Room for an encoded item before its buffer must grow, in bytes.
+const USUAL_BYTES: usize = 512;
 
 /// The moment of a change: microseconds since 1970, and a random number where two are equal. A
 /// change is later than everything that its client has read, whatever the clocks say.
@@ -116,6 +118,12 @@ impl Item {
         values.filter_map(|(name, of)| Some((name.clone(), of.value()?))).collect()
     }
 
+    /// The same, without copies of the values.
+    pub(crate) fn into_attributes(self) -> Attributes {
+        let value = |of: Attribute| if of.added.is_empty() { of.value } else { of.value() };
+        self.attributes.into_iter().filter_map(|(name, of)| Some((name, value(of)?))).collect()
+    }
+
     /// The moment of the next change.
     pub(crate) fn next_moment(&self) -> Moment {
         Moment::after(Some(self.newest()))
@@ -124,6 +132,15 @@ impl Item {
     /// The moment at which an attribute was last set or removed.
     pub(crate) fn set_at(&self, name: &str) -> Moment {
         self.attributes.get(name).map_or(self.whole, |attribute| attribute.set)
+    }
+
+    /// The values by name, if nothing has changed since it was written as a whole.
+    fn unchanged(&self) -> Option<BTreeMap<&str, &Value>> {
+        let values = self.attributes.iter().map(|(name, of)| {
+            let value = of.value.as_ref().filter(|_| of.set == self.whole && of.added.is_empty());
+            Some((name.as_str(), value?))
+        });
+        values.collect()
     }
 
     fn newest(&self) -> Moment {
@@ -156,18 +173,30 @@ impl Item {
     }
 }
 
-/// How items are stored, and merged.
+/// How items are stored, and merged. One that is unchanged since `PutItem` has one moment for all
+/// attributes: `[moment, attributes]`.
 pub(crate) struct Items;
 
 impl Resolver for Items {
     type Value = Item;
 
     fn decode(&self, bytes: &[u8]) -> std::result::Result<Item, String> {
-        serde_json::from_slice(bytes).map_err(|error| format!("it is no item: {error}"))
+        let item = if bytes.starts_with(b"[") {
+            serde_json::from_slice(bytes).map(|(whole, attributes)| Item::new(attributes, whole))
+        } else {
+            serde_json::from_slice(bytes)
+        };
+        item.map_err(|error| format!("it is no item: {error}"))
     }
 
     fn encode(&self, item: &Item) -> Vec<u8> {
-        serde_json::to_vec(item).unwrap_or_default()
+        let mut bytes = Vec::with_capacity(USUAL_BYTES);
+        let written = match item.unchanged() {
+            Some(values) => serde_json::to_writer(&mut bytes, &(item.whole, values)),
+            None => serde_json::to_writer(&mut bytes, item),
+        };
+        written.expect("all keys of an item's maps are texts");
+        bytes
     }
 
     fn merge(&self, left: Item, right: Item) -> Item {
@@ -250,6 +279,21 @@ mod tests {
         let merged = at_once(|item| set(item, "colour", None), |item| add(item, 1, 2));
         assert!(!merged.contains_key("colour"), "it was removed");
         assert_eq!(merged["stock"], Value::N(number(7)));
+    }
+
+    #[test]
+    fn an_item_is_read_as_it_was_stored_and_an_unchanged_one_is_short() {
+        let (mut added, mut removed, mut changed) = (first(), first(), first());
+        add(&mut added, 1, 2);
+        set(&mut removed, "colour", None);
+        set(&mut changed, "colour", Some(text("red")));
+        for item in [first(), added, removed, changed, Item::default()] {
+            let long = serde_json::to_vec(&item).expect("it is JSON");
+            assert_eq!(Items.decode(&long).as_ref(), Ok(&item));
+            assert_eq!(Items.decode(&Items.encode(&item)), Ok(item));
+        }
+        let item = Item::new([("a".to_owned(), text("b"))].into(), Moment(1, 2));
+        assert_eq!(Items.encode(&item), br#"[[1,2],{"a":{"S":"b"}}]"#);
     }
 
     #[test]

@@ -56,7 +56,7 @@ impl Storage<'_> {
         let options = Options { strict: is_consistent, ..Options::bucket(self.table.bucket()) };
         if self.table.sort.is_none() {
             let found = self.client.resolve(record, &Items, &options).await?;
-            let item = found.value.iter().map(Item::attributes);
+            let item = found.value.into_iter().map(Item::into_attributes);
             return Ok(item.filter(|item| !self.table.has_expired(item, 0)).collect());
         }
         let cart = self.client.cart_with(record, options);
@@ -73,7 +73,7 @@ impl Storage<'_> {
     /// Writes an item. Attempts with the same id add to a number once.
     pub(crate) async fn write(self, place: &Place, write: &Write, id: WriteId) -> Result<Written> {
         match &place.sort {
-            Some(sort) => self.write_in_cart(place, sort, write, id).await,
+            Some(sort) => Box::pin(self.write_in_cart(place, sort, write, id)).await,
             None => self.write_register(place, write, id).await,
         }
     }
@@ -104,7 +104,7 @@ impl Storage<'_> {
             }
         }
         client.put(&place.record, Some(&context), &encode(&item)?, &options).await?;
-        Ok(Written { old, new: item.attributes() })
+        Ok(Written { old, new: item.into_attributes() })
     }
 
     async fn write_in_cart(
