@@ -61,6 +61,11 @@ pub struct BenchArgs {
         value_parser = gap::parse_write,
         conflicts_with_all = ["against", "nodes", "operation", "r", "w", "strict"])]
     pub gap: Option<Operation>,
+    /// Clients of `--gap` drop a write after this time without telling the library, as an
+    /// application with a timeout of its own does
+    #[arg(long, value_name = "MS", requires = "gap",
+        value_parser = clap::value_parser!(u64).range(1..=60_000))]
+    pub give_up_ms: Option<u64>,
     /// Measure the impact of a join instead: latencies while a node joins, relative to those before
     /// it, for `--time` each [default operation: put]
     #[arg(long, value_name = "OPERATION", num_args = 0..=1, default_missing_value = "put",

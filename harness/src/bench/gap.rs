@@ -162,11 +162,13 @@ async fn observe(
     let load = Load::new(args, WARM_UP + window, window + BEYOND);
     let draws = Draws::new(args, args.keys);
     let (writes, began) = (RefCell::new(Vec::new()), Instant::now());
+    let patience = args.give_up_ms.map_or(Duration::MAX, Duration::from_millis);
     let write = |client, _| {
         let ((key, number), writes) = (draws.next(client), &writes);
         async move {
             let asked = began.elapsed();
-            let done = requests.operate(key, number).await;
+            let done = tokio::time::timeout(patience, requests.operate(key, number)).await;
+            let done = done.unwrap_or_else(|_| Err(format!("given up after {patience:?}")));
             let ended = began.elapsed();
             writes.borrow_mut().push(Write { asked, ended, acknowledged: done.is_ok() });
             done
