@@ -40,7 +40,7 @@ jobs:
       - uses: dtolnay/rust-toolchain@stable
       - run: cargo build --release --locked
       - run: tests/clients/run
-      - run: target/release/cartwheel campaign --client dynamodb --node-option engine=fjall
+      - run: target/release/cartwheel campaign --client dynamodb --node-option engine=sled
       - run: CARTWHEEL_FUZZ=10000000 cargo test --release --locked --test e2e fuzz -- --nocapture
 
   # What docs/rules.md lists as not noticed gets 10,000 seeds. The job ends with the table, whatever is in it.

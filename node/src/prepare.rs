@@ -86,7 +86,7 @@ pub(crate) async fn prepare(
         }
     };
     let layout = file.as_ref().map(|file| file.layout().map(|layout| layout.hash())).transpose()?;
-    let engine = config.engine.or(served.map(|served| served.engine)).unwrap_or(EngineKind::Sled);
+    let engine = config.engine.or(served.map(|served| served.engine)).unwrap_or(EngineKind::Fjall);
     let binding = Binding { cluster, layout, engine };
     let store = open_store(&config, binding, &id).await?;
     read_disk(move || {

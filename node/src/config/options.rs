@@ -111,7 +111,7 @@ node_options! {
         http: Option<SocketAddr> = None, SocketAddress;
         /// Number of shards: threads that share the partitions.
         shards: u16 = half_the_cores(), Number(1, 64);
-        /// Storage engine: sled, fjall or memory. By default the store's own, and sled for a new
+        /// Storage engine: sled, fjall or memory. By default the store's own, and fjall for a new
         /// one. With memory all data is gone when the process ends, and its store cannot serve
         /// again.
         engine: Option<EngineKind> = None, OneOf(&["sled", "fjall", "memory"]);
