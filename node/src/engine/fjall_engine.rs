@@ -143,9 +143,10 @@ fn journals(store: &Path) -> io::Result<Vec<PathBuf>> {
 
 /// Opens fjall, which syncs what a killed process has left in its journal.
 fn open_database(path: &Path, options: &Options) -> Result<(Database, Keyspace), EngineError> {
-    let memtable_bytes = (options.cache_bytes / 4).min(MOST_MEMTABLE_BYTES);
+    // Four memtables may wait behind the present one, and flushed ones are freed late.
+    let memtable_bytes = (options.cache_bytes / 16).min(MOST_MEMTABLE_BYTES);
     let open = || {
-        let builder = Database::builder(path).cache_size(options.cache_bytes - 2 * memtable_bytes);
+        let builder = Database::builder(path).cache_size(options.cache_bytes - 8 * memtable_bytes);
         let db = builder.worker_threads(WORKERS).max_journaling_size(JOURNAL_BYTES).open()?;
         // Filters and indexes take 2 bytes a key, and every read needs them.
         let keyspace = KeyspaceCreateOptions::default()
