@@ -36,9 +36,9 @@ pub(crate) fn move_records(engine: &dyn Engine) -> Result<(), EngineError> {
         for (old, value) in page {
             // The last record stays for the batch with the note.
             if batch.bytes() >= BATCH_BYTES {
-                engine.commit(std::mem::take(&mut batch))?;
+                commit(engine, std::mem::take(&mut batch))?;
             }
-            let (key, value) = moved(&old, value.unwrap_or_default());
+            let (key, value) = moved(&old, value.or_else(|_| read_again(engine, &old))?);
             if value.len() > BATCH_BYTES / PAGE {
                 limit = 1;
             }
@@ -49,10 +49,33 @@ pub(crate) fn move_records(engine: &dyn Engine) -> Result<(), EngineError> {
     }
     if records > 0 {
         batch.write(Bytes::from_static(MOVED), Some(Bytes::new()));
-        engine.commit(batch)?;
+        commit(engine, batch)?;
         tracing::info!(records, "all records have moved");
     }
     Ok(())
+}
+
+/// Commits a batch. An engine that a full disk has stopped in the background only says that it has
+/// failed, for which a sound store would be set aside.
+fn commit(engine: &dyn Engine, batch: Batch) -> Result<(), EngineError> {
+    match engine.commit(batch) {
+        Err(EngineError::Failed(why)) => {
+            let why = format!("records cannot be moved, which needs as much room again: {why}");
+            Err(std::io::Error::other(why).into())
+        }
+        committed => committed,
+    }
+}
+
+/// Reads a value that a scan could not. An empty one reads as damaged.
+fn read_again(engine: &dyn Engine, key: &[u8]) -> Result<Bytes, EngineError> {
+    match engine.read(key) {
+        Err(EngineError::Damaged(reason)) => {
+            tracing::error!(key = %key.escape_ascii(), reason, "a damaged record is moved");
+            Ok(Bytes::new())
+        }
+        read => read.map(Option::unwrap_or_default),
+    }
 }
 
 /// The new key and value of an entry. Only a sound value is sealed anew: a damaged one stays

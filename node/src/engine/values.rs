@@ -51,8 +51,15 @@ pub(super) struct Values {
 impl Values {
     /// Removes the stray pieces that a crash has left. It is called before anything else.
     pub(super) fn recover<T: Tree>(&self, tree: &T) -> Result<(), EngineError> {
-        for entry_key in keys_under(tree, pieces::strays_key(&[])) {
-            Strays::find(tree, pieces::key_of(&entry_key?))?.remove(tree)?;
+        let removed = keys_under(tree, pieces::strays_key(&[])).try_for_each(|entry_key| {
+            Strays::find(tree, pieces::key_of(&entry_key?))?.remove(tree)
+        });
+        match removed {
+            // They only take room, and the records of a damaged store can still be salvaged.
+            Err(error @ (EngineError::Damaged(_) | EngineError::Failed(_))) => {
+                tracing::warn!(%error, "stray pieces of values stay until the next start");
+            }
+            removed => removed?,
         }
         // A piece that cannot be read is one too.
         let has_pieces = keys_under(tree, vec![T::TAGS.pieces]).next().is_some();
@@ -141,7 +148,7 @@ impl Values {
             return Err(EngineError::Failed(format!("a key of {} bytes", key.len())));
         }
         let has_pieces = self.has_pieces.load(Ordering::Relaxed);
-        let before = if has_pieces { stored_cut(tree, key)? } else { None };
+        let before = if has_pieces { replaced_cut(tree, key)? } else { None };
         let (head, after) = match value {
             Some(value) if T::TAGS.must_cut(value) => {
                 self.has_pieces.store(true, Ordering::Relaxed);
@@ -161,14 +168,20 @@ impl Values {
     }
 }
 
-/// Reads which pieces the head of a key names. A damaged head names none, so that its value can be
-/// replaced.
+/// Reads which pieces the head of a key names. One of no known kind names none.
 fn stored_cut<T: Tree>(tree: &T, key: &[u8]) -> Result<Option<Cut>, EngineError> {
-    let head = tree.get(&pieces::head_key(key));
-    match head.and_then(|head| head.map(|head| Head::parse(T::TAGS, head)).transpose()) {
-        Ok(Some(Head::Cut(cut))) => Ok(Some(cut)),
-        Ok(Some(Head::Whole(_)) | None) | Err(EngineError::Damaged(_)) => Ok(None),
-        Err(error) => Err(error),
+    match tree.get(&pieces::head_key(key))?.map(|head| Head::parse(T::TAGS, head)) {
+        Some(Ok(Head::Cut(cut))) => Ok(Some(cut)),
+        Some(Ok(Head::Whole(_)) | Err(_)) | None => Ok(None),
+    }
+}
+
+/// Reads which pieces a write of a key replaces. A head that two reads find damaged names none, so
+/// that its record can be mended.
+fn replaced_cut(tree: &impl Tree, key: &[u8]) -> Result<Option<Cut>, EngineError> {
+    match stored_cut(tree, key).or_else(|_| stored_cut(tree, key)) {
+        Err(EngineError::Damaged(_)) => Ok(None),
+        cut => cut,
     }
 }
 
@@ -233,5 +246,73 @@ impl Strays {
             tree.apply(some.iter().rev().map(|piece| (piece.clone(), None)).collect())?;
         }
         tree.apply(vec![(pieces::strays_key(&self.key), None)])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        cell::{Cell, RefCell},
+        collections::BTreeMap,
+    };
+
+    use super::*;
+
+    /// A tree whose next read can be made to fail.
+    #[derive(Default)]
+    struct Flaky {
+        entries: RefCell<BTreeMap<Vec<u8>, Vec<u8>>>,
+        fails: Cell<bool>,
+    }
+
+    impl Tree for Flaky {
+        const TAGS: Tags = Tags { pieces: 1, whole: &[0], cut: &[1] };
+
+        fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+            if self.fails.take() {
+                return Err(EngineError::Damaged("a block".into()));
+            }
+            Ok(self.entries.borrow().get(key).cloned().map(Bytes::from))
+        }
+
+        fn range(
+            &self,
+            from: Vec<u8>,
+            until: Vec<u8>,
+        ) -> impl Iterator<Item = Result<(Bytes, Bytes), EngineError>> {
+            let all = self.entries.borrow().clone().into_iter();
+            let within = all.filter(move |(key, _)| from <= *key && *key < until);
+            within.map(|(key, value)| Ok((key.into(), value.into())))
+        }
+
+        fn apply(&self, writes: Writes) -> Result<(), EngineError> {
+            for (key, value) in writes {
+                match value {
+                    Some(value) => self.entries.borrow_mut().insert(key, value),
+                    None => self.entries.borrow_mut().remove(&key),
+                };
+            }
+            Ok(())
+        }
+
+        fn apply_durably(&self, writes: Writes) -> Result<(), EngineError> {
+            self.apply(writes)
+        }
+    }
+
+    #[test]
+    fn one_failed_read_of_a_head_neither_removes_live_pieces_nor_leaves_stray_ones() {
+        let (tree, values, mut batch) = (Flaky::default(), Values::default(), Batch::new());
+        let value = Some(Bytes::from(vec![7; 100_000]));
+        batch.write("k".into(), value.clone());
+        values.commit(&tree, &batch).expect("it commits");
+        tree.entries.borrow_mut().insert(pieces::strays_key(b"k"), Vec::new());
+        tree.fails.set(true);
+        values.recover(&tree).expect("the store opens");
+        assert_eq!(values.read(&tree, b"k").expect("it is whole"), value);
+        batch.write("k".into(), None);
+        tree.fails.set(true);
+        values.commit(&tree, &batch).expect("it commits");
+        assert!(tree.entries.borrow().is_empty());
     }
 }

@@ -99,6 +99,7 @@ fn a_migration_goes_on_after_a_crash_at_any_commit() {
         let all = fill(engine.as_ref());
         let first = move_records(&Crashing(engine.clone(), commits.into()));
         assert_eq!(first.is_ok(), commits == 3);
+        assert!(matches!(first, Ok(()) | Err(EngineError::Io(_))), "the store is not set aside");
         move_records(engine.as_ref()).expect("it goes on");
         assert_holds(&engine, &all);
     }
