@@ -41,6 +41,7 @@ jobs:
       - run: cargo build --release --locked
       - run: tests/clients/run
       - run: target/release/cartwheel campaign --client dynamodb --node-option engine=sled
+      - run: cargo test --release --locked --test e2e -- --ignored --nocapture large_objects
       - run: CARTWHEEL_FUZZ=10000000 cargo test --release --locked --test e2e fuzz -- --nocapture
 
   # What docs/rules.md lists as not noticed gets 10,000 seeds. The job ends with the table, whatever is in it.
