@@ -76,10 +76,25 @@ impl<'a> Attempts<'a> {
             }
             pause = (pause * 2).min(Duration::from_millis(200));
             self.patience = self.patience.saturating_mul(2).min(longest_patience);
-            let routes = self.routes();
-            if routes.may_refresh() {
-                // If this fails the known directory stays in use.
-                let _: Result<_, String> = Box::pin(routes.refresh(self.left())).await;
+            if self.routes().may_refresh()
+                && let Some(end) = self.refresh().await
+            {
+                return end;
+            }
+        }
+    }
+
+    /// Fetches the directory again while the attempts go on. If that fails the known one stays.
+    async fn refresh(&mut self) -> Option<End> {
+        let mut fetching = Box::pin(timeout(self.left(), self.routes().refresh(self.left())));
+        loop {
+            tokio::select! {
+                _ = &mut fetching => return None,
+                Some(ended) = self.running.next() => {
+                    if let Some(end) = self.record(Some(ended)) {
+                        return Some(end);
+                    }
+                }
             }
         }
     }

@@ -15,7 +15,8 @@ use cartwheel_protocol::{
     key::Key,
 };
 use cartwheel_rpc::handshake::HandshakeError;
-use tokio::{runtime::Handle, sync::Mutex as AsyncMutex, time::sleep};
+use futures::future::{BoxFuture, FutureExt, Shared, WeakShared};
+use tokio::{runtime::Handle, time::sleep};
 
 use crate::{
     connection::{Closed, Connecting, Connection},
@@ -49,6 +50,9 @@ pub(crate) struct Routes {
     local: Option<Arc<dyn LocalNode>>,
 }
 
+/// The opening of a connection.
+type Dial = BoxFuture<'static, Result<Arc<Connection>, String>>;
+
 /// One address: its connection, its last failure, its requests in flight.
 #[derive(Default)]
 struct Endpoint {
@@ -56,8 +60,9 @@ struct Endpoint {
     /// our own: no application's put is to find out whether it is back.
     is_doubted: AtomicBool,
     connection: Mutex<Option<Arc<Connection>>>,
-    /// Held while dialling, so that concurrent requests share one connection.
-    dialling: AsyncMutex<()>,
+    /// The dial under way. Whoever waits for it moves it on: behind a lock all would wait for a
+    /// request that its application does not poll.
+    dialling: Mutex<Option<WeakShared<Dial>>>,
     failed: Mutex<Option<(Instant, String)>>,
     unanswered: Mutex<Unanswered>,
 }
@@ -180,30 +185,15 @@ impl Routes {
         if let Some(connection) = endpoint.open_connection().filter(is_ours) {
             return Ok(connection);
         }
-        let _dialling = endpoint.dialling.lock().await;
-        if let Some(connection) = endpoint.open_connection().filter(is_ours) {
-            return Ok(connection);
-        }
         if let Some((at, why)) = &*lock(&endpoint.failed)
             && at.elapsed() < REDIAL_AFTER
         {
             return Err(why.clone());
         }
         let connecting = Connecting { cluster, ..self.connecting.clone() };
-        // Boxed, or every request would carry the room for a handshake.
-        match Box::pin(Connection::open(address, &connecting)).await {
-            Ok(connection) => {
-                let connection = Arc::new(connection);
-                *lock(&endpoint.connection) = Some(connection.clone());
-                *lock(&endpoint.failed) = None;
-                Ok(connection)
-            }
-            Err(closed) => {
-                let why = closed.to_string();
-                *lock(&endpoint.failed) = Some((Instant::now(), why.clone()));
-                Err(why)
-            }
-        }
+        let connection = endpoint.dial(address, connecting).await?;
+        // The dial may have begun before the cluster was known.
+        Some(connection).filter(is_ours).ok_or_else(|| "another cluster answers there".to_owned())
     }
 
     /// Records a failure: for a while the other nodes are tried first.
@@ -359,6 +349,30 @@ impl Routes {
 }
 
 impl Endpoint {
+    /// Returns the dial that is under way, or begins one.
+    fn dial(self: &Arc<Self>, address: &str, connecting: Connecting) -> Shared<Dial> {
+        let mut dialling = lock(&self.dialling);
+        if let Some(dial) = dialling.as_ref().and_then(WeakShared::upgrade) {
+            return dial;
+        }
+        let dial = self.clone().open(address.to_owned(), connecting).boxed().shared();
+        *dialling = dial.downgrade();
+        dial
+    }
+
+    async fn open(
+        self: Arc<Self>,
+        address: String,
+        connecting: Connecting,
+    ) -> Result<Arc<Connection>, String> {
+        let opened = Connection::open(&address, &connecting).await;
+        let opened = opened.map(Arc::new).map_err(|closed| closed.to_string());
+        *lock(&self.connection) = opened.clone().ok();
+        *lock(&self.failed) = opened.clone().err().map(|why| (Instant::now(), why));
+        *lock(&self.dialling) = None;
+        opened
+    }
+
     fn open_connection(&self) -> Option<Arc<Connection>> {
         lock(&self.connection).as_ref().filter(|connection| connection.is_open()).cloned()
     }

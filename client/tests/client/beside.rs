@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use cartwheel_client::{Ambiguity, Client, ClientConfig, Connecting, Error, Options};
+use cartwheel_client::{Ambiguity, Client, ClientConfig, Connecting, Error, Options, Target};
 use cartwheel_protocol::{
     bucket::BucketName,
     context::{Binding, Context},
@@ -15,9 +15,9 @@ use cartwheel_protocol::{
     request::Response,
     version::{Actor, Dot, VersionVector},
 };
-use tokio::sync::Notify;
+use tokio::{sync::Notify, time::timeout};
 
-use crate::support::{Act, CLUSTER, Cluster, WRITTEN, until};
+use crate::support::{Act, CLUSTER, Cluster, WRITTEN, node_id, until};
 
 const PATIENCE: Duration = Duration::from_millis(300);
 
@@ -81,4 +81,33 @@ async fn a_register_put_is_at_one_node_however_slow_that_is() {
     assert!(matches!(slow, Err(Error::Unknown(Ambiguity::Silence(_)))), "{slow:?}");
     let asked: Vec<usize> = cluster.nodes.iter().map(|node| node.requests().len()).collect();
     assert_eq!(asked, [1, 0, 0]);
+}
+
+/// An attempt held the right to dial while its own request fetched the layout, which waited for
+/// that right for ever.
+#[tokio::test]
+async fn a_dial_that_nobody_polls_holds_up_no_other_call() {
+    let mut cluster = Cluster::start().await;
+    let client = client_of(&cluster, Duration::from_secs(60)).await;
+    let second = Options { target: Target::Only(node_id(1)), ..within_a_minute() };
+    let mut set_aside = Box::pin(client.get(b"k", &second));
+    assert!(futures::poll!(&mut set_aside).is_pending());
+    cluster.kill(0).await;
+    cluster.kill(2).await;
+    timeout(Duration::from_secs(20), client.refresh()).await.expect("it ends").unwrap();
+}
+
+#[tokio::test]
+async fn an_answer_counts_while_the_layout_is_being_fetched() {
+    let cluster = Cluster::start().await;
+    let connecting = Connecting { handshake: Duration::from_secs(60), ..Connecting::default() };
+    let config = ClientConfig { connecting, ..ClientConfig::default() };
+    let client = Client::connect_with(cluster.addresses.clone(), config).await.unwrap();
+    let asked = Arc::new(Notify::new());
+    for node in &cluster.nodes {
+        node.withholds_layout.set(asked.clone()).unwrap();
+        node.will([Act::When(asked.clone(), found(3))]);
+    }
+    let read = timeout(Duration::from_secs(20), client.get(b"k", &within_a_minute())).await;
+    assert_eq!(read.expect("it ends").unwrap().values, [vec![7; 3]]);
 }

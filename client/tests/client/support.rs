@@ -4,7 +4,7 @@ use std::{
     collections::VecDeque,
     net::SocketAddr,
     sync::{
-        Arc, Mutex,
+        Arc, Mutex, OnceLock,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     time::{Duration, Instant},
@@ -57,6 +57,8 @@ pub(crate) struct Node {
     directory: Mutex<Option<Directory>>,
     /// Whether the link to the node carries about 1 MiB a second.
     pub(crate) is_slow: AtomicBool,
+    /// If set, the node tells no layout any more, and notifies this when it is asked for one.
+    pub(crate) withholds_layout: OnceLock<Arc<Notify>>,
     /// The number of requests that were cancelled while the node was silent.
     pub(crate) cancelled: AtomicUsize,
 }
@@ -108,6 +110,10 @@ impl ClientApi for Link {
     }
 
     async fn directory(self, _: Context) -> Option<Directory> {
+        if let Some(asked) = self.0.withholds_layout.get() {
+            asked.notify_one();
+            return std::future::pending().await;
+        }
         self.0.directory.lock().unwrap().clone()
     }
 
