@@ -13,6 +13,15 @@ pub fn new() -> std::io::Result<tokio::runtime::Runtime> {
     tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()
 }
 
+/// Makes a runtime of the calling thread alone, for benchmarks. With more threads each request
+/// would cross to its connection's thread and back, on processors that the servers need.
+///
+/// # Errors
+/// The system gives no means to wait for sockets.
+pub(crate) fn of_one_thread() -> std::io::Result<tokio::runtime::Runtime> {
+    tokio::runtime::Builder::new_current_thread().enable_all().build()
+}
+
 /// Requests a stop at each ctrl-c and SIGTERM, for as long as it is polled.
 pub async fn request_on_interrupt(stop: Stop) {
     let (Ok(mut interrupt), Ok(mut terminate)) =

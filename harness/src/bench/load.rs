@@ -7,7 +7,7 @@
 //! omission).
 
 use std::{
-    cell::Cell,
+    cell::{Cell, RefCell},
     future::Future,
     time::{Duration, Instant},
 };
@@ -76,23 +76,24 @@ pub(super) async fn run<F: Future<Output = Result<(), String>>>(
     let began = Instant::now();
     let (counted, end) = (began + load.warm_up, began + load.warm_up + load.time);
     let due = Due { began, rate: load.rate, next: Cell::new(0) };
-    let (operate, due) = (&operate, &due);
+    let (elapsed, latencies) = (Duration::ZERO, histogram());
+    let measured = RefCell::new(Measured { elapsed, latencies, failed: 0, failure: None });
+    let (operate, due, all) = (&operate, &due, &measured);
     let clients = (0..load.clients).map(|client| async move {
-        let mut own =
-            Measured { elapsed: Duration::ZERO, latencies: histogram(), failed: 0, failure: None };
         loop {
             let due = due.next().await;
             if due >= end {
-                return own;
+                return;
             }
             let done = operate(client, due).await;
             let latency = u64::try_from(due.elapsed().as_nanos()).unwrap_or(LONGEST_NS);
+            let mut all = all.borrow_mut();
             match done {
                 Ok(()) if due < counted => {}
-                Ok(()) => own.latencies.saturating_record(latency.max(1)),
+                Ok(()) => all.latencies.saturating_record(latency.max(1)),
                 Err(error) => {
-                    own.failed += 1;
-                    own.failure = Some(error);
+                    all.failed += 1;
+                    all.failure = Some(error);
                 }
             }
         }
@@ -101,15 +102,8 @@ pub(super) async fn run<F: Future<Output = Result<(), String>>>(
         tokio::time::sleep_until(counted.into()).await;
         warm().await;
     };
-    let (measured, ()) = futures::future::join(join_all(clients), warming).await;
-    let mut all =
-        Measured { elapsed: counted.elapsed(), latencies: histogram(), failed: 0, failure: None };
-    for one in measured {
-        all.latencies += one.latencies;
-        all.failed += one.failed;
-        all.failure = all.failure.or(one.failure);
-    }
-    all
+    futures::future::join(join_all(clients), warming).await;
+    Measured { elapsed: counted.elapsed(), ..measured.into_inner() }
 }
 
 /// The due times of operations, which all clients share.

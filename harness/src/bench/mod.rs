@@ -71,7 +71,7 @@ fn measure(
     baseline: Baseline<'_>,
     folder: &Path,
 ) -> anyhow::Result<Report> {
-    let runtime = runtime::new()?;
+    let runtime = runtime::of_one_thread()?;
     if args.against_peers || args.gateway || args.baseline.is_some() {
         let stop = Stop::default();
         // Peers do not end with their parent: they must be dropped.
