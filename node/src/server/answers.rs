@@ -1,5 +1,5 @@
 //! A client's connection as the server writes to it: an answer counts in the node's memory until
-//! the system has taken it.
+//! the system has taken it, and answers that are ready together leave in one write.
 
 use std::{
     pin::Pin,
@@ -21,11 +21,13 @@ pub(super) struct Answers {
     frames: Frames,
     /// The guards of the answers in the write buffer.
     unwritten: Vec<Keeper>,
+    /// Whether an answer has come since a flush was last asked for. tarpc asks after each one.
+    has_grown: bool,
 }
 
 impl Answers {
     pub(super) fn over(frames: Frames) -> Self {
-        Self { frames, unwritten: Vec::new() }
+        Self { frames, unwritten: Vec::new(), has_grown: false }
     }
 
     /// Lets go of answers that are written, and of the buffer that grew with them.
@@ -62,10 +64,16 @@ impl Sink<Response<ClientApiResponse>> for Answers {
         if let Ok(ClientApiResponse::Request(Ok(answer))) = &mut response.message {
             self.unwritten.extend(answer.keeper.take());
         }
+        self.has_grown = true;
         Pin::new(&mut self.frames).start_send(response)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<(), FrameError>> {
+        // The wait is bounded: `poll_ready` writes a buffer that is full.
+        if std::mem::take(&mut self.has_grown) {
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
         ready!(Pin::new(&mut self.frames).poll_flush(cx))?;
         self.release();
         Poll::Ready(Ok(()))

@@ -1,6 +1,11 @@
 //! A client's connection: concurrent requests, and queries of the cluster's state.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    pin::Pin,
+    sync::Arc,
+    task::{self, Poll},
+    time::Duration,
+};
 
 use cartwheel_protocol::{
     format::{DecodeError, v1},
@@ -17,12 +22,15 @@ use cartwheel_rpc::{
     stream::Stream,
     tls::Role,
 };
-use futures::{StreamExt, TryStreamExt, future::ready};
+use futures::{
+    FutureExt, StreamExt, TryStreamExt,
+    future::{BoxFuture, ready},
+};
 use tarpc::{
     context::Context,
     server::{BaseChannel, Channel},
 };
-use tokio::sync::watch;
+use tokio::{runtime::Handle, sync::watch};
 
 use super::{Common, NodeService, Stage, answers::Answers, clamped, refusals::Sender};
 use crate::reply::Reply;
@@ -118,20 +126,12 @@ impl<S: NodeService> ClientApi for ClientLink<S> {
             drop(permit);
             return Ok(answer(reply));
         }
-        // Both hold the permit: the request counts until its work is done, and until its answer is
-        // sent.
-        let permit = Arc::new(permit);
-        let work = permit.clone();
-        let handling = tokio::spawn(async move {
+        let work = async move {
             let reply = service.handle(request).await;
-            drop(work);
+            drop(permit);
             reply
-        });
-        match handling.await {
-            Ok(reply) => Ok(answer(reply)),
-            // A panic of ours: the client gets no answer and must treat the outcome as unknown.
-            Err(error) => std::panic::resume_unwind(error.into_panic()),
-        }
+        };
+        Ok(answer(ToTheEnd(Some(work.boxed())).await))
     }
 
     async fn directory(self, _: Context) -> Option<Directory> {
@@ -175,6 +175,31 @@ impl<S: NodeService> ClientApi for ClientLink<S> {
             return Err(CopyError::Forbidden);
         }
         self.service.copies(query).await
+    }
+}
+
+/// A write that goes on in a task of its own if its client gives up: it counts against the limits,
+/// and a shutdown waits for it, until it has ended.
+struct ToTheEnd(Option<BoxFuture<'static, Reply>>);
+
+impl Future for ToTheEnd {
+    type Output = Reply;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut task::Context<'_>) -> Poll<Reply> {
+        let mut work = self.0.take().expect("it is not polled after its end");
+        let polled = work.poll_unpin(cx);
+        self.0 = polled.is_pending().then_some(work);
+        polled
+    }
+}
+
+impl Drop for ToTheEnd {
+    fn drop(&mut self) {
+        if let Some(work) = self.0.take()
+            && let Ok(runtime) = Handle::try_current()
+        {
+            runtime.spawn(work);
+        }
     }
 }
 
