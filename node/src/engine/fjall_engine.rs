@@ -24,12 +24,13 @@ use bytes::Bytes;
 use fjall::{
     Database, Keyspace, KeyspaceCreateOptions, LsmError, PersistMode,
     compaction::Leveled,
-    config::{HashRatioPolicy, PinningPolicy},
+    config::{HashRatioPolicy, PinningPolicy, RestartIntervalPolicy},
 };
 
 use super::{
     Batch, DiskSpace, Engine, EngineError, Entry, Options, folder,
     ledger::Ledger,
+    memtables::Memtables,
     pieces::Tags,
     values::{Tree, Values, Writes},
 };
@@ -38,8 +39,6 @@ use super::{
 const MARK: u8 = 1;
 /// The number of threads that flush and compact.
 const WORKERS: usize = 4;
-/// The largest memtable, in bytes. A start replays what is in it.
-const MOST_MEMTABLE_BYTES: u64 = 24 << 20;
 /// The size of a table, in bytes. Four of them are the first level, which is written anew after
 /// every four memtables.
 const TABLE_BYTES: u64 = 32 << 20;
@@ -58,6 +57,7 @@ pub struct FjallEngine {
     /// Number of the last commit; held during a commit.
     commits: Mutex<u64>,
     ledger: Ledger,
+    memtables: Mutex<Memtables>,
     values: Values,
 }
 
@@ -87,7 +87,8 @@ impl FjallEngine {
         let durability =
             if options.fdatasync { PersistMode::SyncData } else { PersistMode::Buffer };
         let (path, commits, values) = (path.to_owned(), commits.into(), Values::default());
-        let engine = Self { records, db, path, durability, commits, ledger, values };
+        let memtables = Memtables::within(options.cache_bytes).into();
+        let engine = Self { records, db, path, durability, commits, ledger, memtables, values };
         engine.values.recover(&engine)?;
         Ok(engine)
     }
@@ -96,6 +97,8 @@ impl FjallEngine {
     /// head could name the pieces of an older value.
     fn write(&self, writes: Writes, durability: PersistMode) -> Result<u64, EngineError> {
         let mut commits = self.commits.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut memtables = self.memtables.lock().unwrap_or_else(PoisonError::into_inner);
+        memtables.make_room(&self.db, &self.records)?;
         let mut entries = self.db.batch().durability(Some(durability));
         for (key, value) in writes {
             match value {
@@ -143,14 +146,13 @@ fn journals(store: &Path) -> io::Result<Vec<PathBuf>> {
 
 /// Opens fjall, which syncs what a killed process has left in its journal.
 fn open_database(path: &Path, options: &Options) -> Result<(Database, Keyspace), EngineError> {
-    // Four memtables may wait behind the present one, and flushed ones are freed late.
-    let memtable_bytes = (options.cache_bytes / 16).min(MOST_MEMTABLE_BYTES);
+    let for_memtables = Memtables::within(options.cache_bytes).total_bytes();
     let open = || {
-        let builder = Database::builder(path).cache_size(options.cache_bytes - 8 * memtable_bytes);
+        let builder = Database::builder(path).cache_size(options.cache_bytes - for_memtables);
         let db = builder.worker_threads(WORKERS).max_journaling_size(JOURNAL_BYTES).open()?;
         // Filters and indexes take 2 bytes a key, and every read needs them.
         let keyspace = KeyspaceCreateOptions::default()
-            .max_memtable_size(memtable_bytes)
+            .data_block_restart_interval_policy(RestartIntervalPolicy::all(4))
             .compaction_strategy(Arc::new(Leveled::default().with_table_target_size(TABLE_BYTES)))
             .data_block_hash_ratio_policy(HashRatioPolicy::all(1.33))
             .filter_block_pinning_policy(PinningPolicy::all(true))

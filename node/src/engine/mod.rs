@@ -14,6 +14,7 @@ mod folder;
 mod layer;
 mod ledger;
 mod memory;
+mod memtables;
 mod overlay;
 mod pieces;
 pub mod rawlog;

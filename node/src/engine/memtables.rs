@@ -1,0 +1,76 @@
+//! fjall's memtables, kept within a share of the memory.
+//!
+//! Left to itself fjall keeps the size with which a store was created, lets four full memtables
+//! wait, and frees flushed ones and compacted tables under a lock that every read needs, for up to
+//! half a second. So memtables are sealed here, and another thread frees what that lets go of.
+//! fjall hides these calls from its documentation; its version is pinned.
+
+use std::{
+    collections::HashSet,
+    ffi::OsString,
+    fs::{self, File},
+    io,
+    sync::Arc,
+    thread,
+    time::Duration,
+};
+
+use fjall::{AbstractTree, Database, Keyspace, PersistMode};
+
+use super::EngineError;
+
+/// The largest memtable, in bytes. Compactions copy less with large ones, and searches take longer.
+const MOST_BYTES: u64 = 24 << 20;
+/// Pause between two looks at a flush that a commit waits for.
+const LOOK_EVERY: Duration = Duration::from_millis(1);
+
+/// The memtables of one keyspace: one is written, one flushed, and one freed.
+pub(super) struct Memtables {
+    /// Size from which a memtable is sealed.
+    bytes: u64,
+    /// The one that was sealed last.
+    sealed: Option<Arc<dyn Send + Sync>>,
+}
+
+impl Memtables {
+    /// Memtables that take at most three fifths of the engine's memory.
+    pub(super) fn within(cache_bytes: u64) -> Self {
+        Self { bytes: (cache_bytes / 5).min(MOST_BYTES), sealed: None }
+    }
+
+    /// The memory that they take together.
+    pub(super) fn total_bytes(&self) -> u64 {
+        3 * self.bytes
+    }
+
+    /// Seals the present memtable if it is full, once the one before it is flushed.
+    pub(super) fn make_room(&mut self, db: &Database, of: &Keyspace) -> Result<(), EngineError> {
+        let present = of.tree.active_memtable();
+        if present.size() < self.bytes {
+            return Ok(());
+        }
+        while of.tree.sealed_memtable_count() > 0 {
+            // This fails if the flush has failed.
+            db.persist(PersistMode::Buffer)?;
+            thread::sleep(LOOK_EVERY);
+        }
+        let files = open_obsolete(of);
+        of.rotate_memtable()?;
+        let garbage = (self.sealed.replace(present), files);
+        // Without a thread it is freed here.
+        let _ = thread::Builder::new().name("garbage".into()).spawn(move || drop(garbage));
+        Ok(())
+    }
+}
+
+/// Opens the tables that no new read needs. A file that is open is removed at once, and its blocks
+/// are freed when it is closed.
+fn open_obsolete(of: &Keyspace) -> io::Result<Vec<File>> {
+    let version = of.tree.current_version();
+    let live: HashSet<OsString> =
+        version.iter_tables().map(|table| table.id().to_string().into()).collect();
+    // What cannot be opened is removed all the same, only more slowly.
+    let tables = fs::read_dir(of.path().join("tables"))?.flatten();
+    let obsolete = tables.filter(|table| !live.contains(&table.file_name()));
+    Ok(obsolete.filter_map(|table| File::open(table.path()).ok()).collect())
+}
