@@ -111,7 +111,7 @@ impl Default for Config {
             queue: 4096,
             queued_bytes: Arc::new(Gate::new(64 * 1024 * 1024)),
             round_bytes: 8 * 1024 * 1024,
-            rest: Duration::from_micros(500),
+            rest: Duration::from_micros(100),
         }
     }
 }
