@@ -50,6 +50,15 @@ pub(crate) struct Routes {
     local: Option<Arc<dyn LocalNode>>,
 }
 
+/// A node's place among the candidates for a request: the least is asked first.
+#[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
+struct Rank {
+    is_avoided: bool,
+    is_no_owner: bool,
+    is_silent: bool,
+    is_remote: bool,
+}
+
 /// The opening of a connection.
 type Dial = BoxFuture<'static, Result<Arc<Connection>, String>>;
 
@@ -125,22 +134,32 @@ impl Routes {
         if let Target::Only(node) = target {
             return Vec::from_iter(address(node));
         }
-        let mut candidates: Vec<String> = Vec::new();
+        let local = self.local.as_ref().and_then(|local| local.id());
+        let endpoints = lock(&self.endpoints);
+        let rank = |address: &str, owner: Option<NodeId>| {
+            let endpoint = endpoints.get(address);
+            Rank {
+                is_avoided: endpoint.is_some_and(|endpoint| endpoint.is_avoided(now)),
+                is_no_owner: owner.is_none(),
+                is_silent: owner.and(endpoint).is_some_and(|endpoint| endpoint.is_silent(now)),
+                is_remote: owner != local,
+            }
+        };
+        let mut ranked: Vec<(Rank, &String)> = Vec::new();
         if let Some(directory) = &directory {
-            let (mut seats, local) =
-                (directory.owners(key), self.local.as_ref().and_then(|local| local.id()));
-            seats.sort_by_cached_key(|seat| {
-                (self.is_silent(&seat.address, now), Some(NodeId(seat.node)) != local)
-            });
-            for seat in seats.into_iter().chain(&directory.members) {
-                if !candidates.contains(&seat.address) {
-                    candidates.push(seat.address.clone());
+            let owners = directory.owners(key).into_iter();
+            let owners = owners.map(|seat| (seat, Some(NodeId(seat.node))));
+            for (seat, owner) in owners.chain(directory.members.iter().map(|seat| (seat, None))) {
+                if ranked.iter().all(|(_, address)| **address != seat.address) {
+                    ranked.push((rank(&seat.address, owner), &seat.address));
                 }
             }
         } else {
-            candidates.extend_from_slice(&self.seeds);
+            ranked.extend(self.seeds.iter().map(|seed| (rank(seed, None), seed)));
         }
-        candidates.sort_by_cached_key(|address| self.is_avoided(address, now));
+        drop(endpoints);
+        ranked.sort_by_key(|(rank, _)| *rank);
+        let mut candidates: Vec<_> = ranked.iter().map(|&(_, address)| address.clone()).collect();
         if let Target::First(node) = target
             && let Some(first) = address(node)
         {
@@ -321,24 +340,8 @@ impl Routes {
         Ok(directory)
     }
 
-    fn is_avoided(&self, address: &str, now: Instant) -> bool {
-        let doubted = |endpoint: &Arc<Endpoint>| endpoint.is_doubted.load(Ordering::Relaxed);
-        self.has_failed_lately(address, now)
-            || lock(&self.endpoints).get(address).is_some_and(doubted)
-    }
-
     fn has_failed_lately(&self, address: &str, now: Instant) -> bool {
-        let endpoints = lock(&self.endpoints);
-        let failed = endpoints.get(address).and_then(|endpoint| lock(&endpoint.failed).clone());
-        failed.is_some_and(|(at, _)| now.saturating_duration_since(at) < FAILURE_COUNTS_FOR)
-    }
-
-    fn is_silent(&self, address: &str, now: Instant) -> bool {
-        let endpoints = lock(&self.endpoints);
-        let Some(endpoint) = endpoints.get(address) else { return false };
-        let unanswered = lock(&endpoint.unanswered);
-        let silent_since = unanswered.since.filter(|_| unanswered.count > 0);
-        silent_since.is_some_and(|at| now.saturating_duration_since(at) >= SILENT_AFTER)
+        lock(&self.endpoints).get(address).is_some_and(|endpoint| endpoint.has_failed_lately(now))
     }
 
     fn endpoint(&self, address: &str) -> Arc<Endpoint> {
@@ -371,6 +374,21 @@ impl Endpoint {
         *lock(&self.failed) = opened.clone().err().map(|why| (Instant::now(), why));
         *lock(&self.dialling) = None;
         opened
+    }
+
+    fn is_avoided(&self, now: Instant) -> bool {
+        self.has_failed_lately(now) || self.is_doubted.load(Ordering::Relaxed)
+    }
+
+    fn has_failed_lately(&self, now: Instant) -> bool {
+        let failed = lock(&self.failed).as_ref().map(|(at, _)| *at);
+        failed.is_some_and(|at| now.saturating_duration_since(at) < FAILURE_COUNTS_FOR)
+    }
+
+    fn is_silent(&self, now: Instant) -> bool {
+        let unanswered = lock(&self.unanswered);
+        let silent_since = unanswered.since.filter(|_| unanswered.count > 0);
+        silent_since.is_some_and(|at| now.saturating_duration_since(at) >= SILENT_AFTER)
     }
 
     fn open_connection(&self) -> Option<Arc<Connection>> {

@@ -133,7 +133,7 @@ impl Call<'_> {
         check_item(&item)?;
         let table = self.gateway.table(&table_name).await?;
         let place = table.place_of_item(&item)?;
-        let written = self.write(&table, &place, &Write::Put(item), self.write_id()).await?;
+        let written = self.write(&table, &place, Write::Put(item), self.write_id()).await?;
         Ok(returned(return_values, written, &[]))
     }
 
@@ -142,7 +142,7 @@ impl Call<'_> {
         check_returned(return_values)?;
         let table = self.gateway.table(&table_name).await?;
         let place = table.place(&key)?;
-        let written = self.write(&table, &place, &Write::Delete, self.write_id()).await?;
+        let written = self.write(&table, &place, Write::Delete, self.write_id()).await?;
         Ok(returned(return_values, written, &[]))
     }
 
@@ -160,7 +160,7 @@ impl Call<'_> {
             let why = format!("{INVALID} Cannot update attribute {}.", path.attribute);
             return Err(ApiError::invalid(format!("{why} This attribute is part of the key")));
         }
-        let written = self.write(&table, &place, &Write::Update(changes), self.write_id()).await?;
+        let written = self.write(&table, &place, Write::Update(changes), self.write_id()).await?;
         Ok(returned(request.return_values, written, &paths))
     }
 
@@ -168,7 +168,7 @@ impl Call<'_> {
         &self,
         table: &Table,
         place: &Place,
-        write: &Write,
+        write: Write,
         id: WriteId,
     ) -> Result<Written> {
         let written = self.storage(table).write(place, write, id).await?;

@@ -71,14 +71,14 @@ impl Storage<'_> {
     }
 
     /// Writes an item. Attempts with the same id add to a number once.
-    pub(crate) async fn write(self, place: &Place, write: &Write, id: WriteId) -> Result<Written> {
+    pub(crate) async fn write(self, place: &Place, write: Write, id: WriteId) -> Result<Written> {
         match &place.sort {
-            Some(sort) => Box::pin(self.write_in_cart(place, sort, write, id)).await,
+            Some(sort) => Box::pin(self.write_in_cart(place, sort, &write, id)).await,
             None => self.write_register(place, write, id).await,
         }
     }
 
-    async fn write_register(self, place: &Place, write: &Write, id: WriteId) -> Result<Written> {
+    async fn write_register(self, place: &Place, write: Write, id: WriteId) -> Result<Written> {
         let (client, options) = (self.client, Options::bucket(REGISTERS));
         let Resolved { value, context, .. } =
             client.resolve(&place.record, &Items, &options).await?;
@@ -95,10 +95,10 @@ impl Storage<'_> {
                 }
                 return Ok(Written { old, ..Written::default() });
             }
-            Write::Put(attributes) => item = item.replaced(attributes.clone()),
+            Write::Put(attributes) => item = item.replaced(attributes),
             Write::Update(changes) => {
                 let (Edits { set, add }, at) =
-                    (Edits::of(&old, &place.key, changes)?, item.next_moment());
+                    (Edits::of(&old, &place.key, &changes)?, item.next_moment());
                 set.into_iter().for_each(|(name, value)| item.set(name, value, at));
                 add.into_iter().try_for_each(|(name, number)| item.add(&name, id.0, number, at))?;
             }
