@@ -6,12 +6,11 @@
 
 use std::{fs, io, path::Path};
 
-use bytes::Bytes;
-
 use crate::{
     config::EngineKind,
     engine::{self, Batch, Engine, EngineError, Options},
     identity::{read_identity, write_identity},
+    migrate::read_again,
     store::{Binding, Store, StoreError},
 };
 
@@ -67,8 +66,8 @@ fn copy(
         let Some((last, _)) = page.last() else { return new.commit(batch).map(|()| count) };
         from = [last, &[0][..]].concat();
         for (key, value) in page {
-            // An empty value has no checksum: what was damaged stays so, and is mended from others.
-            batch.write(key, Some(value.unwrap_or_else(|_| Bytes::new())));
+            let value = value.or_else(|_| read_again(old, &key))?;
+            batch.write(key, Some(value));
             count += 1;
         }
         if batch.bytes() >= BATCH_BYTES {
@@ -92,7 +91,16 @@ mod tests {
     use cartwheel_protocol::id::ClusterId;
 
     use super::*;
-    use crate::store::format_store;
+    use crate::{engine::MemoryEngine, migrate::tests::FailingScans, store::format_store};
+
+    #[test]
+    fn a_value_that_one_read_missed_is_copied() {
+        let (old, new, mut batch) = (MemoryEngine::new(), MemoryEngine::new(), Batch::new());
+        batch.write("k".into(), Some("v".into()));
+        old.commit(batch).expect("it commits");
+        copy(&FailingScans(std::sync::Arc::new(old)), &new, drop).expect("it is copied");
+        assert_eq!(new.read(b"k").expect("it is read"), Some("v".into()));
+    }
 
     #[test]
     fn a_store_keeps_its_id_and_entries_there_and_back_and_nothing_of_an_earlier_attempt() {

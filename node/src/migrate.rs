@@ -67,8 +67,9 @@ fn commit(engine: &dyn Engine, batch: Batch) -> Result<(), EngineError> {
     }
 }
 
-/// Reads a value that a scan could not. An empty one reads as damaged.
-fn read_again(engine: &dyn Engine, key: &[u8]) -> Result<Bytes, EngineError> {
+/// Reads a value that a scan could not. An empty one has no checksum: what was damaged stays so, and
+/// is mended from others.
+pub(crate) fn read_again(engine: &dyn Engine, key: &[u8]) -> Result<Bytes, EngineError> {
     match engine.read(key) {
         Err(EngineError::Damaged(reason)) => {
             tracing::error!(key = %key.escape_ascii(), reason, "a damaged record is moved");
@@ -91,4 +92,4 @@ fn moved(old: &[u8], sealed: Bytes) -> (Bytes, Bytes) {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

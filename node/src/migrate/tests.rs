@@ -23,7 +23,7 @@ use super::*;
 use crate::{
     committer::ShardId,
     config::EngineKind,
-    engine::{self, Layer, MemoryEngine, Options, Overlay},
+    engine::{self, Entry, Layer, MemoryEngine, Options, Overlay, Unreadable},
     identity::IDENTITY,
     salvage::Salvage,
     shard::ShardStorage,
@@ -47,6 +47,20 @@ impl Layer for Crashing {
             0 => Err(EngineError::Failed("a crash".to_owned())),
             _ => self.0.commit(batch),
         }
+    }
+}
+
+/// An engine whose scans can read no value.
+pub(crate) struct FailingScans(pub(crate) Arc<dyn Engine>);
+
+impl Layer for FailingScans {
+    fn below(&self) -> &dyn Engine {
+        self.0.as_ref()
+    }
+
+    fn scan(&self, from: &[u8], to: Option<&[u8]>, most: usize) -> Result<Vec<Entry>, EngineError> {
+        let page = self.0.scan(from, to, most)?.into_iter();
+        Ok(page.map(|(key, _)| (key, Err(Unreadable("this once".to_owned())))).collect())
     }
 }
 
@@ -90,6 +104,14 @@ fn assert_salvaged(data: &Path, all: &[(RecordKey, Stored)]) {
     let read = store.records(Partition(0)).map(|(key, _)| key);
     assert!(read.eq(sound.map(|(key, _)| key.clone())));
     assert_eq!(store.damaged(), 2, "a value and a key");
+}
+
+#[test]
+fn a_value_that_one_read_missed_is_moved() {
+    let engine: Arc<dyn Engine> = Arc::new(MemoryEngine::new());
+    let all = fill(engine.as_ref());
+    move_records(&FailingScans(engine.clone())).expect("they move");
+    assert_holds(&engine, &all);
 }
 
 #[test]
