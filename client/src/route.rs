@@ -368,8 +368,14 @@ impl Endpoint {
         address: String,
         connecting: Connecting,
     ) -> Result<Arc<Connection>, String> {
-        let opened = Connection::open(&address, &connecting).await;
-        let opened = opened.map(Arc::new).map_err(|closed| closed.to_string());
+        // Another dial may have ended since the caller looked.
+        let fits =
+            |open: &Arc<Connection>| connecting.cluster.is_none_or(|id| id == open.cluster());
+        let opened = match self.open_connection().filter(fits) {
+            Some(connection) => Ok(connection),
+            None => Connection::open(&address, &connecting).await.map(Arc::new),
+        };
+        let opened = opened.map_err(|closed| closed.to_string());
         *lock(&self.connection) = opened.clone().ok();
         *lock(&self.failed) = opened.clone().err().map(|why| (Instant::now(), why));
         *lock(&self.dialling) = None;

@@ -292,6 +292,24 @@ mod tests {
     }
 
     #[test]
+    fn memtables_keep_to_the_memory_of_this_start_and_not_of_the_first() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let open = |cache_bytes| {
+            let options = Options { cache_bytes, ..Options::default() };
+            FjallEngine::open(&folder.path().join("store"), &options).expect("a store")
+        };
+        drop(open(1 << 30));
+        let engine = open(1 << 20);
+        for number in 0..=u8::MAX {
+            commit(&engine, Some(&[number; 8_000]));
+            assert!(engine.db.write_buffer_size() < 1 << 20, "after commit {number}");
+        }
+        drop(engine);
+        let read = open(1 << 20).read(b"k").expect("it is read");
+        assert_eq!(read.as_deref(), Some(&[u8::MAX; 8_000][..]));
+    }
+
+    #[test]
     fn a_value_that_looks_like_a_head_is_read_as_it_was_written() {
         let folder = tempfile::tempdir().expect("a folder");
         let engine = FjallEngine::open(&folder.path().join("store"), &Options::default());

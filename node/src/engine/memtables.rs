@@ -49,10 +49,9 @@ impl Memtables {
         if present.size() < self.bytes {
             return Ok(());
         }
-        while of.tree.sealed_memtable_count() > 0 {
-            // This fails if the flush has failed.
-            db.persist(PersistMode::Buffer)?;
-            thread::sleep(LOOK_EVERY);
+        if of.tree.sealed_memtable_count() > 0 {
+            // It is sealed a commit later: only then does fjall let go of the flushed one.
+            return wait_for_flush(db, of);
         }
         let files = open_obsolete(of);
         of.rotate_memtable()?;
@@ -61,6 +60,15 @@ impl Memtables {
         let _ = thread::Builder::new().name("garbage".into()).spawn(move || drop(garbage));
         Ok(())
     }
+}
+
+fn wait_for_flush(db: &Database, of: &Keyspace) -> Result<(), EngineError> {
+    while of.tree.sealed_memtable_count() > 0 {
+        // This fails if the flush has failed.
+        db.persist(PersistMode::Buffer)?;
+        thread::sleep(LOOK_EVERY);
+    }
+    Ok(())
 }
 
 /// Opens the tables that no new read needs. A file that is open is removed at once, and its blocks

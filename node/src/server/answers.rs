@@ -83,3 +83,26 @@ impl Sink<Response<ClientApiResponse>> for Answers {
         Pin::new(&mut self.frames).poll_close(cx)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use futures::{SinkExt, poll};
+    use tokio::net::{TcpListener, TcpStream};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn answers_are_written_when_no_further_one_has_come() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let stream = TcpStream::connect(listener.local_addr().expect("its address")).await;
+        let frames = cartwheel_rpc::codec::Frames::of_acceptor(2);
+        let mut answers = Answers::over(frames.over(stream.expect("a connection")));
+        for request_id in 0..3 {
+            let message = Ok(ClientApiResponse::Directory(None));
+            answers.feed(Response { request_id, message }).await.expect("it is taken");
+            assert!(poll!(answers.flush()).is_pending());
+        }
+        answers.flush().await.expect("they are written");
+        assert!(answers.frames.write_buffer().is_empty());
+    }
+}

@@ -1,8 +1,8 @@
 //! The server: one listener for peers and clients.
 //!
 //! Each connection is a task of its own, so that whatever a stranger sends ends that connection
-//! alone. Each client request is a task of its own too: tarpc drops a handler at the deadline and
-//! when the client disconnects, and a request that was begun must finish.
+//! alone. tarpc drops a handler at the deadline and when the client disconnects; a write that was
+//! begun then goes on in a task of its own.
 
 mod answers;
 mod client;
@@ -311,12 +311,15 @@ async fn serve<S: NodeService>(
             Kind::Founder { .. } => {}
         }
     };
-    // In this order: answers that are ready are sent before the connection is closed.
+    tokio::pin!(serving);
+    // Answers that are ready are sent before the connection is closed: one poll gathers them, and
+    // the next writes them.
     tokio::select! {
         biased;
-        () = serving => {}
+        () = &mut serving => return,
         _ = stages.wait_for(|stage| *stage == Stage::Closed) => {}
     }
+    let _: std::task::Poll<()> = futures::poll!(serving);
 }
 
 /// The connections beyond the limit that are kept for peers: clients cannot crowd them out.
