@@ -12,7 +12,7 @@ use std::{
     io,
     sync::Arc,
     thread,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use fjall::{AbstractTree, Database, Keyspace, PersistMode};
@@ -21,6 +21,9 @@ use super::EngineError;
 
 /// The largest memtable, in bytes. Compactions copy less with large ones, and searches take longer.
 const MOST_BYTES: u64 = 24 << 20;
+/// Time after which a memtable is sealed for the sake of compacted tables: nothing else removes
+/// them, and they may be half as much as the store.
+const COLLECT_AFTER: Duration = Duration::from_secs(20);
 /// Pause between two looks at a flush that a commit waits for.
 const LOOK_EVERY: Duration = Duration::from_millis(1);
 
@@ -30,12 +33,14 @@ pub(super) struct Memtables {
     bytes: u64,
     /// The one that was sealed last.
     sealed: Option<Arc<dyn Send + Sync>>,
+    /// Time of the last look for compacted tables.
+    collected: Instant,
 }
 
 impl Memtables {
     /// Memtables that take at most three fifths of the engine's memory.
     pub(super) fn within(cache_bytes: u64) -> Self {
-        Self { bytes: (cache_bytes / 5).min(MOST_BYTES), sealed: None }
+        Self { bytes: (cache_bytes / 5).min(MOST_BYTES), sealed: None, collected: Instant::now() }
     }
 
     /// The memory that they take together.
@@ -43,10 +48,11 @@ impl Memtables {
         3 * self.bytes
     }
 
-    /// Seals the present memtable if it is full, once the one before it is flushed.
+    /// Seals the present memtable if it is full or has garbage behind it, once the one before it
+    /// is flushed.
     pub(super) fn make_room(&mut self, db: &Database, of: &Keyspace) -> Result<(), EngineError> {
         let present = of.tree.active_memtable();
-        if present.size() < self.bytes {
+        if present.size() < self.bytes && !self.has_old_garbage(db, of) {
             return Ok(());
         }
         if of.tree.sealed_memtable_count() > 0 {
@@ -55,10 +61,20 @@ impl Memtables {
         }
         let files = open_obsolete(of);
         of.rotate_memtable()?;
+        self.collected = Instant::now();
         let garbage = (self.sealed.replace(present), files);
         // Without a thread it is freed here.
         let _ = thread::Builder::new().name("garbage".into()).spawn(move || drop(garbage));
         Ok(())
+    }
+
+    fn has_old_garbage(&mut self, db: &Database, of: &Keyspace) -> bool {
+        // A table that is being written looks like an obsolete one.
+        if self.collected.elapsed() < COLLECT_AFTER || db.active_compactions() > 0 {
+            return false;
+        }
+        self.collected = Instant::now();
+        open_obsolete(of).is_ok_and(|tables| !tables.is_empty())
     }
 }
 
@@ -81,4 +97,33 @@ fn open_obsolete(of: &Keyspace) -> io::Result<Vec<File>> {
     let tables = fs::read_dir(of.path().join("tables"))?.flatten();
     let obsolete = tables.filter(|table| !live.contains(&table.file_name()));
     Ok(obsolete.filter_map(|table| File::open(table.path()).ok()).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use fjall::KeyspaceCreateOptions;
+
+    use super::*;
+
+    #[test]
+    fn compacted_tables_go_though_no_memtable_fills() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let db = Database::builder(folder.path()).open().expect("a store");
+        let records = db.keyspace("records", KeyspaceCreateOptions::default).expect("a keyspace");
+        let write = || records.insert("k", "v").expect("it is written");
+        write();
+        records.rotate_memtable_and_wait().expect("a table");
+        let tables = fs::read_dir(records.path().join("tables"));
+        let table = tables.expect("a folder").flatten().next().expect("a table").path();
+        records.major_compact().expect("it is written anew");
+        let (mut memtables, began) = (Memtables::within(1 << 30), Instant::now());
+        assert!(table.exists(), "fjall keeps it");
+        while table.exists() {
+            assert!(began.elapsed() < COLLECT_AFTER, "the table stays");
+            write();
+            memtables.collected = began - COLLECT_AFTER;
+            memtables.make_room(&db, &records).expect("there is room");
+            thread::sleep(LOOK_EVERY);
+        }
+    }
 }
