@@ -21,6 +21,9 @@ use super::EngineError;
 
 /// The largest memtable, in bytes. Compactions copy less with large ones, and searches take longer.
 const MOST_BYTES: u64 = 24 << 20;
+/// Mean size of entries from which a memtable is full at a third: whoever merges large objects
+/// needs the memory, and the allocator rounds a piece up by a quarter.
+const LARGE_BYTES: u64 = 4 << 10;
 /// Time after which a memtable is sealed for the sake of compacted tables: nothing else removes
 /// them, and they may be half as much as the store.
 const COLLECT_AFTER: Duration = Duration::from_secs(20);
@@ -52,7 +55,9 @@ impl Memtables {
     /// is flushed.
     pub(super) fn make_room(&mut self, db: &Database, of: &Keyspace) -> Result<(), EngineError> {
         let present = of.tree.active_memtable();
-        if present.size() < self.bytes && !self.has_old_garbage(db, of) {
+        let has_large_values = present.size() > LARGE_BYTES * present.len() as u64;
+        let full = if has_large_values { self.bytes / 3 } else { self.bytes };
+        if present.size() < full && !self.has_old_garbage(db, of) {
             return Ok(());
         }
         if of.tree.sealed_memtable_count() > 0 {
