@@ -42,7 +42,19 @@ jobs:
       - run: tests/clients/run
       - run: target/release/cartwheel campaign --client dynamodb --node-option engine=sled
       - run: cargo test --release --locked --test e2e -- --ignored --nocapture large_objects
+      - run: cargo test --release --locked -p cartwheel-protocol --test membership -- --ignored --nocapture
       - run: CARTWHEEL_FUZZ=10000000 cargo test --release --locked --test e2e fuzz -- --nocapture
+
+  optimized:
+    runs-on: ubuntu-latest
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - uses: dtolnay/rust-toolchain@stable
+        with:
+          components: llvm-tools
+      - run: deploy/build
+      - run: target/dist/cartwheel campaign
 
   # What docs/rules.md lists as not noticed gets 10,000 seeds. The job ends with the table, whatever is in it.
   mutants:
