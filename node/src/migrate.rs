@@ -67,8 +67,8 @@ fn commit(engine: &dyn Engine, batch: Batch) -> Result<(), EngineError> {
     }
 }
 
-/// Reads a value that a scan could not. An empty one has no checksum: what was damaged stays so, and
-/// is mended from others.
+/// Reads a value that a scan could not. An empty one has no checksum: what was damaged stays so,
+/// and is mended from others.
 pub(crate) fn read_again(engine: &dyn Engine, key: &[u8]) -> Result<Bytes, EngineError> {
     match engine.read(key) {
         Err(EngineError::Damaged(reason)) => {
