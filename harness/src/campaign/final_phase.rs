@@ -15,7 +15,7 @@ use std::time::Duration;
 use cartwheel_checker::cart::{CartValue, Item};
 use futures::{
     future::join_all,
-    stream::{self, StreamExt, TryStreamExt},
+    stream::{self, StreamExt},
 };
 
 use crate::{
@@ -157,12 +157,13 @@ impl<C: Cluster> Campaign<'_, C> {
                 if check > 0 {
                     self.cluster.sleep_until(self.cluster.now() + CHECK_EVERY).await;
                 }
-                thin = self.keep_thin(&cart, thin).await.ok_or(())?;
+                thin = self.keep_thin(&cart, thin).await?;
             }
-            Ok::<_, ()>(thin.len() as u64)
+            Some(thin.len() as u64)
         });
-        let counts = stream::iter(checks).buffer_unordered(self.plan.concurrency as usize);
-        Some(counts.try_collect::<Vec<_>>().await.ok()?.into_iter().sum())
+        let counts: Vec<Option<u64>> =
+            stream::iter(checks).buffer_unordered(self.plan.concurrency as usize).collect().await;
+        counts.into_iter().sum()
     }
 
     /// Keeps those of a cart's additions that are on too few nodes now.
@@ -262,14 +263,14 @@ impl<C: Cluster> Campaign<'_, C> {
             .map(|share| reads.iter().skip(share).step_by(processes.len()).collect())
             .collect();
         let readers = processes.iter().zip(shares).map(|(process, share)| async move {
+            let mut failed = Vec::new();
             for read in share {
                 if let Err(error) = self.read_finally(*process, read).await {
                     let FinalRead { cart, node, .. } = read;
-                    // The verdict is unknown now, and each further read might take as long.
-                    return Some(format!("no final read of {cart} from {node}: {error}"));
+                    failed.push(format!("no final read of {cart} from {node}: {error}"));
                 }
             }
-            None
+            failed
         });
         missing.extend(join_all(readers).await.into_iter().flatten());
         missing.truncate(MOST_NAMED);
