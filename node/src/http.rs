@@ -1,5 +1,7 @@
 //! The HTTP port: `/metrics` and `/health`, for people and their monitoring, and further routes.
 
+mod connections;
+
 use std::{
     convert::Infallible,
     sync::{Arc, Mutex, OnceLock, PoisonError, Weak},
@@ -19,11 +21,11 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use metrics::{counter, gauge};
 use tokio::{
     net::{TcpListener, TcpStream},
-    sync::Semaphore,
     time::timeout,
 };
 use tower_service::Service as _;
 
+use self::connections::{Caller, Connections};
 use crate::{
     memory::Part,
     metrics::recorder,
@@ -36,7 +38,7 @@ use crate::{
 /// Interval at which recorded samples are moved from buffers into histograms, scraped or not.
 const UPKEEP_EVERY: Duration = Duration::from_secs(5);
 
-/// Limit of open HTTP connections; one more is closed at once.
+/// Limit of open HTTP connections.
 const CONNECTIONS: usize = 1_024;
 /// Pause after a connection could not be accepted.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -93,9 +95,9 @@ pub(crate) fn private(pages: &Arc<Pages>) -> Router {
 }
 
 /// Serves the pages, within TLS if there is a certificate, until the task is aborted. Whoever
-/// connects is not known yet: their number, their time and their headers are bounded.
+/// connects is not known yet: their number and their headers are bounded, and they give way.
 pub(crate) async fn serve(listener: TcpListener, tls: Option<Tls>, pages: Arc<Pages>) {
-    let room = Arc::new(Semaphore::new(CONNECTIONS));
+    let mut connections = Connections::new(CONNECTIONS);
     loop {
         let (stream, from) = match listener.accept().await {
             Ok(accepted) => accepted,
@@ -105,21 +107,21 @@ pub(crate) async fn serve(listener: TcpListener, tls: Option<Tls>, pages: Arc<Pa
                 continue;
             }
         };
-        let Ok(permit) = room.clone().try_acquire_owned() else {
-            counter!("cartwheel_http_connections_refused_total").increment(1);
-            continue;
-        };
         let (tls, pages) = (tls.clone(), pages.clone());
-        tokio::spawn(async move {
-            if let Err(error) = answer(stream, tls, pages).await {
+        connections.spawn(|caller| async move {
+            if let Err(error) = answer(stream, tls, &pages, &caller).await {
                 tracing::debug!(%from, %error, "an HTTP connection ended");
             }
-            drop(permit);
         });
     }
 }
 
-async fn answer(stream: TcpStream, tls: Option<Tls>, pages: Arc<Pages>) -> Result<(), BoxError> {
+async fn answer(
+    stream: TcpStream,
+    tls: Option<Tls>,
+    pages: &Pages,
+    caller: &Caller,
+) -> Result<(), BoxError> {
     set_options(&stream)?;
     let stream = match tls {
         Some(tls) => timeout(HEADERS_WITHIN, tls.accept_stranger(stream)).await??,
@@ -127,18 +129,26 @@ async fn answer(stream: TcpStream, tls: Option<Tls>, pages: Arc<Pages>) -> Resul
     };
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(HEADERS_WITHIN).max_buf_size(HEADER_BYTES);
-    let service = service_fn(|request| route(&pages, request));
+    let service = service_fn(|request| route(pages, caller, request));
     Ok(http.serve_connection(TokioIo::new(stream), service).await?)
 }
 
 /// Answers a request, or ends one that takes too long: its body may never come.
-async fn route(pages: &Pages, request: Request<Incoming>) -> Result<Response, Infallible> {
+async fn route(
+    pages: &Pages,
+    caller: &Caller,
+    request: Request<Incoming>,
+) -> Result<Response, Infallible> {
     if request.uri().path() == "/health" {
         return Ok(health_page(pages).into_response());
     }
     let Some(routes) = pages.routes.get() else { return Ok(StatusCode::NOT_FOUND.into_response()) };
     let answered = timeout(ANSWERED_WITHIN, routes.clone().call(request)).await;
-    answered.unwrap_or_else(|_| Ok(StatusCode::REQUEST_TIMEOUT.into_response()))
+    let answer = answered.unwrap_or_else(|_| Ok(StatusCode::REQUEST_TIMEOUT.into_response()))?;
+    if answer.status().is_success() {
+        caller.mark_known();
+    }
+    Ok(answer)
 }
 
 /// Keeps the recorder's buffers small, until the runtime ends.

@@ -61,6 +61,10 @@ impl<'a> Signature<'a> {
     ) -> Result<(), String> {
         let text = |name: &str| request.headers.get(name).and_then(|value| value.to_str().ok());
         let names: Vec<&str> = self.headers.split(';').collect();
+        // A long header that is named again and again would be hashed as often.
+        if !names.is_sorted_by(|a, b| a < b) || self.headers.contains(char::is_uppercase) {
+            return Err("SignedHeaders: allowed are distinct names in lower case, sorted".into());
+        }
         let open = COVERED.iter().find(|name| text(name).is_some() && !names.contains(name));
         if let Some(name) = open {
             return Err(format!("{name} is not among the signed headers"));
@@ -95,15 +99,11 @@ impl<'a> Signature<'a> {
 
 impl Signed<'_> {
     fn canonical(&self, path: &str, names: &[&str]) -> String {
-        let mut query: Vec<String> = self
-            .uri
-            .query()
-            .unwrap_or_default()
-            .split('&')
-            .filter(|pair| !pair.is_empty())
-            .map(|pair| if pair.contains('=') { pair.to_owned() } else { format!("{pair}=") })
-            .collect();
-        query.sort();
+        let pairs = self.uri.query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
+        let mut pairs: Vec<_> =
+            pairs.map(|pair| pair.split_once('=').unwrap_or((pair, ""))).collect();
+        pairs.sort_unstable();
+        let query: Vec<_> = pairs.iter().map(|(name, value)| format!("{name}={value}")).collect();
         let header = |name: &&str| {
             let values = self.headers.get_all(*name).iter().filter_map(|value| value.to_str().ok());
             let values: Vec<String> = values
@@ -190,6 +190,18 @@ mod tests {
         assert!(check(sound, SECRET, b"more", 0).is_err());
         assert!(check("/?Param2=value2&Param1=value3", SECRET, b"", 0).is_err());
         assert!(check("/else?Param2=value2&Param1=value1", SECRET, b"", 0).is_err());
+    }
+
+    #[test]
+    fn a_header_is_signed_once() {
+        for names in ["host;host;", "Host;host;", "host;x-amz-date;host;"] {
+            let authorization = AUTHORIZATION.replace("host;", names);
+            let signature = Signature::read(&authorization).expect("it is one");
+            let (headers, uri) = (headers(), Uri::from_static("/"));
+            let request = Signed { method: &Method::GET, uri: &uri, headers: &headers, body: b"" };
+            let refused = signature.check(SECRET, &request, seconds(MOMENT).expect("a date"));
+            assert!(refused.is_err_and(|why| why.starts_with("SignedHeaders")), "{names}");
+        }
     }
 
     #[test]

@@ -15,7 +15,7 @@ use axum::{
     Json, Router,
     body::Body,
     extract::{Path, Request, State},
-    http::{HeaderMap, HeaderValue, StatusCode, header},
+    http::{HeaderMap, StatusCode, header},
     response::{IntoResponse, Response},
     routing::get,
 };
@@ -156,15 +156,14 @@ async fn wish(
 }
 
 /// Passes a request on to the first node that was not killed or paused and takes a connection.
-async fn pass_on(State(page): State<Page>, mut request: Request) -> Response {
+/// It keeps its host, which the node checks.
+async fn pass_on(State(page): State<Page>, request: Request) -> Response {
     let deeds = page.deeds.now().clone();
     let answers = |name: &String| !matches!(deeds.get(name), Some(Deed::Kill | Deed::Pause));
     for (_, (_, address)) in page.nodes.iter().filter(|(name, _)| answers(name)) {
         let Ok(Ok(stream)) = timeout(CONNECT_WITHIN, TcpStream::connect(address)).await else {
             continue;
         };
-        let Ok(host) = HeaderValue::from_str(&address.to_string()) else { continue };
-        request.headers_mut().insert(header::HOST, host);
         return match ask(stream, request).await {
             Ok(answer) => answer.map(Body::new).into_response(),
             Err(error) => (StatusCode::BAD_GATEWAY, error.to_string()).into_response(),
@@ -220,12 +219,13 @@ mod tests {
         let (there, at) = (address(&node), address(&page));
         let nodes = [(NodeNumber(0), gone), (NodeNumber(1), there)];
         let (wishes, mut wished) = mpsc::channel(1);
-        let console = Router::new().route("/", get("the ring"));
+        let host = |headers: HeaderMap| async move { headers[header::HOST].as_bytes().to_vec() };
+        let console = Router::new().route("/", get(host));
         let _node = tokio::spawn(axum::serve(node, console).into_future());
         let _page = tokio::spawn(serve(page, nodes, Deeds::default(), wishes));
 
-        let console = "GET / HTTP/1.1\r\nhost: HOST\r\nconnection: close\r\n\r\n";
-        assert_eq!(ask(at, console).await, (200, "the ring".to_owned()));
+        let console = "GET / HTTP/1.1\r\nhost: shop.example\r\nconnection: close\r\n\r\n";
+        assert_eq!(ask(at, console).await, (200, "shop.example".to_owned()), "the node must know");
         let kill = "PUT /dev/faults/n2 HTTP/1.1\r\nhost: HOST\r\nconnection: close\r\n\
                     content-type: application/json\r\ncontent-length: 6\r\n\r\n\"kill\"";
         let (answer, wish) = tokio::join!(ask(at, kill), async {
