@@ -11,6 +11,9 @@
 //!   busy. With two workers, its default on two cores, that is during every compaction.
 //! * An entry is in memory several times while it is written: values are cut into
 //!   [pieces](super::pieces).
+//! * It syncs and removes large files in one piece: see [`trickle`](super::trickle).
+//! * Its journal is sparse. Blocks that are written ahead would halve the time of a commit, but
+//!   reach the disk in any order, and fjall opens no journal whose last batch lacks its middle.
 //! * `Database::disk_space` waits for the running commit: sizes are read from the files.
 
 use std::{
@@ -30,8 +33,9 @@ use fjall::{
 use super::{
     Batch, DiskSpace, Engine, EngineError, Entry, Options, folder,
     ledger::Ledger,
-    memtables::Memtables,
+    memtables::{Memtables, tables},
     pieces::Tags,
+    trickle::Trickle,
     values::{Tree, Values, Writes},
 };
 
@@ -58,6 +62,7 @@ pub struct FjallEngine {
     commits: Mutex<u64>,
     ledger: Ledger,
     memtables: Mutex<Memtables>,
+    trickle: Trickle,
     values: Values,
 }
 
@@ -86,9 +91,11 @@ impl FjallEngine {
         }
         let durability =
             if options.fdatasync { PersistMode::SyncData } else { PersistMode::Buffer };
+        let trickle = Trickle::spawn(path, tables(&records))?;
         let (path, commits, values) = (path.to_owned(), commits.into(), Values::default());
         let memtables = Memtables::within(options.cache_bytes).into();
-        let engine = Self { records, db, path, durability, commits, ledger, memtables, values };
+        let engine =
+            Self { records, db, path, durability, commits, ledger, memtables, trickle, values };
         engine.values.recover(&engine)?;
         Ok(engine)
     }
@@ -98,7 +105,7 @@ impl FjallEngine {
     fn write(&self, writes: Writes, durability: PersistMode) -> Result<u64, EngineError> {
         let mut commits = self.commits.lock().unwrap_or_else(PoisonError::into_inner);
         let mut memtables = self.memtables.lock().unwrap_or_else(PoisonError::into_inner);
-        memtables.make_room(&self.db, &self.records)?;
+        memtables.make_room(&self.db, &self.records, &self.trickle)?;
         let mut entries = self.db.batch().durability(Some(durability));
         for (key, value) in writes {
             match value {
@@ -136,7 +143,7 @@ pub(crate) fn cut_damaged_journals(copy: &Path) -> Result<bool, EngineError> {
 }
 
 /// The journals of a store, oldest first.
-fn journals(store: &Path) -> io::Result<Vec<PathBuf>> {
+pub(super) fn journals(store: &Path) -> io::Result<Vec<PathBuf>> {
     let mut files =
         fs::read_dir(store)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
     files.retain(|path| path.extension().is_some_and(|extension| extension == "jnl"));

@@ -2,14 +2,14 @@
 //!
 //! Left to itself fjall keeps the size with which a store was created, lets four full memtables
 //! wait, and frees flushed ones and compacted tables under a lock that every read needs, for up to
-//! half a second. So memtables are sealed here, and another thread frees what that lets go of.
+//! half a second. So memtables are sealed here, and other threads free what that lets go of.
 //! fjall hides these calls from its documentation; its version is pinned.
 
 use std::{
     collections::HashSet,
     ffi::OsString,
-    fs::{self, File},
-    io,
+    fs, io,
+    path::PathBuf,
     sync::Arc,
     thread,
     time::{Duration, Instant},
@@ -17,7 +17,7 @@ use std::{
 
 use fjall::{AbstractTree, Database, Keyspace, PersistMode};
 
-use super::EngineError;
+use super::{EngineError, trickle::Trickle};
 
 /// The largest memtable, in bytes. Compactions copy less with large ones, and searches take longer.
 const MOST_BYTES: u64 = 24 << 20;
@@ -41,9 +41,9 @@ pub(super) struct Memtables {
 }
 
 impl Memtables {
-    /// Memtables that take at most three fifths of the engine's memory.
+    /// Memtables that take at most three quarters of the engine's memory.
     pub(super) fn within(cache_bytes: u64) -> Self {
-        Self { bytes: (cache_bytes / 5).min(MOST_BYTES), sealed: None, collected: Instant::now() }
+        Self { bytes: (cache_bytes / 4).min(MOST_BYTES), sealed: None, collected: Instant::now() }
     }
 
     /// The memory that they take together.
@@ -53,7 +53,12 @@ impl Memtables {
 
     /// Seals the present memtable if it is full or has garbage behind it, once the one before it
     /// is flushed.
-    pub(super) fn make_room(&mut self, db: &Database, of: &Keyspace) -> Result<(), EngineError> {
+    pub(super) fn make_room(
+        &mut self,
+        db: &Database,
+        of: &Keyspace,
+        trickle: &Trickle,
+    ) -> Result<(), EngineError> {
         let present = of.tree.active_memtable();
         let has_large_values = present.size() > LARGE_BYTES * present.len() as u64;
         let full = if has_large_values { self.bytes / 3 } else { self.bytes };
@@ -64,10 +69,10 @@ impl Memtables {
             // It is sealed a commit later: only then does fjall let go of the flushed one.
             return wait_for_flush(db, of);
         }
-        let files = open_obsolete(of);
+        trickle.expect_flush(obsolete_tables(of).unwrap_or_default());
         of.rotate_memtable()?;
         self.collected = Instant::now();
-        let garbage = (self.sealed.replace(present), files);
+        let garbage = self.sealed.replace(present);
         // Without a thread it is freed here.
         let _ = thread::Builder::new().name("garbage".into()).spawn(move || drop(garbage));
         Ok(())
@@ -79,7 +84,7 @@ impl Memtables {
             return false;
         }
         self.collected = Instant::now();
-        open_obsolete(of).is_ok_and(|tables| !tables.is_empty())
+        obsolete_tables(of).is_ok_and(|tables| !tables.is_empty())
     }
 }
 
@@ -92,16 +97,18 @@ fn wait_for_flush(db: &Database, of: &Keyspace) -> Result<(), EngineError> {
     Ok(())
 }
 
-/// Opens the tables that no new read needs. A file that is open is removed at once, and its blocks
-/// are freed when it is closed.
-fn open_obsolete(of: &Keyspace) -> io::Result<Vec<File>> {
+/// The folder of a keyspace's tables.
+pub(super) fn tables(of: &Keyspace) -> PathBuf {
+    of.path().join("tables")
+}
+
+/// Lists the tables that no new read needs.
+fn obsolete_tables(of: &Keyspace) -> io::Result<Vec<PathBuf>> {
     let version = of.tree.current_version();
     let live: HashSet<OsString> =
         version.iter_tables().map(|table| table.id().to_string().into()).collect();
-    // What cannot be opened is removed all the same, only more slowly.
-    let tables = fs::read_dir(of.path().join("tables"))?.flatten();
-    let obsolete = tables.filter(|table| !live.contains(&table.file_name()));
-    Ok(obsolete.filter_map(|table| File::open(table.path()).ok()).collect())
+    let all = fs::read_dir(tables(of))?.flatten();
+    Ok(all.filter(|table| !live.contains(&table.file_name())).map(|table| table.path()).collect())
 }
 
 #[cfg(test)]
@@ -118,7 +125,8 @@ mod tests {
         let write = || records.insert("k", "v").expect("it is written");
         write();
         records.rotate_memtable_and_wait().expect("a table");
-        let tables = fs::read_dir(records.path().join("tables"));
+        let trickle = Trickle::spawn(folder.path(), tables(&records)).expect("a thread");
+        let tables = fs::read_dir(tables(&records));
         let table = tables.expect("a folder").flatten().next().expect("a table").path();
         records.major_compact().expect("it is written anew");
         let (mut memtables, began) = (Memtables::within(1 << 30), Instant::now());
@@ -127,7 +135,7 @@ mod tests {
             assert!(began.elapsed() < COLLECT_AFTER, "the table stays");
             write();
             memtables.collected = began - COLLECT_AFTER;
-            memtables.make_room(&db, &records).expect("there is room");
+            memtables.make_room(&db, &records, &trickle).expect("there is room");
             thread::sleep(LOOK_EVERY);
         }
     }

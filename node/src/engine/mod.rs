@@ -20,6 +20,7 @@ mod pieces;
 pub mod rawlog;
 mod sled_engine;
 mod sled_folder;
+mod trickle;
 mod values;
 
 use std::{
