@@ -1,6 +1,6 @@
 //! Memory: one budget for all that waits in a node, in bytes.
 //!
-//! The storage engine's cache has a fixed share. A quarter of the rest may wait: what is counted
+//! The caches have a fixed share. A quarter of the rest may wait: what is counted
 //! here exists up to four times while it is read, merged, encoded and written. Above that clients'
 //! requests are refused as overloaded, and each queue has a limit of its own, so that one kind of
 //! load cannot take the room of another. A limit always admits one item where nothing else waits:
@@ -71,7 +71,7 @@ pub(crate) struct Held {
 }
 
 impl Memory {
-    /// A budget of so many bytes, the engine's cache included.
+    /// A budget of so many bytes, the caches included.
     pub(crate) fn new(budget_bytes: usize, cache_bytes: usize) -> Self {
         let waiting_limit = budget_bytes.saturating_sub(cache_bytes) / 4;
         let gate = |(part, _): (Part, _)| Arc::new(Gate::new(waiting_limit / part.divisor()));
@@ -83,7 +83,7 @@ impl Memory {
         self.budget_bytes
     }
 
-    /// The share of the engine's cache.
+    /// The share of the caches.
     pub(crate) fn cache_bytes(&self) -> usize {
         self.cache_bytes
     }

@@ -107,7 +107,7 @@ async fn open_store(
     binding: Binding,
     id: &StoreId,
 ) -> Result<Store, NodeError> {
-    let (data, cache_mib) = (config.data.clone(), config.cache_mib());
+    let (data, cache_mib) = (config.data.clone(), config.cache_mib() - config.record_cache_mib());
     let open = move || Ok(open_sound(&data, binding, cache_mib)?);
     match read_disk(open.clone()).await {
         Err(NodeError::Store(StoreError::Unusable { why, .. })) if may_follow(config) => {

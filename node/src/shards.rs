@@ -157,6 +157,7 @@ impl Inboxes {
                     .of_shard(id.0, config.shards)
                     .with_trees(&common.trees),
                 storage: ShardStorage::new(overlay, id, config.shards, damaged)
+                    .with_cache((config.record_cache_mib() << 20) / u64::from(config.shards))
                     .with_diary(Diary::of(config, id)?),
                 outlet,
                 watermarks: watermarks.clone(),

@@ -173,9 +173,14 @@ impl NodeConfig {
         self.free_space_reserve_mib.map(|mib| mib << 20)
     }
 
-    /// Memory for the storage engine's cache, in MiB.
+    /// Memory for all caches, in MiB.
     pub(crate) fn cache_mib(&self) -> u64 {
         self.cache_mib.unwrap_or(self.memory_mib / 4)
+    }
+
+    /// The part of it for the shards' records; the storage engine has the rest.
+    pub(crate) fn record_cache_mib(&self) -> u64 {
+        self.cache_mib() / 4
     }
 
     /// Memory of the node.

@@ -115,11 +115,11 @@ node_options! {
         /// one. With memory all data is gone when the process ends, and its store cannot serve
         /// again.
         engine: Option<EngineKind> = None, OneOf(&["sled", "fjall", "memory"]);
-        /// Memory for the whole node, in MiB: the storage engine's cache and all that waits.
+        /// Memory for the whole node, in MiB: its caches and all that waits.
         /// Clients' requests beyond it are refused as overloaded. By default an eighth of the
         /// machine's or the container's, and at least 512.
         memory_mib: u64 = share_of_memory_mib(), Number(64, 1 << 20);
-        /// Part of it for the storage engine's page cache, in MiB. By default a quarter.
+        /// Part of it for the caches of records and of the engine, in MiB. By default a quarter.
         cache_mib: Option<u64> = None, Number(1, 1 << 20);
         /// Free disk space below which clients' writes are refused, in MiB. By default 256, or an
         /// eighth of a disk below 2 GiB.

@@ -36,12 +36,17 @@ pub fn seal_owned(key: &[u8], mut value: Vec<u8>) -> Bytes {
 /// # Errors
 /// [`Damaged`] when `sealed` was changed, cut, or sealed under another key.
 pub fn open(key: &[u8], sealed: &Bytes) -> Result<Bytes, Damaged> {
+    verify(key, sealed).map(|value| sealed.slice(..value.len()))
+}
+
+/// The same for bytes that are borrowed.
+pub(crate) fn verify<'a>(key: &[u8], sealed: &'a [u8]) -> Result<&'a [u8], Damaged> {
     let at = sealed.len().checked_sub(SEAL_BYTES).ok_or(Damaged)?;
     let (value, sum) = sealed.split_at(at);
     if checksum(key, value).to_le_bytes() != sum {
         return Err(Damaged);
     }
-    Ok(sealed.slice(..at))
+    Ok(value)
 }
 
 fn checksum(key: &[u8], value: &[u8]) -> u64 {

@@ -10,6 +10,7 @@
 //! **Invariant:** nothing here looks into a message or decides anything about a request: that is
 //! the core's task. Only sending to the committer may block.
 
+mod cache;
 mod exchanges;
 mod freed;
 mod inbox;

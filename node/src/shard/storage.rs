@@ -18,6 +18,7 @@ use cartwheel_protocol::{
 };
 use metrics::Counter;
 
+use super::cache::RecordCache;
 use crate::{
     committer::{Commit, STEP_PREFIX, ShardId},
     diary::Diary,
@@ -36,6 +37,7 @@ const _: () = assert!(RECORDS > STEP_PREFIX, "the committer's keys are apart");
 /// Records of one shard's partitions.
 pub(crate) struct ShardStorage {
     overlay: Overlay,
+    cache: RefCell<RecordCache>,
     shard: ShardId,
     /// Number of shards of the node.
     shards: u16,
@@ -56,8 +58,24 @@ pub(crate) fn shard_of(partition: Partition, shards: u16) -> ShardId {
 
 impl ShardStorage {
     pub(crate) fn new(overlay: Overlay, shard: ShardId, shards: u16, damaged: Counter) -> Self {
-        let (wrote, logged) = (Vec::new(), RefCell::default());
-        Self { overlay, shard, shards, wrote, clock_entries: 0, damaged, logged, diary: None }
+        let (wrote, logged, cache) =
+            (Vec::new(), RefCell::default(), RecordCache::within(0).into());
+        Self {
+            overlay,
+            cache,
+            shard,
+            shards,
+            wrote,
+            clock_entries: 0,
+            damaged,
+            logged,
+            diary: None,
+        }
+    }
+
+    /// Has records kept in so many bytes of memory.
+    pub(crate) fn with_cache(self, bytes: u64) -> Self {
+        Self { cache: RecordCache::within(bytes).into(), ..self }
     }
 
     /// Has a diary kept.
@@ -108,9 +126,9 @@ impl ShardStorage {
         Partition(next + ahead)
     }
 
-    fn open(&self, key: &[u8], sealed: &Bytes) -> Stored {
-        let reason = match checksum::open(key, sealed) {
-            Ok(record) => match v1::decode_record(&record) {
+    fn open(&self, key: &[u8], sealed: &[u8]) -> Stored {
+        let reason = match checksum::verify(key, sealed) {
+            Ok(record) => match v1::decode_record(record) {
                 Ok(record) => return Stored::Found(record),
                 Err(error) => error.to_string(),
             },
@@ -171,9 +189,18 @@ impl Storage for ShardStorage {
     fn read(&self, key: &RecordKey) -> Stored {
         debug_assert!(self.is_own(key.partition), "{key} is another shard's");
         let bytes = engine_key(key);
+        if let Some(sealed) = self.cache.borrow().get(&bytes) {
+            return self.open(&bytes, sealed);
+        }
         match self.overlay.read(&bytes) {
             Ok(None) => Stored::Absent,
-            Ok(Some(sealed)) => self.open(&bytes, &sealed),
+            Ok(Some(sealed)) => {
+                let stored = self.open(&bytes, &sealed);
+                if stored != Stored::Damaged {
+                    self.cache.borrow_mut().set(&bytes, Some(&sealed));
+                }
+                stored
+            }
             Err(EngineError::Damaged(reason)) => {
                 self.note_damage(&bytes, &reason);
                 Stored::Damaged
@@ -195,6 +222,7 @@ impl Storage for ShardStorage {
         if self.wrote.last() != Some(&key.partition) {
             self.wrote.push(key.partition);
         }
+        self.cache.get_mut().set(&bytes, sealed.as_deref());
         self.overlay.write(bytes, sealed);
     }
 
@@ -290,6 +318,22 @@ mod tests {
         assert_eq!(storage.read(&key(1, "k")), Stored::Found(record(5)));
         storage.write(key(1, "k"), None);
         assert_eq!(storage.read(&key(1, "k")), Stored::Absent);
+    }
+
+    #[test]
+    fn a_cached_record_follows_every_write_and_a_scan_still_finds_its_damage() {
+        let engine = Arc::new(MemoryEngine::new());
+        let mut storage = storage(&engine, 1).with_cache(1 << 20);
+        for written in [Some(record(5)), None, Some(record(6)), Some(record(7))] {
+            storage.write(key(1, "k"), written.clone());
+            commit(&engine, &mut storage);
+            assert_eq!(storage.read(&key(1, "k")), written.map_or(Stored::Absent, Stored::Found));
+        }
+        let mut batch = Batch::new();
+        batch.write(engine_key(&key(1, "k")), Some(Bytes::from_static(b"damage")));
+        engine.commit(batch).expect("memory");
+        assert_eq!(storage.read(&key(1, "k")), Stored::Found(record(7)));
+        assert_eq!(storage.scan(&key(1, "k"), None, 1), [(key(1, "k"), Stored::Damaged)]);
     }
 
     #[test]
