@@ -25,7 +25,8 @@ use crate::{
 /// The version of the API, with which each operation's name begins.
 const VERSION: &str = "DynamoDB_20120810.";
 /// Operations that need agreement, or what this store does not have.
-const REFUSED: [(&str, &str); 6] = [
+const REFUSED: [(&str, &str); 7] = [
+    ("DescribeLimits", "nothing is throttled"),
     ("UpdateTable", "there are no indexes, no streams and no provisioned throughput"),
     ("TransactGetItems", TRANSACTIONS),
     ("TransactWriteItems", TRANSACTIONS),

@@ -16,16 +16,15 @@ use crate::{
 };
 
 /// Fields that ask for agreement, or are older forms of others, with what to do instead.
-const REFUSED: [(&str, &str); 7] = [
+const REFUSED: [(&str, &str); 5] = [
     ("ConditionExpression", AGREEMENT),
     ("Expected", AGREEMENT),
     ("ConditionalOperator", AGREEMENT),
     ("AttributeUpdates", "use UpdateExpression"),
-    ("QueryFilter", "use FilterExpression"),
     ("IndexName", "there are no indexes"),
-    ("KeyConditions", "use KeyConditionExpression"),
 ];
-const AGREEMENT: &str = "conditions need an agreement that an always writable store does not have";
+const AGREEMENT: &str = "conditions need an agreement that an always writable store does not have; \
+                         write without one, and count with ADD";
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]

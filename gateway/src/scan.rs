@@ -12,16 +12,14 @@ use crate::{
     api::parse,
     call::Call,
     error::{ApiError, Result},
-    expression::{Comparison, Condition, Operand, Path, Scope, condition, project},
+    expression::{Condition, Legacy, Path, Scope, condition, project},
     operations::wanted_paths,
     tables::{Place, Table},
     value::{Attributes, Value, bytes_of},
 };
 
-/// The number of partitions that are listed at once, and of records that are read at once.
+/// The most partitions that are listed at once, and the most records that are read at once.
 const AT_ONCE: usize = 32;
-/// The most conditions of a `ScanFilter`.
-const MOST_FILTERS: usize = 300;
 /// The most bytes of a page's items.
 const MOST_BYTES: usize = 1 << 20;
 
@@ -46,18 +44,13 @@ struct Scan {
     expression_attribute_names: BTreeMap<String, String>,
     #[serde(default)]
     expression_attribute_values: BTreeMap<String, Value>,
-    /// The older forms, which session stores still send.
     #[serde(default)]
-    scan_filter: BTreeMap<String, OldFilter>,
+    key_conditions: Legacy,
+    #[serde(default)]
+    query_filter: Legacy,
+    #[serde(default)]
+    scan_filter: Legacy,
     attributes_to_get: Option<Vec<String>>,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct OldFilter {
-    comparison_operator: String,
-    #[serde(default)]
-    attribute_value_list: Vec<Value>,
 }
 
 /// What a request wants of each item.
@@ -133,7 +126,7 @@ impl Call<'_> {
             .filter(|partition| partition % request.total_segments == request.segment)
             .collect();
         let (mut page, within) = (Page::default(), Options::default().timeout);
-        for partitions in partitions.chunks(AT_ONCE) {
+        for partitions in growing_chunks(&partitions) {
             let listed = partitions.iter().map(|of| client.keys_in(bucket, *of, within));
             let mut records = Vec::new();
             for (partition, keys) in partitions.iter().zip(try_join_all(listed).await?) {
@@ -165,6 +158,15 @@ impl Scan {
     }
 }
 
+/// Splits partitions into those that are listed at once: one, then twice as many each time. One
+/// partition of a large table fills a page.
+fn growing_chunks(mut partitions: &[u32]) -> impl Iterator<Item = &[u32]> {
+    let sizes = std::iter::successors(Some(1), |size| Some(AT_ONCE.min(2 * size)));
+    sizes.map_while(move |size| {
+        partitions.split_off(..size.min(partitions.len())).filter(|chunk| !chunk.is_empty())
+    })
+}
+
 /// Reads the expressions of a request: what it wants, and its condition on the key.
 fn read(request: Scan) -> Result<(Scan, Wanted, Option<Condition>)> {
     let names = request.expression_attribute_names.clone();
@@ -175,14 +177,10 @@ fn read(request: Scan) -> Result<(Scan, Wanted, Option<Condition>)> {
         (parse(&request.key_condition_expression)?, parse(&request.filter_expression)?);
     let (text, names) = (&request.projection_expression, &request.attributes_to_get);
     let paths = wanted_paths(text.as_deref(), names.as_deref(), &mut scope)?;
-    if request.scan_filter.len() > MOST_FILTERS {
-        return Err(ApiError::invalid(format!("ScanFilter has at most {MOST_FILTERS} conditions")));
-    }
     scope.finish()?;
-    let old = request.scan_filter.iter().map(|(name, filter)| filter.condition(Path::of(name)));
-    let filter = old
-        .chain(filter.map(Ok))
-        .reduce(|left, right| Ok(Condition::And(Box::new(left?), Box::new(right?))));
+    let key = request.key_conditions.and("KeyConditions", key)?;
+    let filter = request.query_filter.and("QueryFilter", filter)?;
+    let filter = request.scan_filter.and("ScanFilter", filter)?;
     let counts_only = match (request.select.as_deref(), &paths) {
         (Some("COUNT"), None) => true,
         (None, _) | (Some("ALL_ATTRIBUTES"), None) | (Some("SPECIFIC_ATTRIBUTES"), Some(_)) => {
@@ -195,30 +193,8 @@ fn read(request: Scan) -> Result<(Scan, Wanted, Option<Condition>)> {
     };
     let limit = usize::try_from(request.limit.unwrap_or(i64::MAX)).ok().filter(|limit| *limit > 0);
     let limit = limit.ok_or(ApiError::invalid("Limit must be greater than or equal to 1"))?;
-    let wanted = Wanted { filter: filter.transpose()?, paths, counts_only, limit };
+    let wanted = Wanted { filter, paths, counts_only, limit };
     Ok((request, wanted, key))
-}
-
-impl OldFilter {
-    fn condition(&self, path: Path) -> Result<Condition> {
-        let comparison = match (self.comparison_operator.as_str(), self.attribute_value_list.len())
-        {
-            ("NOT_NULL", 0) => return Ok(Condition::Exists(path)),
-            ("NULL", 0) => return Ok(Condition::Not(Box::new(Condition::Exists(path)))),
-            ("EQ", 1) => Comparison::Equal,
-            ("NE", 1) => Comparison::NotEqual,
-            ("LT", 1) => Comparison::Less,
-            ("LE", 1) => Comparison::LessOrEqual,
-            ("GT", 1) => Comparison::Greater,
-            ("GE", 1) => Comparison::GreaterOrEqual,
-            (other, _) => {
-                let why = format!("ScanFilter: {other} is not known here; use FilterExpression");
-                return Err(ApiError::invalid(why));
-            }
-        };
-        let value = self.attribute_value_list[0].clone();
-        Ok(Condition::Compare(Operand::Path(path), comparison, Operand::Value(value)))
-    }
 }
 
 impl Page {

@@ -13,7 +13,7 @@ from botocore.config import Config
 from botocore.exceptions import ClientError
 
 # Fields and operations that Cartwheel refuses by name.
-REFUSED = ["ConditionExpression", "UpdateTable", "IndexName", "KeyConditions", "AttributeUpdates"]
+REFUSED = ["ConditionExpression", "UpdateTable", "IndexName", "AttributeUpdates"]
 # Requests with other answers, and why.
 DIFFERS = {
     "reserved word": "reserved words are taken as names",
@@ -32,7 +32,8 @@ def typed(item):
 def comparable(value, name, operation):
     """Sorts what has no order, and leaves out of a table's description what is of the one who made it."""
     if name in ("Table", "TableDescription") and "KeySchema" in value:
-        return [value[field] for field in ("TableName", "KeySchema", "AttributeDefinitions")]
+        units = [value["ProvisionedThroughput"][field] for field in ("ReadCapacityUnits", "WriteCapacityUnits")]
+        return [value[field] for field in ("TableName", "KeySchema", "AttributeDefinitions")] + units
     if isinstance(value, dict):
         return {key: comparable(value[key], key, operation) for key in sorted(value) if key != "ResponseMetadata"}
     if isinstance(value, list):
@@ -129,6 +130,12 @@ def guide(table, names):
         compare(str(more), "Query", **query, **more)
     if "sk" in names:
         compare("next page", "Query", ExclusiveStartKey=at["Key"], ScanIndexForward=False, **query)
+    def legacy(operator, *values):
+        return {"ComparisonOperator": operator, "AttributeValueList": [TypeSerializer().serialize(value) for value in values]}
+    for sort in (legacy("BETWEEN", "b", "c"), legacy("BEGINS_WITH", "be"), legacy("NE", "b")) if "sk" in names else (None,):
+        conditions = {"pk": legacy("EQ", "bike")} | ({"sk": sort} if sort else {})
+        compare(str(conditions), "Query", TableName=table, KeyConditions=conditions, QueryFilter={"price": legacy("GT", 1)})
+    compare("older filter", "Scan", TableName=table, ScanFilter={"colours": legacy("CONTAINS", "red"), "none": legacy("NULL")})
     compare("filter on a key", "Query", FilterExpression="pk = :s", **query)
     compare("delete", "DeleteItem", ReturnValues="ALL_OLD", **at)
     compare("deleted", "GetItem", **at)

@@ -5,7 +5,7 @@ use std::{path::Path, sync::Arc, time::Duration};
 
 use cartwheel_client::Client;
 use cartwheel_gateway::{Right, create_key};
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
@@ -21,7 +21,7 @@ use tokio_rustls::{
 use crate::{
     cluster::TestCluster,
     command::cartwheel,
-    dynamodb::{exchange, http},
+    dynamodb::{exchange, http, post, schema},
     founding::{reserve, until},
     running::Running,
 };
@@ -80,6 +80,47 @@ async fn each_access_key_does_what_it_is_for_and_no_more() {
     until_refused(|| ask(&read, "GET", cart, "").0);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn tables_are_shown_read_and_written_as_the_access_key_allows() {
+    let options = [("http", "127.0.0.1:0"), ("require-keys", "true")];
+    let cluster = TestCluster::start_with(2, &options).await;
+    let (node, web) = (cluster.nodes.addresses()[0].to_string(), http(&cluster, 0));
+    let [admin, writer, reader] = [("admin", ""), ("write", "Shop"), ("read", "Shop")]
+        .map(|(right, prefix)| key(&node, &["--right", right, "--prefix", prefix]));
+    let ask = |(id, secret): &(String, String), operation, request: &Value| {
+        post(web, operation, &format!("authorization: Bearer {id}.{secret}"), request)
+    };
+    for table in ["Shop", "Staff"] {
+        assert_eq!(ask(&admin, "CreateTable", &schema(table)).0, 200);
+    }
+    assert_eq!(ask(&reader, "ListTables", &json!({})).1, json!({ "TableNames": ["Shop"] }));
+    let item = json!({ "id": { "S": "milk" } });
+    let put = |table| json!({ "TableName": table, "Item": item });
+    let get = |table| json!({ "TableName": table, "Key": item });
+    let (puts, gets) = (json!([{ "PutRequest": { "Item": item } }]), json!({ "Keys": [item] }));
+    let both = |each: &Value| json!({ "RequestItems": { "Shop": each, "Staff": each } });
+    for (who, operation, request) in [
+        (&reader, "PutItem", put("Shop")),
+        (&reader, "UpdateItem", get("Shop")),
+        (&reader, "DeleteItem", get("Shop")),
+        (&reader, "BatchWriteItem", json!({ "RequestItems": { "Shop": puts } })),
+        (&reader, "GetItem", get("Staff")),
+        (&reader, "Scan", json!({ "TableName": "Staff" })),
+        (&reader, "BatchGetItem", both(&gets)),
+        (&writer, "PutItem", put("Staff")),
+        (&writer, "BatchWriteItem", both(&puts)),
+        (&writer, "CreateTable", schema("Shops")),
+        (&writer, "DeleteTable", json!({ "TableName": "Shop" })),
+        (&writer, "UpdateTimeToLive", json!({ "TableName": "Shop" })),
+    ] {
+        let (_, answer) = ask(who, operation, &request);
+        assert!(answer.to_string().contains("AccessDenied"), "{operation} {request}: {answer}");
+    }
+    assert_eq!(ask(&reader, "GetItem", &get("Shop")), (200, json!({})), "nothing was stored");
+    assert_eq!(ask(&writer, "PutItem", &put("Shop")).0, 200);
+    assert_eq!(ask(&reader, "GetItem", &get("Shop")).1["Item"], item);
+}
+
 /// Nodes remember keys for a second.
 fn until_refused(ask: impl Fn() -> u16) {
     let deadline = std::time::Instant::now() + crate::running::PATIENCE;
@@ -135,6 +176,36 @@ fn a_node_with_a_certificate_speaks_to_those_of_its_authority_as_their_roles_all
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let answer = runtime.expect("a runtime").block_on(ask_with_tls(&web, &authority));
     assert!(answer.starts_with("HTTP/1.1 401"), "{answer}");
+}
+
+#[test]
+fn nodes_replicate_within_tls_and_take_new_certificates_without_a_restart() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (folder, places) = (folder.path(), [reserve(), reserve()]);
+    let (first, second) = (&places[0].0, &places[1].0);
+    let serve = |name: &str, address: &str| {
+        let (tls, data) = (certificate(folder, "node", name), folder.join(name));
+        let data = data.display().to_string();
+        let node = ["serve", "--data", &data, "--name", name, "--tls", &tls, "--join"];
+        let places = ["--listen", address, "--seed", first, "--free-space-reserve-mib", "0"];
+        Running::start(&[&node[..], &places].concat(), folder)
+    };
+    let _nodes = [serve("n1", first), serve("n2", second)];
+    let admin = certificate(folder, "admin", "ann");
+    until(&["init", first, "--tls", &admin], "is founded");
+    for node in [first, second] {
+        until(&["status", "--node", node, "--tls", &admin], "all 2 nodes answer; layout 2");
+    }
+    let (code, said) = cartwheel(&["put", "colour", "red", "--node", first, "--tls", &admin]);
+    assert_eq!(code, 0, "both hold it: {said}");
+
+    // A whole new authority: only a node that has read its files again knows the operator.
+    std::fs::remove_file(folder.join("certs/ca.key")).expect("the authority has a key");
+    let [_, _, admin] = [("node", "n1"), ("node", "n2"), ("admin", "bob")]
+        .map(|(role, name)| certificate(folder, role, name));
+    for node in [first, second] {
+        assert_eq!(until(&["get", "colour", "--node", node, "--tls", &admin], "context"), 0);
+    }
 }
 
 /// Asks for the console as a browser does that knows the authority and no access key.

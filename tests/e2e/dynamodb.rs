@@ -5,7 +5,7 @@ use std::{
     net::{SocketAddr, TcpStream},
 };
 
-use cartwheel_harness::fault::NodeNumber;
+use cartwheel_harness::{cluster::Cluster, fault::NodeNumber};
 use serde_json::{Value, json};
 
 use crate::cluster::TestCluster;
@@ -17,13 +17,17 @@ pub(crate) fn http(cluster: &TestCluster, node: usize) -> SocketAddr {
 
 /// Sends a request. `id` is what its retries have in common. Returns the status and the answer.
 pub(crate) fn send(to: SocketAddr, operation: &str, id: u128, request: &Value) -> (u16, Value) {
-    let (body, id) = (request.to_string(), uuid::Uuid::from_u128(id));
+    post(to, operation, &format!("amz-sdk-invocation-id: {}", uuid::Uuid::from_u128(id)), request)
+}
+
+/// Sends a request with one more header. Returns the status and the answer.
+pub(crate) fn post(to: SocketAddr, operation: &str, header: &str, request: &Value) -> (u16, Value) {
+    let body = request.to_string();
     exchange(
         to,
         &format!(
             "POST / HTTP/1.1\r\nhost: {to}\r\nconnection: close\r\ncontent-length: {}\r\n\
-             x-amz-target: DynamoDB_20120810.{operation}\r\namz-sdk-invocation-id: {id}\r\n\r\n\
-             {body}",
+             x-amz-target: DynamoDB_20120810.{operation}\r\n{header}\r\n\r\n{body}",
             body.len()
         ),
     )
@@ -65,16 +69,17 @@ fn get(to: SocketAddr, id: &str) -> Value {
     ask(to, "GetItem", &request)["Item"].clone()
 }
 
+/// The request that creates a table whose key is `id`.
+pub(crate) fn schema(table: &str) -> Value {
+    json!({
+        "TableName": table,
+        "KeySchema": [{ "AttributeName": "id", "KeyType": "HASH" }],
+        "AttributeDefinitions": [{ "AttributeName": "id", "AttributeType": "S" }],
+    })
+}
+
 pub(crate) fn create(to: SocketAddr) -> Value {
-    ask(
-        to,
-        "CreateTable",
-        &json!({
-            "TableName": "Products",
-            "KeySchema": [{ "AttributeName": "id", "KeyType": "HASH" }],
-            "AttributeDefinitions": [{ "AttributeName": "id", "AttributeType": "S" }],
-        }),
-    )
+    ask(to, "CreateTable", &schema("Products"))
 }
 
 fn update(expression: &str, values: &Value) -> Value {
@@ -126,7 +131,11 @@ async fn what_cannot_be_honoured_is_refused_by_name() {
         request
     };
     let no_such_table = json!({ "TableName": "Other", "Key": product("milk") });
+    let nested = update("ADD sizes.large :n", &json!({ ":n": { "N": "1" } }));
+    let deep = (0..200).fold(json!({ "S": "x" }), |inner, _| json!({ "L": [inner] }));
     for (operation, request, kind, why) in [
+        ("UpdateItem", nested, "ValidationException", "would not count once"),
+        ("PutItem", with("Item", json!({ "id": deep })), "SerializationException", "recursion"),
         (
             "PutItem",
             with("ConditionExpression", json!("a = b")),
@@ -152,6 +161,55 @@ async fn what_cannot_be_honoured_is_refused_by_name() {
         let said = answer.to_string();
         assert!(status == 400 && said.contains(kind) && said.contains(why), "{operation}: {said}");
     }
+    let announced = "POST / HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\nx-amz-target: x\r\n\
+                     content-length: 16777217\r\n\r\n";
+    let (_, answer) = exchange(node, announced);
+    assert!(answer.to_string().contains("at most 16777216 bytes"), "{answer}");
+    assert_eq!(get(node, "milk"), Value::Null, "nothing was stored");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tables_are_described_and_segments_and_batches_show_each_item_once() {
+    let cluster = TestCluster::start_with_gateways().await;
+    let (node, table) = (http(&cluster, 0), json!({ "TableName": "Products" }));
+    create(node);
+    let mut orders = schema("Orders");
+    orders["ProvisionedThroughput"] = json!({ "ReadCapacityUnits": 10, "WriteCapacityUnits": 5 });
+    ask(node, "CreateTable", &orders);
+    let described = ask(http(&cluster, 1), "DescribeTable", &json!({ "TableName": "Orders" }));
+    assert_eq!(described["Table"]["ProvisionedThroughput"]["WriteCapacityUnits"], 5);
+    let first = json!({ "TableNames": ["Orders"], "LastEvaluatedTableName": "Orders" });
+    assert_eq!(ask(node, "ListTables", &json!({ "Limit": 1 })), first);
+    let rest = ask(node, "ListTables", &json!({ "ExclusiveStartTableName": "Orders" }));
+    assert_eq!(rest, json!({ "TableNames": ["Products"] }));
+    let described = ask(node, "DescribeTable", &table);
+    assert_eq!(described["Table"]["KeySchema"], schema("Products")["KeySchema"]);
+    let expiry = ask(node, "DescribeTimeToLive", &table);
+    assert_eq!(expiry["TimeToLiveDescription"]["TimeToLiveStatus"], "DISABLED");
+
+    let items: Vec<Value> = ('a'..='t').map(|id| product(&id.to_string())).collect();
+    let puts: Vec<_> = items.iter().map(|item| json!({ "PutRequest": { "Item": item } })).collect();
+    let puts = json!({ "RequestItems": { "Products": puts }, "ReturnConsumedCapacity": "TOTAL" });
+    assert_eq!(ask(node, "BatchWriteItem", &puts)["ConsumedCapacity"][0]["CapacityUnits"], 20.0);
+    let sorted = |items: &[Value]| {
+        let items = items.iter().flat_map(|some| some.as_array().expect("items").clone());
+        let mut items: Vec<Value> = items.collect();
+        items.sort_by_key(Value::to_string);
+        items
+    };
+    let keys = [&items[..], &[product("none")]].concat();
+    let mut found =
+        ask(node, "BatchGetItem", &json!({ "RequestItems": { "Products": { "Keys": keys } } }));
+    assert_eq!(sorted(&[found["Responses"]["Products"].take()]), items);
+    let is_b = json!({ "ComparisonOperator": "EQ", "AttributeValueList": [{ "S": "b" }] });
+    let query = json!({ "TableName": "Products", "KeyConditions": { "id": is_b } });
+    assert_eq!(ask(node, "Query", &query)["Items"], json!([product("b")]));
+    let segments = [0, 1, 2].map(|segment| {
+        let scan = json!({ "TableName": "Products", "Segment": segment, "TotalSegments": 3 });
+        ask(node, "Scan", &scan)["Items"].take()
+    });
+    assert!(segments.iter().all(|segment| *segment != json!([])), "{segments:?}");
+    assert_eq!(sorted(&segments), items);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -193,6 +251,19 @@ async fn a_table_is_scanned_in_pages_and_shows_nothing_that_has_expired() {
     let query = json!({ "TableName": "Products", "KeyConditionExpression": "id = :id",
         "ExpressionAttributeValues": { ":id": { "S": "p7" } } });
     assert_eq!(ask(first, "Query", &query)["Items"][0]["n"], json!({ "N": "7" }));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_table_is_created_on_the_word_of_fallbacks() {
+    let cluster = TestCluster::start_with(5, &[("http", "127.0.0.1:0")]).await;
+    let owners = cluster.nodes.owners("default", "\0cartwheel/tables").await;
+    let owners = owners.expect("they are known");
+    for owner in &owners {
+        cluster.kill(owner.0).await;
+    }
+    let fallback = (0..5).find(|node| !owners.contains(&NodeNumber(*node))).expect("one of two");
+    let (status, answer) = send(http(&cluster, fallback), "CreateTable", 1, &schema("Products"));
+    assert_eq!(status, 500, "its owners may know that it was deleted: {answer}");
 }
 
 /// A request to a plain route. Returns the status and the answer.

@@ -3,6 +3,7 @@
 mod condition;
 mod conditions;
 mod key;
+mod legacy;
 mod operand;
 mod parser;
 mod path;
@@ -12,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) use self::{
     condition::{Comparison, Condition},
+    legacy::Legacy,
     operand::{Operand, wrong_type},
     parser::{condition, projection, update},
     path::{Path, project},

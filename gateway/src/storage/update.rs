@@ -8,6 +8,10 @@ use crate::{
     value::{Attributes, Number, Value, check_item, check_size},
 };
 
+/// Only an attribute keeps its additions apart.
+const NESTED: &str = "a number within a map or a list would not count once; allowed is ADD to a \
+                      top-level attribute, or SET";
+
 /// The edits of one update.
 #[derive(Debug, Default)]
 pub(super) struct Edits {
@@ -25,15 +29,18 @@ impl Edits {
         let (known, mut written_bytes) = (after.clone(), 0);
         for change in changes {
             let path = change.path();
+            if let Change::Add(_, Value::N(number)) = change {
+                if !path.steps.is_empty() {
+                    return Err(ApiError::invalid(format!("ADD in {}: {NESTED}", path.attribute)));
+                }
+                add.insert(path.attribute.clone(), number.clone());
+            }
             let value = match change {
                 Change::Set(_, operand) => Some(operand.evaluate(&known)?),
                 Change::Remove(_) => None,
                 Change::Add(_, value) => Some(added(path.get(&known), value)?),
                 Change::Delete(_, value) => deleted(path.get(&known), value)?,
             };
-            if let (Change::Add(_, Value::N(number)), []) = (change, path.steps.as_slice()) {
-                add.insert(path.attribute.clone(), number.clone());
-            }
             // An expression can copy an attribute a thousand times.
             written_bytes += value.as_ref().map_or(0, Value::bytes);
             check_size(written_bytes)?;
@@ -54,7 +61,7 @@ impl Edits {
     }
 }
 
-/// The value of `ADD` in a set, or to a number within another value.
+/// The value that `ADD` leaves of a set or a number.
 fn added(before: Option<&Value>, value: &Value) -> Result<Value> {
     Ok(match (before.cloned(), value.clone()) {
         (Some(Value::N(before)), Value::N(more)) => {

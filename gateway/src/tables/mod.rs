@@ -1,20 +1,24 @@
 //! Tables: one register, the catalogue, says which there are and what their keys are.
 //!
-//! Two clients that create a table of one name at once create the same one: its items lie under the
-//! table's name and the number of tables of that name before it. So nothing written to either is
-//! lost, and a table that is created again does not show what an earlier one held.
+//! Items lie under their table's name and the number of tables of that name before it. So two
+//! clients that create one table at once create the same, and a table that is created again does
+//! not show what an earlier one held. If their keys differ the table that was there first stays.
 
+mod billing;
 mod operations;
 mod schema;
 
-use std::collections::BTreeMap;
+use std::{cmp::Reverse, collections::BTreeMap};
 
 use cartwheel_client::{Client, Options, Resolver};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
 pub(crate) use self::schema::Place;
-use self::schema::{KeyAttribute, table_of};
+use self::{
+    billing::Billing,
+    schema::{KeyAttribute, table_of},
+};
 use crate::{
     Gateway,
     error::{ApiError, Kind, Result},
@@ -51,6 +55,8 @@ pub(crate) struct Table {
     /// The attribute with the second, since 1970, in which an item expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     expires: Option<String>,
+    #[serde(flatten)]
+    billing: Billing,
 }
 
 /// The fate of a record in a sweep.
@@ -81,9 +87,7 @@ impl Resolver for Catalogues {
 
     fn merge(&self, mut left: Catalogue, right: Catalogue) -> Catalogue {
         for (name, table) in right.0 {
-            let is_newer =
-                |known: &Table| (known.number, known.changed) < (table.number, table.changed);
-            if left.0.get(&name).is_none_or(is_newer) {
+            if left.0.get(&name).is_none_or(|known| known.rank() < table.rank()) {
                 left.0.insert(name, table);
             }
         }
@@ -142,6 +146,12 @@ impl Table {
         at.is_at_most(then_s) && !at.is_at_most(then_s.saturating_sub(OLDEST_EXPIRY_S))
     }
 
+    /// The order in which descriptions of a name replace each other: a deletion is for good, and a
+    /// creation that missed an earlier one changes nothing.
+    fn rank(&self) -> (u32, Reverse<Option<u64>>, Moment) {
+        (self.number, Reverse(self.created_s), self.changed)
+    }
+
     fn is_swept(&self) -> bool {
         self.expires.is_some() || self.sort.is_some()
     }
@@ -153,27 +163,28 @@ impl Table {
         } else {
             "until the number is set later"
         };
-        json!({
+        let mut description = json!({
             "TableName": self.name,
             "TableStatus": "ACTIVE",
             "TableArn": format!("arn:aws:dynamodb:cartwheel:000000000000:table/{}", self.name),
             "CreationDateTime": self.created_s,
             "KeySchema": key_schema,
             "AttributeDefinitions": definitions,
-            "BillingModeSummary": { "BillingMode": "PAY_PER_REQUEST" },
             "CartwheelPromises": {
                 "PutItem": "durable; the later one wins",
                 "SET": "durable; of each attribute the later one wins",
                 "ADD": format!("a number counts once however often it is retried, {adds}"),
             },
-        })
+        });
+        self.billing.describe(&mut description);
+        description
     }
 }
 
 impl Gateway {
     /// The catalogue as it is now.
-    async fn catalogue(&self) -> Result<Catalogue> {
-        let read = Catalogue::read(self.client().await?, &Options::default()).await?;
+    async fn catalogue(&self, options: &Options) -> Result<Catalogue> {
+        let read = Catalogue::read(self.client().await?, options).await?;
         Ok(Catalogue::clone(&*self.catalogue.learn(read, &Catalogues).await))
     }
 
@@ -187,11 +198,39 @@ impl Gateway {
         let kept = self.catalogue.get(self.client().await?, CATALOGUE, &Catalogues).await?;
         match find(&kept) {
             Some(table) => Ok(table),
-            None => find(&Box::pin(self.catalogue()).await?).ok_or_else(|| not_found(name)),
+            None => {
+                let now = Box::pin(self.catalogue(&Options::default())).await?;
+                find(&now).ok_or_else(|| not_found(name))
+            }
         }
     }
 }
 
 fn not_found(name: &str) -> ApiError {
     ApiError::new(Kind::NotFound, format!("Requested resource not found: Table: {name} not found"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A catalogue with one table, whose key has this name.
+    fn catalogue(number: u32, changed: u64, created_s: Option<u64>, key: &str) -> Catalogue {
+        let table = json!({ "number": number, "changed": [changed, 0], "created_s": created_s,
+            "key": key, "key_type": "S" });
+        Catalogues.decode(json!({ "T": table }).to_string().as_bytes()).expect("a catalogue")
+    }
+
+    #[test]
+    fn a_change_that_missed_a_deletion_or_a_creation_does_not_undo_it() {
+        let (first, changed) = (catalogue(0, 1, Some(1), "id"), catalogue(0, 5, Some(1), "id"));
+        let (deleted, anew) = (catalogue(0, 2, None, "id"), catalogue(1, 3, Some(3), "id"));
+        let other = catalogue(0, 9, Some(9), "sku");
+        for (loses, wins) in
+            [(&first, &changed), (&changed, &deleted), (&deleted, &anew), (&other, &first)]
+        {
+            assert_eq!(&Catalogues.merge(loses.clone(), wins.clone()), wins);
+            assert_eq!(&Catalogues.merge(wins.clone(), loses.clone()), wins);
+        }
+    }
 }

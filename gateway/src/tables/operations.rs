@@ -5,7 +5,7 @@ use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use tokio::time::sleep;
 
-use super::{CATALOGUE, Catalogue, Catalogues, Table, not_found, schema::Schema};
+use super::{Billing, CATALOGUE, Catalogue, Catalogues, Table, not_found, schema::Schema};
 use crate::{
     Gateway,
     access::Caller,
@@ -24,6 +24,8 @@ struct CreateTable {
     table_name: String,
     #[serde(flatten)]
     schema: Schema,
+    #[serde(flatten)]
+    billing: Billing,
 }
 
 #[derive(Debug, Deserialize)]
@@ -60,18 +62,24 @@ impl Gateway {
         if let Some(field) = refused.into_iter().find(|field| is_wanted(&request[*field])) {
             return Err(ApiError::invalid(format!("{field}: there are no indexes and no streams")));
         }
-        let CreateTable { table_name: name, schema } = parse(request)?;
+        let CreateTable { table_name: name, schema, billing } = parse(request)?;
         check_name(&name)?;
         let (partition, sort) = schema.keys()?;
-        let mut catalogue = self.catalogue().await?;
+        let in_use = || ApiError::new(Kind::InUse, format!("Table already exists: {name}"));
+        // An application that creates its tables at every start must start beside any node.
+        let known = self.catalogue(&Options::default()).await?;
+        if known.0.get(&name).is_some_and(|table| table.created_s.is_some()) {
+            return Err(in_use());
+        }
+        let mut catalogue = self.catalogue(&strictly()).await?;
         if catalogue.0.get(&name).is_some_and(|table| table.created_s.is_none()) {
             // Other gateways may still write to the one that was deleted. They must have noticed.
             sleep(2 * KEPT_FOR).await;
-            catalogue = self.catalogue().await?;
+            catalogue = self.catalogue(&strictly()).await?;
         }
         let before = catalogue.0.get(&name);
         if before.is_some_and(|table| table.created_s.is_some()) {
-            return Err(ApiError::new(Kind::InUse, format!("Table already exists: {name}")));
+            return Err(in_use());
         }
         let changed = Moment::after(before.map(|table| table.changed));
         let number = before.map_or(0, |table| table.number + 1);
@@ -84,16 +92,21 @@ impl Gateway {
             partition,
             sort,
             expires: None,
+            billing,
         };
-        let description = table.description();
-        catalogue.0.insert(name, table);
+        catalogue.0.insert(name.clone(), table.clone());
         self.keep(catalogue).await?;
-        Ok(json!({ "TableDescription": description }))
+        // Another client may have created it meanwhile.
+        let kept = self.catalogue(&strictly()).await?;
+        if kept.0.get(&name).is_some_and(|kept| kept.keys().ne(table.keys())) {
+            return Err(in_use());
+        }
+        Ok(json!({ "TableDescription": table.description() }))
     }
 
     pub(crate) async fn delete_table(&self, request: Json) -> Result<Json> {
         let NamedTable { table_name: name } = parse(request)?;
-        let mut catalogue = self.catalogue().await?;
+        let mut catalogue = self.catalogue(&strictly()).await?;
         let table = catalogue.0.get_mut(&name).filter(|table| table.created_s.is_some());
         let Some(table) = table else { return Err(not_found(&name)) };
         let mut description = table.description();
@@ -106,7 +119,7 @@ impl Gateway {
     pub(crate) async fn update_time_to_live(&self, request: Json) -> Result<Json> {
         let UpdateTimeToLive { table_name: name, time_to_live_specification: wanted } =
             parse(request)?;
-        let mut catalogue = self.catalogue().await?;
+        let mut catalogue = self.catalogue(&strictly()).await?;
         let table = catalogue.0.get_mut(&name).filter(|table| table.created_s.is_some());
         let Some(table) = table else { return Err(not_found(&name)) };
         table.changed = Moment::after(Some(table.changed));
@@ -133,7 +146,7 @@ impl Gateway {
 
     pub(crate) async fn list_tables(&self, request: Json, caller: &Caller) -> Result<Json> {
         let ListTables { exclusive_start_table_name: after, limit } = parse(request)?;
-        let tables = self.catalogue().await?.0;
+        let tables = self.catalogue(&Options::default()).await?.0;
         let is_there = |(name, table): &(String, Table)| {
             table.created_s.is_some()
                 && caller.sees(name)
@@ -156,11 +169,16 @@ impl Gateway {
         let change =
             |known: Option<Catalogue>| Catalogues.merge(known.unwrap_or_default(), catalogue);
         let client = self.client().await?;
-        let (written, _) =
-            client.update(CATALOGUE, &Catalogues, &Options::default(), change).await?;
+        let (written, _) = client.update(CATALOGUE, &Catalogues, &strictly(), change).await?;
         self.catalogue.learn(written, &Catalogues).await;
         Ok(())
     }
+}
+
+/// The options of changes to the catalogue. A fallback's empty answer would make a table anew that
+/// exists, or was deleted (rule Q2).
+fn strictly() -> Options {
+    Options::default().strict()
 }
 
 /// Checks a table's name as DynamoDB does.
