@@ -39,7 +39,7 @@ jobs:
       - uses: actions/checkout@v4
       - uses: dtolnay/rust-toolchain@stable
       - run: cargo build --release --locked
-      - run: tests/clients/run
+      - run: CLIENTS_REQUIRED=1 tests/clients/run
       - run: target/release/cartwheel campaign --client dynamodb --node-option engine=sled
       - run: cargo test --release --locked --test e2e -- --ignored --nocapture large_objects
       - run: cargo test --release --locked -p cartwheel-protocol --test membership -- --ignored --nocapture
