@@ -12,9 +12,16 @@ use quick_cache::{Weighter, unsync::Cache};
 const MOST_BYTES: usize = 4 << 10;
 /// Memory that an entry takes beside its bytes: its slots, and what the allocator rounds up.
 const ENTRY_BYTES: u64 = 160;
+/// A full cache admits one of so many new records. One that is often used soon gets in, and a store
+/// that is used evenly does not pay for an eviction with each read.
+const ADMIT_ONE_IN: u32 = 17;
 
 /// Sealed records by their keys in the engine.
-pub(super) struct RecordCache(Cache<Box<[u8]>, Box<[u8]>, Size>);
+pub(super) struct RecordCache {
+    entries: Cache<Box<[u8]>, Box<[u8]>, Size>,
+    /// Number of records that have come, modulo [`ADMIT_ONE_IN`].
+    turn: u32,
+}
 
 /// Weighs an entry in bytes.
 #[derive(Clone)]
@@ -29,19 +36,30 @@ impl Weighter<Box<[u8]>, Box<[u8]>> for Size {
 impl RecordCache {
     /// A cache that takes about so many bytes at most.
     pub(super) fn within(bytes: u64) -> Self {
-        Self(Cache::with_weighter((bytes / MOST_BYTES as u64) as usize, bytes, Size))
+        Self {
+            entries: Cache::with_weighter((bytes / MOST_BYTES as u64) as usize, bytes, Size),
+            turn: 0,
+        }
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Option<&[u8]> {
-        self.0.get(key).map(AsRef::as_ref)
+        self.entries.get(key).map(AsRef::as_ref)
     }
 
     /// Notes what is stored under a key now.
     pub(super) fn set(&mut self, key: &[u8], sealed: Option<&[u8]>) {
         match sealed.filter(|sealed| sealed.len() <= MOST_BYTES) {
-            Some(sealed) => self.0.insert(key.into(), sealed.into()),
-            None => drop(self.0.remove(key)),
+            Some(sealed) if self.admits() || self.entries.contains_key(key) => {
+                self.entries.insert(key.into(), sealed.into());
+            }
+            Some(_) => {}
+            None => drop(self.entries.remove(key)),
         }
+    }
+
+    fn admits(&mut self) -> bool {
+        self.turn = (self.turn + 1) % ADMIT_ONE_IN;
+        self.turn == 0 || self.entries.weight() + 2 * MOST_BYTES as u64 <= self.entries.capacity()
     }
 }
 
@@ -63,8 +81,21 @@ mod tests {
                 for (key, sealed) in &stored {
                     assert!(cache.get(key).is_none_or(|kept| Some(kept) == sealed.as_deref()));
                 }
-                assert!(cache.0.weight() <= bytes, "{} of {bytes} bytes", cache.0.weight());
+                assert!(cache.entries.weight() <= bytes, "more than {bytes} bytes");
             }
         }
+    }
+
+    #[test]
+    fn a_full_cache_takes_few_records_that_come_once_and_one_that_comes_often() {
+        let mut cache = RecordCache::within(100_000);
+        let mut is_admitted = |key: u32| {
+            cache.set(&key.to_be_bytes(), Some(&[7; 100]));
+            cache.get(&key.to_be_bytes()).is_some()
+        };
+        assert!((0..300).all(&mut is_admitted), "there is room");
+        let admitted = (300..10_000).filter(|key| is_admitted(*key)).count();
+        assert!(admitted < 1_000, "{admitted}");
+        assert!((0..ADMIT_ONE_IN).any(|_| is_admitted(u32::MAX)));
     }
 }
