@@ -1,9 +1,8 @@
 //! Record cache: a shard's most used records, as they are stored.
 //!
-//! Every write reads its record first, at each owner, and a search in the engine takes five times
-//! as long as one here even where the engine has the record in memory. Only this shard writes its
-//! records, and every write passes here, so no entry is ever stale. Scans pass by: they find what
-//! the disk has damaged.
+//! Every write reads its record first, at each owner, and a search in the engine is slow even where
+//! it has the record in memory. Only this shard writes its records, and every write passes here, so
+//! no entry is ever stale. Scans pass by: they find what the disk has damaged.
 
 use quick_cache::{Weighter, unsync::Cache};
 
