@@ -23,7 +23,7 @@ use crate::durable::{parent, sync_folder};
 const PAUSE: Duration = Duration::from_millis(10);
 /// Bytes by which a removed file is cut in one step.
 const CUT_BYTES: u64 = 4 << 20;
-/// Number of files that may wait to be cut. Further ones are freed at once.
+/// Number of files that may wait to be cut. Beyond it the oldest are freed at once.
 const MOST_FILES: usize = 64;
 /// Number of the newest tables that may still grow: twice the threads that write them.
 const GROWING: usize = 8;
