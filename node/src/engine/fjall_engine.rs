@@ -11,6 +11,7 @@
 //!   busy. With two workers, its default on two cores, that is during every compaction.
 //! * An entry is in memory several times while it is written: values are cut into
 //!   [pieces](super::pieces).
+//! * It finds a key by bisection, in each memtable and table: see [`lookup`](super::lookup).
 //! * It syncs and removes large files in one piece: see [`trickle`](super::trickle).
 //! * Its journal is sparse. Blocks that are written ahead would halve the time of a commit, but
 //!   reach the disk in any order, and fjall opens no journal whose last batch lacks its middle.
@@ -27,12 +28,13 @@ use bytes::Bytes;
 use fjall::{
     Database, Keyspace, KeyspaceCreateOptions, LsmError, PersistMode,
     compaction::Leveled,
-    config::{HashRatioPolicy, PinningPolicy, RestartIntervalPolicy},
+    config::{BlockSizePolicy, PinningPolicy, RestartIntervalPolicy},
 };
 
 use super::{
     Batch, DiskSpace, Engine, EngineError, Entry, Options, folder,
     ledger::Ledger,
+    lookup::Lookup,
     memtables::{Memtables, tables},
     pieces::Tags,
     trickle::Trickle,
@@ -43,9 +45,15 @@ use super::{
 const MARK: u8 = 1;
 /// The number of threads that flush and compact.
 const WORKERS: usize = 4;
-/// The size of a table, in bytes. Four of them are the first level, which is written anew after
-/// every four memtables.
-const TABLE_BYTES: u64 = 32 << 20;
+/// The number of flushed memtables with which the first level is written anew, and of its tables.
+/// More of them make less work for compactions, and with locators little more for lookups.
+const FIRST_TABLES: u8 = 8;
+/// The size of a table, in bytes.
+const TABLE_BYTES: u64 = 24 << 20;
+/// The size of a table's blocks, in bytes. A lookup copies and checks a whole one.
+const BLOCK_BYTES: u32 = 2 << 10;
+/// The memory that locators get before the cache of blocks, in bytes: enough for ten million keys.
+const FIRST_LOCATOR_BYTES: u64 = 64 << 20;
 /// The least limit of all journals together that fjall allows, in bytes.
 const JOURNAL_BYTES: u64 = 64 << 20;
 
@@ -54,6 +62,8 @@ const NEEDED_FILES: [&str; 3] = ["version", "keyspaces/0/current", "keyspaces/1/
 
 /// An [`Engine`] on one fjall keyspace.
 pub struct FjallEngine {
+    /// It is dropped before the store.
+    lookup: Lookup,
     records: Keyspace,
     db: Database,
     path: PathBuf,
@@ -94,8 +104,19 @@ impl FjallEngine {
         let trickle = Trickle::spawn(path, tables(&records))?;
         let (path, commits, values) = (path.to_owned(), commits.into(), Values::default());
         let memtables = Memtables::within(options.cache_bytes).into();
-        let engine =
-            Self { records, db, path, durability, commits, ledger, memtables, trickle, values };
+        let lookup = Lookup::spawn(&records.tree, locator_and_block_bytes(options).0)?;
+        let engine = Self {
+            lookup,
+            records,
+            db,
+            path,
+            durability,
+            commits,
+            ledger,
+            memtables,
+            trickle,
+            values,
+        };
         engine.values.recover(&engine)?;
         Ok(engine)
     }
@@ -105,14 +126,18 @@ impl FjallEngine {
     fn write(&self, writes: Writes, durability: PersistMode) -> Result<u64, EngineError> {
         let mut commits = self.commits.lock().unwrap_or_else(PoisonError::into_inner);
         let mut memtables = self.memtables.lock().unwrap_or_else(PoisonError::into_inner);
-        memtables.make_room(&self.db, &self.records, &self.trickle)?;
+        if memtables.make_room(&self.db, &self.records, &self.trickle)? {
+            self.lookup.unflushed().seal();
+        }
         let mut entries = self.db.batch().durability(Some(durability));
         for (key, value) in writes {
+            self.lookup.unflushed().add(&key);
             match value {
                 Some(value) => entries.insert(&self.records, key, value),
                 None => entries.remove(&self.records, key),
             }
         }
+        // Marks are only listed, so lookups need not know of them.
         entries.remove(&self.records, mark(*commits));
         entries.insert(&self.records, mark(*commits + 1), []);
         entries.commit()?;
@@ -151,17 +176,26 @@ pub(super) fn journals(store: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
+/// Divides the memory that the memtables leave between the locators and fjall's cache of blocks.
+/// Where there is little, it saves more time in locators.
+fn locator_and_block_bytes(options: &Options) -> (u64, u64) {
+    let left = options.cache_bytes - Memtables::within(options.cache_bytes).total_bytes();
+    let for_locators = (left / 8 * 7).min(FIRST_LOCATOR_BYTES + left / 4);
+    (for_locators, left - for_locators)
+}
+
 /// Opens fjall, which syncs what a killed process has left in its journal.
 fn open_database(path: &Path, options: &Options) -> Result<(Database, Keyspace), EngineError> {
-    let for_memtables = Memtables::within(options.cache_bytes).total_bytes();
+    let (_, for_blocks) = locator_and_block_bytes(options);
     let open = || {
-        let builder = Database::builder(path).cache_size(options.cache_bytes - for_memtables);
+        let builder = Database::builder(path).cache_size(for_blocks);
         let db = builder.worker_threads(WORKERS).max_journaling_size(JOURNAL_BYTES).open()?;
-        // Filters and indexes take 2 bytes a key, and every read needs them.
+        let levels = Leveled::default().with_l0_threshold(FIRST_TABLES);
+        // Filters and indexes take 5 bytes a key, and every read needs them.
         let keyspace = KeyspaceCreateOptions::default()
             .data_block_restart_interval_policy(RestartIntervalPolicy::all(4))
-            .compaction_strategy(Arc::new(Leveled::default().with_table_target_size(TABLE_BYTES)))
-            .data_block_hash_ratio_policy(HashRatioPolicy::all(1.33))
+            .compaction_strategy(Arc::new(levels.with_table_target_size(TABLE_BYTES)))
+            .data_block_size_policy(BlockSizePolicy::all(BLOCK_BYTES))
             .filter_block_pinning_policy(PinningPolicy::all(true))
             .index_block_pinning_policy(PinningPolicy::all(true));
         let records = db.keyspace("records", || keyspace)?;
@@ -223,7 +257,7 @@ impl Tree for FjallEngine {
     const TAGS: Tags = Tags { pieces: 2, whole: &[], cut: b"\xffin pieces" };
 
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        Ok(self.records.get(key)?.map(Bytes::from_owner))
+        Ok(self.lookup.get(key).map_err(fjall::Error::from)?.map(Bytes::from_owner))
     }
 
     fn range(
@@ -283,7 +317,7 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let open = || FjallEngine::open(&folder.path().join("store"), &Options::default());
         let (engine, value) = (open().expect("a new store"), vec![1; 160 << 10]);
-        engine.records.insert(b"\0k", &value).expect("it is written");
+        engine.apply(vec![(b"\0k".to_vec(), Some(value.clone()))]).expect("it is written");
         assert_eq!(engine.read(b"k").expect("it is read").as_deref(), Some(&value[..]));
         commit(&engine, Some(&value));
         // What a crash leaves of the next value.

@@ -13,6 +13,8 @@ mod fjall_engine;
 mod folder;
 mod layer;
 mod ledger;
+mod locator;
+mod lookup;
 mod memory;
 mod memtables;
 mod overlay;
@@ -21,6 +23,7 @@ pub mod rawlog;
 mod sled_engine;
 mod sled_folder;
 mod trickle;
+mod unflushed;
 mod values;
 
 use std::{
