@@ -13,12 +13,11 @@
 //!   [pieces](super::pieces).
 //! * It finds a key by bisection, in each memtable and table: see [`lookup`](super::lookup).
 //! * It syncs and removes large files in one piece: see [`trickle`](super::trickle).
-//! * Its journal is sparse. Blocks that are written ahead would halve the time of a commit, but
-//!   reach the disk in any order, and fjall opens no journal whose last batch lacks its middle.
+//! * It opens no journal whose last batch lacks its middle: see [`journal`].
 //! * `Database::disk_space` waits for the running commit: sizes are read from the files.
 
 use std::{
-    fs, io,
+    io,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, PoisonError},
@@ -33,6 +32,7 @@ use fjall::{
 
 use super::{
     Batch, DiskSpace, Engine, EngineError, Entry, Options, folder,
+    journal::{self, journals},
     ledger::Ledger,
     lookup::Lookup,
     memtables::{Memtables, tables},
@@ -146,34 +146,18 @@ impl FjallEngine {
     }
 }
 
-/// Cuts the journals of a store's *copy* back until fjall opens it: one wrong checksum in a journal
-/// keeps it from all records. Returns whether anything was cut.
+/// Cuts the journals of a store's *copy* where they are damaged: one wrong checksum in a journal
+/// keeps fjall from all records. Returns whether anything was cut.
 pub(crate) fn cut_damaged_journals(copy: &Path) -> Result<bool, EngineError> {
     folder::check_files(copy, &NEEDED_FILES)?;
     let mut was_cut = false;
-    for journal in journals(copy)?.iter().rev() {
-        while let Ok(Err(fjall::Error::JournalRecovery(_))) =
-            folder::caught(copy, || Database::builder(copy).open())
-        {
-            let file = fs::File::options().write(true).open(journal)?;
-            let length = file.metadata()?.len();
-            if length == 0 {
-                break;
-            }
-            file.set_len(length / 8 * 7)?;
-            was_cut = true;
+    for journal in journals(copy)? {
+        let opened = folder::caught(copy, || Database::builder(copy).open().map(drop));
+        if matches!(opened, Ok(Err(fjall::Error::JournalRecovery(_)))) {
+            was_cut |= journal::cut_unsound_batch(&journal)?;
         }
     }
     Ok(was_cut)
-}
-
-/// The journals of a store, oldest first.
-pub(super) fn journals(store: &Path) -> io::Result<Vec<PathBuf>> {
-    let mut files =
-        fs::read_dir(store)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
-    files.retain(|path| path.extension().is_some_and(|extension| extension == "jnl"));
-    files.sort_by_key(|path| (path.as_os_str().len(), path.clone()));
-    Ok(files)
 }
 
 /// Divides the memory that the memtables leave between the locators and fjall's cache of blocks.
@@ -201,7 +185,11 @@ fn open_database(path: &Path, options: &Options) -> Result<(Database, Keyspace),
         let records = db.keyspace("records", || keyspace)?;
         Ok((db, records))
     };
-    folder::caught(path, open)?.map_err(|error: fjall::Error| {
+    let mut opened = folder::caught(path, open)?;
+    if matches!(opened, Err(fjall::Error::JournalRecovery(_))) && journal::cut_torn_batch(path)? {
+        opened = folder::caught(path, open)?;
+    }
+    opened.map_err(|error| {
         let path = path.to_owned();
         if matches!(error, fjall::Error::Locked) {
             return EngineError::InUse { path };

@@ -11,6 +11,7 @@
 pub mod checksum;
 mod fjall_engine;
 mod folder;
+mod journal;
 mod layer;
 mod ledger;
 mod locator;

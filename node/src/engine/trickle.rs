@@ -16,7 +16,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::fjall_engine::journals;
+use super::journal::journals;
 use crate::durable::{parent, sync_folder};
 
 /// Pause between two steps.

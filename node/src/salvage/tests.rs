@@ -74,6 +74,6 @@ fn a_flipped_bit_in_a_journal_leaves_what_came_before_it() {
     fs::write(&journal, bytes).expect("a file");
     let store = Salvage::open(&data, &copy).expect("it is read all the same");
     let read = store.records(Partition(0)).count();
-    assert!((60..80).contains(&read), "{read} records");
+    assert_eq!(read, 79, "all before it, but for the one that was damaged in the first place");
     assert_eq!(store.damaged(), 2, "one record, and the journal");
 }

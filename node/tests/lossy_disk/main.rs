@@ -136,6 +136,26 @@ fn what_a_killed_process_left_unsynced_is_durable_once_it_is_read() {
     });
 }
 
+/// fjall refused a journal whose last commit had its beginning and its end, but not its middle.
+#[test]
+fn a_commit_that_a_power_loss_tears_anywhere_is_gone_and_the_store_opens() {
+    /// The journal is written, and then synced.
+    const BEFORE_THE_SYNC: u64 = 2;
+    let Some(disks) = mount_or_skip() else { return };
+    let engine = open(EngineKind::Fjall, &disks.format("before").join("store")).unwrap();
+    let value = |seed: u8| (seed > 0).then(|| Bytes::from(vec![seed; 1_200]));
+    for seed in 1..100 {
+        let mut batch = Batch::new();
+        batch.write(Bytes::from("k"), value(seed));
+        disks.power_loss_before_change(BEFORE_THE_SYNC, "before", "after", seed.into());
+        engine.commit(batch).unwrap();
+        let after = open(EngineKind::Fjall, &disks.folder("after").join("store"));
+        let read = after.unwrap_or_else(|error| panic!("seed {seed}: {error}")).read(b"k").unwrap();
+        assert!([value(seed - 1), value(seed)].contains(&read), "seed {seed}");
+        disks.discard("after");
+    }
+}
+
 #[test]
 fn a_creation_that_loses_power_leaves_no_store_or_a_good_one() {
     on_each_engine(|disks, kind| {
