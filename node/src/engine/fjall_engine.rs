@@ -207,7 +207,8 @@ fn mark(commit: u64) -> Vec<u8> {
     [&[MARK][..], &commit.to_be_bytes()].concat()
 }
 
-fn number_of(mark: &[u8]) -> u64 {
+/// Reads the number of a commit from its mark.
+pub(super) fn number_of(mark: &[u8]) -> u64 {
     mark.last_chunk().copied().map_or(0, u64::from_be_bytes)
 }
 

@@ -13,7 +13,7 @@ use std::{
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::pieces;
+use super::{fjall_engine::number_of, ledger::Ledger, pieces};
 
 /// Tag and size of a batch's start: the tag, the number of items, the sequence number.
 const START: (u8, usize) = (1, 13);
@@ -28,8 +28,10 @@ struct Parsed {
     /// Offset of its start in the journal.
     at: u64,
     is_sound: bool,
+    /// Number in its mark, which is its last key.
+    number: u64,
     /// Whether it has more than pieces and marks: then it was synced before the next was written.
-    is_commit: bool,
+    has_heads: bool,
 }
 
 /// The journals of a store, oldest first.
@@ -42,14 +44,16 @@ pub(super) fn journals(store: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 /// Cuts a store's newest journal before a batch that a power loss may have torn, and returns
-/// whether there was one. Where it was durable after all, the [ledger](super::ledger) tells.
+/// whether there was one. A batch that is known to have been synced is damaged, and stays.
 pub(super) fn cut_torn_batch(store: &Path) -> io::Result<bool> {
     let Some(journal) = journals(store)?.pop() else { return Ok(false) };
-    let bytes = fs::read(&journal)?;
-    let mut from_torn = batches(&bytes).skip_while(|batch| batch.is_sound);
-    let Some(torn) = from_torn.next() else { return Ok(false) };
-    // One commit may follow its torn pieces. A second one proves that they were synced.
-    if from_torn.filter(|batch| batch.is_sound && batch.is_commit).count() > 1 {
+    let all: Vec<Parsed> = batches(&fs::read(&journal)?).collect();
+    let (sound, rest) = all.split_at(all.iter().take_while(|batch| batch.is_sound).count());
+    let (Some(torn), Some(noted)) = (rest.first(), Ledger::noted_in(store)?) else {
+        return Ok(false);
+    };
+    let is_noted = sound.last().is_some_and(|before| before.number < noted);
+    if is_noted || rest.iter().rev().skip(1).any(|batch| batch.has_heads) {
         return Ok(false);
     }
     tracing::warn!(journal = %journal.display(), at = torn.at, "a torn batch is cut off");
@@ -74,16 +78,17 @@ fn batches(journal: &[u8]) -> impl Iterator<Item = Parsed> {
     std::iter::from_fn(move || {
         let at = (journal.len() - rest.len()) as u64;
         let mut lacking = number(&take(&mut rest, START)?[1..5]);
-        let (items, mut is_commit) = (rest, false);
+        let (items, mut key, mut has_heads) = (rest, &[][..], false);
         while let Some(item) = take(&mut rest, ITEM) {
-            let key = rest.split_off(..number(&item[11..13]) as usize)?;
+            key = rest.split_off(..number(&item[11..13]) as usize)?;
             rest.split_off(..number(&item[17..]) as usize)?;
-            is_commit |= key < end_of_heads.as_slice();
+            // The key of a torn piece may be zeros, as a head's begins.
+            has_heads |= key < end_of_heads.as_slice() && key.get(1) > Some(&0);
             lacking = lacking.wrapping_sub(1);
         }
         let checksum = xxh3_64(&items[..items.len() - rest.len()]);
         let is_sound = number(&take(&mut rest, END)?[1..9]) == checksum && lacking == 0;
-        Some(Parsed { at, is_sound, is_commit })
+        Some(Parsed { at, is_sound, number: number_of(key), has_heads })
     })
 }
 
@@ -105,8 +110,8 @@ mod tests {
     use crate::engine::{Batch, Engine, FjallEngine, Options, ledger};
 
     /// Commits values of these sizes, zeroes some bytes of the second one in the journal, and opens
-    /// the store. Returns the number of its values, or the error.
-    fn reopen_torn(sizes: &[usize], ledger_is_current: bool) -> Result<usize, String> {
+    /// the store. Returns the number of its values; `None` if it is refused and left as it was.
+    fn reopen_torn(sizes: &[usize], ledger_is_current: bool) -> Option<usize> {
         let folder = tempfile::tempdir().expect("a folder");
         let (store, options) = (folder.path().join("store"), Options::default());
         let engine = FjallEngine::open(&store, &options).expect("a new store");
@@ -119,27 +124,30 @@ mod tests {
         drop(engine);
         let journal = journals(&store).expect("a folder").pop().expect("a journal");
         let mut bytes = fs::read(&journal).expect("it is read");
+        // The power fails in the last commit, before its stray pieces are removed.
+        let after = batches(&bytes).last().filter(|batch| !batch.has_heads);
+        bytes.truncate(after.map_or(bytes.len(), |batch| batch.at as usize));
         let at = bytes.windows(100).position(|part| part == [b'b'; 100]).expect("the value");
         bytes[at + 50..at + 100].fill(0);
-        fs::write(&journal, bytes).expect("it is written");
+        fs::write(&journal, &bytes).expect("it is written");
         if !ledger_is_current {
             fs::write(store.join(ledger::FILE), first_ledger).expect("it is written");
         }
-        let engine = FjallEngine::open(&store, &options).map_err(|error| error.to_string())?;
-        Ok(engine.scan(b"", None, 9).expect("it is listed").len())
+        let engine = FjallEngine::open(&store, &options).ok();
+        assert!(engine.is_some() || fs::read(&journal).expect("it is read") == bytes, "it is cut");
+        Some(engine?.scan(b"", None, 9).expect("it is listed").len())
     }
 
     #[test]
     fn a_torn_last_commit_is_gone_also_where_its_pieces_are_torn() {
-        assert_eq!(reopen_torn(&[200, 200], false), Ok(1));
-        assert_eq!(reopen_torn(&[200, 3 << 20], false), Ok(1));
+        assert_eq!(reopen_torn(&[200, 200], false), Some(1));
+        assert_eq!(reopen_torn(&[200, 3 << 20], false), Some(1));
     }
 
     #[test]
     fn a_batch_that_the_ledger_or_later_commits_show_to_be_synced_is_damaged_and_not_torn() {
-        let noted = reopen_torn(&[200, 200], true);
-        assert!(noted.as_ref().is_err_and(|error| error.contains("was durable")), "{noted:?}");
-        let followed = reopen_torn(&[200; 4], false);
-        assert!(followed.as_ref().is_err_and(|error| error.contains("Checksum")), "{followed:?}");
+        assert_eq!(reopen_torn(&[200, 200], true), None);
+        assert_eq!(reopen_torn(&[200, 200, 200], false), None);
+        assert_eq!(reopen_torn(&[200, 3 << 20, 200], false), None);
     }
 }

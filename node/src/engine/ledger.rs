@@ -54,6 +54,11 @@ impl Ledger {
         Ok(ledger)
     }
 
+    /// Reads the number of a store's last durable commit; `None` if nobody can tell.
+    pub(super) fn noted_in(folder: &Path) -> io::Result<Option<u64>> {
+        Self::open(folder)?.map_or(Ok(None), |ledger| ledger.noted())
+    }
+
     /// Opens the ledger in the engine's folder; `None` if it is missing.
     fn open(folder: &Path) -> io::Result<Option<Self>> {
         match File::options().read(true).write(true).open(folder.join(FILE)) {

@@ -4,7 +4,10 @@
 //! no processor has cached when the store is large. A locator needs two, and six bytes a key. It is
 //! made from the table, which never changes, and is never stored.
 
-use std::{fs::File, io::BufReader};
+use std::{
+    fs::File,
+    io::{self, BufReader},
+};
 
 use lsm_tree::{
     CompressionType, InternalValue, SeqNo, Table,
@@ -60,7 +63,8 @@ impl Locator {
     pub(super) fn build(table: &Table) -> lsm_tree::Result<Self> {
         let compression = table.metadata.data_block_compression;
         let mut file = BufReader::with_capacity(READ_BYTES, File::open(&*table.path)?);
-        let (mut keys, mut offsets, mut key) = (Vec::new(), vec![0], Vec::new());
+        let mut slots = Slots::for_keys(table.metadata.item_count);
+        let (mut offsets, mut key, mut last) = (vec![0], Vec::new(), None);
         for number in 0..table.metadata.data_block_count as u16 {
             let block = DataBlock::new(Block::from_reader(&mut file, compression)?);
             let length = Header::serialized_len() as u32 + block.inner.header.data_length;
@@ -70,10 +74,15 @@ impl Locator {
                 for part in entry.prefix.iter().chain([&entry.key]) {
                     key.extend_from_slice(&block.as_slice()[part.0..part.1]);
                 }
-                keys.push((hash_of(&key), number));
+                // The many versions of a key that is often written would make one long probe.
+                let hash = hash_of(&key);
+                if last.replace((hash, number)) != Some((hash, number)) && !slots.add(hash, number)
+                {
+                    return Err(io::Error::other("it has more entries than it says").into());
+                }
             }
         }
-        Ok(Self { slots: Slots::of(&keys), offsets: offsets.into(), compression })
+        Ok(Self { slots, offsets: offsets.into(), compression })
     }
 
     /// Loads the slot of a hash and decides nothing on it, so that the processor waits for the
@@ -112,17 +121,14 @@ impl Slots {
         keys + keys / 3 + 1
     }
 
-    /// Slots for hashes and their blocks, in the order of the table.
-    fn of(keys: &[(u64, u16)]) -> Self {
-        let count = Self::count_for(keys.len() as u64) as usize;
-        let mut slots = Self(vec![Slot::default(); count].into());
-        // A key that is written often has many versions, and they would make one long probe.
-        for &(hash, block) in keys.chunk_by(|a, b| a == b).map(|same| &same[0]) {
-            if let Some(empty) = slots.probe(hash).find(|at| slots.0[*at].tag == 0) {
-                slots.0[empty] = Slot { tag: tag_of(hash), block };
-            }
-        }
-        slots
+    fn for_keys(keys: u64) -> Self {
+        Self(vec![Slot::default(); Self::count_for(keys) as usize].into())
+    }
+
+    /// Notes the block of a key. Returns whether there was room.
+    fn add(&mut self, hash: u64, block: u16) -> bool {
+        let empty = self.probe(hash).find(|at| self.0[*at].tag == 0);
+        empty.map(|at| self.0[at] = Slot { tag: tag_of(hash), block }).is_some()
     }
 
     /// Blocks that may hold the key with this hash.
@@ -163,7 +169,8 @@ mod tests {
             let hash = |(place, tag, rest): (u64, u64, u64)| place << 62 | rest << 16 | tag;
             let blocks = (0..).flat_map(|block| std::iter::repeat_n(block, keys_in_block));
             let keys: Vec<(u64, u16)> = hashes.into_iter().map(hash).zip(blocks).collect();
-            let slots = Slots::of(&keys);
+            let mut slots = Slots::for_keys(keys.len() as u64);
+            prop_assert!(keys.iter().all(|(hash, block)| slots.add(*hash, *block)));
             for (hash, block) in keys {
                 let reached = slots.blocks(hash).find(|found| *found >= block.into());
                 prop_assert_eq!(reached, Some(block.into()));
