@@ -13,7 +13,7 @@ use super::*;
 use crate::engine::{Batch, Engine, FjallEngine, Options};
 
 const KEYS: u32 = 2_000;
-const PATIENCE: Duration = Duration::from_secs(60);
+const PATIENCE: Duration = Duration::from_secs(20);
 
 /// A keyspace that compacts only when it is told to.
 struct Store {
