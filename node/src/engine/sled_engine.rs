@@ -59,7 +59,8 @@ impl SledEngine {
     /// # Errors
     /// As [`SledEngine::open`].
     pub fn open_with(path: &Path, options: &Options) -> Result<Self, EngineError> {
-        let db = sled_folder::open(path, options.cache_bytes)?;
+        // sled takes more than its cache: with the whole share large objects exceed the budget.
+        let db = sled_folder::open(path, options.cache_bytes / 8 * 5)?;
         let log = File::open(path.join(LOG_FILE))?;
         let commits = last_commit(&db)?;
         let ledger = Ledger::confirming(path, commits)?;
