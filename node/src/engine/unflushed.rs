@@ -11,7 +11,7 @@ use fjall::{AbstractTree, AnyTree};
 
 use super::locator::hash_of;
 
-/// Size of a filter. With a full memtable of small records one lookup in 200 is a false match.
+/// Size of a filter. A full memtable of small records sets about a sixth of its bits.
 const WORDS: usize = 1 << 15;
 
 /// The filters of the present memtable and of those sealed before it, word by word.
