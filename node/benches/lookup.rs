@@ -35,9 +35,13 @@ fn lookup(criterion: &mut Criterion) {
             store.commit(batch).expect("the disk takes it");
         }
         for (which, numbers) in [("present", 0..KEYS), ("absent", KEYS..2 * KEYS)] {
+            let expected = (numbers.start < KEYS).then(|| record.clone());
             let mut keys = numbers.cycle().map(key);
             group.bench_function(BenchmarkId::new(name, which), |bencher| {
-                bencher.iter(|| keys.next().map(|key| store.read(black_box(&key))));
+                bencher.iter(|| {
+                    let key = keys.next().expect("the keys go round");
+                    assert_eq!(store.read(black_box(&key)).expect("it is read"), expected);
+                });
             });
         }
     }

@@ -5,6 +5,10 @@
 //! batch) and the typed records. Another engine has to implement these five methods and nothing
 //! else.
 //!
+//! `fjall_engine` has `journal`, `memtables`, `trickle` and `lookup` (with `locator` and
+//! `unflushed`) to itself, and `sled_engine` has `sled_folder`. They share `folder`, `ledger`,
+//! `values` and `pieces`.
+//!
 //! **Invariant:** no engine has to detect damaged values. Values are [sealed](checksum::seal) above
 //! the engine, so that a damaged value reads as damaged in every engine.
 
