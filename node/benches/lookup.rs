@@ -7,15 +7,15 @@ use std::hint::black_box;
 use bytes::Bytes;
 use cartwheel_node::{
     config::EngineKind,
-    engine::{self, Batch, Options},
+    engine::{self, Batch, Options, checksum},
 };
 use criterion::{BenchmarkId, Criterion, criterion_group, criterion_main};
 use xxhash_rust::xxh3::xxh3_64;
 
 const KEYS: u64 = 1_000_000;
 const KEYS_IN_BATCH: u64 = 10_000;
-/// Size of the record of a value of 100 bytes.
-const RECORD_BYTES: usize = 170;
+/// As long as the record of a value of 100 bytes.
+const RECORD: [u8; 162] = [7; 162];
 
 /// A key that begins with a hash, as those of records do.
 fn key(number: u64) -> Bytes {
@@ -28,19 +28,22 @@ fn lookup(criterion: &mut Criterion) {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let options = Options { cache_bytes: 32 << 20, ..Options::default() };
         let store = engine::open(kind, &folder.path().join("store"), &options).expect("a store");
-        let record = Bytes::from(vec![7; RECORD_BYTES]);
         for first in (0..KEYS).step_by(KEYS_IN_BATCH as usize) {
             let mut batch = Batch::new();
-            (first..first + KEYS_IN_BATCH).for_each(|n| batch.write(key(n), Some(record.clone())));
+            for key in (first..first + KEYS_IN_BATCH).map(key) {
+                batch.write(key.clone(), Some(checksum::seal(&key, &RECORD)));
+            }
             store.commit(batch).expect("the disk takes it");
         }
         for (which, numbers) in [("present", 0..KEYS), ("absent", KEYS..2 * KEYS)] {
-            let expected = (numbers.start < KEYS).then(|| record.clone());
+            let expected = (numbers.start < KEYS).then_some(&RECORD[..]);
             let mut keys = numbers.cycle().map(key);
             group.bench_function(BenchmarkId::new(name, which), |bencher| {
                 bencher.iter(|| {
                     let key = keys.next().expect("the keys go round");
-                    assert_eq!(store.read(black_box(&key)).expect("it is read"), expected);
+                    let sealed = store.read(black_box(&key)).expect("it is read");
+                    let found = sealed.as_ref().and_then(|sealed| sealed.get(..RECORD.len()));
+                    assert_eq!(found, expected);
                 });
             });
         }

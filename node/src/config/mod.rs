@@ -175,7 +175,7 @@ impl NodeConfig {
 
     /// Memory for all caches, in MiB.
     pub(crate) fn cache_mib(&self) -> u64 {
-        self.cache_mib.unwrap_or(self.memory_mib * 2 / 5)
+        self.cache_mib.unwrap_or(self.memory_mib * 9 / 20)
     }
 
     /// The part of it for the shards' records; the storage engine has the rest.

@@ -119,7 +119,7 @@ node_options! {
         /// Clients' requests beyond it are refused as overloaded. By default an eighth of the
         /// machine's or the container's, and at least 512.
         memory_mib: u64 = share_of_memory_mib(), Number(64, 1 << 20);
-        /// Part of it for the caches of records and of the engine, in MiB. By default 40 %.
+        /// Part of it for the caches of records and of the engine, in MiB. By default 45 %.
         cache_mib: Option<u64> = None, Number(1, 1 << 20);
         /// Free disk space below which clients' writes are refused, in MiB. By default 256, or an
         /// eighth of a disk below 2 GiB.

@@ -50,9 +50,9 @@ const WORKERS: usize = 4;
 const FIRST_TABLES: u8 = 8;
 /// The size of a table, in bytes.
 const TABLE_BYTES: u64 = 24 << 20;
-/// The size of a table's blocks, in bytes. A lookup copies and checks a whole one.
-const BLOCK_BYTES: u32 = 2 << 10;
-/// The memory that locators get before the cache of blocks, in bytes: enough for ten million keys.
+/// The size of a table's blocks, in bytes. Without a locator a lookup checks a whole one.
+const BLOCK_BYTES: u32 = 4 << 10;
+/// The memory that locators get before the cache of blocks, in bytes: for eight million keys.
 const FIRST_LOCATOR_BYTES: u64 = 64 << 20;
 /// The least limit of all journals together that fjall allows, in bytes.
 const JOURNAL_BYTES: u64 = 64 << 20;
@@ -127,11 +127,11 @@ impl FjallEngine {
         let mut commits = self.commits.lock().unwrap_or_else(PoisonError::into_inner);
         let mut memtables = self.memtables.lock().unwrap_or_else(PoisonError::into_inner);
         if memtables.make_room(&self.db, &self.records, &self.trickle)? {
-            self.lookup.unflushed().seal();
+            self.lookup.note_seal();
         }
         let mut entries = self.db.batch().durability(Some(durability));
         for (key, value) in writes {
-            self.lookup.unflushed().add(&key);
+            self.lookup.note_write(&key);
             match value {
                 Some(value) => entries.insert(&self.records, key, value),
                 None => entries.remove(&self.records, key),
@@ -164,7 +164,7 @@ pub(crate) fn cut_damaged_journals(copy: &Path) -> Result<bool, EngineError> {
 /// Where there is little, it saves more time in locators.
 fn locator_and_block_bytes(options: &Options) -> (u64, u64) {
     let left = options.cache_bytes - Memtables::within(options.cache_bytes).total_bytes();
-    let for_locators = (left / 8 * 7).min(FIRST_LOCATOR_BYTES + left / 4);
+    let for_locators = (left / 16 * 15).min(FIRST_LOCATOR_BYTES + left / 4);
     (for_locators, left - for_locators)
 }
 
@@ -175,9 +175,9 @@ fn open_database(path: &Path, options: &Options) -> Result<(Database, Keyspace),
         let builder = Database::builder(path).cache_size(for_blocks);
         let db = builder.worker_threads(WORKERS).max_journaling_size(JOURNAL_BYTES).open()?;
         let levels = Leveled::default().with_l0_threshold(FIRST_TABLES);
-        // Filters and indexes take 5 bytes a key, and every read needs them.
+        // Locators read only entries with their whole key. Other lookups need filter and index.
         let keyspace = KeyspaceCreateOptions::default()
-            .data_block_restart_interval_policy(RestartIntervalPolicy::all(4))
+            .data_block_restart_interval_policy(RestartIntervalPolicy::all(1))
             .compaction_strategy(Arc::new(levels.with_table_target_size(TABLE_BYTES)))
             .data_block_size_policy(BlockSizePolicy::all(BLOCK_BYTES))
             .filter_block_pinning_policy(PinningPolicy::all(true))
@@ -246,7 +246,7 @@ impl Tree for FjallEngine {
     const TAGS: Tags = Tags { pieces: 2, whole: &[], cut: b"\xffin pieces" };
 
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        Ok(self.lookup.get(key).map_err(fjall::Error::from)?.map(Bytes::from_owner))
+        Ok(self.lookup.get(key).map_err(fjall::Error::from)?)
     }
 
     fn range(

@@ -10,31 +10,46 @@ use std::{
     io,
     sync::{
         Arc, PoisonError, RwLock,
-        atomic::{AtomicU64, Ordering},
         mpsc::{self, Receiver, SyncSender, TryRecvError},
     },
     thread::{self, JoinHandle},
 };
 
-use fjall::{AbstractTree, AnyTree, SeqNo, Slice};
+use bytes::Bytes;
+use fjall::{AbstractTree, AnyTree, SeqNo};
 use lsm_tree::{InternalValue, Table, TableId};
 
 use super::{
     locator::{Locator, hash_of},
-    unflushed::Unflushed,
+    unflushed::{Holders, Unflushed},
 };
 
-/// Locators by table; `None` for a table that could not be read.
-type Locators = BTreeMap<TableId, Option<Arc<Locator>>>;
+/// The limit of locators. Each keeps a file open.
+const MOST_LOCATORS: usize = 768;
 
 /// Finds keys in one tree.
 pub(super) struct Lookup {
     tree: AnyTree,
     unflushed: Unflushed,
-    locators: Arc<RwLock<Arc<Locators>>>,
-    /// Newest version of the tree that the builder was told of.
-    announced: AtomicU64,
+    tables: Arc<RwLock<Arc<Tables>>>,
     builder: Option<(SyncSender<()>, JoinHandle<()>)>,
+}
+
+/// The tables of one version of the tree, with what a lookup needs of them close together.
+#[derive(Default)]
+struct Tables {
+    /// `None` until the builder has seen one.
+    version: Option<u64>,
+    /// Newest first. The tables of one run do not overlap, and are in the order of their keys.
+    runs: Vec<Vec<Located>>,
+}
+
+struct Located {
+    /// The [start](start_of) of the last key, which spares most comparisons a read of memory.
+    last_start: u64,
+    last_key: Box<[u8]>,
+    locator: Option<Arc<Locator>>,
+    table: Table,
 }
 
 /// State of the thread that builds locators.
@@ -42,80 +57,78 @@ struct Builder {
     tree: AnyTree,
     /// Memory for all locators, in bytes.
     bytes: u64,
-    locators: Arc<RwLock<Arc<Locators>>>,
+    /// `None` for a table that could not be read.
+    locators: BTreeMap<TableId, Option<Arc<Locator>>>,
+    tables: Arc<RwLock<Arc<Tables>>>,
 }
 
 impl Lookup {
     /// Starts the thread that keeps a tree's locators within so many bytes. Nobody may write yet.
     pub(super) fn spawn(tree: &AnyTree, bytes: u64) -> io::Result<Self> {
-        let locators = Arc::<RwLock<_>>::default();
-        let builder = Builder { tree: tree.clone(), bytes, locators: locators.clone() };
-        let (changed, changes) = mpsc::sync_channel(1);
+        let builder = Builder::new(tree, bytes);
+        let (tables, (changed, changes)) = (builder.tables.clone(), mpsc::sync_channel(1));
         let thread = thread::Builder::new().name("locators".into());
         let builder = Some((changed, thread.spawn(move || builder.run(&changes))?));
-        let (unflushed, announced) = (Unflushed::of(tree), AtomicU64::new(u64::MAX));
-        Ok(Self { tree: tree.clone(), unflushed, locators, announced, builder })
+        Ok(Self { tree: tree.clone(), unflushed: Unflushed::of(tree), tables, builder })
     }
 
-    /// The keys in the memtables. Whoever writes to the tree keeps them up to date.
-    pub(super) fn unflushed(&self) -> &Unflushed {
-        &self.unflushed
+    /// Notes a key that is about to be written or removed.
+    pub(super) fn note_write(&self, key: &[u8]) {
+        self.unflushed.add(key);
+    }
+
+    /// Notes that the present memtable was sealed, and that all before it were flushed by then.
+    pub(super) fn note_seal(&self) {
+        self.unflushed.seal();
+        // Compacted tables stay on the disk while they are held here, and no read may come by.
+        self.wake_builder();
     }
 
     /// Reads the newest value of a key.
-    pub(super) fn get(&self, key: &[u8]) -> lsm_tree::Result<Option<Slice>> {
+    pub(super) fn get(&self, key: &[u8]) -> lsm_tree::Result<Option<Bytes>> {
         let hash = hash_of(key);
-        if self.unflushed.may_hold(hash) {
-            return self.tree.get(key, SeqNo::MAX);
+        let tables = self.tables.read().unwrap_or_else(PoisonError::into_inner).clone();
+        let candidates = tables.candidates(key);
+        // The oldest run has most keys.
+        for (newer, table) in candidates.iter().rev().enumerate() {
+            table.locator.iter().for_each(|locator| locator.prefetch(hash, newer == 0));
         }
-        // In this order: a key that has left the filter is in the tables of every later version.
-        let version = self.tree.current_version();
-        self.maybe_announce(version.id());
-        let locators = self.locators.read().unwrap_or_else(PoisonError::into_inner).clone();
-        let runs = version.iter_levels().flat_map(|level| level.iter());
-        let tables = runs.filter_map(|run| run.get_for_key(key));
-        let locator_of = |table: &Table| locators.get(&table.id()).and_then(Option::as_deref);
-        let tables: Vec<_> = tables.map(|table| (table, locator_of(table))).collect();
-        tables
-            .iter()
-            .filter_map(|(_, locator)| *locator)
-            .for_each(|locator| locator.prefetch(hash));
-        for (table, locator) in tables {
-            if let Some(entry) = self.read(table, locator, key, hash)? {
-                return Ok((!entry.is_tombstone()).then_some(entry.value));
+        // In the order in which a key moves: present memtable, sealed ones, tables.
+        let holders = self.unflushed.holders(hash);
+        if holders == Holders::Any
+            && let Some(entry) = self.tree.active_memtable().get(key, SeqNo::MAX)
+        {
+            return Ok(value_of(entry));
+        }
+        let may_be_sealed = holders != Holders::None && self.tree.sealed_memtable_count() > 0;
+        if may_be_sealed || !self.is_current(&tables) {
+            return Ok(self.tree.get(key, SeqNo::MAX)?.map(Bytes::from_owner));
+        }
+        for Located { locator, table, .. } in candidates {
+            if let Some(locator) = locator {
+                let Some(place) = locator.find(hash) else { continue };
+                if let Some(value) = locator.read(place, key) {
+                    return Ok(Some(value));
+                }
+            }
+            if let Some(entry) = table.get(key, SeqNo::MAX, hash)? {
+                return Ok(value_of(entry));
             }
         }
         Ok(None)
     }
 
-    /// Reads the newest entry of a key in one table.
-    fn read(
-        &self,
-        table: &Table,
-        locator: Option<&Locator>,
-        key: &[u8],
-        hash: u64,
-    ) -> lsm_tree::Result<Option<InternalValue>> {
-        if let Some(locator) = locator {
-            if !locator.may_hold(hash) {
-                return Ok(None);
-            }
-            // fjall opens the file where it is not open, and keeps the number of open ones bounded.
-            if let Some(files) = &self.tree.tree_config().descriptor_table
-                && let Some(file) = files.access_for_table(&(self.tree.id(), table.id()).into())
-                && let Ok(entry) = locator.read(&file, key, hash)
-            {
-                return Ok(entry);
-            }
+    /// Whether these are the tables of the present version. If not, the builder is told.
+    fn is_current(&self, tables: &Tables) -> bool {
+        let is_current = tables.version == Some(self.tree.current_version().id());
+        if !is_current {
+            self.wake_builder();
         }
-        table.get(key, SeqNo::MAX, hash)
+        is_current
     }
 
-    fn maybe_announce(&self, version: u64) {
-        if self.announced.load(Ordering::Relaxed) != version
-            && let Some((changed, _)) = &self.builder
-        {
-            self.announced.store(version, Ordering::Relaxed);
+    fn wake_builder(&self) {
+        if let Some((changed, _)) = &self.builder {
             // A full channel has the same news.
             let _ = changed.try_send(());
         }
@@ -133,8 +146,34 @@ impl Drop for Lookup {
     }
 }
 
+impl Tables {
+    /// The one table of each run that may hold a key, newest first.
+    fn candidates(&self, key: &[u8]) -> Vec<&Located> {
+        let sought = (start_of(key), key);
+        let is_before = |table: &Located| (table.last_start, &*table.last_key) < sought;
+        let mut candidates = Vec::with_capacity(self.runs.len());
+        for run in &self.runs {
+            candidates.extend(run.get(run.partition_point(is_before)));
+        }
+        candidates
+    }
+}
+
+/// The first bytes of a key, as a number in the order of the keys.
+fn start_of(key: &[u8]) -> u64 {
+    u64::from_be_bytes(std::array::from_fn(|at| key.get(at).copied().unwrap_or(0)))
+}
+
+fn value_of(entry: InternalValue) -> Option<Bytes> {
+    (!entry.is_tombstone()).then(|| Bytes::from_owner(entry.value))
+}
+
 impl Builder {
-    fn run(self, changes: &Receiver<()>) {
+    fn new(tree: &AnyTree, bytes: u64) -> Self {
+        Self { tree: tree.clone(), bytes, locators: BTreeMap::new(), tables: Arc::default() }
+    }
+
+    fn run(mut self, changes: &Receiver<()>) {
         while changes.recv().is_ok() {
             while self.step() {
                 if changes.try_recv() == Err(TryRecvError::Disconnected) {
@@ -144,35 +183,47 @@ impl Builder {
         }
     }
 
-    /// Drops the locators that are not wanted any more, and builds one that is missing. Returns
-    /// whether there was one.
-    fn step(&self) -> bool {
-        let (wanted, before) = (self.wanted(), self.current());
-        let kept = wanted.iter().filter_map(|table| before.get_key_value(&table.id()));
-        let mut locators: Locators = kept.map(|(id, locator)| (*id, locator.clone())).collect();
-        let missing = wanted.into_iter().find(|table| !locators.contains_key(&table.id()));
-        if let Some(table) = &missing {
-            let built = Locator::build(table).inspect_err(|error| {
-                tracing::warn!(table = %table.path.display(), %error, "a table cannot be read");
-            });
-            locators.insert(table.id(), built.ok().map(Arc::new));
-        }
-        *self.locators.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(locators);
-        missing.is_some()
+    /// Publishes the present tables with the locators that are still wanted, and builds one that is
+    /// missing. Returns whether there was one.
+    fn step(&mut self) -> bool {
+        let version = self.tree.current_version();
+        let wanted = self.wanted(version.iter_tables());
+        let kept = wanted.iter().filter_map(|table| self.locators.remove_entry(&table.id()));
+        self.locators = kept.collect();
+        let runs = version.iter_levels().flat_map(|level| level.iter());
+        let runs = runs.map(|run| run.iter().map(|table| self.locate(table)).collect()).collect();
+        self.publish(Tables { version: Some(version.id()), runs });
+        let missing = wanted.into_iter().find(|table| !self.locators.contains_key(&table.id()));
+        let Some(table) = missing else { return false };
+        let built = Locator::build(table).inspect_err(|error| {
+            tracing::warn!(table = %table.path.display(), %error, "a table cannot be read");
+        });
+        self.locators.insert(table.id(), built.ok().map(Arc::new));
+        true
     }
 
     /// The tables whose locators fit the memory, those that lookups meet first before the others.
-    fn wanted(&self) -> Vec<Table> {
-        let (version, mut left) = (self.tree.current_version(), self.bytes);
+    fn wanted<'a>(&self, tables: impl Iterator<Item = &'a Table>) -> Vec<&'a Table> {
+        let mut left = self.bytes;
         let fits = |table: &&Table| {
             let rest = Locator::bytes_for(table).and_then(|bytes| left.checked_sub(bytes));
             rest.inspect(|rest| left = *rest).is_some()
         };
-        version.iter_tables().filter(fits).cloned().collect()
+        tables.filter(fits).take(MOST_LOCATORS).collect()
     }
 
-    fn current(&self) -> Arc<Locators> {
-        self.locators.read().unwrap_or_else(PoisonError::into_inner).clone()
+    fn locate(&self, table: &Table) -> Located {
+        let last_key: Box<[u8]> = table.metadata.key_range.max().to_vec().into();
+        let locator = self.locators.get(&table.id()).cloned().flatten();
+        Located { last_start: start_of(&last_key), last_key, locator, table: table.clone() }
+    }
+
+    fn publish(&self, tables: Tables) {
+        let mut published = self.tables.write().unwrap_or_else(PoisonError::into_inner);
+        let before = std::mem::replace(&mut *published, Arc::new(tables));
+        // This may remove files, for which no read should wait.
+        drop(published);
+        drop(before);
     }
 }
 

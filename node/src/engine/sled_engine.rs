@@ -60,7 +60,7 @@ impl SledEngine {
     /// As [`SledEngine::open`].
     pub fn open_with(path: &Path, options: &Options) -> Result<Self, EngineError> {
         // sled takes more than its cache: with the whole share large objects exceed the budget.
-        let db = sled_folder::open(path, options.cache_bytes / 8 * 5)?;
+        let db = sled_folder::open(path, options.cache_bytes / 9 * 5)?;
         let log = File::open(path.join(LOG_FILE))?;
         let commits = last_commit(&db)?;
         let ledger = Ledger::confirming(path, commits)?;

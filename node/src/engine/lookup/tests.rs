@@ -2,15 +2,17 @@
 
 use std::{
     fs,
+    sync::atomic::{AtomicU64, Ordering},
     time::{Duration, Instant},
 };
 
-use bytes::Bytes;
-use fjall::{Database, Keyspace, KeyspaceCreateOptions, compaction::Leveled};
+use fjall::{
+    Database, Keyspace, KeyspaceCreateOptions, compaction::Leveled, config::RestartIntervalPolicy,
+};
 use tempfile::TempDir;
 
 use super::*;
-use crate::engine::{Batch, Engine, FjallEngine, Options};
+use crate::engine::{Batch, Engine, FjallEngine, Options, checksum, pieces};
 
 const KEYS: u32 = 2_000;
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -24,33 +26,42 @@ struct Store {
 
 impl Store {
     fn new() -> Self {
+        Self::with_whole_keys(1)
+    }
+
+    /// A store that writes one of so many keys whole, and the others without their beginning.
+    fn with_whole_keys(every: u8) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let db = Database::builder(folder.path()).open().expect("a store");
         let never = Arc::new(Leveled::default().with_l0_threshold(u8::MAX));
-        let options = || KeyspaceCreateOptions::default().compaction_strategy(never);
-        let records = db.keyspace("records", options).expect("a keyspace");
+        let options = KeyspaceCreateOptions::default()
+            .compaction_strategy(never)
+            .data_block_restart_interval_policy(RestartIntervalPolicy::all(every));
+        let records = db.keyspace("records", || options).expect("a keyspace");
         Self { records, db, _folder: folder }
+    }
+
+    fn put(&self, key: &str, value: &str) {
+        self.records.insert(key, &*sealed(key, value)).expect("it is written");
     }
 
     /// Writes a table with every key whose number this divides; one in five is removed.
     fn add_table(&self, every: u32) {
         for number in (0..KEYS).filter(|number| number % every == 0) {
-            let written = match number / every % 5 {
-                4 => self.records.remove(key(number)),
-                _ => self.records.insert(key(number), format!("{number} of every {every}")),
-            };
-            written.expect("it is written");
+            match number / every % 5 {
+                4 => self.records.remove(key(number)).expect("it is removed"),
+                _ => self.put(&key(number), &format!("{number} of every {every}")),
+            }
         }
         self.records.rotate_memtable_and_wait().expect("a table");
     }
 
     /// A lookup without a thread, with all locators that fit so many bytes.
     fn lookup(&self, bytes: u64) -> Lookup {
-        let (tree, locators) = (self.records.tree.clone(), Arc::<RwLock<_>>::default());
-        let builder = Builder { tree: tree.clone(), bytes, locators: locators.clone() };
+        let mut builder = Builder::new(&self.records.tree, bytes);
         while builder.step() {}
-        let unflushed = Unflushed::of(&tree);
-        Lookup { tree, unflushed, locators, announced: 0.into(), builder: None }
+        let Builder { tree, tables, .. } = builder;
+        Lookup { unflushed: Unflushed::of(&tree), tree, tables, builder: None }
     }
 
     fn tables(&self) -> Vec<Table> {
@@ -60,7 +71,8 @@ impl Store {
     fn assert_agrees_with(&self, lookup: &Lookup) {
         for key in (0..KEYS + 10).map(key) {
             let found = lookup.get(key.as_bytes()).expect("it is read");
-            assert_eq!(found, self.records.get(&key).expect("it is read"), "{key}");
+            let expected = self.records.get(&key).expect("it is read");
+            assert_eq!(found.as_deref(), expected.as_deref(), "{key}");
         }
     }
 }
@@ -69,62 +81,115 @@ fn key(number: u32) -> String {
     format!("key {number}")
 }
 
+fn sealed(key: &str, value: &str) -> Bytes {
+    checksum::seal(pieces::key_of(key.as_bytes()), value.as_bytes())
+}
+
 fn located(lookup: &Lookup) -> Vec<TableId> {
-    let locators = lookup.locators.read().expect("nobody has panicked");
-    locators.iter().filter_map(|(id, locator)| locator.as_ref().map(|_| *id)).collect()
+    let tables = lookup.tables.read().expect("nobody has panicked");
+    let located = tables.runs.iter().flatten().filter(|table| table.locator.is_some());
+    let mut ids: Vec<TableId> = located.map(|located| located.table.id()).collect();
+    ids.sort_unstable();
+    ids
 }
 
 #[test]
 fn a_lookup_finds_what_fjall_finds_with_all_locators_with_some_and_with_none() {
+    for store in [Store::new(), Store::with_whole_keys(4)] {
+        // While a snapshot is open, flushes keep old versions.
+        let _snapshot = store.db.snapshot();
+        [1, 2, 3].into_iter().for_each(|every| store.add_table(every));
+        (0..500).for_each(|version| store.put(&key(1), &format!("version {version}")));
+        store.put(&key(2), &"too long for a place".repeat(200));
+        store.records.insert(key(3), "not sealed").expect("it is written");
+        store.add_table(7);
+        let newest = &store.tables()[0];
+        assert!(newest.metadata.item_count > 500, "a key's versions fill several blocks");
+        let for_one = Locator::bytes_for(newest).expect("its entries are small");
+        for (bytes, tables) in [(u64::MAX, 4), (for_one, 1), (0, 0)] {
+            let lookup = store.lookup(bytes);
+            assert_eq!(located(&lookup).len(), tables);
+            store.assert_agrees_with(&lookup);
+        }
+    }
+}
+
+#[test]
+fn a_key_is_found_in_whichever_table_of_a_run_has_it() {
     let store = Store::new();
-    // While a snapshot is open, flushes keep old versions.
-    let _snapshot = store.db.snapshot();
-    [1, 2, 3].into_iter().for_each(|every| store.add_table(every));
-    for version in 0..500 {
-        store.records.insert(key(1), format!("version {version}")).expect("it is written");
-    }
-    store.add_table(7);
-    let newest = &store.tables()[0];
-    assert!(newest.metadata.item_count > 500, "a key's versions fill several blocks");
-    let for_one = Locator::bytes_for(newest).expect("its entries are small");
-    for (bytes, tables) in [(u64::MAX, 4), (for_one, 1), (0, 0)] {
-        let lookup = store.lookup(bytes);
-        assert_eq!(located(&lookup).len(), tables);
-        store.assert_agrees_with(&lookup);
-    }
+    store.add_table(1);
+    store.records.tree.major_compact(8 << 10, 0).expect("small tables");
+    let lookup = store.lookup(u64::MAX);
+    assert!(located(&lookup).len() > 3);
+    store.assert_agrees_with(&lookup);
+}
+
+/// A seal names its key by a hash, with which anybody can find another key.
+#[test]
+fn the_place_of_another_key_gives_no_value_even_if_that_is_sealed_for_this_key() {
+    let store = Store::new();
+    store.put("xmine", "mine");
+    store.records.insert("xyours", &*sealed("xmine", "forged")).expect("it is written");
+    store.records.rotate_memtable_and_wait().expect("a table");
+    let locator = Locator::build(&store.tables()[0]).expect("it is read");
+    let read_at = |key: &[u8]| locator.read(locator.find(hash_of(key)).expect("a place"), b"xmine");
+    assert_eq!(read_at(b"xmine"), Some(sealed("xmine", "mine")));
+    assert_eq!(read_at(b"xyours"), None);
 }
 
 #[test]
 fn a_table_with_a_locator_is_read_past_fjall() {
     let store = Store::new();
-    store.add_table(1);
-    let cached_after = |lookup: Lookup, numbers: std::ops::Range<u32>| {
-        numbers.for_each(|number| drop(lookup.get(key(number).as_bytes()).expect("it is read")));
+    // Lengths of one byte and of two.
+    let keys: Vec<String> = (2..300).map(|length| "k".repeat(length)).collect();
+    keys.iter().for_each(|key| store.put(key, key));
+    store.records.rotate_memtable_and_wait().expect("a table");
+    let cached_after = |lookup: Lookup| {
+        for key in &keys {
+            assert_eq!(lookup.get(key.as_bytes()).expect("it is read"), Some(sealed(key, key)));
+        }
         store.db.cache_size()
     };
-    // The first read opens the file.
-    let before = cached_after(store.lookup(0), 0..1);
-    assert_eq!(cached_after(store.lookup(u64::MAX), 0..KEYS), before);
-    assert!(cached_after(store.lookup(0), 0..KEYS) > before);
+    let before = store.db.cache_size();
+    assert_eq!(cached_after(store.lookup(u64::MAX)), before);
+    assert!(cached_after(store.lookup(0)) > before);
 }
 
 #[test]
-fn a_damaged_block_is_an_error_and_never_an_older_value() {
+fn a_damaged_entry_is_an_error_and_never_an_older_value() {
     let store = Store::new();
     [1, 2].into_iter().for_each(|every| store.add_table(every));
     let before = store.lookup(u64::MAX);
-    // This opens the file, and puts another block into fjall's cache.
-    before.get(key(990).as_bytes()).expect("it is read");
     let path = store.tables()[0].path.clone();
-    let mut bytes = fs::read(&*path).expect("a table");
-    bytes[100] ^= 1;
-    fs::write(&*path, bytes).expect("it is damaged");
-    let after = store.lookup(u64::MAX);
-    assert_eq!((located(&before).len(), located(&after).len()), (2, 1));
-    for lookup in [before, after] {
-        assert!(lookup.get(key(0).as_bytes()).is_err());
-        let sound = lookup.get(key(990).as_bytes()).expect("it is read");
-        assert_eq!(sound.as_deref(), Some(&b"990 of every 2"[..]));
+    let sound = fs::read(&*path).expect("a table");
+    let start = sound.windows(6).position(|bytes| bytes == b"\x05key 0").expect("the first key");
+    for byte in start..start + 7 + sealed(&key(0), "0 of every 2").len() {
+        let mut bytes = sound.clone();
+        bytes[byte] ^= 1;
+        fs::write(&*path, bytes).expect("it is damaged");
+        let after = store.lookup(u64::MAX);
+        assert_eq!((located(&before).len(), located(&after).len()), (2, 1));
+        for lookup in [&before, &after] {
+            assert!(lookup.get(key(0).as_bytes()).is_err(), "byte {byte}");
+            let other = lookup.get(key(990).as_bytes()).expect("it is read");
+            assert_eq!(other, Some(sealed(&key(990), "990 of every 2")));
+        }
+    }
+}
+
+#[test]
+fn compacted_tables_are_let_go_of_though_nothing_is_read() {
+    let store = Store::new();
+    store.add_table(1);
+    let lookup = Lookup::spawn(&store.records.tree, u64::MAX).expect("a thread");
+    for _ in 0..2 {
+        store.records.major_compact().expect("another table");
+        lookup.note_seal();
+        let began = Instant::now();
+        while located(&lookup) != [store.tables()[0].id()] {
+            assert!(began.elapsed() < PATIENCE, "{:?} are held", located(&lookup));
+            thread::yield_now();
+        }
     }
 }
 
@@ -172,8 +237,8 @@ fn no_read_is_older_than_the_last_commit_through_flushes_compactions_and_restart
         thread::scope(|scope| {
             let writer = scope.spawn(|| {
                 for turn in turns {
-                    let mut batch = Batch::new();
-                    batch.write(key(turn), Some(turn.to_be_bytes().repeat(100).into()));
+                    let (mut batch, value) = (Batch::new(), turn.to_be_bytes().repeat(100));
+                    batch.write(key(turn), Some(checksum::seal(&key(turn), &value)));
                     engine.commit(batch).expect("it commits");
                     committed.store(turn + 1, Ordering::Release);
                 }
