@@ -7,14 +7,14 @@
 //! a time, and goes on only where it is certain that nothing was started (F1).
 
 use std::{
-    future::Future,
+    future::{Future, poll_fn},
     pin::{Pin, pin},
     sync::Arc,
+    task::Poll,
     time::{Duration, Instant},
 };
 
 use cartwheel_protocol::request::{Refusal, Request, Response};
-use futures::{StreamExt, stream::FuturesUnordered};
 use tokio::time::{sleep, timeout};
 
 use crate::{
@@ -30,8 +30,31 @@ use crate::{
 /// The result of an operation.
 pub(crate) type End = Result<Response, Error>;
 
-/// One attempt under way, with its address.
-type Running<'a> = Pin<Box<dyn Future<Output = (String, Attempt)> + Send + 'a>>;
+/// One attempt under way.
+type Asking<'a> = Pin<Box<dyn Future<Output = (String, Attempt)> + Send + 'a>>;
+
+/// The attempts under way; each ends with its address.
+///
+/// `FuturesUnordered` wakes itself after it has polled all its futures. An application's
+/// `join_all` takes that as a wish to yield, and then each request leaves in a write of its own.
+#[derive(Default)]
+struct Running<'a>(Vec<Asking<'a>>);
+
+impl Running<'_> {
+    /// Waits for the next attempt to end; `None` if none is under way.
+    async fn next(&mut self) -> Option<(String, Attempt)> {
+        poll_fn(|context| {
+            for at in 0..self.0.len() {
+                if let Poll::Ready(ended) = self.0[at].as_mut().poll(context) {
+                    drop(self.0.remove(at));
+                    return Poll::Ready(Some(ended));
+                }
+            }
+            if self.0.is_empty() { Poll::Ready(None) } else { Poll::Pending }
+        })
+        .await
+    }
+}
 
 /// One operation under way.
 pub(crate) struct Attempts<'a> {
@@ -41,7 +64,7 @@ pub(crate) struct Attempts<'a> {
     deadline: Instant,
     /// The time for which a node may be silent before the next one is asked.
     patience: Duration,
-    running: FuturesUnordered<Running<'a>>,
+    running: Running<'a>,
     /// The addresses of the running attempts.
     asked: Vec<String>,
     outcome: Outcome,
@@ -54,7 +77,7 @@ impl<'a> Attempts<'a> {
             target: options.target,
             deadline: Instant::now() + options.timeout,
             patience: client.config.patience,
-            running: FuturesUnordered::new(),
+            running: Running::default(),
             asked: Vec::new(),
             outcome: Outcome::new(&request, options.target),
             request,
@@ -124,7 +147,7 @@ impl<'a> Attempts<'a> {
         let (client, connect_timeout) = (self.client, self.patience.min(left));
         let within = left + client.config.grace;
         self.asked.push(address.clone());
-        self.running.push(Box::pin(async move {
+        self.running.0.push(Box::pin(async move {
             let attempt = attempt(client.routes(), &address, &request, connect_timeout, within);
             let attempt = attempt.await;
             (address, attempt)
@@ -154,7 +177,7 @@ impl<'a> Attempts<'a> {
 
     /// Waits between two rounds: for the attempts that are under way, or a while.
     async fn pause(&mut self, pause: Duration) -> Option<End> {
-        if self.running.is_empty() {
+        if self.running.0.is_empty() {
             sleep(pause).await;
             return None;
         }
@@ -263,5 +286,35 @@ async fn ask_local(local: &dyn LocalNode, request: &Request, within: Duration) -
         Ok(Ok(response)) => Attempt::Answered(response),
         Ok(Err(rejected)) => Attempt::Rejected(rejected),
         Err(_) => Attempt::Silent(format!("not within {within:?}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        future::{pending, ready},
+        task::{Context, Wake, Waker},
+    };
+
+    use super::*;
+
+    struct Unwanted;
+
+    impl Wake for Unwanted {
+        fn wake(self: Arc<Self>) {
+            panic!("nothing has happened");
+        }
+    }
+
+    #[test]
+    fn attempts_that_wait_wake_nobody_and_one_that_ends_is_returned_once() {
+        let (waker, mut running) = (Waker::from(Arc::new(Unwanted)), Running::default());
+        let poll =
+            |running: &mut Running| pin!(running.next()).poll(&mut Context::from_waker(&waker));
+        assert_eq!(poll(&mut running), Poll::Ready(None));
+        let ended = ("second".to_owned(), Attempt::NotSent("closed".into()));
+        running.0 = vec![Box::pin(pending()), Box::pin(ready(ended.clone()))];
+        assert_eq!(poll(&mut running), Poll::Ready(Some(ended)));
+        assert_eq!(poll(&mut running), Poll::Pending);
     }
 }
