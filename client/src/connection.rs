@@ -10,7 +10,7 @@ use cartwheel_protocol::{
 };
 pub use cartwheel_rpc::connect::Closed;
 use cartwheel_rpc::{
-    codec::{Bytes, Frames, MAX_FRAME, Received},
+    codec::{Answer, Bytes, Frames, MAX_FRAME, Received},
     connect::dial,
     handshake::{Hello, Kind, Welcome},
     service::ClientApiClient,
@@ -23,6 +23,7 @@ use tarpc::{
 use tokio::{task::JoinHandle, time::timeout};
 
 use crate::{
+    bundler::Bundler,
     copies::{CopyError, CopyPage, CopyQuery},
     members::{ChangePreview, Members, NewChange, StageError},
     reaping::{ReapError, ReapSeen},
@@ -63,6 +64,8 @@ pub struct Connection {
     welcome: Welcome,
     received: Received,
     dispatching: JoinHandle<()>,
+    /// `None` with a node that takes no bundles.
+    bundler: Option<Bundler>,
 }
 
 /// The result of sending one request to one node.
@@ -98,7 +101,8 @@ impl Connection {
                 tracing::debug!(%error, "a connection to a node broke");
             }
         });
-        Ok(Self { api: client, welcome, received, dispatching })
+        let bundler = welcome.takes_bundles.then(|| Bundler::spawn(client.clone()));
+        Ok(Self { api: client, welcome, received, dispatching, bundler })
     }
 
     /// The node at the other end.
@@ -131,7 +135,7 @@ impl Connection {
         if bytes.len() + 64 > MAX_FRAME {
             return Attempt::Answered(Response::Refused(too_long(request)));
         }
-        match call_within(within, |context| self.api.request(context, Bytes(bytes))).await {
+        match self.call(bytes, request.operation.is_read(), within).await {
             Ok(Ok(answer)) => match v1::decode_response(&answer.bytes) {
                 Ok(response) => Attempt::Answered(response),
                 Err(error) => Attempt::Silent(format!("the answer cannot be decoded: {error}")),
@@ -143,6 +147,25 @@ impl Connection {
                 Attempt::Silent(lost.to_string())
             }
         }
+    }
+
+    /// Sends an encoded request: alone, or a read of a busy connection with others first.
+    async fn call(
+        &self,
+        bytes: Vec<u8>,
+        is_read: bool,
+        mut within: Duration,
+    ) -> Result<Result<Answer, RequestError>, RpcError> {
+        let bundler = self.bundler.as_ref().filter(|_| is_read);
+        let _in_flight = bundler.map(Bundler::count);
+        if let Some(bundler) = bundler.filter(|bundler| bundler.wants(&bytes)) {
+            let began = Instant::now();
+            if let Ok(Some(answer)) = timeout(within, bundler.read(bytes.clone(), within)).await {
+                return Ok(answer);
+            }
+            within = within.checked_sub(began.elapsed()).ok_or(RpcError::DeadlineExceeded)?;
+        }
+        call_within(within, |context| self.api.request(context, Bytes(bytes))).await
     }
 
     /// Returns the layout as this node knows it; `None` before it has a view.
@@ -235,7 +258,7 @@ impl Drop for Connection {
 /// Makes a call with a deadline. tarpc begins to watch the deadline when the call is written; a
 /// call that waits to be written, because the node reads nothing or many calls are before it, ends
 /// here.
-async fn call_within<T, F: Future<Output = Result<T, RpcError>>>(
+pub(crate) async fn call_within<T, F: Future<Output = Result<T, RpcError>>>(
     within: Duration,
     call: impl FnOnce(context::Context) -> F,
 ) -> Result<T, RpcError> {

@@ -13,6 +13,7 @@
 
 mod admin;
 mod attempts;
+mod bundler;
 mod cart;
 mod client;
 mod connection;

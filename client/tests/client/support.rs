@@ -21,10 +21,13 @@ use cartwheel_protocol::{
     format::v1,
     id::{ClusterId, NodeId},
     membership::Run,
-    request::{Request, Response},
+    request::{Refusal, Request, Response},
 };
-use cartwheel_rpc::codec::{Answer, Bytes, Frames};
-use futures::StreamExt;
+use cartwheel_rpc::{
+    bundle::{Bundle, BundleAnswers},
+    codec::{Answer, Bytes, Frames},
+};
+use futures::{StreamExt, future::join_all};
 use tarpc::{
     context::Context,
     server::{BaseChannel, Channel},
@@ -47,6 +50,10 @@ pub(crate) enum Act {
     When(Arc<Notify>, Response),
     /// It never answers.
     Silence,
+    /// It gives the read up, which must be in a bundle.
+    GiveUp,
+    /// It refuses, and names the length of the request's key: an answer that no other key gets.
+    Echo,
 }
 
 /// A node that answers by a list and records the requests.
@@ -61,6 +68,10 @@ pub(crate) struct Node {
     pub(crate) withholds_layout: OnceLock<Arc<Notify>>,
     /// The number of requests that were cancelled while the node was silent.
     pub(crate) cancelled: AtomicUsize,
+    /// Whether the node is of a build that takes no bundles.
+    pub(crate) is_old: AtomicBool,
+    /// The number of reads in each bundle.
+    pub(crate) bundles: Mutex<Vec<usize>>,
 }
 
 /// Counts a request as cancelled when it is dropped.
@@ -91,22 +102,37 @@ impl Node {
 #[derive(Clone)]
 struct Link(Arc<Node>);
 
-impl ClientApi for Link {
-    async fn request(self, _: Context, request: Bytes) -> Result<Answer, RequestError> {
-        let request = v1::decode_request(&request.0).unwrap();
-        self.0.requests.lock().unwrap().push(request);
+impl Link {
+    async fn react(&self, request: &[u8]) -> Option<Result<Answer, RequestError>> {
+        let request = v1::decode_request(request).unwrap();
+        self.0.requests.lock().unwrap().push(request.clone());
         let act = self.0.acts.lock().unwrap().pop_front();
-        match act.expect("the test gives a reaction to each request") {
-            Act::Answer(response) => Ok(v1::encode_response(&response).into()),
+        let response = match act.expect("the test gives a reaction to each request") {
+            Act::Answer(response) => response,
+            Act::Echo => Response::Refused(Refusal::KeyTooLong(request.key.name.len())),
+            Act::GiveUp => return None,
             Act::When(told, response) => {
                 told.notified().await;
-                Ok(v1::encode_response(&response).into())
+                response
             }
             Act::Silence => {
-                let _cancelled = Cancelled(self.0);
+                let _cancelled = Cancelled(self.0.clone());
                 std::future::pending().await
             }
-        }
+        };
+        Some(Ok(v1::encode_response(&response).into()))
+    }
+}
+
+impl ClientApi for Link {
+    async fn request(self, _: Context, request: Bytes) -> Result<Answer, RequestError> {
+        self.react(&request.0).await.expect("only the read of a bundle is given up")
+    }
+
+    async fn bundle(self, _: Context, reads: Bundle) -> BundleAnswers {
+        self.0.bundles.lock().unwrap().push(reads.reads().count());
+        let reactions: Vec<_> = reads.reads().map(|read| self.react(read)).collect();
+        join_all(reactions).await
     }
 
     async fn directory(self, _: Context) -> Option<Directory> {
@@ -147,6 +173,10 @@ impl ClientApi for Link {
     }
 }
 
+fn welcome(cluster: ClusterId, node: NodeId) -> Welcome {
+    Welcome { cluster, node, format: 2, run: Run::UNKNOWN, takes_bundles: true }
+}
+
 /// Serves connections until it is aborted, which closes them all.
 async fn serve(listener: TcpListener, welcome: Welcome, node: Arc<Node>) {
     let mut connections = JoinSet::new();
@@ -157,6 +187,7 @@ async fn serve(listener: TcpListener, welcome: Welcome, node: Arc<Node>) {
 }
 
 async fn serve_client(mut stream: TcpStream, welcome: Welcome, node: Arc<Node>) {
+    let welcome = Welcome { takes_bundles: !node.is_old.load(Ordering::Relaxed), ..welcome };
     let greeted = handshake::receive(&mut stream, Duration::from_secs(5), |_| {
         handshake::Answer::Welcome(welcome)
     })
@@ -220,8 +251,7 @@ impl Cluster {
             let (address, reserved) = reserve();
             let listener = TcpListener::bind(address).await.unwrap();
             let node = Arc::new(Node::default());
-            let welcome =
-                Welcome { cluster: CLUSTER, node: node_id(at), format: 2, run: Run::UNKNOWN };
+            let welcome = welcome(CLUSTER, node_id(at));
             cluster.serving.push(tokio::spawn(serve(listener, welcome, node.clone())));
             cluster.nodes.push(node);
             cluster.addresses.push(address.to_string());
@@ -277,7 +307,7 @@ impl Cluster {
         let listener = TcpListener::bind(self.addresses[at].as_str()).await.unwrap();
         let node = Arc::new(Node::default());
         *node.directory.lock().unwrap() = Some(self.directory());
-        let welcome = Welcome { cluster, node: id, format: 2, run: Run::UNKNOWN };
+        let welcome = welcome(cluster, id);
         self.serving[at] = tokio::spawn(serve(listener, welcome, node.clone()));
         node
     }

@@ -64,6 +64,10 @@ impl Sink<Response<ClientApiResponse>> for Answers {
         if let Ok(ClientApiResponse::Request(Ok(answer))) = &mut response.message {
             self.unwritten.extend(answer.keeper.take());
         }
+        if let Ok(ClientApiResponse::Bundle(answers)) = &mut response.message {
+            let answers = answers.iter_mut().flatten().flatten();
+            self.unwritten.extend(answers.filter_map(|answer| answer.keeper.take()));
+        }
         self.has_grown = true;
         Pin::new(&mut self.frames).start_send(response)
     }

@@ -13,6 +13,7 @@ use cartwheel_protocol::{
     request::{Operation, Request},
 };
 use cartwheel_rpc::{
+    bundle::{Bundle, BundleAnswers},
     codec::{Answer, Bytes, Frames, Keeper},
     copies::{CopyError, CopyPage, CopyQuery},
     handshake::Welcome,
@@ -30,9 +31,14 @@ use tarpc::{
     context::Context,
     server::{BaseChannel, Channel},
 };
-use tokio::{runtime::Handle, sync::watch};
+use tokio::{
+    runtime::Handle,
+    sync::{OwnedSemaphorePermit, watch},
+};
 
-use super::{Common, NodeService, Stage, answers::Answers, clamped, refusals::Sender};
+use super::{
+    Common, NodeService, Stage, answers::Answers, bundle::gather, clamped, refusals::Sender,
+};
 use crate::reply::Reply;
 
 /// Serves a client until its connection ends.
@@ -56,7 +62,7 @@ pub(super) async fn serve<S: NodeService>(
         .await;
 }
 
-/// The limit of requests in flight on one connection, including those whose answers the client has
+/// The limit of calls in flight on one connection, including those whose answers the client has
 /// not read: no more are read.
 const MAX_IN_FLIGHT: usize = 1_024;
 
@@ -98,8 +104,9 @@ struct ClientLink<S> {
     service: Arc<S>,
 }
 
-impl<S: NodeService> ClientApi for ClientLink<S> {
-    async fn request(self, _: Context, request: Bytes) -> Result<Answer, RequestError> {
+impl<S: NodeService> ClientLink<S> {
+    /// Decodes a request, and counts it as in flight until the permit is dropped.
+    fn admit(&self, bytes: &[u8]) -> Result<(Request, OwnedSemaphorePermit), RequestError> {
         if *self.stages.borrow() != Stage::Open {
             return Err(RequestError::ShuttingDown);
         }
@@ -107,7 +114,7 @@ impl<S: NodeService> ClientApi for ClientLink<S> {
             return Err(why);
         }
         let permit = self.common.admit_request()?;
-        let mut request = v1::decode_request(&request.0).map_err(|error| {
+        let mut request = v1::decode_request(bytes).map_err(|error| {
             if error == DecodeError::DamagedContext {
                 return RequestError::DamagedContext;
             }
@@ -119,6 +126,21 @@ impl<S: NodeService> ClientApi for ClientLink<S> {
         }
         let most_ms = u32::try_from(self.common.limits.request.as_millis()).unwrap_or(u32::MAX);
         request.timeout_ms = request.timeout_ms.min(most_ms);
+        Ok((request, permit))
+    }
+
+    async fn bundled_read(&self, bytes: &[u8]) -> Result<Answer, RequestError> {
+        let (request, _permit) = self.admit(bytes)?;
+        if !request.operation.is_read() {
+            return Err(RequestError::Undecodable("a bundle holds only reads".into()));
+        }
+        Ok(answer(self.service.handle(request).await))
+    }
+}
+
+impl<S: NodeService> ClientApi for ClientLink<S> {
+    async fn request(self, _: Context, request: Bytes) -> Result<Answer, RequestError> {
+        let (request, permit) = self.admit(&request.0)?;
         let service = self.service;
         if request.operation.is_read() {
             // A client that asks no longer, because another node was quicker, drops this.
@@ -175,6 +197,10 @@ impl<S: NodeService> ClientApi for ClientLink<S> {
             return Err(CopyError::Forbidden);
         }
         self.service.copies(query).await
+    }
+
+    async fn bundle(self, _: Context, reads: Bundle) -> BundleAnswers {
+        gather(reads.reads().map(|read| self.bundled_read(read)).collect()).await
     }
 }
 

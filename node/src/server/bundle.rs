@@ -1,0 +1,67 @@
+//! The reads of one [bundle](cartwheel_rpc::bundle), carried out side by side.
+
+use std::{pin::pin, time::Duration};
+
+use cartwheel_rpc::{bundle::BundleAnswers, codec::Answer, service::RequestError};
+use futures::{
+    FutureExt, StreamExt,
+    stream::{self, FuturesUnordered},
+};
+use tokio::time::{Instant, sleep};
+
+/// The least time for which the first answer waits for the others.
+const LEAST_WAIT: Duration = Duration::from_millis(10);
+/// Bytes of answers beyond which no further one is waited for: a call is cheap beside them.
+const MOST_BYTES: usize = 256 << 10;
+
+/// Gathers the answers. After the first one the others have as long again as it took.
+pub(super) async fn gather(
+    reads: Vec<impl Future<Output = Result<Answer, RequestError>>>,
+) -> BundleAnswers {
+    let began = Instant::now();
+    let mut answers: BundleAnswers = reads.iter().map(|_| None).collect();
+    let numbered = reads.into_iter().enumerate().map(|(at, read)| read.map(move |end| (at, end)));
+    let mut running: FuturesUnordered<_> = numbered.collect();
+    let first = running.next().await;
+    let (mut wait, mut bytes) = (pin!(sleep(began.elapsed().max(LEAST_WAIT))), 0);
+    let mut ended = stream::iter(first).chain(running);
+    while bytes < MOST_BYTES {
+        let next = tokio::select! {
+            biased;
+            next = ended.next() => next,
+            () = &mut wait => None,
+        };
+        let Some((at, answer)) = next else { break };
+        bytes += answer.as_ref().map_or(0, |answer| answer.bytes.len());
+        answers[at] = Some(answer);
+    }
+    answers
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NEVER: u64 = 3_600_000;
+
+    /// Which of some reads are answered, given their milliseconds and bytes. Timers end in their
+    /// order, however late.
+    async fn answered(reads: &[(u64, usize)]) -> Vec<bool> {
+        let began = Instant::now();
+        let read = async |&(ms, bytes): &(u64, usize)| {
+            if ms > 0 {
+                tokio::time::sleep_until(began + Duration::from_millis(ms)).await;
+            }
+            Ok(vec![0; bytes].into())
+        };
+        gather(reads.iter().map(read).collect()).await.iter().map(Option::is_some).collect()
+    }
+
+    #[tokio::test]
+    async fn an_answer_waits_for_the_others_a_while_and_a_large_one_does_not() {
+        assert_eq!(answered(&[]).await, [false; 0]);
+        assert_eq!(answered(&[(5, 1), (NEVER, 1), (0, 1)]).await, [true, false, true]);
+        assert_eq!(answered(&[(100, 1), (NEVER, 1), (150, 1)]).await, [true, false, true]);
+        assert_eq!(answered(&[(5, 1), (0, MOST_BYTES)]).await, [false, true]);
+    }
+}
