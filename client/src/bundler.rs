@@ -6,6 +6,7 @@
 
 use std::{
     future::poll_fn,
+    ops::RangeInclusive,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -28,9 +29,10 @@ use tokio::{
 
 use crate::connection::call_within;
 
-/// Number of reads in flight from which a connection is busy. Fewer seldom wait at one time, and
-/// would only pay for the way through another task.
-const BUSY_FROM: usize = 8;
+/// Numbers of reads in flight with which one is bundled. Fewer seldom wait at one time, and would
+/// only pay for the way through another task. More go alone, and so wait for tarpc's limit of
+/// calls: one client must not take all that a node admits.
+const BUSY: RangeInclusive<usize> = 8..=512;
 /// The longest encoded read that is bundled, in bytes.
 const LONGEST_READ: usize = 2 << 10;
 /// Time for which reads go alone after a node has given one up: some keys are slow or large there.
@@ -68,7 +70,7 @@ impl Bundler {
 
     /// Whether a read that is counted should be bundled.
     pub(crate) fn wants(&self, read: &[u8]) -> bool {
-        Arc::strong_count(&self.in_flight) > BUSY_FROM
+        BUSY.contains(&(Arc::strong_count(&self.in_flight) - 1))
             && read.len() <= LONGEST_READ
             && !self.is_resting.load(Ordering::Relaxed)
     }

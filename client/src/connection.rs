@@ -135,7 +135,7 @@ impl Connection {
         if bytes.len() + 64 > MAX_FRAME {
             return Attempt::Answered(Response::Refused(too_long(request)));
         }
-        match self.call(bytes, request.operation.is_read(), within).await {
+        match self.call(request, bytes, within).await {
             Ok(Ok(answer)) => match v1::decode_response(&answer.bytes) {
                 Ok(response) => Attempt::Answered(response),
                 Err(error) => Attempt::Silent(format!("the answer cannot be decoded: {error}")),
@@ -149,21 +149,25 @@ impl Connection {
         }
     }
 
-    /// Sends an encoded request: alone, or a read of a busy connection with others first.
+    /// Sends a request with its encoding: alone, or a read of a busy connection with others first.
     async fn call(
         &self,
-        bytes: Vec<u8>,
-        is_read: bool,
+        request: &Request,
+        mut bytes: Vec<u8>,
         mut within: Duration,
     ) -> Result<Result<Answer, RequestError>, RpcError> {
-        let bundler = self.bundler.as_ref().filter(|_| is_read);
+        let bundler = self.bundler.as_ref().filter(|_| request.operation.is_read());
         let _in_flight = bundler.map(Bundler::count);
         if let Some(bundler) = bundler.filter(|bundler| bundler.wants(&bytes)) {
             let began = Instant::now();
-            if let Ok(Some(answer)) = timeout(within, bundler.read(bytes.clone(), within)).await {
+            if let Ok(Some(answer)) = timeout(within, bundler.read(bytes, within)).await {
                 return Ok(answer);
             }
-            within = within.checked_sub(began.elapsed()).ok_or(RpcError::DeadlineExceeded)?;
+            let spent = began.elapsed();
+            within = within.checked_sub(spent).ok_or(RpcError::DeadlineExceeded)?;
+            let spent_ms = u32::try_from(spent.as_millis() + 1).unwrap_or(u32::MAX);
+            let timeout_ms = request.timeout_ms.saturating_sub(spent_ms).max(1);
+            bytes = v1::encode_request(&Request { timeout_ms, ..request.clone() });
         }
         call_within(within, |context| self.api.request(context, Bytes(bytes))).await
     }

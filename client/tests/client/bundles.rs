@@ -103,6 +103,21 @@ async fn a_read_that_the_node_gives_up_goes_again_alone() {
     assert_eq!(busy.bundles(), [3]);
     let lengths = busy.node.requests().into_iter().skip(ALONE).map(|read| read.key.name.len());
     assert_eq!(lengths.collect::<Vec<_>>(), [1, 2, 3, 1]);
+    let again = busy.node.requests().pop().unwrap();
+    assert!(again.timeout_ms < get(1).timeout_ms, "it has the time that is left");
+}
+
+#[tokio::test]
+async fn bundles_take_no_flood_of_reads_past_the_limit_of_calls() {
+    let busy = Busy::start(false).await;
+    busy.node.will((0..3_000).map(|_| Act::Silence));
+    let read = get(1);
+    // tarpc has a thousand calls in flight at most.
+    tokio::select! {
+        _ = join_all((0..3_000).map(|_| busy.connection.request(&read, WITHIN))) => panic!("ended"),
+        () = until("the limit is reached", || busy.node.requests().len() >= 1_000) => {}
+    }
+    assert!(busy.bundles().iter().sum::<usize>() <= 512, "{:?}", busy.bundles());
 }
 
 #[tokio::test]

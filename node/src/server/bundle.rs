@@ -7,23 +7,25 @@ use futures::{
     FutureExt, StreamExt,
     stream::{self, FuturesUnordered},
 };
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
-/// The least time for which the first answer waits for the others.
-const LEAST_WAIT: Duration = Duration::from_millis(10);
-/// Bytes of answers beyond which no further one is waited for: a call is cheap beside them.
-const MOST_BYTES: usize = 256 << 10;
+use crate::reply::COUNTED_FROM;
 
-/// Gathers the answers. After the first one the others have as long again as it took.
+/// Time for which the first answer waits for the others: far below a client's patience and grace.
+const WAIT: Duration = Duration::from_millis(10);
+/// Bytes of answers after which no further one is taken. Small answers are not counted in the
+/// node's memory, so a call must not hold much more of them than a single one may be.
+const MOST_BYTES: usize = COUNTED_FROM;
+
+/// Gathers the answers that come soon after the first.
 pub(super) async fn gather(
     reads: Vec<impl Future<Output = Result<Answer, RequestError>>>,
 ) -> BundleAnswers {
-    let began = Instant::now();
     let mut answers: BundleAnswers = reads.iter().map(|_| None).collect();
     let numbered = reads.into_iter().enumerate().map(|(at, read)| read.map(move |end| (at, end)));
     let mut running: FuturesUnordered<_> = numbered.collect();
     let first = running.next().await;
-    let (mut wait, mut bytes) = (pin!(sleep(began.elapsed().max(LEAST_WAIT))), 0);
+    let (mut wait, mut bytes) = (pin!(sleep(WAIT)), 0);
     let mut ended = stream::iter(first).chain(running);
     while bytes < MOST_BYTES {
         let next = tokio::select! {
@@ -40,6 +42,8 @@ pub(super) async fn gather(
 
 #[cfg(test)]
 mod tests {
+    use tokio::time::{Instant, sleep_until};
+
     use super::*;
 
     const NEVER: u64 = 3_600_000;
@@ -50,7 +54,7 @@ mod tests {
         let began = Instant::now();
         let read = async |&(ms, bytes): &(u64, usize)| {
             if ms > 0 {
-                tokio::time::sleep_until(began + Duration::from_millis(ms)).await;
+                sleep_until(began + Duration::from_millis(ms)).await;
             }
             Ok(vec![0; bytes].into())
         };
@@ -61,7 +65,8 @@ mod tests {
     async fn an_answer_waits_for_the_others_a_while_and_a_large_one_does_not() {
         assert_eq!(answered(&[]).await, [false; 0]);
         assert_eq!(answered(&[(5, 1), (NEVER, 1), (0, 1)]).await, [true, false, true]);
-        assert_eq!(answered(&[(100, 1), (NEVER, 1), (150, 1)]).await, [true, false, true]);
+        assert_eq!(answered(&[(100, 1), (NEVER, 1), (105, 1)]).await, [true, false, true]);
         assert_eq!(answered(&[(5, 1), (0, MOST_BYTES)]).await, [false, true]);
+        assert_eq!(answered(&[(0, MOST_BYTES / 2); 3]).await, [true, true, false]);
     }
 }

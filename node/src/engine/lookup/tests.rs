@@ -144,6 +144,8 @@ fn a_table_with_a_locator_is_read_past_fjall() {
     let keys: Vec<String> = (2..300).map(|length| "k".repeat(length)).collect();
     keys.iter().for_each(|key| store.put(key, key));
     store.records.rotate_memtable_and_wait().expect("a table");
+    // Otherwise fjall would move the table to the last level at some time.
+    store.records.major_compact().expect("it is there");
     let cached_after = |lookup: Lookup| {
         for key in &keys {
             assert_eq!(lookup.get(key.as_bytes()).expect("it is read"), Some(sealed(key, key)));
