@@ -31,6 +31,10 @@ const FAILURE_COUNTS_FOR: Duration = Duration::from_secs(1);
 /// repeated elsewhere. An owner that is only slow loses nothing but its turn, and if all are slow
 /// nothing changes.
 const SILENT_AFTER: Duration = Duration::from_millis(10);
+/// An owner with so many unanswered requests is silent as soon as another node has answered one
+/// that was sent after its last answer. In a fast cluster all callers would be waiting at it before
+/// [`SILENT_AFTER`] is over.
+const OVERTAKEN_FROM: usize = 8;
 /// The pause between two questions to a node that is doubted.
 const PROBE_EVERY: Duration = Duration::from_millis(100);
 /// The directory is fetched again after this time: layouts change, and no answer says so.
@@ -48,6 +52,8 @@ pub(crate) struct Routes {
     refreshed: Mutex<Option<Instant>>,
     endpoints: Mutex<BTreeMap<String, Arc<Endpoint>>>,
     local: Option<Arc<dyn LocalNode>>,
+    /// The time at which the newest of all requests with a result was sent.
+    newest_ended: Mutex<Option<Instant>>,
 }
 
 /// A node's place among the candidates for a request: the least is asked first.
@@ -90,6 +96,7 @@ pub(crate) struct InFlight {
     routes: Weak<Routes>,
     address: String,
     endpoint: Arc<Endpoint>,
+    sent: Instant,
     has_ended: bool,
 }
 
@@ -102,6 +109,7 @@ impl Routes {
             refreshed: Mutex::default(),
             endpoints: Mutex::default(),
             local: None,
+            newest_ended: Mutex::default(),
         }
     }
 
@@ -135,13 +143,15 @@ impl Routes {
             return Vec::from_iter(address(node));
         }
         let local = self.local.as_ref().and_then(|local| local.id());
+        let newest_ended = *lock(&self.newest_ended);
+        let is_silent = |endpoint: &Arc<Endpoint>| endpoint.is_silent(now, newest_ended);
         let endpoints = lock(&self.endpoints);
         let rank = |address: &str, owner: Option<NodeId>| {
             let endpoint = endpoints.get(address);
             Rank {
                 is_avoided: endpoint.is_some_and(|endpoint| endpoint.is_avoided(now)),
                 is_no_owner: owner.is_none(),
-                is_silent: owner.and(endpoint).is_some_and(|endpoint| endpoint.is_silent(now)),
+                is_silent: owner.and(endpoint).is_some_and(is_silent),
                 is_remote: owner != local,
             }
         };
@@ -222,15 +232,15 @@ impl Routes {
 
     /// Counts a request in flight until the guard is dropped.
     pub(crate) fn track(self: &Arc<Self>, address: &str) -> InFlight {
-        let endpoint = self.endpoint(address);
+        let (endpoint, sent) = (self.endpoint(address), Instant::now());
         let mut unanswered = lock(&endpoint.unanswered);
         if unanswered.count == 0 {
-            unanswered.since = Some(Instant::now());
+            unanswered.since = Some(sent);
         }
         unanswered.count += 1;
         drop(unanswered);
         let (routes, address) = (Arc::downgrade(self), address.to_owned());
-        InFlight { routes, address, endpoint, has_ended: false }
+        InFlight { routes, address, endpoint, sent, has_ended: false }
     }
 
     /// Has a node asked last, and asks it in the background until it answers.
@@ -391,10 +401,13 @@ impl Endpoint {
         failed.is_some_and(|at| now.saturating_duration_since(at) < FAILURE_COUNTS_FOR)
     }
 
-    fn is_silent(&self, now: Instant) -> bool {
+    fn is_silent(&self, now: Instant, newest_ended: Option<Instant>) -> bool {
         let unanswered = lock(&self.unanswered);
         let silent_since = unanswered.since.filter(|_| unanswered.count > 0);
-        silent_since.is_some_and(|at| now.saturating_duration_since(at) >= SILENT_AFTER)
+        silent_since.is_some_and(|at| {
+            now.saturating_duration_since(at) >= SILENT_AFTER
+                || (unanswered.count >= OVERTAKEN_FROM && newest_ended > Some(at))
+        })
     }
 
     fn open_connection(&self) -> Option<Arc<Connection>> {
@@ -418,6 +431,10 @@ impl InFlight {
     /// Notes that the request has its result.
     pub(crate) fn end(mut self) {
         self.has_ended = true;
+        if let Some(routes) = self.routes.upgrade() {
+            let mut newest = lock(&routes.newest_ended);
+            *newest = (*newest).max(Some(self.sent));
+        }
     }
 }
 

@@ -93,3 +93,20 @@ fn if_all_owners_are_silent_they_are_tried_in_their_order() {
     let later = Instant::now() + SILENT_AFTER;
     assert_eq!(candidates_at(&routes, later), ["n1", "n2", "n3", "n4"]);
 }
+
+/// With one of three nodes paused, all 64 callers of a fast cluster were once waiting there within
+/// [`SILENT_AFTER`], and nothing was acknowledged until they gave up.
+#[test]
+fn an_owner_with_many_requests_is_silent_as_soon_as_a_later_one_is_answered_elsewhere() {
+    let routes = routes();
+    let (began, earlier) = (Instant::now(), routes.track("n2"));
+    let mut waiting: Vec<_> = (0..OVERTAKEN_FROM).map(|_| routes.track("n1")).collect();
+    earlier.end();
+    assert_eq!(candidates_at(&routes, began), ["n1", "n2", "n3", "n4"], "it was sent before");
+    let mut later = routes.track("n2");
+    later.sent += Duration::from_nanos(1);
+    later.end();
+    assert_eq!(candidates_at(&routes, began), ["n2", "n3", "n1", "n4"]);
+    waiting.pop().expect("a request").end();
+    assert_eq!(candidates_at(&routes, began), ["n1", "n2", "n3", "n4"], "few may be unlucky");
+}
