@@ -22,6 +22,19 @@ pub(crate) struct Draft<'a> {
     pub(crate) local: bool,
     pub(crate) digest: Option<Cow<'a, str>>,
     extras: Vec<(String, Value)>,
+    /// A bit for each of [`KEYS`] that was met.
+    met: u16,
+}
+
+/// The keys that have a meaning. Others are kept as extras.
+const KEYS: [&str; 12] = [
+    "index", "time", "type", "process", "f", "value", "node", "strict", "error", "final?",
+    "local?", "digest",
+];
+
+/// The fault of a map that has this key twice: nobody can tell which of its values is meant.
+pub(crate) fn given_twice(key: &str) -> String {
+    format!("the key {key} is given twice")
 }
 
 /// The keys that every event has: they tell what its value means.
@@ -48,7 +61,22 @@ impl<'a> Draft<'a> {
             local: false,
             digest: None,
             extras: Vec::new(),
+            met: 0,
         }
+    }
+
+    /// Notes a key before its value is read. One that the event has already is an error.
+    #[inline]
+    pub(crate) fn meet(&mut self, key: &str) -> Result<(), String> {
+        let twice = match KEYS.iter().position(|known| *known == key) {
+            Some(place) => {
+                let before = self.met;
+                self.met |= 1 << place;
+                self.met == before
+            }
+            None => self.extras.iter().any(|(extra, _)| extra == key),
+        };
+        if twice { Err(given_twice(key)) } else { Ok(()) }
     }
 
     /// Takes a key. A value that a key of ours cannot have is an error that names it.

@@ -198,6 +198,7 @@ fn to_event(form: &Edn<'_>, position: usize) -> Result<Event, String> {
         let (Edn::Key(name) | Edn::Str(name) | Edn::Symbol(name)) = key else {
             return Err(format!("the key {key} is neither a keyword nor a string"));
         };
+        event.meet(name)?;
         match &**name {
             "value" => event_value = to_value(value),
             name => event.set(name, to_value(value))?,

@@ -15,6 +15,7 @@ use crate::{draft::Draft, event::EventType, value::Value};
 /// A type that the `value` of an event is read as.
 pub(crate) trait EventValue<'de>: Sized {
     /// Reads the value from JSON. An error here is not the last word, [`EventValue::convert`] is.
+    /// So this must skip nothing: what it takes, a reader of any value would take too.
     fn read<D: Deserializer<'de>>(event: &Draft<'_>, json: D) -> Result<Self, D::Error>;
 
     /// Converts any value, or says what is wrong with it. A missing one is nil.
@@ -116,6 +117,7 @@ impl<'de, V: EventValue<'de>> Visitor<'de> for LineVisitor<'_, 'de, V> {
         let Self { event, keys, .. } = self;
         let mut value = None;
         while let Some(Text(key)) = map.next_key()? {
+            event.meet(&key).map_err(A::Error::custom)?;
             match (&*key, &keys) {
                 ("value", _) => value = Some(map.next_value_seed(ValueSeed(event, PhantomData))?),
                 ("index", Keys::Typed) => event.index = map.next_value()?,

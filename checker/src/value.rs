@@ -6,7 +6,7 @@
 
 use std::{
     cmp::Ordering,
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, btree_map::Entry},
     fmt,
 };
 
@@ -15,7 +15,7 @@ use serde::{
     ser::{Serialize, SerializeMap, Serializer},
 };
 
-use crate::edn;
+use crate::{draft::given_twice, edn};
 
 /// A value of JSON or EDN. Ordered and hashable, so that it can be an element of a checked set.
 #[derive(Clone, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
@@ -238,7 +238,13 @@ impl<'de> Visitor<'de> for ValueVisitor {
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Value, A::Error> {
         let mut entries = BTreeMap::new();
         while let Some((key, value)) = map.next_entry::<String, Value>()? {
-            entries.insert(Value::key(key), value);
+            match entries.entry(Value::key(key)) {
+                Entry::Vacant(entry) => entry.insert(value),
+                Entry::Occupied(entry) => {
+                    let key = entry.key().name().unwrap_or_default();
+                    return Err(A::Error::custom(given_twice(key)));
+                }
+            };
         }
         Ok(Value::Map(entries))
     }

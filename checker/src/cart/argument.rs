@@ -5,7 +5,7 @@ use std::{fmt, marker::PhantomData};
 
 use serde::{
     Deserialize,
-    de::{Deserializer, Error, IgnoredAny, MapAccess, Visitor, value::MapAccessDeserializer},
+    de::{Deserializer, Error, MapAccess, Visitor, value::MapAccessDeserializer},
 };
 
 use crate::{
@@ -31,6 +31,7 @@ pub(crate) struct Argument<'a> {
 
 /// One addition: [`value::Item`] with borrowed texts.
 #[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub(crate) struct Item<'a> {
     #[serde(borrow)]
     pub(crate) add_id: Text<'a>,
@@ -41,6 +42,7 @@ pub(crate) struct Item<'a> {
 
 /// The value of a `change`.
 #[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Change<'a> {
     #[serde(borrow)]
     cancel: Option<Vec<Text<'a>>>,
@@ -100,16 +102,21 @@ fn shown<T: Default>(event: Subject<'_>, items: Option<T>) -> Result<T, String> 
     }
 }
 
-/// The operation of an event whose value the checker needs: completions of writes repeat what
-/// their invocations said, and the nemesis has nothing to do with carts.
+/// The operation of an event whose value the checker needs. The nemesis has nothing to do with
+/// carts.
 fn operation_with_value(event: Subject<'_>) -> Result<Option<CartOperation>, String> {
     let Process::Client(_) = event.process else { return Ok(None) };
     let operation = CartOperation::from_name(event.f)?;
-    Ok(match event.event_type {
-        EventType::Invoke => Some(operation),
-        EventType::Ok => Some(operation).filter(|operation| *operation == CartOperation::Read),
-        EventType::Fail | EventType::Info => None,
-    })
+    Ok(is_needed(event.event_type, operation).then_some(operation))
+}
+
+/// Whether a client's value says something new: completions of writes repeat their invocations.
+fn is_needed(event_type: EventType, operation: CartOperation) -> bool {
+    match event_type {
+        EventType::Invoke => true,
+        EventType::Ok => operation == CartOperation::Read,
+        EventType::Fail | EventType::Info => false,
+    }
 }
 
 impl From<value::Item> for Item<'_> {
@@ -121,9 +128,10 @@ impl From<value::Item> for Item<'_> {
 impl<'de> EventValue<'de> for Option<Argument<'de>> {
     fn read<D: Deserializer<'de>>(event: &Draft<'_>, json: D) -> Result<Self, D::Error> {
         let event = event.subject().map_err(D::Error::custom)?;
-        let Some(operation) = operation_with_value(event).map_err(D::Error::custom)? else {
-            return IgnoredAny::deserialize(json).map(|_| None);
+        let Process::Client(_) = event.process else {
+            return Value::deserialize(json).map(|_| None);
         };
+        let operation = CartOperation::from_name(event.f).map_err(D::Error::custom)?;
         let (cart, items, cancel) = match operation {
             CartOperation::Add => {
                 let (cart, item) = Deserialize::deserialize(json)?;
@@ -142,12 +150,12 @@ impl<'de> EventValue<'de> for Option<Argument<'de>> {
                 (cart, shown(event, items).map_err(D::Error::custom)?, Vec::new())
             }
         };
-        Ok(Some(Argument { cart, items, cancel }))
+        Ok(is_needed(event.event_type, operation).then_some(Argument { cart, items, cancel }))
     }
 
     fn convert(event: &Draft<'_>, value: Value) -> Result<Self, String> {
         let event = event.subject()?;
-        CartOperation::from_name(event.f)?;
+        operation_with_value(event)?;
         Argument::of(event, &value).map_err(|_| match (event.event_type, value.elements()) {
             (EventType::Ok, _) => SHOWS_NOTHING.to_owned(),
             (_, Some(pair)) if matches!(pair[..], [Value::Text(_), _]) => {
@@ -250,6 +258,48 @@ mod tests {
         before.copied().chain(edit.inserted.chars()).chain(after.copied()).collect()
     }
 
+    /// What a line means when it is read as an argument, and when it is read as any value.
+    fn meanings(line: &str) -> [Option<String>; 2] {
+        let argument = json::parse::<Option<Argument<'_>>>(line.as_bytes(), 0)
+            .and_then(|(event, argument)| event.subject().map(|_| argument));
+        let any = json::parse::<Value>(line.as_bytes(), 0)
+            .and_then(|(event, value)| Argument::of(event.subject()?, &value));
+        [argument, any].map(|meaning| meaning.ok().map(|argument| format!("{argument:?}")))
+    }
+
+    #[test]
+    fn a_line_that_is_refused_as_any_value_is_refused_as_an_argument() {
+        let item = r#""add_id":"a","sku":"s","quantity":1"#;
+        let lines = [
+            r#""type":"ok","f":"cancel","value":["c",["a"]],"f":"read""#.to_owned(),
+            format!(r#""type":"fail","f":"add","value":["c",{{{item}}}],"type":"invoke""#),
+            format!(r#""type":"ok","f":"add","value":["c",{{{item},"sku":"t"}}]"#),
+            format!(r#""type":"invoke","f":"add","value":["c",{{{item},"x":1,"x":2}}]"#),
+            r#""type":"invoke","f":"change","value":["c",{"x":1e999}]"#.to_owned(),
+            r#""type":"invoke","f":"change","value":["c",["a"]]"#.to_owned(),
+            r#""type":"info","f":"cancel","value":["c",["\udc00"]]"#.to_owned(),
+        ];
+        for line in lines {
+            assert_eq!(meanings(&format!(r#"{{"process":1,{line}}}"#)), [None, None], "{line}");
+        }
+    }
+
+    #[test]
+    fn a_key_that_means_nothing_to_carts_is_passed_over() {
+        let add = |more: &str| {
+            let item = format!(r#"{{"add_id":"a","sku":"s","quantity":1{more}}}"#);
+            meanings(&format!(r#"{{"process":1,"type":"invoke","f":"add","value":["c",{item}]}}"#))
+        };
+        assert!(add("")[0].is_some());
+        assert_eq!(add(r#","price":3"#), add(""));
+    }
+
+    #[test]
+    fn an_event_of_the_nemesis_is_passed_over_whatever_the_order_of_its_keys() {
+        let line = r#"{"value":[1],"process":"nemesis","type":"info","f":"kill"}"#;
+        assert_eq!(meanings(line), ["None"; 2].map(|nothing| Some(nothing.to_owned())));
+    }
+
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(2_000))]
 
@@ -259,14 +309,8 @@ mod tests {
             edits in prop::collection::vec(edit(), 0..3),
         ) {
             let line = edits.iter().fold(line, |line, edit| apply(&line, edit));
-            let argument = json::parse::<Option<Argument<'_>>>(line.as_bytes(), 0);
-            let any = json::parse::<Value>(line.as_bytes(), 0)
-                .and_then(|(event, value)| Argument::of(event.subject()?, &value));
-            let argument = argument.and_then(|(event, argument)| {
-                event.subject()?;
-                Ok(argument)
-            });
-            prop_assert_eq!(format!("{:?}", argument.ok()), format!("{:?}", any.ok()), "{}", line);
+            let [argument, any] = meanings(&line);
+            prop_assert_eq!(argument, any, "{}", line);
         }
     }
 }

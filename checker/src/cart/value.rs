@@ -118,6 +118,9 @@ impl CartValue {
         Ok(match operation {
             CartOperation::Add => Self::Add { cart, item: item(inner)? },
             CartOperation::Cancel => Self::Cancel { cart, add_ids: add_ids(inner)? },
+            CartOperation::Change if !matches!(inner, Value::Map(_)) => {
+                return Err(format!("{inner} is no map of what to cancel and to add"));
+            }
             CartOperation::Change => Self::Change {
                 cart,
                 cancel: given(inner, "cancel").map_or(Ok(Vec::new()), add_ids)?,

@@ -204,6 +204,22 @@ fn the_first_fault_is_located() {
 }
 
 #[test]
+fn a_key_that_is_given_twice_is_refused() {
+    let cases = [
+        ("h.jsonl", r#"{"type":"ok","process":0,"f":"add","value":1,"f":"read"}"#, "f"),
+        ("h.jsonl", r#"{"value":1,"type":"ok","process":0,"f":"add","value":2}"#, "value"),
+        ("h.jsonl", r#"{"type":"ok","process":0,"f":"add","mine":1,"mine":1}"#, "mine"),
+        ("h.jsonl", r#"{"type":"ok","process":0,"f":"add","value":[{"sku":1,"sku":2}]}"#, "sku"),
+        ("h.edn", r#"{:type :ok :process 0 :f :add "type" :fail}"#, "type"),
+    ];
+    for (name, contents, key) in cases {
+        let error = read(name, contents.as_bytes()).expect_err(contents);
+        let reason = format!("line 1: the key {key} is given twice");
+        assert!(error.starts_with(&reason), "{contents}: {error}");
+    }
+}
+
+#[test]
 fn an_empty_file_is_an_empty_history() {
     for name in ["h", "h.jsonl", "h.edn"] {
         assert_eq!(read(name, b"\n \n"), Ok(Vec::new()), "{name}");
