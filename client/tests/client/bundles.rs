@@ -3,7 +3,7 @@
 use std::{
     ops::Range,
     sync::{Arc, atomic::Ordering},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use cartwheel_client::{Attempt, Connecting, Connection, Refusal};
@@ -105,6 +105,18 @@ async fn a_read_that_the_node_gives_up_goes_again_alone() {
     assert_eq!(lengths.collect::<Vec<_>>(), [1, 2, 3, 1]);
     let again = busy.node.requests().pop().unwrap();
     assert!(again.timeout_ms < get(1).timeout_ms, "it has the time that is left");
+}
+
+#[tokio::test]
+async fn after_a_read_was_given_up_reads_go_alone_for_a_second_and_then_together_again() {
+    let (busy, began) = (Busy::start(false).await, Instant::now());
+    busy.node.will([Act::GiveUp]);
+    busy.ask(1..4, get).await;
+    while busy.bundles() == [3] {
+        assert!(began.elapsed() < WITHIN, "the rest does not end");
+        busy.ask(1..3, get).await;
+    }
+    assert!(began.elapsed() >= Duration::from_secs(1), "{:?}", busy.bundles());
 }
 
 #[tokio::test]

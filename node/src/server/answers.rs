@@ -90,17 +90,38 @@ impl Sink<Response<ClientApiResponse>> for Answers {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use cartwheel_rpc::codec::Answer;
     use futures::{SinkExt, poll};
     use tokio::net::{TcpListener, TcpStream};
 
     use super::*;
 
-    #[tokio::test]
-    async fn answers_are_written_when_no_further_one_has_come() {
+    /// A connection that takes small answers for as long as its listener is there.
+    async fn connect() -> (Answers, TcpListener) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let stream = TcpStream::connect(listener.local_addr().expect("its address")).await;
         let frames = cartwheel_rpc::codec::Frames::of_acceptor(2);
-        let mut answers = Answers::over(frames.over(stream.expect("a connection")));
+        (Answers::over(frames.over(stream.expect("a connection"))), listener)
+    }
+
+    #[tokio::test]
+    async fn an_answer_counts_until_it_is_written_alone_or_in_a_bundle() {
+        let ((mut answers, _listener), counted) = (connect().await, Arc::new(()));
+        let answer = || Ok(Answer { bytes: vec![7], keeper: Some(Box::new(counted.clone())) });
+        let bundle = ClientApiResponse::Bundle(vec![Some(answer()), None, Some(answer())]);
+        for (request_id, message) in (0..).zip([ClientApiResponse::Request(answer()), bundle]) {
+            answers.feed(Response { request_id, message: Ok(message) }).await.expect("it is taken");
+        }
+        assert_eq!(Arc::strong_count(&counted) - 1, 3);
+        answers.flush().await.expect("they are written");
+        assert_eq!(Arc::strong_count(&counted) - 1, 0);
+    }
+
+    #[tokio::test]
+    async fn answers_are_written_when_no_further_one_has_come() {
+        let (mut answers, _listener) = connect().await;
         for request_id in 0..3 {
             let message = Ok(ClientApiResponse::Directory(None));
             answers.feed(Response { request_id, message }).await.expect("it is taken");

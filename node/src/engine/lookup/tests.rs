@@ -124,6 +124,23 @@ fn a_key_is_found_in_whichever_table_of_a_run_has_it() {
     store.assert_agrees_with(&lookup);
 }
 
+#[test]
+fn a_sealed_memtable_hides_the_tables_before_and_after_the_filter_hears_of_the_seal() {
+    let store = Store::new();
+    store.add_table(1);
+    // Otherwise fjall would move the table to the last level at some time.
+    store.records.major_compact().expect("it is there");
+    let lookup = store.lookup(u64::MAX);
+    lookup.note_write(key(0).as_bytes());
+    store.put(&key(0), "newer");
+    // The tree's own call: nobody flushes this one.
+    store.records.tree.rotate_memtable().expect("it is sealed");
+    let read = || lookup.get(key(0).as_bytes()).expect("it is read");
+    assert_eq!(read(), Some(sealed(&key(0), "newer")));
+    lookup.note_seal();
+    assert_eq!(read(), Some(sealed(&key(0), "newer")));
+}
+
 /// A seal names its key by a hash, with which anybody can find another key.
 #[test]
 fn the_place_of_another_key_gives_no_value_even_if_that_is_sealed_for_this_key() {
