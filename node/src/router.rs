@@ -12,7 +12,7 @@ use cartwheel_protocol::{
     CopyPage, CopyQuery, Input, Message,
     id::NodeId,
     key::{Partition, Partitions},
-    request::{Refusal, Request, Response},
+    request::{Operation, Refusal, Request, Response},
     view::View,
 };
 use cartwheel_rpc::copies::CopyError;
@@ -26,7 +26,7 @@ use crate::{
     metrics::dropped,
     pace::{Foreground, Pace},
     reply::Reply,
-    shard::{Inbox, Refused, ShardEvent, shard_of, stamp},
+    shard::{Inbox, Refused, ShardEvent, shard_of},
 };
 
 /// A read that waits for its reply. Dropped without one, it tells the shard that nobody waits any
@@ -232,5 +232,18 @@ impl Router {
     /// The wall clock in microseconds since 1970.
     fn now_us(&self) -> u64 {
         u64::try_from(self.clock.since_1970().as_micros()).unwrap_or(u64::MAX)
+    }
+}
+
+/// Puts the wall clock into a put: the one place where a clock meets the data.
+fn stamp(request: &mut Request, now_us: u64) {
+    match &mut request.operation {
+        Operation::Put { time_us, .. } => *time_us = now_us,
+        Operation::Get
+        | Operation::GetLocal
+        | Operation::AcceptLoss
+        | Operation::Delete { .. }
+        | Operation::Change { .. }
+        | Operation::Restore { .. } => {}
     }
 }

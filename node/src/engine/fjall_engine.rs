@@ -36,7 +36,7 @@ use super::{
     ledger::Ledger,
     lookup::Lookup,
     memtables::{Memtables, tables},
-    pieces::Tags,
+    pieces::{self, Tags},
     trickle::Trickle,
     values::{Tree, Values, Writes},
 };
@@ -215,6 +215,10 @@ pub(super) fn number_of(mark: &[u8]) -> u64 {
 impl Engine for FjallEngine {
     fn read(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         self.values.read(self, key)
+    }
+
+    fn read_ahead(&self, keys: &mut dyn Iterator<Item = Bytes>) {
+        self.lookup.read_ahead(keys.map(|key| pieces::head_key(&key)));
     }
 
     fn scan(

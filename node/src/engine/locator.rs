@@ -9,7 +9,6 @@ use std::{
     fs::File,
     hint::black_box,
     io::{self, BufReader},
-    os::unix::fs::FileExt,
 };
 
 use bytes::Bytes;
@@ -18,7 +17,10 @@ use lsm_tree::{
     table::{Block, DataBlock, block::Header, filter::standard_bloom::Builder},
 };
 
-use super::{checksum, pieces};
+use super::{
+    checksum, pieces,
+    read_ahead::{self, ReadAhead},
+};
 
 /// Mean size of entries, in bytes, beyond which finding one is a small part of reading it.
 const LARGE_BYTES: u64 = 1 << 10;
@@ -105,11 +107,16 @@ impl Locator {
         self.slots.find(hash)
     }
 
+    /// Has the disk fetch the entry at a place, without waiting for it.
+    pub(super) fn fetch(&self, place: Place) {
+        read_ahead::fetch(&self.file, place.offset(), place.length());
+    }
+
     /// Reads the value at a place, if it is that of this key and its seal is sound. `None` says
     /// nothing of the key: it may be removed, elsewhere, or damaged.
-    pub(super) fn read(&self, place: Place, key: &[u8]) -> Option<Bytes> {
+    pub(super) fn read(&self, place: Place, key: &[u8], ahead: &ReadAhead) -> Option<Bytes> {
         let mut bytes = vec![0; place.length()];
-        self.file.read_exact_at(&mut bytes, place.offset()).ok()?;
+        ahead.read(&self.file, &mut bytes, place.offset()).ok()?;
         // fjall writes lengths as postcard does.
         let ((found, value), _): ((&[u8], &[u8]), _) = postcard::take_from_bytes(&bytes).ok()?;
         let is_sound = found == key && checksum::verify(pieces::key_of(key), value).is_ok();

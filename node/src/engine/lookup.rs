@@ -21,6 +21,7 @@ use lsm_tree::{InternalValue, Table, TableId};
 
 use super::{
     locator::{Locator, hash_of},
+    read_ahead::ReadAhead,
     unflushed::{Holders, Unflushed},
 };
 
@@ -31,6 +32,7 @@ const MOST_LOCATORS: usize = 768;
 pub(super) struct Lookup {
     tree: AnyTree,
     unflushed: Unflushed,
+    read_ahead: ReadAhead,
     tables: Arc<RwLock<Arc<Tables>>>,
     builder: Option<(SyncSender<()>, JoinHandle<()>)>,
 }
@@ -69,7 +71,8 @@ impl Lookup {
         let (tables, (changed, changes)) = (builder.tables.clone(), mpsc::sync_channel(1));
         let thread = thread::Builder::new().name("locators".into());
         let builder = Some((changed, thread.spawn(move || builder.run(&changes))?));
-        Ok(Self { tree: tree.clone(), unflushed: Unflushed::of(tree), tables, builder })
+        let (unflushed, read_ahead) = (Unflushed::of(tree), ReadAhead::default());
+        Ok(Self { tree: tree.clone(), unflushed, read_ahead, tables, builder })
     }
 
     /// Notes a key that is about to be written or removed.
@@ -107,7 +110,7 @@ impl Lookup {
         for Located { locator, table, .. } in candidates {
             if let Some(locator) = locator {
                 let Some(place) = locator.find(hash) else { continue };
-                if let Some(value) = locator.read(place, key) {
+                if let Some(value) = locator.read(place, key, &self.read_ahead) {
                     return Ok(Some(value));
                 }
             }
@@ -116,6 +119,22 @@ impl Lookup {
             }
         }
         Ok(None)
+    }
+
+    /// Has the disk fetch the entries of these keys, if reads have waited for it of late. It is a
+    /// guess: memtables, and tables without a locator, are not asked.
+    pub(super) fn read_ahead(&self, keys: impl Iterator<Item = Vec<u8>>) {
+        if !self.read_ahead.takes_group() {
+            return;
+        }
+        let tables = self.tables.read().unwrap_or_else(PoisonError::into_inner).clone();
+        for key in keys {
+            let (hash, candidates) = (hash_of(&key), tables.candidates(&key));
+            let mut locators = candidates.iter().filter_map(|table| table.locator.as_ref());
+            if let Some((locator, place)) = locators.find_map(|it| Some((it, it.find(hash)?))) {
+                locator.fetch(place);
+            }
+        }
     }
 
     /// Whether these are the tables of the present version. If not, the builder is told.

@@ -1,18 +1,19 @@
 //! Shard: one thread that runs one replica of the core over a part of the partitions.
 //!
-//! A turn of the thread waits for an event, processes what is queued in the inbox (at most
+//! A turn of the thread waits for an event, processes what is queued in the inbox (up to about
 //! [`TURN_INPUTS`]), fires the timers that are due, and then sends messages to peers and steps to
 //! the committer. The inbox comes before the timers because a thread that was held up finds both:
 //! timers that are due, and the answers that they wait for. Each input is one step of the replica
 //! and one batch of the store; only the sending is shared. All waiting is in [`Shard::run`], all
 //! changes are in [`Shard::step`].
 //!
-//! **Invariant:** nothing here looks into a message or decides anything about a request: that is
-//! the core's task. Only sending to the committer may block.
+//! **Invariant:** nothing here looks into a message's body or decides anything about a request:
+//! that is the core's task. Only sending to the committer may block.
 
 mod cache;
 mod exchanges;
 mod freed;
+mod group;
 mod inbox;
 mod page_queue;
 mod status;
@@ -29,7 +30,7 @@ use std::{
 use cartwheel_protocol::{
     Effect, Fact, Input, KeptTrees, Message, Priority, Replica, Ticket, Timer,
     id::NodeId,
-    request::{Operation, Refusal, Request, Response},
+    request::{Refusal, Request, Response},
 };
 use tokio::sync::oneshot;
 
@@ -40,7 +41,7 @@ pub(crate) use self::{
     status::ShardStatus,
     storage::{RECORDS, ShardStorage, engine_key, shard_of},
 };
-use self::{page_queue::PageQueue, timers::Timers};
+use self::{group::Group, page_queue::PageQueue, timers::Timers};
 use crate::{
     committer::{Commit, CommitSender, ShardId, Watermarks},
     memory::{Memory, Part},
@@ -111,6 +112,7 @@ pub(crate) struct Shard<O> {
     /// Bytes of the objects of requests in flight, as they were last counted.
     in_flight_bytes: usize,
     effects: Vec<Effect>,
+    group: Group,
     /// Number of hints handed off in the present pass.
     handed_over: u64,
     /// Start of the turn.
@@ -147,6 +149,7 @@ impl<O: Outbound> Shard<O> {
             has_failed: false,
             in_flight_bytes: 0,
             effects: Vec::new(),
+            group: Group::default(),
             handed_over: 0,
             now: Instant::now(),
         }
@@ -169,22 +172,24 @@ impl<O: Outbound> Shard<O> {
     /// Processes queued events and due timers, then sends what follows from them.
     fn run_turn(&mut self, first: Option<ShardEvent>) -> ControlFlow<()> {
         let mut inputs = 0;
-        let mut flow = ControlFlow::Continue(());
-        let mut next = first.or_else(|| self.parts.outlet.receive_more());
-        while let Some(event) = next {
-            match self.handle(event) {
-                None => {
-                    flow = ControlFlow::Break(());
-                    break;
-                }
-                Some(steps) => inputs += steps,
-            }
-            next = if inputs < TURN_INPUTS { self.parts.outlet.receive_more() } else { None };
-        }
+        let flow = self.handle_queued(first, &mut inputs);
         if flow == ControlFlow::Continue(()) {
             inputs += self.fire_due() + self.serve_page();
         }
         if self.end_turn(inputs) == ControlFlow::Break(()) { ControlFlow::Break(()) } else { flow }
+    }
+
+    /// Processes the events of a turn, group by group, and counts their steps.
+    fn handle_queued(&mut self, first: Option<ShardEvent>, inputs: &mut usize) -> ControlFlow<()> {
+        first.into_iter().for_each(|event| self.group.push(event));
+        while *inputs < TURN_INPUTS && self.group.fill(&self.parts.outlet, TURN_INPUTS - *inputs) {
+            self.parts.storage.read_ahead(self.group.keys());
+            while let Some(event) = self.group.pop() {
+                let Some(steps) = self.handle(event) else { return ControlFlow::Break(()) };
+                *inputs += steps;
+            }
+        }
+        ControlFlow::Continue(())
     }
 
     /// Fires the timers that are due, unless an earlier one of them has cancelled or reset them. A
@@ -470,19 +475,6 @@ impl<O: Outbound> Shard<O> {
         status.clock_entries.store(self.parts.storage.clock_entries(), Ordering::Relaxed);
         status.step.store(self.parts.storage.step() - 1, Ordering::Relaxed);
         ControlFlow::Continue(())
-    }
-}
-
-/// Puts the wall clock into a put: the one place where a clock meets the data.
-pub(crate) fn stamp(request: &mut Request, now_us: u64) {
-    match &mut request.operation {
-        Operation::Put { time_us, .. } => *time_us = now_us,
-        Operation::Get
-        | Operation::GetLocal
-        | Operation::AcceptLoss
-        | Operation::Delete { .. }
-        | Operation::Change { .. }
-        | Operation::Restore { .. } => {}
     }
 }
 

@@ -31,7 +31,10 @@ impl Store {
 
     /// A store that writes one of so many keys whole, and the others without their beginning.
     fn with_whole_keys(every: u8) -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
+        Self::within(tempfile::tempdir().expect("a folder"), every)
+    }
+
+    fn within(folder: TempDir, every: u8) -> Self {
         let db = Database::builder(folder.path()).open().expect("a store");
         let never = Arc::new(Leveled::default().with_l0_threshold(u8::MAX));
         let options = KeyspaceCreateOptions::default()
@@ -61,7 +64,8 @@ impl Store {
         let mut builder = Builder::new(&self.records.tree, bytes);
         while builder.step() {}
         let Builder { tree, tables, .. } = builder;
-        Lookup { unflushed: Unflushed::of(&tree), tree, tables, builder: None }
+        let (unflushed, read_ahead) = (Unflushed::of(&tree), ReadAhead::default());
+        Lookup { unflushed, read_ahead, tree, tables, builder: None }
     }
 
     fn tables(&self) -> Vec<Table> {
@@ -149,7 +153,8 @@ fn the_place_of_another_key_gives_no_value_even_if_that_is_sealed_for_this_key()
     store.records.insert("xyours", &*sealed("xmine", "forged")).expect("it is written");
     store.records.rotate_memtable_and_wait().expect("a table");
     let locator = Locator::build(&store.tables()[0]).expect("it is read");
-    let read_at = |key: &[u8]| locator.read(locator.find(hash_of(key)).expect("a place"), b"xmine");
+    let place_of = |key: &[u8]| locator.find(hash_of(key)).expect("a place");
+    let read_at = |key: &[u8]| locator.read(place_of(key), b"xmine", &ReadAhead::default());
     assert_eq!(read_at(b"xmine"), Some(sealed("xmine", "mine")));
     assert_eq!(read_at(b"xyours"), None);
 }
@@ -172,6 +177,59 @@ fn a_table_with_a_locator_is_read_past_fjall() {
     let before = store.db.cache_size();
     assert_eq!(cached_after(store.lookup(u64::MAX)), before);
     assert!(cached_after(store.lookup(0)) > before);
+}
+
+/// The bytes that this thread has asked a disk for.
+#[cfg(target_os = "linux")]
+fn bytes_fetched() -> Option<u64> {
+    let counts = fs::read_to_string("/proc/thread-self/io").ok()?;
+    counts.lines().find_map(|line| line.strip_prefix("read_bytes: ")?.parse().ok())
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn entries_are_fetched_ahead_for_a_while_after_a_read_has_waited_for_the_disk() {
+    use std::io::Write;
+
+    use rustix::fs::{Advice, FsWord, fadvise, fstatfs};
+
+    const EXT4: FsWord = 0xef53;
+    // The temporary folder may be in memory.
+    let program = std::env::current_exe().expect("this program");
+    let folder = tempfile::tempdir_in(program.parent().expect("its folder"));
+    let store = Store::within(folder.expect("a folder"), 1);
+    (0..KEYS).for_each(|number| store.put(&key(number), &"v".repeat(800)));
+    store.records.rotate_memtable_and_wait().expect("a table");
+    // Otherwise fjall would move the table to the last level at some time.
+    store.records.major_compact().expect("it is there");
+    let lookup = store.lookup(u64::MAX);
+    let table = fs::File::open(&*store.tables()[0].path).expect("a table");
+    let evict = || fadvise(&table, 0, None, Advice::DontNeed).expect("it is advice");
+    let keys = || [300, 500, 700].map(|number| key(number).into_bytes()).into_iter();
+    let read = || assert!(keys().all(|key| lookup.get(&key).expect("it is read").is_some()));
+    let read_fetches = || {
+        let before = bytes_fetched();
+        read();
+        bytes_fetched() > before
+    };
+    let assert_idle =
+        || lookup.read_ahead(keys().inspect(|_| panic!("no read has waited of late")));
+    assert_idle();
+    evict();
+    if !(fstatfs(&table).is_ok_and(|system| system.f_type == EXT4) && read_fetches()) {
+        let said = b"skipped: the build is not on ext4, or reads of the disk are not counted\n";
+        return io::stderr().write_all(said).expect("standard error takes it");
+    }
+    // The count also has the pages of this program, when they are first used.
+    let are_fetched_ahead = (0..20).any(|_| {
+        evict();
+        lookup.read_ahead(keys());
+        !read_fetches()
+    });
+    assert!(are_fetched_ahead, "each read asks the disk itself");
+    (0..100).for_each(|_| lookup.read_ahead(keys()));
+    read();
+    assert_idle();
 }
 
 #[test]
