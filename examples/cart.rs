@@ -11,7 +11,8 @@ async fn main() -> anyhow::Result<()> {
     let address = std::env::args().nth(1).unwrap_or_else(|| "127.0.0.1:7400".into());
     let client = Client::connect([address]).await?;
     let name = format!("example-{}", std::process::id());
-    let (phone, laptop) = (client.cart(name.as_str()), client.cart(name.as_str()));
+    let phone = client.cart(name.as_str());
+    let laptop = client.cart(name.as_str());
 
     // Two devices at once: neither has to know of the other.
     let (milk, tea) = tokio::join!(phone.add("milk", 2), laptop.add("tea", 1));

@@ -78,7 +78,8 @@ fn back_up_cluster(args: &Args, to: &Path) -> Result<Exit, Failure> {
     block_on(async {
         let client = args.target.connect().await?;
         let mut shown = Progress::new("partitions");
-        let (only, within) = (args.bucket.as_deref(), args.target.within());
+        let only = args.bucket.as_deref();
+        let within = args.target.within();
         let folder = back_up(&client, to, only, within, |at| show(&mut shown, at)).await;
         let folder = folder.map_err(failure)?;
         drop(shown);
@@ -95,7 +96,8 @@ pub(crate) fn show(shown: &mut Progress, at: Done) {
 fn verify(path: PathBuf, as_json: bool) -> Result<Exit, Failure> {
     let folder = Folder::open(&path).map_err(failure)?;
     let mut shown = Progress::new("files");
-    let (mut done, of) = (0, folder.manifest().parts.len() as u64);
+    let mut done = 0;
+    let of = folder.manifest().parts.len() as u64;
     let tell = |part: &cartwheel_backup::part::Part| {
         done += 1;
         shown.at(done, of, || part.file.clone());

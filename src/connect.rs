@@ -156,7 +156,8 @@ mod tests {
 
     #[test]
     fn a_key_is_its_text_or_in_hexadecimal() {
-        let (text, hex) = (KeyFormat { key_hex: false }, KeyFormat { key_hex: true });
+        let text = KeyFormat { key_hex: false };
+        let hex = KeyFormat { key_hex: true };
         assert_eq!(text.bytes("ff00").ok(), Some(b"ff00".to_vec()));
         assert_eq!(hex.bytes("fF00").ok(), Some(vec![0xff, 0]));
         for wrong in ["f", "fg", "ff 0", "ÿÿ"] {

@@ -62,14 +62,16 @@ async fn page(args: &Args) -> Result<Vec<Vec<u8>>, Failure> {
         return Err(Failure::arguments("--after looks escaped; page such keys with --key-hex"));
     }
     let after = args.after.as_deref().map(|key| args.format.bytes(key)).transpose()?;
-    let (client, bucket) = (&args.target.connect().await?, &args.bucket);
+    let client = &args.target.connect().await?;
+    let bucket = &args.bucket;
     if let Some(known) = client.directory().filter(|known| known.bucket(bucket).is_none()) {
         return Err(no_bucket(&known, bucket));
     }
     let first = after.as_ref().and_then(|key| client.partition_of(bucket, key)).unwrap_or(0);
     let list = |partition| client.keys_in(bucket, partition, args.target.within());
     let mut partitions = stream::iter(first..client.partitions()).map(list).buffered(AT_ONCE);
-    let (mut keys, mut after) = (Vec::new(), after);
+    let mut keys = Vec::new();
+    let mut after = after;
     while keys.len() <= args.limit as usize
         && let Some(listed) = partitions.try_next().await.map_err(failure)?
     {

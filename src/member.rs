@@ -213,7 +213,8 @@ pub(crate) fn find<'a>(members: &'a Members, node: &str) -> Result<&'a RowSeen, 
 }
 
 fn seat(row: &RowSeen, zone: &str, weight: u32) -> Seat {
-    let (name, address) = (row.name.clone(), row.address.clone());
+    let name = row.name.clone();
+    let address = row.address.clone();
     Seat { node: row.node, name, address, zone: zone.to_owned(), weight }
 }
 

@@ -131,7 +131,8 @@ impl Reaper<'_> {
 
     /// Has one node carry through all its rounds.
     async fn carry_through(&self, row: &RowSeen, deadline: Instant) -> Result<ReapSeen, Failure> {
-        let (within, name) = (self.args.target.within(), &row.name);
+        let within = self.args.target.within();
+        let name = &row.name;
         let older_than = Duration::from_secs(self.args.older_than);
         let up_to = made_before(SystemTime::now(), older_than);
         // The nodes before it may have had nothing to reap, and then have not found out that it is

@@ -54,7 +54,8 @@ pub(crate) fn run(args: &RecordArgs) -> Result<Exit, Failure> {
         let owner = Coordinator::Only(NodeId(row.node));
         let options = Options::bucket(bucket).within(target.within()).at(owner);
         let held = client.accept_loss(&key_bytes, &options).await.map_err(failure)?;
-        let (name, left) = (&row.name, held.content);
+        let name = &row.name;
+        let left = held.content;
         if target.json {
             output::json(&json!({ "node": name, "entries": left }))?;
         } else {

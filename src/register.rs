@@ -97,7 +97,8 @@ pub(crate) struct DeleteArgs {
 /// Puts one value.
 pub(crate) fn put(args: &PutArgs) -> Result<Exit, Failure> {
     let context = args.context.as_deref().map(parse).transpose()?;
-    let (key, value) = (args.format.bytes(&args.key)?, value(args)?);
+    let key = args.format.bytes(&args.key)?;
+    let value = value(args)?;
     block_on(async {
         let client = args.target.connect().await?;
         let options = args.target.options(&args.bucket, &args.quorum);

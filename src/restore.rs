@@ -44,8 +44,10 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
         let folder = Folder::open(&args.folder).map_err(failure)?;
         let client = args.target.connect().await?;
         let mut shown = Progress::new("partitions");
-        let (only, as_name) = (args.bucket.as_deref(), args.as_name.as_deref());
-        let (within, tell) = (args.target.within(), |at| show(&mut shown, at));
+        let only = args.bucket.as_deref();
+        let as_name = args.as_name.as_deref();
+        let within = args.target.within();
+        let tell = |at| show(&mut shown, at);
         let restored = restore(&client, &folder, only, as_name, within, tell).await;
         drop(shown);
         let restored = restored.map_err(failure)?;

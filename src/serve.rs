@@ -250,7 +250,8 @@ pub(crate) fn format(args: &FormatArgs) -> Result<Exit, Failure> {
         weight: 1,
     };
     if args.json {
-        let (id, name) = (store.id.to_string(), store.name);
+        let id = store.id.to_string();
+        let name = store.name;
         output::json(&serde_json::json!({ "id": id, "name": name }))?;
     } else {
         output::line(member_line(&member));

@@ -25,8 +25,10 @@ pub(crate) struct Args {
 /// Sweeps all partitions.
 pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
     let Swept { expired, of_deleted_tables } = block_on(async {
-        let (client, mut swept) = (args.target.connect().await?, Swept::default());
-        let (mut progress, count) = (Progress::new("partitions"), client.partitions());
+        let client = args.target.connect().await?;
+        let mut swept = Swept::default();
+        let mut progress = Progress::new("partitions");
+        let count = client.partitions();
         for partition in 0..count {
             let failed = |why| Failure::new(Exit::Failed, format!("partition {partition}: {why}"));
             sweep_partition(&client, partition, &mut swept).await.map_err(failed)?;

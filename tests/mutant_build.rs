@@ -89,7 +89,9 @@ fn a_live_campaign_on_a_broken_rule_loses_additions_and_says_so() {
 fn a_simulated_failure_becomes_a_preset_of_the_model() {
     let store = tempfile::tempdir().expect("a folder");
     let path = |name: &str| store.path().join(name).to_str().expect("a path in UTF-8").to_owned();
-    let (preset, saved, mutant) = (path("seed.preset"), path("saved"), "hint-without-cancelled");
+    let preset = path("seed.preset");
+    let saved = path("saved");
+    let mutant = "hint-without-cancelled";
     let replay = format!("{}/simulator/seeds/{mutant}.json", env!("CARGO_MANIFEST_DIR"));
     let simulate = ["simulate", "--replay", &replay, "--mutant", mutant, "--save", &saved];
     let (code, said) = cartwheel(&[&simulate[..], &["--as-preset", &preset]].concat());

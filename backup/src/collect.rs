@@ -187,7 +187,8 @@ impl<N: Nodes> Collector<N> {
         let orders: BTreeSet<u8> = self.table.iter().map(|row| row.owned_sizes).collect();
         let mut pages = Vec::new();
         for order in orders {
-            let (nodes, patience) = (&self.nodes, &self.patience);
+            let nodes = &self.nodes;
+            let patience = &self.patience;
             let is_due = |row: &Row| row.silence.is_none_or(|silence| silence.is_due(patience));
             let group = self.table.iter_mut().filter(|row| row.owned_sizes == order);
             let asking = group.filter(|row| is_due(row)).map(|row| async move {

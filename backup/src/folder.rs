@@ -105,7 +105,8 @@ impl Folder {
         if self.manifest.is_complete() {
             return Ok(());
         }
-        let (next, all) = (self.manifest.next_partition(), self.manifest.origin.partitions);
+        let next = self.manifest.next_partition();
+        let all = self.manifest.origin.partitions;
         let why = format!(
             "the backup is not complete: it has {next} of {all} partitions; the command that began \
              it goes on with it"
@@ -149,7 +150,8 @@ impl Folder {
 
     /// Replaces `backup.json` as a whole: after a crash it is the old one or the new one.
     fn save(&self) -> Result<(), BackupError> {
-        let (path, new) = (self.path.join(MANIFEST), self.path.join("backup.json.new"));
+        let path = self.path.join(MANIFEST);
+        let new = self.path.join("backup.json.new");
         let write = || {
             let mut file = File::create(&new)?;
             file.write_all(self.manifest.encode().as_bytes())?;

@@ -82,10 +82,12 @@ impl PartWriter {
     /// [`BackupError::Io`].
     pub fn create(folder: &Path, first: u32) -> Result<Self, BackupError> {
         let name = format!("records-{first:05}.cwb");
-        let (path, partial) = (folder.join(&name), folder.join(format!("{name}.partial")));
+        let path = folder.join(&name);
+        let partial = folder.join(format!("{name}.partial"));
         let file = File::create(&partial).map_err(io_error(&partial))?;
         let part = Part { file: name, first, ..Part::default() };
-        let (file, digest) = (BufWriter::new(file), Xxh3::new());
+        let file = BufWriter::new(file);
+        let digest = Xxh3::new();
         let mut writer = Self { path, partial, file, digest, frames: 0, part };
         writer.write(MAGIC)?;
         writer.write(&FORMAT.to_le_bytes())?;
@@ -155,7 +157,8 @@ impl PartReader {
     pub fn open(folder: &Path, part: &Part) -> Result<Self, BackupError> {
         let path = folder.join(&part.file);
         let file = File::open(&path).map_err(io_error(&path))?;
-        let (file, digest) = (BufReader::new(file), Xxh3::new());
+        let file = BufReader::new(file);
+        let digest = Xxh3::new();
         let expected = part.digest.clone();
         let mut reader = Self { path, file, digest, frames: 0, bytes: 0, expected, ended: false };
         let magic = reader.read::<16>()?;

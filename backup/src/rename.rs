@@ -47,7 +47,8 @@ impl Name {
     pub(crate) fn pieces(self, object: &Object) -> Vec<Object> {
         let mut pieces = Vec::new();
         let mut cancelled = object.cancelled().to_vec();
-        let (mut entries, mut bytes) = (Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
         for (number, (_, entry)) in (1..).zip(object.entries()) {
             let actor = Actor { incarnation: self.incarnation, n: number };
             entries.push((Dot { actor, counter: 1 }, entry.clone()));

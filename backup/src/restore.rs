@@ -136,7 +136,8 @@ fn targets(
     let targets: BTreeMap<String, Target> = asked.map(target).collect();
     if targets.is_empty() {
         let names: Vec<&str> = manifest.buckets.iter().map(|bucket| &*bucket.name).collect();
-        let (only, names) = (only.unwrap_or_default(), names.join(", "));
+        let only = only.unwrap_or_default();
+        let names = names.join(", ");
         let why = format!("the backup has no bucket {only}; it has {names}");
         return Err(BackupError::Refused(why));
     }
@@ -170,7 +171,8 @@ async fn close(
     targets: &BTreeMap<String, Target>,
     within: Duration,
 ) -> Result<(), BackupError> {
-    let (mut changes, mut must_be_empty) = (Vec::new(), Vec::new());
+    let mut changes = Vec::new();
+    let mut must_be_empty = Vec::new();
     for (old, Target { bucket, name }) in targets {
         let restore = name.restore.0.get();
         let closes = StagedChange::BucketRestore { name: bucket.name.clone(), restore };
@@ -276,7 +278,8 @@ async fn write(
     piece: Object,
     within: Duration,
 ) -> Result<(), BackupError> {
-    let (options, began) = (Options::bucket(&bucket.name).within(within), Instant::now());
+    let options = Options::bucket(&bucket.name).within(within);
+    let began = Instant::now();
     loop {
         match client.restore(&key, name.restore, piece.clone(), &options).await {
             Ok(_) => return Ok(()),
@@ -288,8 +291,9 @@ async fn write(
                 return Err(BackupError::Refused(format!("bucket {}: {why}", bucket.name)));
             }
             Err(error) => {
-                let (name, key, hint) =
-                    (&bucket.name, key.escape_ascii(), "the same command goes on");
+                let name = &bucket.name;
+                let key = key.escape_ascii();
+                let hint = "the same command goes on";
                 let why = format!("{name}/{key} was not written: {error}; {hint}");
                 return Err(BackupError::Cluster(why));
             }

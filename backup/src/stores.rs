@@ -47,7 +47,8 @@ pub fn back_up_stores<S: Store>(
     let damaged = || stores.iter().map(Store::damaged).sum::<u64>();
     let mut walk = Walk::new(folder);
     for partition in walk.left() {
-        let (writer, before) = (walk.writer()?, damaged());
+        let writer = walk.writer()?;
+        let before = damaged();
         while let Some((key, object)) = next_below(&mut records, partition + 1, &merger) {
             writer.push(&key, object)?;
         }

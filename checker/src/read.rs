@@ -120,7 +120,8 @@ impl<R: BufRead> Lines<R> {
             self.lines += 1;
             if !text[start..].trim_ascii().is_empty() {
                 self.events += 1;
-                let (number, position) = (self.lines, self.events - 1);
+                let number = self.lines;
+                let position = self.events - 1;
                 return Ok(Some(Line { number, position, end: text.len() }));
             }
             text.truncate(start);

@@ -168,7 +168,9 @@ impl WritableChecker {
         }
         self.found.refused_count += 1;
         if self.found.refused.len() < MAX_DESCRIBED {
-            let (f, node, error) = (event.f.clone(), event.node.clone(), event.error.clone());
+            let f = event.f.clone();
+            let node = event.node.clone();
+            let error = event.error.clone();
             self.found.refused.push(Refused { index: event.index, f, node, error });
         }
     }
@@ -217,7 +219,9 @@ impl Faults {
             let is_known = |table: &[(&str, &str)]| table.iter().any(|(begin, _)| *begin == f);
             let lasts = !is_known(&PASSING);
             let nodes = (is_known(&PASSING) || is_known(&LASTING)).then(|| nodes(&event.value));
-            let (f, value, begun) = (event.f.clone(), event.value.clone(), event.time);
+            let f = event.f.clone();
+            let value = event.value.clone();
+            let begun = event.time;
             self.0.push(Fault { f, value, nodes, lasts, begun, ended: None });
         }
     }

@@ -144,7 +144,8 @@ impl<'a> Attempts<'a> {
         let left = self.left();
         let timeout_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX).max(1);
         let request = Request { timeout_ms, ..self.request.clone() };
-        let (client, connect_timeout) = (self.client, self.patience.min(left));
+        let client = self.client;
+        let connect_timeout = self.patience.min(left);
         let within = left + client.config.grace;
         self.asked.push(address.clone());
         self.running.0.push(Box::pin(async move {
@@ -308,7 +309,8 @@ mod tests {
 
     #[test]
     fn attempts_that_wait_wake_nobody_and_one_that_ends_is_returned_once() {
-        let (waker, mut running) = (Waker::from(Arc::new(Unwanted)), Running::default());
+        let waker = Waker::from(Arc::new(Unwanted));
+        let mut running = Running::default();
         let poll =
             |running: &mut Running| pin!(running.next()).poll(&mut Context::from_waker(&waker));
         assert_eq!(poll(&mut running), Poll::Ready(None));

@@ -57,8 +57,8 @@ struct Read {
 
 impl Bundler {
     pub(crate) fn spawn(api: ClientApiClient) -> Self {
-        let ((queue, queued), is_resting) =
-            (mpsc::unbounded_channel(), Arc::<AtomicBool>::default());
+        let (queue, queued) = mpsc::unbounded_channel();
+        let is_resting = Arc::<AtomicBool>::default();
         let task = tokio::spawn(run(api, queued, is_resting.clone()));
         Self { queue, in_flight: Arc::default(), is_resting, task }
     }

@@ -89,8 +89,10 @@ impl Cart {
     /// See [`Error`]; the outcome of a read is never unknown.
     pub async fn show(&self) -> Result<Shown, Error> {
         let read = self.client.read(&self.name, Operation::Get, &self.options).await?;
-        let (owners, fallbacks) = (read.owners, read.fallbacks);
-        let (items, cancelled) = (items(&read.object)?, read.object.cancelled().to_vec());
+        let owners = read.owners;
+        let fallbacks = read.fallbacks;
+        let items = items(&read.object)?;
+        let cancelled = read.object.cancelled().to_vec();
         Ok(Shown { items, cancelled, context: read.context, owners, fallbacks })
     }
 

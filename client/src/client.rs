@@ -212,7 +212,8 @@ impl Client {
         let key = request.key.clone();
         match self.carry_out(request, options).await? {
             Response::Held { object, owes } => {
-                let (digest, is_stored) = (object.digest(&key).0, owes > 0 || !object.is_new());
+                let digest = object.digest(&key).0;
+                let is_stored = owes > 0 || !object.is_new();
                 let clock = object
                     .seen()
                     .dots()

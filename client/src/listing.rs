@@ -57,7 +57,8 @@ impl Client {
             return Err(Error::Refused(Refusal::Closed));
         }
         let owners = directory.owners_in(bucket, Partition(partition));
-        let (need, mut have) = ((entry.n + 1).saturating_sub(entry.w).max(1), 0);
+        let need = (entry.n + 1).saturating_sub(entry.w).max(1);
+        let mut have = 0;
         // All are asked, so that one that hangs keeps nobody waiting.
         let mut asked = FuturesUnordered::new();
         for owner in owners {
@@ -86,7 +87,8 @@ impl Client {
         partition: u32,
         deadline: Instant,
     ) -> Result<Vec<(Vec<u8>, Versions)>, Error> {
-        let (mut keys, mut after) = (Vec::new(), None);
+        let mut keys = Vec::new();
+        let mut after = None;
         loop {
             let query = CopyQuery { partition, bucket: Some(bucket.to_owned()), after };
             let page = self.copies_at(address, query, left(deadline)).await?;

@@ -149,7 +149,8 @@ fn trees(reports: &[NodeReport]) -> Vec<String> {
     for NodeReport { row, members } in reports {
         let Ok(members) = members else { continue };
         let sum = |of: fn(&ShardSeen) -> u64| members.shards.iter().map(of).sum::<u64>();
-        let (left, equal) = (sum(|shard| shard.trees_left), sum(|shard| shard.equal));
+        let left = sum(|shard| shard.trees_left);
+        let equal = sum(|shard| shard.equal);
         let exchanges = sum(|shard| shard.exchanges);
         if left > 0 {
             waits.push(format!("{} builds the trees of {left} partitions", row.name));

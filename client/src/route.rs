@@ -232,14 +232,16 @@ impl Routes {
 
     /// Counts a request in flight until the guard is dropped.
     pub(crate) fn track(self: &Arc<Self>, address: &str) -> InFlight {
-        let (endpoint, sent) = (self.endpoint(address), Instant::now());
+        let endpoint = self.endpoint(address);
+        let sent = Instant::now();
         let mut unanswered = lock(&endpoint.unanswered);
         if unanswered.count == 0 {
             unanswered.since = Some(sent);
         }
         unanswered.count += 1;
         drop(unanswered);
-        let (routes, address) = (Arc::downgrade(self), address.to_owned());
+        let routes = Arc::downgrade(self);
+        let address = address.to_owned();
         InFlight { routes, address, endpoint, sent, has_ended: false }
     }
 

@@ -69,7 +69,8 @@ impl Call<'_> {
     pub(crate) async fn batch_write(&self, request: Json) -> Result<Json> {
         let BatchWriteItem { request_items } = parse(request)?;
         check_count(request_items.values().map(Vec::len).sum(), MOST_WRITES)?;
-        let (id, mut writes) = (self.write_id(), Vec::new());
+        let id = self.write_id();
+        let mut writes = Vec::new();
         for (name, requests) in request_items {
             let table = self.gateway.table(&name).await?;
             for request in requests {

@@ -35,7 +35,8 @@ pub(crate) async fn page() -> impl IntoResponse {
 /// The state of the cluster, as `cartwheel status` and `cartwheel ring` have it.
 pub(crate) async fn status(State(gateway): State<Arc<Gateway>>) -> Result<Answer, Failure> {
     let client = gateway.client().await?;
-    let (ring, (members, answers)) = (client.refresh().await?, client.states(WITHIN).await?);
+    let ring = client.refresh().await?;
+    let (members, answers) = client.states(WITHIN).await?;
     let mut nodes: Vec<_> = answers.iter().collect();
     nodes.sort_by(|(one, _), (other, _)| one.name.cmp(&other.name));
     let node = |(row, answer): &(RowSeen, verdict::Answer)| {

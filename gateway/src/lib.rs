@@ -163,7 +163,8 @@ mod tests {
     #[tokio::test]
     async fn every_route_that_is_described_is_there() {
         let node = SocketAddr::from(([127, 0, 0, 1], 0));
-        let (tls, pages) = (None, Router::new());
+        let tls = None;
+        let pages = Router::new();
         let mut router =
             routes(Site { node, local: None, tls, is_local: false, needs_keys: false, pages });
         let described: Json = serde_json::from_str(plain::DESCRIPTION).expect("it is JSON");

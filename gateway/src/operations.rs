@@ -114,7 +114,8 @@ impl Call<'_> {
         reading: &Reading,
     ) -> Result<Option<Attributes>> {
         let mut scope = Scope::new(reading.expression_attribute_names.clone(), BTreeMap::new());
-        let (text, names) = (&reading.projection_expression, &reading.attributes_to_get);
+        let text = &reading.projection_expression;
+        let names = &reading.attributes_to_get;
         let paths = wanted_paths(text.as_deref(), names.as_deref(), &mut scope)?;
         scope.finish()?;
         let items = self.storage(table).items(&place.record, reading.consistent_read).await?;

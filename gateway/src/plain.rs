@@ -139,7 +139,8 @@ pub(crate) async fn put_key(
     body: Bytes,
 ) -> Result<Answer> {
     caller.check_key(Right::Write, &bucket, &key)?;
-    let (context, options) = (context(query.as_deref())?, Options::bucket(bucket));
+    let context = context(query.as_deref())?;
+    let options = Options::bucket(bucket);
     let client = gateway.client().await?;
     let held = client.put(key.as_bytes(), context.as_ref(), &body, &options).await?;
     Ok(Answer(json!({ "written": written(held) })))
@@ -152,7 +153,8 @@ pub(crate) async fn delete_key(
     RawQuery(query): RawQuery,
 ) -> Result<Answer> {
     caller.check_key(Right::Write, &bucket, &key)?;
-    let (context, options) = (context(query.as_deref())?, Options::bucket(bucket));
+    let context = context(query.as_deref())?;
+    let options = Options::bucket(bucket);
     let client = gateway.client().await?;
     let held = client.delete(key.as_bytes(), context.as_ref(), &options).await?;
     Ok(Answer(json!({ "written": written(held) })))

@@ -118,14 +118,17 @@ impl Call<'_> {
     }
 
     async fn scan_page(&self, table: &Table, request: &Scan, wanted: &Wanted) -> Result<Page> {
-        let (client, bucket, prefix) = (self.client, table.bucket(), table.prefix());
+        let client = self.client;
+        let bucket = table.bucket();
+        let prefix = table.prefix();
         let after = request.start(table)?;
         let (from, from_sort) = after.map(|after| (after.record, after.sort)).unwrap_or_default();
         let first = client.partition_of(bucket, &from).filter(|_| !from.is_empty()).unwrap_or(0);
         let partitions: Vec<u32> = (first..client.partitions())
             .filter(|partition| partition % request.total_segments == request.segment)
             .collect();
-        let (mut page, within) = (Page::default(), Options::default().timeout);
+        let mut page = Page::default();
+        let within = Options::default().timeout;
         for partitions in growing_chunks(&partitions) {
             let listed = partitions.iter().map(|of| client.keys_in(bucket, *of, within));
             let mut records = Vec::new();
@@ -173,9 +176,10 @@ fn read(request: Scan) -> Result<(Scan, Wanted, Option<Condition>)> {
     let mut scope = Scope::new(names, request.expression_attribute_values.clone());
     let mut parse =
         |text: &Option<String>| text.as_deref().map(|text| condition(text, &mut scope)).transpose();
-    let (key, filter) =
-        (parse(&request.key_condition_expression)?, parse(&request.filter_expression)?);
-    let (text, names) = (&request.projection_expression, &request.attributes_to_get);
+    let key = parse(&request.key_condition_expression)?;
+    let filter = parse(&request.filter_expression)?;
+    let text = &request.projection_expression;
+    let names = &request.attributes_to_get;
     let paths = wanted_paths(text.as_deref(), names.as_deref(), &mut scope)?;
     scope.finish()?;
     let key = request.key_conditions.and("KeyConditions", key)?;

@@ -89,7 +89,8 @@ async fn empty(client: &Client, bucket: &str, record: &[u8]) -> Result<()> {
 
 /// Sweeps one partition after the other, from a random one on, as long as the gateway exists.
 pub(crate) async fn keep_sweeping(gateway: Weak<Gateway>) {
-    let (mut turn, mut pause) = (Uuid::new_v4().as_fields().0, FIRST_PAUSE);
+    let mut turn = Uuid::new_v4().as_fields().0;
+    let mut pause = FIRST_PAUSE;
     loop {
         sleep(pause).await;
         let Some(gateway) = gateway.upgrade() else { return };

@@ -282,7 +282,9 @@ impl Log {
 impl Invocation {
     /// A sloppy operation of a process, through the client library's choice of nodes.
     pub fn by(process: u64) -> Self {
-        let (strict, final_read, local) = (false, false, false);
+        let strict = false;
+        let final_read = false;
+        let local = false;
         Self { process, node: None, strict, final_read, local, digest: None }
     }
 

@@ -9,7 +9,8 @@ use cartwheel_simulator::protocol::rules::{HAS_MUTANTS, Mutant, Rules};
 #[test]
 fn saved_scenarios_pass_and_fail_when_their_rule_is_left_out() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../simulator/seeds");
-    let (mut count, mut unnoticed) = (0, Vec::new());
+    let mut count = 0;
+    let mut unnoticed = Vec::new();
     for file in fs::read_dir(folder).expect("the folder is there") {
         let path = file.expect("it can be listed").path();
         let text = fs::read_to_string(&path).expect("it can be read");

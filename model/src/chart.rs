@@ -12,7 +12,8 @@ const TOP: usize = 40;
 /// that arrives, and a label for any other action.
 pub(crate) fn draw(start: &World, actions: &[Action]) -> String {
     let nodes = start.setup().nodes.len();
-    let (width, height) = (COLUMN * (nodes + 2), TOP + ROW * (actions.len() + 2));
+    let width = COLUMN * (nodes + 2);
+    let height = TOP + ROW * (actions.len() + 2);
     let x = |at: usize| COLUMN / 2 + at * COLUMN;
     let mut svg = format!(
         "<svg xmlns='http://www.w3.org/2000/svg' width='{width}' height='{height}' \
@@ -35,8 +36,8 @@ pub(crate) fn draw(start: &World, actions: &[Action]) -> String {
         match action {
             Action::Deliver(index) | Action::Duplicate(index) | Action::Drop(index) => {
                 let packet = &world.network().packets()[usize::from(*index)];
-                let (from, to) =
-                    (x(start.setup().index(packet.from)), x(start.setup().index(packet.to)));
+                let from = x(start.setup().index(packet.from));
+                let to = x(start.setup().index(packet.to));
                 let is_lost = matches!(action, Action::Drop(_));
                 let colour = if is_lost { "#c00" } else { "#06c" };
                 put(format!(

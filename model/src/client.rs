@@ -195,7 +195,8 @@ impl Op {
 
     /// The operation that writes the entry with this id.
     pub(crate) fn of(id: u128) -> Option<Self> {
-        let (client, step) = (u8::try_from(id / 16).ok()?, (id % 16) as u8);
+        let client = u8::try_from(id / 16).ok()?;
+        let step = (id % 16) as u8;
         Some(Self { client: client.checked_sub(1)?, step: step.checked_sub(1)? })
     }
 

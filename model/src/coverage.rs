@@ -130,7 +130,8 @@ impl Coverage {
 impl fmt::Display for Coverage {
     /// One line for each combination that is missing, and how many are there.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (all, missing) = (self.cells().count(), self.missing());
+        let all = self.cells().count();
+        let missing = self.missing();
         let seen = self.cells().filter(|(_, seen)| *seen).count();
         write!(f, "{seen} of {all} combinations of object, way and event are covered")?;
         missing.iter().try_for_each(|cell| write!(f, "\n  missing: {cell}"))?;

@@ -86,7 +86,8 @@ fn lost_copies(world: &World, lives: &BTreeMap<Op, Life>) -> Option<String> {
     let write = world
         .acknowledged()
         .find(|write| world.count_holders(write.op, |_| true) < world.disks_left(write))?;
-    let (op, life) = (write.op, lives.get(&write.op)?);
+    let op = write.op;
+    let life = lives.get(&write.op)?;
     let mut text = format!(
         "{op} ({}) was promised on {} disks at step {}, and {}.",
         world.task(op),

@@ -66,7 +66,8 @@ impl Explorable for WorldModel {
     }
 
     fn tell(&self, before: &World, action: Action) -> Told<World> {
-        let (mut after, mut lines) = (before.clone(), Lines::default());
+        let mut after = before.clone();
+        let mut lines = Lines::default();
         after.apply(action, &mut lines);
         let effects = lines.into_vec().iter().map(|line| before.setup().renamed(line)).collect();
         Told { line: before.line(action), effects, after }

@@ -109,8 +109,11 @@ impl Replay {
         if lines.next().map(|(_, line)| line) != Some(TITLE) {
             return Err(wrong(1, format!("a replay file begins with `{TITLE}`")));
         }
-        let (mut preset, mut settings, mut mutant) = (None, Vec::new(), None);
-        let (mut expected, mut commit) = (None, String::new());
+        let mut preset = None;
+        let mut settings = Vec::new();
+        let mut mutant = None;
+        let mut expected = None;
+        let mut commit = String::new();
         for (at, line) in lines.by_ref().take_while(|(_, line)| !line.is_empty()) {
             match line.split_once(": ") {
                 _ if line.starts_with('#') => {}
@@ -156,7 +159,8 @@ impl Replay {
     pub fn run(&self, tell: &mut dyn FnMut(&str)) -> Result<World, ReplayError> {
         let mut found = None;
         let world = self.follow(&mut |world, action| {
-            let (line, mut lines) = (world.line(action), Lines::default());
+            let line = world.line(action);
+            let mut lines = Lines::default();
             found = found.or_else(|| world.violation());
             world.apply(action, &mut lines);
             tell(&line);
@@ -177,7 +181,8 @@ impl Replay {
         for (at, line) in &self.actions {
             let Some(action) = world.named(line) else {
                 let enabled = world.enabled().into_iter().map(|action| world.line(action));
-                let (line, action) = (*at, line.clone());
+                let action = line.clone();
+                let line = *at;
                 return Err(ReplayError::NotEnabled { line, action, enabled: enabled.collect() });
             };
             apply(&mut world, action);

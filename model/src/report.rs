@@ -26,7 +26,8 @@ impl Table {
     /// Begins the table of these scenarios.
     pub(crate) fn begin(scenarios: &[Scenario], out: &mut dyn Write) -> io::Result<Self> {
         let names = scenarios.iter().map(|scenario| scenario.to_string().len()).max().unwrap_or(0);
-        let (head, line) = ("preset", "---");
+        let head = "preset";
+        let line = "---";
         writeln!(
             out,
             "| {head:names$} | unique states | generated | depth | seconds | result     |"
@@ -54,7 +55,9 @@ impl Table {
             (Verdict::Complete, _) => "VACUOUS",
         };
         let Report { states, generated, depth, elapsed, .. } = report;
-        let (names, name, seconds) = (self.names, scenario.to_string(), elapsed.as_secs_f64());
+        let names = self.names;
+        let name = scenario.to_string();
+        let seconds = elapsed.as_secs_f64();
         writeln!(
             out,
             "| {name:names$} | {states:>13} | {generated:>9} | {depth:>5} | {seconds:>7.1} | \

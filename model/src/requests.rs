@@ -362,7 +362,8 @@ impl World {
     /// Ends a task. After its last one a client keeps nothing, so that equal worlds are equal.
     fn end_task(&mut self, op: Op, succeeded: bool) {
         let script = &self.setup.plan.clients[usize::from(op.client)];
-        let (tasks, continues) = (script.tasks.len(), script.continues_after_failure);
+        let tasks = script.tasks.len();
+        let continues = script.continues_after_failure;
         let state = &mut self.clients.make_mut()[usize::from(op.client)];
         if state.current.take_if(|current| current.step == op.step).is_some() {
             state.stopped |= !succeeded && !continues;
@@ -375,14 +376,16 @@ impl World {
 
     /// Number of slots that a write must fill.
     pub(crate) fn write_quorum(&self, op: Op) -> u8 {
-        let (task, bucket) = (self.task(op), &self.setup.bucket);
+        let task = self.task(op);
+        let bucket = &self.setup.bucket;
         let default = if task.strict { bucket.w.max(bucket.strict_w) } else { bucket.w };
         task.quorum.unwrap_or(default)
     }
 
     /// Number of nodes whose answers a read needs.
     pub(crate) fn read_quorum(&self, op: Op) -> u8 {
-        let (task, bucket) = (self.task(op), &self.setup.bucket);
+        let task = self.task(op);
+        let bucket = &self.setup.bucket;
         let default = if task.strict { bucket.r.max(bucket.strict_r) } else { bucket.r };
         task.quorum.unwrap_or(default)
     }

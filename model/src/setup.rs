@@ -122,8 +122,8 @@ impl Setup {
             keys.sort_unstable();
             keys
         };
-        let (keys, other_keys) =
-            (keys(name, plan.keys), keys(other_bucket(plan, "a").name, plan.others.keys));
+        let other_keys = keys(other_bucket(plan, "a").name, plan.others.keys);
+        let keys = keys(name, plan.keys);
         let mut config = Config::new(CLUSTER);
         // Time does not pass in a world: these say only whether owners compare trees, and that no
         // partition is scanned on a schedule.
@@ -154,7 +154,8 @@ impl Setup {
     /// their runs i11, i12, i21. Their ids are chosen for the layouts that they lead to.
     pub(crate) fn renamed(&self, text: &str) -> String {
         let mut renamed = String::with_capacity(text.len());
-        let (mut rest, mut before) = (text, ' ');
+        let mut rest = text;
+        let mut before = ' ';
         while let Some(at) = rest.find(['n', 'i']) {
             let is_run = rest[at..].starts_with('i');
             let radix = if is_run { 16 } else { 10 };
@@ -214,7 +215,8 @@ impl Setup {
 
 /// Adds to each decreed view those that any node may raise it to.
 fn with_raised(decreed_views: &[Arc<View>], nodes: &[NodeId], raises: u8) -> Views {
-    let (mut all, mut decreed) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
+    let mut decreed = Vec::new();
     for view in decreed_views {
         decreed.push(all.len() as u8);
         all.push(view.clone());

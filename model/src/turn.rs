@@ -91,11 +91,13 @@ impl Turn {
     /// difference. Neither does that of a batch that writes nothing.
     pub(crate) fn new(setup: &Setup, host: &Hashed<Host>, cause: &Cause, is_safe: bool) -> Self {
         let mut after = host.clone();
-        let (host, mut acts) = (after.make_mut(), Vec::new());
+        let host = after.make_mut();
+        let mut acts = Vec::new();
         match cause {
             Cause::Input(input) => host.take(setup, (**input).clone(), &mut acts),
             Cause::Message(packet) => {
-                let (from, message) = (packet.from, packet.message.clone());
+                let from = packet.from;
+                let message = packet.message.clone();
                 host.take(setup, Input::Message { from, message }, &mut acts);
             }
             Cause::Sync => host.sync(setup, &mut acts),
@@ -139,7 +141,8 @@ impl Host {
             }
             acts.push(Act::Gave(effect));
         }
-        let (drops_hint, mends_record) = (self.disk.drops_hint(), self.disk.mends_record());
+        let drops_hint = self.disk.drops_hint();
+        let mends_record = self.disk.mends_record();
         let forgets_cancel = self.disk.forgets_cancel();
         let reaped = self.disk.replacements().filter(|_| reaps).collect();
         if let Some(batch) = self.disk.end_step(tickets) {

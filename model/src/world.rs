@@ -350,7 +350,8 @@ impl World {
 
     /// Lets a node take its turn, and carries out what others notice of it.
     fn step(&mut self, at: usize, cause: &Cause, observer: &mut impl Observer) {
-        let (id, is_safe) = (self.setup.nodes[at], self.is_safe(at));
+        let id = self.setup.nodes[at];
+        let is_safe = self.is_safe(at);
         let turn = match observer.turns() {
             Some(turns) => turns.turn(&self.setup, &self.hosts[at], cause, is_safe),
             None => Arc::new(Turn::new(&self.setup, &self.hosts[at], cause, is_safe)),

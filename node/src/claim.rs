@@ -56,7 +56,8 @@ pub(crate) struct Memory {
 
 impl Memory {
     pub(crate) fn read(engine: &dyn Engine) -> Result<Self, EngineError> {
-        let (own, known) = (read_own_runs(engine)?, read_known_runs(engine)?);
+        let own = read_own_runs(engine)?;
+        let known = read_known_runs(engine)?;
         Ok(Self { own, known, commits: durable_commits(engine)? })
     }
 

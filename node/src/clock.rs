@@ -36,7 +36,9 @@ mod tests {
     fn the_offset_goes_both_ways_and_never_before_1970() {
         const DAY_MS: i64 = 86_400_000;
         let of = |offset_ms| WallClock::with_offset(offset_ms).since_1970();
-        let (behind, right, ahead) = (of(-3 * DAY_MS), of(0), of(3 * DAY_MS));
+        let behind = of(-3 * DAY_MS);
+        let right = of(0);
+        let ahead = of(3 * DAY_MS);
         let days = |time: Duration| time.as_secs() / 86_400;
         assert!(days(right - behind) >= 2 && days(ahead - right) >= 2);
         assert_eq!(of(i64::MIN), Duration::ZERO);

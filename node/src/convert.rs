@@ -60,7 +60,9 @@ fn copy(
     new: &dyn Engine,
     mut progress: impl FnMut(u64),
 ) -> Result<u64, EngineError> {
-    let (mut from, mut batch, mut count) = (Vec::new(), Batch::new(), 0);
+    let mut from = Vec::new();
+    let mut batch = Batch::new();
+    let mut count = 0;
     loop {
         let page = old.scan(&from, None, PAGE)?;
         let Some((last, _)) = page.last() else { return new.commit(batch).map(|()| count) };

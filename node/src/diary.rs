@@ -92,7 +92,8 @@ impl Diary {
         };
         let after = after.map_or(&[][..], |record| record.object.entries());
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        let (mut lines, time_us) = (String::new(), now.as_micros());
+        let mut lines = String::new();
+        let time_us = now.as_micros();
         let lacks = |entries: &[(Dot, Entry)], dot| entries.iter().all(|(other, _)| *other != dot);
         let came = after.iter().filter(|(dot, _)| lacks(before, *dot)).map(|entry| ('+', entry));
         let went = before.iter().filter(|(dot, _)| lacks(after, *dot)).map(|entry| ('-', entry));

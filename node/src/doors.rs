@@ -57,7 +57,8 @@ impl Doors {
     ) -> Result<Self, NodeError> {
         let tls = config.certificate()?;
         let (listener, address) = listen(given, config.listen, "listen").await?;
-        let (mut tasks, pages) = (JoinSet::new(), Arc::new(Pages::default()));
+        let mut tasks = JoinSet::new();
+        let pages = Arc::new(Pages::default());
         let mut http_address = None;
         if let Some(address) = config.http {
             let (socket, address) = listen(None, address, "http").await?;
@@ -74,7 +75,9 @@ impl Doors {
         let Self { address, http_address, tls, needs_keys, .. } = self;
         let pages = http::private(&self.pages);
         let is_local = http_address.is_some_and(|address| address.ip().is_loopback());
-        let (address, tls, needs_keys) = (*address, tls.clone(), *needs_keys);
+        let address = *address;
+        let tls = tls.clone();
+        let needs_keys = *needs_keys;
         let local = Arc::new(OwnNode(Arc::downgrade(&self.pages)));
         let site = Site { address, local, tls, is_local, needs_keys, pages };
         match routes {
@@ -115,7 +118,8 @@ pub(crate) async fn answer_callers<A: Future<Output = Answer> + Send>(
         match doors.listener.accept().await {
             Ok((stream, from)) => {
                 let Ok(permit) = room.clone().try_acquire_owned() else { continue };
-                let (tls, decide) = (doors.tls.clone(), decide.clone());
+                let tls = doors.tls.clone();
+                let decide = decide.clone();
                 tokio::spawn(async move {
                     answer(stream, from, tls, decide).await;
                     drop(permit);

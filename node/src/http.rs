@@ -107,7 +107,8 @@ pub(crate) async fn serve(listener: TcpListener, tls: Option<Tls>, pages: Arc<Pa
                 continue;
             }
         };
-        let (tls, pages) = (tls.clone(), pages.clone());
+        let tls = tls.clone();
+        let pages = pages.clone();
         connections.spawn(|caller| async move {
             if let Err(error) = answer(stream, tls, &pages, &caller).await {
                 tracing::debug!(%from, %error, "an HTTP connection ended");
@@ -215,7 +216,8 @@ async fn metrics_page(State(pages): State<Weak<Pages>>) -> (StatusCode, String) 
 /// 200 while the node takes requests and its disk answers.
 fn health_page(pages: &Pages) -> (StatusCode, String) {
     let Some((node, _)) = pages.serving.get() else { return pages.waiting() };
-    let (name, id) = (node.name(), node.id());
+    let name = node.name();
+    let id = node.id();
     match ailment(node.standing(), node.is_draining(), node.space.commit_age()) {
         None => (StatusCode::OK, format!("{name} {id} serves\n")),
         Some(why) => (StatusCode::SERVICE_UNAVAILABLE, format!("{name} {id} {why}\n")),

@@ -264,11 +264,13 @@ pub(crate) struct ShardMetrics {
 
 impl ShardMetrics {
     pub(crate) fn new() -> Self {
-        let (steps, turns) = (counter!("cartwheel_steps_total"), histogram!("cartwheel_turn_size"));
+        let steps = counter!("cartwheel_steps_total");
+        let turns = histogram!("cartwheel_turn_size");
         let exchanges = ["equal", "differed", "missed"]
             .map(|outcome| counter!("cartwheel_exchanges_total", "outcome" => outcome));
         let repaired = counter!("cartwheel_repaired_keys_total");
-        let (requests, dropped_pages) = (RequestMetrics::new(), dropped("pages"));
+        let requests = RequestMetrics::new();
+        let dropped_pages = dropped("pages");
         let reaped = ["records", "cancelled", "clock-entries", "bytes"]
             .map(|kind| counter!("cartwheel_reaped_total", "kind" => kind));
         Self { requests, steps, turns, exchanges, repaired, dropped_pages, reaped }

@@ -24,7 +24,10 @@ const BATCH_BYTES: usize = 1 << 20;
 
 /// Moves all records that are still under keys of format 1.
 pub(crate) fn move_records(engine: &dyn Engine) -> Result<(), EngineError> {
-    let (mut from, mut batch, mut records, mut limit) = (MOVED.to_vec(), Batch::new(), 0_u64, 1);
+    let mut from = MOVED.to_vec();
+    let mut batch = Batch::new();
+    let mut records = 0_u64;
+    let mut limit = 1;
     loop {
         let page = engine.scan(&from, Some(&[OLD_RECORDS + 1]), limit)?;
         let Some((last, _)) = page.last().filter(|(key, _)| key != MOVED) else { break };

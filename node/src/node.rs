@@ -139,9 +139,11 @@ impl Node {
 
         let inboxes = Inboxes::new(&config);
         let clock = WallClock::with_offset(config.clock_offset_ms);
-        let (router, pace) = (Arc::new(inboxes.router(clock)), inboxes.pace());
+        let router = Arc::new(inboxes.router(clock));
+        let pace = inboxes.pace();
         let (control, outlet) = control::inbox();
-        let (events, woken) = (Arc::new(control.clone()), control.clone());
+        let events = Arc::new(control.clone());
+        let woken = control.clone();
         let queued = inboxes.memory().part(Part::Peers).clone();
         let peers = Arc::new(TcpPeers::new(identity.clone(), limits(&config), events, queued));
         let space = watch_space(&store, &config, router.clone())?;
@@ -205,7 +207,8 @@ impl Node {
     /// When the store cannot be marked; nothing acknowledged is lost.
     pub async fn shutdown(mut self) -> Result<bool, NodeError> {
         self.handle.router.drain();
-        let (began, drain) = (Instant::now(), Duration::from_millis(self.config.drain_ms.into()));
+        let began = Instant::now();
+        let drain = Duration::from_millis(self.config.drain_ms.into());
         while !self.handle.is_idle() && began.elapsed() < drain {
             tokio::time::sleep(DRAIN_CHECK).await;
         }
@@ -347,7 +350,9 @@ impl Starting {
         if let Some(founder) = founder {
             founder.welcome(cluster, handle.id(), identity.runs.past().last());
         }
-        let (server, shards, store) = (Some(server), Some(shards), Some(store));
+        let server = Some(server);
+        let shards = Some(shards);
+        let store = Some(store);
         let control = Some(thread);
         Ok(Node { handle, server, control, shards, store, tasks, address, http_address, config })
     }

@@ -43,7 +43,8 @@ impl ShardOutbound {
         control: ControlInbox,
     ) -> Self {
         let sent = counter!("cartwheel_messages_sent_total");
-        let (full, unconnected) = (dropped("peer"), unconnected("peer"));
+        let full = dropped("peer");
+        let unconnected = unconnected("peer");
         Self {
             shard,
             transport,
@@ -91,7 +92,8 @@ impl Outbound for ShardOutbound {
         }
         // The network's thread is woken once. Woken for each, it would take this one's processor,
         // and write each to its socket alone.
-        let (transport, replies) = (self.transport.clone(), std::mem::take(&mut self.replies));
+        let transport = self.transport.clone();
+        let replies = std::mem::take(&mut self.replies);
         self.network.spawn(async move {
             peers.into_iter().for_each(|peer| transport.flush(peer));
             // A client may have gone away.

@@ -201,7 +201,8 @@ mod tests {
         assert_eq!((pace.stretch_ms(5), pace.page_pause()), (5, Duration::ZERO));
         assert_eq!(pace.figures().held, 0);
         load(&pace, ms(40), 4);
-        let (longer, rest) = (pace.stretch_ms(5), pace.page_pause());
+        let longer = pace.stretch_ms(5);
+        let rest = pace.page_pause();
         assert!((40..=5 * 50).contains(&longer), "{longer} ms");
         assert!((ms(10)..=ms(100)).contains(&rest), "{rest:?}");
         assert_eq!(pace.stretch_ms(500), 500 + LONGEST_MS);

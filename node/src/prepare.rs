@@ -78,7 +78,8 @@ pub(crate) async fn prepare(
         (None, None) => {
             let doors = Doors::open(given.take(), &config).await?;
             let address = own_address(&config, doors.address)?;
-            let (seeds, formats) = (&config.seed[..], config.formats()?);
+            let seeds = &config.seed[..];
+            let formats = config.formats()?;
             let tls = doors.tls.as_ref();
             let heading = Waiting { store: &id, address, seeds, formats, tls }.wait(&doors).await;
             config.seed.extend(heading.nodes.iter().cloned());
@@ -107,7 +108,8 @@ async fn open_store(
     binding: Binding,
     id: &StoreId,
 ) -> Result<Store, NodeError> {
-    let (data, cache_mib) = (config.data.clone(), config.cache_mib() - config.record_cache_mib());
+    let data = config.data.clone();
+    let cache_mib = config.cache_mib() - config.record_cache_mib();
     let open = move || Ok(open_sound(&data, binding, cache_mib)?);
     match read_disk(open.clone()).await {
         Err(NodeError::Store(StoreError::Unusable { why, .. })) if may_follow(config) => {

@@ -79,7 +79,8 @@ pub(crate) fn forget_successor(data: &Path) -> Result<(), StoreError> {
 /// Moves a store aside, and formats one for its [successor](successor_of) in its place and under
 /// its name.
 pub(crate) fn set_aside(data: &Path, why: &dyn fmt::Display) -> Result<(), StoreError> {
-    let ((old, _), new) = (read_identity(data)?, successor_of(data)?);
+    let (old, _) = read_identity(data)?;
+    let new = successor_of(data)?;
     let aside = move_aside(data)?;
     let new = format_store_of(data, StoreId { id: new, name: old.name })?;
     tracing::warn!(
@@ -258,7 +259,8 @@ mod tests {
 
         fs::remove_dir_all(&data).expect("the new store");
         let (_, store) = begun();
-        let (key, format) = (&[STEP_PREFIX + 1][..], [u8::MAX]);
+        let key = &[STEP_PREFIX + 1][..];
+        let format = [u8::MAX];
         let mut batch = Batch::new();
         batch.write(Bytes::copy_from_slice(key), Some(checksum::seal(key, &format)));
         store.engine.commit(batch).expect("it is written");

@@ -98,7 +98,8 @@ impl Router {
             return refused(Refusal::Overloaded);
         }
         let partition = partitions.of(&request.key);
-        let (began, is_read) = (Instant::now(), request.operation.is_read());
+        let began = Instant::now();
+        let is_read = request.operation.is_read();
         let (reply, answer) = oneshot::channel();
         match self.inbox(partition).request(request, reply) {
             Ok(()) => {}

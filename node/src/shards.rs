@@ -88,7 +88,8 @@ impl Inboxes {
 
     /// Makes the router to the shards.
     pub(crate) fn router(&self, clock: WallClock) -> Router {
-        let (pace, memory) = (self.pace.clone(), self.memory.clone());
+        let pace = self.pace.clone();
+        let memory = self.memory.clone();
         Router::new(self.inboxes.clone(), pace, memory, clock)
     }
 
@@ -141,8 +142,10 @@ impl Inboxes {
             commits: commits.clone(),
             watermarks: watermarks.clone(),
         };
-        let (inboxes, committer) = (self.inboxes, Some(committer));
-        let (threads, statuses) = (Vec::new(), Vec::new());
+        let inboxes = self.inboxes;
+        let committer = Some(committer);
+        let threads = Vec::new();
+        let statuses = Vec::new();
         // If a thread is refused from here on, dropping this stops those that run.
         let mut shards = Shards { inboxes, threads, committer, statuses, writer: Some(own) };
         for ((id, outlet), durable) in ids.into_iter().zip(self.outlets).zip(durable) {

@@ -77,7 +77,9 @@ impl Space {
         let DiskSpace { free_bytes, total_bytes } = engine.space()?;
         let reserve_bytes = reserve_bytes.unwrap_or(DEFAULT_RESERVE.min(total_bytes / SHARE));
         let state = State { hangs: false, short: false, free_bytes, failed: false };
-        let (notify, state, commit) = (Box::new(notify), Mutex::new(state), Mutex::default());
+        let notify = Box::new(notify);
+        let state = Mutex::new(state);
+        let commit = Mutex::default();
         let space = Self { engine, reserve_bytes, notify, state, commit };
         space.measure(0);
         Ok(space)

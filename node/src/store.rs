@@ -314,7 +314,8 @@ impl Store {
 fn check_binding(data: &Path, bound: Binding, asked: Binding) -> Result<(), StoreError> {
     let path = data.to_owned();
     if bound.cluster != asked.cluster {
-        let (stored, asked) = (bound.cluster, asked.cluster);
+        let stored = bound.cluster;
+        let asked = asked.cluster;
         return Err(StoreError::OtherCluster { path, stored, asked });
     }
     if let (Some(stored), Some(asked)) = (bound.layout, asked.layout)
@@ -323,7 +324,8 @@ fn check_binding(data: &Path, bound: Binding, asked: Binding) -> Result<(), Stor
         return Err(StoreError::OtherLayout { path, stored, asked });
     }
     if bound.engine != asked.engine {
-        let (stored, asked) = (bound.engine, asked.engine);
+        let stored = bound.engine;
+        let asked = asked.engine;
         return Err(StoreError::OtherEngine { path, stored, asked });
     }
     let records = bound.engine.folder(data);

@@ -121,7 +121,8 @@ impl Succession<'_> {
     /// The new node's place, if a majority that lives can decide on it.
     fn seat(&self, members: &Members) -> Result<Seat, String> {
         let listed = || members.rows.iter().filter(|row| members.lists(row.node));
-        let (all, living) = (listed().count(), listed().filter(|row| !row.is_suspected).count());
+        let all = listed().count();
+        let living = listed().filter(|row| !row.is_suspected).count();
         if 2 * living <= all {
             return Err(format!("{living} of {all} members live, and a majority must decide"));
         }
@@ -170,8 +171,10 @@ mod tests {
 
     #[test]
     fn a_majority_must_live_and_must_have_missed_the_node() {
-        let (config, cluster) = (&NodeConfig::default(), ClusterId(7));
-        let (old, new) = (NodeId(1), NodeId(9));
+        let config = &NodeConfig::default();
+        let cluster = ClusterId(7);
+        let old = NodeId(1);
+        let new = NodeId(9);
         let succession = Succession { config, cluster, old, new, changes: Vec::new() };
         let asked = |suspected: &[u64]| succession.seat(&members(suspected)).map(|seat| seat.zone);
         assert_eq!(asked(&[1, 2]), Ok("z1".to_owned()));

@@ -269,7 +269,8 @@ mod tests {
     /// Three members, and one bucket of three owners.
     fn first() -> View {
         let member = |id| {
-            let (name, address) = (format!("n{id}").into(), format!("host{id}").into());
+            let name = format!("n{id}").into();
+            let address = format!("host{id}").into();
             Member { id: NodeId(id), name, address, zone: Zone("z".into()), weight: 1 }
         };
         let partitions = Partitions::new(1).expect("a power of two");
@@ -314,7 +315,8 @@ mod tests {
     fn less_knowledge_is_noticed() {
         let row = |view| Row { view, ..Row::new(N1, "n1".into(), "host".into()) };
         let of = |row: &Row| known_rows([row].into_iter());
-        let (less, more) = (row(None), row(Some(ViewId::of_layout(1))));
+        let less = row(None);
+        let more = row(Some(ViewId::of_layout(1)));
         assert!(lacks_knowledge(&of(&less), &of(&more)));
         assert!(!lacks_knowledge(&of(&more), &of(&less)));
         assert!(!lacks_knowledge(&of(&more), &of(&more)));
@@ -323,7 +325,8 @@ mod tests {
 
     #[test]
     fn a_view_that_forgets_a_round_is_noticed_if_all_were_fit_for_it() {
-        let (view, page) = (first(), ReapPage { partition: Partition(0), items: [].into() });
+        let view = first();
+        let page = ReapPage { partition: Partition(0), items: [].into() };
         let page = Arc::new(page);
         let round = view.reaping(N1, page, Some(AddId(1)));
         let forgets = joint(&view, 2);
@@ -352,7 +355,8 @@ mod tests {
         let mut decrees = Decrees::default();
         decrees.view_installed(N1, &joint, 0);
         let finished = joint.finished().expect("there is a change");
-        let (old, new) = (first().id(), joint.id());
+        let old = first().id();
+        let new = joint.id();
         let but = |late: u64| move |node: NodeId| Some(if node.0 <= late { old } else { new });
         assert_eq!(decrees.unseen(&finished, but(1)), None, "one owner answers no strict read");
         assert_eq!(decrees.unseen(&finished, but(2)), Some(Partition(0)));

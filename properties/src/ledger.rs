@@ -141,7 +141,8 @@ impl Ledger {
         self.release(key, &removes);
         let strictly = if request.strict { bucket.strict_w } else { bucket.w };
         let copies = usize::from(request.quorum.unwrap_or(strictly));
-        let (spread, lost_before) = (bucket.spread, self.lost.len());
+        let spread = bucket.spread;
+        let lost_before = self.lost.len();
         let is_strict = request.strict && copies >= usize::from(bucket.strict_w);
         let promise = Promise { copies, spread, lost_before, is_strict };
         self.invoked.insert(number, Invoked { key: key.clone(), entry, removes, promise });
@@ -374,13 +375,11 @@ impl Ledger {
         if found >= needed {
             return self.check_read(key, entry, promise, copies);
         }
-        let (of, places) = (
-            promise.copies,
-            match promise.spread {
-                Spread::Node => "disks",
-                Spread::Zone => "zones",
-            },
-        );
+        let of = promise.copies;
+        let places = match promise.spread {
+            Spread::Node => "disks",
+            Spread::Zone => "zones",
+        };
         let why =
             format!("on {found} {places}, and it was promised on {of}, of which {lost} are lost");
         let about = Some((key.clone(), entry));
@@ -442,7 +441,8 @@ fn id_of(entry: &Entry) -> u128 {
 /// Two lists of entries without the dots that both begin and end with: most writes change one.
 fn differing<'a, T>(one: &'a [(Dot, T)], other: &'a [(Dot, T)]) -> [&'a [(Dot, T)]; 2] {
     let first = one.iter().zip(other).take_while(|(a, b)| a.0 == b.0).count();
-    let (one, other) = (&one[first..], &other[first..]);
+    let one = &one[first..];
+    let other = &other[first..];
     let last = one.iter().rev().zip(other.iter().rev()).take_while(|(a, b)| a.0 == b.0).count();
     [&one[..one.len() - last], &other[..other.len() - last]]
 }

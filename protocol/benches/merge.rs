@@ -77,7 +77,8 @@ fn registers(c: &mut Criterion) {
     let mut group = c.benchmark_group("register/siblings");
     for siblings in SIBLINGS {
         group.throughput(Throughput::Elements(siblings));
-        let (held, apart) = (register(siblings, 100, 1), register(siblings, 100, 2));
+        let held = register(siblings, 100, 1);
+        let apart = register(siblings, 100, 2);
         group.bench_function(BenchmarkId::new("merge", siblings), |b| {
             b.iter(|| black_box(&held).merge(black_box(&apart), merging));
         });
@@ -98,7 +99,8 @@ fn values(c: &mut Criterion) {
     let mut group = c.benchmark_group("register/value");
     for bytes in VALUES {
         group.throughput(Throughput::Bytes(bytes as u64));
-        let (held, apart) = (register(1, bytes, 1), register(1, bytes, 2));
+        let held = register(1, bytes, 1);
+        let apart = register(1, bytes, 2);
         group.bench_function(BenchmarkId::new("merge", bytes), |b| {
             b.iter(|| black_box(&held).merge(black_box(&apart), merging));
         });

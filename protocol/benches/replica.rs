@@ -130,7 +130,8 @@ fn carts(c: &mut Criterion) {
     let mut group = c.benchmark_group("step/cart");
     group.throughput(Throughput::Elements(1));
     for entries in ENTRIES {
-        let (mut n1, mut n2) = (Node::new(1, &view), Node::new(2, &view));
+        let mut n1 = Node::new(1, &view);
+        let mut n2 = Node::new(2, &view);
         let mut sent = Vec::new();
         for number in 1..=entries {
             sent = messages(NodeId(2), n1.step(add(number)));
@@ -159,7 +160,8 @@ fn registers(c: &mut Criterion) {
     let mut group = c.benchmark_group("step/register");
     for bytes in VALUES {
         group.throughput(Throughput::Bytes(bytes as u64));
-        let (n1, n2) = (Node::new(1, &view), Node::new(2, &view));
+        let n1 = Node::new(1, &view);
+        let n2 = Node::new(2, &view);
         let put = put(1, bytes);
         bench_step(&mut group, BenchmarkId::new("coordinate-put", bytes), &n1, &put);
         let copy = messages(NodeId(2), n1.clone().step(put)).remove(0);

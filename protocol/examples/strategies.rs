@@ -182,9 +182,12 @@ impl Ring {
     /// The copies that change owner from this ring to the next, in shares of all keys. It goes
     /// through both rings at once, from one end of a range to the next.
     fn moved_to(&self, next: &Self) -> f64 {
-        let (mut old_at, mut new_at) = (0, 0);
-        let (mut from, mut moved) = (0.0, 0.0);
-        let (mut old_end, mut new_end) = (self.0[0].share, next.0[0].share);
+        let mut old_at = 0;
+        let mut new_at = 0;
+        let mut from = 0.0;
+        let mut moved = 0.0;
+        let mut old_end = self.0[0].share;
+        let mut new_end = next.0[0].share;
         while let (Some(old), Some(new)) = (self.0.get(old_at), next.0.get(new_at)) {
             let to = old_end.min(new_end);
             let joined = new.owners().iter().filter(|node| !old.owners().contains(node));
@@ -207,7 +210,8 @@ impl Ring {
 fn costs(ring: fn(u64, u64) -> Ring, metadata: f64) -> Costs {
     let fair_join = N as f64 / (NODES + 1) as f64;
     let drawn = (0..DRAWS).map(|seed| {
-        let (now, next) = (ring(seed, NODES), ring(seed, NODES + 1));
+        let now = ring(seed, NODES);
+        let next = ring(seed, NODES + 1);
         let moved = now.moved_to(&next) / fair_join;
         Costs { load: now.worst_load(), moved, failover: now.worst_failover(), metadata }
     });
@@ -247,7 +251,8 @@ fn main() {
         writeln!(svg, "<text x=\"{left}\" y=\"20\" font-weight=\"bold\">{title}</text>")
             .expect("a string");
         for (bar, (name, row)) in rows.iter().enumerate() {
-            let (value, top) = (of(row)[panel], 40 + bar * 70);
+            let value = of(row)[panel];
+            let top = 40 + bar * 70;
             let width = (value / most * 180.0).max(2.0);
             let colour = if bar == 3 { "#2a7f62" } else { "#9aa5b1" };
             let shown = if panel == 3 { format!("{value:.0}") } else { format!("{value:.2}") };

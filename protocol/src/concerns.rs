@@ -51,7 +51,8 @@ impl Concerns<'_> {
         request: Request,
         may_forward: bool,
     ) {
-        let (id, key) = (caller.id, env.view.place(request.key.clone()));
+        let id = caller.id;
+        let key = env.view.place(request.key.clone());
         let is_accepting = env.loss_requests.contains(id);
         if is_accepting || self.in_flight.contains(id) || self.forwards.contains(id) {
             return;
@@ -161,7 +162,8 @@ impl Concerns<'_> {
         let tree = |n| TreeId { partition, n };
         match body {
             Body::Put { request, slot, key, object } => {
-                let (key, ok) = (placed(key), Body::PutOk { request, slot });
+                let key = placed(key);
+                let ok = Body::PutOk { request, slot };
                 if let Merged::Held { changed } = records::merge(env, &key, &object, Some(slot)) {
                     env.acknowledge(node, env.message(partition, ok), changed);
                 }
@@ -237,7 +239,8 @@ impl Concerns<'_> {
         partition: Partition,
         unseen: Unseen,
     ) {
-        let (node, placed) = (from.node, |key| RecordKey { partition, key });
+        let node = from.node;
+        let placed = |key| RecordKey { partition, key };
         match unseen {
             Unseen::Put { request, slot, key, delta } => {
                 match records::merge_delta(env, &placed(key), &delta, Some(slot)) {

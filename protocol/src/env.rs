@@ -63,7 +63,8 @@ impl<'a, S> Env<'a, S> {
         partition: Partition,
         n: u8,
     ) -> impl Iterator<Item = NodeId> + 'a {
-        let (view, first) = (self.view, self.config.first_fallback);
+        let view = self.view;
+        let first = self.config.first_fallback;
         view.fallbacks(partition, n).skip(first).chain(view.fallbacks(partition, n).take(first))
     }
 

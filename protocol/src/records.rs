@@ -170,7 +170,8 @@ pub(crate) fn write<S: Storage>(
     let record = record.filter(|record| !holds_nothing(record));
     if let Some(bucket) = env.bucket(key) {
         let after = record.as_ref().map(|record| &record.object);
-        let (depth, rules) = (env.config.tree_depth, env.config.rules);
+        let depth = env.config.tree_depth;
+        let rules = env.config.rules;
         env.trees.update(key, bucket.n, depth, before, after, rules);
     }
     env.storage.write(key.clone(), record);

@@ -62,7 +62,8 @@ mod tests {
     #[test]
     fn an_id_above_a_floor_is_of_the_next_millisecond_and_unique() {
         let floor = new_add_id();
-        let (one, other) = (new_add_id_above(floor), new_add_id_above(floor));
+        let one = new_add_id_above(floor);
+        let other = new_add_id_above(floor);
         assert!(one > floor && one != other);
         assert_eq!(one.0 >> 80, (floor.0 >> 80) + 1);
         let id = Uuid::from_u128(one.0);

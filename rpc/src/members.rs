@@ -240,7 +240,8 @@ impl ZoneRange {
         let mut ranges: Vec<Self> = Vec::new();
         for n in layout.sizes() {
             for partition in layout.partitions().iter() {
-                let (at, zones) = (partition.0, layout.zones_spanned(partition, n) as u8);
+                let at = partition.0;
+                let zones = layout.zones_spanned(partition, n) as u8;
                 match ranges.last_mut() {
                     Some(last) if (last.n, last.zones, last.last + 1) == (n, zones, at) => {
                         last.last = at;

@@ -127,7 +127,8 @@ impl Tls {
     /// # Errors
     /// [`TlsError`] names the file.
     pub fn read(folder: &Path) -> Result<Self, TlsError> {
-        let (changed, configs) = (changed(folder), Configs::read(folder)?);
+        let changed = changed(folder);
+        let configs = Configs::read(folder)?;
         let read = Mutex::new(Read { looked: Instant::now(), changed, configs });
         Ok(Self(Arc::new(Shared { folder: folder.to_owned(), read })))
     }
@@ -236,7 +237,8 @@ impl Configs {
         key: &PrivateKeyDer<'static>,
         roots: RootCertStore,
     ) -> Result<Self, rustls::Error> {
-        let (roots, crypto) = (Arc::new(roots), crypto());
+        let roots = Arc::new(roots);
+        let crypto = crypto();
         let dialler = ClientConfig::builder_with_provider(crypto.clone())
             .with_protocol_versions(&[&TLS13])?
             .with_root_certificates(roots.clone())

@@ -42,13 +42,15 @@ fn main() {
         acknowledged += pass(&mut cluster, 100_000);
     }
 
-    let (seconds, trace) = (cluster.now_us() as f64 / 1e6, cluster.trace());
+    let seconds = cluster.now_us() as f64 / 1e6;
+    let trace = cluster.trace();
     println!("{acknowledged} acknowledged, at rest after {seconds:.1} s, trace {trace:016x}");
 }
 
 /// Lets time pass, in microseconds, and counts the writes that are acknowledged meanwhile.
 fn pass(cluster: &mut Cluster, us: u64) -> usize {
-    let (until_us, mut written) = (cluster.now_us() + us, 0);
+    let until_us = cluster.now_us() + us;
+    let mut written = 0;
     while cluster.now_us() < until_us {
         cluster.run_until(until_us);
         let answers = cluster.take_answers().into_iter();

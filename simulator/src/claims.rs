@@ -68,7 +68,8 @@ impl Cluster {
     /// Checks that a quorum of each layout has come to the view in which a coordinator acknowledges
     /// a strict write (rule L2).
     pub(crate) fn check_strict_quorum(&self, host: usize, write: &Write) -> Result<(), Violation> {
-        let (at, partition) = (&self.hosts[host], write.key.partition);
+        let at = &self.hosts[host];
+        let partition = write.key.partition;
         let Some(view) = at.view_of(partition) else { return Ok(()) };
         let has_come = |node: &&NodeId| self.adopted.get(node) >= Some(&view.id());
         let layouts = [Some(view.owners(partition, write.n)), view.next_owners(partition, write.n)];
@@ -76,7 +77,9 @@ impl Cluster {
         let Some(count) = counts.min().filter(|count| *count < usize::from(write.quorum)) else {
             return Ok(());
         };
-        let (name, key, view) = (&at.member.name, &write.key.key, view.id());
+        let name = &at.member.name;
+        let key = &write.key.key;
+        let view = view.id();
         let why = format!("{name} acknowledges {key} in {view}, to which {count} owners have come");
         Err(Violation { property: Property::QuorumsShareAView, about: None, why })
     }

@@ -181,7 +181,8 @@ impl Storage for ShardDisk<'_> {
     fn write(&mut self, key: RecordKey, record: Option<Record>) {
         let before = self.disk.set(key.clone(), record.map_or(Stored::Absent, Stored::Found));
         let before = Before::Record(key, before);
-        let (step, writer) = (self.disk.step, self.shard);
+        let step = self.disk.step;
+        let writer = self.shard;
         self.disk.tail.push_back(Write { step, writer, before });
     }
 

@@ -109,14 +109,16 @@ impl Cluster {
     /// Notes a step that has to do with the watched key.
     pub(crate) fn note_step(&mut self, host: usize, what: impl FnOnce() -> String) {
         let Some(watch) = &mut self.watched else { return };
-        let (at_us, what) = (self.now_us, what());
+        let at_us = self.now_us;
+        let what = what();
         if at_us > watch.subject.until_us {
             return;
         }
         if watch.steps.len() == MOST_STEPS {
             watch.steps.pop_front();
         }
-        let (seconds, millis) = (at_us / 1_000_000, at_us / 1_000 % 1_000);
+        let seconds = at_us / 1_000_000;
+        let millis = at_us / 1_000 % 1_000;
         watch.steps.push_back(format!("{seconds}.{millis:03} s n{} {what}", host + 1));
     }
 
@@ -264,7 +266,8 @@ impl fmt::Display for Life {
     /// `3.204 s n2 drops it (2 on disk): n1: Handoff …`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { at_us, host, what, cause, durable } = self;
-        let (seconds, millis) = (at_us / 1_000_000, at_us / 1_000 % 1_000);
+        let seconds = at_us / 1_000_000;
+        let millis = at_us / 1_000 % 1_000;
         write!(f, "{seconds}.{millis:03} s n{} {what} ({durable} on disk): {cause}", host + 1)
     }
 }

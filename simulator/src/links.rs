@@ -101,7 +101,8 @@ impl Cluster {
 
     /// Has a message arrive later, or holds it at a link that stalls.
     fn carry(&mut self, from: usize, to: usize, sender: NodeId, parcel: Parcel) {
-        let (now, wire) = (self.now_us, self.wire(from, to));
+        let now = self.now_us;
+        let wire = self.wire(from, to);
         if wire.link.cut.is_some() {
             if wire.link.cut == Some(Cut::Drops) {
                 self.counts.lost += 1;

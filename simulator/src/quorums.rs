@@ -53,7 +53,8 @@ impl Write {
     pub(crate) fn of(key: RecordKey, request: &Request, bucket: &Bucket) -> Option<Self> {
         let is_write = !request.operation.is_read() && !request.operation.is_local();
         let default = if request.strict { bucket.strict_w } else { bucket.w };
-        let (quorum, by_zone) = (request.quorum.unwrap_or(default), bucket.spread == Spread::Zone);
+        let quorum = request.quorum.unwrap_or(default);
+        let by_zone = bucket.spread == Spread::Zone;
         is_write.then_some(Self { key, n: bucket.n, quorum, is_strict: request.strict, by_zone })
     }
 
@@ -99,7 +100,8 @@ impl Cluster {
         let at = &self.hosts[host];
         let process = at.process.as_ref().filter(|_| self.settings.core.fallbacks)?;
         let write = process.writes.get(&number).filter(|of| !of.is_strict && of.quorum == 2)?;
-        let (view, (_, shard)) = (at.view_of(write.key.partition)?, process.requests.get(&number)?);
+        let view = at.view_of(write.key.partition)?;
+        let (_, shard) = process.requests.get(&number)?;
         let mut others = view.layout().members().iter().filter(|member| {
             member.id != at.id() && (!write.by_zone || Some(&member.zone) != view.zone(at.id()))
         });
@@ -108,7 +110,9 @@ impl Cluster {
             if is_acknowledged(process, *shard, number, [at.id(), member.id], peer, view) {
                 return Ok(());
             }
-            let (name, key, other) = (&at.member.name, &write.key.key, &member.name);
+            let name = &at.member.name;
+            let key = &write.key.key;
+            let other = &member.name;
             let why = format!("{name} would never acknowledge {key} if only {other} answered");
             Err(Violation { property: Property::QuorumsAreFound, about: None, why })
         }))

@@ -41,7 +41,8 @@ impl Rounds {
 impl Cluster {
     /// Judges the disk of a shard that is about to adopt a view, if that begins a round.
     pub(crate) fn judge_disk(&mut self, host: usize, shard: u16, view: &View) {
-        let (at, rounds) = (&self.hosts[host], &mut self.rounds);
+        let at = &self.hosts[host];
+        let rounds = &mut self.rounds;
         let (Some(page), Some(process)) = (view.page(), &at.process) else { return };
         let is_judge = shard_of(page.partition, process.shards.len() as u16) == shard;
         if !is_judge || rounds.judged.contains_key(&(view.id(), at.id())) {

@@ -19,7 +19,8 @@ pub(crate) type Known = std::collections::BTreeMap<NodeId, KnownRow>;
 impl Cluster {
     /// Checks a view that a node gives to its shards.
     pub(crate) fn check_view(&mut self, host: usize, view: &View) {
-        let (node, now_ms) = (self.hosts[host].id(), self.wall_clock_ms());
+        let node = self.hosts[host].id();
+        let now_ms = self.wall_clock_ms();
         let deleted = view.layout().buckets().iter().filter(|bucket| bucket.is_deleted());
         deleted.for_each(|bucket| self.ledger.bucket_deleted(&bucket.name));
         let finishes = view.next().is_none() && !self.decrees.is_known(view);

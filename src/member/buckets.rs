@@ -136,7 +136,8 @@ pub(crate) fn bucket(args: &BucketArgs) -> Result<Exit, Failure> {
             BucketCommand::Set { name, r, w, how } => {
                 let directory = how.target.directory().await?;
                 let known = directory.bucket(name).ok_or_else(|| no_bucket(&directory, name))?;
-                let (r, w) = (r.unwrap_or(known.r), w.unwrap_or(known.w));
+                let r = r.unwrap_or(known.r);
+                let w = w.unwrap_or(known.w);
                 (how, StagedChange::BucketSet { name: name.clone(), r, w })
             }
         };

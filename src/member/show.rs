@@ -35,11 +35,16 @@ pub(super) fn show_plan(
         let total: u32 = size.loads.iter().map(|load| load.after).sum();
         let bytes = moved_bytes(size, stores);
         let bytes = bytes.map(|bytes| format!(", at most about {} KiB", bytes.div_ceil(1024)));
-        let (n, moves, bytes) = (size.n, size.moves, bytes.unwrap_or_default());
+        let n = size.n;
+        let moves = size.moves;
+        let bytes = bytes.unwrap_or_default();
         output::line(format!("n={n}: {moves} of {total} copies of partitions move{bytes}"));
         for load in &size.loads {
-            let (node, before, after) = (members.name_of(load.node), load.before, load.after);
-            let (gets, which) = (load.gets.len(), ranges(&load.gets));
+            let node = members.name_of(load.node);
+            let before = load.before;
+            let after = load.after;
+            let gets = load.gets.len();
+            let which = ranges(&load.gets);
             output::line(format!(
                 "  {node:<10} {before:>5} to {after:>5}, {gets:>5} copied to it{which}"
             ));
@@ -47,7 +52,8 @@ pub(super) fn show_plan(
         if !size.zones_short.is_empty() {
             let short: Vec<u32> =
                 size.zones_short.iter().map(|(partition, _)| *partition).collect();
-            let (count, which) = (short.len(), ranges(&short));
+            let count = short.len();
+            let which = ranges(&short);
             output::line(format!("  {count} partitions span fewer zones than they could{which}"));
         }
         let counted = [
@@ -109,7 +115,8 @@ fn change_json(change: &StagedSeen) -> Value {
 
 /// A node, as one line.
 pub(crate) fn row_line(row: &RowSeen) -> String {
-    let (zone, view) = (row.zone.as_deref().unwrap_or("-"), row.view.as_deref().unwrap_or("-"));
+    let zone = row.zone.as_deref().unwrap_or("-");
+    let view = row.view.as_deref().unwrap_or("-");
     let weight = row.weight.map_or_else(|| "-".to_owned(), |weight| weight.to_string());
     let mut line = format!(
         "{:<10} {:<17} {:<8} zone {zone:<6} weight {weight:<3} {view:<7} {}",

@@ -40,18 +40,21 @@ pub(crate) fn key(node: &str, arguments: &[&str]) -> (String, String) {
 async fn each_access_key_does_what_it_is_for_and_no_more() {
     let options = [("http", "127.0.0.1:0"), ("require-keys", "true")];
     let cluster = TestCluster::start_with(3, &options).await;
-    let (node, web) = (cluster.nodes.addresses()[0].to_string(), http(&cluster, 1));
+    let node = cluster.nodes.addresses()[0].to_string();
+    let web = http(&cluster, 1);
     let ask = |who: &str, method: &str, path: &str, more: &str| {
         let head = format!("{method} {path} HTTP/1.1\r\nhost: {web}\r\nconnection: close\r\n");
         let who = if who.is_empty() { String::new() } else { format!("authorization: {who}\r\n") };
         exchange(web, &format!("{head}{who}content-length: 0\r\n{more}\r\n"))
     };
     let bearer = |(id, secret): &(String, String)| format!("Bearer {id}.{secret}");
-    let (carts, all) = (key(&node, &["--prefix", "carts"]), key(&node, &["--right", "read"]));
+    let carts = key(&node, &["--prefix", "carts"]);
+    let all = key(&node, &["--right", "read"]);
     let client = Client::connect([&node]).await.expect("the node answers");
     let expired = create_key(&client, Right::Admin, String::new(), Some(Duration::ZERO)).await;
     let expired = bearer(&expired.expect("it is made"));
-    let (carts_key, read) = (bearer(&carts), bearer(&all));
+    let carts_key = bearer(&carts);
+    let read = bearer(&all);
 
     let cart = "/v1/carts/ann";
     assert_eq!(ask("", "GET", "/health", "").0, 200, "that is for everybody");
@@ -84,7 +87,8 @@ async fn each_access_key_does_what_it_is_for_and_no_more() {
 async fn tables_are_shown_read_and_written_as_the_access_key_allows() {
     let options = [("http", "127.0.0.1:0"), ("require-keys", "true")];
     let cluster = TestCluster::start_with(2, &options).await;
-    let (node, web) = (cluster.nodes.addresses()[0].to_string(), http(&cluster, 0));
+    let node = cluster.nodes.addresses()[0].to_string();
+    let web = http(&cluster, 0);
     let [admin, writer, reader] = [("admin", ""), ("write", "Shop"), ("read", "Shop")]
         .map(|(right, prefix)| key(&node, &["--right", right, "--prefix", prefix]));
     let ask = |(id, secret): &(String, String), operation, request: &Value| {
@@ -97,7 +101,8 @@ async fn tables_are_shown_read_and_written_as_the_access_key_allows() {
     let item = json!({ "id": { "S": "milk" } });
     let put = |table| json!({ "TableName": table, "Item": item });
     let get = |table| json!({ "TableName": table, "Key": item });
-    let (puts, gets) = (json!([{ "PutRequest": { "Item": item } }]), json!({ "Keys": [item] }));
+    let puts = json!([{ "PutRequest": { "Item": item } }]);
+    let gets = json!({ "Keys": [item] });
     let both = |each: &Value| json!({ "RequestItems": { "Shop": each, "Staff": each } });
     for (who, operation, request) in [
         (&reader, "PutItem", put("Shop")),
@@ -140,12 +145,15 @@ fn certificate(folder: &Path, role: &str, name: &str) -> String {
 
 #[test]
 fn a_node_with_a_certificate_speaks_to_those_of_its_authority_as_their_roles_allow() {
-    let (folder, elsewhere) = (tempfile::tempdir(), tempfile::tempdir());
-    let (folder, elsewhere) = (folder.expect("a folder"), elsewhere.expect("a folder"));
+    let folder = tempfile::tempdir();
+    let elsewhere = tempfile::tempdir();
+    let folder = folder.expect("a folder");
+    let elsewhere = elsewhere.expect("a folder");
     let made = |role| certificate(folder.path(), role, role);
     let [node, admin, client] = ["node", "admin", "client"].map(made);
     let stranger = certificate(elsewhere.path(), "admin", "stranger");
-    let ((address, _reserved), (web, _too)) = (reserve(), reserve());
+    let (address, _reserved) = reserve();
+    let (web, _too) = reserve();
     let data = folder.path().join("n1").display().to_string();
     let serve = ["serve", "--data", &data, "--name", "n1", "--tls", &node, "--join"];
     let places = ["--listen", &address, "--http", &web, "--free-space-reserve-mib", "0"];
@@ -181,10 +189,13 @@ fn a_node_with_a_certificate_speaks_to_those_of_its_authority_as_their_roles_all
 #[test]
 fn nodes_replicate_within_tls_and_take_new_certificates_without_a_restart() {
     let folder = tempfile::tempdir().expect("a folder");
-    let (folder, places) = (folder.path(), [reserve(), reserve()]);
-    let (first, second) = (&places[0].0, &places[1].0);
+    let folder = folder.path();
+    let places = [reserve(), reserve()];
+    let first = &places[0].0;
+    let second = &places[1].0;
     let serve = |name: &str, address: &str| {
-        let (tls, data) = (certificate(folder, "node", name), folder.join(name));
+        let tls = certificate(folder, "node", name);
+        let data = folder.join(name);
         let data = data.display().to_string();
         let node = ["serve", "--data", &data, "--name", name, "--tls", &tls, "--join"];
         let places = ["--listen", address, "--seed", first, "--free-space-reserve-mib", "0"];

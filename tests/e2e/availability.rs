@@ -9,7 +9,8 @@ fn with_two_of_five_nodes_dead_writes_go_on() {
         cluster.kill(1).await;
         cluster.kill(3).await;
         for cart in 0..40 {
-            let (cart, id) = (format!("cart-{cart}"), add_id());
+            let cart = format!("cart-{cart}");
+            let id = add_id();
             let added = cluster.add(None, &cart, &id, Some(2)).await;
             added.unwrap_or_else(|error| panic!("{cart} took no addition: {error}"));
             assert_eq!(cluster.show(None, &cart, Some(2)).await, [id]);
@@ -25,7 +26,8 @@ fn with_w_1_and_one_of_three_nodes_alive_writes_go_on() {
         cluster.kill(0).await;
         cluster.kill(2).await;
         for cart in 0..40 {
-            let (cart, id) = (format!("cart-{cart}"), add_id());
+            let cart = format!("cart-{cart}");
+            let id = add_id();
             let added = cluster.add(Some(1), &cart, &id, Some(1)).await;
             added.unwrap_or_else(|error| panic!("{cart} took no addition: {error}"));
             assert_eq!(cluster.show(Some(1), &cart, Some(1)).await, [id]);

@@ -97,8 +97,8 @@ fn a_backup_under_load_is_restored_into_another_cluster_and_beside_what_is_there
         let monday = monday.to_str().expect("UTF-8");
         let old = TestCluster::start_with_few_partitions(3).await;
         let new = TestCluster::start_with_few_partitions(3).await;
-        let (from, into) =
-            (old.nodes.addresses()[0].to_string(), new.nodes.addresses()[0].to_string());
+        let from = old.nodes.addresses()[0].to_string();
+        let into = new.nodes.addresses()[0].to_string();
         let old_client = Client::connect([from.as_str()]).await.expect("it answers");
         let new_client = Client::connect([into.as_str()]).await.expect("it answers");
 

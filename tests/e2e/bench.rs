@@ -61,7 +61,8 @@ fn messages(nodes: &str) -> f64 {
 #[test]
 fn a_put_takes_as_many_messages_in_a_larger_cluster() {
     // Two copies and their acknowledgements.
-    let (three, five) = (messages("3"), messages("5"));
+    let three = messages("3");
+    let five = messages("5");
     assert!((3.5..5.0).contains(&three), "{three} messages for one put");
     assert!((five / three - 1.0).abs() < 0.25, "{five} with five nodes and {three} with three");
 }

@@ -25,7 +25,8 @@ impl<'a> GivenSchedule<'a> {
     /// Writes the schedule into a folder and returns the file's path.
     fn write(&self, folder: &Path) -> String {
         let planned = |(at_ms, for_ms, fault): &(u64, u64, Value)| {
-            let (at_ms, for_ms) = (*at_ms, *for_ms);
+            let at_ms = *at_ms;
+            let for_ms = *for_ms;
             json!({ "at_ms": at_ms, "for_ms": for_ms, "fault": fault })
         };
         let faults: Vec<_> = self.faults.iter().map(planned).collect();

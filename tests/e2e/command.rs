@@ -103,7 +103,8 @@ fn a_store_that_was_never_formatted_is_not_served() {
     let text = format!("cluster = \"00000000000000aa\"\npartitions = 4\nmembers = [{member}]\n");
     std::fs::write(&cluster, text).expect("a file");
     let data = folder.path().join("empty");
-    let (data, cluster) = (data.to_str().expect("a path"), cluster.to_str().expect("a path"));
+    let data = data.to_str().expect("a path");
+    let cluster = cluster.to_str().expect("a path");
     let (code, said) = cartwheel(&["serve", "--data", data, "--cluster", cluster]);
     assert!(code != 0 && said.contains("cartwheel format"), "{said}");
 }

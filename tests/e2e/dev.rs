@@ -44,7 +44,8 @@ fn change_again(node: &str, other: &str) {
 
 /// A value that is no text is stored and shown byte for byte.
 fn bytes_come_back(folder: &Path, node: &str) {
-    let (path, bytes) = (folder.join("photo"), [0xff, 0, 0x80, b'\n']);
+    let path = folder.join("photo");
+    let bytes = [0xff, 0, 0x80, b'\n'];
     std::fs::write(&path, bytes).expect("a file");
     json(node, &["put", "photo", "--file", path.to_str().expect("a name")]);
     std::fs::remove_file(path).expect("it is there");

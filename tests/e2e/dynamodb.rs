@@ -171,7 +171,8 @@ async fn what_cannot_be_honoured_is_refused_by_name() {
 #[tokio::test(flavor = "multi_thread")]
 async fn tables_are_described_and_segments_and_batches_show_each_item_once() {
     let cluster = TestCluster::start_with_gateways().await;
-    let (node, table) = (http(&cluster, 0), json!({ "TableName": "Products" }));
+    let node = http(&cluster, 0);
+    let table = json!({ "TableName": "Products" });
     create(node);
     let mut orders = schema("Orders");
     orders["ProvisionedThroughput"] = json!({ "ReadCapacityUnits": 10, "WriteCapacityUnits": 5 });
@@ -229,7 +230,8 @@ async fn a_table_is_scanned_in_pages_and_shows_nothing_that_has_expired() {
     let puts: Vec<Value> = puts.collect();
     ask(first, "BatchWriteItem", &json!({ "RequestItems": { "Products": puts } }));
 
-    let (mut seen, mut after) = (Vec::new(), Value::Null);
+    let mut seen = Vec::new();
+    let mut after = Value::Null;
     loop {
         let mut scan = json!({ "TableName": "Products", "Limit": 7, "FilterExpression": "n < :n",
             "ExpressionAttributeValues": { ":n": { "N": "20" } }, "ProjectionExpression": "n" });

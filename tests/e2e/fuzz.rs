@@ -89,7 +89,8 @@ fn statuses(to: SocketAddr, requests: &[u8]) -> Vec<u16> {
     stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
     thread::scope(|scope| {
         scope.spawn(|| (&stream).write_all(requests).is_ok());
-        let (mut answers, mut statuses) = (BufReader::new(&stream), Vec::new());
+        let mut answers = BufReader::new(&stream);
+        let mut statuses = Vec::new();
         while statuses.len() < PIPELINED {
             match next_status(&mut answers) {
                 Ok(Some(status)) => statuses.push(status),
@@ -117,7 +118,8 @@ fn fuzz(
     count: u64,
     mut request: impl FnMut() -> Vec<u8>,
 ) -> BTreeMap<u16, u64> {
-    let (to, mut counts) = (http(cluster, 0), BTreeMap::new());
+    let to = http(cluster, 0);
+    let mut counts = BTreeMap::new();
     while counts.values().sum::<u64>() < count {
         // The last ones end a request that has lost its own end.
         let requests: Vec<Vec<u8>> =
@@ -168,7 +170,8 @@ async fn fuzzed_requests_of_strangers_are_refused_and_leave_nothing_behind() {
 #[tokio::test(flavor = "multi_thread")]
 #[expect(clippy::print_stdout, reason = "the figures of a long run")]
 async fn fuzzed_operations_are_carried_out_or_refused() {
-    let (cluster, mut rng) = (TestCluster::start_with_gateways().await, Rng::new(SEED));
+    let cluster = TestCluster::start_with_gateways().await;
+    let mut rng = Rng::new(SEED);
     create(http(&cluster, 0));
     create_lines(http(&cluster, 0));
     let counts = fuzz(&cluster, (count() / 50).max(1_000), || {

@@ -76,14 +76,16 @@ impl Stage {
         let nodes = (0..3).flat_map(|from| (0..3).map(move |to| (from, to)));
         let links = nodes.filter(|(from, to)| from != to);
         let cut = links.map(|(from, to)| Link { from: NodeNumber(from), to: NodeNumber(to) });
-        let (shape, connections) = (Shape::Isolate, Connections::Reset);
+        let shape = Shape::Isolate;
+        let connections = Connections::Reset;
         let partition = Partition { shape, connections, cut: cut.collect() };
         self.cluster.nodes.begin(0, &partition.into()).await.expect("the links are cut");
         let members = self.client.directory().expect("a layout").members.clone();
         let write = |node: u64| async move {
             let alone = options().with_quorums(Some(1), Some(1)).at(Target::First(NodeId(node)));
             for number in 0..APART * KEYS {
-                let (value, key) = (vec![number as u8; VALUE_BYTES], key(number % KEYS));
+                let value = vec![number as u8; VALUE_BYTES];
+                let key = key(number % KEYS);
                 self.client.put(&key, None, &value, &alone).await.expect("one copy is enough");
             }
         };
@@ -102,7 +104,8 @@ impl Stage {
 
     async fn empty(&self) {
         for number in 0..KEYS {
-            let (key, options) = (key(number), options());
+            let key = key(number);
+            let options = options();
             let found = self.client.get(&key, &options).await.expect("it is read");
             let deleted = self.client.delete(&key, Some(&found.context), &options).await;
             deleted.expect("it is deleted");

@@ -77,8 +77,8 @@ fn random_commands(seed: u64, count: usize, zones: usize) -> Vec<Step> {
         let stays = one == NodeNumber(0) || alone;
         let fault: Fault = match rng.below(5) {
             0 | 1 if members.len() < MOST => {
-                let (node, zone) =
-                    (fresh.next().expect("endless"), rng.below(zones as u64) as usize);
+                let node = fresh.next().expect("endless");
+                let zone = rng.below(zones as u64) as usize;
                 members.insert(node, (zone, 1));
                 Join { node, zone: ZoneNumber(zone) }.into()
             }

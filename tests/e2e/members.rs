@@ -98,9 +98,11 @@ fn members_are_listed_planned_for_weighed_and_let_go() {
 
 /// Starts a node that knows the cluster and is no member, and waits until every member knows it.
 async fn newcomer(cluster: &TestCluster, number: usize) {
-    let (place, zone) = (NodeNumber(number - 1), ZoneNumber(0));
+    let place = NodeNumber(number - 1);
+    let zone = ZoneNumber(0);
     cluster.nodes.start_fresh(place, zone, false).await.expect("it starts");
-    let (node, name) = (cluster.nodes.addresses()[0].to_string(), format!("n{number}"));
+    let node = cluster.nodes.addresses()[0].to_string();
+    let name = format!("n{number}");
     let client = Client::connect([node]).await.expect("the first node answers");
     let began = Instant::now();
     loop {

@@ -19,7 +19,8 @@ fn records(said: &Value) -> u64 {
 /// still for a moment, a node is suspected although it is there, which ends the run: it is
 /// repeated.
 fn reaped(node: &str, arguments: &[&str]) -> u64 {
-    let (began, mut freed) = (Instant::now(), 0);
+    let began = Instant::now();
+    let mut freed = 0;
     loop {
         let (code, said) = cartwheel(&[&["reap", "--json", "--node", node], arguments].concat());
         // The report of what was freed comes before the reason for the end.

@@ -27,11 +27,13 @@ async fn put_back_unnoticed(cluster: &TestCluster) {
     nodes.ready().await.expect("the node is back");
     let others = [NodeNumber(0), NodeNumber(1)];
     let both = |other| [Link { from: N3, to: other }, Link { from: other, to: N3 }];
-    let (shape, connections) = (Shape::Isolate, Connections::Reset);
+    let shape = Shape::Isolate;
+    let connections = Connections::Reset;
     let cut = others.into_iter().flat_map(both).collect();
     begin(11, Partition { shape, connections, cut }.into()).await;
     nodes.end(10).await.expect("the copy is put back");
-    let (address, began) = (nodes.addresses()[N3.0].to_string(), Instant::now());
+    let address = nodes.addresses()[N3.0].to_string();
+    let began = Instant::now();
     while let Err(why) = Connection::open(&address, &Connecting::default()).await {
         assert!(began.elapsed() < PATIENCE, "{N3} does not serve: {why}");
         tokio::time::sleep(Duration::from_millis(50)).await;

@@ -59,7 +59,8 @@ impl Nodes for Fake {
         let at = node.id as usize - 1;
         let after = query.to_core().expect("a query").after;
         let is_later = |key: &&RecordKey| after.as_ref().is_none_or(|after| key.key > *after);
-        let (page, store) = (state.page, &state.stores[at]);
+        let page = state.page;
+        let store = &state.stores[at];
         let found: Vec<RecordKey> = store.keys().filter(is_later).cloned().collect();
         let next = found.get(page - 1).filter(|_| found.len() > page).map(|key| key.key.clone());
         let copies = found.into_iter().take(page);
@@ -92,7 +93,8 @@ fn read(collector: &mut Collector<Fake>) -> (Merged, Vec<Range>) {
     let merger = Merger::new(&buckets()).expect("buckets");
     runtime.expect("a runtime").block_on(async {
         let mut query = CopyQuery { partition: 0, bucket: None, after: None };
-        let (mut all, mut ranges) = (Merged::new(), Vec::new());
+        let mut all = Merged::new();
+        let mut ranges = Vec::new();
         loop {
             let mut range = collector.range(&query, &merger).await.expect("somebody answers");
             all.append(&mut range.merged);

@@ -72,7 +72,8 @@ impl<'a> Argument<'a> {
         let item = |value::Item { add_id, sku, quantity }: &'a _| {
             Object(Item { add_id: text(add_id), sku: text(sku), quantity: *quantity })
         };
-        let (items, cancel) = (items.iter().map(item).collect(), cancel.iter().map(text).collect());
+        let items = items.iter().map(item).collect();
+        let cancel = cancel.iter().map(text).collect();
         Ok(Some(Self { cart: Text(value.cart().into()), items, cancel }))
     }
 
@@ -254,7 +255,8 @@ mod tests {
         let chars: Vec<char> = line.chars().collect();
         let at = edit.at.index(chars.len() + 1);
         let end = chars.len().min(at + edit.removed);
-        let (before, after) = (chars[..at].iter(), chars[end..].iter());
+        let before = chars[..at].iter();
+        let after = chars[end..].iter();
         before.copied().chain(edit.inserted.chars()).chain(after.copied()).collect()
     }
 

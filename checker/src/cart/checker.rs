@@ -126,14 +126,16 @@ impl CartChecker {
     }
 
     fn complete(&mut self, batch: &Batch, event: &Operation, moment: Moment) -> Result<(), String> {
-        let (process, outcome) = (event.process, event.event_type);
+        let process = event.process;
+        let outcome = event.event_type;
         let after = if outcome == EventType::Info { Slot::Dead } else { Slot::Idle };
         let before = std::mem::replace(self.processes.slot(process), after);
         let Slot::Busy(pending) = before else {
             return Err(format!("process {process} completes what it did not begin"));
         };
         if pending.operation != event.operation {
-            let (began, ended) = (pending.operation.name(), event.operation.name());
+            let began = pending.operation.name();
+            let ended = event.operation.name();
             return Err(format!("process {process} began {began} and completes {ended}"));
         }
         let counts = &mut self.counts[event.operation as usize];

@@ -53,7 +53,8 @@ pub fn check<'a>(events: impl IntoIterator<Item = &'a Event>) -> Results {
 pub fn check_typed<'a>(
     events: impl IntoIterator<Item = (&'a Event, Option<&'a CartValue>)>,
 ) -> Results {
-    let (mut checker, mut batch) = (CartChecker::default(), Batch::default());
+    let mut checker = CartChecker::default();
+    let mut batch = Batch::default();
     for (event, typed) in events {
         if let Err(reason) = observe(&mut checker, &mut batch, event, typed) {
             return Results::unreadable(format!("event {}: {reason}", event.index));

@@ -60,12 +60,15 @@ fn is_lost(state: &Addition, read_finally: Moment) -> bool {
 fn fill(mut checker: CartChecker, found: &[Found], mut recovered: Vec<String>) -> Results {
     recovered.sort_unstable();
     let names = |class| names(&checker, found, class);
-    let (lost, resurrected, phantom) =
-        (names(Class::Lost), names(Class::Resurrected), names(Class::Phantom));
-    let (duplicated, denied) = (names(Class::Duplicated), names(Class::Denied));
-    let (stale_strict, stale) = (names(Class::StaleStrict), names(Class::Stale));
-    let (read_your_writes, monotonic_reads) =
-        (names(Class::ReadYourWrites), names(Class::MonotonicReads));
+    let lost = names(Class::Lost);
+    let resurrected = names(Class::Resurrected);
+    let phantom = names(Class::Phantom);
+    let duplicated = names(Class::Duplicated);
+    let denied = names(Class::Denied);
+    let stale_strict = names(Class::StaleStrict);
+    let stale = names(Class::Stale);
+    let read_your_writes = names(Class::ReadYourWrites);
+    let monotonic_reads = names(Class::MonotonicReads);
     let diverged = diverged(&checker);
     let unread = unread(&checker);
     let worst_stale = worst_stale(&checker, found);

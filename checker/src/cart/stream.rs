@@ -59,7 +59,8 @@ fn parse_all<R: BufRead>(
     next: &Sender<Lines<R>>,
     parsed: &SyncSender<Parsed>,
 ) {
-    let (mut text, mut lines) = (Vec::new(), Vec::new());
+    let mut text = Vec::new();
+    let mut lines = Vec::new();
     while let Ok(mut file) = file.recv() {
         text.clear();
         lines.clear();

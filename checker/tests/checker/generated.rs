@@ -282,6 +282,7 @@ fn losing_everything_costs_no_more_than_keeping_it() {
         });
         tries.min().expect("some tries")
     };
-    let (small, large) = (time(8_000), time(80_000));
+    let small = time(8_000);
+    let large = time(80_000);
     assert!(large < small * 40, "{small:?} for 8,000, {large:?} for 80,000 operations");
 }

@@ -48,7 +48,8 @@ fn candidates_at(routes: &Routes, now: Instant) -> Vec<String> {
 fn an_owner_that_leaves_its_requests_unanswered_is_tried_after_the_other_owners() {
     let routes = routes();
     let began = Instant::now();
-    let (first, second) = (routes.track("n1"), routes.track("n1"));
+    let first = routes.track("n1");
+    let second = routes.track("n1");
     assert_eq!(candidates_at(&routes, began), ["n1", "n2", "n3", "n4"], "it has just got them");
     let later = Instant::now() + SILENT_AFTER;
     assert_eq!(candidates_at(&routes, later), ["n2", "n3", "n1", "n4"]);
@@ -99,7 +100,8 @@ fn if_all_owners_are_silent_they_are_tried_in_their_order() {
 #[test]
 fn an_owner_with_many_requests_is_silent_as_soon_as_a_later_one_is_answered_elsewhere() {
     let routes = routes();
-    let (began, earlier) = (Instant::now(), routes.track("n2"));
+    let began = Instant::now();
+    let earlier = routes.track("n2");
     let mut waiting: Vec<_> = (0..OVERTAKEN_FROM).map(|_| routes.track("n1")).collect();
     earlier.end();
     assert_eq!(candidates_at(&routes, began), ["n1", "n2", "n3", "n4"], "it was sent before");

@@ -35,7 +35,8 @@ impl Busy {
         let node = cluster.nodes[0].clone();
         node.is_old.store(is_old, Ordering::Relaxed);
         let opened = Connection::open(&cluster.addresses[0], &Connecting::default()).await;
-        let (connection, mut unanswered) = (Arc::new(opened.unwrap()), JoinSet::new());
+        let connection = Arc::new(opened.unwrap());
+        let mut unanswered = JoinSet::new();
         node.will((0..ALONE).map(|_| Act::Silence));
         for connection in vec![connection.clone(); ALONE] {
             unanswered.spawn(async move { connection.request(&get(1), WITHIN).await });
@@ -87,7 +88,8 @@ async fn reads_of_many_tasks_leave_together_too() {
 
 #[tokio::test]
 async fn writes_long_reads_and_all_reads_at_an_earlier_build_go_alone() {
-    let (busy, old) = (Busy::start(false).await, Busy::start(true).await);
+    let busy = Busy::start(false).await;
+    let old = Busy::start(true).await;
     let delete = |length| Request { operation: Operation::Delete { context: None }, ..get(length) };
     busy.ask(1..20, delete).await;
     busy.ask(70_000..70_002, get).await;
@@ -109,7 +111,8 @@ async fn a_read_that_the_node_gives_up_goes_again_alone() {
 
 #[tokio::test]
 async fn after_a_read_was_given_up_reads_go_alone_for_a_second_and_then_together_again() {
-    let (busy, began) = (Busy::start(false).await, Instant::now());
+    let busy = Busy::start(false).await;
+    let began = Instant::now();
     busy.node.will([Act::GiveUp]);
     busy.ask(1..4, get).await;
     while busy.bundles() == [3] {
@@ -136,7 +139,8 @@ async fn bundles_take_no_flood_of_reads_past_the_limit_of_calls() {
 async fn a_bundled_read_ends_in_its_own_time_and_the_last_one_cancels_the_call() {
     let busy = Busy::start(false).await;
     busy.node.will([Act::Silence, Act::Silence]);
-    let (read, cancelled) = (get(1), || busy.node.cancelled.load(Ordering::Relaxed));
+    let read = get(1);
+    let cancelled = || busy.node.cancelled.load(Ordering::Relaxed);
     let impatient = async {
         let ended = busy.connection.request(&read, Duration::from_millis(20)).await;
         assert!(matches!(ended, Attempt::Silent(_)), "{ended:?}");

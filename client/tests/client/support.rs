@@ -214,8 +214,8 @@ async fn slow(client: TcpStream) -> TcpStream {
     let near = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     let (far, _) = listener.accept().await.unwrap();
     tokio::spawn(async move {
-        let ((mut asked, mut answers), (mut sent, mut to_node)) =
-            (client.into_split(), far.into_split());
+        let (mut asked, mut answers) = client.into_split();
+        let (mut sent, mut to_node) = far.into_split();
         let pace = async {
             let mut buffer = vec![0; 64 << 10];
             while let Ok(count @ 1..) = sent.read(&mut buffer).await {

@@ -163,7 +163,8 @@ mod tests {
                 AccessKey { right: Right::Read, prefix: String::new(), expires_s: None, secret };
             Keys([("CW1".to_owned(), key)].into())
         };
-        let (valid, revoked) = (key(Some("s")), key(None));
+        let valid = key(Some("s"));
+        let revoked = key(None);
         assert_eq!(AllKeys.merge(valid.clone(), revoked.clone()), revoked);
         assert_eq!(AllKeys.merge(revoked.clone(), valid), revoked);
     }

@@ -118,7 +118,8 @@ impl Gateway {
         if header.is_empty() {
             return Err(ApiError::new(Kind::NoToken, "there is no access key in the request"));
         }
-        let (signature, password) = (Signature::read(&header), password(&header));
+        let signature = Signature::read(&header);
+        let password = password(&header);
         let id = match (&signature, &password) {
             (Some(signature), _) => signature.id,
             (None, Some((id, _))) => id.as_str(),

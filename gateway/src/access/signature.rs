@@ -112,7 +112,8 @@ impl Signed<'_> {
             format!("{name}:{}\n", values.join(","))
         };
         let headers: String = names.iter().map(header).collect();
-        let (method, query) = (self.method, query.join("&"));
+        let method = self.method;
+        let query = query.join("&");
         format!("{method}\n{path}\n{query}\n{headers}\n{}\n{}", names.join(";"), hash(self.body))
     }
 
@@ -175,7 +176,8 @@ mod tests {
     fn check(uri: &str, secret: &str, body: &[u8], late_s: u64) -> Result<(), String> {
         let signature = Signature::read(AUTHORIZATION).expect("it is one");
         assert_eq!(signature.id, "AKIDEXAMPLE");
-        let (headers, uri) = (headers(), uri.parse().expect("an URI"));
+        let headers = headers();
+        let uri = uri.parse().expect("an URI");
         let request = Signed { method: &Method::GET, uri: &uri, headers: &headers, body };
         signature.check(secret, &request, seconds(MOMENT).expect("a date") + late_s)
     }
@@ -197,7 +199,8 @@ mod tests {
         for names in ["host;host;", "Host;host;", "host;x-amz-date;host;"] {
             let authorization = AUTHORIZATION.replace("host;", names);
             let signature = Signature::read(&authorization).expect("it is one");
-            let (headers, uri) = (headers(), Uri::from_static("/"));
+            let headers = headers();
+            let uri = Uri::from_static("/");
             let request = Signed { method: &Method::GET, uri: &uri, headers: &headers, body: b"" };
             let refused = signature.check(SECRET, &request, seconds(MOMENT).expect("a date"));
             assert!(refused.is_err_and(|why| why.starts_with("SignedHeaders")), "{names}");
@@ -207,7 +210,8 @@ mod tests {
     #[test]
     fn what_a_request_wants_must_be_signed() {
         let signature = Signature::read(AUTHORIZATION).expect("it is one");
-        let (mut headers, uri) = (headers(), Uri::from_static("/?Param2=value2&Param1=value1"));
+        let mut headers = headers();
+        let uri = Uri::from_static("/?Param2=value2&Param1=value1");
         headers.insert("x-amz-target", HeaderValue::from_static("DynamoDB_20120810.DeleteTable"));
         let request = Signed { method: &Method::GET, uri: &uri, headers: &headers, body: b"" };
         let refused = signature.check(SECRET, &request, seconds(MOMENT).expect("a date"));

@@ -10,7 +10,9 @@ use crate::{
 impl Condition {
     /// Validates a `KeyConditionExpression`, and returns the partition key that it names.
     pub(crate) fn partition_key(&self, table: &Table) -> Result<Scalar> {
-        let (mut terms, mut partition, mut range) = (Vec::new(), None, Vec::new());
+        let mut terms = Vec::new();
+        let mut partition = None;
+        let mut range = Vec::new();
         self.collect_terms(&mut terms)?;
         for (path, comparison, value) in terms {
             let key = table.keys().find(|key| key.name == path.attribute && path.steps.is_empty());

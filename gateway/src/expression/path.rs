@@ -110,7 +110,8 @@ fn part(value: &Value, ways: &[&[Step]]) -> Option<Value> {
         let Some((first, rest)) = way.split_first() else { return Some(value.clone()) };
         further.entry(first).or_default().push(rest);
     }
-    let (mut members, mut elements) = (Attributes::new(), Vec::new());
+    let mut members = Attributes::new();
+    let mut elements = Vec::new();
     for (step, ways) in further {
         let part = |inner| part(inner, &ways);
         match (value, step) {

@@ -18,7 +18,8 @@ fn item() -> Attributes {
 
 /// Applies the `SET` and `REMOVE` clauses of an expression.
 fn apply(expression: &str) -> Result<Attributes> {
-    let (before, mut after) = (item(), item());
+    let before = item();
+    let mut after = item();
     for change in update(expression, &mut scope())? {
         match change {
             Change::Set(path, operand) => path.set(&mut after, Some(operand.evaluate(&before)?))?,

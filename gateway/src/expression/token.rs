@@ -28,7 +28,8 @@ pub(super) fn tokens(expression: &str) -> Result<Vec<Token>> {
         let why = format!("it has {} bytes; 1 to {LONGEST} are allowed", expression.trim().len());
         return Err(ApiError::invalid(format!("Invalid expression: {why}")));
     }
-    let (mut tokens, mut rest) = (Vec::new(), expression.trim_start());
+    let mut tokens = Vec::new();
+    let mut rest = expression.trim_start();
     while let Some(first) = rest.chars().next() {
         let begins = usize::from(matches!(first, '#' | ':'));
         let length = rest[begins..].find(|c: char| !c.is_ascii_alphanumeric() && c != '_');

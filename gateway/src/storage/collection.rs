@@ -146,7 +146,8 @@ impl<'a> Collection<'a> {
     ) -> Result<CartChange> {
         let stored = self.lines.get(sort).map_or(&[][..], Vec::as_slice);
         let lines = &*self.unexpired(stored, 0).0;
-        let (old, own) = (attributes(lines), tag(id.0.as_u128()));
+        let old = attributes(lines);
+        let own = tag(id.0.as_u128());
         let unchanged = |cancel, add| {
             let written = Written { old: old.clone(), new: old.clone() };
             Ok(CartChange { cancel, add: Some(add), written })
@@ -253,7 +254,8 @@ fn merged(lines: &[(AddId, Line)]) -> Item {
 
 /// The item that these lines make.
 fn attributes(lines: &[(AddId, Line)]) -> Attributes {
-    let (item, mut counted) = (merged(lines), BTreeSet::new());
+    let item = merged(lines);
+    let mut counted = BTreeSet::new();
     let mut attributes = item.attributes();
     for (add_id, line) in lines {
         let numbers =

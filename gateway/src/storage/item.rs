@@ -283,7 +283,9 @@ mod tests {
 
     #[test]
     fn an_item_is_read_as_it_was_stored_and_an_unchanged_one_is_short() {
-        let (mut added, mut removed, mut changed) = (first(), first(), first());
+        let mut added = first();
+        let mut removed = first();
+        let mut changed = first();
         add(&mut added, 1, 2);
         set(&mut removed, "colour", None);
         set(&mut changed, "colour", Some(text("red")));

@@ -79,7 +79,8 @@ impl Storage<'_> {
     }
 
     async fn write_register(self, place: &Place, write: Write, id: WriteId) -> Result<Written> {
-        let (client, options) = (self.client, Options::bucket(REGISTERS));
+        let client = self.client;
+        let options = Options::bucket(REGISTERS);
         let Resolved { value, context, .. } =
             client.resolve(&place.record, &Items, &options).await?;
         let is_stored = value.is_some();
@@ -97,8 +98,8 @@ impl Storage<'_> {
             }
             Write::Put(attributes) => item = item.replaced(attributes),
             Write::Update(changes) => {
-                let (Edits { set, add }, at) =
-                    (Edits::of(&old, &place.key, &changes)?, item.next_moment());
+                let Edits { set, add } = Edits::of(&old, &place.key, &changes)?;
+                let at = item.next_moment();
                 set.into_iter().for_each(|(name, value)| item.set(name, value, at));
                 add.into_iter().try_for_each(|(name, number)| item.add(&name, id.0, number, at))?;
             }
@@ -133,7 +134,8 @@ impl Storage<'_> {
         if self.table.sort.is_some() {
             let cart = self.client.cart_with(record, options);
             let collection = Collection::of(self.table, cart.show().await?)?;
-            let (expired, late) = (collection.expired(grace_s), collection.late());
+            let expired = collection.expired(grace_s);
+            let late = collection.late();
             for add_ids in expired.iter().chain([&late]).filter(|add_ids| !add_ids.is_empty()) {
                 cart.cancel(add_ids).await?;
             }

@@ -24,9 +24,12 @@ pub(super) struct Edits {
 impl Edits {
     /// Applies changes to an item with this key. An item that is not there yet is empty.
     pub(super) fn of(before: &Attributes, key: &Attributes, changes: &[Change]) -> Result<Self> {
-        let (mut after, mut add, mut removed) = (before.clone(), BTreeMap::new(), Vec::new());
+        let mut after = before.clone();
+        let mut add = BTreeMap::new();
+        let mut removed = Vec::new();
         after.extend(key.clone());
-        let (known, mut written_bytes) = (after.clone(), 0);
+        let known = after.clone();
+        let mut written_bytes = 0;
         for change in changes {
             let path = change.path();
             if let Change::Add(_, Value::N(number)) = change {

@@ -223,8 +223,10 @@ mod tests {
 
     #[test]
     fn a_change_that_missed_a_deletion_or_a_creation_does_not_undo_it() {
-        let (first, changed) = (catalogue(0, 1, Some(1), "id"), catalogue(0, 5, Some(1), "id"));
-        let (deleted, anew) = (catalogue(0, 2, None, "id"), catalogue(1, 3, Some(3), "id"));
+        let first = catalogue(0, 1, Some(1), "id");
+        let changed = catalogue(0, 5, Some(1), "id");
+        let deleted = catalogue(0, 2, None, "id");
+        let anew = catalogue(1, 3, Some(3), "id");
         let other = catalogue(0, 9, Some(9), "sku");
         for (loses, wins) in
             [(&first, &changed), (&changed, &deleted), (&deleted, &anew), (&other, &first)]

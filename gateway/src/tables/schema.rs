@@ -84,7 +84,8 @@ impl Schema {
 impl KeyAttribute {
     /// Validates a value of this attribute.
     pub(crate) fn scalar(&self, value: &Value) -> Result<Scalar> {
-        let (Self { name, key_type }, actual) = (self, value.type_name());
+        let Self { name, key_type } = self;
+        let actual = value.type_name();
         let why = match value.scalar().filter(|_| actual == key_type) {
             None => format!("Type mismatch for key {name} expected: {key_type} actual: {actual}"),
             Some(scalar) if (1..=LONGEST_KEY).contains(&scalar.bytes().len()) => return Ok(scalar),
@@ -136,7 +137,8 @@ impl Table {
 
     /// The key of the record with all items of a partition key.
     pub(crate) fn record(&self, partition: &Scalar) -> Result<Vec<u8>> {
-        let (mut record, value) = (self.prefix(), partition.bytes());
+        let mut record = self.prefix();
+        let value = partition.bytes();
         let most = LONGEST_KEY - record.len();
         if value.len() > most {
             return Err(ApiError::invalid(format!("A key of this table has at most {most} bytes")));
@@ -163,6 +165,7 @@ impl Table {
 /// The name and the number of the table to which a record belongs, if its key is of that form.
 pub(super) fn table_of(record: &[u8]) -> Option<(&str, u32)> {
     let mut parts = record.splitn(3, |byte| *byte == 0).map(str::from_utf8);
-    let (name, number) = (parts.next()?.ok()?, parts.next()?.ok()?.parse().ok()?);
+    let name = parts.next()?.ok()?;
+    let number = parts.next()?.ok()?.parse().ok()?;
     parts.next().map(|_| (name, number))
 }

@@ -178,8 +178,8 @@ impl Number {
     /// Validates a number's digits and exponent.
     fn checked(number: BigDecimal) -> Result<Self, String> {
         // Of the digits and the exponent first: to write a number out may take gigabytes.
-        let (digits, exponent) =
-            (number.digits() as i64, number.fractional_digit_count().saturating_neg());
+        let digits = number.digits() as i64;
+        let exponent = number.fractional_digit_count().saturating_neg();
         if !number.is_zero() && !EXPONENTS.contains(&exponent.saturating_add(digits - 1)) {
             return Err(
                 "Number overflow. Attempting to store a number with magnitude larger than \

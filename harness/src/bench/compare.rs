@@ -93,7 +93,8 @@ async fn sides<'a>(
     }
     if args.against_peers {
         let pids = |all: &[NodeProcess]| all.iter().filter_map(NodeProcess::pid).collect();
-        let (etcd, redis) = (installed("etcd"), installed("redis-server"));
+        let etcd = installed("etcd");
+        let redis = installed("redis-server");
         ensure!(etcd.is_some() || redis.is_some(), "neither etcd nor redis-server is on the PATH");
         if let Some(program) = etcd {
             let etcd = Etcd::start(&program, folder)?;
@@ -153,7 +154,8 @@ impl Side<'_> {
 
     /// Waits until it takes a write, and writes every key.
     async fn fill(&self, args: &BenchArgs) -> anyhow::Result<()> {
-        let (put, began) = (|key| self.operate(args, Operation::Put, key, key), Instant::now());
+        let put = |key| self.operate(args, Operation::Put, key, key);
+        let began = Instant::now();
         while let Err(error) = put(0).await {
             ensure!(began.elapsed() < READY_WITHIN, "it takes no write: {error}");
             tokio::time::sleep(RETRY_EVERY).await;
@@ -163,7 +165,8 @@ impl Side<'_> {
     }
 
     async fn measure(&self, args: &BenchArgs, operation: Operation) -> Row {
-        let (draws, before) = (Draws::new(args, args.keys), Cell::new(None));
+        let draws = Draws::new(args, args.keys);
+        let before = Cell::new(None);
         let load = Load::new(args, Duration::from_millis(500), Duration::from_secs(args.time));
         let operate = |client, _| {
             let (key, number) = draws.next(client);
@@ -188,8 +191,8 @@ impl Side<'_> {
                 return requests.operate(key, number).await;
             }
             Way::Gateways(all) => {
-                let (id, width) =
-                    (format!(r#""id":{{"S":"key-{key}"}}"#), args.value_bytes as usize);
+                let id = format!(r#""id":{{"S":"key-{key}"}}"#);
+                let width = args.value_bytes as usize;
                 let (name, field) = if operation.writes() {
                     ("PutItem", format!(r#""Item":{{{id},"v":{{"S":"{}"}}}}"#, "z".repeat(width)))
                 } else {

@@ -126,7 +126,8 @@ pub(super) async fn measure(
     let mut gaps = Vec::new();
     for scenario in &SCENARIOS {
         if !args.json {
-            let (name, count) = (operation.name(), args.repetitions);
+            let name = operation.name();
+            let count = args.repetitions;
             say(&format!("write gap, {}, {name}, {count} times …", scenario.name));
         }
         let requests = Requests { args, operation, w: scenario.w, client };
@@ -161,10 +162,12 @@ async fn observe(
     let window = WINDOW.min(Duration::from_secs(args.time));
     let load = Load::new(args, WARM_UP + window, window + BEYOND);
     let draws = Draws::new(args, args.keys);
-    let (writes, began) = (RefCell::new(Vec::new()), Instant::now());
+    let writes = RefCell::new(Vec::new());
+    let began = Instant::now();
     let patience = args.give_up_ms.map_or(Duration::MAX, Duration::from_millis);
     let write = |client, _| {
-        let ((key, number), writes) = (draws.next(client), &writes);
+        let (key, number) = draws.next(client);
+        let writes = &writes;
         async move {
             let asked = began.elapsed();
             let done = tokio::time::timeout(patience, requests.operate(key, number)).await;
@@ -356,7 +359,8 @@ mod tests {
         let write =
             |asked, ended, acknowledged| Write { asked: ms(asked), ended: ms(ended), acknowledged };
         let before = write(0, 99, true);
-        let (into, failed) = (write(90, 120, true), write(150, 250, false));
+        let into = write(90, 120, true);
+        let failed = write(150, 250, false);
         let after = write(201, 900, true);
         assert_eq!(longest_wait(&[before, into, after], ms(100), ms(200)), ms(30));
         assert_eq!(longest_wait(&[before, into, failed, after], ms(100), ms(200)), ms(100));

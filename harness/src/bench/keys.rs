@@ -63,7 +63,8 @@ mod tests {
     use crate::rng::Rng;
 
     fn drawn(spread: Spread) -> Vec<u64> {
-        let (keys, mut rng) = (Keys::new(100, spread), Rng::new(2));
+        let keys = Keys::new(100, spread);
+        let mut rng = Rng::new(2);
         let mut counts = vec![0; 100];
         (0..100_000).for_each(|_| counts[keys.draw(&mut rng) as usize] += 1);
         counts
@@ -81,7 +82,8 @@ mod tests {
         // The 100th harmonic number is 5.187.
         let expected = |rank: f64| 100_000.0 / 5.187 / rank;
         for rank in [1_usize, 2, 10, 100] {
-            let (count, expected) = (counts[rank - 1] as f64, expected(rank as f64));
+            let count = counts[rank - 1] as f64;
+            let expected = expected(rank as f64);
             assert!((count / expected - 1.0).abs() < 0.2, "{rank}: {count} and not {expected}");
         }
     }

@@ -74,11 +74,15 @@ pub(super) async fn run<F: Future<Output = Result<(), String>>>(
     warm: impl AsyncFnOnce(),
 ) -> Measured {
     let began = Instant::now();
-    let (counted, end) = (began + load.warm_up, began + load.warm_up + load.time);
+    let counted = began + load.warm_up;
+    let end = began + load.warm_up + load.time;
     let due = Due { began, rate: load.rate, next: Cell::new(0) };
-    let (elapsed, latencies) = (Duration::ZERO, histogram());
+    let elapsed = Duration::ZERO;
+    let latencies = histogram();
     let measured = RefCell::new(Measured { elapsed, latencies, failed: 0, failure: None });
-    let (operate, due, all) = (&operate, &due, &measured);
+    let operate = &operate;
+    let due = &due;
+    let all = &measured;
     let clients = (0..load.clients).map(|client| async move {
         loop {
             let due = due.next().await;
@@ -166,11 +170,14 @@ mod tests {
     #[tokio::test]
     async fn a_closed_loop_has_one_operation_a_client() {
         let load = Load { clients: 3, rate: None, warm_up: 20 * MS, time: 1_000 * MS };
-        let (under_way, most, warm) = (Cell::new(0), Cell::new(0), Cell::new(0));
+        let under_way = Cell::new(0);
+        let most = Cell::new(0);
+        let warm = Cell::new(0);
         let measured = run(
             &load,
             |client, _| {
-                let (under_way, most) = (&under_way, &most);
+                let under_way = &under_way;
+                let most = &most;
                 async move {
                     under_way.set(under_way.get() + 1);
                     most.set(most.get().max(under_way.get()));

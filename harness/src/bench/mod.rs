@@ -174,7 +174,8 @@ impl Subject {
         let load = Load::new(args, time.min(Duration::from_secs(2)), time);
         let messages = Messages::of(&self.client).await;
         let sent = async || messages.as_ref()?.sent().await;
-        let (cpu_before, sent_before) = (Cell::new(None), RefCell::new(None));
+        let cpu_before = Cell::new(None);
+        let sent_before = RefCell::new(None);
         let operate = |client, _| {
             let (key, number) = draws.next(client);
             requests.operate(key, number)

@@ -62,7 +62,9 @@ impl Etcd {
         let (clients, peers) = addresses.split_at(NODES);
         let all: Vec<_> = (0..NODES).map(|at| format!("e{at}=http://{}", peers[at])).collect();
         let member = |at: usize| {
-            let (client, peer, all) = (clients[at], peers[at], all.join(","));
+            let client = clients[at];
+            let peer = peers[at];
+            let all = all.join(",");
             let words = format!(
                 "--name e{at} --initial-cluster {all} --listen-peer-urls http://{peer} \
                  --initial-advertise-peer-urls http://{peer} --listen-client-urls http://{client} \
@@ -76,8 +78,8 @@ impl Etcd {
 
     /// Puts a value, or gets one if there is none to put.
     pub(super) async fn operate(&self, key: u64, value: Option<&[u8]>) -> anyhow::Result<()> {
-        let (member, key) =
-            (&self.members[key as usize % NODES], STANDARD.encode(format!("key-{key}")));
+        let member = &self.members[key as usize % NODES];
+        let key = STANDARD.encode(format!("key-{key}"));
         let (path, body) = match value.map(|value| STANDARD.encode(value)) {
             Some(value) => ("/v3/kv/put", format!(r#"{{"key":"{key}","value":"{value}"}}"#)),
             None => ("/v3/kv/range", format!(r#"{{"key":"{key}"}}"#)),
@@ -92,7 +94,8 @@ impl Redis {
         let primary = addresses[0];
         let server = |at: usize| {
             let follows = (at > 0).then(|| format!("--replicaof 127.0.0.1 {}", primary.port()));
-            let (port, follows) = (addresses[at].port(), follows.unwrap_or_default());
+            let port = addresses[at].port();
+            let follows = follows.unwrap_or_default();
             let words = format!(
                 "--bind 127.0.0.1 --port {port} --appendonly yes --appendfsync always \
                  --save 86400 1 --repl-diskless-sync-delay 0 {follows} --dir"

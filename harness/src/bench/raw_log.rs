@@ -28,7 +28,8 @@ pub(super) fn measure(
     path: &Path,
 ) -> anyhow::Result<f64> {
     let append = baseline(path).context("the raw log")?;
-    let (ends, appends) = (AtomicBool::new(false), AtomicU64::new(0));
+    let ends = AtomicBool::new(false);
+    let appends = AtomicU64::new(0);
     let value = vec![0x5a; args.value_bytes as usize];
     let began = Instant::now();
     let written = thread::scope(|scope| {

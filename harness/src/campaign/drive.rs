@@ -52,7 +52,8 @@ pub struct Driven {
 impl Driven {
     /// Of a campaign that ended before it did anything.
     pub(crate) fn nothing(final_phase: FinalPhase) -> Self {
-        let (faults, completed) = (BTreeMap::new(), BTreeMap::new());
+        let faults = BTreeMap::new();
+        let completed = BTreeMap::new();
         Self { faults, completed, bands: Vec::new(), quiet_points: 0, final_phase }
     }
 }

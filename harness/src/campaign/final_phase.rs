@@ -183,7 +183,8 @@ impl<C: Cluster> Campaign<'_, C> {
 
     /// Reads a node's own copy of a cart: what it shows, and what is stored.
     async fn own_copy(&self, cart: &str, node: NodeNumber) -> Result<(Shown, OwnCopy), String> {
-        let (workload, manner) = (self.plan.workload, self.manner(Some(node)));
+        let workload = self.plan.workload;
+        let manner = self.manner(Some(node));
         let shown = workload.show(self.cluster, cart, Action::ReadLocal, manner).await;
         let mut shown = shown.map_err(|error| format!("own copy of {node}: {error}"))?;
         let copy = shown.copy.take();
@@ -279,7 +280,8 @@ impl<C: Cluster> Campaign<'_, C> {
 
     async fn read_finally(&self, process: u64, read: &FinalRead) -> Result<(), String> {
         let FinalRead { cart, node, local } = read;
-        let (name, local) = (Some(node.to_string()), *local);
+        let name = Some(node.to_string());
+        let local = *local;
         let invocation = Invocation {
             node: name,
             strict: !local,

@@ -18,7 +18,8 @@ pub struct Gate {
 
 impl Default for Gate {
     fn default() -> Self {
-        let (open, under_way) = (watch::Sender::new(true), watch::Sender::new(0));
+        let open = watch::Sender::new(true);
+        let under_way = watch::Sender::new(0);
         Self { open, under_way, paused_for: Cell::default(), lag: Cell::default() }
     }
 }

@@ -30,7 +30,8 @@ struct Line {
 /// Follows the first additions with which something is wrong through the diaries in a folder. Times
 /// are those of the history, which began at `epoch`, in Unix time.
 pub(super) fn of_anomalies(check: &cart::Results, nodes: &Path, epoch: Duration) -> Lives {
-    let (anomalies, names) = (check.anomalies.iter().take(MOST_ADDITIONS), names(nodes));
+    let anomalies = check.anomalies.iter().take(MOST_ADDITIONS);
+    let names = names(nodes);
     let life = |anomaly: &cart::Anomaly| {
         let mut life = life(lines(nodes, &anomaly.add_id), epoch);
         for line in &mut life {
@@ -79,8 +80,10 @@ fn lines(nodes: &Path, add_id: &str) -> Vec<Line> {
 fn parse(line: &str, id: &str, add_id: &str, node: String) -> Option<Line> {
     let mut fields = line.splitn(6, '\t');
     let time_us = fields.next()?.parse().ok()?;
-    let (_key, sign, entry, value) =
-        (fields.next()?, fields.next()?, fields.next()?, fields.next()?);
+    let _key = fields.next()?;
+    let sign = fields.next()?;
+    let entry = fields.next()?;
+    let value = fields.next()?;
     let cause = fields.next()?.to_owned();
     let is_it = entry == id || value.contains(add_id);
     is_it.then(|| Line { node, time_us, came: sign == "+", entry: entry.to_owned(), cause })
@@ -136,8 +139,8 @@ mod tests {
         let dropped = format!("9000000 carts/c - {id} ");
         write(nodes.path(), "n1", &[&held, &dropped, "9500000 carts/c + 05 "]);
         // A cart that is a plain value: another value that names the addition takes its place.
-        let (first, second) =
-            (format!("6000000 b/c + 01 {ADD_ID}"), format!("7000000 b/c + 02 {ADD_ID}"));
+        let first = format!("6000000 b/c + 01 {ADD_ID}");
+        let second = format!("7000000 b/c + 02 {ADD_ID}");
         let replaced = format!("7000000 b/c - 01 {ADD_ID}");
         write(nodes.path(), "n2", &[&first, &second, &replaced]);
         let life = life(lines(nodes.path(), ADD_ID), Duration::from_secs(4));

@@ -138,7 +138,8 @@ impl Results {
         };
         row("verdict", check.valid.to_string().to_uppercase());
         row("additions", {
-            let (acknowledged, attempts) = (check.acknowledged_count, check.attempt_count);
+            let acknowledged = check.acknowledged_count;
+            let attempts = check.attempt_count;
             format!(
                 "{acknowledged} acknowledged of {attempts} attempted, {} carts",
                 check.cart_count
@@ -161,7 +162,8 @@ impl Results {
             format!("{} in sloppy reads, the worst for {worst} ms (allowed)", check.stale_count)
         });
         row("sessions", {
-            let (written, seen) = (check.read_your_writes_count, check.monotonic_reads_count);
+            let written = check.read_your_writes_count;
+            let seen = check.monotonic_reads_count;
             format!("{written} missed by who wrote them, {seen} by who had seen them (allowed)")
         });
         row("recovered", format!("{} of unknown outcome (allowed)", check.recovered_count));

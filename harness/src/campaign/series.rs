@@ -9,7 +9,8 @@ use crate::{progress::say, simulate::SeedRange};
 /// such seeds it is [`run`]. The outcome is the worst of all, with the folder of that campaign.
 pub fn run_series(args: &CampaignArgs, program: &Path) -> Outcome {
     let Some(SeedRange(seeds)) = args.seeds.clone() else { return run(args, program) };
-    let (mut table, mut worst) = (String::from("seed  verdict  acknowledged  lost  folder"), None);
+    let mut table = String::from("seed  verdict  acknowledged  lost  folder");
+    let mut worst = None;
     for seed in seeds {
         let args = CampaignArgs { seed: Some(seed), seeds: None, ..args.clone() };
         let outcome = run(&args, program);
@@ -35,7 +36,8 @@ fn row(seed: u64, outcome: &Outcome) -> String {
     match &outcome.results {
         Some(results) => {
             let check = &results.check;
-            let (verdict, acknowledged) = (check.valid.to_string(), check.acknowledged_count);
+            let verdict = check.valid.to_string();
+            let acknowledged = check.acknowledged_count;
             format!(
                 "{seed:<4}  {verdict:<7}  {acknowledged:>12}  {:>4}  {folder}",
                 check.lost_count

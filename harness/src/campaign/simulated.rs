@@ -53,12 +53,14 @@ fn play(args: &CampaignArgs, plan: &CampaignPlan, recorder: &Recorder) -> anyhow
     let settings = settings(args, plan)?;
     let epoch = Duration::from_micros(settings.epoch_us);
     let cluster = SimulatedCluster::new(Simulation::new(settings).context("the layout")?);
-    let (stop, gate) = (&Stop::default(), &Gate::default());
+    let stop = &Stop::default();
+    let gate = &Gate::default();
     let campaign = Campaign { cluster: &cluster, plan, recorder, stop, gate, epoch };
     let driven = cluster.run(campaign.drive());
     let simulation = cluster.simulation();
     let violation = simulation.violation().map(|violation| {
-        let (property, seconds) = (violation.property, simulation.now_us() / 1_000_000);
+        let property = violation.property;
+        let seconds = simulation.now_us() / 1_000_000;
         format!("{property}: {violation}, after {seconds} s")
     });
     let ended = || {
@@ -81,7 +83,8 @@ pub(super) fn also_fails(args: &CampaignArgs, seed: u64) -> String {
 
 fn try_seeds(args: &CampaignArgs, seed: u64) -> String {
     let args = CampaignArgs { on: Ground::Simulator, ..args.clone() };
-    let (began, mut tried) = (Instant::now(), 0);
+    let began = Instant::now();
+    let mut tried = 0;
     while began.elapsed() < TRY_FOR {
         let seed = seed.wrapping_add(tried);
         match fails(&args, seed) {
@@ -94,7 +97,8 @@ fn try_seeds(args: &CampaignArgs, seed: u64) -> String {
 }
 
 fn fails(args: &CampaignArgs, seed: u64) -> anyhow::Result<bool> {
-    let (plan, recorder) = (args.plan(seed)?, Recorder::in_memory());
+    let plan = args.plan(seed)?;
+    let recorder = Recorder::in_memory();
     let played = play(args, &plan, &recorder)?;
     let check = recorder.into_history().check();
     Ok(played.violation.is_some() || check.valid == Verdict::Invalid)

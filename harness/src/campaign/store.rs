@@ -93,9 +93,12 @@ impl Folder {
 
 /// A time as `20261120T080734.766Z`, in UTC.
 fn basic_date_time(since_1970: Duration) -> String {
-    let (days, seconds) = (since_1970.as_secs() / 86_400, since_1970.as_secs() % 86_400);
+    let days = since_1970.as_secs() / 86_400;
+    let seconds = since_1970.as_secs() % 86_400;
     let (year, month, day) = civil(days);
-    let (hour, minute, second) = (seconds / 3_600, seconds / 60 % 60, seconds % 60);
+    let hour = seconds / 3_600;
+    let minute = seconds / 60 % 60;
+    let second = seconds % 60;
     let millis = since_1970.subsec_millis();
     format!("{year:04}{month:02}{day:02}T{hour:02}{minute:02}{second:02}.{millis:03}Z")
 }

@@ -64,7 +64,8 @@ async fn campaign_of(cluster: &FakeCluster, plan: CampaignPlan, stop: &Stop) -> 
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("history.jsonl");
     let recorder = Recorder::create(&path).expect("a history");
-    let (gate, epoch) = (Gate::default(), Duration::from_secs(1_700_000_000));
+    let gate = Gate::default();
+    let epoch = Duration::from_secs(1_700_000_000);
     let campaign = Campaign { cluster, plan: &plan, recorder: &recorder, stop, gate: &gate, epoch };
     let driven = campaign.drive().await;
     recorder.finish().expect("written");
@@ -74,7 +75,8 @@ async fn campaign_of(cluster: &FakeCluster, plan: CampaignPlan, stop: &Stop) -> 
 
 /// What the checkers found, and no mishap.
 fn found(check: cart::Results, always_writable: Option<writable::Writable>) -> Found {
-    let (mishaps, command) = (Vec::new(), "again".to_owned());
+    let mishaps = Vec::new();
+    let command = "again".to_owned();
     let lives = Default::default();
     Found { check, always_writable, mishaps, violation: None, lives, mutant: None, command }
 }
@@ -151,7 +153,8 @@ async fn additions_on_fewer_nodes_than_their_quorum_are_counted_before_they_are_
 
 #[tokio::test]
 async fn an_interrupted_campaign_is_unknown_and_healed() {
-    let (stop, cluster) = (Stop::default(), FakeCluster::new(5, Flaws::default()));
+    let stop = Stop::default();
+    let cluster = FakeCluster::new(5, Flaws::default());
     let request = async {
         while cluster.active.borrow().is_empty() {
             tokio::task::yield_now().await;

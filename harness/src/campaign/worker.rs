@@ -83,7 +83,9 @@ impl<'a, C: Cluster> Worker<'a, C> {
             if stop.unless(ready).await.is_none() {
                 break;
             }
-            let (node, only, strict) = (operation.node, operation.only, operation.strict);
+            let node = operation.node;
+            let only = operation.only;
+            let strict = operation.strict;
             let invocation = Invocation {
                 node: node.map(|node| node.to_string()),
                 strict,
@@ -109,7 +111,9 @@ impl<'a, C: Cluster> Worker<'a, C> {
             strict: operation.strict,
             ..Invocation::by(self.process)
         };
-        let (r, w, timeout) = (plan.r, plan.w, plan.timeout);
+        let r = plan.r;
+        let w = plan.w;
+        let timeout = plan.timeout;
         let manner = Manner { node, only, strict: operation.strict, r, w, timeout };
         let mut value = operation.value;
         // As the client library does, an addition that is too old is made anew with a newer id.

@@ -81,8 +81,11 @@ mod tests {
 
     #[test]
     fn the_next_has_its_turn_when_the_one_before_is_done_or_took_too_long() {
-        let (n1, n2, n3) = (NodeNumber(0), NodeNumber(1), NodeNumber(2));
-        let (mut rolling, now) = (Rolling::new(Job::Restart, &[n2, n1, n3]), Duration::ZERO);
+        let n1 = NodeNumber(0);
+        let n2 = NodeNumber(1);
+        let n3 = NodeNumber(2);
+        let mut rolling = Rolling::new(Job::Restart, &[n2, n1, n3]);
+        let now = Duration::ZERO;
         assert_eq!(rolling.next(now), Next::Begin(n2));
         rolling.begun(n2, now);
         assert_eq!(rolling.next(now), Next::Check(n2));

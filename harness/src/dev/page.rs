@@ -103,7 +103,8 @@ impl Deed {
                     [Link { from: node, to: *other }, Link { from: *other, to: node }]
                 };
                 let cut = others.flat_map(links).collect();
-                let (shape, connections) = (Shape::Isolate, Connections::Stall);
+                let shape = Shape::Isolate;
+                let connections = Connections::Stall;
                 Some(Partition { shape, connections, cut }.into())
             }
             Self::Heal => None,
@@ -211,12 +212,16 @@ mod tests {
     #[tokio::test]
     async fn wishes_are_carried_out_and_the_rest_is_for_the_first_node_that_answers() {
         let listen = || TcpListener::bind("127.0.0.1:0");
-        let (dead, node, page) = (listen().await, listen().await, listen().await);
-        let (node, page) = (node.expect("a port"), page.expect("a port"));
+        let dead = listen().await;
+        let node = listen().await;
+        let page = listen().await;
+        let node = node.expect("a port");
+        let page = page.expect("a port");
         let address = |listener: &TcpListener| listener.local_addr().expect("it is bound");
         // Nobody listens there once the listener is gone.
         let gone = dead.map(|dead| address(&dead)).expect("a port");
-        let (there, at) = (address(&node), address(&page));
+        let there = address(&node);
+        let at = address(&page);
         let nodes = [(NodeNumber(0), gone), (NodeNumber(1), there)];
         let (wishes, mut wished) = mpsc::channel(1);
         let host = |headers: HeaderMap| async move { headers[header::HOST].as_bytes().to_vec() };

@@ -76,7 +76,8 @@ fn collect(folder: &Path, files: &mut Vec<(PathBuf, u64)>) -> io::Result<()> {
 /// The length of a file up to its last byte that is not zero.
 fn written(path: &Path) -> io::Result<u64> {
     let mut file = File::open(path)?;
-    let (mut chunk, mut end) = (vec![0; CHUNK], file.metadata()?.len());
+    let mut chunk = vec![0; CHUNK];
+    let mut end = file.metadata()?.len();
     while end > 0 {
         let start = end.saturating_sub(CHUNK as u64);
         let read = &mut chunk[..(end - start) as usize];
@@ -116,7 +117,8 @@ fn flip(path: &Path, offset: u64, bit: u8) -> io::Result<Option<String>> {
 /// The first byte from `offset` on that is not zero.
 fn written_from(file: &mut File, offset: u64) -> io::Result<Option<(u64, u8)>> {
     file.seek(SeekFrom::Start(offset))?;
-    let (mut chunk, mut at) = (vec![0; CHUNK], offset);
+    let mut chunk = vec![0; CHUNK];
+    let mut at = offset;
     loop {
         let read = file.read(&mut chunk)?;
         if read == 0 {

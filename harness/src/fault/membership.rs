@@ -224,7 +224,8 @@ impl Inject for Remove {
     }
 
     fn cost(&self) -> Cost<'_> {
-        let (down, leaves) = (from_ref(&self.node), Some(self.node));
+        let down = from_ref(&self.node);
+        let leaves = Some(self.node);
         Cost { down, disks: 1, leaves, is_for_good: true, ..Cost::default() }
     }
 
@@ -266,7 +267,8 @@ impl Inject for Replace {
     }
 
     fn cost(&self) -> Cost<'_> {
-        let (joins, leaves) = (Some(self.new), Some(self.old));
+        let joins = Some(self.new);
+        let leaves = Some(self.old);
         Cost {
             down: from_ref(&self.old),
             disks: 1,

@@ -49,7 +49,8 @@ impl Shape {
 
     /// The links that it cuts among these nodes, after they were shuffled.
     pub fn cut(self, among: &[NodeNumber], rng: &mut Rng) -> Vec<Link> {
-        let (mut order, nodes) = (among.to_vec(), among.len());
+        let mut order = among.to_vec();
+        let nodes = among.len();
         rng.shuffle(&mut order);
         let half = nodes / 2;
         let apart = |from: usize, to: usize| match self {

@@ -24,7 +24,8 @@ fn faults_are_written_with_the_nodes_names() {
     let kill = Kill { node: NodeNumber(1) }.into();
     assert_eq!(json(&kill), r#"{"kind":"kill","node":"n2"}"#);
     let links = vec![Link { from: NodeNumber(0), to: NodeNumber(2) }];
-    let (shape, connections) = (Shape::OneWay, Connections::Stall);
+    let shape = Shape::OneWay;
+    let connections = Connections::Stall;
     let partition = Fault::from(Partition { shape, connections, cut: links.clone() });
     assert_eq!(partition.to_string(), "partition one-way n1→n3");
     let how = r#""shape":"one-way","connections":"stall""#;
@@ -79,7 +80,8 @@ fn every_nemesis_of_the_table_is_found_by_a_name_of_its_own() {
 fn the_checker_knows_the_events_of_every_nemesis() {
     for nemesis in NEMESES {
         let nemeses = vec![*nemesis];
-        let (time_limit_ms, fault_every_ms) = (120_000, 1_500);
+        let time_limit_ms = 120_000;
+        let fault_every_ms = 1_500;
         let pace = Pace { nodes: 6, zones: 3, time_limit_ms, nemeses, fault_every_ms, may_lose: 1 };
         let schedules = (0..20).map(|seed| Schedule::generate(seed, &pace));
         let faults: Vec<_> = schedules.flat_map(|schedule| schedule.faults).collect();

@@ -136,8 +136,8 @@ async fn connect(mut dialler: TcpStream, shared: Shared) {
     };
     let (there, back) = match who {
         Some(peer) => {
-            let (there, back) =
-                (Link { from: peer, to: shared.node }, Link { from: shared.node, to: peer });
+            let there = Link { from: peer, to: shared.node };
+            let back = Link { from: shared.node, to: peer };
             (Some(shared.links.view(there)), Some(shared.links.view(back)))
         }
         None => (None, None),

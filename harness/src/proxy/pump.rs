@@ -44,7 +44,8 @@ pub(super) async fn both_ways(
         // Without it the connection is slower, and nothing else.
         let _ = stream.set_nodelay(true);
     }
-    let (lost_there, lost_back) = (lost(there.clone()), lost(back.clone()));
+    let lost_there = lost(there.clone());
+    let lost_back = lost(back.clone());
     let (from_dialler, to_dialler) = dialler.into_split();
     let (from_node, to_node) = node.into_split();
     let carried = async {

@@ -72,9 +72,11 @@ impl Timeline {
         let per_second = COLUMNS as f64 / self.seconds;
         let totals = self.columns.iter().map(|c| f64::from(c.ok + c.failed + c.unknown));
         let most = (totals.fold(1.0, f64::max) * per_second).max(1.0);
-        let (mut bars, width) = (String::new(), (WIDTH - LEFT) / COLUMNS as f64);
+        let mut bars = String::new();
+        let width = (WIDTH - LEFT) / COLUMNS as f64;
         for (at, column) in self.columns.iter().enumerate() {
-            let (x, mut below) = (LEFT + at as f64 * width, HEIGHT);
+            let x = LEFT + at as f64 * width;
+            let mut below = HEIGHT;
             for (class, count) in
                 [("ok", column.ok), ("fail", column.failed), ("info", column.unknown)]
             {
@@ -121,14 +123,17 @@ impl Timeline {
     fn frame(&self, title: &str, bands: &[Band], labels: &[(f64, String)], data: &str) -> String {
         let x = |seconds: f64| LEFT + (seconds / self.seconds).clamp(0.0, 1.0) * (WIDTH - LEFT);
         let top = LANES as f64 * LANE + 4.0;
-        let (mut faults, mut free_from) = (String::new(), [0.0; LANES]);
+        let mut faults = String::new();
+        let mut free_from = [0.0; LANES];
         for band in bands {
             let from = band.from.as_secs_f64();
             let to = band.to.map_or(self.seconds, |to| to.as_secs_f64());
             let lane = free_from.iter().position(|free| *free <= from).unwrap_or(LANES - 1);
             free_from[lane] = to;
-            let (left, width) = (x(from), (x(to) - x(from)).max(1.5));
-            let (y, text) = (lane as f64 * LANE, super::page::escape(&band.fault));
+            let left = x(from);
+            let width = (x(to) - x(from)).max(1.5);
+            let y = lane as f64 * LANE;
+            let text = super::page::escape(&band.fault);
             let _ = write!(
                 faults,
                 r#"<g class="fault"><title>{text}, {from:.1} to {to:.1} s</title>

@@ -28,7 +28,8 @@ pub(super) fn render(results: &Results, events: &[Event], bands: &[Band]) -> Str
     if !stories.is_empty() {
         stories.insert_str(0, "<h2>What went wrong</h2>");
     }
-    let (command, table) = (escape(&results.command), escape(results.table().trim_end()));
+    let command = escape(&results.command);
+    let table = escape(results.table().trim_end());
     format!(
         r#"<!doctype html>
 <html lang="en">

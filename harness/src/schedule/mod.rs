@@ -211,11 +211,13 @@ impl Schedule {
     pub fn check(&self, pace: &Pace) -> Result<(), ScheduleError> {
         let Pace { nodes, zones, time_limit_ms, may_lose, .. } = *pace;
         if (self.nodes, self.zones) != (nodes, zones) {
-            let (for_nodes, for_zones) = (self.nodes, self.zones);
+            let for_nodes = self.nodes;
+            let for_zones = self.zones;
             return Err(ScheduleError::OtherCluster { for_nodes, for_zones, nodes, zones });
         }
         let mut known: BTreeSet<_> = (0..nodes).map(NodeNumber).collect();
-        let (mut members, mut lost) = (nodes, 0);
+        let mut members = nodes;
+        let mut lost = 0;
         for timed in self.acts() {
             let index = match timed.act {
                 Act::End(_) => continue,
@@ -226,8 +228,10 @@ impl Schedule {
                 }
                 Act::Begin(index) => index,
             };
-            let (number, planned) = (index + 1, &self.faults[index]);
-            let (fault, cost) = (&planned.fault, planned.fault.cost());
+            let number = index + 1;
+            let planned = &self.faults[index];
+            let fault = &planned.fault;
+            let cost = planned.fault.cost();
             if let Some(node) = fault.nodes().into_iter().find(|node| !known.contains(node)) {
                 return Err(ScheduleError::NoSuchNode { number, node, nodes: known.len() });
             }
@@ -266,7 +270,8 @@ impl Schedule {
     /// All acts of the nemesis, in the order of time.
     pub fn acts(&self) -> Vec<TimedAct> {
         let faults = self.faults.iter().enumerate().flat_map(|(index, planned)| {
-            let (begin, end) = (planned.at_ms, planned.at_ms.saturating_add(planned.for_ms));
+            let begin = planned.at_ms;
+            let end = planned.at_ms.saturating_add(planned.for_ms);
             [(begin, Act::Begin(index)), (end, Act::End(index))]
         });
         let quiet = self.quiet_at_ms.iter().map(|at_ms| (*at_ms, Act::Quiet));

@@ -114,7 +114,8 @@ impl<'a> Planner<'a> {
         }
         let Drawn { at_ms, fault } = (nemesis.draw)(self, at_ms)?;
         let left = self.pace.time_limit_ms.saturating_sub(at_ms + 1);
-        let (shortest, longest) = (*nemesis.lasts_ms.start(), *nemesis.lasts_ms.end());
+        let shortest = *nemesis.lasts_ms.start();
+        let longest = *nemesis.lasts_ms.end();
         let for_ms = self.rng.between(shortest, longest).min(left);
         (for_ms >= SHORTEST_MS).then_some(Planned { at_ms, for_ms, fault })
     }

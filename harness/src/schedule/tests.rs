@@ -57,7 +57,9 @@ fn a_seed_means_this_schedule_for_good() {
 fn a_seed_means_this_schedule_of_all_nemeses_too() {
     let names = "kill,pause,partition,membership,wipe,rolling-restart,zone,zone-destroy,\
         disk-full,corrupt,reap,slow";
-    let (nodes, zones, nemeses) = (6, 3, nemeses(names));
+    let nodes = 6;
+    let zones = 3;
+    let nemeses = nemeses(names);
     let pace = Pace { fault_every_ms: 1_500, nodes, zones, nemeses, ..lasting_pace(6) };
     let texts = (0..20).map(|seed| serde_json::to_string(&Schedule::generate(seed, &pace)));
     let texts: String = texts.map(|text| text.expect("json")).collect();

@@ -80,7 +80,8 @@ impl Scenario {
                 None
             }
         };
-        let (at_ms, for_ms) = (rng.between(1_000, 2_000), 1_500);
+        let at_ms = rng.between(1_000, 2_000);
+        let for_ms = 1_500;
         self.schedule.faults.extend(fault.map(|fault| Planned { at_ms, for_ms, fault }));
         self.cluster.adversary = Some(adversary);
     }
@@ -119,7 +120,8 @@ impl Scenario {
         cluster.limits.retain(|name, _| !name.ends_with("-page"));
         let delay_us = Span::new(100, rng.between(500, 5_000));
         cluster.network = Some(Network { delay_us, twice_ppm: 10_000, ..Network::SOUND });
-        let (slow_ppm, slow_us) = (sometimes(0.6, 100_000, rng), Span::new(10_000, 200_000));
+        let slow_ppm = sometimes(0.6, 100_000, rng);
+        let slow_us = Span::new(10_000, 200_000);
         cluster.disk = Some(DiskSpeed { slow_ppm, slow_us, ..DiskSpeed::SOUND });
         clients.workload = if rng.chance(0.6) { Workload::Cart } else { Workload::PaperCart };
         (clients.concurrency, clients.rate) = (rng.between(8, 24), 100);

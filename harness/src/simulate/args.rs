@@ -153,9 +153,12 @@ pub fn run(args: &SimulateArgs) -> anyhow::Result<u8> {
     let seeds = args.seeds.clone().map_or_else(fresh_seeds, |SeedRange(seeds)| seeds);
     let jobs = args.jobs.map_or_else(processors, usize::from);
     say(&format!("seeds from {}, {jobs} at a time", seeds.start));
-    let (shard, within, fails_fast) = (args.shard, args.within, args.fail_fast);
+    let shard = args.shard;
+    let within = args.within;
+    let fails_fast = args.fail_fast;
     let batch = Batch { seeds, shard, jobs, within, fails_fast, rules };
-    let (mut progress, mut told) = (Progress::new(args.within), 0);
+    let mut progress = Progress::new(args.within);
+    let mut told = 0;
     let summary = play_batch(&batch, |summary| {
         for (seed, failure) in &summary.failures[told..] {
             say(&format!("{}: {failure}", args.again(*seed)));
@@ -242,10 +245,13 @@ impl SimulateArgs {
     /// Plays one scenario. If it fails, shrinks it, tells its story and saves it.
     fn play_one(&self, scenario: &Scenario, rules: Rules) -> anyhow::Result<u8> {
         let played = play(scenario, rules);
-        let (number, future) = (scenario.seed, scenario.future);
-        let (seed, lasted) = (Seed { number, future }, played.lasted.as_secs_f64());
+        let number = scenario.seed;
+        let future = scenario.future;
+        let seed = Seed { number, future };
+        let lasted = played.lasted.as_secs_f64();
         let Some(failure) = &played.failure else {
-            let (events, trace) = (played.counts.events, played.trace);
+            let events = played.counts.events;
+            let trace = played.trace;
             let trace = format!("{events} events, trace {trace:016x}");
             say(&format!("seed {seed}: nothing failed in {lasted:.1} s and {trace}"));
             return Ok(0);
@@ -275,7 +281,8 @@ fn shrink(
     };
     let before = shrinking.actions();
     shrinking.run();
-    let (after, tries) = (shrinking.actions(), shrinking.played);
+    let after = shrinking.actions();
+    let tries = shrinking.played;
     say(&format!("  shrunk   from {before} to {after} operations and faults in {tries} tries"));
     (shrinking.scenario, shrinking.failure)
 }
@@ -293,7 +300,8 @@ pub(super) fn save_as(folder: &Path, name: &str, scenario: &Scenario) -> anyhow:
 fn table(summary: &Summary, jobs: usize) -> String {
     let Summary { clusters, lasted, took, counts, faults, covered: _, failures } = summary;
     let hours = lasted.as_secs_f64() / 3_600.0;
-    let (took, speed) = (took.as_secs_f64(), summary.speed(jobs));
+    let took = took.as_secs_f64();
+    let speed = summary.speed(jobs);
     let faults: Vec<String> =
         faults.iter().map(|(name, count)| format!("{count} {name}")).collect();
     let faults = if faults.is_empty() { "none".to_owned() } else { faults.join(", ") };

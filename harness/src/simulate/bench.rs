@@ -16,14 +16,17 @@ const RUNS: u64 = 5;
 pub(super) fn bench() -> String {
     let mut speeds: Vec<f64> = (0..RUNS).map(measure).collect();
     speeds.sort_by(f64::total_cmp);
-    let (least, middle, most) = (speeds[0], speeds[speeds.len() / 2], speeds[speeds.len() - 1]);
+    let least = speeds[0];
+    let middle = speeds[speeds.len() / 2];
+    let most = speeds[speeds.len() - 1];
     format!("{middle:.0} × real time on one thread ({least:.0} to {most:.0} in {RUNS} runs)")
 }
 
 fn measure(seed: u64) -> f64 {
     let mut scenario = Scenario::draw_scheduled(seed);
     let time_limit_ms = LASTS.as_millis() as u64;
-    let (faults, quiet_at_ms) = (Vec::new(), Vec::new());
+    let faults = Vec::new();
+    let quiet_at_ms = Vec::new();
     scenario.schedule = Schedule { seed, nodes: 5, zones: 1, time_limit_ms, faults, quiet_at_ms };
     scenario.clients = ClientPlan {
         workload: Workload::Cart,

@@ -42,7 +42,8 @@ pub(super) fn find(
     if from_start == FUTURES {
         return None;
     }
-    let (mut open, mut decided) = (0, lasted.as_micros() as u64);
+    let mut open = 0;
+    let mut decided = lasted.as_micros() as u64;
     for _ in 0..HALVINGS {
         let middle = open + (decided - open) / 2;
         if fails(middle) * 2 > FUTURES {

@@ -43,7 +43,8 @@ enum Storm {
 impl Scenario {
     /// Draws the scenario of a seed: the same everywhere and always.
     pub fn draw(seed: u64) -> Self {
-        let (mut scenario, mut rng) = (Self::draw_scheduled(seed), Rng::of(seed, STREAM + 1));
+        let mut scenario = Self::draw_scheduled(seed);
+        let mut rng = Rng::of(seed, STREAM + 1);
         match rng.below(16) {
             0 | 1 => scenario.aim_at_reaping(&mut rng),
             2 | 3 => scenario.aim_at_mending(&mut rng),

@@ -37,7 +37,8 @@ pub fn kill_all(
     jobs: usize,
     told: impl Fn(&Kill) + Sync,
 ) -> Vec<Kill> {
-    let (left, kills) = (Mutex::new(mutants.iter()), Mutex::new(Vec::new()));
+    let left = Mutex::new(mutants.iter());
+    let kills = Mutex::new(Vec::new());
     thread::scope(|scope| {
         for _ in 0..jobs.max(1) {
             scope.spawn(|| {
@@ -58,7 +59,8 @@ pub fn kill_all(
 }
 
 fn kill(mutant: Mutant, rules: Rules, most: u64) -> Kill {
-    let (mut took, mut first) = (Vec::new(), None);
+    let mut took = Vec::new();
+    let mut first = None;
     for batch in 0..BATCHES {
         let seeds = batch * APART..batch * APART + most;
         let found = seeds.clone().find_map(|seed| {
@@ -87,7 +89,8 @@ impl Kill {
     /// The row of the table: rule, mutant, seeds, how it is noticed, and how many operations and
     /// faults that takes.
     pub fn row(&self) -> String {
-        let (rule, name) = (self.mutant.rule(), format!("`{}`", self.mutant.name()));
+        let rule = self.mutant.rule();
+        let name = format!("`{}`", self.mutant.name());
         let seeds = self.seeds.map_or("none".to_owned(), |seeds| seeds.to_string());
         let (by, actions) = self.smallest.as_ref().map_or(("", String::new()), |(of, failure)| {
             let operations = of.operations.as_ref().map_or(0, Vec::len);

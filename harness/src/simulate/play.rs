@@ -117,7 +117,9 @@ fn play_with(scenario: &Scenario, settings: Settings, subject: Option<Subject>) 
     let cluster = SimulatedCluster::new(simulation);
     cluster.set_reaping(scenario.cluster.reaping);
     let recorder = Recorder::in_memory();
-    let (plan, stop, gate) = (&scenario.plan(), &Stop::default(), &Gate::default());
+    let plan = &scenario.plan();
+    let stop = &Stop::default();
+    let gate = &Gate::default();
     let campaign = Campaign { cluster: &cluster, plan, recorder: &recorder, stop, gate, epoch };
     let driven = catch_unwind(AssertUnwindSafe(|| cluster.run(campaign.drive())));
     let history = recorder.into_history();
@@ -216,7 +218,8 @@ fn judge(scenario: &Scenario, history: &History, missing: &[String]) -> Option<F
         let is_wrong = |refused: &&writable::Refused| is_in_time || !may_be_too_old(refused);
         if let Some(first) = found.refused.iter().find(is_wrong) {
             let why = first.error.as_ref().map(ToString::to_string).unwrap_or_default();
-            let (refused, judged) = (found.refused_count, found.judged_count);
+            let refused = found.refused_count;
+            let judged = found.judged_count;
             let what = format!("{refused} of {judged} writes; #{}: {why}", first.index);
             return Some(Failure::new(Kind::Refused, what));
         }
@@ -224,7 +227,8 @@ fn judge(scenario: &Scenario, history: &History, missing: &[String]) -> Option<F
     if !missing.is_empty() {
         return Some(Failure::new(Kind::Endless, missing.join("; ")));
     }
-    let (acknowledged, attempts) = (check.acknowledged_count, check.attempt_count);
+    let acknowledged = check.acknowledged_count;
+    let attempts = check.attempt_count;
     let unsent = history.outline().filter(|event| reached_nobody(event)).count() as u64;
     let sent = attempts.saturating_sub(unsent);
     let is_idle = acknowledged * 100 < sent * LEAST_ACKNOWLEDGED || acknowledged == 0;

@@ -101,7 +101,8 @@ fn names(scenario: &Scenario, cart: &str) -> BTreeMap<NodeNumber, usize> {
     let simulation = Simulation::new(scenario.settings(Rules::sound()));
     let subject = subject::of_cart(scenario, cart);
     let placed = simulation.ok().zip(subject).and_then(|(simulation, subject)| {
-        let (view, n) = (simulation.newest_view()?.clone(), scenario.cluster.n);
+        let view = simulation.newest_view()?.clone();
+        let n = scenario.cluster.n;
         let list = view.preference_list(subject.key.partition, n).iter().enumerate();
         let name =
             |(place, id): (usize, &NodeId)| Some((NodeNumber(simulation.host_of(*id)?), place + 1));
@@ -239,7 +240,8 @@ impl Preset {
             none if none.is_empty() => none,
             some => format!(" What presets cannot say: {some}."),
         };
-        let (seed, kind) = (scenario.seed, failure.kind.name());
+        let seed = scenario.seed;
+        let kind = failure.kind.name();
         line(&format!("why: A simulated cluster failed, seed {seed}: {kind}.{left_out}"));
         match scenario.clients.workload {
             Workload::Cart | Workload::DynamodbCart => line("kind: cart"),
@@ -247,7 +249,8 @@ impl Preset {
             Workload::PaperCart => {}
         }
         let (owners, fallbacks) = self.sizes;
-        let (members, last) = (owners + fallbacks, owners + fallbacks + self.outsiders);
+        let members = owners + fallbacks;
+        let last = owners + fallbacks + self.outsiders;
         let is_of_trees = matches!(
             failure.kind,
             Kind::Violation(Property::EqualTreesMeanEqualCopies) | Kind::Diverged | Kind::Endless

@@ -113,14 +113,19 @@ struct Result {
 
 /// Plays a batch. `told` is given the summary so far after each cluster.
 pub fn play_batch(batch: &Batch, mut told: impl FnMut(&Summary)) -> Summary {
-    let (began, mut summary) = (Instant::now(), Summary::default());
+    let began = Instant::now();
+    let mut summary = Summary::default();
     let (shard, shards) = batch.shard;
-    let (next, stop) = (AtomicU64::new(batch.seeds.start + shard), AtomicBool::new(false));
+    let next = AtomicU64::new(batch.seeds.start + shard);
+    let stop = AtomicBool::new(false);
     let (sender, results) = mpsc::channel();
     let seen = Mutex::new(Seen::default());
     thread::scope(|scope| {
         for _ in 0..batch.jobs.max(1) {
-            let (sender, next, stop, seen) = (sender.clone(), &next, &stop, &seen);
+            let sender = sender.clone();
+            let next = &next;
+            let stop = &stop;
+            let seen = &seen;
             scope.spawn(move || {
                 while !stop.load(Ordering::Relaxed) && began.elapsed() < batch.within {
                     let seed = next.fetch_add(shards, Ordering::Relaxed);

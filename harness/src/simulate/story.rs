@@ -35,7 +35,8 @@ pub fn tell(scenario: &Scenario, failure: &Failure, rules: Rules) -> String {
     }
     if let Some(Decided { at, from_start }) = decided::find(scenario, failure, played.lasted, rules)
     {
-        let (seconds, text) = (at.as_secs_f64(), "fails whatever is late or lost from then on");
+        let seconds = at.as_secs_f64();
+        let text = "fails whatever is late or lost from then on";
         line("decided", &format!("after {seconds:.3} s, when it {text}"));
         line("", &format!("with other delays and losses from the start {from_start} of 10 fail"));
     }

@@ -29,7 +29,8 @@ fn clusters_keep_their_promise_whatever_a_seed_does_to_them() {
 #[test]
 fn machines_that_share_seeds_play_each_once() {
     let play = |shard| {
-        let (within, rules) = (Duration::from_secs(600), Rules::sound());
+        let within = Duration::from_secs(600);
+        let rules = Rules::sound();
         let batch = Batch { seeds: 0..3, shard, jobs: 1, within, fails_fast: false, rules };
         play_batch(&batch, |_| {}).clusters
     };
@@ -39,7 +40,8 @@ fn machines_that_share_seeds_play_each_once() {
 #[test]
 fn a_seed_and_its_operations_give_the_same_run_again() {
     let scenario = Scenario::draw(3);
-    let (one, other) = (play(&scenario, Rules::sound()), play(&scenario, Rules::sound()));
+    let one = play(&scenario, Rules::sound());
+    let other = play(&scenario, Rules::sound());
     assert_eq!((one.trace, one.history.to_events()), (other.trace, other.history.to_events()));
     assert_eq!(one.history.check(), cartwheel_checker::cart::check(&one.history.to_events()));
     assert_ne!(one.trace, play(&Scenario::draw(4), Rules::sound()).trace);

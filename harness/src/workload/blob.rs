@@ -62,7 +62,9 @@ fn write(items: &[Item]) -> String {
 
 fn parse(line: &str) -> Option<Item> {
     let mut fields = line.split('\t');
-    let (add_id, sku, quantity) = (fields.next()?, fields.next()?, fields.next()?);
+    let add_id = fields.next()?;
+    let sku = fields.next()?;
+    let quantity = fields.next()?;
     let item =
         Item { add_id: add_id.to_owned(), sku: sku.to_owned(), quantity: quantity.parse().ok()? };
     fields.next().is_none().then_some(item)

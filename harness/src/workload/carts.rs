@@ -67,7 +67,8 @@ mod tests {
 
     #[test]
     fn no_cart_takes_more_additions_than_its_share() {
-        let (carts, mut rng) = (Carts::new(3, 10), Rng::new(4));
+        let carts = Carts::new(3, 10);
+        let mut rng = Rng::new(4);
         let mut additions = BTreeMap::<_, u32>::new();
         for _ in 0..300 {
             *additions.entry(carts.for_addition(&mut rng)).or_default() += 1;
@@ -82,7 +83,8 @@ mod tests {
 
     #[test]
     fn one_endless_cart_is_possible() {
-        let (carts, mut rng) = (Carts::new(1, u64::MAX), Rng::new(4));
+        let carts = Carts::new(1, u64::MAX);
+        let mut rng = Rng::new(4);
         let names: Vec<_> = (0..100).map(|_| carts.for_addition(&mut rng)).collect();
         assert!(names.iter().all(|name| name == "cart-0"));
         assert_eq!(carts.in_use(&mut rng), "cart-0");

@@ -163,7 +163,8 @@ mod tests {
 
     #[test]
     fn the_same_seed_and_answers_give_the_same_operations() {
-        let (mut one, mut other) = (generator(Mix::default()), generator(Mix::default()));
+        let mut one = generator(Mix::default());
+        let mut other = generator(Mix::default());
         for step in 0..500 {
             let now = Duration::from_millis(step);
             assert_eq!(one.next(now), other.next(now));
@@ -175,7 +176,10 @@ mod tests {
     #[test]
     fn all_operations_occur_as_often_as_the_mix_says() {
         let mut generator = generator(Mix::default());
-        let (mut adds, mut strict, mut cancels, mut changes) = (0, 0, 0, 0);
+        let mut adds = 0;
+        let mut strict = 0;
+        let mut cancels = 0;
+        let mut changes = 0;
         for step in 0..4_000 {
             let now = Duration::from_millis(step);
             let operation = generator.next(now);

@@ -57,7 +57,8 @@ async fn every_workload_adds_cancels_changes_and_shows() {
 #[tokio::test]
 async fn concurrent_puts_of_a_cart_in_a_register_become_siblings_that_merge() {
     let cluster = FakeCluster::new(3, Flaws::default());
-    let (one, other) = (add("a"), add("b"));
+    let one = add("a");
+    let other = add("b");
     let (one, other) = tokio::join!(
         Workload::PaperCart.execute(&cluster, &one, MANNER),
         Workload::PaperCart.execute(&cluster, &other, MANNER),

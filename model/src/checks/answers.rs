@@ -43,7 +43,8 @@ impl World {
 
     /// Whether enough living nodes can take part in a request. Of a strict one these are owners.
     fn has_quorum(&self, op: Op) -> bool {
-        let (bucket, newest) = (&self.setup.bucket, self.newest());
+        let bucket = &self.setup.bucket;
+        let newest = self.newest();
         let is_read = self.task(op).kind == TaskKind::Get;
         // An owner whose copy is damaged has answered, and nobody stands in for it (W1).
         let may_be_unreadable = is_read && self.setup.plan.budgets.left(Budget::Damage) > 0;
@@ -52,7 +53,8 @@ impl World {
         }
         let need = if is_read { self.read_quorum(op) } else { self.write_quorum(op) };
         let takes_part = |at: &usize| {
-            let (host, node) = (&self.hosts[*at], self.setup.nodes[*at]);
+            let host = &self.hosts[*at];
+            let node = self.setup.nodes[*at];
             let catches_up = host.timers.contains(&Timer::CatchUp);
             let counts = !self.is_strict(op) || (self.setup.owns_in(*at, newest) && !catches_up);
             host.is_up() && newest.is_member(node) && host.disk.is_whole() && counts

@@ -91,7 +91,8 @@ impl World {
 
     /// Whether a node still catches up although every owner that it may need is whole.
     fn waits_for_a_living_source(&self) -> bool {
-        let (newest, bucket) = (self.newest(), &self.setup.bucket);
+        let newest = self.newest();
+        let bucket = &self.setup.bucket;
         let serves = |node: &NodeId| {
             let host = &self.hosts[self.setup.index(*node)];
             !host.is_lost && host.disk.durable().all(|(_, cell)| cell.is_whole())
@@ -104,7 +105,8 @@ impl World {
 
     /// The records marked as damaged that other owners can mend, each with the number of its node.
     fn mendable(&self) -> impl Iterator<Item = (usize, &RecordKey)> {
-        let (newest, bucket) = (self.newest(), &self.setup.bucket);
+        let newest = self.newest();
+        let bucket = &self.setup.bucket;
         let is_mendable = move |at: usize, key: &RecordKey| {
             let owners = newest.owners(key.partition, bucket.n);
             let counts =

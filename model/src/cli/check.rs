@@ -103,8 +103,11 @@ pub(super) fn check_presets(check: &Check, out: &mut dyn Write) -> io::Result<Ou
     if HAS_MUTANTS {
         writeln!(out, "MUTANT BUILD")?;
     }
-    let (begun, mut worst, mut explored) = (Instant::now(), Outcome::Holds, 0);
-    let (mut violations, mut coverage) = (Vec::new(), Coverage::default());
+    let begun = Instant::now();
+    let mut worst = Outcome::Holds;
+    let mut explored = 0;
+    let mut violations = Vec::new();
+    let mut coverage = Coverage::default();
     let table = Table::begin(&scenarios, out)?;
     out.flush()?;
     explore_all(check, &scenarios, |news| {
@@ -142,7 +145,8 @@ pub(super) fn check_presets(check: &Check, out: &mut dyn Write) -> io::Result<Ou
             violations.push(violation);
         }
     }
-    let (total, elapsed) = (scenarios.len(), begun.elapsed());
+    let total = scenarios.len();
+    let elapsed = begun.elapsed();
     let verdict = match worst {
         Outcome::Holds if check.mutant.is_some() => "the mutant is caught",
         Outcome::Holds => "all properties hold",
@@ -265,7 +269,8 @@ pub(super) fn check_mutants(check: &Check, out: &mut dyn Write) -> io::Result<Ou
     writeln!(out)?;
     table::write(Some(&figures), out)?;
     let missed = figures.iter().filter(|figures| figures.steps.is_none()).count();
-    let (count, elapsed) = (figures.len(), begun.elapsed());
+    let count = figures.len();
+    let elapsed = begun.elapsed();
     writeln!(out, "\n{count} rows at {}, {elapsed:.1?}: {missed} not caught", commit())?;
     Ok(worst)
 }

@@ -110,7 +110,8 @@ pub(super) fn explore(
 
 /// The first preset of a batch that violates a property.
 fn first_violation(jobs: usize, batch: Batch, rules: Rules) -> Option<Preset> {
-    let (next, found) = (AtomicU64::new(0), Mutex::new(None::<(u64, Preset)>));
+    let next = AtomicU64::new(0);
+    let found = Mutex::new(None::<(u64, Preset)>);
     let explore = || {
         loop {
             let number = next.fetch_add(1, Ordering::Relaxed);

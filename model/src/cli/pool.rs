@@ -49,11 +49,14 @@ pub(super) fn explore_all(
     scenarios: &[Scenario],
     mut hear: impl FnMut(News) -> io::Result<()>,
 ) -> io::Result<()> {
-    let (next, is_over) = (AtomicUsize::new(0), AtomicBool::new(false));
+    let next = AtomicUsize::new(0);
+    let is_over = AtomicBool::new(false);
     thread::scope(|scope| {
         let (sender, news) = channel();
         for _ in 0..check.jobs.clamp(1, scenarios.len().max(1)) {
-            let (sender, next, is_over) = (sender.clone(), &next, &is_over);
+            let sender = sender.clone();
+            let next = &next;
+            let is_over = &is_over;
             scope.spawn(move || {
                 while !is_over.load(Ordering::Relaxed) {
                     let at = next.fetch_add(1, Ordering::Relaxed);

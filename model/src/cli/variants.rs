@@ -76,11 +76,14 @@ fn variants(most_states: u64) -> Vec<Scenario> {
 
 /// Explores the variants until one violates a property. A sentence says which.
 pub(super) fn explore(check: &Check, out: &mut dyn Write) -> io::Result<Option<String>> {
-    let (begun, scenarios) = (Instant::now(), variants(if check.fast { TINY } else { SMALL }));
+    let begun = Instant::now();
+    let scenarios = variants(if check.fast { TINY } else { SMALL });
     writeln!(out, "\nVariants of small presets, each with one line changed: {}", scenarios.len())?;
     out.flush()?;
     let limited = Check { max_states: MOST_STATES, ..check.clone() };
-    let (mut states, mut cut, mut violation) = (0, 0, None);
+    let mut states = 0;
+    let mut cut = 0;
+    let mut violation = None;
     explore_all(&limited, &scenarios, |news| {
         let News::Done { at, report } = news else { return Ok(()) };
         states += report.states;

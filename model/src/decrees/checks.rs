@@ -49,7 +49,8 @@ impl Cluster {
             return true;
         }
         self.hosts().filter(|host| host.saved.accepted.is_some()).all(|host| {
-            let (mut membership, mut effects) = (host.membership.clone(), Vec::new());
+            let mut membership = host.membership.clone();
+            let mut effects = Vec::new();
             let gossip = MemberInput::Timeout(MemberTimer::Gossip);
             membership.iter_mut().for_each(|of| of.step(gossip.clone(), &mut effects));
             let plans = |effect: &MemberEffect| {

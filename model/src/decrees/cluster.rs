@@ -133,7 +133,8 @@ impl Cluster {
             }
             Event::Reap(at) => {
                 self.spend(Budget::Reap);
-                let (page, floor) = (self.setup.page.clone(), Some(self.setup.floor));
+                let page = self.setup.page.clone();
+                let floor = Some(self.setup.floor);
                 let reap = |view| Fact::Reap { view, page, floor };
                 self.report_from_shard(usize::from(at), reap, observer);
             }
@@ -168,7 +169,8 @@ impl Cluster {
 
     fn deliver(&mut self, index: usize, observer: &mut impl Observer) {
         let packet = self.network.make_mut().remove(index);
-        let (from, message) = (packet.from, packet.message.clone());
+        let from = packet.from;
+        let message = packet.message.clone();
         let at = self.index(packet.to);
         let is_gossip = matches!(message, MemberMessage::GossipOk { .. });
         let before = is_gossip.then(|| self.hosts[at].clone());
@@ -183,7 +185,8 @@ impl Cluster {
     }
 
     fn start(&mut self, at: usize, observer: &mut impl Observer) {
-        let (node, config) = (self.setup.nodes[at], self.setup.configs[at].clone());
+        let node = self.setup.nodes[at];
+        let config = self.setup.configs[at].clone();
         let host = self.hosts[at].make_mut();
         host.membership = Some(Membership::new(node, config));
         let saved = host.saved.clone();
@@ -364,7 +367,8 @@ impl Cluster {
     /// Gives a view to the shards of a node.
     fn install_view(&mut self, at: usize, view: &Arc<View>, observer: &mut impl Observer) {
         observer.writes(Part::Facts);
-        let (id, node) = (view.id(), self.setup.nodes[at]);
+        let id = view.id();
+        let node = self.setup.nodes[at];
         if self.setup.reports && self.is_unseen(view) {
             self.ghost.make_mut().violate(Property::ChangesAreSeen);
         }

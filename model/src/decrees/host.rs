@@ -86,7 +86,8 @@ impl Host {
 
     /// Whether a message would have no effect now.
     pub(super) fn is_unaffected_by(&self, packet: &Packet) -> bool {
-        let (from, message) = (packet.from, packet.message.clone());
+        let from = packet.from;
+        let message = packet.message.clone();
         let mut effects = Vec::new();
         if let Some(mut membership) = self.membership.clone() {
             membership.step(MemberInput::Message { from, message }, &mut effects);
@@ -103,7 +104,8 @@ impl Host {
             MemberMessage::Promise(..) | MemberMessage::Accepted(..) => !waits(),
             // Every later proposal has a higher ballot than the promised one.
             MemberMessage::Rejected(after, ballot) => {
-                let (now, of) = (durable.id().era(), after.era());
+                let now = durable.id().era();
+                let of = after.era();
                 !waits() && (now > of || (now == of && promised >= ballot))
             }
             MemberMessage::Gossip { .. }

@@ -58,7 +58,8 @@ impl Explorable for DecreeModel {
     }
 
     fn tell(&self, before: &Cluster, event: Event) -> Told<Cluster> {
-        let (mut after, mut lines) = (before.clone(), Lines::default());
+        let mut after = before.clone();
+        let mut lines = Lines::default();
         after.apply(event, &mut lines);
         Told { line: before.line(event), effects: lines.into_vec(), after }
     }

@@ -154,6 +154,7 @@ impl DecreePlan {
 }
 
 fn member(id: NodeId) -> Member {
-    let (name, address) = (format!("{id}").into(), format!("host-{id}").into());
+    let name = format!("{id}").into();
+    let address = format!("host-{id}").into();
     Member { id, name, address, zone: Zone("z".into()), weight: 1 }
 }

@@ -38,9 +38,11 @@ pub(super) fn draw(draft: &mut Draft<'_>) -> Vec<String> {
     let story = *draft.dice.pick(if draft.is_cart { &CARTS } else { &REGISTERS });
     let strict = [100, 0, 50][draft.dice.weighted(&[45, 25, 30])];
     let who = if draft.dice.chance(12) { "client-goes-on" } else { "client" };
-    let (mut names, mut on_second_key) = (Vec::new(), Vec::new());
+    let mut names = Vec::new();
+    let mut on_second_key = Vec::new();
     for (client, script) in story.split(" | ").enumerate() {
-        let (mut tasks, mut read) = (Vec::new(), None);
+        let mut tasks = Vec::new();
+        let mut read = None;
         for (step, kind) in script.split(", ").enumerate() {
             let mut task = format!("{kind} at {}", places(draft, kind));
             if draft.dice.chance(strict) {
@@ -86,7 +88,8 @@ fn places(draft: &mut Draft<'_>, kind: &str) -> String {
     };
     let first = place(draft);
     let mut text = node(first);
-    let (other, elsewhere) = (place(draft), place(draft));
+    let other = place(draft);
+    let elsewhere = place(draft);
     if other != first && draft.dice.chance(12) {
         write!(text, " {}", node(other)).expect("a string takes all");
     }

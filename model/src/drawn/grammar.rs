@@ -177,7 +177,8 @@ impl<'a> Draft<'a> {
         } else {
             String::new()
         };
-        let (new, old) = (node(self.members()), node(self.dice.below(self.owners)));
+        let new = node(self.members());
+        let old = node(self.dice.below(self.owners));
         let replace = format!("replace {old} by {new}");
         let lost = if self.has(Wipe) { 30 } else { 0 };
         let (first, then) = match self.dice.weighted(&[50, 12, 12, 4, lost, 7, 7]) {
@@ -203,7 +204,8 @@ impl<'a> Draft<'a> {
     }
 
     fn draw_suspicions(&mut self) {
-        let (one, other) = (self.dice.below(self.members()), self.dice.below(self.owners));
+        let one = self.dice.below(self.members());
+        let other = self.dice.below(self.owners);
         if one != other && (self.has(Hints) || self.dice.chance(8)) {
             let suspicion = format!("{} {}", node(one), node(other));
             self.line("suspects", &suspicion);

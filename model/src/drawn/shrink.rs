@@ -4,7 +4,9 @@ use crate::preset::Preset;
 
 /// Drops one thing after the other and lowers numbers, as long as the preset still `fails`.
 pub fn shrink(preset: Preset, fails: &mut dyn FnMut(&Preset) -> bool) -> Preset {
-    let (mut smallest, mut at, mut has_shrunk) = (preset, 0, false);
+    let mut smallest = preset;
+    let mut at = 0;
+    let mut has_shrunk = false;
     loop {
         let text = smallest.to_string();
         let Some(smaller) = smaller(&text).into_iter().nth(at) else {

@@ -80,7 +80,9 @@ pub fn exhaust<M: Explorable>(
         commuting: Commuting::default(),
         memory: Memory::default(),
     };
-    let (mut generated, mut depth, mut limit) = (1_u64, 0, None);
+    let mut generated = 1_u64;
+    let mut depth = 0;
+    let mut limit = None;
     let mut found = search.visit(model.start().clone(), Vec::new());
     while found.is_none() && limit.is_none() {
         depth = depth.max(search.path.len());
@@ -89,7 +91,8 @@ pub fn exhaust<M: Explorable>(
         found = search.visit(after, asleep);
         let is_full = search.seen.len() as u64 >= limits.states;
         if is_full || generated % CHECK_EVERY == 0 {
-            let (states, elapsed) = (search.seen.len(), begun.elapsed());
+            let states = search.seen.len();
+            let elapsed = begun.elapsed();
             limit = limits.exceeded(states, elapsed);
             if !goes_on(states as u64, elapsed) {
                 limit = Some("the end of another exploration");

@@ -22,7 +22,8 @@ pub fn shortest<M: Explorable>(model: &M, limits: Limits) -> Report {
     let mut origins: Vec<Origin> = vec![Origin { state: 0, action: 0 }];
     let mut layer: Vec<(u32, M::State)> = vec![(0, model.start().clone())];
     seen.insert(fingerprint(model.start()));
-    let (mut depth, mut generated) = (0, 1);
+    let mut depth = 0;
+    let mut generated = 1;
     let mut actions = Vec::new();
     let mut verdict = None;
     'search: while !layer.is_empty() {

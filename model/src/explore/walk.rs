@@ -17,12 +17,15 @@ const SURPRISES: usize = 10;
 /// by much.
 pub fn wander<M: Explorable>(model: &M, seed: u64, steps: u64) -> Report {
     let begun = Instant::now();
-    let (mut dice, mut memory) = (Dice::new(seed), Memory::default());
+    let mut dice = Dice::new(seed);
+    let mut memory = Memory::default();
     let mut seen: HashSet<u64, BuildHasherDefault<Identity>> = HashSet::default();
-    let (mut generated, mut depth) = (0, 0);
+    let mut generated = 0;
+    let mut depth = 0;
     let mut verdict = Verdict::Incomplete("the limit of steps");
     'paths: while generated < steps {
-        let (mut state, mut path) = (model.start().clone(), Vec::new());
+        let mut state = model.start().clone();
+        let mut path = Vec::new();
         let order = dice.bits();
         generated += 1;
         loop {

@@ -111,7 +111,10 @@ pub(super) fn task(text: &str) -> Result<Task, Complaint> {
 
 /// Reads a decree: commands, then the owners that it leads to, and the task that comes before it.
 pub(super) fn decree(text: &str) -> Result<PlannedDecree, Complaint> {
-    let (mut commands, mut owners, mut after, mut finishes) = (Vec::new(), Vec::new(), None, false);
+    let mut commands = Vec::new();
+    let mut owners = Vec::new();
+    let mut after = None;
+    let mut finishes = false;
     for part in text.split(',') {
         let mut words = Words::of(part);
         let word = words.expect("a command")?;

@@ -73,7 +73,8 @@ fn presets_know_about_how_many_states_they_have() {
         let (_, said) = run_model(&["check", &preset.name]);
         let row = said.lines().find(|line| line.ends_with("| to the end |")).expect("a row");
         let states = row.split('|').nth(2).and_then(|cell| cell.trim().parse::<u64>().ok());
-        let (states, known) = (states.expect("a count"), preset.states.expect("it is quick"));
+        let states = states.expect("a count");
+        let known = preset.states.expect("it is quick");
         let is_near = states <= 2 * known && known <= 2 * states;
         assert!(is_near, "{} has {states} states, and its file says {known}", preset.name);
     }
@@ -85,7 +86,8 @@ fn compare<M: Explorable>(name: &str, settings: &[&str], model: fn(&Preset) -> M
     let settings: Vec<String> = settings.iter().map(|&setting| setting.into()).collect();
     let preset = &Preset::find(name, &settings).expect("a preset");
     let explore = |reduces| exhaust(&model(preset), reduces, Limits::default(), &mut |_, _| true);
-    let (reduced, whole) = (explore(true), explore(false));
+    let reduced = explore(true);
+    let whole = explore(false);
     assert!(matches!(reduced.verdict, Verdict::Complete), "{name}");
     assert_eq!(reduced.states, whole.states, "{name}");
     assert!(reduced.generated < whole.generated, "{name}: nothing is left out");

@@ -33,7 +33,8 @@ pub enum Allowed {
 impl Allowed {
     /// Whether an option may have this value.
     pub(super) fn allows(&self, value: &Value) -> bool {
-        let (number, text) = (value.as_integer(), value.as_str());
+        let number = value.as_integer();
+        let text = value.as_str();
         match self {
             Self::Number(least, most) => number.is_some_and(|n| (*least..=*most).contains(&n)),
             Self::AnyNumber => number.is_some(),

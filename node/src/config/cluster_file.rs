@@ -97,7 +97,8 @@ impl ClusterFile {
     #[must_use]
     pub fn to_toml(&self) -> String {
         let mut text = String::new();
-        let (cluster, partitions) = (self.cluster, self.partitions.count());
+        let cluster = self.cluster;
+        let partitions = self.partitions.count();
         // Writing to a string cannot fail.
         let _ = writeln!(text, "cluster = \"{cluster}\"\npartitions = {partitions}\n\nmembers = [");
         for member in &self.members {
@@ -148,7 +149,9 @@ impl ClusterFile {
 pub fn member_line(member: &Member) -> String {
     let Member { id, name, address, zone, weight } = member;
     let text = |text: &str| toml::Value::from(text).to_string();
-    let (name, address, zone) = (text(name), text(address), text(&zone.0));
+    let name = text(name);
+    let address = text(address);
+    let zone = text(&zone.0);
     format!(
         "{{ id = \"{id}\", name = {name}, address = {address}, zone = {zone}, weight = {weight} }}"
     )

@@ -118,7 +118,8 @@ impl ConfigError {
         value: impl fmt::Display,
         allowed: impl fmt::Display,
     ) -> Self {
-        let (value, allowed) = (value.to_string(), allowed.to_string());
+        let value = value.to_string();
+        let allowed = allowed.to_string();
         Self::NotAllowed { name: name.into(), value, allowed }
     }
 }
@@ -198,7 +199,8 @@ impl NodeConfig {
     /// Schedule of the node's own reap rounds, if it has one.
     pub(crate) fn reap_schedule(&self) -> Option<Schedule> {
         let seconds = |seconds: u32| Duration::from_secs(seconds.into());
-        let (every, older_than) = (seconds(self.reap_every_s), seconds(self.reap_older_than_s));
+        let every = seconds(self.reap_every_s);
+        let older_than = seconds(self.reap_older_than_s);
         (!every.is_zero()).then_some(Schedule { every, older_than })
     }
 

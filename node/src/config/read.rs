@@ -43,7 +43,8 @@ impl NodeOption {
     ) -> Result<&'static Self, ConfigError> {
         Self::ALL.iter().find(|option| option.name == name).ok_or_else(|| {
             let names: Vec<&str> = Self::ALL.iter().map(|option| option.name).collect();
-            let (name, value) = (name.to_owned(), value.to_string());
+            let name = name.to_owned();
+            let value = value.to_string();
             ConfigError::Unknown { name, value, allowed: names.join(", ") }
         })
     }

@@ -243,7 +243,8 @@ impl Control {
             }
         }
         if self.parts.reaping.next().is_some_and(|at| at <= now) {
-            let (clock, is_member) = (self.parts.router.clock().now(), self.is_member());
+            let clock = self.parts.router.clock().now();
+            let is_member = self.is_member();
             let order = self.parts.reaping.begin_scheduled(now, clock, self.changed, is_member);
             self.order_reap(order);
         }
@@ -324,7 +325,8 @@ impl Control {
     fn save(&mut self, saved: &Saved, ticket: MemberTicket) {
         let writer = &mut self.parts.writer;
         writer.step += 1;
-        let (shard, step) = (writer.shard, writer.step);
+        let shard = writer.shard;
+        let step = writer.step;
         let commit = Commit { shard, step, writes: vec![saved::write(saved)] };
         self.tickets.push_back((step, ticket));
         // The committer has stopped the node: this state will never be durable.

@@ -153,7 +153,8 @@ impl Reaping {
             self.next = Some(Instant::now() + AGAIN.min(schedule.every));
         }
         (self.run, self.end) = (None, Some(end));
-        let (rounds, given_up) = (self.rounds, self.given_up);
+        let rounds = self.rounds;
+        let given_up = self.given_up;
         tracing::info!(run = self.begun, %end, rounds, given_up, "a run of reap rounds is over");
         None
     }
@@ -223,7 +224,8 @@ mod tests {
     fn a_schedule_waits_for_calm_and_comes_again() {
         let older_than = Duration::from_secs(60);
         let mut reaping = reaping(1, Some(Schedule { every: EVERY, older_than }));
-        let (now, clock) = (Instant::now(), SystemTime::now());
+        let now = Instant::now();
+        let clock = SystemTime::now();
         let due = reaping.next().expect("there is a schedule");
         assert!(due >= now + EVERY / 2 && due <= now + EVERY);
         assert_eq!(reaping.begin_scheduled(due - CALM, clock, now, true), None, "it is not time");

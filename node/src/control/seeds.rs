@@ -24,7 +24,8 @@ const RETRY_ALL: Duration = Duration::from_secs(30);
 /// that waits for a cluster is told of this one.
 pub(crate) async fn watch_seeds(seeds: Vec<String>, identity: Identity, control: ControlInbox) {
     let Identity { cluster, formats, .. } = identity;
-    let (mut asked, mut pause) = (seeds.clone(), PAUSE);
+    let mut asked = seeds.clone();
+    let mut pause = PAUSE;
     // Seeds of which it was logged that they do not answer.
     let mut silent: BTreeSet<String> = BTreeSet::new();
     let mut all_again = Instant::now() + RETRY_ALL;

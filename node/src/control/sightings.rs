@@ -49,7 +49,8 @@ impl Control {
     fn save_runs(&mut self, known: &[Sighting]) {
         let writer = &mut self.parts.writer;
         writer.step += 1;
-        let (shard, step) = (writer.shard, writer.step);
+        let shard = writer.shard;
+        let step = writer.step;
         let commit = Commit { shard, step, writes: vec![saved::write_known_runs(known)] };
         // The committer has stopped the node.
         self.has_stopped |= writer.commits.send(commit).is_err();

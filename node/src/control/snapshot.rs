@@ -186,7 +186,8 @@ mod tests {
     use super::*;
 
     fn member(id: u64) -> Member {
-        let (name, address) = ("n".into(), "127.0.0.1:1".into());
+        let name = "n".into();
+        let address = "127.0.0.1:1".into();
         Member { id: NodeId(id), name, address, zone: Zone("z1".into()), weight: 1 }
     }
 
@@ -197,10 +198,12 @@ mod tests {
         let view = View::new(Arc::new(layout.expect("a layout")));
         let joined = view.layout().step(&[Command::Join(member(4))], false).expect("it fits");
         let joint = |decree| {
-            let (next, change) = (Arc::new(joined.clone()), Change::default());
+            let next = Arc::new(joined.clone());
+            let change = Change::default();
             view.joint(decree, next, change, Reaped::default())
         };
-        let (joint, amended) = (joint(1), joint(2));
+        let amended = joint(2);
+        let joint = joint(1);
         let raised = joint.raised(NodeId(1));
         assert!(raised.id() > joint.id());
         let mut row = Row::new(NodeId(4), "n".into(), "127.0.0.1:1".into());

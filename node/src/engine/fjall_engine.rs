@@ -102,7 +102,9 @@ impl FjallEngine {
         let durability =
             if options.fdatasync { PersistMode::SyncData } else { PersistMode::Buffer };
         let trickle = Trickle::spawn(path, tables(&records))?;
-        let (path, commits, values) = (path.to_owned(), commits.into(), Values::default());
+        let path = path.to_owned();
+        let commits = commits.into();
+        let values = Values::default();
         let memtables = Memtables::within(options.cache_bytes).into();
         let lookup = Lookup::spawn(&records.tree, locator_and_block_bytes(options).0)?;
         let engine = Self {
@@ -309,7 +311,8 @@ mod tests {
     fn a_large_value_of_an_earlier_build_is_read_and_is_cut_when_it_is_written_again() {
         let folder = tempfile::tempdir().expect("a folder");
         let open = || FjallEngine::open(&folder.path().join("store"), &Options::default());
-        let (engine, value) = (open().expect("a new store"), vec![1; 160 << 10]);
+        let engine = open().expect("a new store");
+        let value = vec![1; 160 << 10];
         engine.apply(vec![(b"\0k".to_vec(), Some(value.clone()))]).expect("it is written");
         assert_eq!(engine.read(b"k").expect("it is read").as_deref(), Some(&value[..]));
         commit(&engine, Some(&value));
@@ -347,7 +350,8 @@ mod tests {
     fn a_value_that_looks_like_a_head_is_read_as_it_was_written() {
         let folder = tempfile::tempdir().expect("a folder");
         let engine = FjallEngine::open(&folder.path().join("store"), &Options::default());
-        let (engine, value) = (engine.expect("a store"), [FjallEngine::TAGS.cut, &[0; 8]].concat());
+        let engine = engine.expect("a store");
+        let value = [FjallEngine::TAGS.cut, &[0; 8]].concat();
         commit(&engine, Some(&value));
         assert_eq!(engine.read(b"k").expect("it is read").as_deref(), Some(&value[..]));
     }

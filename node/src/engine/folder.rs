@@ -112,7 +112,8 @@ pub(super) fn check_files(path: &Path, needed: &[&str]) -> Result<(), EngineErro
     let spoilt = path.join(SPOILT_FILE);
     match fs::read(&spoilt) {
         Ok(what) => {
-            let (what, file) = (String::from_utf8_lossy(&what), spoilt.display());
+            let what = String::from_utf8_lossy(&what);
+            let file = spoilt.display();
             let what = what.trim_end();
             let reason =
                 format!("it was found damaged while it was in use: {what} (noted in {file})");

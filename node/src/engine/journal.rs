@@ -74,11 +74,14 @@ fn cut(journal: &Path, length: u64) -> io::Result<()> {
 
 /// The batches of a journal, as far as they parse.
 fn batches(journal: &[u8]) -> impl Iterator<Item = Parsed> {
-    let (mut rest, end_of_heads) = (journal, pieces::end_of_heads());
+    let mut rest = journal;
+    let end_of_heads = pieces::end_of_heads();
     std::iter::from_fn(move || {
         let at = (journal.len() - rest.len()) as u64;
         let mut lacking = number(&take(&mut rest, START)?[1..5]);
-        let (items, mut key, mut has_heads) = (rest, &[][..], false);
+        let items = rest;
+        let mut key = &[][..];
+        let mut has_heads = false;
         while let Some(item) = take(&mut rest, ITEM) {
             key = rest.split_off(..number(&item[11..13]) as usize)?;
             rest.split_off(..number(&item[17..]) as usize)?;
@@ -113,7 +116,8 @@ mod tests {
     /// the store. Returns the number of its values; `None` if it is refused and left as it was.
     fn reopen_torn(sizes: &[usize], ledger_is_current: bool) -> Option<usize> {
         let folder = tempfile::tempdir().expect("a folder");
-        let (store, options) = (folder.path().join("store"), Options::default());
+        let store = folder.path().join("store");
+        let options = Options::default();
         let engine = FjallEngine::open(&store, &options).expect("a new store");
         let first_ledger = fs::read(store.join(ledger::FILE)).expect("a ledger");
         for (byte, size) in (b'a'..).zip(sizes) {

@@ -54,7 +54,8 @@ pub(super) fn hash_of(key: &[u8]) -> u64 {
 impl Locator {
     /// Memory that the locator of a table takes, in bytes; `None` if the table is to have none.
     pub(super) fn bytes_for(table: &Table) -> Option<u64> {
-        let (size, entries) = (table.metadata.file_size, table.metadata.item_count);
+        let size = table.metadata.file_size;
+        let entries = table.metadata.item_count;
         let is_plain = table.metadata.data_block_compression == CompressionType::None;
         let bytes = Slots::count_for(entries) * (size_of::<u16>() + size_of::<Place>()) as u64;
         (is_plain && size <= entries * LARGE_BYTES).then_some(bytes)
@@ -64,7 +65,9 @@ impl Locator {
     pub(super) fn build(table: &Table) -> lsm_tree::Result<Self> {
         let mut file = BufReader::with_capacity(READ_BYTES, File::open(&*table.path)?);
         let mut slots = Slots::for_keys(table.metadata.item_count);
-        let (mut offset, mut key, mut last) = (0, Vec::new(), Vec::new());
+        let mut offset = 0;
+        let mut key = Vec::new();
+        let mut last = Vec::new();
         for _ in 0..table.metadata.data_block_count {
             let block = DataBlock::new(Block::from_reader(&mut file, CompressionType::None)?);
             offset += Header::serialized_len();

@@ -68,10 +68,12 @@ impl Lookup {
     /// Starts the thread that keeps a tree's locators within so many bytes. Nobody may write yet.
     pub(super) fn spawn(tree: &AnyTree, bytes: u64) -> io::Result<Self> {
         let builder = Builder::new(tree, bytes);
-        let (tables, (changed, changes)) = (builder.tables.clone(), mpsc::sync_channel(1));
+        let tables = builder.tables.clone();
+        let (changed, changes) = mpsc::sync_channel(1);
         let thread = thread::Builder::new().name("locators".into());
         let builder = Some((changed, thread.spawn(move || builder.run(&changes))?));
-        let (unflushed, read_ahead) = (Unflushed::of(tree), ReadAhead::default());
+        let unflushed = Unflushed::of(tree);
+        let read_ahead = ReadAhead::default();
         Ok(Self { tree: tree.clone(), unflushed, read_ahead, tables, builder })
     }
 
@@ -129,7 +131,8 @@ impl Lookup {
         }
         let tables = self.tables.read().unwrap_or_else(PoisonError::into_inner).clone();
         for key in keys {
-            let (hash, candidates) = (hash_of(&key), tables.candidates(&key));
+            let hash = hash_of(&key);
+            let candidates = tables.candidates(&key);
             let mut locators = candidates.iter().filter_map(|table| table.locator.as_ref());
             if let Some((locator, place)) = locators.find_map(|it| Some((it, it.find(hash)?))) {
                 locator.fetch(place);

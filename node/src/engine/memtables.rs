@@ -129,7 +129,8 @@ mod tests {
         let tables = fs::read_dir(tables(&records));
         let table = tables.expect("a folder").flatten().next().expect("a table").path();
         records.major_compact().expect("it is written anew");
-        let (mut memtables, began) = (Memtables::within(1 << 30), Instant::now());
+        let mut memtables = Memtables::within(1 << 30);
+        let began = Instant::now();
         assert!(table.exists(), "fjall keeps it");
         while table.exists() {
             assert!(began.elapsed() < COLLECT_AFTER, "the table stays");

@@ -82,7 +82,8 @@ impl RawLog {
             }
             state.is_led = true;
             let group = std::mem::take(&mut state.waiting);
-            let (newest, offset) = (state.appended, state.offset);
+            let newest = state.appended;
+            let offset = state.offset;
             state.offset = (offset + group.len() as u64) % FILE_BYTES;
             drop(state);
             let result = self.write(offset, &group).and_then(|()| self.file.sync_data());

@@ -126,7 +126,8 @@ impl Files {
         let names = fs::read_dir(&self.tables)?.flatten().map(|entry| entry.file_name());
         let mut numbers: Vec<u64> = names.filter_map(|name| name.to_str()?.parse().ok()).collect();
         numbers.sort_unstable();
-        let (before, mut has_synced) = (std::mem::take(&mut self.lengths), false);
+        let before = std::mem::take(&mut self.lengths);
+        let mut has_synced = false;
         for number in numbers.into_iter().rev().take(GROWING) {
             let path = self.tables.join(number.to_string());
             let length = fs::metadata(&path)?.len();
@@ -148,7 +149,8 @@ mod tests {
     #[test]
     fn a_table_is_synced_while_it_grows_and_cut_only_when_it_has_no_name() {
         let folder = tempfile::tempdir().expect("a folder");
-        let (path, link) = (folder.path().join("7"), folder.path().join("snapshot"));
+        let path = folder.path().join("7");
+        let link = folder.path().join("snapshot");
         let table = File::create(&path).expect("a table");
         let held = [Held::open(path.clone()).expect("it opens")].into();
         let mut files = Files { tables: folder.path().into(), lengths: BTreeMap::new(), held };

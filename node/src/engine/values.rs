@@ -85,7 +85,8 @@ impl Values {
             return Ok(Vec::new());
         }
         let until = until.map_or_else(pieces::end_of_heads, pieces::head_key);
-        let (mut heads, mut page) = (tree.range(pieces::head_key(from), until), Vec::new());
+        let mut heads = tree.range(pieces::head_key(from), until);
+        let mut page = Vec::new();
         while page.len() < limit
             && let Some((head_key, head)) = heads.next().transpose()?
         {
@@ -104,7 +105,8 @@ impl Values {
     /// See [`Engine::commit`](super::Engine::commit).
     pub(super) fn commit(&self, tree: &impl Tree, batch: &Batch) -> Result<(), EngineError> {
         let _alone = self.committing.lock().unwrap_or_else(PoisonError::into_inner);
-        let (mut writes, mut strays) = (Writes::new(), Vec::new());
+        let mut writes = Writes::new();
+        let mut strays = Vec::new();
         for (key, value) in batch.iter() {
             strays.extend(self.add(tree, &mut writes, key, value.map(AsRef::as_ref))?);
         }
@@ -230,7 +232,8 @@ struct Strays {
 impl Strays {
     /// Finds the stray pieces that a crash has left of a key.
     fn find<T: Tree>(tree: &T, key: &[u8]) -> Result<Self, EngineError> {
-        let (cut, mut found) = (stored_cut(tree, key)?, Vec::new());
+        let cut = stored_cut(tree, key)?;
+        let mut found = Vec::new();
         for piece in keys_under(tree, T::TAGS.pieces_of(key)) {
             let piece = piece?.to_vec();
             if !cut.as_ref().is_some_and(|cut| cut.names(key, &piece)) {
@@ -302,7 +305,9 @@ mod tests {
 
     #[test]
     fn one_failed_read_of_a_head_neither_removes_live_pieces_nor_leaves_stray_ones() {
-        let (tree, values, mut batch) = (Flaky::default(), Values::default(), Batch::new());
+        let tree = Flaky::default();
+        let values = Values::default();
+        let mut batch = Batch::new();
         let value = Some(Bytes::from(vec![7; 100_000]));
         batch.write("k".into(), value.clone());
         values.commit(&tree, &batch).expect("it commits");

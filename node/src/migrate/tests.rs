@@ -66,7 +66,8 @@ impl Layer for FailingScans {
 
 /// Writes three batches' worth of records in format 1, and a damaged key. Returns them in order.
 fn fill(engine: &dyn Engine) -> Vec<(RecordKey, Stored)> {
-    let (mut batch, mut all) = (Batch::new(), Vec::new());
+    let mut batch = Batch::new();
+    let mut all = Vec::new();
     for number in 0..KEYS {
         let bucket = BucketName::new(["carts", "default"][number as usize % 2]).expect("a name");
         let key = Key::new(bucket, format!("k{number}").as_bytes());
@@ -131,7 +132,8 @@ fn a_migration_goes_on_after_a_crash_at_any_commit() {
 fn an_old_store_is_salvaged_at_any_stage_and_opens_with_the_new_format() {
     for kind in EngineKind::ON_DISK {
         let folder = tempfile::tempdir().expect("a folder");
-        let (data, cluster) = (folder.path(), ClusterId(7));
+        let data = folder.path();
+        let cluster = ClusterId(7);
         let text = format!(
             "format = 1\nid = \"n1\"\nname = \"n1\"\ncluster = \"{cluster}\"\nengine = \"{kind}\"\n"
         );

@@ -90,7 +90,8 @@ impl Controller {
 
     /// Takes the events of a tick and returns the new allowance.
     pub(super) fn tick(&mut self, tick: &Tick) -> f64 {
-        let (limits, allowance) = (self.limits, self.allowance);
+        let limits = self.limits;
+        let allowance = self.allowance;
         let kinds = self.kinds.iter_mut().zip(&tick.latencies);
         let verdicts = kinds.filter_map(|(kind, counts)| {
             kind.gather(counts).then(|| kind.close_window(limits, allowance, tick.pages))

@@ -82,7 +82,8 @@ fn bucket(us: u64) -> usize {
 
 /// Least latency of a bucket.
 fn begin_us(bucket: usize) -> f64 {
-    let (bucket, steps) = (bucket as u32, STEPS);
+    let bucket = bucket as u32;
+    let steps = STEPS;
     let shift = (bucket / steps).saturating_sub(1);
     (u64::from(bucket - shift * steps) << shift) as f64
 }

@@ -42,7 +42,8 @@ fn files(folder: &Path) -> Vec<(OsString, Vec<u8>)> {
 #[test]
 fn a_store_that_was_found_damaged_is_read_and_left_as_it_was() {
     let folder = tempfile::tempdir().expect("a folder");
-    let (data, copy) = (folder.path().join("n1"), folder.path().join("copy"));
+    let data = folder.path().join("n1");
+    let copy = folder.path().join("copy");
     store(&data, EngineKind::Sled);
     let sled = data.join("sled");
     fs::write(sled.join("damaged"), "a page\n").expect("a file");
@@ -65,7 +66,8 @@ fn a_store_that_was_found_damaged_is_read_and_left_as_it_was() {
 #[test]
 fn a_flipped_bit_in_a_journal_leaves_what_came_before_it() {
     let folder = tempfile::tempdir().expect("a folder");
-    let (data, copy) = (folder.path().join("n1"), folder.path().join("copy"));
+    let data = folder.path().join("n1");
+    let copy = folder.path().join("copy");
     store(&data, EngineKind::Fjall);
     let journal = data.join("fjall/0.jnl");
     let mut bytes = fs::read(&journal).expect("a journal");

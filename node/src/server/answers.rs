@@ -108,7 +108,8 @@ mod tests {
 
     #[tokio::test]
     async fn an_answer_counts_until_it_is_written_alone_or_in_a_bundle() {
-        let ((mut answers, _listener), counted) = (connect().await, Arc::new(()));
+        let (mut answers, _listener) = connect().await;
+        let counted = Arc::new(());
         let answer = || Ok(Answer { bytes: vec![7], keeper: Some(Box::new(counted.clone())) });
         let bundle = ClientApiResponse::Bundle(vec![Some(answer()), None, Some(answer())]);
         for (request_id, message) in (0..).zip([ClientApiResponse::Request(answer()), bundle]) {

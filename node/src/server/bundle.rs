@@ -25,7 +25,8 @@ pub(super) async fn gather(
     let numbered = reads.into_iter().enumerate().map(|(at, read)| read.map(move |end| (at, end)));
     let mut running: FuturesUnordered<_> = numbered.collect();
     let first = running.next().await;
-    let (mut wait, mut bytes) = (pin!(sleep(WAIT)), 0);
+    let mut wait = pin!(sleep(WAIT));
+    let mut bytes = 0;
     let mut ended = stream::iter(first).chain(running);
     while bytes < MOST_BYTES {
         let next = tokio::select! {

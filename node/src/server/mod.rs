@@ -249,7 +249,8 @@ async fn accept<S: NodeService>(
         };
         match accepted {
             Ok((stream, from)) => {
-                let (common, service) = (common.clone(), service.clone());
+                let common = common.clone();
+                let service = service.clone();
                 tokio::spawn(serve(stream, from, common, stages.clone(), service));
             }
             Err(error) => {

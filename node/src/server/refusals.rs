@@ -178,7 +178,8 @@ mod tests {
 
     #[test]
     fn every_refused_connection_is_counted_and_its_reason_is_logged_once() {
-        let (refusals, from) = (Refusals::default(), SocketAddr::from(([10, 0, 0, 1], 1)));
+        let refusals = Refusals::default();
+        let from = SocketAddr::from(([10, 0, 0, 1], 1));
         let logged = warnings(|| {
             for why in ["one", "one", "other"] {
                 refusals.note_connection(from, &HandshakeError::Malformed(why));

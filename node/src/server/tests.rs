@@ -60,7 +60,8 @@ async fn strangers_are_refused_and_both_sides_are_named() {
     let how = Connecting { formats: newer, ..Connecting::default() };
     match Connection::open(address, &how).await {
         Err(Closed::Handshake(HandshakeError::Refused(refused))) => {
-            let (ours, theirs) = (Formats::SPOKEN, newer);
+            let ours = Formats::SPOKEN;
+            let theirs = newer;
             assert_eq!(refused, Refused::Formats(DisjointFormats { ours, theirs }));
         }
         other => panic!("{other:?}"),
@@ -81,9 +82,11 @@ async fn peers_with_another_cluster_file_are_refused_and_those_without_one_are_n
     let counts = || cluster.servers[0].as_ref().unwrap().counter().counts();
     let other = Some(LayoutHash(0xbad));
     {
-        let (number, theirs) = (1, other);
+        let number = 1;
+        let theirs = other;
         let mut stream = TcpStream::connect(address).await.unwrap();
-        let (cluster, formats) = (Some(CLUSTER), Formats::SPOKEN);
+        let cluster = Some(CLUSTER);
+        let formats = Formats::SPOKEN;
         let hello = Hello { kind: peer(), cluster, formats, layout: theirs };
         match handshake::greet(&mut stream, &hello, Duration::from_secs(5)).await {
             Err(HandshakeError::Refused(refused)) => {
@@ -98,7 +101,9 @@ async fn peers_with_another_cluster_file_are_refused_and_those_without_one_are_n
     drop(greet(address, Kind::Client).await);
     drop(greet(address, peer()).await);
     let mut stream = TcpStream::connect(address).await.unwrap();
-    let (kind, cluster_id, formats) = (peer(), Some(CLUSTER), Formats::SPOKEN);
+    let kind = peer();
+    let cluster_id = Some(CLUSTER);
+    let formats = Formats::SPOKEN;
     let joiner = Hello { kind, cluster: cluster_id, formats, layout: None };
     handshake::greet(&mut stream, &joiner, Duration::from_secs(5)).await.unwrap();
 
@@ -161,7 +166,8 @@ async fn peers_are_taken_where_clients_hold_all_connections() {
     let cluster = Cluster::start(&Limits { connections: 1, ..Limits::default() }).await;
     let _client = greet(&cluster.addresses[0], Kind::Client).await;
     let mut stream = TcpStream::connect(&cluster.addresses[0]).await.unwrap();
-    let (cluster_id, formats) = (Some(CLUSTER), Formats::SPOKEN);
+    let cluster_id = Some(CLUSTER);
+    let formats = Formats::SPOKEN;
     let hello = Hello { kind: Kind::Client, cluster: cluster_id, formats, layout: None };
     let second = handshake::greet(&mut stream, &hello, Duration::from_secs(5)).await;
     let refused = HandshakeError::Refused(Refused::TooManyConnections(1));
@@ -239,7 +245,8 @@ async fn more_requests_than_are_admitted_are_told_overloaded() {
     let node = cluster.nodes[0].clone();
     node.will([Act::Silence]);
     let connection = Connection::open(&cluster.addresses[0], &Connecting::default()).await.unwrap();
-    let (first, within) = (get(5_000), Duration::from_secs(5));
+    let first = get(5_000);
+    let within = Duration::from_secs(5);
     let second = async {
         until("the first is under way", || node.requests().len() == 1).await;
         connection.request(&get(5_000), within).await

@@ -71,7 +71,8 @@ mod tests {
     #[test]
     fn an_entry_is_the_last_write_of_its_key_and_all_keep_to_their_memory() {
         for bytes in [0, 1_000, 20_000] {
-            let (mut cache, mut stored) = (RecordCache::within(bytes), BTreeMap::new());
+            let mut cache = RecordCache::within(bytes);
+            let mut stored = BTreeMap::new();
             for turn in 0..3_000_usize {
                 let key = [(turn * turn % 41) as u8];
                 let sealed = (turn % 5 > 0).then(|| vec![turn as u8; turn * 613 % 5_000]);

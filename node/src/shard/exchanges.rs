@@ -120,7 +120,8 @@ mod tests {
 
     #[test]
     fn equal_trees_count_once_each_until_their_partition_is_written_to() {
-        let (exchanges, now) = (Exchanges::default(), Instant::now());
+        let exchanges = Exchanges::default();
+        let now = Instant::now();
         exchanges.adopted(3, 5);
         assert_eq!(exchanges.left(), 5, "its trees are not whole yet");
         let other = TreeId { partition: Partition(4), n: 3 };
@@ -141,7 +142,8 @@ mod tests {
 
     #[test]
     fn repaired_keys_add_up_and_a_missed_exchange_is_no_full_one() {
-        let (exchanges, now) = (Exchanges::default(), Instant::now());
+        let exchanges = Exchanges::default();
+        let now = Instant::now();
         exchanges.ended((TREE, WITH), Compared::Missed, now);
         assert!(exchanges.of(TREE).is_none());
         exchanges.ended((TREE, WITH), Compared::Differed(2), now);

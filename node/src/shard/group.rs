@@ -48,7 +48,8 @@ impl Group {
     /// The records that its requests and messages name.
     pub(super) fn keys(&self) -> impl Iterator<Item = RecordKey> {
         self.events.iter().flat_map(|event| {
-            let (mut asked, mut sent) = (None, &[][..]);
+            let mut asked = None;
+            let mut sent = &[][..];
             if let ShardEvent::Request { request: it, .. } = event {
                 asked = self.partitions.map(|partitions| (partitions.of(&it.key), &it.key));
             } else if let ShardEvent::Messages { messages, .. } = event {

@@ -374,7 +374,8 @@ impl<O: Outbound> Shard<O> {
     /// Counts the objects of requests in flight, unless little has changed.
     fn count_in_flight(&mut self) {
         const LITTLE: usize = 64 << 10;
-        let (before, now) = (self.in_flight_bytes, self.parts.replica.object_bytes());
+        let before = self.in_flight_bytes;
+        let now = self.parts.replica.object_bytes();
         if now.abs_diff(before) >= LITTLE {
             let part = self.parts.memory.part(Part::InFlight);
             part.add(now);

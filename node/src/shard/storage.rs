@@ -58,8 +58,9 @@ pub(crate) fn shard_of(partition: Partition, shards: u16) -> ShardId {
 
 impl ShardStorage {
     pub(crate) fn new(overlay: Overlay, shard: ShardId, shards: u16, damaged: Counter) -> Self {
-        let (wrote, logged, cache) =
-            (Vec::new(), RefCell::default(), RecordCache::within(0).into());
+        let wrote = Vec::new();
+        let logged = RefCell::default();
+        let cache = RecordCache::within(0).into();
         Self {
             overlay,
             cache,
@@ -85,7 +86,8 @@ impl ShardStorage {
 
     /// Tells the engine of records that the next steps will read, unless the cache has them.
     pub(crate) fn read_ahead(&self, keys: impl Iterator<Item = RecordKey>) {
-        let (cache, keys) = (self.cache.borrow(), keys.map(|key| engine_key(&key)));
+        let cache = self.cache.borrow();
+        let keys = keys.map(|key| engine_key(&key));
         self.overlay.read_ahead(keys.filter(|key| cache.get(key).is_none()));
     }
 
@@ -245,7 +247,8 @@ impl Storage for ShardStorage {
         };
         let end = until.map(|until| engine_key(&RecordKey::start_of(until)));
         let end = end.as_deref().unwrap_or(RECORDS_END);
-        let (mut found, mut next) = (Vec::new(), Some(start));
+        let mut found = Vec::new();
+        let mut next = Some(start);
         while let Some(from) = next.filter(|_| found.len() < limit) {
             let asked = limit - found.len();
             // If the engine cannot list its keys, an empty page would show records as absent.
@@ -447,7 +450,8 @@ mod tests {
         }
         drop(shard);
         let memory = Arc::into_inner(memory).expect("the shard is gone");
-        let (value_of, keys_at) = (value_of.map(engine_key), keys_at.map(engine_key));
+        let value_of = value_of.map(engine_key);
+        let keys_at = keys_at.map(engine_key);
         Arc::new(Broken { memory, value_of, keys_at })
     }
 

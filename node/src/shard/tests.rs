@@ -220,7 +220,8 @@ impl Layer for Listening {
 
 #[test]
 fn the_engine_hears_of_queued_keys_together_and_a_large_request_ends_their_group() {
-    let (view, engine) = (view(3), Arc::new(Listening(MemoryEngine::new(), Mutex::default())));
+    let view = view(3);
+    let engine = Arc::new(Listening(MemoryEngine::new(), Mutex::default()));
     let mut peer = One::new(2, &view);
     let _hears = peer.request(request("default", "sent", Operation::Get));
     let (to, sent) = peer.sent().pop().expect("it asks another owner");
@@ -243,7 +244,8 @@ fn the_engine_hears_of_queued_keys_together_and_a_large_request_ends_their_group
 
 #[test]
 fn pages_that_peers_ask_for_wait_while_requests_suffer_and_requests_do_not() {
-    let (before, mut nodes) = (view(1), Vec::new());
+    let before = view(1);
+    let mut nodes = Vec::new();
     let next = before.layout().step(&[LayoutCommand::Join(member(2))], false);
     let next = Arc::new(next.expect("it may join"));
     let joint = Arc::new(before.joint(1, next, Change::default(), before.reaped()));

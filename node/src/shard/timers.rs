@@ -67,7 +67,8 @@ mod tests {
 
     #[test]
     fn timers_fire_in_order_when_they_are_due() {
-        let (mut timers, now) = (Timers::default(), Instant::now());
+        let mut timers = Timers::default();
+        let now = Instant::now();
         timers.set(now, deadline(1), 30);
         timers.set(now, deadline(2), 10);
         timers.set(now, Timer::Handoff, 20);
@@ -79,7 +80,8 @@ mod tests {
 
     #[test]
     fn a_timer_set_again_fires_once_at_the_later_time() {
-        let (mut timers, now) = (Timers::default(), Instant::now());
+        let mut timers = Timers::default();
+        let now = Instant::now();
         timers.set(now, deadline(1), 10);
         timers.set(now, deadline(1), 50);
         assert_eq!(due(&mut timers, now + Duration::from_millis(49)), []);
@@ -89,7 +91,8 @@ mod tests {
 
     #[test]
     fn a_cancelled_timer_does_not_fire() {
-        let (mut timers, now) = (Timers::default(), Instant::now());
+        let mut timers = Timers::default();
+        let now = Instant::now();
         timers.set(now, deadline(1), 10);
         timers.cancel(deadline(1));
         timers.cancel(deadline(2));
@@ -98,7 +101,8 @@ mod tests {
 
     #[test]
     fn what_is_cancelled_or_set_again_after_it_was_due_is_not_taken() {
-        let (mut timers, now) = (Timers::default(), Instant::now());
+        let mut timers = Timers::default();
+        let now = Instant::now();
         timers.set(now, deadline(1), 10);
         timers.set(now, deadline(2), 20);
         timers.set(now, Timer::Handoff, 30);
@@ -114,7 +118,8 @@ mod tests {
 
     #[test]
     fn zero_is_due_at_once() {
-        let (mut timers, now) = (Timers::default(), Instant::now());
+        let mut timers = Timers::default();
+        let now = Instant::now();
         timers.set(now, Timer::Handoff, 0);
         assert_eq!(due(&mut timers, now), [Timer::Handoff]);
     }

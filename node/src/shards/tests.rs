@@ -136,7 +136,8 @@ async fn what_is_put_through_one_node_is_got_through_the_others() {
         (1..=3).map(|id| start(id, &view, Arc::new(MemoryEngine::new()))).collect();
     connect(&hosts);
     for number in 0..50 {
-        let (name, value) = (format!("k{number}"), format!("v{number}"));
+        let name = format!("k{number}");
+        let value = format!("v{number}");
         written(&hosts[number % 3], put(&name, value.as_bytes())).await;
         for host in &hosts {
             assert_eq!(values(host, &name).await, [value.as_bytes()]);

@@ -31,7 +31,8 @@ fn a_formatted_store_keeps_its_id() {
 
 #[test]
 fn two_stores_have_two_ids() {
-    let (a, b) = (folder(), folder());
+    let a = folder();
+    let b = folder();
     let a = format_store(a.path(), "n1").expect("a store");
     let b = format_store(b.path(), "n1").expect("a store");
     assert_ne!(a.id, b.id);

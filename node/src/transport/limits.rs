@@ -39,14 +39,16 @@ impl Identity {
     /// The hello with which the node dials peers now.
     pub(crate) fn hello(&self) -> Hello {
         let Self { node, address, .. } = self;
-        let (address, past) = (address.to_string(), self.runs.past());
+        let address = address.to_string();
+        let past = self.runs.past();
         self.hello_as(Kind::Peer { node: *node, address, past })
     }
 
     /// The question that the node sends before it runs.
     pub(crate) fn inquiry(&self) -> Hello {
         let Self { node, address, .. } = self;
-        let (address, past) = (address.to_string(), self.runs.past());
+        let address = address.to_string();
+        let past = self.runs.past();
         self.hello_as(Kind::Inquiry { node: *node, address, past })
     }
 

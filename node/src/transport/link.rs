@@ -188,7 +188,8 @@ impl Link {
     }
 
     fn take_batch(&self, limits: &Limits) -> Vec<Piece> {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         let mut queue = lock(&self.queue);
         let mut gone = queue.next_part(&mut batch);
         while let Some(next) = queue.messages.front() {
@@ -260,7 +261,8 @@ mod tests {
     #[test]
     fn short_messages_pass_where_long_ones_have_taken_the_memory() {
         let memory = Arc::new(Gate::new(250));
-        let (slow, quick) = (link(&memory), link(&memory));
+        let slow = link(&memory);
+        let quick = link(&memory);
         slow.push(vec![1; 200], &LIMITS()).expect("there is room");
         assert_eq!(slow.push(vec![2; 200], &LIMITS()), Err(Dropped::Full), "for one peer");
         assert_eq!(quick.push(vec![3; 200], &LIMITS()), Err(Dropped::Full), "for all");

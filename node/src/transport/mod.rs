@@ -124,7 +124,8 @@ impl TcpPeers {
         events: Arc<dyn PeerEvents>,
         memory: Arc<Gate>,
     ) -> Self {
-        let (routes, tasks) = (watch::Sender::default(), Mutex::default());
+        let routes = watch::Sender::default();
+        let tasks = Mutex::default();
         Self { identity, limits, events, memory, routes, tasks }
     }
 
@@ -282,7 +283,8 @@ impl Dialler {
     async fn connect(&self) -> Result<(Stream, Welcome), Closed> {
         let Limits { connect, handshake, .. } = self.limits;
         let hello = self.identity.hello();
-        let (address, tls) = (&self.link.address, self.identity.tls.as_ref());
+        let address = &self.link.address;
+        let tls = self.identity.tls.as_ref();
         let (stream, welcome) = match dial(address, &hello, tls, connect, handshake).await {
             // Gossip has overtaken the hello with a later count of this very run: the next one has
             // it.
@@ -295,7 +297,8 @@ impl Dialler {
         };
         if welcome.node != self.node {
             counter!("cartwheel_mistaken_peers_total").increment(1);
-            let (expected, found) = (self.node, welcome.node);
+            let expected = self.node;
+            let found = welcome.node;
             return Err(HandshakeError::WrongNode { expected, found }.into());
         }
         if self.identity.runs.is_outdated(self.node, &welcome.run) {
@@ -336,13 +339,15 @@ impl Dialler {
                 },
                 piece = self.link.next_gossip(), if may_send => {
                     patience.sent(piece.bytes(), time::Instant::now());
-                    let (client, context) = (client.clone(), long_enough());
+                    let client = client.clone();
+                    let context = long_enough();
                     let call = async move { client.gossip(context, piece).await };
                     under_way.push_back(Either::Left(call));
                 }
                 batch = self.link.batch(&self.limits), if may_send => {
                     patience.sent(batch.iter().map(Piece::bytes).sum(), time::Instant::now());
-                    let (client, context) = (client.clone(), long_enough());
+                    let client = client.clone();
+                    let context = long_enough();
                     let call = async move { client.deliver(context, batch).await };
                     under_way.push_back(Either::Right(call));
                 }

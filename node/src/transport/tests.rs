@@ -85,7 +85,8 @@ pub(crate) fn get(timeout_ms: u32) -> Request {
 
 pub(crate) async fn greet(address: &str, kind: Kind) -> TcpStream {
     let mut stream = TcpStream::connect(address).await.unwrap();
-    let (cluster, formats) = (Some(CLUSTER), Formats::SPOKEN);
+    let cluster = Some(CLUSTER);
+    let formats = Formats::SPOKEN;
     let hello = Hello { kind, cluster, formats, layout: Some(LAYOUT) };
     handshake::greet(&mut stream, &hello, Duration::from_secs(5)).await.unwrap();
     stream
@@ -292,8 +293,8 @@ async fn a_link_that_carries_a_batch_slowly_is_not_given_up() {
     let slow = tokio::spawn(async move {
         let (near, _) = listener.accept().await.unwrap();
         let far = TcpStream::connect(to).await.unwrap();
-        let ((mut asks, mut hears), (mut answers, mut takes)) =
-            (near.into_split(), far.into_split());
+        let (mut asks, mut hears) = near.into_split();
+        let (mut answers, mut takes) = far.into_split();
         let back = tokio::spawn(async move { tokio::io::copy(&mut answers, &mut hears).await });
         let mut piece = vec![0; 16 << 10];
         loop {

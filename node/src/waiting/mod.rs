@@ -157,7 +157,8 @@ impl Waiting<'_> {
 
     /// For what the node waits, and what an operator can do.
     fn reason(&self, answers: &Answers) -> String {
-        let (name, address) = (&self.store.name, &self.address);
+        let name = &self.store.name;
+        let address = &self.address;
         let reason = format!("{name} has an empty store and waits for a cluster: {answers}");
         if answers.against_founding(true).is_some() {
             return reason;

@@ -14,9 +14,11 @@ use loom::{
 /// Two senders queue an event each, and the shard waits until it has both.
 fn explore(send: fn(&Arc<Bell>, &AtomicUsize)) {
     loom::model(move || {
-        let (bell, queued) = (Arc::new(Bell::default()), Arc::new(AtomicUsize::new(0)));
+        let bell = Arc::new(Bell::default());
+        let queued = Arc::new(AtomicUsize::new(0));
         for _ in 0..2 {
-            let (bell, queued) = (bell.clone(), queued.clone());
+            let bell = bell.clone();
+            let queued = queued.clone();
             thread::spawn(move || send(&bell, &queued));
         }
         while queued.load(Ordering::Relaxed) < 2 {

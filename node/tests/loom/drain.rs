@@ -74,7 +74,8 @@ fn explore<D: Drains>() {
         let drain = Arc::new(D::new());
         let is_over = Arc::new(AtomicBool::new(false));
         let requests = [(); 2].map(|()| {
-            let (drain, is_over) = (drain.clone(), is_over.clone());
+            let drain = drain.clone();
+            let is_over = is_over.clone();
             thread::spawn(move || {
                 drain.work(|| {
                     assert!(!is_over.load(Ordering::SeqCst), "one is at work after the drain");

@@ -80,7 +80,8 @@ fn explore<G: Admits>() {
             }
         };
         let other = {
-            let (gate, inside) = (gate.clone(), inside.clone());
+            let gate = gate.clone();
+            let inside = inside.clone();
             thread::spawn(move || pass(gate, inside))
         };
         pass(gate.clone(), inside.clone());

@@ -100,7 +100,9 @@ fn explore<M: Marks>(shards: usize, rounds: fn() -> Vec<Vec<Commit>>) {
         let disk = Arc::new(Disk((0..shards).map(|_| AtomicU64::new(0)).collect()));
         let threads: Vec<_> = (0..shards)
             .map(|shard| {
-                let (marks, disk, inboxes) = (marks.clone(), disk.clone(), inboxes.clone());
+                let marks = marks.clone();
+                let disk = disk.clone();
+                let inboxes = inboxes.clone();
                 thread::spawn(move || {
                     let mut durable = 0;
                     for _ in 0..2 {

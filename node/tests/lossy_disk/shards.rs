@@ -142,7 +142,8 @@ impl<'a> Lives<'a> {
                 }
             }
             known.durable = found;
-            let (from, until) = ([1, number as u8], [1, number as u8 + 1]);
+            let from = [1, number as u8];
+            let until = [1, number as u8 + 1];
             let pairs = engine
                 .scan(&from, Some(&until), usize::MAX)
                 .map_err(|error| format!("{shard}: {error}"))?;

@@ -29,9 +29,12 @@ struct Writers {
 
 impl Writers {
     fn start(client: &Client) -> Self {
-        let (is_over, count) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
+        let is_over = Arc::new(AtomicBool::new(false));
+        let count = Arc::new(AtomicUsize::new(0));
         let write = |writer: usize| {
-            let (client, is_over, count) = (client.clone(), is_over.clone(), count.clone());
+            let client = client.clone();
+            let is_over = is_over.clone();
+            let count = count.clone();
             tokio::spawn(async move {
                 let mut acknowledged = Vec::new();
                 for round in 0.. {

@@ -59,9 +59,12 @@ impl Cluster {
     ) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let cluster = folder.path().join("cluster.toml");
-        let (mut members, mut configs, mut reserved) = (Vec::new(), Vec::new(), Vec::new());
+        let mut members = Vec::new();
+        let mut configs = Vec::new();
+        let mut reserved = Vec::new();
         for number in 1..=nodes {
-            let (name, data) = (format!("n{number}"), folder.path().join(format!("n{number}")));
+            let name = format!("n{number}");
+            let data = folder.path().join(format!("n{number}"));
             let (listen, socket) = reserve();
             let mut config = config(data, cluster.clone(), listen, engine);
             change(number - 1, &mut config);
@@ -213,7 +216,8 @@ pub(crate) struct Client(ClientApiClient);
 impl Client {
     pub(crate) async fn connect(to: SocketAddr) -> Result<Self, handshake::HandshakeError> {
         let mut stream = TcpStream::connect(to).await?;
-        let (kind, formats) = (Kind::Client, Formats::SPOKEN);
+        let kind = Kind::Client;
+        let formats = Formats::SPOKEN;
         let hello = Hello { kind, cluster: None, formats, layout: None };
         let welcome = handshake::greet(&mut stream, &hello, PATIENCE).await?;
         let transport = Frames::of_dialler(welcome.format).over(stream);

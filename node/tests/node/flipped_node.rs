@@ -199,7 +199,8 @@ impl World {
     /// Starts the owner with all keys, and waits until the damaged records are mended.
     async fn mends(&mut self, what: &str, damaged: &[usize]) {
         self.cluster.restart(COMPLETE).await.expect("its store is sound");
-        let (client, began) = (self.cluster.client(FLIPPED).await, Instant::now());
+        let client = self.cluster.client(FLIPPED).await;
+        let began = Instant::now();
         for number in damaged {
             let local = get_local(&name(*number));
             while client.answer(&local).await == Response::Refused(Refusal::Damaged) {
@@ -237,7 +238,8 @@ fn strictly(request: Request) -> Request {
 
 #[tokio::test]
 async fn a_bit_flipped_in_a_stopped_nodes_folder_hides_nothing_that_was_acknowledged() {
-    let (mut world, mut effects) = (World::new().await, Effects::default());
+    let mut world = World::new().await;
+    let mut effects = Effects::default();
     for number in 0..ANYWHERE + VALUE_ROUNDS {
         world.flip(number, &mut effects).await;
     }

@@ -89,7 +89,8 @@ fn a_flipped_bit_hides_nothing_in_fjall() {
 
 fn flips_hide_nothing(kind: EngineKind) {
     let whole = store(kind);
-    let (mut effects, mut random) = (Effects::default(), Random(0x1234_5678_9abc_def1));
+    let mut effects = Effects::default();
+    let mut random = Random(0x1234_5678_9abc_def1);
     for number in 0..FLIPS {
         let folder = tempfile::tempdir().expect("a folder");
         copy(whole.path(), folder.path());
@@ -136,7 +137,8 @@ fn a_store_that_was_found_damaged_while_it_was_in_use_is_not_opened_again() {
     let log = File::options().read(true).write(true).open(path.join("db")).expect("its log");
     // A flip in a part of the log that is no longer used may go unnoticed.
     for _ in 0..FLIPS {
-        let (mut byte, at) = ([0], random.below(FIRST_SEGMENT));
+        let mut byte = [0];
+        let at = random.below(FIRST_SEGMENT);
         log.read_exact_at(&mut byte, at).expect("it can be read");
         log.write_all_at(&[byte[0] ^ 1], at).expect("it can be written");
         let engine = SledEngine::open(&path).expect("a start reads nothing of it");

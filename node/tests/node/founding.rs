@@ -139,7 +139,8 @@ async fn the_only_seed_joins_its_old_cluster_again_when_it_has_lost_its_disk() {
         nodes.push(started(starting).await);
     }
     are_members(&nodes, 3).await;
-    let (cluster, old) = (nodes[0].status().cluster, nodes[0].status().node);
+    let cluster = nodes[0].status().cluster;
+    let old = nodes[0].status().node;
     let client = Client::connect([template.address(1)]).await.expect("it answers");
     client.cart("ann").add("milk", 1).await.expect("all owners are there");
 
@@ -157,7 +158,8 @@ async fn the_only_seed_joins_its_old_cluster_again_when_it_has_lost_its_disk() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_whose_seeds_belong_to_two_clusters_names_both_and_goes_on_waiting() {
-    let (one, other) = (Template::new(1, 0), Template::new(1, 0));
+    let one = Template::new(1, 0);
+    let other = Template::new(1, 0);
     let mut nodes = Vec::new();
     for template in [&one, &other] {
         let starting = template.start(0);
@@ -189,7 +191,8 @@ async fn a_node_that_was_founded_goes_on_with_its_store_and_a_new_one_waits() {
     let client = Client::connect([template.address(0)]).await.expect("it answers");
     let one = RequestOptions::default().with_quorums(Some(1), Some(1));
     client.put(b"k", None, b"v", &one).await.expect("it serves");
-    let (cluster, view) = (node.status().cluster, node.status().view);
+    let cluster = node.status().cluster;
+    let view = node.status().view;
     assert_eq!(view, "v1");
     node.kill().await;
     let node = started(template.start(0)).await;

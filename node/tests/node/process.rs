@@ -102,7 +102,8 @@ impl One {
         };
         let cluster = folder.path().join("cluster.toml");
         ClusterFile::new(ClusterId(1), vec![member]).write(&cluster).expect("a file");
-        let (engine, defaults) = (Some(EngineKind::Sled), NodeConfig::default());
+        let engine = Some(EngineKind::Sled);
+        let defaults = NodeConfig::default();
         let mut config = NodeConfig { data, cluster, listen, engine, ..defaults };
         change(&mut config);
         let text = toml::to_string(&config).expect("a configuration is TOML");

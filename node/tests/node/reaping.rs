@@ -149,7 +149,9 @@ async fn a_cancelled_addition_goes_and_one_as_old_is_refused_from_then_on() {
     let clients = clients(&cluster).await;
     let hours_ago =
         |hours: u64| made_before(SystemTime::now(), std::time::Duration::from_secs(3_600 * hours));
-    let (old, older, young) = (hours_ago(30), hours_ago(40), hours_ago(1));
+    let old = hours_ago(30);
+    let older = hours_ago(40);
+    let young = hours_ago(1);
     for (add_id, sku) in [(old, "milk"), (young, "bread")] {
         clients[0].write(&by_all(add("ann", add_id.0, sku, 1))).await;
         clients[0].write(&by_all(cancel("ann", add_id.0))).await;

@@ -30,7 +30,8 @@ async fn serves(engine: EngineKind) {
     let cluster = Cluster::start(3, engine).await;
     let clients = [cluster.client(0).await, cluster.client(1).await, cluster.client(2).await];
     for number in 0..12 {
-        let (name, value) = (format!("k{number}"), format!("v{number}").into_bytes());
+        let name = format!("k{number}");
+        let value = format!("v{number}").into_bytes();
         clients[number % 3].write(&put(&name, &value)).await;
         for client in &clients {
             assert_eq!(client.values(&get(&name)).await, std::slice::from_ref(&value));
@@ -99,7 +100,8 @@ async fn nothing_acknowledged_is_lost_when_all_nodes_are_killed_under_load() {
     let mut writers = Vec::new();
     let written = Arc::new(AtomicUsize::new(0));
     for number in 0..3 {
-        let (client, written) = (cluster.client(number).await, written.clone());
+        let client = cluster.client(number).await;
+        let written = written.clone();
         writers.push(tokio::spawn(async move {
             let mut acknowledged = Vec::new();
             for count in 0_u64.. {
@@ -233,7 +235,8 @@ async fn an_edited_cluster_file_is_refused_until_it_is_as_it_was() {
 async fn a_start_that_fails_before_the_node_serves_pins_nothing() {
     let cluster = Cluster::start(1, EngineKind::Sled).await;
     let folder = tempfile::tempdir().expect("a folder");
-    let (data, file) = (folder.path().join("data"), folder.path().join("cluster.toml"));
+    let data = folder.path().join("data");
+    let file = folder.path().join("cluster.toml");
     cartwheel_node::format_store(&data, "n9").expect("a new store");
     let mut config = cluster.configs[0].clone();
     (config.data, config.cluster) = (data.clone(), file.clone());
@@ -261,7 +264,8 @@ async fn a_peer_with_another_cluster_file_is_refused_by_the_layout_of_this_nodes
     let mut stream = TcpStream::connect(cluster.node(0).address()).await.expect("it listens");
     let kind =
         Kind::Peer { node: NodeId(9), address: "127.0.0.1:9".to_owned(), past: Past::default() };
-    let (cluster, formats) = (Some(edited.cluster), Formats::SPOKEN);
+    let cluster = Some(edited.cluster);
+    let formats = Formats::SPOKEN;
     let hello = Hello { kind, cluster, formats, layout: theirs };
     match handshake::greet(&mut stream, &hello, PATIENCE).await {
         Err(HandshakeError::Refused(refused)) => {

@@ -110,12 +110,14 @@ async fn a_full_disk_refuses_writes_takes_copies_and_recovers() {
         }
     })
     .await;
-    let (short, other) = (cluster.client(0).await, cluster.client(1).await);
+    let short = cluster.client(0).await;
+    let other = cluster.client(1).await;
     short.write(&add("cart", 1, "milk", 1)).await;
     disk.fill();
 
     // Clients fill the rest. The last accepted write is on all three nodes.
-    let (full, value) = (Response::Refused(Refusal::DiskFull), vec![7; 64 << 10]);
+    let full = Response::Refused(Refusal::DiskFull);
+    let value = vec![7; 64 << 10];
     let mut taken = 0;
     let began = Instant::now();
     loop {
@@ -173,7 +175,8 @@ async fn a_node_short_of_space_takes_a_hint_and_hands_it_over() {
         }
     })
     .await;
-    let (short, other) = (cluster.client(0).await, cluster.client(1).await);
+    let short = cluster.client(0).await;
+    let other = cluster.client(1).await;
     // With four nodes, the one that does not own a key is its fallback.
     let mut key = String::new();
     for number in 0.. {

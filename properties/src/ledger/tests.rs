@@ -63,7 +63,8 @@ fn an_acknowledged_addition_is_on_as_many_disks_as_it_was_promised_on() {
     assert_eq!(violation.property, Property::AcknowledgedIsDurable);
     let mut ledger = ledger(&bucket, &key);
     assert_eq!(ledger.answered(1, &WRITTEN, &On(2)), Ok(()));
-    let (held, gone) = (holding(1, 5), Stored::Absent);
+    let held = holding(1, 5);
+    let gone = Stored::Absent;
     assert_eq!(ledger.written(&key, &held, &gone, &On(2)), Ok(()));
     assert!(ledger.written(&key, &held, &gone, &On(1)).is_err(), "a copy was dropped");
     ledger.lost_disk(0);
@@ -115,7 +116,8 @@ fn a_strict_write_is_in_every_strict_read_that_could_begin() {
 #[test]
 fn an_entry_that_was_gone_when_its_record_was_reaped_must_be_nowhere() {
     let (_, key) = cart();
-    let (mut ledger, held) = (Ledger::default(), holding(1, 5));
+    let mut ledger = Ledger::default();
+    let held = holding(1, 5);
     assert_eq!(ledger.written(&key, &Stored::Absent, &held, &On(3)), Ok(()));
     assert_eq!(ledger.reaped(&key, &held, [&held].into_iter()), Ok(()), "it is live");
     assert!(ledger.reaped(&key, &holding(2, 6), [&held].into_iter()).is_err(), "a disk has it");
@@ -126,7 +128,8 @@ fn an_entry_that_was_gone_when_its_record_was_reaped_must_be_nowhere() {
 #[test]
 fn a_copy_that_has_caught_up_holds_earlier_strict_writes_and_removals() {
     let (bucket, key) = cart();
-    let (mut ledger, held) = (Ledger::default(), holding(1, 5));
+    let mut ledger = Ledger::default();
+    let held = holding(1, 5);
     let write = |ledger: &mut Ledger, number, request| {
         ledger.adopted(ViewId::of_layout(number));
         ledger.invoked(number, &key, &Request { strict: true, ..request }, &bucket, ClusterId(1));

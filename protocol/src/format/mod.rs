@@ -140,7 +140,8 @@ mod tests {
 
     #[test]
     fn disjoint_ranges_are_refused_and_both_are_named() {
-        let (ours, theirs) = (Formats { oldest: 1, newest: 2 }, Formats { oldest: 3, newest: 3 });
+        let ours = Formats { oldest: 1, newest: 2 };
+        let theirs = Formats { oldest: 3, newest: 3 };
         let refused = ours.highest_common(theirs).expect_err("1 to 2 and 3 have nothing in common");
         assert_eq!(refused, DisjointFormats { ours, theirs });
         assert_eq!(refused.to_string(), "no common format: this side speaks 1 to 2, the other 3");

@@ -15,7 +15,8 @@ use crate::{
 /// key's name. No bucket's name holds a zero byte, so these bytes are ordered exactly as
 /// [`RecordKey`] is, and [`RecordKey::start_of`] comes before all keys of its partition.
 pub fn record_key_bytes(RecordKey { partition, key }: &RecordKey) -> Vec<u8> {
-    let (partition, bits) = (partition.0.to_be_bytes(), key.leaf_bits().to_be_bytes());
+    let partition = partition.0.to_be_bytes();
+    let bits = key.leaf_bits().to_be_bytes();
     [&partition[..], key.bucket.as_str().as_bytes(), &[END_OF_BUCKET], &bits, &key.name].concat()
 }
 

@@ -387,13 +387,15 @@ impl Seats {
     }
 
     fn is_short(&self, level: usize, node: u16) -> bool {
-        let (of_level, node) = (&self.levels[level], usize::from(node));
+        let of_level = &self.levels[level];
+        let node = usize::from(node);
         of_level.loads[node] < of_level.least[node] && self.may_even_out(level)
     }
 
     /// One slot below the share is not worth a chain.
     fn is_far_below(&self, level: usize, node: u16) -> bool {
-        let (of_level, node) = (&self.levels[level], usize::from(node));
+        let of_level = &self.levels[level];
+        let node = usize::from(node);
         of_level.loads[node] + 1 < of_level.least[node] && self.may_even_out(level)
     }
 

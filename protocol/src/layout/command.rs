@@ -114,7 +114,9 @@ impl Command {
 impl fmt::Display for Member {
     /// `n5 n3fa (host:7400, zone a, weight 1)`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (id, address, zone) = (self.id, &self.address, &self.zone);
+        let id = self.id;
+        let address = &self.address;
+        let zone = &self.zone;
         write!(f, "{} {id} ({address}, zone {zone}, weight {})", self.name, self.weight)
     }
 }
@@ -131,7 +133,8 @@ impl fmt::Display for Command {
             Self::Zone(id, zone) => write!(f, "zone {id} {zone}"),
             Self::Address(id, address) => write!(f, "address {id} {address}"),
             Self::BucketCreate(bucket) => {
-                let (name, kind) = (&bucket.name, bucket.kind);
+                let name = &bucket.name;
+                let kind = bucket.kind;
                 write!(f, "bucket {name} {kind} n={} r={} w={}", bucket.n, bucket.r, bucket.w)
             }
             Self::BucketSet { name, r, w } => write!(f, "bucket {name} r={r} w={w}"),

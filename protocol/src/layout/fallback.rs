@@ -57,7 +57,8 @@ struct Draw {
 impl Draw {
     /// By `distance / weight`, then by hash, then by id.
     fn order(&self, other: &Self) -> core::cmp::Ordering {
-        let (ours, theirs) = (self.distance * other.weight, other.distance * self.weight);
+        let ours = self.distance * other.weight;
+        let theirs = other.distance * self.weight;
         ours.cmp(&theirs).then(other.hash.cmp(&self.hash)).then(self.index.cmp(&other.index))
     }
 }

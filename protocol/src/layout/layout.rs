@@ -216,7 +216,8 @@ fn update_text(hasher: &mut Xxh3, text: &str) {
 impl fmt::Display for Layout {
     /// `layout 3 (5 members, 1024 partitions)`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (members, partitions) = (self.members.len(), self.partitions.count());
+        let members = self.members.len();
+        let partitions = self.partitions.count();
         write!(f, "layout {} ({members} members, {partitions} partitions)", self.number)
     }
 }

@@ -110,7 +110,8 @@ impl Seats {
             let mut changed = false;
             for partition in self.partitions() {
                 let row = self.row(partition);
-                let (first, second) = (row[0], row[1]);
+                let first = row[0];
+                let second = row[1];
                 let burden = |node: u16, more: u32| {
                     let slots = u64::from(self.levels[level].loads[usize::from(node)]);
                     let carried = firsts[usize::from(node)] + seconds[pair(first, node)] + more;

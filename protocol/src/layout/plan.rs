@@ -83,7 +83,8 @@ impl Plan {
     /// Compares two layouts of one cluster.
     pub fn new(before: &Layout, after: &Layout) -> Self {
         let sizes = after.sizes().into_iter().map(|n| SizePlan::new(n, before, after)).collect();
-        let (from, to) = (before.number(), after.number());
+        let from = before.number();
+        let to = after.number();
         Self { from, to, partitions: after.partitions(), sizes }
     }
 
@@ -114,11 +115,13 @@ impl SizePlan {
             layout.owners(partition).take(usize::from(n)).collect()
         };
         for partition in after.partitions().iter() {
-            let (old, new) = (owners(before, partition), owners(after, partition));
+            let old = owners(before, partition);
+            let new = owners(after, partition);
             let mut lost = old.iter().copied().filter(|node| !new.contains(node));
             let mut gained = new.iter().copied().filter(|node| !old.contains(node));
             loop {
-                let (from, to) = (lost.next(), gained.next());
+                let from = lost.next();
+                let to = gained.next();
                 if from.is_none() && to.is_none() {
                     break;
                 }

@@ -303,7 +303,8 @@ impl Seats {
     /// little more than its share (a fifth more where weights differ over several zones).
     pub(super) fn bearable(&self, level: usize, node: u16) -> u32 {
         let percent = if self.is_uneven { 120 } else { 104 };
-        let (level, node) = (&self.levels[level], usize::from(node));
+        let level = &self.levels[level];
+        let node = usize::from(node);
         level.most[node].max((level.shares[node] * percent / (100 * SLOT)) as u32)
     }
 
@@ -342,7 +343,8 @@ impl Level {
         let loads = vec![0; shares.weights.len()];
         let shares = shares.of_size(end);
         let (least, most) = shares.iter().map(|&share| whole_slots(share)).unzip();
-        let (changes, enough) = (0, usize::MAX);
+        let changes = 0;
+        let enough = usize::MAX;
         Self { end, zones_needed, loads, shares, least, most, changes, enough }
     }
 

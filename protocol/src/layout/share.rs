@@ -52,7 +52,8 @@ impl Shares<'_> {
     /// The lowest water level at which the zones' sums are enough, or the highest that makes a
     /// difference.
     fn water_level(&self, lid: u64, enough: impl Fn(&[u64]) -> bool) -> u128 {
-        let (mut below, mut level) = (0, u128::from(lid) << SCALE_BITS);
+        let mut below = 0;
+        let mut level = u128::from(lid) << SCALE_BITS;
         while below < level {
             let middle = (below + level) / 2;
             if enough(&self.zone_sums(middle, lid)) {

@@ -118,7 +118,8 @@ struct Draft {
 impl Draft {
     fn of(layout: &Layout) -> Self {
         let by_id = |list: &[Member]| list.iter().map(|m| (m.id, m.clone())).collect();
-        let (members, draining) = (by_id(&layout.members), by_id(&layout.draining));
+        let members = by_id(&layout.members);
+        let draining = by_id(&layout.draining);
         let buckets = layout.buckets.iter().map(|b| (b.name.clone(), b.clone())).collect();
         let heirs = layout.members.iter().map(|m| (m.id, m.id)).collect();
         Self { members, draining, buckets, heirs, only_grows: true }
@@ -218,7 +219,8 @@ impl Draft {
         }
         let old_zone = self.take_out(old)?.zone;
         if old_zone != new.zone {
-            let (new, new_zone) = (new.id, new.zone.clone());
+            let new_zone = new.zone.clone();
+            let new = new.id;
             return Err(LayoutError::ReplaceAcrossZones { old, old_zone, new, new_zone });
         }
         for heir in self.heirs.values_mut().filter(|heir| **heir == old) {

@@ -89,7 +89,8 @@ impl View {
     /// The view that consists of one layout.
     pub fn new(layout: Arc<Layout>) -> Self {
         let id = ViewId::of_layout(layout.number());
-        let (change, reaped) = (Change::default(), Reaped::default());
+        let change = Change::default();
+        let reaped = Reaped::default();
         Self { id, present: Ranked::new(layout), next: None, change, reaped, page: None }
     }
 
@@ -111,7 +112,8 @@ impl View {
             dropped.filter(|member| !next.lists(member.id)).cloned().collect();
         let next = if dropped.is_empty() { next } else { Arc::new(next.with_draining(dropped)) };
         let id = ViewId { decree, ..ViewId::of_layout(self.id.layout) };
-        let (present, next) = (self.present.clone(), Some(Ranked::new(next)));
+        let present = self.present.clone();
+        let next = Some(Ranked::new(next));
         Self { id, present, next, change, reaped, page: None }
     }
 

@@ -43,7 +43,8 @@ impl Membership {
         let was_member = self.was_member || view.lists(self.me);
         let Acceptor { promised, accepted } = acceptor;
         let saved = Saved { view: view.clone(), promised, accepted, was_member };
-        let (saved, ticket) = (Arc::new(saved), MemberTicket::Adopt(view));
+        let saved = Arc::new(saved);
+        let ticket = MemberTicket::Adopt(view);
         effects.push(MemberEffect::Save { saved, ticket });
     }
 
@@ -80,7 +81,8 @@ impl Membership {
         self.must_catch_up = who_must_catch_up(&view);
         for layout in view.layouts() {
             for member in layout.members().iter().chain(layout.draining()) {
-                let (name, address) = (member.name.clone(), member.address.clone());
+                let name = member.name.clone();
+                let address = member.address.clone();
                 self.roster.add(Row::new(member.id, name, address));
             }
         }

@@ -183,7 +183,8 @@ impl Membership {
     /// over it.
     fn save_then_send(&self, to: NodeId, message: MemberMessage, effects: &mut MemberEffects) {
         let Some(view) = self.newest().cloned() else { return };
-        let (promised, accepted) = (self.acceptor.promised, self.acceptor.accepted.clone());
+        let promised = self.acceptor.promised;
+        let accepted = self.acceptor.accepted.clone();
         let saved = Arc::new(Saved { view, promised, accepted, was_member: self.was_member });
         effects.push(MemberEffect::Save { saved, ticket: MemberTicket::Send { to, message } });
     }

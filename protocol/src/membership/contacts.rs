@@ -98,7 +98,8 @@ mod tests {
 
     #[test]
     fn a_node_that_is_listed_nowhere_is_dialled_where_it_says_while_it_speaks() {
-        let (me, other) = (NodeId(1), NodeId(2));
+        let me = NodeId(1);
+        let other = NodeId(2);
         let mut contacts = Contacts::new(me);
         let listed = BTreeMap::from([(other, "host:2".into())]);
         let dialled = |contacts: &Contacts| contacts.dialled().get(&other).cloned();

@@ -102,7 +102,8 @@ impl Membership {
         if beats.is_empty() && rows.is_empty() && staged.is_empty() && wants.is_none() {
             return;
         }
-        let (beats, rows) = (beats.into(), rows.into());
+        let beats = beats.into();
+        let rows = rows.into();
         let message = MemberMessage::GossipOk { beats, rows, staged, wants };
         effects.push(MemberEffect::Send { to, message });
     }
@@ -148,7 +149,9 @@ impl Membership {
     fn merge_own_row(&mut self, row: &Row, effects: &mut MemberEffects) {
         let Some(mine) = self.roster.row_mut(self.me) else { return };
         if row.run.follows(&mine.run) {
-            let (node, run, address) = (row.node, row.run, row.label.address.clone());
+            let node = row.node;
+            let run = row.run;
+            let address = row.label.address.clone();
             effects.push(MemberEffect::Displaced(Sighting { node, run, address }));
         }
         mine.heartbeat = mine.heartbeat.max(row.heartbeat);

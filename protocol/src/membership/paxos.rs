@@ -64,7 +64,8 @@ pub(crate) struct Proposer {
 impl Proposer {
     /// An attempt to have `wanted` decided. It may end with what another proposer wanted.
     pub(crate) fn new(ballot: Ballot, wanted: Decree) -> Self {
-        let (promises, votes) = (BTreeMap::new(), BTreeSet::new());
+        let promises = BTreeMap::new();
+        let votes = BTreeSet::new();
         Self { ballot, wanted, promises, proposed: None, votes }
     }
 

@@ -66,7 +66,8 @@ impl Membership {
             }
             reports.min().flatten()
         };
-        let (view, caught_up) = (least(|shard| shard.view), least(|shard| shard.caught_up));
+        let view = least(|shard| shard.view);
+        let caught_up = least(|shard| shard.caught_up);
         let Some(row) = self.roster.row_mut(self.me) else { return };
         let before = (row.view, row.caught_up);
         row.view = row.view.max(view);
@@ -88,7 +89,9 @@ impl Membership {
             return;
         }
         for to in others {
-            let (beats, rows, staged) = (Arc::from([]), Arc::from([mine.clone()]), Arc::from([]));
+            let beats = Arc::from([]);
+            let rows = Arc::from([mine.clone()]);
+            let staged = Arc::from([]);
             let message = MemberMessage::GossipOk { beats, rows, staged, wants: None };
             effects.push(MemberEffect::Send { to, message });
         }

@@ -186,7 +186,8 @@ impl Roster {
     /// The news for a node with these digests: heartbeats where nothing else is new, else whole
     /// rows.
     pub(crate) fn lacked_by(&self, digests: &[RowDigest]) -> (Vec<Beat>, Vec<Row>) {
-        let (mut beats, mut rows) = (Vec::new(), Vec::new());
+        let mut beats = Vec::new();
+        let mut rows = Vec::new();
         for row in self.0.values() {
             let mine = row.digest();
             let theirs = digests.binary_search_by_key(&row.node, |digest| digest.node);

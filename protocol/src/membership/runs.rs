@@ -268,7 +268,8 @@ mod tests {
 
     #[test]
     fn who_is_behind_stays_so_however_often_it_starts() {
-        let (mut old, known) = (twice(), run(9, 9, 500));
+        let mut old = twice();
+        let known = run(9, 9, 500);
         for start in 3..9 + Past::MAX as u64 {
             old = old.begin(Incarnation(100 + start), 20);
             assert_eq!(judge(ME, &old, &[peer(known)], SOUND), Claim::Behind(sighting(1, known)));
@@ -298,7 +299,8 @@ mod tests {
 
     #[test]
     fn of_two_that_wait_for_each_other_one_goes_first() {
-        let (one, two) = (twice().begin(Incarnation(5), 20), twice().begin(Incarnation(6), 20));
+        let one = twice().begin(Incarnation(5), 20);
+        let two = twice().begin(Incarnation(6), 20);
         let waits =
             |past: &Past| Testimony { from: sighting(1, past.last()), waits: true, knows: None };
         let free = |me, other| judge(ME, me, &[waits(other)], SOUND) == Claim::Free;

@@ -82,7 +82,8 @@ impl Membership {
             return;
         }
         let command = Command::Address(self.me, address.clone());
-        let (run, decree) = (self.config.run.incarnation.0, view.id().decree);
+        let run = self.config.run.incarnation.0;
+        let decree = view.id().decree;
         let id = own_id(&command) ^ (u128::from(run) << 64 | u128::from(decree));
         let change = StagedChange::Change { command, accept_loss: false };
         if self.staged.values().all(|staged| staged.change != change) {

@@ -104,7 +104,8 @@ pub(crate) fn deadline<S: Storage>(env: &mut Env<'_, S>, id: RequestId) {
     };
     let key = request.key.clone();
     let others = damage::marked(env, &key).map_or_else(Vec::new, |marked| marked.others);
-    let (answered, owners) = (count_told(env, id, &others) as u8, others.len() as u8);
+    let answered = count_told(env, id, &others) as u8;
+    let owners = others.len() as u8;
     end(env, id, Response::Refused(Refusal::OwnersSilent { answered, owners }));
 }
 

@@ -86,7 +86,8 @@ impl AntiEntropy {
         if let Some(Exchange { stage: Stage::Keys { leaves, after, asked: false }, .. }) =
             &self.open
         {
-            let (leaves, after) = (leaves.clone(), after.clone());
+            let leaves = leaves.clone();
+            let after = after.clone();
             return self.send_keys(env, leaves, after);
         }
         if let Some(Exchange { pair, found, stage: Stage::Keys { after, .. }, .. }) = &self.open {
@@ -230,8 +231,10 @@ impl AntiEntropy {
     fn descend<S: Storage>(&mut self, env: &mut Env<'_, S>, differing: Option<&[Differing]>) {
         let Some(exchange) = &mut self.open else { return };
         let Stage::Descending { depth, leaves, .. } = &mut exchange.stage else { return };
-        let (depth, mut leaves) = (*depth, core::mem::take(leaves));
-        let (pair, full) = (exchange.pair, env.config.tree_depth);
+        let depth = *depth;
+        let mut leaves = core::mem::take(leaves);
+        let pair = exchange.pair;
+        let full = env.config.tree_depth;
         let (Some(differing), Some(tree)) = (differing, env.trees.tree(pair.tree)) else {
             return self.end(env, Compared::Missed, 0);
         };
@@ -262,7 +265,10 @@ impl AntiEntropy {
         else {
             return;
         };
-        let (tree, began, found, sent) = (pair.tree, *root, *found, *sent);
+        let tree = pair.tree;
+        let began = *root;
+        let found = *found;
+        let sent = *sent;
         if differing.is_some_and(<[_]>::is_empty) {
             let outcome = equal_unless_written(env, tree, sent);
             return self.end(env, outcome, 0);
@@ -310,7 +316,8 @@ impl AntiEntropy {
     /// roots are compared again.
     fn end_keys<S: Storage>(&mut self, env: &mut Env<'_, S>, moved: usize) {
         let Some(exchange) = &mut self.open else { return };
-        let (pair, found) = (exchange.pair, exchange.found);
+        let pair = exchange.pair;
+        let found = exchange.found;
         let Some(root) = root_of(env, pair.tree).filter(|_| found == 0) else {
             return self.end(env, Compared::Differed(found), moved);
         };
@@ -326,7 +333,8 @@ impl AntiEntropy {
         partner: NodeId,
         reply: KeyPageReply,
     ) {
-        let (partition, pair) = (reply.id.partition, Pair { tree: reply.id, partner });
+        let partition = reply.id.partition;
+        let pair = Pair { tree: reply.id, partner };
         let exchange = self.open.as_mut().filter(|exchange| exchange.pair == pair);
         let Some(exchange) = exchange else { return };
         let Stage::Keys { leaves, after, asked: true } = &exchange.stage else { return };
@@ -441,7 +449,8 @@ pub(crate) fn compare_keys<S: Storage>(env: &mut Env<'_, S>, from: NodeId, page:
     if next.is_none() || (until.is_some() && *until < next) {
         next.clone_from(until);
     }
-    let (mut objects, mut wanted) = (Vec::new(), Vec::new());
+    let mut objects = Vec::new();
+    let mut wanted = Vec::new();
     for (key, stored) in found {
         if next.as_ref().is_some_and(|next| key > *next) {
             break;
@@ -462,7 +471,8 @@ pub(crate) fn compare_keys<S: Storage>(env: &mut Env<'_, S>, from: NodeId, page:
     }
     let is_covered = |key: &&Key| next.as_ref().is_none_or(|next| *key <= next);
     wanted.extend(theirs.into_keys().filter(is_covered).cloned());
-    let (after, objects) = (after.clone(), objects.into());
+    let after = after.clone();
+    let objects = objects.into();
     let body = Body::KeysOk { n: id.n, after, next, objects, wanted: wanted.into() };
     env.send(from, id.partition, body);
 }

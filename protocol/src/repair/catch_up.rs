@@ -144,7 +144,8 @@ impl CatchUp {
     fn ask_for_page<S: Storage>(&mut self, env: &mut Env<'_, S>) -> bool {
         let Some((TreeId { partition, n }, source)) = self.next_source(env) else { return false };
         if let Progress::Next(after) = &source.progress {
-            let (node, after) = (source.node, after.clone());
+            let node = source.node;
+            let after = after.clone();
             source.progress = Progress::Asked(after.clone());
             env.send(node, partition, Body::Sync { n, after });
         }
@@ -248,7 +249,8 @@ impl CatchUp {
             self.set_durable(env, id, from.node);
         } else {
             source.progress = Progress::Merged;
-            let (source, view) = (from.node, env.view.id());
+            let source = from.node;
+            let view = env.view.id();
             env.effects.push(Effect::Sync(Ticket::Merged { tree: id, source, view }));
             self.pause(env, bytes);
         }

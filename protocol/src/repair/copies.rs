@@ -58,7 +58,8 @@ pub(crate) fn read(me: NodeId, view: &View, storage: &impl Storage, query: &Copy
     let is_asked = |key: &Key| bucket.as_ref().is_none_or(|bucket| key.bucket == *bucket);
     let page = pages::read_partition(storage, *partition, after, PAGE, is_asked);
     let PartitionPage { records, last: next } = page;
-    let (mut copies, mut damaged) = (Vec::new(), 0);
+    let mut copies = Vec::new();
+    let mut damaged = 0;
     for (key, stored) in records {
         match stored {
             Stored::Absent => {}

@@ -75,7 +75,8 @@ impl Handoff {
     /// after it.
     pub(crate) fn send_page<S: Storage>(&mut self, env: &mut Env<'_, S>) {
         let mut from = self.cursor.take().or_else(|| next_foreign(env, Partition(0)));
-        let (mut sent_bytes, mut read_bytes) = (0, 0);
+        let mut sent_bytes = 0;
+        let mut read_bytes = 0;
         // The end of the range of partitions that is scanned now. The outer `None` says that it has
         // not been searched for yet.
         let mut range_end: Option<Option<Partition>> = None;
@@ -185,7 +186,9 @@ impl Handoff {
 
 fn send_hint<S: Storage>(env: &mut Env<'_, S>, to: NodeId, key: &RecordKey, record: &Record) {
     let digest = record.object.digest(&key.key);
-    let (partition, key, object) = (key.partition, key.key.clone(), record.object.clone());
+    let partition = key.partition;
+    let key = key.key.clone();
+    let object = record.object.clone();
     env.send(to, partition, Body::Handoff { key, object, digest });
 }
 

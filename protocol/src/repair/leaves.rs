@@ -56,7 +56,10 @@ impl<'a> Leaves<'a> {
         limit: usize,
     ) -> PartitionPage {
         let mut last = after.cloned().unwrap_or_else(|| RecordKey::start_of(partition).key);
-        let (mut records, mut bytes, mut left, mut since_seek) = (Vec::new(), 0, limit, 0);
+        let mut records = Vec::new();
+        let mut bytes = 0;
+        let mut left = limit;
+        let mut since_seek = 0;
         loop {
             let from = match self.next(&last) {
                 Next::End => return PartitionPage { records, last: None },
@@ -172,7 +175,8 @@ mod tests {
                 .filter(|key| ["a", "d"].contains(&key.bucket.as_str()))
                 .filter(|key| branches.iter().any(|it| Branch::of(key, it.depth) == *it))
                 .collect();
-            let (leaves, mut found) = (Leaves::new(&buckets, 3, &branches), Vec::new());
+            let leaves = Leaves::new(&buckets, 3, &branches);
+            let mut found = Vec::new();
             loop {
                 let page = leaves.read(&storage, Partition(1), after.as_ref(), limit);
                 prop_assert!(storage.1.take() <= limit);

@@ -22,7 +22,8 @@ pub(crate) fn after<S>(
     before: &Record,
     slot: Option<NodeId>,
 ) -> Option<Owed> {
-    let (view, n) = (env.view, bucket.n);
+    let view = env.view;
+    let n = bucket.n;
     if view.owns(env.me, key.partition, n) {
         return None;
     }

@@ -94,7 +94,10 @@ fn gather<S: Storage>(
     limit: usize,
     fits: impl Fn(&RecordKey) -> bool,
 ) -> Page {
-    let (mut records, mut bytes, mut left, mut from) = (Vec::new(), 0, limit, from);
+    let mut records = Vec::new();
+    let mut bytes = 0;
+    let mut left = limit;
+    let mut from = from;
     loop {
         let count = left.min((limit - left).clamp(MIN_READ, MAX_READ));
         left -= count;
@@ -174,7 +177,9 @@ mod tests {
         limit: usize,
         fits: impl Fn(&Key) -> bool,
     ) -> (Vec<usize>, Vec<Key>) {
-        let (mut sizes, mut keys, mut after) = (Vec::new(), Vec::new(), None);
+        let mut sizes = Vec::new();
+        let mut keys = Vec::new();
+        let mut after = None;
         loop {
             let page = read_partition(storage, Partition(0), after.as_ref(), limit, &fits);
             let PartitionPage { records: found, last } = page;

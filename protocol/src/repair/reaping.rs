@@ -134,7 +134,8 @@ impl Reaping {
             self.judge(env, page);
         }
         let Some(run) = &mut self.run else { return };
-        let (is_mine, fit) = (raiser == env.me, self.verdict == Some(true));
+        let is_mine = raiser == env.me;
+        let fit = self.verdict == Some(true);
         match &run.stage {
             Stage::Collecting => {}
             Stage::Round(..) if goes_on => {}
@@ -152,7 +153,8 @@ impl Reaping {
         let fit = page.items.iter().all(|item| is_fit(env, page.partition, item));
         self.verdict = Some(fit);
         env.effects.push(Effect::Report(Fact::Judged { fit }));
-        let (view, raiser) = (env.view.id(), env.view.id().raise.by);
+        let view = env.view.id();
+        let raiser = env.view.id().raise.by;
         if raiser == env.me {
             return env.effects.push(Effect::Sync(Ticket::Judged(view)));
         }
@@ -256,7 +258,8 @@ impl Reaping {
             }
         };
         if let Some(end) = end {
-            let (rounds, given_up) = (run.rounds, run.given_up);
+            let rounds = run.rounds;
+            let given_up = run.given_up;
             self.run = None;
             env.effects.push(Effect::Report(Fact::ReapEnded { end, rounds, given_up }));
         }
@@ -325,8 +328,10 @@ impl Run {
         env: &Env<'_, S>,
         running: &BTreeMap<NodeId, Incarnation>,
     ) -> Collected {
-        let (partition, limit) = (self.from.partition, env.config.tree_page);
-        let (mut items, mut floor) = (Vec::new(), None);
+        let partition = self.from.partition;
+        let limit = env.config.tree_page;
+        let mut items = Vec::new();
+        let mut floor = None;
         let page = pages::read(env.storage, self.from.clone(), limit);
         let scanned = page.records.len();
         let last = page.last.filter(|last| last.partition == partition);

@@ -107,7 +107,8 @@ impl Actors {
         operation: &Operation,
         before: &Record,
     ) -> Result<Applied, Refusal> {
-        let (object, merging) = (&before.object, env.merging(bucket));
+        let object = &before.object;
+        let merging = env.merging(bucket);
         let nothing = VersionVector::default();
         let seen = operation.context().map_or(&nothing, |context| context.seen());
         match operation {

@@ -271,7 +271,8 @@ impl Get {
                 have = have.min(self.counted_of(&self.owners));
                 have = if self.next.is_empty() { have } else { have.min(of_next()) };
             }
-            let (have, need) = (have as u8, self.need);
+            let have = have as u8;
+            let need = self.need;
             return Response::Refused(Refusal::Unavailable { have, need });
         }
         let object = self.merged(merging);
@@ -282,7 +283,8 @@ impl Get {
             };
             self.answers.iter().filter(counts).count() as u8
         };
-        let (owners, fallbacks) = (readable(&self.owners), readable(&self.fallbacks));
+        let owners = readable(&self.owners);
+        let fallbacks = readable(&self.fallbacks);
         Response::Found { object, context, owners, fallbacks }
     }
 

@@ -130,7 +130,8 @@ impl InFlight {
         placement: Placement<'_>,
         strict: bool,
     ) {
-        let (rules, bucket) = (env.config.rules, placement.bucket);
+        let rules = env.config.rules;
+        let bucket = placement.bucket;
         let mut get = Get::new(placement, env.view, strict, reply_to.is_peer(), rules);
         get.count(env.me, records::answer(env, &get.key), env.view.id(), rules);
         #[cfg(feature = "mutants")]
@@ -297,7 +298,8 @@ impl InFlight {
 
     /// Asks a fallback in place of each owner that has been silent for a while.
     pub(crate) fn ask_fallbacks<S: Storage>(&mut self, env: &mut Env<'_, S>, id: RequestId) {
-        let (mut again, mut bytes) = (false, 0);
+        let mut again = false;
+        let mut bytes = 0;
         if let Some((_, put)) = self.puts.get_mut(&id) {
             bytes = put.bytes();
             let Some(bucket) = env.bucket(&put.key) else { return };

@@ -69,7 +69,8 @@ fn check_operation(operation: &Operation, bucket: &Bucket) -> Result<(), Refusal
             Err(Refusal::ValueTooLong(value.len()))
         }
         Operation::Change { cancel, add, .. } => {
-            let (named, bound) = (cancel.len(), bucket.cancelled_bound as usize);
+            let named = cancel.len();
+            let bound = bucket.cancelled_bound as usize;
             if named > bound {
                 return Err(Refusal::TooManyCancels { named, bound });
             }

@@ -29,7 +29,8 @@ pub struct DamagedContext;
 impl Binding {
     /// The binding of a key in a cluster.
     pub fn new(cluster: ClusterId, key: &Key) -> Self {
-        let (cluster, hash) = (cluster.0.to_le_bytes(), key.hash128().to_le_bytes());
+        let cluster = cluster.0.to_le_bytes();
+        let hash = key.hash128().to_le_bytes();
         Self(xxh3_64(&[&cluster[..], &hash].concat()))
     }
 }

@@ -251,7 +251,8 @@ impl Object {
         let mut merged: Vec<(Dot, Entry)> =
             Vec::with_capacity(self.entries.len() + other.entries.len());
         let mut same = true;
-        let (mut left, mut right) = (&self.entries[..], &other.entries[..]);
+        let mut left = &self.entries[..];
+        let mut right = &other.entries[..];
         loop {
             let order = match (left, right) {
                 ([], []) => break,
@@ -323,7 +324,8 @@ impl Object {
         let goes = |dot: &Dot| actors.contains(&dot.actor) && !self.is_live(dot.actor);
         let seen = self.seen.dots().iter().copied().filter(|dot| !goes(dot));
         let cancelled = self.cancelled.iter().copied().filter(|add_id| Some(*add_id) > floor);
-        let (seen, cancelled) = (VersionVector::from_dots(seen), cancelled.collect());
+        let seen = VersionVector::from_dots(seen);
+        let cancelled = cancelled.collect();
         Self { seen, entries: self.entries.clone(), cancelled }
     }
 

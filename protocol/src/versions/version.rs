@@ -81,7 +81,8 @@ impl VersionVector {
             return other.clone();
         }
         let mut joined = Vec::with_capacity(self.len() + other.len());
-        let (mut left, mut right) = (&self.0[..], &other.0[..]);
+        let mut left = &self.0[..];
+        let mut right = &other.0[..];
         while let ([a, left_rest @ ..], [b, right_rest @ ..]) = (left, right) {
             let order = a.actor.cmp(&b.actor);
             joined.push(match order {

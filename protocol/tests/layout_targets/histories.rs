@@ -29,7 +29,9 @@ enum Draft {
 
 /// Drafts with weights up to `heaviest` in `zones` zones.
 fn drafts(heaviest: u32, zones: u64) -> impl Strategy<Value = Draft> {
-    let (weights, zone, node) = (1..=heaviest, 0..zones, any::<Index>);
+    let weights = 1..=heaviest;
+    let zone = 0..zones;
+    let node = any::<Index>;
     prop_oneof![
         4 => (zone.clone(), weights.clone()).prop_map(|(zone, weight)| Draft::Join(zone, weight)),
         2 => node().prop_map(Draft::Leave),
@@ -109,7 +111,8 @@ proptest! {
     ) {
         let layout = form((0..count).map(|number| member(number, 0, 1)), 1024, &sizes);
         let last = carry_out(layout, &drafts, |before, after, joiner| {
-            let (old, new) = (Ring::of_owners(before), Ring::of_owners(after));
+            let old = Ring::of_owners(before);
+            let new = Ring::of_owners(after);
             for n in after.sizes() {
                 new.check_loads(n, 1.05)?;
                 if let Some(joiner) = joiner {
@@ -165,7 +168,8 @@ fn weights_and_zones_meet_the_wider_targets() {
         let start = (0..count).map(|n| member(n, n * 7 % 11 % zones, weights[n as usize]));
         let outcome =
             carry_out(form(start, partitions, &sizes), &drafts, |before, after, joiner| {
-                let (old, new) = (Ring::of_owners(before), Ring::of_owners(after));
+                let old = Ring::of_owners(before);
+                let new = Ring::of_owners(after);
                 for n in after.sizes() {
                     new.check_zones(n)?;
                     new.check_loads(n, 1.25)?;
@@ -181,8 +185,8 @@ fn weights_and_zones_meet_the_wider_targets() {
     for ((partitions, one_size), excesses) in excesses {
         let over = excesses.iter().filter(|excess| **excess > 0.0).count();
         let worst = excesses.iter().copied().fold(f64::NEG_INFINITY, f64::max);
-        let (joins, what) =
-            (excesses.len(), format!("{partitions} partitions, one size: {one_size}"));
+        let joins = excesses.len();
+        let what = format!("{partitions} partitions, one size: {one_size}");
         let said =
             format!("{what}: {over} of {joins} joins move too much, the worst {worst} slots");
         // With several sizes a seat of one is a seat of larger ones too: evening out one size moves

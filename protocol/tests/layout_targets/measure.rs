@@ -93,7 +93,8 @@ impl Ring {
             self.members.iter().filter(|m| m.zone == *zone).map(|m| share(m, level)).sum()
         };
         let solve = |reached: &dyn Fn(f64) -> bool| {
-            let (mut low, mut high) = (0.0, partitions);
+            let mut low = 0.0;
+            let mut high = partitions;
             for _ in 0..100 {
                 let middle = (low + high) / 2.0;
                 if reached(middle) { high = middle } else { low = middle }
@@ -116,7 +117,8 @@ impl Ring {
     pub(crate) fn check_loads(&self, n: u8, limit: f64) -> Result<(), Missed> {
         let shares = self.shares(n);
         for (id, load) in self.loads(n) {
-            let (share, load) = (shares[&id], f64::from(load));
+            let share = shares[&id];
+            let load = f64::from(load);
             if load > (limit * share).max(whole(share)) {
                 return Err(format!("n={n}: load of {id:x} is {load}, its share {share:.2}"));
             }
@@ -178,7 +180,8 @@ impl Ring {
     /// The same for coordination when it is always the first living owner's: whoever is first owner
     /// of its share rounded up may be second owner of one of the dead node's partitions.
     pub(crate) fn check_first_living(&self, n: u8) -> Result<(), Missed> {
-        let (count, partitions) = (self.members.len() as f64, self.lists[&n].len() as f64);
+        let count = self.members.len() as f64;
+        let partitions = self.lists[&n].len() as f64;
         let one_more = (whole(partitions / count) + 1.0) * (count - 1.0) / partitions;
         let first_living = self.failover(n).first_living;
         if first_living > one_more.max(1.15) {
@@ -190,7 +193,8 @@ impl Ring {
     /// What the death of any one node does, all shares being equal.
     pub(crate) fn failover(&self, n: u8) -> Failover {
         let count = self.members.len();
-        let (width, partitions) = (self.width(n), self.lists[&n].len() as f64);
+        let width = self.width(n);
+        let partitions = self.lists[&n].len() as f64;
         let index: BTreeMap<u64, usize> =
             self.members.iter().enumerate().map(|(index, m)| (m.id.0, index)).collect();
         // What each node carries while all live, and what it gets when another one (the row) dies.
@@ -199,7 +203,8 @@ impl Ring {
         for list in &self.lists[&n] {
             let list: Vec<usize> =
                 list[..count.min(width + 1)].iter().map(|id| index[id]).collect();
-            let (owners, heir) = (&list[..width], list.get(width));
+            let owners = &list[..width];
+            let heir = list.get(width);
             for &owner in owners {
                 let part = 1.0 / width as f64;
                 let first = if owner == owners[0] { 1.0 } else { 0.0 };

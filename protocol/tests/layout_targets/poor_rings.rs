@@ -55,7 +55,8 @@ fn missed(result: Result<(), String>, what: &str) {
 
 #[test]
 fn rendezvous_alone_misses_balance_and_zones() {
-    let (before, after) = (rendezvous(30), rendezvous(31));
+    let before = rendezvous(30);
+    let after = rendezvous(31);
     after.check_moves(&before, members(31)[30].id.0, 3, 1.2).expect("its strength");
     missed(after.check_loads(3, 1.05), "load");
     missed(after.check_zones(3), "zones");
@@ -63,7 +64,8 @@ fn rendezvous_alone_misses_balance_and_zones() {
 
 #[test]
 fn round_robin_misses_movement_and_failover() {
-    let (before, after) = (round_robin(30), round_robin(31));
+    let before = round_robin(30);
+    let after = round_robin(31);
     after.check_loads(3, 1.1).expect("its strength");
     missed(after.check_moves(&before, members(31)[30].id.0, 3, 1.2), "moves");
     missed(after.check_failover(3), "coordination");

@@ -36,7 +36,8 @@ fn there_and_back(
 #[test]
 fn three_copies_in_one_zone() {
     there_and_back(1024, &[3], 1, |before, after, node| {
-        let (old, new) = (Ring::of_owners(before), Ring::of(after));
+        let old = Ring::of_owners(before);
+        let new = Ring::of(after);
         new.check_loads(3, 1.05).expect("balance");
         new.check_moves(&old, node.0, 3, 1.2).expect("movement");
         new.check_failover(3).expect("failover");
@@ -47,7 +48,8 @@ fn three_copies_in_one_zone() {
 #[test]
 fn three_copies_of_few_partitions() {
     there_and_back(64, &[3], 1, |before, after, node| {
-        let (old, new) = (Ring::of_owners(before), Ring::of_owners(after));
+        let old = Ring::of_owners(before);
+        let new = Ring::of_owners(after);
         new.check_loads(3, 1.05).expect("balance");
         new.check_moves(&old, node.0, 3, 1.2).expect("movement");
     });
@@ -56,7 +58,8 @@ fn three_copies_of_few_partitions() {
 #[test]
 fn several_sizes_in_one_zone() {
     there_and_back(1024, &[1, 2, 3, 5], 1, |before, after, node| {
-        let (old, new) = (Ring::of_owners(before), Ring::of_owners(after));
+        let old = Ring::of_owners(before);
+        let new = Ring::of_owners(after);
         for n in [1, 2, 3, 5] {
             new.check_loads(n, 1.05).expect("balance");
             if after.members().len() > before.members().len() {
@@ -75,7 +78,8 @@ fn several_sizes_in_one_zone() {
 #[test]
 fn as_many_zones_as_copies() {
     there_and_back(1024, &[1, 3], 3, |before, after, node| {
-        let (old, new) = (Ring::of_owners(before), Ring::of_owners(after));
+        let old = Ring::of_owners(before);
+        let new = Ring::of_owners(after);
         for n in [1, 3] {
             new.check_zones(n).expect("zones");
             new.check_loads(n, 1.05).expect("balance");
@@ -89,7 +93,8 @@ fn as_many_zones_as_copies() {
 #[test]
 fn more_zones_than_copies() {
     there_and_back(1024, &[3], 7, |before, after, node| {
-        let (old, new) = (Ring::of_owners(before), Ring::of_owners(after));
+        let old = Ring::of_owners(before);
+        let new = Ring::of_owners(after);
         new.check_zones(3).expect("zones");
         new.check_loads(3, 1.05).expect("balance");
         if after.members().len() > before.members().len() {

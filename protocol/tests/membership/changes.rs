@@ -247,7 +247,8 @@ fn a_loss_that_is_named_within_a_change_changes_nothing_else_of_it() {
         let before = Members::new(0, Rules::sound(), 4, bucket(1, 3));
         let view = before.view(1).expect("a view").clone();
         let joint = |view: &View, commands: &[Staged]| {
-            let (commands, withdrawn) = (commands.into(), [].into());
+            let commands = commands.into();
+            let withdrawn = [].into();
             let decree = Decree::Joint { commands, withdrawn, reaped: Reaped::default() };
             outcome(view, &decree).expect("it is a change")
         };

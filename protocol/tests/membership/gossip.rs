@@ -136,7 +136,8 @@ fn worst(count: u64, seeds: u64) -> Spread {
 /// takes fewer here, because messages may travel on within a period.
 #[test]
 fn gossip_reaches_ten_and_a_hundred_nodes_in_logarithmic_time() {
-    let (ten, hundred) = (worst(10, 20), worst(100, 5));
+    let ten = worst(10, 20);
+    let hundred = worst(100, 5);
     assert!(ten.periods <= 5, "10 nodes: {} periods", ten.periods);
     assert!(hundred.periods <= 8, "100 nodes: {} periods", hundred.periods);
     assert!(ten.bytes < 600, "10 nodes: {} bytes", ten.bytes);

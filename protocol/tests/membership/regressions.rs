@@ -258,7 +258,8 @@ fn two_layouts_under_one_number_are_told_of() {
         let command = Command::Weight(NodeId(1), weight);
         views(&change(1, 1, command)).1
     };
-    let (mine, other) = (heavier(5), heavier(6));
+    let mine = heavier(5);
+    let other = heavier(6);
     assert_eq!(mine.id(), other.id(), "one number");
     let node_in = |view: &Arc<View>, id: u64| {
         let mut node = Membership::new(NodeId(id), MemberConfig::new("n", "host:1"));
@@ -266,7 +267,8 @@ fn two_layouts_under_one_number_are_told_of() {
         node
     };
     for (theirs, disagrees) in [(&mine, false), (&other, true)] {
-        let (mut node, mut peer) = (node_in(&mine, 1), node_in(theirs, 2));
+        let mut node = node_in(&mine, 1);
+        let mut peer = node_in(theirs, 2);
         let effects = step(&mut peer, MemberInput::Chosen(Choice::Partner, 0));
         let gossip = effects.iter().find_map(|effect| {
             let MemberEffect::Send { to: NodeId(1), message } = effect else { return None };
@@ -310,7 +312,8 @@ fn a_view_with_another_number_of_partitions_is_ignored() {
 fn a_vote_is_not_saved_with_the_view_that_it_led_to() {
     let staged = change(1, 1, Command::Weight(NodeId(1), 5));
     let (view, joint) = views(&staged);
-    let (commands, withdrawn) = ([staged].into(), [].into());
+    let commands = [staged].into();
+    let withdrawn = [].into();
     let decree = Decree::Joint { commands, withdrawn, reaped: view.reaped() };
     let promised = Ballot { round: 1, proposer: 2 };
     let accepted = Some(Vote { ballot: promised, decree });
@@ -338,7 +341,8 @@ fn what_is_told_of_a_newer_run_is_not_taken_for_the_older_one() {
         ..Row::new(NodeId(2), "n2".into(), "host2:7400".into())
     };
     let gossip = |beats: &[Beat], rows: &[Row]| {
-        let (beats, rows) = (beats.into(), rows.into());
+        let beats = beats.into();
+        let rows = rows.into();
         let message = MemberMessage::GossipOk { beats, rows, staged: [].into(), wants: None };
         MemberInput::Message { from: NodeId(3), message }
     };

@@ -50,7 +50,9 @@ fn owner(id: u64, tree_depth: u8, records: Records) -> (Replica, Listing) {
 
 /// Carries out one exchange, which n1 begins. Returns its outcome and the records that both listed.
 fn exchange(owners: &mut [(Replica, Listing); 2]) -> (Compared, usize) {
-    let (mut inputs, mut ended, mut listed) = (VecDeque::new(), None, 0);
+    let mut inputs = VecDeque::new();
+    let mut ended = None;
+    let mut listed = 0;
     for _ in 0..KEYS {
         let (node, input) = match (inputs.pop_front(), ended) {
             (Some(next), _) => next,
@@ -74,7 +76,8 @@ fn exchange(owners: &mut [(Replica, Listing); 2]) -> (Compared, usize) {
 
 #[test]
 fn one_key_that_differs_among_thousands_costs_the_reads_of_its_leaf() {
-    let (all, missing) = (records(), view([1], 1).place(key("default", "k77")));
+    let all = records();
+    let missing = view([1], 1).place(key("default", "k77"));
     let mut fewer = all.clone();
     fewer.remove(&missing);
     let listed = [0, 1, 2, 3].map(|depth| {

@@ -21,7 +21,8 @@ use crate::support::{
 #[test]
 fn a_former_owner_hands_its_copy_to_all_owners_and_keeps_it_until_they_have_it() {
     let me = NodeId(1);
-    let (before, after) = (view([1], 1), view([2, 3, 4], 1));
+    let before = view([1], 1);
+    let after = view([2, 3, 4], 1);
     let mut storage: BTreeMap<RecordKey, Record> = BTreeMap::new();
     let config = Config::new(ClusterId(7));
     let mut replica = Replica::new(me, Incarnation(1), config.clone());

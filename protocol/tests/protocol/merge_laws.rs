@@ -46,7 +46,8 @@ fn add_id(entry: &Entry) -> Option<AddId> {
 
 /// Merges as the definition says, slowly.
 fn merge_by_definition(a: &Object, b: &Object, bound: usize) -> Object {
-    let (left, right) = (live(a), live(b));
+    let left = live(a);
+    let right = live(b);
     let cancelled: BTreeSet<AddId> = a.cancelled().iter().chain(b.cancelled()).copied().collect();
     let mut entries: BTreeMap<Dot, Entry> = BTreeMap::new();
     for (dot, entry) in left.iter().chain(&right) {
@@ -88,7 +89,8 @@ fn is_a_join(shape: Shape, rules: Rules, history: &[Step]) -> TestCaseResult {
             prop_assert_eq!(&merge(a, &ab), &ab, "absorbing: {} and {}", a, b);
             prop_assert!(ab.seen().includes(a.seen()) && ab.seen().includes(b.seen()));
             for c in &states {
-                let (left, right) = (merge(&ab, c), merge(a, &merge(b, c)));
+                let left = merge(&ab, c);
+                let right = merge(a, &merge(b, c));
                 prop_assert_eq!(left, right, "associative: {}, {} and {}", a, b, c);
             }
         }
@@ -104,7 +106,8 @@ fn is_monotone(shape: Shape, rules: Rules, history: &[Step]) -> TestCaseResult {
     for a in &states {
         for b in states.iter().filter(|b| merge(a, b) == **b) {
             for c in &states {
-                let (low, high) = (merge(a, c), merge(b, c));
+                let low = merge(a, c);
+                let high = merge(b, c);
                 prop_assert_eq!(&merge(&low, &high), &high, "{} below {}, with {}", a, b, c);
             }
         }

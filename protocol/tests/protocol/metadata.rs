@@ -40,7 +40,8 @@ proptest! {
         let mut key = WrittenKey::new(workload, None);
         key.write_in_turn(1);
         // Runs that have written to the key, and whether each node's present run is one of them.
-        let (mut runs, mut has_written) = (1, [true, false, false]);
+        let mut runs = 1;
+        let mut has_written = [true, false, false];
         for step in steps {
             match step {
                 Step::Restart { node } => {
@@ -99,7 +100,8 @@ fn a_reap_round_leaves_the_clock_entries_of_present_runs_and_what_is_live() {
             key.rolling_restart();
         }
         key.write_in_turn(3);
-        let (before, shown) = (key.cost(), key.read(NodeId(2)).entries);
+        let before = key.cost();
+        let shown = key.read(NodeId(2)).entries;
         key.reap(100);
         let after = key.cost();
         assert!(before.clock_entries > 50 && after.clock_entries <= 3, "{workload:?}: {after:?}");

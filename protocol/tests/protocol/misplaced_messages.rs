@@ -49,7 +49,8 @@ fn start(id: u64, view: &Arc<View>, disk: &mut Disk) -> Replica {
 
 /// Has n1, which goes by `view`, coordinate a request, and returns its messages.
 fn coordinate(view: &Arc<View>, request: Request) -> Vec<Sent> {
-    let (mut disk, mut effects) = (Disk::default(), Effects::new());
+    let mut disk = Disk::default();
+    let mut effects = Effects::new();
     let request = Input::Request { number: 1, request };
     start(1, view, &mut disk).step(&mut disk, request, &mut effects);
     let sent = effects.into_iter().filter_map(|effect| match effect {
@@ -65,7 +66,8 @@ fn coordinate(view: &Arc<View>, request: Request) -> Vec<Sent> {
 
 /// Delivers a message to its receiver, which goes by `view` and stores nothing yet.
 fn receive(view: &Arc<View>, Sent { to, message }: Sent) -> Received {
-    let (mut disk, mut effects) = (Disk::default(), Effects::new());
+    let mut disk = Disk::default();
+    let mut effects = Effects::new();
     let input = Input::Message { from: NodeId(1), message };
     start(to.0, view, &mut disk).step(&mut disk, input, &mut effects);
     let first = RecordKey::start_of(view.partitions().iter().next().expect("a partition"));
@@ -74,7 +76,8 @@ fn receive(view: &Arc<View>, Sent { to, message }: Sent) -> Received {
 
 #[test]
 fn what_a_peer_says_of_a_key_in_another_partition_is_ignored() {
-    let (few, many) = (view(NODES, 2), view(NODES, 4));
+    let few = view(NODES, 2);
+    let many = view(NODES, 4);
     let mut ignored = BTreeSet::new();
     for number in 0..64 {
         let key = key("default", format!("k{number}"));

@@ -59,7 +59,8 @@ fn listed_by_step(
     first: Input,
     timer: Timer,
 ) -> Vec<u64> {
-    let (mut steps, mut input) = (Vec::new(), first);
+    let mut steps = Vec::new();
+    let mut input = first;
     loop {
         storage.take_listed();
         replica.step(storage, input, &mut Effects::new());

@@ -103,7 +103,8 @@ fn a_closed_bucket_takes_its_restore_and_nothing_else() {
 
 fn started(view: &Arc<View>) -> (Replica, Disk) {
     let config = Config::new(ClusterId(7));
-    let (mut replica, mut disk) = (Replica::new(NodeId(1), Incarnation(1), config), Disk::new());
+    let mut replica = Replica::new(NodeId(1), Incarnation(1), config);
+    let mut disk = Disk::new();
     step(&mut replica, &mut disk, Input::View(view.clone()));
     (replica, disk)
 }

@@ -118,7 +118,8 @@ impl Runner {
                 String::new()
             }
             "suspect" | "trust" => {
-                let (at, peer) = (parse_node(args)?, parse_node(args)?);
+                let at = parse_node(args)?;
+                let peer = parse_node(args)?;
                 let input = Input::Suspect { node: peer, suspected: name == "suspect" };
                 lines(self.cluster()?.step(at, input))
             }
@@ -270,7 +271,8 @@ impl Runner {
         let n = view.layout().sizes().first().copied().ok_or("no bucket")?;
         let names = |nodes: &[NodeId]| nodes.iter().map(|id| format!(" {id}")).collect::<String>();
         let next = view.next_owners(partition, n).unwrap_or_default();
-        let (older, newer) = (names(view.owners(partition, n)), names(next));
+        let older = names(view.owners(partition, n));
+        let newer = names(next);
         Ok(format!("{}: owners{older} and then{newer}\n", view.id()))
     }
 
@@ -307,7 +309,8 @@ impl Runner {
     fn fill(&mut self, args: &mut ArgumentConsumer<'_>) -> Result<String, Failed> {
         let node = parse_node(args)?;
         let key = parse_key(args, "default")?;
-        let (siblings, additions) = (args.take_key("siblings"), args.take_key("additions"));
+        let siblings = args.take_key("siblings");
+        let additions = args.take_key("additions");
         let ids = siblings.or(additions).ok_or("siblings= or additions= is missing")?;
         let cluster = self.cluster()?;
         for id in parse_range(ids)? {

@@ -57,8 +57,10 @@ proptest! {
         b in vec(dot(), 0..12),
         extra in dot(),
     ) {
-        let (left, right) = (reference(&a), reference(&b));
-        let (va, vb) = (VersionVector::from_dots(a), VersionVector::from_dots(b));
+        let left = reference(&a);
+        let right = reference(&b);
+        let va = VersionVector::from_dots(a);
+        let vb = VersionVector::from_dots(b);
         prop_assert_eq!(as_reference(&va), left.clone());
         prop_assert_eq!((va.len(), va.is_empty()), (left.len(), left.is_empty()));
         prop_assert!(va.dots().is_sorted());
@@ -167,7 +169,8 @@ proptest! {
 /// The hash of a key depends on where the bucket's name ends and the key's begins.
 #[test]
 fn bucket_and_name_are_kept_apart() {
-    let (one, other) = (key("ab", "c"), key("a", "bc"));
+    let one = key("ab", "c");
+    let other = key("a", "bc");
     assert_ne!(one.hash128(), other.hash128());
     assert!(!context(7, &one, &[]).is_bound_to(Binding::new(ClusterId(7), &other)));
 }

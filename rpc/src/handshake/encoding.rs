@@ -182,7 +182,8 @@ impl Answer {
                 Self::Refused(Refused::WrongCluster { ours, theirs })
             }
             DISJOINT_FORMATS => {
-                let (ours, theirs) = (rest.formats()?, rest.formats()?);
+                let ours = rest.formats()?;
+                let theirs = rest.formats()?;
                 Self::Refused(Refused::Formats(DisjointFormats { ours, theirs }))
             }
             OTHER_LAYOUT => {

@@ -12,7 +12,8 @@ fn run(start: u64) -> Run {
 
 fn hellos() -> [Hello; 4] {
     let past = Past::new(vec![run(1), run(2)]).expect("in order");
-    let (node, address) = (NodeId(7), "127.0.0.1:7400".to_owned());
+    let node = NodeId(7);
+    let address = "127.0.0.1:7400".to_owned();
     let peer = Kind::Peer { node, address: address.clone(), past: past.clone() };
     let inquiry = Kind::Inquiry { node, address, past };
     let cluster = Some(ClusterId(0xc0ffee));
@@ -30,12 +31,14 @@ fn hellos() -> [Hello; 4] {
 }
 
 fn no_cluster(why: &str) -> Answer {
-    let (node, why) = (NodeId(9), why.to_owned());
+    let node = NodeId(9);
+    let why = why.to_owned();
     Answer::Refused(Refused::NoCluster { node, is_founding: true, why })
 }
 
 fn answers() -> [Answer; 12] {
-    let (ours, theirs) = (ClusterId(1), ClusterId(2));
+    let ours = ClusterId(1);
+    let theirs = ClusterId(2);
     let other = Formats { oldest: 4, newest: 4 };
     let known = Sighting { node: NodeId(7), run: run(3), address: "høst:1".into() };
     let testimony = Testimony { from: known.clone(), waits: true, knows: None };
@@ -140,7 +143,8 @@ async fn a_refusal_reaches_the_dialler_with_both_sides_named() {
     let (mut one, mut other) = tokio::io::duplex(64);
     let deadline = Duration::from_secs(5);
     let Answer::Refused(refusal) = answers()[2].clone() else { panic!("the third refuses") };
-    let (hello, told) = (hellos()[0].clone(), refusal.clone());
+    let hello = hellos()[0].clone();
+    let told = refusal.clone();
     let (dialler, acceptor) = tokio::join!(
         greet(&mut one, &hello, deadline),
         receive(&mut other, deadline, |_| Answer::Refused(told))

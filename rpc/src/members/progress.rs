@@ -206,7 +206,8 @@ mod tests {
         let mut leaver = members.rows[0].clone();
         leaver.node = 7;
         members.rows.push(leaver);
-        let (leaves, removes) = (change(StagedChange::Leave(7)), change(StagedChange::Remove(7)));
+        let leaves = change(StagedChange::Leave(7));
+        let removes = change(StagedChange::Remove(7));
         let progress = |members: &Members, change| members.progress(change, &[]);
         assert_eq!(progress(&members, &leaves), Progress::Unknown);
         let why = String::from("is carried out next");
@@ -282,7 +283,8 @@ mod tests {
                 "{staged:?}"
             );
             view(&mut members).settled = vec![5];
-            let (done, given_up) = (Progress::Done { layout: 3 }, Progress::GivenUp { layout: 3 });
+            let done = Progress::Done { layout: 3 };
+            let given_up = Progress::GivenUp { layout: 3 };
             assert_eq!(progress(&members), if is_shown { done } else { given_up }, "{staged:?}");
             view(&mut members).next = Some(4);
             assert_eq!(progress(&members), Progress::Settled { next: 4 }, "{staged:?}");

@@ -151,7 +151,8 @@ impl StagedChange {
                 Command::BucketSet { name: bucket_name(name)?, r: *r, w: *w }
             }
             Self::BucketRestore { name, restore } => {
-                let (name, restore) = (bucket_name(name)?, RestoreId::new(*restore));
+                let name = bucket_name(name)?;
+                let restore = RestoreId::new(*restore);
                 Command::BucketRestore { name, restore }
             }
         };

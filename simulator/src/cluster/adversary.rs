@@ -121,7 +121,8 @@ impl Cluster {
                 return (!is_lost && rng.chance(0.6)).then(|| rng.below(adversary.jam_us));
             }
         }
-        let (jam_us, target) = (adversary.jam_us.max(1), (to as u64) << 8 | kind_of(parcel));
+        let jam_us = adversary.jam_us.max(1);
+        let target = (to as u64) << 8 | kind_of(parcel);
         // Jams of different targets begin at different times, and so overlap.
         let shifted_us = self.now_us + Rng::of(self.settings.seed, target).below(jam_us);
         let mut rng = Rng::of(self.settings.seed ^ target << 40, shifted_us / jam_us);

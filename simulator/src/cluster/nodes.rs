@@ -72,7 +72,8 @@ impl Cluster {
         let incarnation = Incarnation((host as u64 + 1) << 12 | (at.runs + 1));
         let run = self.spawn(host, incarnation);
         let at = &self.hosts[host];
-        let (saved, known) = (at.disk.saved(), at.disk.known.clone());
+        let saved = at.disk.saved();
+        let known = at.disk.known.clone();
         self.decrees.node_started(at.id());
         self.step_member(host, MemberInput::Start(saved));
         let known: Vec<Sighting> = known.iter().cloned().collect();
@@ -92,7 +93,8 @@ impl Cluster {
         at.runs += 1;
         let run = Run { host, number: at.runs };
         at.disk.past = at.disk.past.begin(incarnation, at.disk.commits);
-        let (me, core) = (at.id(), self.settings.core.clone());
+        let me = at.id();
+        let core = self.settings.core.clone();
         let config = MemberConfig {
             shards: at.shards,
             gossip_every_ms: self.settings.gossip_every_ms,

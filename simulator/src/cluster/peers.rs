@@ -57,7 +57,8 @@ impl Cluster {
     /// The handshake: the node that is dialled takes the other's run, and the other makes sure that
     /// it talks to the newest one (rule I3).
     fn greet(&mut self, from: usize, to: usize) -> bool {
-        let (dialler, rules) = (self.sighting(from), self.settings.core.rules);
+        let dialler = self.sighting(from);
+        let rules = self.settings.core.rules;
         let past = self.hosts[from].disk.past.as_far_as(dialler.run.commits);
         let taken = self.hosts[to].disk.known.take(dialler.node, &dialler.address, &past, rules);
         if let Err(newer) = taken {

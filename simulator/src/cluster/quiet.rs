@@ -62,7 +62,8 @@ impl Cluster {
 }
 
 fn describe(host: &Host) -> String {
-    let (name, id) = (&host.member.name, host.id());
+    let name = &host.member.name;
+    let id = host.id();
     let Some(process) = &host.process else { return format!("{name} ({id}) is down") };
     let membership = &process.membership;
     let view = membership.view().map_or("no view".to_owned(), |view| view.id().to_string());

@@ -28,7 +28,8 @@ impl Cluster {
         };
         let at = &mut self.hosts[host];
         let Some(process) = &mut at.process else { return };
-        let (run, shards) = (process.run, process.shards.len() as u16);
+        let run = process.run;
+        let shards = process.shards.len() as u16;
         let step = at.disk.begin_step();
         let mut effects = std::mem::take(&mut self.effects);
         let mut disk = ShardDisk { disk: &mut at.disk, shard, shards };
@@ -224,7 +225,9 @@ impl Cluster {
             return;
         }
         process.is_syncing = true;
-        let (of, step, speed) = (process.run, at.disk.step(), self.settings.disk);
+        let of = process.run;
+        let step = at.disk.step();
+        let speed = self.settings.disk;
         let mut rng = self.random(Purpose::Sync, host as u64);
         let is_slow = rng.below(1_000_000) < speed.slow_ppm;
         let takes = if is_slow { speed.slow_us } else { speed.sync_us };

@@ -112,12 +112,14 @@ pub(crate) fn walk_amended(seed: u64, rules: Rules) -> Result<bool, String> {
 
 #[test]
 fn an_amended_change_is_caught_up_with_anew() {
-    let (seeds, amended) = (seeds(60), Cell::new(0));
+    let seeds = seeds(60);
+    let amended = Cell::new(0);
     with_seeds(seeds.clone(), |seed, rules| {
         amended.set(amended.get() + u64::from(walk_amended(seed, rules)?));
         Ok(())
     });
-    let (amended, all) = (amended.into_inner(), seeds.end);
+    let amended = amended.into_inner();
+    let all = seeds.end;
     assert!(amended > 0 || all < 60, "none of {all} walks had a change to amend");
 }
 

@@ -152,7 +152,8 @@ impl Owners {
     fn name(&self, event: &Event) -> Option<String> {
         let is_up = |at| self.cluster.is_up(NodeId(at));
         let flight = |which| Some(&self.cluster.net[self.choose_flight(which)?]);
-        let (id, letter) = (self.last_id + 1, |key| char::from(b'a' + key));
+        let id = self.last_id + 1;
+        let letter = |key| char::from(b'a' + key);
         match *event {
             Event::Put { at, key } => {
                 is_up(at).then(|| format!("put n{at} {} id={id:x}", letter(key)))
@@ -351,7 +352,8 @@ fn what_an_exchange_moved_makes_the_pause_after_it_longer() {
     owners.write(1, "default", 0, put(1, vec![7; BYTES]));
     // The messages to the other owners are lost.
     owners.heal();
-    let (mut after_moving_ms, mut after_nothing_ms) = (None, None);
+    let mut after_moving_ms = None;
+    let mut after_nothing_ms = None;
     for _ in 0..100 {
         let mut effects = owners.fire_if_set(2, Timer::AntiEntropy);
         effects.extend(owners.cluster.run_until_idle());

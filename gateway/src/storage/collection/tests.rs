@@ -34,7 +34,8 @@ impl Cart {
             text => Write::Update(update(text, &mut Scope::new([].into(), values)).expect(text)),
         };
         let key = [("sku".to_owned(), Value::S("milk".to_owned()))].into();
-        let (sort, id) = (Scalar::S("milk".to_owned()), WriteId(Uuid::from_u128(id)));
+        let sort = Scalar::S("milk".to_owned());
+        let id = WriteId(Uuid::from_u128(id));
         self.read(&table()).change(&sort, &key, &write, id).expect("it is taken")
     }
 

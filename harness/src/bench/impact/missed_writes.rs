@@ -70,7 +70,8 @@ impl MissedWrites {
 
     /// Picks reserved keys of which the node owns a copy.
     async fn pick_keys(&self, bench: &Bench<'_>, node: NodeNumber) -> anyhow::Result<Vec<u64>> {
-        let (args, reserved) = (bench.args, self.reserved_keys(bench.args));
+        let args = bench.args;
+        let reserved = self.reserved_keys(bench.args);
         let mut owned = Vec::new();
         for key in args.keys - reserved..args.keys {
             if owned.len() as u64 == self.count {
@@ -81,7 +82,8 @@ impl MissedWrites {
                 owned.push(key);
             }
         }
-        let (owns, count) = (owned.len(), self.count);
+        let owns = owned.len();
+        let count = self.count;
         if (owns as u64) < count {
             bail!("{node} owns {owns} of {reserved} keys, and is to miss {count}");
         }
@@ -197,7 +199,9 @@ impl Disturbance for MissedWrites {
     }
 
     fn check(&self, args: &BenchArgs, operation: Operation) -> anyhow::Result<()> {
-        let (reserved, count, keys) = (self.reserved_keys(args), self.count, args.keys);
+        let reserved = self.reserved_keys(args);
+        let count = self.count;
+        let keys = args.keys;
         if reserved >= keys {
             bail!("{reserved} keys for {count} that are missed leave none of {keys} to ask for");
         }
@@ -236,7 +240,8 @@ impl Disturbance for MissedWrites {
         repetition: usize,
     ) -> LocalBoxFuture<'a, anyhow::Result<Disturbed>> {
         Box::pin(async move {
-            let (cluster, node) = (bench.cluster, Self::node(bench, repetition));
+            let cluster = bench.cluster;
+            let node = Self::node(bench, repetition);
             if !cluster.begin(repetition, &Kill { node }.into()).await? {
                 bail!("{node} cannot be killed");
             }

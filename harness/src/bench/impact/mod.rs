@@ -222,7 +222,8 @@ pub(super) async fn measure(
     let mut repetitions = Vec::new();
     for repetition in 0..args.repetitions as usize {
         if !args.json {
-            let (name, text) = (operation.name(), disturbance.text());
+            let name = operation.name();
+            let text = disturbance.text();
             say(&format!("{name} while {text}, {} of {} …", repetition + 1, args.repetitions));
         }
         disturbance.prepare(&bench, repetition).await?;
@@ -230,7 +231,8 @@ pub(super) async fn measure(
         repetitions.push(bench.observe(&draws, disturbed).await?);
         disturbance.undo(&bench, repetition).await?;
     }
-    let (name, figures) = (disturbance.name(), disturbance.figures());
+    let name = disturbance.name();
+    let figures = disturbance.figures();
     Ok(ImpactReport::new(args, operation, name, figures, repetitions))
 }
 
@@ -244,12 +246,15 @@ impl Bench<'_> {
     ) -> anyhow::Result<Repetition> {
         let half = Duration::from_secs(self.args.time);
         let load = Load::new(self.args, WARM_UP, 2 * half);
-        let (samples, began) = (RefCell::new(Vec::new()), Instant::now());
+        let samples = RefCell::new(Vec::new());
+        let began = Instant::now();
         let operate = |client, due: Instant| {
-            let ((key, number), samples) = (draws.next(client), &samples);
+            let (key, number) = draws.next(client);
+            let samples = &samples;
             async move {
                 let done = self.requests.operate(key, number).await;
-                let (due, latency) = (due.saturating_duration_since(began), due.elapsed());
+                let latency = due.elapsed();
+                let due = due.saturating_duration_since(began);
                 samples.borrow_mut().push(Sample { due, latency, is_ok: done.is_ok() });
                 done
             }

@@ -297,7 +297,8 @@ mod tests {
 
     #[test]
     fn a_removed_node_is_forgotten_only_after_it_was_removed() {
-        let (mut changes, now) = (Changes::default(), Instant::now());
+        let mut changes = Changes::default();
+        let now = Instant::now();
         changes.begin(StagedChange::Remove(2), Some("removals-completed"));
         changes.begin(StagedChange::Forget(2), None);
         let before = opinion(1, &[1, 2], &[]);
@@ -314,7 +315,8 @@ mod tests {
 
     #[test]
     fn a_node_that_left_again_between_two_polls_has_joined() {
-        let (mut changes, now) = (Changes::default(), Instant::now());
+        let mut changes = Changes::default();
+        let now = Instant::now();
         let seat = |node| Seat {
             node,
             name: "n3".to_owned(),
@@ -334,8 +336,10 @@ mod tests {
 
     #[test]
     fn a_taken_change_is_staged_again_only_if_its_taker_ended_before_any_other_node_knew() {
-        let (mut changes, now) = (Changes::default(), Instant::now());
-        let (before, later) = (opinion(1, &[1, 2], &[]), now + 2 * STAGE_EVERY);
+        let mut changes = Changes::default();
+        let now = Instant::now();
+        let before = opinion(1, &[1, 2], &[]);
+        let later = now + 2 * STAGE_EVERY;
         changes.begin(StagedChange::Leave(2), Some("leaves-completed"));
         assert_eq!(staged(&mut changes, &before, now), [StagedChange::Leave(2)]);
         let id = changes.pending[0].id;
@@ -355,7 +359,8 @@ mod tests {
 
     #[test]
     fn a_change_that_a_node_stages_by_itself_is_only_followed() {
-        let (mut changes, now) = (Changes::default(), Instant::now());
+        let mut changes = Changes::default();
+        let now = Instant::now();
         changes.expect(StagedChange::Remove(2), "removals-completed");
         assert_eq!(staged(&mut changes, &opinion(1, &[1, 2], &[]), now), []);
         assert_eq!(changes.waits_for().len(), 1);
@@ -365,7 +370,8 @@ mod tests {
 
     #[test]
     fn a_change_on_its_way_is_waited_for_and_one_that_was_given_up_is_staged_anew() {
-        let (mut changes, now) = (Changes::default(), Instant::now());
+        let mut changes = Changes::default();
+        let now = Instant::now();
         changes.begin(StagedChange::Leave(2), Some("leaves-completed"));
         assert_eq!(changes.shrinking(), 1);
         let id = changes.pending[0].id;

@@ -57,7 +57,8 @@ impl ProcessCluster {
         self.copy_store(number).await?;
         // Not until it is connected to all: other faults may be under way.
         self.wait_until_it_answers(number, Instant::now() + READY_WITHIN).await?;
-        let (seeds, id) = (self.seeds(number).await, NodeId(self.node_id(number)?).to_string());
+        let seeds = self.seeds(number).await;
+        let id = NodeId(self.node_id(number)?).to_string();
         let (listen, reserved) = reserve().context("there is no free port")?;
         let slots = self.slots.lock().await;
         let slot = slots.get(&number).context("there is no such slot")?;

@@ -33,7 +33,8 @@ impl ProcessCluster {
         number: NodeNumber,
         joins: bool,
     ) -> anyhow::Result<()> {
-        let (seeds, id) = (self.seeds(number).await, self.roster.node(number));
+        let seeds = self.seeds(number).await;
+        let id = self.roster.node(number);
         let mut slots = self.slots.lock().await;
         let Some(slot) = slots.get_mut(&number) else { return Ok(()) };
         let (Some(id), Role::Serves) = (id, slot.role) else { return Ok(()) };

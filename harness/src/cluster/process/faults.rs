@@ -134,7 +134,8 @@ impl ProcessCluster {
 
     /// How many of these nodes are members that run on sound stores.
     pub(crate) async fn count_serving(&self, numbers: &[NodeNumber]) -> usize {
-        let (members, slots) = (self.roster.members(), self.slots.lock().await);
+        let members = self.roster.members();
+        let slots = self.slots.lock().await;
         let serves = |number: &&NodeNumber| {
             let slot = slots.get(number).filter(|slot| slot.role == Role::Serves);
             slot.is_some_and(|slot| slot.process.is_up() && !slot.damaged)

@@ -71,7 +71,8 @@ impl ProcessCluster {
             Action::Read => None,
             // Only the gateway can decode a copy. Owners are compared by their digests.
             Action::ReadLocal => {
-                let (bucket, key) = (CART_BUCKET.to_owned(), record_of(&call.key));
+                let bucket = CART_BUCKET.to_owned();
+                let key = record_of(&call.key);
                 let own = self.client.call(Call { bucket, key, ..call.clone() }).await?;
                 if let Answer::Cart { copy, .. } = own { copy } else { None }
             }
@@ -102,7 +103,8 @@ impl ProcessCluster {
         });
         let id = Uuid::new_v4();
         let send = |attempts| self.invoke(call, attempts, "UpdateItem", id, &request);
-        let (lost, retried) = (send(0..1), send(1..ATTEMPTS));
+        let lost = send(0..1);
+        let retried = send(1..ATTEMPTS);
         let at_once = item.quantity.is_multiple_of(2);
         let (_lost, answer) =
             if at_once { join(lost, retried).await } else { (lost.await, retried.await) };

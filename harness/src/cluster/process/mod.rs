@@ -97,7 +97,8 @@ impl ProcessCluster {
     /// A node cannot be formatted or started, or does not answer in time.
     pub async fn start(spec: &ClusterSpec) -> anyhow::Result<Self> {
         let prepared = spec.prepare().await?;
-        let (links, roster) = (Arc::new(Links::default()), Arc::new(Roster::default()));
+        let links = Arc::new(Links::default());
+        let roster = Arc::new(Roster::default());
         let mut addresses = Vec::new();
         let mut proxies = Vec::new();
         for node in &prepared {

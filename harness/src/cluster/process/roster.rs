@@ -97,7 +97,9 @@ mod tests {
 
     #[test]
     fn all_nodes_of_a_slot_are_remembered_and_the_last_one_is_there() {
-        let (roster, n1, n2) = (Roster::default(), NodeNumber(0), NodeNumber(1));
+        let roster = Roster::default();
+        let n1 = NodeNumber(0);
+        let n2 = NodeNumber(1);
         let old = roster.maybe_put(n1, "na").expect("an id");
         let other = roster.maybe_put(n2, "nb").expect("an id");
         roster.set_members(|_| true);

@@ -169,7 +169,8 @@ impl ProcessCluster {
         let runs = |taker: NodeRun| running.iter().any(|(known, _)| *known == taker);
         let due = self.changes().due(view, Instant::now(), runs);
         for change in due {
-            let (id, staged) = (change.id, self.stage(change, &running).await?);
+            let id = change.id;
+            let staged = self.stage(change, &running).await?;
             self.changes().note_staged(id, staged);
         }
         self.end_drained(view).await

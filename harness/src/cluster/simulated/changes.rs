@@ -45,7 +45,9 @@ impl Changes {
 
     fn add(&mut self, command: Command, counts_as: Option<&'static str>, is_of_node: bool) {
         if self.pending.iter().all(|change| change.command != command) {
-            let (id, tried, refused) = (None, None, String::new());
+            let id = None;
+            let tried = None;
+            let refused = String::new();
             self.pending.push(Change { command, id, tried, counts_as, is_of_node, refused });
         }
     }
@@ -98,7 +100,8 @@ impl SimulatedCluster {
         self.simulation_mut().set_seeds(members.iter().map(|member| member.0).collect());
         self.state().members = members;
         self.state().changes.strike_off(&view);
-        let (now, count) = (self.now(), self.state().changes.pending.len());
+        let now = self.now();
+        let count = self.state().changes.pending.len();
         for at in 0..count {
             self.maybe_stage(at, &view, now);
         }

@@ -39,9 +39,12 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(200);
 impl SimulatedCluster {
     /// Carries out one operation as the client library does.
     pub(super) async fn carry_out(&self, call: Call) -> Result<Answer, CallError> {
-        let (key, is_cart) = (key_of(&call.bucket, &call.key), call.bucket == CART_BUCKET);
+        let key = key_of(&call.bucket, &call.key);
+        let is_cart = call.bucket == CART_BUCKET;
         let operation = self.operation(&key, call.action)?;
-        let (quorum, strict, timeout_ms) = (call.quorum, call.strict, 0);
+        let quorum = call.quorum;
+        let strict = call.strict;
+        let timeout_ms = 0;
         let request = Request { key: key.clone(), operation, quorum, strict, timeout_ms };
         self.try_foreign_context(&request, call.node, call.timeout).await;
         let response = self.attempt(request, call.node, call.only, call.timeout).await;
@@ -126,7 +129,8 @@ impl SimulatedCluster {
                 if value.is_empty() {
                     return Ok(Operation::Delete { context });
                 }
-                let (put_id, value) = (PutId(self.new_id()), value.into());
+                let put_id = PutId(self.new_id());
+                let value = value.into();
                 Operation::Put { context, put_id, time_us: 0, value }
             }
         })
@@ -146,7 +150,8 @@ impl SimulatedCluster {
             Some(NodeNumber(host)) => Target::First(NodeId(host as u64)),
         };
         let ClientConfig { mut patience, grace, .. } = ClientConfig::default();
-        let (deadline, mut pause) = (self.now() + timeout, Duration::from_millis(5));
+        let deadline = self.now() + timeout;
+        let mut pause = Duration::from_millis(5);
         let mut outcome = Outcome::new(&request, target);
         let mut asked = FuturesUnordered::new();
         while self.now() < deadline {
@@ -191,7 +196,8 @@ impl SimulatedCluster {
             return vec![node];
         }
         let Some(view) = self.directory() else { return node.into_iter().collect() };
-        let (simulation, now) = (self.simulation(), self.now());
+        let simulation = self.simulation();
+        let now = self.now();
         let n = view.bucket(&key.bucket).map_or(0, |bucket| bucket.n);
         let owners = view.owners(view.place(key.clone()).partition, n).iter().copied();
         let members = view.layout().members().iter().map(|member| member.id);
@@ -216,7 +222,8 @@ impl SimulatedCluster {
 
     /// The layout as clients know it.
     fn directory(&self) -> Option<Arc<View>> {
-        let (newest, now) = (self.simulation().newest_view().cloned(), self.now());
+        let newest = self.simulation().newest_view().cloned();
+        let now = self.now();
         let mut state = self.state();
         let is_old = |(since, _): &(Duration, _)| now >= *since + DIRECTORY_MAX_AGE;
         if state.directory.as_ref().is_none_or(is_old) {

@@ -95,9 +95,11 @@ impl SimulatedCluster {
         let fault = {
             let mut state = self.state();
             state.rolling.remove(&id);
-            let (fault, before) = (state.active.remove(&id), state.ways_before.remove(&id));
+            let fault = state.active.remove(&id);
+            let before = state.ways_before.remove(&id);
             if let (Some(fault), Some((began_us, before))) = (&fault, before) {
-                let (name, state) = (fault.nemesis().name, &mut *state);
+                let name = fault.nemesis().name;
+                let state = &mut *state;
                 let covered = state.covered.entry(name).or_default();
                 for (way, (now, before)) in ways.iter().zip(before).enumerate() {
                     covered[way] += now - before;

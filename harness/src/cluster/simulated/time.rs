@@ -67,7 +67,8 @@ impl SimulatedCluster {
     pub fn run<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let woken = Arc::new(Woken(AtomicBool::new(true)));
         let waker = Waker::from(woken.clone());
-        let (mut context, mut work) = (Context::from_waker(&waker), pin!(work));
+        let mut context = Context::from_waker(&waker);
+        let mut work = pin!(work);
         loop {
             if !woken.0.swap(false, Ordering::Relaxed) {
                 self.advance();

@@ -64,7 +64,8 @@ impl Store {
         let mut builder = Builder::new(&self.records.tree, bytes);
         while builder.step() {}
         let Builder { tree, tables, .. } = builder;
-        let (unflushed, read_ahead) = (Unflushed::of(&tree), ReadAhead::default());
+        let unflushed = Unflushed::of(&tree);
+        let read_ahead = ReadAhead::default();
         Lookup { unflushed, read_ahead, tree, tables, builder: None }
     }
 
@@ -276,7 +277,8 @@ fn locators_follow_the_tables_but_for_those_of_large_values() {
     [1, 2].into_iter().for_each(|every| store.add_table(every));
     let lookup = Lookup::spawn(&store.records.tree, u64::MAX).expect("a thread");
     let await_locators = |of: &[Table]| {
-        let (began, mut ids) = (Instant::now(), of.iter().map(Table::id).collect::<Vec<_>>());
+        let began = Instant::now();
+        let mut ids = of.iter().map(Table::id).collect::<Vec<_>>();
         ids.sort_unstable();
         while located(&lookup) != ids {
             assert!(began.elapsed() < PATIENCE, "{:?} are not {ids:?}", located(&lookup));
@@ -314,7 +316,8 @@ fn no_read_is_older_than_the_last_commit_through_flushes_compactions_and_restart
         thread::scope(|scope| {
             let writer = scope.spawn(|| {
                 for turn in turns {
-                    let (mut batch, value) = (Batch::new(), turn.to_be_bytes().repeat(100));
+                    let mut batch = Batch::new();
+                    let value = turn.to_be_bytes().repeat(100);
                     batch.write(key(turn), Some(checksum::seal(&key(turn), &value)));
                     engine.commit(batch).expect("it commits");
                     committed.store(turn + 1, Ordering::Release);

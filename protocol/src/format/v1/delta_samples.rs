@@ -14,7 +14,8 @@ use crate::{
 pub(super) fn deltas() -> Vec<(&'static str, Body)> {
     let request =
         RequestId { coordinator: Incarnation(0x11), caller: Incarnation(0x22), number: 300 };
-    let (slot, key) = (NodeId(0x0303), key("default", "k"));
+    let slot = NodeId(0x0303);
+    let key = key("default", "k");
     let seen = VersionVector::from_dots([dot(1, 1, 3)]);
     let delta = Delta::new(&siblings(), &seen);
     let deltas = [

@@ -31,25 +31,29 @@ fn all() -> Vec<Sample> {
     for (at, (name, record)) in samples::records().iter().enumerate() {
         let is_read_from: fn(&[u8], usize) -> bool =
             |bytes, at| decode_record(bytes).as_ref() == Ok(&samples::records()[at].1);
-        let (text, bytes) = (record.to_string(), encode_record(record));
+        let text = record.to_string();
+        let bytes = encode_record(record);
         all.push(Sample { name, text, bytes, is_read_from, at });
     }
     for (at, (name, message)) in samples::messages().iter().enumerate() {
         let is_read_from: fn(&[u8], usize) -> bool =
             |bytes, at| decode_message(bytes).as_ref() == Ok(&samples::messages()[at].1);
-        let (text, bytes) = (message.to_string(), encode_message(message));
+        let text = message.to_string();
+        let bytes = encode_message(message);
         all.push(Sample { name, text, bytes, is_read_from, at });
     }
     for (at, (name, request)) in samples::requests().iter().enumerate() {
         let is_read_from: fn(&[u8], usize) -> bool =
             |bytes, at| decode_request(bytes).as_ref() == Ok(&samples::requests()[at].1);
-        let (text, bytes) = (request.to_string(), encode_request(request));
+        let text = request.to_string();
+        let bytes = encode_request(request);
         all.push(Sample { name, text, bytes, is_read_from, at });
     }
     for (at, (name, response)) in samples::responses().iter().enumerate() {
         let is_read_from: fn(&[u8], usize) -> bool =
             |bytes, at| decode_response(bytes).as_ref() == Ok(&samples::responses()[at].1);
-        let (text, bytes) = (response.to_string(), encode_response(response));
+        let text = response.to_string();
+        let bytes = encode_response(response);
         all.push(Sample { name, text, bytes, is_read_from, at });
     }
     all

@@ -112,7 +112,8 @@ fn a_bit_of_a_layout_that_changed_is_noticed_wherever_it_is() {
     let bytes = encode_view(&samples::single());
     // Behind the format and the view's number stands the layout; behind it nothing but four zero
     // bytes.
-    let (start, end) = (1 + 1 + 1 + 1 + 8, bytes.len() - 4);
+    let start = 1 + 1 + 1 + 1 + 8;
+    let end = bytes.len() - 4;
     for at in start..end {
         let mut damaged = bytes.clone();
         damaged[at] ^= 1;

@@ -247,7 +247,8 @@ fn body(body: &LiveBody) -> Body<'_, impl Serialize, impl Serialize> {
             Body::Repair { key: key::key(key), object: object::object(object) }
         }
         LiveBody::Handoff { key, object, digest } => {
-            let (key, object) = (key::key(key), object::object(object));
+            let key = key::key(key);
+            let object = object::object(object);
             Body::Handoff { key, object, digest: Id128(digest.0) }
         }
         LiveBody::HandoffOk { key, digest, owner } => {
@@ -325,7 +326,8 @@ fn into_body(
             LiveBody::Repair { key: key::into_key(&key)?, object: object::into_object(object)? }
         }
         Body::Handoff { key, object, digest } => {
-            let (key, object) = (key::into_key(&key)?, object::into_object(object)?);
+            let key = key::into_key(&key)?;
+            let object = object::into_object(object)?;
             LiveBody::Handoff { key, object, digest: Digest(digest.0) }
         }
         Body::HandoffOk { key, digest, owner } => {
@@ -340,7 +342,8 @@ fn into_body(
         }
         Body::Sync { n, after } => LiveBody::Sync { n, after: maybe(after)? },
         Body::SyncPage { n, after, objects, next } => {
-            let (after, next) = (maybe(after)?, maybe(next)?);
+            let after = maybe(after)?;
+            let next = maybe(next)?;
             LiveBody::SyncPage { n, after, objects: into_objects(objects)?, next }
         }
         Body::Compare { n, sums } => LiveBody::Compare { n, sums: tree::into_sums(sums)? },
@@ -349,12 +352,14 @@ fn into_body(
             LiveBody::CompareOk { n, of: Sum(of.0), differing }
         }
         Body::Keys { n, leaves, after, until, keys } => {
-            let (leaves, keys) = (tree::into_branches(leaves)?, tree::into_keys(&keys)?);
+            let leaves = tree::into_branches(leaves)?;
+            let keys = tree::into_keys(&keys)?;
             LiveBody::Keys { n, leaves, after: maybe(after)?, until: maybe(until)?, keys }
         }
         Body::KeysOk { n, after, next, objects, wanted } => {
             let wanted = wanted.iter().map(key::into_key).collect::<Result<_, _>>()?;
-            let (after, next) = (maybe(after)?, maybe(next)?);
+            let after = maybe(after)?;
+            let next = maybe(next)?;
             LiveBody::KeysOk { n, after, next, objects: into_objects(objects)?, wanted }
         }
     })

@@ -66,7 +66,8 @@ pub(super) fn items(items: &[LiveReapable]) -> Vec<Reapable<'_>> {
 
 pub(super) fn into_items(items: &[Reapable<'_>]) -> Result<Arc<[LiveReapable]>, DecodeError> {
     let live = items.iter().map(|item| {
-        let (key, digest) = (key::into_key(&item.key)?, Digest(item.digest.0));
+        let key = key::into_key(&item.key)?;
+        let digest = Digest(item.digest.0);
         Ok(LiveReapable { key, digest, goes: into_goes(&item.goes)? })
     });
     let why = "the keys of a reap round are not in ascending order";

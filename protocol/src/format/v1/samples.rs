@@ -38,8 +38,8 @@ pub(super) fn dot(incarnation: u64, n: u64, counter: u64) -> Dot {
 }
 
 pub(super) fn cart() -> Object {
-    let (first, second) =
-        (dot(0x0102_0304_0506_0708, 1, 2), dot(0xffee_ddcc_bbaa_9988, 300, 70_000));
+    let first = dot(0x0102_0304_0506_0708, 1, 2);
+    let second = dot(0xffee_ddcc_bbaa_9988, 300, 70_000);
     let milk = Addition { add_id: AddId(0x0190 << 112 | 1), sku: Arc::from("milk"), quantity: 2 };
     let tea =
         Addition { add_id: AddId(u128::MAX - 5), sku: Arc::from("thé"), quantity: 1_000_000 };
@@ -51,7 +51,8 @@ pub(super) fn cart() -> Object {
 }
 
 pub(super) fn siblings() -> Object {
-    let (first, second) = (dot(1, 1, 1), dot(2, 1, 5));
+    let first = dot(1, 1, 1);
+    let second = dot(2, 1, 5);
     let value = |id, bytes: &[u8]| {
         let value =
             Value { put_id: PutId(id), time_us: 1_700_000_000_000_000, bytes: bytes.into() };
@@ -153,8 +154,11 @@ pub(super) fn messages() -> Vec<(&'static str, Message)> {
     let request =
         RequestId { coordinator: Incarnation(0x11), caller: Incarnation(0x22), number: 300 };
     let key = key("carts", "alice");
-    let (slot, object, digest) = (NodeId(0x0303), cart(), Digest(u128::MAX / 3));
-    let (after, next) = (Some(key.clone()), self::key("carts", "bob"));
+    let slot = NodeId(0x0303);
+    let object = cart();
+    let digest = Digest(u128::MAX / 3);
+    let after = Some(key.clone());
+    let next = self::key("carts", "bob");
     let copies: Arc<[(Key, Object)]> = [(next.clone(), cart())].into();
     let asked = requests()[2].1.clone();
     let response = responses()[0].1.clone();
@@ -228,12 +232,14 @@ fn any_round() -> impl Strategy<Value = Body> {
 
 /// The messages of one exchange of trees.
 fn exchange() -> Vec<(&'static str, Body)> {
-    let (alice, bob) = (key("carts", "alice"), key("carts", "bob"));
+    let alice = key("carts", "alice");
+    let bob = key("carts", "bob");
     let branch = |depth, digits| Branch::new(depth, digits).expect("a branch of a tree");
     let children = Arc::from([(0, Sum(1)), (15, Sum(u128::MAX / 3))]);
     let differing = [(Branch::ROOT, children), (branch(1, 9), Arc::from([]))];
     let leaves = Arc::from([branch(2, 0xab), branch(3, 0xfff)]);
-    let (after, until) = (Some(alice.clone()), Some(bob.clone()));
+    let after = Some(alice.clone());
+    let until = Some(bob.clone());
     let keys = Arc::from([(bob.clone(), Digest(u128::MAX / 5))]);
     let objects = Arc::from([(bob.clone(), cart())]);
     let wanted = Arc::from([bob.clone()]);
@@ -421,7 +427,9 @@ fn any_body() -> impl Strategy<Value = Body> {
             RequestId { coordinator: Incarnation(coordinator), caller: Incarnation(caller), number }
         });
     let id = id.boxed();
-    let (key, object, node) = (any_key().boxed(), any_object().boxed(), any::<u64>());
+    let key = any_key().boxed();
+    let object = any_object().boxed();
+    let node = any::<u64>();
     let answer = prop_oneof![
         Just(Answer::Absent),
         Just(Answer::Damaged),

@@ -123,7 +123,8 @@ fn into_command(command: &Command<'_>) -> Result<LiveCommand, DecodeError> {
             LiveCommand::BucketSet { name: key::bucket_name(name)?, r: *r, w: *w }
         }
         Command::BucketRestore { name, restore } => {
-            let (name, restore) = (key::bucket_name(name)?, RestoreId::new(*restore));
+            let name = key::bucket_name(name)?;
+            let restore = RestoreId::new(*restore);
             LiveCommand::BucketRestore { name, restore }
         }
     })

@@ -55,7 +55,8 @@ pub(super) fn may_spare_owners<S>(env: &Env<'_, S>, id: RequestId, get: &Get, n:
     if drawn.checked_rem(env.config.read_all_one_in) == Some(0) || env.view.next().is_some() {
         return false;
     }
-    let (owners, zone) = (env.view.owners(get.key.partition, n), env.view.zone(env.me));
+    let owners = env.view.owners(get.key.partition, n);
+    let zone = env.view.zone(env.me);
     owners.contains(&env.me)
         && owners.iter().all(|owner| !env.is_suspected(*owner) && env.view.zone(*owner) == zone)
 }
@@ -89,7 +90,8 @@ pub(super) fn ask_missing_owners<S: Storage>(
 }
 
 pub(super) fn send_get<S: Storage>(env: &mut Env<'_, S>, to: NodeId, id: RequestId, get: &Get) {
-    let (request, key) = (id, get.key.key.clone());
+    let request = id;
+    let key = get.key.key.clone();
     let body = if get.bytes() >= env.config.large_object_bytes {
         Unseen::Get { request, key, seen: get.seen() }.into()
     } else {
@@ -122,7 +124,8 @@ pub(super) fn send_whole<S: Storage>(
     request: RequestId,
     put: &Put,
 ) {
-    let (key, object) = (put.key.key.clone(), put.object.clone());
+    let key = put.key.key.clone();
+    let object = put.object.clone();
     env.send(to, put.key.partition, Body::Put { request, slot, key, object });
 }
 

@@ -89,7 +89,8 @@ impl WrittenKey {
         let id = u128::from(self.writes);
         let operation = match self.workload {
             Workload::Register => {
-                let (context, put_id) = (Some(self.read(through).context), PutId(id));
+                let context = Some(self.read(through).context);
+                let put_id = PutId(id);
                 Operation::Put { context, put_id, time_us: 0, value: [7; 100].into() }
             }
             Workload::Cart if self.writes.is_multiple_of(2) => cancel(id - 1),

@@ -113,7 +113,8 @@ impl Replicas {
                 self.start(member.id);
             }
         }
-        let (decree, reaped) = (self.view.id().decree + 1, self.view.reaped());
+        let decree = self.view.id().decree + 1;
+        let reaped = self.view.reaped();
         self.view = Arc::new(self.view.joint(decree, next, change, reaped));
         Ok(())
     }
