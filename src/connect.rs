@@ -10,7 +10,7 @@ use crate::exit::{Exit, Failure};
 pub(crate) const DEFAULT_NODE: &str = "127.0.0.1:7400";
 
 /// The longest time that a command may be told to wait, in seconds: a month.
-pub(crate) const LONGEST_WAIT_S: u64 = 31 * 24 * 3_600;
+pub(crate) const MAX_WAIT_S: u64 = 31 * 24 * 3_600;
 
 /// Flags of every client command.
 #[derive(clap::Args)]

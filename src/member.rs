@@ -16,7 +16,7 @@ use cartwheel_client::{
 
 pub(crate) use self::buckets::{BucketArgs, bucket, no_bucket};
 use crate::{
-    connect::{LONGEST_WAIT_S, Target, block_on, failure},
+    connect::{MAX_WAIT_S, Target, block_on, failure},
     exit::{Exit, Failure},
     output,
 };
@@ -138,7 +138,7 @@ struct How {
     accept_loss: bool,
     /// How long to wait until it is done, in seconds
     #[arg(long, default_value_t = 600, value_name = "SECONDS",
-        value_parser = clap::value_parser!(u64).range(..=LONGEST_WAIT_S))]
+        value_parser = clap::value_parser!(u64).range(..=MAX_WAIT_S))]
     wait: u64,
     #[command(flatten)]
     target: Target,

@@ -40,10 +40,10 @@ const TEST_ARROWS: &[(&str, &str)] = &[("node", "client"), ("protocol", "simulat
 /// The tables in which a manifest names dependencies.
 const KINDS: [&str; 3] = ["dependencies", "dev-dependencies", "build-dependencies"];
 
-/// Files that may be longer than [`LONGEST_FILE`], each with its reason.
+/// Files that may be longer than [`MAX_FILE`], each with its reason.
 const LONG_FILES: &[(&str, &str)] = &[];
-const LONGEST_FILE: usize = 500;
-const LONGEST_FUNCTION: usize = 70;
+const MAX_FILE: usize = 500;
+const MAX_FUNCTION: usize = 70;
 const WIDEST_LINE: usize = 100;
 /// A file's doc begins with the noun that it is about, so that its first line tells where one is.
 const QUESTION_WORDS: &[&str] = &["What", "Who", "How", "Where", "Which", "Why", "When", "Whether"];
@@ -141,7 +141,7 @@ fn check_drivers_name_no_message(source: &Source) -> Vec<Complaint> {
 fn check_length(source: &Source) -> Vec<Complaint> {
     let lines = source.text.lines().count();
     let argued = LONG_FILES.iter().any(|(path, _)| *path == source.path);
-    if lines <= LONGEST_FILE || argued {
+    if lines <= MAX_FILE || argued {
         return Vec::new();
     }
     vec![format!("{}: {lines} lines; split it, or argue in LONG_FILES", source.path)]
@@ -178,9 +178,9 @@ fn check_functions(source: &Source) -> Vec<Complaint> {
         let end = rest.iter().position(|l| indent(l) == indent(line) && l.trim_start() == "}");
         let declaration = rest.iter().position(|l| l.ends_with(';') && indent(l) == indent(line));
         let length = end.map_or(0, |end| end + 1);
-        if length > LONGEST_FUNCTION && declaration.is_none_or(|d| Some(d) > end) {
+        if length > MAX_FUNCTION && declaration.is_none_or(|d| Some(d) > end) {
             complaints.push(format!(
-                "{}:{}: a function of {length} lines; at most {LONGEST_FUNCTION}",
+                "{}:{}: a function of {length} lines; at most {MAX_FUNCTION}",
                 source.path,
                 at + 1
             ));
@@ -369,11 +369,11 @@ fn a_driver_that_names_a_message_is_found() {
 
 #[test]
 fn long_files_and_functions_are_found() {
-    assert_eq!(check_length(&source("a.rs", &"x\n".repeat(LONGEST_FILE + 1))).len(), 1);
-    assert_eq!(check_length(&source("a.rs", &"x\n".repeat(LONGEST_FILE))).len(), 0);
+    assert_eq!(check_length(&source("a.rs", &"x\n".repeat(MAX_FILE + 1))).len(), 1);
+    assert_eq!(check_length(&source("a.rs", &"x\n".repeat(MAX_FILE))).len(), 0);
     let function = |lines| format!("    fn f() {{\n{}    }}\n", "        x;\n".repeat(lines));
-    assert_eq!(check_functions(&source("a.rs", &function(LONGEST_FUNCTION))).len(), 1);
-    assert_eq!(check_functions(&source("a.rs", &function(LONGEST_FUNCTION - 2))).len(), 0);
+    assert_eq!(check_functions(&source("a.rs", &function(MAX_FUNCTION))).len(), 1);
+    assert_eq!(check_functions(&source("a.rs", &function(MAX_FUNCTION - 2))).len(), 0);
 }
 
 #[test]

@@ -16,7 +16,7 @@ use std::{
 };
 
 use cartwheel_rpc::{
-    bundle::{Bundle, MOST_READS},
+    bundle::{Bundle, MAX_READS},
     codec::Answer,
     service::{ClientApiClient, RequestError},
 };
@@ -34,7 +34,7 @@ use crate::connection::call_within;
 /// calls: one client must not take all that a node admits.
 const BUSY: RangeInclusive<usize> = 8..=512;
 /// The longest encoded read that is bundled, in bytes.
-const LONGEST_READ: usize = 2 << 10;
+const MAX_READ: usize = 2 << 10;
 /// Time for which reads go alone after a node has given one up: some keys are slow or large there.
 const REST: Duration = Duration::from_secs(1);
 
@@ -71,7 +71,7 @@ impl Bundler {
     /// Whether a read that is counted should be bundled.
     pub(crate) fn wants(&self, read: &[u8]) -> bool {
         BUSY.contains(&(Arc::strong_count(&self.in_flight) - 1))
-            && read.len() <= LONGEST_READ
+            && read.len() <= MAX_READ
             && !self.is_resting.load(Ordering::Relaxed)
     }
 
@@ -107,7 +107,7 @@ async fn run(
                 let Some(first) = first else { return };
                 let_others_run().await;
                 let others = std::iter::from_fn(|| queued.try_recv().ok());
-                let reads = std::iter::once(first).chain(others).take(MOST_READS).collect();
+                let reads = std::iter::once(first).chain(others).take(MAX_READS).collect();
                 calls.push(call(&api, reads, &is_resting));
             }
         }

@@ -266,8 +266,8 @@ pub(crate) async fn call_within<T, F: Future<Output = Result<T, RpcError>>>(
     within: Duration,
     call: impl FnOnce(context::Context) -> F,
 ) -> Result<T, RpcError> {
-    const LONGEST: Duration = Duration::from_secs(3_600);
-    let within = within.min(LONGEST);
+    const MAX_TIMEOUT: Duration = Duration::from_secs(3_600);
+    let within = within.min(MAX_TIMEOUT);
     let mut context = context::current();
     context.deadline = Instant::now() + within;
     timeout(within, call(context)).await.unwrap_or(Err(RpcError::DeadlineExceeded))

@@ -17,9 +17,9 @@ use crate::{
 };
 
 /// The most items of a `BatchGetItem`.
-const MOST_GETS: usize = 100;
+const MAX_GETS: usize = 100;
 /// The most items of a `BatchWriteItem`.
-const MOST_WRITES: usize = 25;
+const MAX_WRITES: usize = 25;
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -52,7 +52,7 @@ enum WriteRequest {
 impl Call<'_> {
     pub(crate) async fn batch_get(&self, request: Json) -> Result<Json> {
         let BatchGetItem { request_items } = parse(request)?;
-        check_count(request_items.values().map(|of| of.keys.len()).sum(), MOST_GETS)?;
+        check_count(request_items.values().map(|of| of.keys.len()).sum(), MAX_GETS)?;
         let mut responses = BTreeMap::new();
         for (name, KeysOfTable { keys, reading }) in request_items {
             let table = self.gateway.table(&name).await?;
@@ -68,7 +68,7 @@ impl Call<'_> {
     /// Validates all writes before it begins one.
     pub(crate) async fn batch_write(&self, request: Json) -> Result<Json> {
         let BatchWriteItem { request_items } = parse(request)?;
-        check_count(request_items.values().map(Vec::len).sum(), MOST_WRITES)?;
+        check_count(request_items.values().map(Vec::len).sum(), MAX_WRITES)?;
         let id = self.write_id();
         let mut writes = Vec::new();
         for (name, requests) in request_items {

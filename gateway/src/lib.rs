@@ -54,7 +54,7 @@ pub use self::sweep::{Swept, sweep_partition};
 use self::{access::Keys, cached::Cached, tables::Catalogue};
 
 /// The longest request, in bytes: DynamoDB's own limit for a batch.
-const MOST_BYTES: usize = 16 << 20;
+const MAX_BYTES: usize = 16 << 20;
 
 /// The memory for requests' bodies, in bytes: one more waits.
 const BODIES: usize = 64 << 20;
@@ -104,7 +104,7 @@ pub fn routes(site: Site) -> Router {
         bodies: Arc::new(Semaphore::new(BODIES)),
     });
     tokio::spawn(sweep::keep_sweeping(Arc::downgrade(&gateway)));
-    let limit = DefaultBodyLimit::max(MOST_BYTES);
+    let limit = DefaultBodyLimit::max(MAX_BYTES);
     let keys = get(plain::get_key).put(plain::put_key).delete(plain::delete_key);
     Router::new()
         .route("/", get(console::page).post(api::dynamodb))

@@ -21,7 +21,7 @@ use crate::{
 /// The most partitions that are listed at once, and the most records that are read at once.
 const AT_ONCE: usize = 32;
 /// The most bytes of a page's items.
-const MOST_BYTES: usize = 1 << 20;
+const MAX_BYTES: usize = 1 << 20;
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -205,7 +205,7 @@ impl Page {
     fn add(&mut self, item: Attributes, table: &Table, wanted: &Wanted) -> Result<()> {
         self.scanned += 1;
         self.bytes += bytes_of(&item);
-        if self.scanned >= wanted.limit || self.bytes >= MOST_BYTES {
+        if self.scanned >= wanted.limit || self.bytes >= MAX_BYTES {
             self.last = Some(table.key_of(&item));
         }
         if !wanted.filter.as_ref().map_or(Ok(true), |filter| filter.holds(&item))? {

@@ -14,7 +14,7 @@ use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 
 /// The longest answer, in bytes.
-const MOST_BYTES: usize = 16 << 20;
+const MAX_BYTES: usize = 16 << 20;
 
 /// Connections to one server.
 pub(crate) struct Http {
@@ -40,7 +40,7 @@ impl Http {
         let mut sender = self.connection().await?;
         let answer = sender.send_request(request.body(Body::from(body))?).await?;
         let status = answer.status();
-        let body = to_bytes(Body::new(answer.into_body()), MOST_BYTES).await?;
+        let body = to_bytes(Body::new(answer.into_body()), MAX_BYTES).await?;
         self.idle().push(sender);
         anyhow::ensure!(status == StatusCode::OK, "{status}: {}", String::from_utf8_lossy(&body));
         Ok(body)

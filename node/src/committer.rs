@@ -44,7 +44,7 @@ pub const STEP_PREFIX: u8 = 0;
 const COMMITS: &[u8] = &[STEP_PREFIX];
 
 /// Number of times that the committer yields after a rest. On an idle processor they take no time.
-const MOST_YIELDS: usize = 16;
+const MAX_YIELDS: usize = 16;
 /// Time after a rest from which the committer yields no more.
 const YIELDS_WITHIN: Duration = Duration::from_millis(3);
 
@@ -331,7 +331,7 @@ fn run(
 fn gather(rested: Instant) {
     // A sleep, not a wait on the queue: that would wake this thread with each step.
     std::thread::sleep(rested.saturating_duration_since(Instant::now()));
-    for _ in (0..MOST_YIELDS).take_while(|_| rested.elapsed() < YIELDS_WITHIN) {
+    for _ in (0..MAX_YIELDS).take_while(|_| rested.elapsed() < YIELDS_WITHIN) {
         std::thread::yield_now();
     }
 }

@@ -30,11 +30,11 @@ use cartwheel_protocol::{
 use crate::{committer::ShardId, config::NodeConfig, error::NodeError};
 
 /// Size of a full file.
-const MOST_BYTES: u64 = 16 << 20;
+const MAX_BYTES: u64 = 16 << 20;
 /// Bytes of an input's text that are kept.
-const MOST_CAUSE: usize = 160;
+const MAX_CAUSE: usize = 160;
 /// Bytes of a value's text that are kept.
-const MOST_VALUE: usize = 4 << 10;
+const MAX_VALUE: usize = 4 << 10;
 
 /// The diary of one shard.
 pub(crate) struct Diary {
@@ -81,7 +81,7 @@ impl Diary {
     pub(crate) fn begin(&mut self, input: &Input) {
         self.cause.clear();
         // It ends early where the text is long.
-        let _ = write!(Short(&mut self.cause, MOST_CAUSE), "{input}");
+        let _ = write!(Short(&mut self.cause, MAX_CAUSE), "{input}");
     }
 
     /// Notes what a write has changed. Notes that cannot be written are missing, and nothing else.
@@ -118,7 +118,7 @@ impl Diary {
         if lines.is_empty() {
             return Ok(());
         }
-        if self.bytes > MOST_BYTES {
+        if self.bytes > MAX_BYTES {
             fs::rename(&self.path, self.path.with_extension("old"))?;
             self.file = File::options().create(true).append(true).open(&self.path)?;
             self.bytes = 0;
@@ -131,7 +131,7 @@ impl Diary {
 fn text_of(value: &[u8]) -> String {
     let mut text = String::new();
     // It ends early where the value is long.
-    let _ = Short(&mut text, MOST_VALUE).write_str(str::from_utf8(value).unwrap_or_default());
+    let _ = Short(&mut text, MAX_VALUE).write_str(str::from_utf8(value).unwrap_or_default());
     text
 }
 
@@ -181,7 +181,7 @@ mod tests {
             ]
         };
         assert_eq!(lines, [line("+", "3"), line("-", "1")]);
-        diary.bytes = MOST_BYTES + 1;
+        diary.bytes = MAX_BYTES + 1;
         diary.wrote(&key, &Stored::Absent, Some(&holding(&[4])));
         assert_eq!(fs::read_to_string(path.with_extension("old")).expect("the old one"), text);
         assert_eq!(fs::read_to_string(&path).expect("the new one").lines().count(), 1);

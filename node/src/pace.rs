@@ -32,7 +32,7 @@ use crate::router::Router;
 /// Interval at which the allowance is set.
 const TICK: Duration = Duration::from_millis(100);
 /// Most that a pause is lengthened by: safety also needs background work to finish in time.
-const LONGEST_MS: u32 = 1_000;
+const MAX_EXTRA_PAUSE_MS: u32 = 1_000;
 /// Pause after a page for a peer, at half speed.
 const PAGE_GAP: Duration = Duration::from_millis(2);
 /// An allowance of 1, as the atomic holds it.
@@ -114,7 +114,7 @@ impl Pace {
         let allowance = self.allowance.load(Ordering::Relaxed);
         self.count_page(allowance);
         let longer = u64::from(after_ms) * u64::from(WHOLE) / u64::from(allowance);
-        let most = after_ms.saturating_add(LONGEST_MS);
+        let most = after_ms.saturating_add(MAX_EXTRA_PAUSE_MS);
         u32::try_from(longer).unwrap_or(most).min(most)
     }
 
@@ -205,7 +205,7 @@ mod tests {
         let rest = pace.page_pause();
         assert!((40..=5 * 50).contains(&longer), "{longer} ms");
         assert!((ms(10)..=ms(100)).contains(&rest), "{rest:?}");
-        assert_eq!(pace.stretch_ms(500), 500 + LONGEST_MS);
+        assert_eq!(pace.stretch_ms(500), 500 + MAX_EXTRA_PAUSE_MS);
         assert_eq!((pace.figures().held, pace.figures().pages), (3, 5));
         load(&pace, ms(4), 100);
         assert_eq!((pace.stretch_ms(5), pace.page_pause()), (5, Duration::ZERO));

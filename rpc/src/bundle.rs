@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// The limit of reads in a bundle. A node ignores what follows them.
-pub const MOST_READS: usize = 32;
+pub const MAX_READS: usize = 32;
 
 /// Encoded reads, each after its length. They stay one piece on the wire, so that a frame of a
 /// million empty ones takes no more memory than its bytes.
@@ -37,7 +37,7 @@ impl Bundle {
         Self(Bytes(bytes))
     }
 
-    /// Lists the reads, up to [`MOST_READS`] or to one that is cut short.
+    /// Lists the reads, up to [`MAX_READS`] or to one that is cut short.
     pub fn reads(&self) -> impl Iterator<Item = &[u8]> {
         let mut rest = self.0.0.as_slice();
         let next = move || {
@@ -46,7 +46,7 @@ impl Bundle {
             (read, rest) = after.split_at_checked(u16::from_be_bytes(*length).into())?;
             Some(read)
         };
-        std::iter::from_fn(next).take(MOST_READS)
+        std::iter::from_fn(next).take(MAX_READS)
     }
 }
 
@@ -62,6 +62,6 @@ mod tests {
         assert!(bundle.reads().eq(reads));
         bundle.0.0.pop();
         assert!(bundle.reads().eq(reads.into_iter().take(2)));
-        assert_eq!(Bundle(Bytes(vec![0; 1_000])).reads().count(), MOST_READS);
+        assert_eq!(Bundle(Bytes(vec![0; 1_000])).reads().count(), MAX_READS);
     }
 }

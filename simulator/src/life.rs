@@ -50,7 +50,7 @@ pub(crate) struct Watch {
 }
 
 /// The number of steps that are remembered.
-const MOST_STEPS: usize = 60;
+const MAX_STEPS: usize = 60;
 
 /// One event in the life of an entry.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -114,7 +114,7 @@ impl Cluster {
         if at_us > watch.subject.until_us {
             return;
         }
-        if watch.steps.len() == MOST_STEPS {
+        if watch.steps.len() == MAX_STEPS {
             watch.steps.pop_front();
         }
         let seconds = at_us / 1_000_000;

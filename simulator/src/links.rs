@@ -13,10 +13,10 @@ use crate::{
 };
 
 /// The number of messages that wait at one end of a link that stalls; others are lost.
-const MOST_HELD: usize = 1_024;
+const MAX_HELD: usize = 1_024;
 /// The time for which a slow link may be busy with what was sent. More than that is lost, as in a
 /// full queue.
-const MOST_BACKLOG_US: u64 = 1_000_000;
+const MAX_BACKLOG_US: u64 = 1_000_000;
 /// The time after which a lost connection is noticed, at most.
 const NOTICED_WITHIN_US: u64 = 5_000;
 
@@ -106,7 +106,7 @@ impl Cluster {
         if wire.link.cut.is_some() {
             if wire.link.cut == Some(Cut::Drops) {
                 self.counts.lost += 1;
-            } else if wire.held.len() < MOST_HELD {
+            } else if wire.held.len() < MAX_HELD {
                 wire.held.push((sender, parcel));
                 self.counts.held += 1;
             }
@@ -116,7 +116,7 @@ impl Cluster {
         if let Some(rate) = wire.link.bytes_per_s {
             let takes = parcel.bytes() * 1_000_000 / rate.max(1);
             let backlog_us = wire.busy_until_us.saturating_sub(now);
-            if backlog_us > MOST_BACKLOG_US {
+            if backlog_us > MAX_BACKLOG_US {
                 self.counts.lost += 1;
                 return;
             }

@@ -24,7 +24,7 @@ const SEED: u64 = 1;
 /// The number of requests that are sent over one connection.
 const PIPELINED: usize = 32;
 /// The most that a node's resident memory may grow after the first tenth of a run, in KiB.
-const MOST_GROWTH_KIB: u64 = 32 << 10;
+const MAX_GROWTH_KIB: u64 = 32 << 10;
 
 const PIECES: [&str; 16] = [
     "%00",
@@ -164,7 +164,7 @@ async fn fuzzed_requests_of_strangers_are_refused_and_leave_nothing_behind() {
     println!("strangers: {first:?}, {before} KiB, then {counts:?}, {after} KiB");
     let is_refusal = |status: &u16| (400..500).contains(status);
     assert!(counts.contains_key(&401) && first.keys().chain(counts.keys()).all(is_refusal));
-    assert!(after <= before + MOST_GROWTH_KIB);
+    assert!(after <= before + MAX_GROWTH_KIB);
 }
 
 #[tokio::test(flavor = "multi_thread")]

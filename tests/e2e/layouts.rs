@@ -19,9 +19,9 @@ use cartwheel_harness::{
 use super::cluster::{TestCluster, run};
 
 /// The fewest members.
-const FEWEST: usize = 4;
+const MIN_MEMBERS: usize = 4;
 /// The most members.
-const MOST: usize = 6;
+const MAX_MEMBERS: usize = 6;
 /// The number of owners of each partition.
 const N: usize = 3;
 /// Timeout of one change.
@@ -76,13 +76,13 @@ fn random_commands(seed: u64, count: usize, zones: usize) -> Vec<Step> {
         // The first node stays, because it is asked for the layout. So does the last one of a zone.
         let stays = one == NodeNumber(0) || alone;
         let fault: Fault = match rng.below(5) {
-            0 | 1 if members.len() < MOST => {
+            0 | 1 if members.len() < MAX_MEMBERS => {
                 let node = fresh.next().expect("endless");
                 let zone = rng.below(zones as u64) as usize;
                 members.insert(node, (zone, 1));
                 Join { node, zone: ZoneNumber(zone) }.into()
             }
-            0..=2 if members.len() > FEWEST && !stays => {
+            0..=2 if members.len() > MIN_MEMBERS && !stays => {
                 members.remove(&one);
                 Leave { node: one }.into()
             }

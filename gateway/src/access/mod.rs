@@ -30,7 +30,7 @@ use self::{
     signature::{Signature, Signed},
 };
 use crate::{
-    Gateway, MOST_BYTES,
+    Gateway, MAX_BYTES,
     error::{ApiError, Kind},
     plain,
     storage::{CARTS, REGISTERS},
@@ -143,7 +143,7 @@ impl Gateway {
         };
         let room = self.room(request.headers()).await?;
         let (parts, body) = request.into_parts();
-        let body = to_bytes(body, MOST_BYTES).await;
+        let body = to_bytes(body, MAX_BYTES).await;
         let body = body.map_err(|error| ApiError::invalid(error.to_string()))?;
         let signed =
             Signed { method: &parts.method, uri: &parts.uri, headers: &parts.headers, body: &body };
@@ -157,9 +157,9 @@ impl Gateway {
         let length = headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok());
         let is_chunked = headers.contains_key(TRANSFER_ENCODING);
         let length = length.and_then(|length| length.parse().ok());
-        let bytes = length.unwrap_or(if is_chunked { MOST_BYTES } else { 0 });
-        if bytes > MOST_BYTES {
-            return Err(ApiError::invalid(format!("a request has at most {MOST_BYTES} bytes")));
+        let bytes = length.unwrap_or(if is_chunked { MAX_BYTES } else { 0 });
+        if bytes > MAX_BYTES {
+            return Err(ApiError::invalid(format!("a request has at most {MAX_BYTES} bytes")));
         }
         if bytes <= SMALL_BYTES {
             return Ok(None);

@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// The most conditions in one field.
-const MOST_TERMS: usize = 300;
+const MAX_TERMS: usize = 300;
 
 /// Conditions that must all hold, by the names of their attributes.
 #[derive(Debug, Default, Deserialize)]
@@ -29,8 +29,8 @@ struct Term {
 impl Legacy {
     /// Joins the conditions of the request's `field` with another one, if there is any.
     pub(crate) fn and(&self, field: &str, other: Option<Condition>) -> Result<Option<Condition>> {
-        if self.0.len() > MOST_TERMS {
-            return Err(ApiError::invalid(format!("{field} has at most {MOST_TERMS} conditions")));
+        if self.0.len() > MAX_TERMS {
+            return Err(ApiError::invalid(format!("{field} has at most {MAX_TERMS} conditions")));
         }
         let terms = self.0.iter().map(|(name, term)| term.condition(field, Path::of(name)));
         Ok(terms.collect::<Result<Vec<_>>>()?.into_iter().chain(other).reduce(both))

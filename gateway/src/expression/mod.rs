@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// Limit of all that the placeholders of a request stand for, in bytes, as in DynamoDB.
-const MOST_SUBSTITUTED: usize = 2 << 20;
+const MAX_SUBSTITUTED: usize = 2 << 20;
 
 /// One change of an update.
 #[derive(Clone, Debug, PartialEq)]
@@ -82,10 +82,10 @@ impl Scope {
 
     fn count(&mut self, bytes: usize) -> Result<()> {
         self.bytes += bytes;
-        if self.bytes <= MOST_SUBSTITUTED {
+        if self.bytes <= MAX_SUBSTITUTED {
             return Ok(());
         }
-        Err(ApiError::invalid(format!("Names and values take more than {MOST_SUBSTITUTED} bytes")))
+        Err(ApiError::invalid(format!("Names and values take more than {MAX_SUBSTITUTED} bytes")))
     }
 
     /// Checks that every name and value was used: one that was not is mostly a mistake.

@@ -4,7 +4,7 @@ use std::{iter::Peekable, vec::IntoIter};
 
 use super::{
     Change, Condition, Operand, Path, Scope,
-    path::{MOST_STEPS, Step},
+    path::{MAX_STEPS, Step},
     token::{Token, tokens, unexpected},
 };
 use crate::error::{ApiError, Result};
@@ -122,7 +122,7 @@ impl Parser<'_> {
             } else {
                 return Ok(Path { attribute, steps });
             }
-            if steps.len() > MOST_STEPS {
+            if steps.len() > MAX_STEPS {
                 return Err(ApiError::invalid("The document path has too many nesting elements"));
             }
         }

@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// The deepest path.
-pub(super) const MOST_STEPS: usize = 32;
+pub(super) const MAX_STEPS: usize = 32;
 
 /// A path to an attribute, or into one.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]

@@ -5,7 +5,7 @@ use std::fmt;
 use crate::error::{ApiError, Result};
 
 /// The longest expression, in bytes, as in DynamoDB. It bounds the depth of a chain of `AND`s too.
-const LONGEST: usize = 4_096;
+const MAX_EXPRESSION_BYTES: usize = 4_096;
 
 /// A token.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -24,8 +24,11 @@ pub(super) enum Token {
 
 /// Splits an expression into tokens.
 pub(super) fn tokens(expression: &str) -> Result<Vec<Token>> {
-    if expression.len() > LONGEST || expression.trim().is_empty() {
-        let why = format!("it has {} bytes; 1 to {LONGEST} are allowed", expression.trim().len());
+    if expression.len() > MAX_EXPRESSION_BYTES || expression.trim().is_empty() {
+        let why = format!(
+            "it has {} bytes; 1 to {MAX_EXPRESSION_BYTES} are allowed",
+            expression.trim().len()
+        );
         return Err(ApiError::invalid(format!("Invalid expression: {why}")));
     }
     let mut tokens = Vec::new();

@@ -33,7 +33,7 @@ use crate::{
 /// The number of bits of an add_id that follow its time.
 const TAG_BITS: u32 = 80;
 /// The most replaced lines that a line names: they count to its size.
-const MOST_NAMED: usize = 32;
+const MAX_NAMED: usize = 32;
 
 /// A cart, read as items.
 pub(super) struct Collection<'a> {
@@ -161,8 +161,7 @@ impl<'a> Collection<'a> {
         let (mut line, mut kept) = next_line(lines, &old, key, write)?;
         let mut cancel = others(stored, &kept);
         if let Some(line) = &mut line {
-            line.replaces =
-                cancel.iter().take(MOST_NAMED).map(|id| Uuid::from_u128(id.0)).collect();
+            line.replaces = cancel.iter().take(MAX_NAMED).map(|id| Uuid::from_u128(id.0)).collect();
         }
         let add_id = self.cancelled.get(&own).copied();
         let add_id = add_id.unwrap_or_else(|| with_time(new_add_id().time_ms(), own));

@@ -19,9 +19,9 @@ use crate::{
 };
 
 /// The most additions to one number since it was set. To fold them could count one twice.
-const MOST_ADDITIONS: usize = 1_000;
+const MAX_ADDITIONS: usize = 1_000;
 /// The largest item as it is stored, in bytes of JSON: the limit of a register.
-const MOST_BYTES: usize = 1 << 20;
+const MAX_BYTES: usize = 1 << 20;
 /// Room for an encoded item before its buffer must grow, in bytes.
 const USUAL_BYTES: usize = 512;
 
@@ -160,7 +160,7 @@ impl Item {
         let attribute = self.attributes.entry(name.to_owned()).or_default();
         let count = attribute.added.len();
         match attribute.added.entry(id) {
-            Entry::Vacant(_) if count >= MOST_ADDITIONS => {
+            Entry::Vacant(_) if count >= MAX_ADDITIONS => {
                 let what = "were added to since it was set, and no more can be told apart";
                 Err(ApiError::invalid(format!("{name}: {count} numbers {what}; SET it")))
             }
@@ -222,7 +222,7 @@ impl Resolver for Items {
 /// Encodes an item, if it is not too large.
 pub(crate) fn encode(item: &Item) -> Result<Vec<u8>> {
     let bytes = Items.encode(item);
-    if bytes.len() > MOST_BYTES {
+    if bytes.len() > MAX_BYTES {
         return Err(ApiError::invalid("Item size has exceeded the maximum allowed size"));
     }
     Ok(bytes)

@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// The most names in one answer of `ListTables`.
-const MOST_NAMES: usize = 100;
+const MAX_NAMES: usize = 100;
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -154,7 +154,7 @@ impl Gateway {
         };
         let mut names: Vec<String> =
             tables.into_iter().filter(is_there).map(|(name, _)| name).collect();
-        let limit = limit.unwrap_or(MOST_NAMES).clamp(1, MOST_NAMES);
+        let limit = limit.unwrap_or(MAX_NAMES).clamp(1, MAX_NAMES);
         let has_more = names.len() > limit;
         names.truncate(limit);
         let last = names.last().filter(|_| has_more).cloned();

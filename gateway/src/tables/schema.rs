@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// The longest key of a record, and the longest sort key, in bytes.
-const LONGEST_KEY: usize = 1_024;
+const MAX_KEY: usize = 1_024;
 
 /// An attribute of the primary key.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -88,9 +88,9 @@ impl KeyAttribute {
         let actual = value.type_name();
         let why = match value.scalar().filter(|_| actual == key_type) {
             None => format!("Type mismatch for key {name} expected: {key_type} actual: {actual}"),
-            Some(scalar) if (1..=LONGEST_KEY).contains(&scalar.bytes().len()) => return Ok(scalar),
+            Some(scalar) if (1..=MAX_KEY).contains(&scalar.bytes().len()) => return Ok(scalar),
             Some(_) => {
-                format!("The key {name} cannot be empty, or longer than {LONGEST_KEY} bytes")
+                format!("The key {name} cannot be empty, or longer than {MAX_KEY} bytes")
             }
         };
         Err(ApiError::invalid(format!("{INVALID} {why}")))
@@ -139,7 +139,7 @@ impl Table {
     pub(crate) fn record(&self, partition: &Scalar) -> Result<Vec<u8>> {
         let mut record = self.prefix();
         let value = partition.bytes();
-        let most = LONGEST_KEY - record.len();
+        let most = MAX_KEY - record.len();
         if value.len() > most {
             return Err(ApiError::invalid(format!("A key of this table has at most {most} bytes")));
         }

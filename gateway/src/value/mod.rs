@@ -71,11 +71,11 @@ pub(crate) struct Binary(pub(crate) Vec<u8>);
 pub(crate) struct Set<T>(Vec<T>);
 
 /// The most digits of a number.
-const MOST_DIGITS: u64 = 38;
+const MAX_DIGITS: u64 = 38;
 /// The greatest and the least exponent of a number's first digit.
 const EXPONENTS: std::ops::RangeInclusive<i64> = -130..=125;
 /// The longest text of a number that is looked at.
-const LONGEST_NUMBER: usize = 400;
+const MAX_NUMBER: usize = 400;
 
 impl Value {
     /// The name of the type, as keys and messages have it.
@@ -188,7 +188,7 @@ impl Number {
             );
         }
         let number = if number.is_zero() { BigDecimal::zero() } else { number.normalized() };
-        if number.digits() > MOST_DIGITS {
+        if number.digits() > MAX_DIGITS {
             return Err(
                 "Attempting to store more than 38 significant digits in a Number".to_owned()
             );
@@ -203,7 +203,7 @@ impl<'a> Add<&'a Self> for Number {
     /// The sum of what was stored: it is rounded where it has too many digits.
     fn add(self, other: &'a Self) -> Self {
         let sum = self.0 + &other.0;
-        Self(if sum.digits() > MOST_DIGITS { sum.with_prec(MOST_DIGITS) } else { sum })
+        Self(if sum.digits() > MAX_DIGITS { sum.with_prec(MAX_DIGITS) } else { sum })
     }
 }
 
@@ -211,7 +211,7 @@ impl FromStr for Number {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let number = (text.len() <= LONGEST_NUMBER).then(|| BigDecimal::from_str(text).ok());
+        let number = (text.len() <= MAX_NUMBER).then(|| BigDecimal::from_str(text).ok());
         let wrong = || format!("The parameter cannot be converted to a numeric value: {text}");
         Self::checked(number.flatten().ok_or_else(wrong)?)
     }

@@ -4,7 +4,7 @@ use super::{Attributes, Number, Value};
 use crate::error::{ApiError, INVALID, Result};
 
 /// The largest item, in bytes.
-const MOST_BYTES: usize = 400 << 10;
+const MAX_BYTES: usize = 400 << 10;
 /// The most maps and lists within each other.
 const DEEPEST: usize = 32;
 
@@ -21,7 +21,7 @@ pub(crate) fn check_item(item: &Attributes) -> Result<()> {
 
 /// Refuses more bytes than an item may have.
 pub(crate) fn check_size(bytes: usize) -> Result<()> {
-    if bytes > MOST_BYTES {
+    if bytes > MAX_BYTES {
         return Err(ApiError::invalid("Item size has exceeded the maximum allowed size"));
     }
     Ok(())

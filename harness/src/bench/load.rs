@@ -18,7 +18,7 @@ use hdrhistogram::Histogram;
 use crate::bench::BenchArgs;
 
 /// The longest latency that is recorded as it is, in nanoseconds: two minutes.
-const LONGEST_NS: u64 = 120_000_000_000;
+const MAX_LATENCY_NS: u64 = 120_000_000_000;
 
 /// The load on a cluster.
 #[derive(Clone, Copy, Debug)]
@@ -90,7 +90,7 @@ pub(super) async fn run<F: Future<Output = Result<(), String>>>(
                 return;
             }
             let done = operate(client, due).await;
-            let latency = u64::try_from(due.elapsed().as_nanos()).unwrap_or(LONGEST_NS);
+            let latency = u64::try_from(due.elapsed().as_nanos()).unwrap_or(MAX_LATENCY_NS);
             let mut all = all.borrow_mut();
             match done {
                 Ok(()) if due < counted => {}
@@ -133,7 +133,7 @@ impl Due {
 
 /// An empty histogram for latencies in nanoseconds.
 pub(super) fn histogram() -> Histogram<u64> {
-    match Histogram::new_with_bounds(1, LONGEST_NS, 3) {
+    match Histogram::new_with_bounds(1, MAX_LATENCY_NS, 3) {
         Ok(histogram) => histogram,
         Err(error) => unreachable!("the bounds are constants that fit: {error}"),
     }

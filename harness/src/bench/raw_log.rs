@@ -18,7 +18,7 @@ pub type Append = Box<dyn Fn(&[u8]) -> io::Result<()> + Send + Sync>;
 pub type Baseline<'a> = &'a dyn Fn(&Path) -> io::Result<Append>;
 
 /// The longest time that the baseline is measured.
-const LONGEST: Duration = Duration::from_secs(5);
+const MAX_DURATION: Duration = Duration::from_secs(5);
 
 /// Measures the appends in a second of this many writers.
 pub(super) fn measure(
@@ -41,7 +41,7 @@ pub(super) fn measure(
             Ok(())
         };
         let writers: Vec<_> = (0..writers).map(|_| scope.spawn(writer)).collect();
-        thread::sleep(Duration::from_secs(args.time).min(LONGEST));
+        thread::sleep(Duration::from_secs(args.time).min(MAX_DURATION));
         ends.store(true, Ordering::Relaxed);
         let join = |writer: ScopedJoinHandle<'_, io::Result<()>>| {
             writer.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))

@@ -8,7 +8,7 @@ use uuid::Uuid;
 use crate::{
     campaign::{
         CampaignPlan,
-        plan::{FEWEST_ADDITIONS, MAJORITY, N},
+        plan::{MAJORITY, MIN_ADDITIONS, N},
     },
     cluster::process::RESERVE_MIB,
     fault::{NEMESES, Need, Nemesis},
@@ -228,7 +228,7 @@ impl CampaignArgs {
             timeout: Duration::from_millis(self.timeout_ms),
             quiet_within: Duration::from_secs(self.quiet_within),
             nemeses,
-            fewest_additions: FEWEST_ADDITIONS,
+            fewest_additions: MIN_ADDITIONS,
             awaited_additions: self.wait_for_additions,
             schedule,
         })

@@ -34,7 +34,7 @@ const FINAL_TRIES: usize = 5;
 /// node that was read last to one that was read first.
 const THIN_CHECKS: usize = 3;
 /// The number of carts that a complaint names.
-const MOST_NAMED: usize = 5;
+const MAX_NAMED: usize = 5;
 
 /// How the cluster ended.
 #[derive(Debug)]
@@ -131,7 +131,7 @@ impl<C: Cluster> Campaign<'_, C> {
             tell(&unsettled);
             if self.cluster.now() >= deadline {
                 let seconds = self.plan.quiet_within.as_secs();
-                unsettled.truncate(MOST_NAMED);
+                unsettled.truncate(MAX_NAMED);
                 unsettled.insert(0, format!("members not at rest within {seconds} s"));
                 return unsettled;
             }
@@ -274,7 +274,7 @@ impl<C: Cluster> Campaign<'_, C> {
             failed
         });
         missing.extend(join_all(readers).await.into_iter().flatten());
-        missing.truncate(MOST_NAMED);
+        missing.truncate(MAX_NAMED);
         missing
     }
 
@@ -327,7 +327,7 @@ impl<C: Cluster> Campaign<'_, C> {
 fn not_quiet(complaints: &[(String, String)], within: Duration) -> Vec<String> {
     let seconds = within.as_secs();
     let mut missing = vec![format!("{} carts not quiet within {seconds} s", complaints.len())];
-    let named = complaints.iter().take(MOST_NAMED);
+    let named = complaints.iter().take(MAX_NAMED);
     missing.extend(named.map(|(cart, complaint)| format!("{cart}: {complaint}")));
     missing
 }

@@ -11,9 +11,9 @@ use std::{
 use cartwheel_checker::cart;
 
 /// The number of additions that are followed.
-const MOST_ADDITIONS: usize = 5;
+const MAX_ADDITIONS: usize = 5;
 /// The number of lines of a life: the last ones tell what became of it.
-const MOST_LINES: usize = 30;
+const MAX_LINES: usize = 30;
 
 /// The lives of additions, by add_id.
 pub type Lives = BTreeMap<String, Vec<String>>;
@@ -30,7 +30,7 @@ struct Line {
 /// Follows the first additions with which something is wrong through the diaries in a folder. Times
 /// are those of the history, which began at `epoch`, in Unix time.
 pub(super) fn of_anomalies(check: &cart::Results, nodes: &Path, epoch: Duration) -> Lives {
-    let anomalies = check.anomalies.iter().take(MOST_ADDITIONS);
+    let anomalies = check.anomalies.iter().take(MAX_ADDITIONS);
     let names = names(nodes);
     let life = |anomaly: &cart::Anomaly| {
         let mut life = life(lines(nodes, &anomaly.add_id), epoch);
@@ -115,7 +115,7 @@ fn life(lines: Vec<Line>, epoch: Duration) -> Vec<String> {
         let at = Duration::from_micros(time_us).saturating_sub(epoch).as_secs_f64();
         life.push(format!("{at:.3} s {node} {what} ({holders} hold it): {cause}"));
     }
-    life.split_off(life.len().saturating_sub(MOST_LINES))
+    life.split_off(life.len().saturating_sub(MAX_LINES))
 }
 
 #[cfg(test)]

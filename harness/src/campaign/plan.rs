@@ -20,7 +20,7 @@ pub const fn majority(n: u8) -> u8 {
 }
 
 /// The fewest acknowledged additions of a valid campaign.
-pub(super) const FEWEST_ADDITIONS: u64 = 100;
+pub(super) const MIN_ADDITIONS: u64 = 100;
 
 /// Everything that is decided before a campaign starts.
 #[derive(Clone, Debug)]

@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// The number of items that the table names of a list.
-const MOST_NAMED: usize = 3;
+const MAX_NAMED: usize = 3;
 
 /// The contents of `results.json`: the checker's results and the campaign that they are about.
 #[derive(Debug, Serialize)]
@@ -220,9 +220,9 @@ fn named(count: u64, list: &[String]) -> String {
     if count == 0 {
         return "0".to_owned();
     }
-    let more = if list.len() > MOST_NAMED { ", …" } else { "" };
+    let more = if list.len() > MAX_NAMED { ", …" } else { "" };
     format!(
         "{count}: {}{more}",
-        list.iter().take(MOST_NAMED).cloned().collect::<Vec<_>>().join(", ")
+        list.iter().take(MAX_NAMED).cloned().collect::<Vec<_>>().join(", ")
     )
 }

@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// The most days by which a clock is wrong.
-const MOST_DAYS: u64 = 30;
+const MAX_DAYS: u64 = 30;
 const DAY_S: i64 = 86_400;
 
 pub(super) static NEMESIS: Nemesis = Nemesis {
@@ -54,7 +54,7 @@ fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Drawn> {
 }
 
 fn days(rng: &mut Rng) -> i64 {
-    let days = rng.between(1, MOST_DAYS) as i64;
+    let days = rng.between(1, MAX_DAYS) as i64;
     if rng.chance(0.5) { days } else { -days }
 }
 

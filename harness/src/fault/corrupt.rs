@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// The most bits that are flipped on a damaged disk.
-const MOST_FLIPS: u64 = 32;
+const MAX_FLIPS: u64 = 32;
 
 pub(super) static NEMESIS: Nemesis = Nemesis {
     name: "corrupt",
@@ -43,7 +43,7 @@ fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Drawn> {
     planner.members.unsettle(node, at_ms);
     let rng = &mut planner.rng;
     let damage = if rng.chance(0.75) {
-        let flips = rng.between(1, MOST_FLIPS);
+        let flips = rng.between(1, MAX_FLIPS);
         let at_ppm = (0..flips).map(|_| rng.below(1_000_000) as u32).collect();
         Damage::Flip { at_ppm, bit: rng.below(8) as u8 }
     } else {

@@ -12,13 +12,13 @@ use crate::{
         Condition, Cost, Events, Nemesis, NodeNumber, ZoneNumber,
         inject::{Inject, ProcessCluster, node_names},
     },
-    schedule::{Drawn, FEWEST_MEMBERS, Planner},
+    schedule::{Drawn, MIN_MEMBERS, Planner},
 };
 
 /// The most members by which a cluster grows.
-const MOST_GROWTH: usize = 2;
+const MAX_GROWTH: usize = 2;
 /// The greatest weight that a member gets.
-const MOST_WEIGHT: u64 = 3;
+const MAX_WEIGHT: u64 = 3;
 
 pub(super) static NEMESIS: Nemesis = Nemesis {
     name: "membership",
@@ -112,13 +112,13 @@ fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Drawn> {
 
 fn draw_change(planner: &mut Planner<'_>, change: Change, at_ms: u64) -> Option<Drawn> {
     let begins_with = planner.pace.nodes;
-    let fewest = FEWEST_MEMBERS.max(begins_with.saturating_sub(1).min(FEWEST_MEMBERS + 1));
+    let fewest = MIN_MEMBERS.max(begins_with.saturating_sub(1).min(MIN_MEMBERS + 1));
     let members = planner.members.count();
     let may_shrink = members > fewest;
     match change {
         Change::Join => {
             let zone = planner.members.emptiest_zone();
-            (members < begins_with + MOST_GROWTH).then(|| {
+            (members < begins_with + MAX_GROWTH).then(|| {
                 let node = planner.members.join(zone, at_ms);
                 Drawn::new(at_ms, Join { node, zone })
             })
@@ -133,7 +133,7 @@ fn draw_change(planner: &mut Planner<'_>, change: Change, at_ms: u64) -> Option<
             let node = planner.pick_member(at_ms)?;
             let present = planner.members.weight(node)?;
             // One of the other weights: the same again would change nothing.
-            let drawn = planner.rng.between(1, MOST_WEIGHT - 1) as u32;
+            let drawn = planner.rng.between(1, MAX_WEIGHT - 1) as u32;
             let weight = drawn + u32::from(drawn >= *present);
             *present = weight;
             Some(Drawn::new(at_ms, Weight { node, weight }))

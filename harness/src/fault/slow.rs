@@ -13,11 +13,11 @@ use crate::{
 };
 
 /// The longest delay, in milliseconds: longer than a node waits before it asks a fallback.
-const LONGEST_DELAY_MS: u64 = 300;
+const MAX_DELAY_MS: u64 = 300;
 /// The lowest throughput limit, in bytes a second: less than nodes send each other under load.
-const LEAST_BYTES_PER_S: u64 = 64 << 10;
+const MIN_BYTES_PER_S: u64 = 64 << 10;
 /// The highest throughput limit, in bytes a second.
-const MOST_BYTES_PER_S: u64 = 1 << 20;
+const MAX_BYTES_PER_S: u64 = 1 << 20;
 
 pub(super) static NEMESIS: Nemesis = Nemesis {
     name: "slow",
@@ -46,10 +46,9 @@ fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Drawn> {
     let shapes = [Shape::Halves, Shape::Isolate, Shape::OneWay];
     let shape = *planner.rng.pick(&shapes).filter(|_| members.len() > 1)?;
     let links = shape.cut(&members, &mut planner.rng);
-    let delay_ms = planner.rng.between(1, LONGEST_DELAY_MS) as u32;
+    let delay_ms = planner.rng.between(1, MAX_DELAY_MS) as u32;
     let is_throttled = planner.rng.chance(0.5);
-    let bytes_per_s =
-        is_throttled.then(|| planner.rng.between(LEAST_BYTES_PER_S, MOST_BYTES_PER_S));
+    let bytes_per_s = is_throttled.then(|| planner.rng.between(MIN_BYTES_PER_S, MAX_BYTES_PER_S));
     Some(Drawn::new(at_ms, Slow { delay_ms, bytes_per_s, links }))
 }
 

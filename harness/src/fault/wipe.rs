@@ -8,7 +8,7 @@ use crate::{
         inject::ProcessCluster,
         lost_disk::{LostDisk, nemesis},
     },
-    schedule::{Drawn, FEWEST_MEMBERS, Planner},
+    schedule::{Drawn, MIN_MEMBERS, Planner},
 };
 
 /// How long a node is silent before one that was wiped takes its seat by itself, in milliseconds:
@@ -44,7 +44,7 @@ pub enum WayBack {
 fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Drawn> {
     let (node, at_ms) = planner.pick_disk(&NEMESIS, at_ms)?;
     // With as few members as owners none can be missed while another joins.
-    let can_join = planner.members.count() > FEWEST_MEMBERS && planner.rng.chance(0.4);
+    let can_join = planner.members.count() > MIN_MEMBERS && planner.rng.chance(0.4);
     let way = match (can_join, planner.rng.chance(0.5)) {
         (true, _) => WayBack::Join,
         (false, true) => WayBack::ByItself,

@@ -31,7 +31,7 @@ use crate::{
 
 /// The longest first frame, in bytes. A dialler that sends more without saying who it is counts as
 /// a stranger.
-const LONGEST_HELLO: usize = 1 << 16;
+const MAX_HELLO: usize = 1 << 16;
 /// The pause after a connection could not be accepted.
 const RETRY_AFTER: Duration = Duration::from_millis(10);
 
@@ -125,7 +125,7 @@ async fn connect(mut dialler: TcpStream, shared: Shared) {
     let mut hello = Vec::new();
     let who = loop {
         match (shared.identify)(&hello) {
-            Dialler::Undecided if hello.len() < LONGEST_HELLO => {}
+            Dialler::Undecided if hello.len() < MAX_HELLO => {}
             Dialler::Undecided | Dialler::Stranger => break None,
             Dialler::Node(node) => break Some(node),
         }

@@ -11,9 +11,9 @@ use super::{Band, chart::Timeline};
 use crate::campaign::Results;
 
 /// The number of additions whose story is told.
-const MOST_STORIES: usize = 10;
+const MAX_STORIES: usize = 10;
 /// The number of events in each story.
-const MOST_EVENTS: usize = 60;
+const MAX_EVENTS: usize = 60;
 
 const STYLE: &str = include_str!("style.css");
 
@@ -22,7 +22,7 @@ pub(super) fn render(results: &Results, events: &[Event], bands: &[Band]) -> Str
     let verdict = results.check.valid.to_string();
     let timeline = Timeline::new(events);
     let mut stories = String::new();
-    for anomaly in results.check.anomalies.iter().take(MOST_STORIES) {
+    for anomaly in results.check.anomalies.iter().take(MAX_STORIES) {
         story(&mut stories, anomaly, events, results.lives.get(&anomaly.add_id));
     }
     if !stories.is_empty() {
@@ -103,7 +103,7 @@ fn story(out: &mut String, anomaly: &Anomaly, events: &[Event], life: Option<&Ve
     let about = events.iter().filter(|event| is_about(event, cart, add_id));
     // Reads from before the addition tell nothing.
     let about = about.skip_while(|event| event.f == "read");
-    for event in about.take(MOST_EVENTS) {
+    for event in about.take(MAX_EVENTS) {
         let client = match &event.process {
             Process::Client(number) => number.to_string(),
             Process::Named(name) => name.clone(),

@@ -23,7 +23,7 @@ pub(crate) use planner::{Drawn, Planner};
 use crate::fault::{Fault, NEMESES, Nemesis, NodeNumber};
 
 /// The fewest members that a cluster is left with: as many as a key has owners.
-pub const FEWEST_MEMBERS: usize = 3;
+pub const MIN_MEMBERS: usize = 3;
 
 /// What a schedule is drawn for, and what it has to fit.
 #[derive(Clone, Debug)]
@@ -45,7 +45,7 @@ pub struct Pace {
 /// The shortest mean time between faults that a schedule takes by itself, in milliseconds.
 const DENSEST_MS: u64 = 1_000;
 /// How often a schedule is drawn again in which a nemesis has no fault.
-const MOST_DRAWS: u64 = 6;
+const MAX_DRAWS: u64 = 6;
 
 /// Faults in the order of their beginning.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -160,7 +160,7 @@ pub enum ScheduleError {
         may_lose: usize,
     },
     /// Too few members are left.
-    #[error("fault {number} leaves {left} members; the fewest are {FEWEST_MEMBERS}")]
+    #[error("fault {number} leaves {left} members; the fewest are {MIN_MEMBERS}")]
     TooFewMembers {
         /// The fault's number, from 1.
         number: usize,
@@ -184,7 +184,7 @@ impl Schedule {
     /// come faster, at most one a second; the first with most nemeses is taken.
     pub fn generate(seed: u64, pace: &Pace) -> Self {
         let mut schedule = Self::draw(seed, 0, pace);
-        let draws = if pace.fault_every_ms / 2 >= DENSEST_MS { MOST_DRAWS } else { 0 };
+        let draws = if pace.fault_every_ms / 2 >= DENSEST_MS { MAX_DRAWS } else { 0 };
         for draw in 1..=draws {
             if schedule.nemeses().len() == pace.nemeses.len() {
                 break;
@@ -243,7 +243,7 @@ impl Schedule {
             }
             members -= usize::from(cost.leaves.is_some());
             let shrinks = cost.leaves.is_some() && cost.joins.is_none();
-            if shrinks && members < FEWEST_MEMBERS {
+            if shrinks && members < MIN_MEMBERS {
                 return Err(ScheduleError::TooFewMembers { number, left: members });
             }
             lost += cost.disks;

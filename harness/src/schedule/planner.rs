@@ -7,7 +7,7 @@
 use crate::{
     fault::{Change, Fault, Nemesis, NodeNumber, ZoneNumber},
     rng::Rng,
-    schedule::{FEWEST_MEMBERS, Pace, Planned, members::PlannedMembers, most_disturbed},
+    schedule::{MIN_MEMBERS, Pace, Planned, members::PlannedMembers, most_disturbed},
 };
 
 /// The stream of the seed that schedules are drawn from, the first time; others follow.
@@ -15,7 +15,7 @@ const STREAM: u64 = 0x5c4e_d01e;
 /// Milliseconds at the beginning of a campaign without faults.
 const CALM_MS: u64 = 500;
 /// The shortest fault worth planning, in milliseconds.
-const SHORTEST_MS: u64 = 100;
+const MIN_FAULT_MS: u64 = 100;
 /// The least time between two quiet points, in milliseconds: faults are to pile up in between.
 const QUIET_EVERY_MS: u64 = 12_000;
 /// The least time from the loss of a disk to a quiet point, in milliseconds: the changes that it
@@ -77,7 +77,7 @@ impl<'a> Planner<'a> {
 
     /// Draws all faults and quiet points.
     pub(super) fn run(mut self) -> (Vec<Planned>, Vec<u64>) {
-        let every = self.pace.fault_every_ms.max(SHORTEST_MS);
+        let every = self.pace.fault_every_ms.max(MIN_FAULT_MS);
         let room = self.pace.time_limit_ms.saturating_sub(CALM_MS);
         let periods = if self.pace.nemeses.is_empty() { 0 } else { room / every };
         for period in 0..periods {
@@ -109,7 +109,7 @@ impl<'a> Planner<'a> {
     }
 
     fn maybe_plan(&mut self, nemesis: &Nemesis, at_ms: u64) -> Option<Planned> {
-        if at_ms + 1 + SHORTEST_MS > self.pace.time_limit_ms {
+        if at_ms + 1 + MIN_FAULT_MS > self.pace.time_limit_ms {
             return None;
         }
         let Drawn { at_ms, fault } = (nemesis.draw)(self, at_ms)?;
@@ -117,7 +117,7 @@ impl<'a> Planner<'a> {
         let shortest = *nemesis.lasts_ms.start();
         let longest = *nemesis.lasts_ms.end();
         let for_ms = self.rng.between(shortest, longest).min(left);
-        (for_ms >= SHORTEST_MS).then_some(Planned { at_ms, for_ms, fault })
+        (for_ms >= MIN_FAULT_MS).then_some(Planned { at_ms, for_ms, fault })
     }
 
     /// The faults that are active at this moment or end just then.
@@ -195,8 +195,8 @@ impl<'a> Planner<'a> {
         while down(&self.faults) + more > most {
             let mut ends = self.faults.iter_mut();
             let oldest = ends.find(|p| disturbs(p) && !p.fault.cost().is_for_good)?;
-            let for_ms = at_ms.checked_sub(oldest.at_ms + SHORTEST_MS / 2)?;
-            if for_ms < SHORTEST_MS {
+            let for_ms = at_ms.checked_sub(oldest.at_ms + MIN_FAULT_MS / 2)?;
+            if for_ms < MIN_FAULT_MS {
                 return None;
             }
             oldest.for_ms = for_ms;
@@ -224,7 +224,7 @@ impl<'a> Planner<'a> {
     /// Takes a disk from the budget, if need be after a quiet point, which fills it up again.
     /// Returns the moment at which the disk may be lost.
     pub(crate) fn spend_disk(&mut self, nemesis: &'static Nemesis, at_ms: u64) -> Option<u64> {
-        if self.pace.may_lose == 0 || self.members.count() < FEWEST_MEMBERS {
+        if self.pace.may_lose == 0 || self.members.count() < MIN_MEMBERS {
             return None;
         }
         let takes_turns = self.pace.nemeses.iter().filter(|one| one.costs_disks).count() > 1;
@@ -234,7 +234,7 @@ impl<'a> Planner<'a> {
         let at_ms =
             if self.lost < self.pace.may_lose { at_ms } else { self.maybe_quiet_point(at_ms)? };
         // Some work is to follow even the last loss.
-        if at_ms + SHORTEST_MS >= self.pace.time_limit_ms {
+        if at_ms + MIN_FAULT_MS >= self.pace.time_limit_ms {
             return None;
         }
         self.lost += 1;
@@ -248,10 +248,10 @@ impl<'a> Planner<'a> {
     fn maybe_quiet_point(&mut self, at_ms: u64) -> Option<u64> {
         let last = self.quiet_at_ms.last().copied().unwrap_or(0);
         let earliest = (last + QUIET_EVERY_MS).max(self.lost_at_ms + LOSS_FOR_MS);
-        let begun = self.faults.last().map_or(0, |planned| planned.at_ms + SHORTEST_MS);
+        let begun = self.faults.last().map_or(0, |planned| planned.at_ms + MIN_FAULT_MS);
         let quiet_ms = at_ms.max(begun);
         let after_ms = quiet_ms + AFTER_QUIET_MS;
-        if at_ms < earliest || after_ms + SHORTEST_MS >= self.pace.time_limit_ms {
+        if at_ms < earliest || after_ms + MIN_FAULT_MS >= self.pace.time_limit_ms {
             return None;
         }
         for planned in &mut self.faults {

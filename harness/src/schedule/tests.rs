@@ -9,7 +9,7 @@ use crate::{
         Fault, Join, Kill, Leave, NEMESES, Nemesis, NodeNumber, Remove, WayBack, Wipe, ZoneDestroy,
         ZoneKill, ZoneNumber,
     },
-    schedule::{FEWEST_MEMBERS, Pace, Planned, Schedule, ScheduleError, most_disturbed},
+    schedule::{MIN_MEMBERS, Pace, Planned, Schedule, ScheduleError, most_disturbed},
 };
 
 /// Nemeses by their names, between commas.
@@ -283,7 +283,7 @@ proptest! {
             busy.sort_unstable();
             busy.dedup();
             prop_assert_eq!(busy.len(), disturbed(&schedule, planned.at_ms).0.len());
-            prop_assert!(nodes < FEWEST_MEMBERS || members(&schedule, planned.at_ms) >= 3);
+            prop_assert!(nodes < MIN_MEMBERS || members(&schedule, planned.at_ms) >= 3);
         }
         let acts = schedule.acts();
         prop_assert_eq!(acts.len(), 2 * schedule.faults.len() + schedule.quiet_at_ms.len());

@@ -87,7 +87,7 @@ pub enum Kind {
 }
 
 /// The part of the additions that reached a node and must be acknowledged, in hundredths.
-const LEAST_ACKNOWLEDGED: u64 = 20;
+const MIN_ACKNOWLEDGED: u64 = 20;
 
 /// Plays a scenario.
 pub fn play(scenario: &Scenario, rules: Rules) -> Played {
@@ -231,7 +231,7 @@ fn judge(scenario: &Scenario, history: &History, missing: &[String]) -> Option<F
     let attempts = check.attempt_count;
     let unsent = history.outline().filter(|event| reached_nobody(event)).count() as u64;
     let sent = attempts.saturating_sub(unsent);
-    let is_idle = acknowledged * 100 < sent * LEAST_ACKNOWLEDGED || acknowledged == 0;
+    let is_idle = acknowledged * 100 < sent * MIN_ACKNOWLEDGED || acknowledged == 0;
     // Of a scenario that was shrunk anything may be left.
     (is_idle && scenario.operations.is_none() && scenario.must_be_writable())
         .then(|| Failure::new(Kind::Idle, format!("{acknowledged} of {sent} additions")))

@@ -22,10 +22,10 @@ use crate::{
 };
 
 /// The operations of a preset: with more of them there are too many orders.
-const MOST_OPERATIONS: usize = 4;
+const MAX_OPERATIONS: usize = 4;
 
 /// The pairs of nodes of which one may suspect the other.
-const MOST_SUSPICIONS: usize = 2;
+const MAX_SUSPICIONS: usize = 2;
 
 /// A preset in the making.
 #[derive(Default)]
@@ -93,7 +93,7 @@ fn operations(scenario: &Scenario, failure: &Failure) -> Vec<PlannedOperation> {
     };
     let mut found: Vec<PlannedOperation> = all.filter(is_it).cloned().collect();
     found.sort_by_key(|operation| operation.at_us);
-    found.split_off(found.len().saturating_sub(MOST_OPERATIONS))
+    found.split_off(found.len().saturating_sub(MAX_OPERATIONS))
 }
 
 /// What the nodes of a scenario are called in a preset: by their places in the preference list.
@@ -201,7 +201,7 @@ impl Preset {
         let silent = condition.killed.iter().chain(condition.paused).filter_map(place);
         let silent = silent.flat_map(|of| (1..=members).map(move |by| (by, of)));
         let cut = condition.links.iter().filter_map(|link| place(&link.from).zip(place(&link.to)));
-        let pairs = silent.chain(cut).filter(|(by, of)| by != of).take(MOST_SUSPICIONS);
+        let pairs = silent.chain(cut).filter(|(by, of)| by != of).take(MAX_SUSPICIONS);
         let lines: Vec<String> =
             pairs.map(|(by, of)| format!("may-suspect: n{by} n{of}")).collect();
         if !lines.is_empty() {

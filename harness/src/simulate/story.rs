@@ -8,7 +8,7 @@ use cartwheel_simulator::protocol::rules::Rules;
 use super::{Decided, Failure, Scenario, decided, play::play_watching};
 
 /// The number of lines of a life that are shown.
-const MOST_LINES: usize = 30;
+const MAX_LINES: usize = 30;
 
 /// Tells the story of a scenario that fails.
 pub fn tell(scenario: &Scenario, failure: &Failure, rules: Rules) -> String {
@@ -21,7 +21,7 @@ pub fn tell(scenario: &Scenario, failure: &Failure, rules: Rules) -> String {
     line("", failure.kind.meaning());
     let played = play_watching(scenario, rules, failure.subject.clone());
     if !played.life.is_empty() {
-        let skipped = played.life.len().saturating_sub(MOST_LINES);
+        let skipped = played.life.len().saturating_sub(MAX_LINES);
         let what = "what became of it, node by node";
         line("life", &if skipped == 0 { what.to_owned() } else { format!("{what}, at last") });
         played.life.iter().skip(skipped).for_each(|life| line("", &life.to_string()));
@@ -48,9 +48,9 @@ pub fn tell(scenario: &Scenario, failure: &Failure, rules: Rules) -> String {
     }
     let actions = actions(scenario);
     line("actions", &format!("{} that it takes", actions.len()));
-    actions.iter().take(MOST_LINES).for_each(|action| line("", action));
-    if actions.len() > MOST_LINES {
-        line("", &format!("and {} more", actions.len() - MOST_LINES));
+    actions.iter().take(MAX_LINES).for_each(|action| line("", action));
+    if actions.len() > MAX_LINES {
+        line("", &format!("and {} more", actions.len() - MAX_LINES));
     }
     story
 }

@@ -11,7 +11,7 @@ use crate::{rng::Rng, workload::carts::Carts};
 const SKUS: [&str; 8] =
     ["bread", "milk", "eggs", "coffee", "batteries", "umbrella", "paper-clips", "fountain-pen"];
 /// The most additions that one removal cancels.
-const MOST_REMOVED: u64 = 3;
+const MAX_REMOVED: u64 = 3;
 
 /// How often each kind of operation is drawn, as parts from 0 to 1.
 #[derive(Clone, Copy, Debug)]
@@ -108,7 +108,7 @@ impl Generator {
         let Some(CartValue::Read { items: Some(items), .. }) = answer else { return };
         let mut cancel: Vec<_> = items.iter().map(|item| item.add_id.clone()).collect();
         self.rng.shuffle(&mut cancel);
-        cancel.truncate(self.rng.between(1, MOST_REMOVED) as usize);
+        cancel.truncate(self.rng.between(1, MAX_REMOVED) as usize);
         if cancel.is_empty() {
             return;
         }

@@ -31,7 +31,7 @@ use crate::{
 /// Unique states that `--fast` explores, all presets together.
 const FAST_STATES: u64 = 4_000_000;
 /// Number of states with which no preset has outgrown what its file says.
-const LEAST_OUTGROWN: u64 = 200_000;
+const MIN_OUTGROWN: u64 = 200_000;
 
 impl Check {
     /// The explorations that the arguments ask for, the smallest first.
@@ -91,7 +91,7 @@ impl Check {
 /// stands.
 fn outgrown_at(scenario: &Scenario) -> Option<u64> {
     let as_it_stands = scenario.mutant.is_none() && scenario.preset.settings.is_empty();
-    scenario.preset.states.filter(|_| as_it_stands).map(|states| LEAST_OUTGROWN.max(20 * states))
+    scenario.preset.states.filter(|_| as_it_stands).map(|states| MIN_OUTGROWN.max(20 * states))
 }
 
 /// Explores the presets that are asked for, until one violates a property.

@@ -20,7 +20,7 @@ const SMALL: u64 = 5_000;
 /// The same for `--fast`.
 const TINY: u64 = 1_000;
 /// The number of states after which a variant is given up: it has grown too much.
-const MOST_STATES: u64 = 60_000;
+const MAX_STATES: u64 = 60_000;
 
 /// What may happen once more than the preset says.
 const ONCE_MORE: [&str; 14] = [
@@ -80,7 +80,7 @@ pub(super) fn explore(check: &Check, out: &mut dyn Write) -> io::Result<Option<S
     let scenarios = variants(if check.fast { TINY } else { SMALL });
     writeln!(out, "\nVariants of small presets, each with one line changed: {}", scenarios.len())?;
     out.flush()?;
-    let limited = Check { max_states: MOST_STATES, ..check.clone() };
+    let limited = Check { max_states: MAX_STATES, ..check.clone() };
     let mut states = 0;
     let mut cut = 0;
     let mut violation = None;

@@ -16,7 +16,7 @@ use crate::transport::{Identity, Limits};
 /// First pause before seeds that did not answer are tried again.
 const PAUSE: Duration = Duration::from_millis(250);
 /// Longest such pause. Each round without an answer doubles it, until all seeds are tried again.
-const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+const MAX_PAUSE: Duration = Duration::from_secs(5);
 /// Interval at which all seeds are tried again: by then other nodes may answer there.
 const RETRY_ALL: Duration = Duration::from_secs(30);
 
@@ -52,7 +52,7 @@ pub(crate) async fn watch_seeds(seeds: Vec<String>, identity: Identity, control:
         }
         if !in_vain.is_empty() && Instant::now() + pause < all_again {
             tokio::time::sleep(pause).await;
-            (asked, pause) = (in_vain, LONGEST_PAUSE.min(pause * 2));
+            (asked, pause) = (in_vain, MAX_PAUSE.min(pause * 2));
         } else {
             tokio::time::sleep_until(all_again).await;
             (asked, pause) = (seeds.clone(), PAUSE);

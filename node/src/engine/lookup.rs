@@ -26,7 +26,7 @@ use super::{
 };
 
 /// The limit of locators. Each keeps a file open.
-const MOST_LOCATORS: usize = 768;
+const MAX_LOCATORS: usize = 768;
 
 /// Finds keys in one tree.
 pub(super) struct Lookup {
@@ -231,7 +231,7 @@ impl Builder {
             let rest = Locator::bytes_for(table).and_then(|bytes| left.checked_sub(bytes));
             rest.inspect(|rest| left = *rest).is_some()
         };
-        tables.filter(fits).take(MOST_LOCATORS).collect()
+        tables.filter(fits).take(MAX_LOCATORS).collect()
     }
 
     fn locate(&self, table: &Table) -> Located {

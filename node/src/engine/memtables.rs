@@ -20,7 +20,7 @@ use fjall::{AbstractTree, Database, Keyspace, PersistMode};
 use super::{EngineError, trickle::Trickle};
 
 /// The largest memtable, in bytes. Compactions copy less with large ones, and searches take longer.
-const MOST_BYTES: u64 = 24 << 20;
+const MAX_BYTES: u64 = 24 << 20;
 /// Mean size of entries from which a memtable is full at a third: whoever merges large objects
 /// needs the memory, and the allocator rounds a piece up by a quarter.
 const LARGE_BYTES: u64 = 4 << 10;
@@ -43,7 +43,7 @@ pub(super) struct Memtables {
 impl Memtables {
     /// Memtables that take at most three fifths of the engine's memory.
     pub(super) fn within(cache_bytes: u64) -> Self {
-        Self { bytes: (cache_bytes / 5).min(MOST_BYTES), sealed: None, collected: Instant::now() }
+        Self { bytes: (cache_bytes / 5).min(MAX_BYTES), sealed: None, collected: Instant::now() }
     }
 
     /// The memory that they take together.

@@ -24,7 +24,7 @@ const PAUSE: Duration = Duration::from_millis(10);
 /// Bytes by which a removed file is cut in one step.
 const CUT_BYTES: u64 = 4 << 20;
 /// Number of files that may wait to be cut. Beyond it the oldest are freed at once.
-const MOST_FILES: usize = 64;
+const MAX_FILES: usize = 64;
 /// Number of the newest tables that may still grow: twice the threads that write them.
 const GROWING: usize = 8;
 /// Time without work after which the thread waits for the next flush.
@@ -111,7 +111,7 @@ impl Files {
 
     /// Syncs the tables that have grown, and cuts one file. Returns whether it did either.
     fn step(&mut self) -> io::Result<bool> {
-        self.held.drain(..self.held.len().saturating_sub(MOST_FILES));
+        self.held.drain(..self.held.len().saturating_sub(MAX_FILES));
         let mut was_busy = self.sync_growing()?;
         for held in &self.held {
             if held.maybe_cut()? {

@@ -15,7 +15,7 @@ use crate::reply::COUNTED_FROM;
 const WAIT: Duration = Duration::from_millis(10);
 /// Bytes of answers after which no further one is taken. Small answers are not counted in the
 /// node's memory, so a call must not hold much more of them than a single one may be.
-const MOST_BYTES: usize = COUNTED_FROM;
+const MAX_BYTES: usize = COUNTED_FROM;
 
 /// Gathers the answers that come soon after the first.
 pub(super) async fn gather(
@@ -28,7 +28,7 @@ pub(super) async fn gather(
     let mut wait = pin!(sleep(WAIT));
     let mut bytes = 0;
     let mut ended = stream::iter(first).chain(running);
-    while bytes < MOST_BYTES {
+    while bytes < MAX_BYTES {
         let next = tokio::select! {
             biased;
             next = ended.next() => next,
@@ -67,7 +67,7 @@ mod tests {
         assert_eq!(answered(&[]).await, [false; 0]);
         assert_eq!(answered(&[(5, 1), (NEVER, 1), (0, 1)]).await, [true, false, true]);
         assert_eq!(answered(&[(100, 1), (NEVER, 1), (105, 1)]).await, [true, false, true]);
-        assert_eq!(answered(&[(5, 1), (0, MOST_BYTES)]).await, [false, true]);
-        assert_eq!(answered(&[(0, MOST_BYTES / 2); 3]).await, [true, true, false]);
+        assert_eq!(answered(&[(5, 1), (0, MAX_BYTES)]).await, [false, true]);
+        assert_eq!(answered(&[(0, MAX_BYTES / 2); 3]).await, [true, true, false]);
     }
 }

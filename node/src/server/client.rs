@@ -51,7 +51,7 @@ pub(super) async fn serve<S: NodeService>(
     service: Arc<S>,
 ) {
     let transport = Answers::over(Frames::of_acceptor(welcome.format).over(stream));
-    let channel = BaseChannel::with_defaults(transport.map_ok(clamped(LONGEST_WAIT)));
+    let channel = BaseChannel::with_defaults(transport.map_ok(clamped(MAX_WAIT)));
     let from = caller.from;
     let link = ClientLink { caller, common, stages, service };
     let serve = link.clone().serve();
@@ -68,7 +68,7 @@ const MAX_IN_FLIGHT: usize = 1_024;
 
 /// The longest that an answer waits for the connection; a client's own deadline is earlier as a
 /// rule. Large answers may wait long behind others, and a client that is told nothing waits on.
-const LONGEST_WAIT: Duration = Duration::from_secs(3_600);
+const MAX_WAIT: Duration = Duration::from_secs(3_600);
 
 /// Who is at the other end of a connection.
 #[derive(Clone, Copy)]

@@ -18,9 +18,9 @@ use tarpc::{ClientMessage, Response};
 use tokio::time::{Instant, Sleep, sleep};
 
 /// Number of answers that leave at once: well below the batches that a peer may have in flight.
-const MOST_HELD: usize = 8;
+const MAX_HELD: usize = 8;
 /// Bytes of batches whose answers leave at once: far below those that a peer may have in flight.
-const MOST_BYTES: usize = 64 << 10;
+const MAX_BYTES: usize = 64 << 10;
 /// Longest that an answer is held.
 const HELD_FOR: Duration = Duration::from_millis(20);
 
@@ -81,7 +81,7 @@ impl Sink<Response<PeerResponse>> for Receipts {
         if self.held == 0 {
             return Poll::Ready(Ok(()));
         }
-        if !self.is_urgent && self.held < MOST_HELD && self.bytes < MOST_BYTES {
+        if !self.is_urgent && self.held < MAX_HELD && self.bytes < MAX_BYTES {
             ready!(self.due.as_mut().poll(cx));
         }
         ready!(Pin::new(&mut self.frames).poll_flush(cx))?;

@@ -8,7 +8,7 @@ use quick_cache::{Weighter, unsync::Cache};
 
 /// Size of the largest record that is kept, in bytes. A search is a small part of a larger one's
 /// cost.
-const MOST_BYTES: usize = 4 << 10;
+const MAX_BYTES: usize = 4 << 10;
 /// Memory that an entry takes beside its bytes: its slots, and what the allocator rounds up.
 const ENTRY_BYTES: u64 = 160;
 /// A full cache admits one of so many new records. One that is often used soon gets in, and a store
@@ -36,7 +36,7 @@ impl RecordCache {
     /// A cache that takes about so many bytes at most.
     pub(super) fn within(bytes: u64) -> Self {
         Self {
-            entries: Cache::with_weighter((bytes / MOST_BYTES as u64) as usize, bytes, Size),
+            entries: Cache::with_weighter((bytes / MAX_BYTES as u64) as usize, bytes, Size),
             turn: 0,
         }
     }
@@ -47,7 +47,7 @@ impl RecordCache {
 
     /// Notes what is stored under a key now.
     pub(super) fn set(&mut self, key: &[u8], sealed: Option<&[u8]>) {
-        match sealed.filter(|sealed| sealed.len() <= MOST_BYTES) {
+        match sealed.filter(|sealed| sealed.len() <= MAX_BYTES) {
             Some(sealed) if self.admits() || self.entries.contains_key(key) => {
                 self.entries.insert(key.into(), sealed.into());
             }
@@ -58,7 +58,7 @@ impl RecordCache {
 
     fn admits(&mut self) -> bool {
         self.turn = (self.turn + 1) % ADMIT_ONE_IN;
-        self.turn == 0 || self.entries.weight() + 2 * MOST_BYTES as u64 <= self.entries.capacity()
+        self.turn == 0 || self.entries.weight() + 2 * MAX_BYTES as u64 <= self.entries.capacity()
     }
 }
 

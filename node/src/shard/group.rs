@@ -10,7 +10,7 @@ use cartwheel_protocol::key::{Partitions, RecordKey};
 use super::{Outlet, ShardEvent};
 
 /// Bytes of events after which a group takes no more: the inbox has stopped counting them.
-const MOST_BYTES: usize = 64 << 10;
+const MAX_BYTES: usize = 64 << 10;
 
 /// Events that are not processed yet, oldest first.
 #[derive(Default)]
@@ -36,7 +36,7 @@ impl Group {
     pub(super) fn fill(&mut self, outlet: &Outlet, most_inputs: usize) -> bool {
         let (mut inputs, mut bytes) = self.events.iter().fold((0, 0), add_size);
         while inputs < most_inputs
-            && bytes < MOST_BYTES
+            && bytes < MAX_BYTES
             && let Some(event) = outlet.receive_more()
         {
             (inputs, bytes) = add_size((inputs, bytes), &event);

@@ -27,7 +27,7 @@ use crate::{
 };
 
 /// Longest wait without a timer. The last sender does not ring when it is dropped.
-const LONGEST_WAIT: Duration = Duration::from_secs(1);
+const MAX_WAIT: Duration = Duration::from_secs(1);
 
 /// Event for a shard.
 pub(crate) enum ShardEvent {
@@ -194,7 +194,7 @@ impl Outlet {
                 }
                 Err(TryRecvError::Empty) => {}
             }
-            self.gates.bell.wait(until.map_or(LONGEST_WAIT, |until| until - now));
+            self.gates.bell.wait(until.map_or(MAX_WAIT, |until| until - now));
             now = Instant::now();
         }
     }

@@ -30,7 +30,7 @@ pub(crate) const RECORDS: u8 = 0x11;
 /// First key after all records.
 const RECORDS_END: &[u8] = &[RECORDS + 1];
 /// Number of damaged records that are remembered, so that each is logged once.
-const LOGGED_AT_MOST: usize = 1_024;
+const MAX_LOGGED: usize = 1_024;
 
 const _: () = assert!(RECORDS > STEP_PREFIX, "the committer's keys are apart");
 
@@ -154,7 +154,7 @@ impl ShardStorage {
         self.damaged.increment(1);
         let key = Bytes::copy_from_slice(key);
         tracing::error!(shard = self.shard.0, key = %key.escape_ascii(), reason, "damaged record");
-        if logged.len() < LOGGED_AT_MOST {
+        if logged.len() < MAX_LOGGED {
             logged.insert(key);
         }
     }

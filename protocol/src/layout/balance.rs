@@ -14,7 +14,7 @@ const CHAINS_PER_NODE: usize = 8;
 
 /// The number of chains that a level may take with few nodes: each may have many slots too many,
 /// and a chain among few nodes is found quickly.
-const LEAST_CHAINS: usize = 512;
+const MIN_CHAINS: usize = 512;
 
 /// A rule for moves: whether, at a level, a node can take the seat of a partition at a rank.
 type Rule = fn(&Seats, usize, u32, usize, u16) -> bool;
@@ -187,7 +187,7 @@ impl Seats {
 
     /// Makes chains of moves until every node has its share of a level, or no chain helps any more.
     fn make_chains(&mut self, level: usize, rule: Rule) {
-        for _ in 0..LEAST_CHAINS.max(CHAINS_PER_NODE * self.node_count()) {
+        for _ in 0..MIN_CHAINS.max(CHAINS_PER_NODE * self.node_count()) {
             let over = self.nodes(|seats, node| seats.is_over(level, node));
             let short = self.nodes(|seats, node| seats.is_far_below(level, node));
             let moved = if !over.is_empty() {

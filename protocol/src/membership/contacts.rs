@@ -22,9 +22,9 @@ pub struct Contacts {
 
 impl Contacts {
     /// Limit of remembered addresses that nodes have announced.
-    pub const MOST_ANNOUNCED: usize = 1_024;
+    pub const MAX_ANNOUNCED: usize = 1_024;
     /// Limit of nodes that are dialled only because they have dialled this one.
-    pub const MOST_DIALLED_BACK: usize = 256;
+    pub const MAX_DIALLED_BACK: usize = 256;
 
     /// The contacts of a node that has just started.
     pub fn new(me: NodeId) -> Self {
@@ -34,7 +34,7 @@ impl Contacts {
 
     /// Notes that a node has dialled this one. Returns whether it must be dialled back.
     pub fn greeted(&mut self, node: NodeId, address: Arc<str>) -> bool {
-        if self.announced.len() < Self::MOST_ANNOUNCED || self.announced.contains_key(&node) {
+        if self.announced.len() < Self::MAX_ANNOUNCED || self.announced.contains_key(&node) {
             self.announced.insert(node, address.clone());
         }
         self.dial_back(node, address)
@@ -49,7 +49,7 @@ impl Contacts {
 
     fn dial_back(&mut self, node: NodeId, address: Arc<str>) -> bool {
         let is_known = self.dialled.contains_key(&node);
-        let has_room = self.dialled_back.len() < Self::MOST_DIALLED_BACK
+        let has_room = self.dialled_back.len() < Self::MAX_DIALLED_BACK
             || self.dialled_back.contains_key(&node);
         if node == self.me || is_known || !has_room || address.is_empty() {
             return false;

@@ -68,7 +68,7 @@ pub struct Merging {
 }
 
 /// Bytes of an object up to which they are copied to be hashed.
-const MOST_HASHED_AT_ONCE: usize = 4 << 10;
+const MAX_HASHED_AT_ONCE: usize = 4 << 10;
 
 /// The hash of a key and its object, the same wherever the copies are equal: xxh3-128 over a fixed
 /// little-endian layout. It is a tree's leaf and what the acknowledgement of a hand-off echoes.
@@ -355,7 +355,7 @@ impl Object {
     pub fn digest(&self, key: &Key) -> Digest {
         // Most objects are small: to hash their bytes at once is quicker than piece by piece.
         let size = 64 + self.size_hint();
-        if size <= MOST_HASHED_AT_ONCE {
+        if size <= MAX_HASHED_AT_ONCE {
             let mut bytes = Vec::with_capacity(size);
             self.feed(key, &mut |part| bytes.extend_from_slice(part));
             return Digest(xxh3_128(&bytes));

@@ -19,7 +19,7 @@ use crate::support::{
 const KEYS: u64 = 64;
 const VALUE_BYTES: usize = 100 << 10;
 /// The most records in a page: the first four are read at a time, and a page ends with 256 KiB.
-const MOST: u64 = 4;
+const MAX_PAGE_RECORDS: u64 = 4;
 /// Records that fill 256 KiB. A step takes no more.
 const FULL: u64 = 3;
 
@@ -80,7 +80,7 @@ fn trees_damage_and_reaping_list_no_more_large_records_in_a_step_than_fit_a_page
         let first =
             if timer == Timer::Reap { Input::Reap { bound: None } } else { Input::Timeout(timer) };
         let steps = listed_by_step(&mut replica, &mut storage, first, timer);
-        assert!(steps.iter().all(|listed| *listed <= MOST), "{timer}: {steps:?}");
+        assert!(steps.iter().all(|listed| *listed <= MAX_PAGE_RECORDS), "{timer}: {steps:?}");
         let least = KEYS.div_ceil(FULL);
         assert!(steps.len() as u64 >= least, "{timer} passes records over: {steps:?}");
     }

@@ -12,9 +12,9 @@ use super::{Answer, Hello, Kind, MAGIC, MAX_FRAME, Malformed, Refused, Welcome};
 /// The bytes of one run.
 const RUN_BYTES: usize = 24;
 /// The longest address that a frame carries, in bytes.
-const LONGEST_ADDRESS: usize = 320;
+const MAX_ADDRESS: usize = 320;
 /// The longest reason that a frame carries, in bytes.
-const LONGEST_REASON: usize = MAX_FRAME / 2;
+const MAX_REASON: usize = MAX_FRAME / 2;
 
 const PEER: u8 = 1;
 const CLIENT: u8 = 2;
@@ -52,7 +52,7 @@ impl Hello {
         bytes.extend_from_slice(&self.cluster.map_or(0, |cluster| cluster.0).to_be_bytes());
         bytes.extend_from_slice(&node.to_be_bytes());
         bytes.extend_from_slice(&[self.formats.oldest, self.formats.newest]);
-        write_text(&mut bytes, address, LONGEST_ADDRESS);
+        write_text(&mut bytes, address, MAX_ADDRESS);
         bytes.extend_from_slice(&layout_bytes(self.layout));
         bytes.push(runs.len() as u8);
         runs.iter().for_each(|run| write_run(&mut bytes, run));
@@ -115,7 +115,7 @@ impl Answer {
             Self::Refused(Refused::NeedsTls) => bytes.push(NEEDS_TLS),
             Self::Refused(Refused::Forbidden(name)) => {
                 bytes.push(FORBIDDEN);
-                write_text(&mut bytes, name, LONGEST_REASON);
+                write_text(&mut bytes, name, MAX_REASON);
             }
             Self::Refused(Refused::WrongCluster { ours, theirs }) => {
                 bytes.push(WRONG_CLUSTER);
@@ -139,7 +139,7 @@ impl Answer {
                 bytes.push(NO_CLUSTER);
                 bytes.extend_from_slice(&node.0.to_be_bytes());
                 bytes.push(u8::from(*is_founding));
-                write_text(&mut bytes, why, LONGEST_REASON);
+                write_text(&mut bytes, why, MAX_REASON);
             }
             Self::Refused(Refused::HasCluster { cluster, node }) => {
                 bytes.push(HAS_CLUSTER);
@@ -223,7 +223,7 @@ fn write_run(bytes: &mut Vec<u8>, run: &Run) {
 fn write_sighting(bytes: &mut Vec<u8>, Sighting { node, run, address }: &Sighting) {
     bytes.extend_from_slice(&node.0.to_be_bytes());
     write_run(bytes, run);
-    write_text(bytes, address, LONGEST_ADDRESS);
+    write_text(bytes, address, MAX_ADDRESS);
 }
 
 /// Writes a text, cut to this number of bytes, after its length.

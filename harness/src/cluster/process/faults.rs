@@ -7,7 +7,7 @@
 use crate::{
     cluster::process::{ProcessCluster, Role, links},
     fault::{Clock, Condition, Fault, NodeNumber, ZoneNumber},
-    schedule::FEWEST_MEMBERS,
+    schedule::MIN_MEMBERS,
 };
 
 impl ProcessCluster {
@@ -146,7 +146,7 @@ impl ProcessCluster {
 
     /// Whether enough members are left for one more to go.
     pub(crate) fn can_shrink(&self) -> bool {
-        self.roster.members().len() > FEWEST_MEMBERS + self.changes().shrinking()
+        self.roster.members().len() > MIN_MEMBERS + self.changes().shrinking()
     }
 
     /// Whether a node has a disk of its own.

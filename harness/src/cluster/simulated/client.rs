@@ -34,7 +34,7 @@ const DIRECTORY_MAX_AGE: Duration = Duration::from_secs(3);
 /// One of so many writes is tried with another key's context first.
 const FOREIGN_EVERY: u128 = 50;
 /// The longest pause between two rounds.
-const LONGEST_PAUSE: Duration = Duration::from_millis(200);
+const MAX_PAUSE: Duration = Duration::from_millis(200);
 
 impl SimulatedCluster {
     /// Carries out one operation as the client library does.
@@ -179,7 +179,7 @@ impl SimulatedCluster {
                 break;
             }
             self.sleep((self.now() + pause).min(deadline)).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            pause = (pause * 2).min(MAX_PAUSE);
             patience = (patience * 2).min(timeout);
         }
         while let Some(Some((_, attempt))) = self.by(deadline + grace, asked.next()).await {

@@ -15,7 +15,7 @@ use crate::{
         rolling::{Job, Next, Rolling},
     },
     fault::{Clock, Condition, Connections, Damage, Fault, NodeNumber, WayBack, ZoneNumber},
-    schedule::FEWEST_MEMBERS,
+    schedule::MIN_MEMBERS,
 };
 
 impl SimulatedCluster {
@@ -127,7 +127,7 @@ impl SimulatedCluster {
         let cost = fault.cost();
         let shrinks = cost.leaves.is_some() && cost.joins.is_none();
         let members = self.members();
-        let can_shrink = members.len() > FEWEST_MEMBERS + self.state().changes.shrinking();
+        let can_shrink = members.len() > MIN_MEMBERS + self.state().changes.shrinking();
         let must_serve = cost.is_for_good || cost.disks > 0;
         let serves = |node: &NodeNumber| {
             members.contains(node)
