@@ -54,7 +54,7 @@ pub type Complaint = String;
 
 macro_rules! files {
     ($($name:literal)*) => {
-        &[$(($name, include_str!(concat!("../presets/", $name, ".preset"))),)*]
+        &[$(($name, include_str!(concat!("../../presets/", $name, ".preset"))),)*]
     };
 }
 
