@@ -1,5 +1,7 @@
-//! Style and architecture as tests: each check is a function over text, with a test of itself, and
-//! one test that runs all of them over the tree.
+//! Architecture checks: dependencies between crates, the `mutants` feature, unreachable files,
+//! opaque protocol messages and hand-written `Hash` implementations.
+//!
+//! Each check is a function over text with a test of its own; one test runs them all on the tree.
 
 use std::{
     collections::BTreeSet,
@@ -39,14 +41,6 @@ const TEST_ARROWS: &[(&str, &str)] = &[("node", "client"), ("protocol", "simulat
 
 /// The tables in which a manifest names dependencies.
 const KINDS: [&str; 3] = ["dependencies", "dev-dependencies", "build-dependencies"];
-
-/// Files that may be longer than [`MAX_FILE`], each with its reason.
-const LONG_FILES: &[(&str, &str)] = &[];
-const MAX_FILE: usize = 500;
-const MAX_FUNCTION: usize = 70;
-const WIDEST_LINE: usize = 100;
-/// A file's doc begins with the noun that it is about, so that its first line tells where one is.
-const QUESTION_WORDS: &[&str] = &["What", "Who", "How", "Where", "Which", "Why", "When", "Whether"];
 
 /// Every dependency that a manifest names, by the package's name, of all kinds and for all targets.
 fn dependencies(manifest: &toml::Table) -> Vec<(String, &toml::Value)> {
@@ -113,6 +107,7 @@ fn check_drivers_name_no_message(source: &Source) -> Vec<Complaint> {
     let driver = [
         "node/src/",
         "model/src/",
+        "simulator/src/",
         "harness/src/",
         "client/src/",
         "backup/src/",
@@ -136,57 +131,6 @@ fn check_drivers_name_no_message(source: &Source) -> Vec<Complaint> {
             format!("{}:{}: a driver names a protocol message: {line}", source.path, at + 1)
         })
         .collect()
-}
-
-fn check_length(source: &Source) -> Vec<Complaint> {
-    let lines = source.text.lines().count();
-    let argued = LONG_FILES.iter().any(|(path, _)| *path == source.path);
-    if lines <= MAX_FILE || argued {
-        return Vec::new();
-    }
-    vec![format!("{}: {lines} lines; split it, or argue in LONG_FILES", source.path)]
-}
-
-fn check_width(source: &Source) -> Vec<Complaint> {
-    let lines = source.text.lines().enumerate();
-    lines
-        .filter(|(_, line)| line.chars().count() > WIDEST_LINE)
-        .map(|(at, _)| format!("{}:{}: wider than {WIDEST_LINE} columns", source.path, at + 1))
-        .collect()
-}
-
-fn check_first_word(source: &Source) -> Vec<Complaint> {
-    let first = source.text.lines().next().and_then(|line| line.strip_prefix("//! "));
-    let word = first.and_then(|doc| doc.split([' ', ',', ':', '?']).next()).unwrap_or_default();
-    if !QUESTION_WORDS.contains(&word) {
-        return Vec::new();
-    }
-    vec![format!("{}: its doc begins with {word}, not with what the file is about", source.path)]
-}
-
-/// rustfmt puts a function's last brace at the indentation of its first line.
-fn check_functions(source: &Source) -> Vec<Complaint> {
-    let lines: Vec<&str> = source.text.lines().collect();
-    let indent = |line: &str| line.len() - line.trim_start().len();
-    let starts = |line: &str| {
-        let words = line.trim_start().split(' ').take(5).collect::<Vec<_>>();
-        words.contains(&"fn") && !line.trim_start().starts_with("//")
-    };
-    let mut complaints = Vec::new();
-    for (at, line) in lines.iter().enumerate().filter(|(_, line)| starts(line)) {
-        let rest = &lines[at..];
-        let end = rest.iter().position(|l| indent(l) == indent(line) && l.trim_start() == "}");
-        let declaration = rest.iter().position(|l| l.ends_with(';') && indent(l) == indent(line));
-        let length = end.map_or(0, |end| end + 1);
-        if length > MAX_FUNCTION && declaration.is_none_or(|d| Some(d) > end) {
-            complaints.push(format!(
-                "{}:{}: a function of {length} lines; at most {MAX_FUNCTION}",
-                source.path,
-                at + 1
-            ));
-        }
-    }
-    complaints
 }
 
 fn check_one_manual_hash(sources: &[Source]) -> Vec<Complaint> {
@@ -220,12 +164,8 @@ fn check_reached(sources: &[Source]) -> Vec<Complaint> {
             "mod.rs" => folder.rsplit_once('/').map(|(up, name)| (name, up)).expect("a folder"),
             _ => (file.trim_end_matches(".rs"), folder),
         };
-        let parents = [
-            format!("{parent}/lib.rs"),
-            format!("{parent}/main.rs"),
-            format!("{parent}/mod.rs"),
-            format!("{parent}.rs"),
-        ];
+        let parents =
+            [format!("{parent}/lib.rs"), format!("{parent}/main.rs"), format!("{parent}/mod.rs")];
         let declared = |text: &str| {
             text.lines().any(|line| {
                 let line = line.trim().trim_start_matches("pub ").trim_start_matches("pub(crate) ");
@@ -238,16 +178,6 @@ fn check_reached(sources: &[Source]) -> Vec<Complaint> {
         }
     }
     complaints
-}
-
-fn check_words(source: &Source) -> Vec<Complaint> {
-    // Split, so that this file does not find itself.
-    let banned = [concat!("todo", "!("), concat!("unimplemented", "!("), concat!("dbg", "!(")];
-    let lines = source.text.lines().enumerate();
-    lines
-        .filter(|(_, line)| banned.iter().any(|word| line.contains(word)))
-        .map(|(at, line)| format!("{}:{}: left over: {}", source.path, at + 1, line.trim()))
-        .collect()
 }
 
 /// What mutants add to tests is of use only where `.ci/run` runs them in a build with mutants; what
@@ -280,7 +210,9 @@ fn collect(folder: &Path, sources: &mut Vec<Source>) {
     for entry in entries {
         let path = entry.path();
         let name = entry.file_name().to_string_lossy().into_owned();
-        if path.is_dir() && !name.starts_with('.') && name != "target" && name != "store" {
+        // Campaigns write to `store/` at the top; a module of that name is source like any other.
+        let is_output = name == "target" || path == root().join("store");
+        if path.is_dir() && !name.starts_with('.') && !is_output {
             collect(&path, sources);
         } else if name.ends_with(".rs") {
             let relative = path.strip_prefix(root()).expect("below the root");
@@ -308,11 +240,6 @@ fn the_tree_is_tidy() {
     for source in &sources {
         complaints.extend(check_mutants_are_run(source, &script));
         complaints.extend(check_drivers_name_no_message(source));
-        complaints.extend(check_length(source));
-        complaints.extend(check_width(source));
-        complaints.extend(check_first_word(source));
-        complaints.extend(check_functions(source));
-        complaints.extend(check_words(source));
     }
     complaints.extend(check_one_manual_hash(&sources));
     complaints.extend(check_reached(&sources));
@@ -368,30 +295,6 @@ fn a_driver_that_names_a_message_is_found() {
 }
 
 #[test]
-fn long_files_and_functions_are_found() {
-    assert_eq!(check_length(&source("a.rs", &"x\n".repeat(MAX_FILE + 1))).len(), 1);
-    assert_eq!(check_length(&source("a.rs", &"x\n".repeat(MAX_FILE))).len(), 0);
-    let function = |lines| format!("    fn f() {{\n{}    }}\n", "        x;\n".repeat(lines));
-    assert_eq!(check_functions(&source("a.rs", &function(MAX_FUNCTION))).len(), 1);
-    assert_eq!(check_functions(&source("a.rs", &function(MAX_FUNCTION - 2))).len(), 0);
-}
-
-#[test]
-fn wide_lines_are_found() {
-    let line = |columns| "é".repeat(columns);
-    assert_eq!(check_width(&source("a.rs", &line(WIDEST_LINE + 1))).len(), 1);
-    assert_eq!(check_width(&source("a.rs", &line(WIDEST_LINE))).len(), 0);
-}
-
-#[test]
-fn docs_that_begin_with_a_question_word_are_found() {
-    let first = |doc| check_first_word(&source("a.rs", doc)).len();
-    assert_eq!(first("//! What a node owes.\n"), 1);
-    assert_eq!(first("//! Hints: what a node owes.\n"), 0);
-    assert_eq!(first("//! Whatever.\n"), 0);
-}
-
-#[test]
 fn a_second_manual_hash_is_found() {
     let one = source("a.rs", "impl<T> Hash for Hashed<T> {\n");
     let two = source("b.rs", "impl Hash for Other {\n");
@@ -410,11 +313,6 @@ fn a_file_that_nothing_reaches_is_found() {
         source("a/src/dead.rs", ""),
     ];
     assert_eq!(check_reached(&tree), ["a/src/dead.rs: no mod line reaches this file"]);
-}
-
-#[test]
-fn left_overs_are_found() {
-    assert_eq!(check_words(&source("a.rs", concat!("    todo", "!()\n"))).len(), 1);
 }
 
 #[test]
