@@ -72,7 +72,7 @@ Exit codes: 0 all properties hold (with --mutant: it is caught), 1 not, 2 incomp
     /// Run a trace again that the model saved, one line an effect
     #[command(after_help = "Example:\n  cartwheel replay trace.txt")]
     Replay(cartwheel_model::cli::ReplayArgs),
-    /// Measure throughput and latency beside a raw log
+    /// Measure throughput and latency
     Bench(cartwheel_harness::bench::BenchArgs),
     /// Run a local cluster until ctrl-c
     Dev(cartwheel_harness::dev::DevArgs),

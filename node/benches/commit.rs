@@ -1,4 +1,4 @@
-//! Durable writes through the committer and the engine, beside a raw log with group commit.
+//! Durable writes through the committer and the engine.
 //!
 //! An iteration is one durable write of one writer, or with 64 writers 64 writes at once, one of
 //! each. Everything is on the disk of the temporary folder.
@@ -16,7 +16,7 @@ use std::{
 use bytes::Bytes;
 use cartwheel_node::{
     committer::{Commit, CommitSender, Committer, Config, ShardId, Watermarks},
-    engine::{SledEngine, checksum, rawlog::RawLog},
+    engine::{SledEngine, checksum},
 };
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
 
@@ -106,7 +106,6 @@ fn commit(criterion: &mut Criterion) {
     group.measurement_time(Duration::from_secs(2));
     for bytes in VALUE_BYTES {
         for count in WRITERS {
-            let value = vec![7; bytes];
             group.throughput(Throughput::ElementsAndBytes {
                 elements: u64::from(count),
                 bytes: u64::from(count) * bytes as u64,
@@ -119,15 +118,6 @@ fn commit(criterion: &mut Criterion) {
             });
             drop(writers);
             committer.join();
-            let log = RawLog::create(&folder.path().join("log")).expect("a new file");
-            let mut logs = vec![&log; usize::from(count)];
-            group.bench_function(BenchmarkId::new("raw log", &parameter), |bencher| {
-                bencher.iter_custom(|rounds| {
-                    timed(&mut logs, rounds, |log| {
-                        log.append(black_box(&value)).expect("the disk takes it");
-                    })
-                });
-            });
         }
     }
     group.finish();

@@ -42,7 +42,6 @@ fn a_short_benchmark_prints_all_its_figures_as_json() {
         assert!(sorted.is_sorted() && sorted[0] > 0.0, "{row}");
         assert!(row.get("rate").is_some_and(Value::is_null), "{row}");
         assert!(row.get("server-cpu-us").is_some(), "{row}");
-        assert_eq!(row["raw-log-per-s"].is_number(), row["operation"] == "put", "{row}");
     }
 }
 

@@ -1,5 +1,4 @@
-//! `cartwheel bench`: throughput and latency of a cluster, with a raw log on the same disk as
-//! baseline.
+//! `cartwheel bench`: throughput and latency of a cluster.
 //!
 //! Plain measurements are rows of a [`Report`]. The write gap (`gap.rs`) and the impact of
 //! disturbances on the foreground (`impact/`, one file for each disturbance) have reports of their
@@ -13,7 +12,6 @@ mod keys;
 mod load;
 mod messages;
 mod peers;
-mod raw_log;
 mod report;
 mod requests;
 mod saved;
@@ -32,7 +30,6 @@ pub use gap::Gap;
 pub use impact::{Figure, Figures, Impact, ImpactReport, Repetition};
 pub use keys::{Keys, Spread};
 pub use load::{Load, Measured};
-pub use raw_log::{Append, Baseline};
 pub use report::{Report, Row};
 pub use standing::Standing;
 
@@ -52,11 +49,11 @@ use crate::{
 /// must be called from the main thread, outside any async runtime.
 ///
 /// # Errors
-/// The cluster cannot be started or reached, or the baseline not be written.
-pub fn run(args: &BenchArgs, program: &Path, baseline: Baseline<'_>) -> anyhow::Result<Report> {
+/// The cluster cannot be started or reached.
+pub fn run(args: &BenchArgs, program: &Path) -> anyhow::Result<Report> {
     let folder = std::env::current_dir()?.join(format!(".cartwheel-bench-{}", std::process::id()));
     std::fs::create_dir_all(&folder).with_context(|| folder.display().to_string())?;
-    let measured = measure(args, program, baseline, &folder);
+    let measured = measure(args, program, &folder);
     std::fs::remove_dir_all(&folder).with_context(|| folder.display().to_string())?;
     let report = measured?;
     if let Some(name) = &args.save {
@@ -65,12 +62,7 @@ pub fn run(args: &BenchArgs, program: &Path, baseline: Baseline<'_>) -> anyhow::
     Ok(report)
 }
 
-fn measure(
-    args: &BenchArgs,
-    program: &Path,
-    baseline: Baseline<'_>,
-    folder: &Path,
-) -> anyhow::Result<Report> {
+fn measure(args: &BenchArgs, program: &Path, folder: &Path) -> anyhow::Result<Report> {
     let runtime = runtime::of_one_thread()?;
     if args.against_peers || args.gateway || args.baseline.is_some() {
         let stop = Stop::default();
@@ -93,12 +85,7 @@ fn measure(
             say(&format!("{} with {clients} clients, {} s …", operation.name(), args.time));
         }
         let args = BenchArgs { clients, ..args.clone() };
-        let mut row = runtime.block_on(subject.measure(&args, operation))?;
-        if operation.writes() {
-            let path = folder.join("raw-log");
-            row.raw_log_per_s = Some(raw_log::measure(&args, clients, baseline, &path)?);
-        }
-        rows.push(row);
+        rows.push(runtime.block_on(subject.measure(&args, operation))?);
     }
     runtime.block_on(subject.stop());
     Ok(Report { rows, ..Report::new(args) })

@@ -68,8 +68,6 @@ pub struct Row {
     /// The number of messages between nodes for one operation, background work included; `None` if
     /// a node could not be asked, or restarted.
     pub messages: Option<f64>,
-    /// Appends in a second to a raw log on the same disk by as many writers, for writes.
-    pub raw_log_per_s: Option<f64>,
 }
 
 impl Report {
@@ -112,7 +110,7 @@ impl Report {
 
     fn table_of_rows(&self) -> String {
         let mut table = format!(
-            "{:<9} {:>7} {:>9} {:>8} {:>8} {:>8} {:>8} {:>10} {:>8} {:>9} {:>9}\n",
+            "{:<9} {:>7} {:>9} {:>8} {:>8} {:>8} {:>8} {:>10} {:>8}\n",
             "",
             "clients",
             "ops/s",
@@ -122,18 +120,15 @@ impl Report {
             "max ms",
             "CPU µs/op",
             "msgs/op",
-            "raw log",
-            "× raw log",
         );
         for row in &self.rows {
             let cell = |value: Option<f64>, digits: usize| {
                 value.map_or_else(|| "-".to_owned(), |value| format!("{value:.digits$}"))
             };
-            let ratio = row.raw_log_per_s.map(|raw| row.per_s / raw);
             // Writing to a string cannot fail.
             let _ = writeln!(
                 table,
-                "{:<9} {:>7} {:>9.0} {:>8.2} {:>8.2} {:>8.2} {:>8.2} {:>10} {:>8} {:>9} {:>9}",
+                "{:<9} {:>7} {:>9.0} {:>8.2} {:>8.2} {:>8.2} {:>8.2} {:>10} {:>8}",
                 row.operation,
                 row.clients,
                 row.per_s,
@@ -143,8 +138,6 @@ impl Report {
                 row.max_ms,
                 cell(row.server_cpu_us, 1),
                 cell(row.messages, 2),
-                cell(row.raw_log_per_s, 0),
-                cell(ratio, 2),
             );
             if let Some(failure) = &row.failure {
                 let _ = writeln!(table, "          {} failed: {failure}", row.failed_count);
@@ -185,7 +178,6 @@ impl Row {
             max_ms: measured.latencies.max() as f64 / 1e6,
             server_cpu_us: work.cpu.map(for_one),
             messages: work.messages.map(|sent| sent as f64 / ok_count.max(1) as f64),
-            raw_log_per_s: None,
         }
     }
 }

@@ -23,7 +23,6 @@ mod memory;
 mod memtables;
 mod overlay;
 mod pieces;
-pub mod rawlog;
 mod read_ahead;
 mod sled_engine;
 mod sled_folder;
