@@ -10,7 +10,7 @@ use cartwheel_protocol::{
 };
 pub use cartwheel_rpc::connect::Closed;
 use cartwheel_rpc::{
-    codec::{Answer, Bytes, Frames, MAX_FRAME, Received},
+    codec::{Bytes, Frames, MAX_FRAME, Received},
     connect::dial,
     handshake::{Hello, Kind, Welcome},
     service::ClientApiClient,
@@ -23,7 +23,6 @@ use tarpc::{
 use tokio::{task::JoinHandle, time::timeout};
 
 use crate::{
-    bundler::Bundler,
     copies::{CopyError, CopyPage, CopyQuery},
     members::{ChangePreview, Members, NewChange, StageError},
     reaping::{ReapError, ReapSeen},
@@ -64,8 +63,6 @@ pub struct Connection {
     welcome: Welcome,
     received: Received,
     dispatching: JoinHandle<()>,
-    /// `None` with a node that takes no bundles.
-    bundler: Option<Bundler>,
 }
 
 /// The result of sending one request to one node.
@@ -101,8 +98,7 @@ impl Connection {
                 tracing::debug!(%error, "a connection to a node broke");
             }
         });
-        let bundler = welcome.takes_bundles.then(|| Bundler::spawn(client.clone()));
-        Ok(Self { api: client, welcome, received, dispatching, bundler })
+        Ok(Self { api: client, welcome, received, dispatching })
     }
 
     /// The node at the other end.
@@ -135,7 +131,7 @@ impl Connection {
         if bytes.len() + 64 > MAX_FRAME {
             return Attempt::Answered(Response::Refused(too_long(request)));
         }
-        match self.call(request, bytes, within).await {
+        match call_within(within, |context| self.api.request(context, Bytes(bytes))).await {
             Ok(Ok(answer)) => match v1::decode_response(&answer.bytes) {
                 Ok(response) => Attempt::Answered(response),
                 Err(error) => Attempt::Silent(format!("the answer cannot be decoded: {error}")),
@@ -147,29 +143,6 @@ impl Connection {
                 Attempt::Silent(lost.to_string())
             }
         }
-    }
-
-    /// Sends a request with its encoding: alone, or a read of a busy connection with others first.
-    async fn call(
-        &self,
-        request: &Request,
-        mut bytes: Vec<u8>,
-        mut within: Duration,
-    ) -> Result<Result<Answer, RequestError>, RpcError> {
-        let bundler = self.bundler.as_ref().filter(|_| request.operation.is_read());
-        let _in_flight = bundler.map(Bundler::count);
-        if let Some(bundler) = bundler.filter(|bundler| bundler.wants(&bytes)) {
-            let began = Instant::now();
-            if let Ok(Some(answer)) = timeout(within, bundler.read(bytes, within)).await {
-                return Ok(answer);
-            }
-            let spent = began.elapsed();
-            within = within.checked_sub(spent).ok_or(RpcError::DeadlineExceeded)?;
-            let spent_ms = u32::try_from(spent.as_millis() + 1).unwrap_or(u32::MAX);
-            let timeout_ms = request.timeout_ms.saturating_sub(spent_ms).max(1);
-            bytes = v1::encode_request(&Request { timeout_ms, ..request.clone() });
-        }
-        call_within(within, |context| self.api.request(context, Bytes(bytes))).await
     }
 
     /// Returns the layout as this node knows it; `None` before it has a view.
@@ -262,7 +235,7 @@ impl Drop for Connection {
 /// Makes a call with a deadline. tarpc begins to watch the deadline when the call is written; a
 /// call that waits to be written, because the node reads nothing or many calls are before it, ends
 /// here.
-pub(crate) async fn call_within<T, F: Future<Output = Result<T, RpcError>>>(
+async fn call_within<T, F: Future<Output = Result<T, RpcError>>>(
     within: Duration,
     call: impl FnOnce(context::Context) -> F,
 ) -> Result<T, RpcError> {

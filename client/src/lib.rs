@@ -13,7 +13,6 @@
 
 mod admin;
 mod attempts;
-mod bundler;
 mod cart;
 mod client;
 mod connection;

@@ -5,7 +5,7 @@ use cartwheel_protocol::{format::v1, request::Response};
 use crate::memory::{Held, Memory, Part};
 
 /// Size in bytes from which a response is counted. Smaller ones are bounded by their number.
-pub(crate) const COUNTED_FROM: usize = 16 << 10;
+const COUNTED_FROM: usize = 16 << 10;
 
 /// A response, and its bytes in the node's budget until the client has it.
 #[derive(Debug)]

@@ -9,7 +9,6 @@
 //! This crate has neither a client nor a server: the client library is `cartwheel-client`, and the
 //! server and the transport between peers belong to `cartwheel-node`.
 
-pub mod bundle;
 pub mod codec;
 pub mod connect;
 pub mod copies;

@@ -16,7 +16,6 @@ use cartwheel_protocol::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    bundle::{Bundle, BundleAnswers},
     codec::{Answer, Bytes},
     copies::{CopyError, CopyPage, CopyQuery},
     members::{ChangePreview, Members, NewChange, StageError},
@@ -56,8 +55,6 @@ pub trait ClientApi {
     async fn reaping() -> ReapSeen;
     /// Returns a page of what the node itself holds of a partition, hints included.
     async fn copies(query: CopyQuery) -> Result<CopyPage, CopyError>;
-    /// Carries out several reads, at a node whose [`crate::handshake::Welcome`] says that it does.
-    async fn bundle(reads: Bundle) -> BundleAnswers;
 }
 
 /// The result of a request to a [`LocalNode`].

@@ -22,13 +22,8 @@ async fn a_call_that_the_node_takes_nothing_of_ends_in_time() {
     let address = listener.local_addr().unwrap().to_string();
     let deaf = tokio::spawn(async move {
         let (mut stream, _) = listener.accept().await.unwrap();
-        let welcome = handshake::Welcome {
-            cluster: CLUSTER,
-            node: node_id(0),
-            format: 2,
-            run: Run::UNKNOWN,
-            takes_bundles: true,
-        };
+        let welcome =
+            handshake::Welcome { cluster: CLUSTER, node: node_id(0), format: 2, run: Run::UNKNOWN };
         handshake::receive(&mut stream, Duration::from_secs(5), |_| Answer::Welcome(welcome))
             .await
             .unwrap();

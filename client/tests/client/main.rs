@@ -3,7 +3,6 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod beside;
-mod bundles;
 mod connection;
 mod identity;
 mod retry;

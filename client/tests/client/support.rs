@@ -21,13 +21,10 @@ use cartwheel_protocol::{
     format::v1,
     id::{ClusterId, NodeId},
     membership::Run,
-    request::{Refusal, Request, Response},
+    request::{Request, Response},
 };
-use cartwheel_rpc::{
-    bundle::{Bundle, BundleAnswers},
-    codec::{Answer, Bytes, Frames},
-};
-use futures::{StreamExt, future::join_all};
+use cartwheel_rpc::codec::{Answer, Bytes, Frames};
+use futures::StreamExt;
 use tarpc::{
     context::Context,
     server::{BaseChannel, Channel},
@@ -50,10 +47,6 @@ pub(crate) enum Act {
     When(Arc<Notify>, Response),
     /// It never answers.
     Silence,
-    /// It gives the read up, which must be in a bundle.
-    GiveUp,
-    /// It refuses, and names the length of the request's key: an answer that no other key gets.
-    Echo,
 }
 
 /// A node that answers by a list and records the requests.
@@ -68,10 +61,6 @@ pub(crate) struct Node {
     pub(crate) withholds_layout: OnceLock<Arc<Notify>>,
     /// The number of requests that were cancelled while the node was silent.
     pub(crate) cancelled: AtomicUsize,
-    /// Whether the node is of a build that takes no bundles.
-    pub(crate) is_old: AtomicBool,
-    /// The number of reads in each bundle.
-    pub(crate) bundles: Mutex<Vec<usize>>,
 }
 
 /// Counts a request as cancelled when it is dropped.
@@ -102,15 +91,13 @@ impl Node {
 #[derive(Clone)]
 struct Link(Arc<Node>);
 
-impl Link {
-    async fn react(&self, request: &[u8]) -> Option<Result<Answer, RequestError>> {
-        let request = v1::decode_request(request).unwrap();
-        self.0.requests.lock().unwrap().push(request.clone());
+impl ClientApi for Link {
+    async fn request(self, _: Context, request: Bytes) -> Result<Answer, RequestError> {
+        let request = v1::decode_request(&request.0).unwrap();
+        self.0.requests.lock().unwrap().push(request);
         let act = self.0.acts.lock().unwrap().pop_front();
         let response = match act.expect("the test gives a reaction to each request") {
             Act::Answer(response) => response,
-            Act::Echo => Response::Refused(Refusal::KeyTooLong(request.key.name.len())),
-            Act::GiveUp => return None,
             Act::When(told, response) => {
                 told.notified().await;
                 response
@@ -120,19 +107,7 @@ impl Link {
                 std::future::pending().await
             }
         };
-        Some(Ok(v1::encode_response(&response).into()))
-    }
-}
-
-impl ClientApi for Link {
-    async fn request(self, _: Context, request: Bytes) -> Result<Answer, RequestError> {
-        self.react(&request.0).await.expect("only the read of a bundle is given up")
-    }
-
-    async fn bundle(self, _: Context, reads: Bundle) -> BundleAnswers {
-        self.0.bundles.lock().unwrap().push(reads.reads().count());
-        let reactions: Vec<_> = reads.reads().map(|read| self.react(read)).collect();
-        join_all(reactions).await
+        Ok(v1::encode_response(&response).into())
     }
 
     async fn directory(self, _: Context) -> Option<Directory> {
@@ -174,7 +149,7 @@ impl ClientApi for Link {
 }
 
 fn welcome(cluster: ClusterId, node: NodeId) -> Welcome {
-    Welcome { cluster, node, format: 2, run: Run::UNKNOWN, takes_bundles: true }
+    Welcome { cluster, node, format: 2, run: Run::UNKNOWN }
 }
 
 /// Serves connections until it is aborted, which closes them all.
@@ -187,7 +162,6 @@ async fn serve(listener: TcpListener, welcome: Welcome, node: Arc<Node>) {
 }
 
 async fn serve_client(mut stream: TcpStream, welcome: Welcome, node: Arc<Node>) {
-    let welcome = Welcome { takes_bundles: !node.is_old.load(Ordering::Relaxed), ..welcome };
     let greeted = handshake::receive(&mut stream, Duration::from_secs(5), |_| {
         handshake::Answer::Welcome(welcome)
     })

@@ -64,10 +64,6 @@ impl Sink<Response<ClientApiResponse>> for Answers {
         if let Ok(ClientApiResponse::Request(Ok(answer))) = &mut response.message {
             self.unwritten.extend(answer.keeper.take());
         }
-        if let Ok(ClientApiResponse::Bundle(answers)) = &mut response.message {
-            let answers = answers.iter_mut().flatten().flatten();
-            self.unwritten.extend(answers.filter_map(|answer| answer.keeper.take()));
-        }
         self.has_grown = true;
         Pin::new(&mut self.frames).start_send(response)
     }
@@ -107,12 +103,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_counts_until_it_is_written_alone_or_in_a_bundle() {
+    async fn an_answer_counts_until_it_is_written() {
         let (mut answers, _listener) = connect().await;
         let counted = Arc::new(());
         let answer = || Ok(Answer { bytes: vec![7], keeper: Some(Box::new(counted.clone())) });
-        let bundle = ClientApiResponse::Bundle(vec![Some(answer()), None, Some(answer())]);
-        for (request_id, message) in (0..).zip([ClientApiResponse::Request(answer()), bundle]) {
+        for request_id in 0..3 {
+            let message = ClientApiResponse::Request(answer());
             answers.feed(Response { request_id, message: Ok(message) }).await.expect("it is taken");
         }
         assert_eq!(Arc::strong_count(&counted) - 1, 3);

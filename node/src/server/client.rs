@@ -13,7 +13,6 @@ use cartwheel_protocol::{
     request::{Operation, Request},
 };
 use cartwheel_rpc::{
-    bundle::{Bundle, BundleAnswers},
     codec::{Answer, Bytes, Frames, Keeper},
     copies::{CopyError, CopyPage, CopyQuery},
     handshake::Welcome,
@@ -36,9 +35,7 @@ use tokio::{
     sync::{OwnedSemaphorePermit, watch},
 };
 
-use super::{
-    Common, NodeService, Stage, answers::Answers, bundle::gather, clamped, refusals::Sender,
-};
+use super::{Common, NodeService, Stage, answers::Answers, clamped, refusals::Sender};
 use crate::reply::Reply;
 
 /// Serves a client until its connection ends.
@@ -128,14 +125,6 @@ impl<S: NodeService> ClientLink<S> {
         request.timeout_ms = request.timeout_ms.min(most_ms);
         Ok((request, permit))
     }
-
-    async fn bundled_read(&self, bytes: &[u8]) -> Result<Answer, RequestError> {
-        let (request, _permit) = self.admit(bytes)?;
-        if !request.operation.is_read() {
-            return Err(RequestError::Undecodable("a bundle holds only reads".into()));
-        }
-        Ok(answer(self.service.handle(request).await))
-    }
 }
 
 impl<S: NodeService> ClientApi for ClientLink<S> {
@@ -197,10 +186,6 @@ impl<S: NodeService> ClientApi for ClientLink<S> {
             return Err(CopyError::Forbidden);
         }
         self.service.copies(query).await
-    }
-
-    async fn bundle(self, _: Context, reads: Bundle) -> BundleAnswers {
-        gather(reads.reads().map(|read| self.bundled_read(read)).collect()).await
     }
 }
 

@@ -5,7 +5,6 @@
 //! begun then goes on in a task of its own.
 
 mod answers;
-mod bundle;
 mod client;
 mod peer;
 mod receipts;
@@ -373,7 +372,7 @@ impl Common {
         if let Kind::Peer { node, address, past } = &hello.kind {
             runs.take(*node, address, past).map_err(Refused::Behind)?;
         }
-        Ok(Welcome { cluster, node, format, run: runs.past().last(), takes_bundles: true })
+        Ok(Welcome { cluster, node, format, run: runs.past().last() })
     }
 
     /// Returns the next request of a connection. `None` ends the connection; bytes that are no

@@ -14,7 +14,6 @@ use cartwheel_protocol::{
     version::VersionVector,
 };
 use cartwheel_rpc::{
-    bundle::Bundle,
     codec::{Bytes, Frames, MAX_FRAME},
     handshake::{self, HandshakeError, Hello, Kind, Refused},
     service::{
@@ -216,26 +215,6 @@ async fn damaged_requests_are_refused_by_the_node_and_never_reach_it() {
     let garbage = api.request(context::current(), Bytes(vec![1, 2, 3])).await.unwrap();
     assert!(matches!(garbage, Err(RequestError::Undecodable(_))), "{garbage:?}");
     assert!(cluster.nodes[0].requests().is_empty());
-}
-
-#[tokio::test]
-async fn a_bundle_admits_each_read_as_if_alone_takes_no_write_and_gives_up_a_slow_read() {
-    let cluster = Cluster::start(&Limits { requests_in_flight: 1, ..Limits::default() }).await;
-    let stream = greet(&cluster.addresses[0], Kind::Client).await;
-    let api = ClientApiClient::new(client::Config::default(), Frames::of_dialler(2).over(stream));
-    let write = Request { operation: Operation::Delete { context: None }, ..get(5_000) };
-    let requests = [get(5_000), write, get(5_000), get(5_000)].map(|one| v1::encode_request(&one));
-    cluster.nodes[0].will([Act::Answer(WRITTEN), Act::Silence]);
-    let bundle = Bundle::of(requests.iter().map(Vec::as_slice));
-    let expected = [
-        Some(Ok(v1::encode_response(&WRITTEN).into())),
-        Some(Err(RequestError::Undecodable("a bundle holds only reads".into()))),
-        None,
-        Some(Err(RequestError::Overloaded)),
-    ];
-    assert_eq!(api.spawn().bundle(context::current(), bundle).await.unwrap(), expected);
-    assert_eq!(cluster.nodes[0].requests().len(), 2);
-    assert_eq!(cluster.servers[0].as_ref().unwrap().counter().counts().requests, 0);
 }
 
 #[tokio::test]

@@ -253,7 +253,6 @@ async fn a_full_queue_drops_and_counts_and_a_silent_peer_is_given_up() {
                 node: node_id(0),
                 format: 2,
                 run: Run::UNKNOWN,
-                takes_bundles: false,
             };
             handshake::receive(&mut stream, Duration::from_secs(5), |_| Answer::Welcome(welcome))
                 .await

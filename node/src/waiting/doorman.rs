@@ -32,7 +32,7 @@ impl Founder {
     /// Tells the operator that this cluster is founded and that its first member serves.
     pub(crate) fn welcome(self, cluster: ClusterId, node: NodeId, run: Run) {
         let format = self.format;
-        self.answer(Answer::Welcome(Welcome { cluster, node, format, run, takes_bundles: false }));
+        self.answer(Answer::Welcome(Welcome { cluster, node, format, run }));
     }
 
     /// Answers the operator, who may have gone away.

@@ -88,13 +88,12 @@ impl Answer {
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(32);
         match self {
-            Self::Welcome(Welcome { cluster, node, format, run, takes_bundles }) => {
+            Self::Welcome(Welcome { cluster, node, format, run }) => {
                 bytes.push(WELCOME);
                 bytes.extend_from_slice(&cluster.0.to_be_bytes());
                 bytes.extend_from_slice(&node.0.to_be_bytes());
                 bytes.push(*format);
                 write_run(&mut bytes, run);
-                bytes.push(u8::from(*takes_bundles));
             }
             Self::Testimony(cluster, Testimony { from, waits, knows }) => {
                 bytes.push(TESTIMONY);
@@ -160,8 +159,7 @@ impl Answer {
                 let node = NodeId(u64::from_be_bytes(rest.take()?));
                 let [format] = rest.take()?;
                 let run = if rest.0.is_empty() { Run::UNKNOWN } else { rest.run()? };
-                let takes_bundles = rest.0.first().is_some_and(|byte| *byte != 0);
-                Self::Welcome(Welcome { cluster, node, format, run, takes_bundles })
+                Self::Welcome(Welcome { cluster, node, format, run })
             }
             TESTIMONY => {
                 let cluster = ClusterId(u64::from_be_bytes(rest.take()?));

@@ -113,8 +113,6 @@ pub struct Welcome {
     pub format: u8,
     /// The run of the node that answers; [`Run::UNKNOWN`] from earlier builds.
     pub run: Run,
-    /// Whether the node takes [bundles](crate::bundle). Earlier builds close the connection.
-    pub takes_bundles: bool,
 }
 
 /// Why a connection was refused. It is closed after that.

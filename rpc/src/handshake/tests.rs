@@ -43,13 +43,7 @@ fn answers() -> [Answer; 12] {
     let known = Sighting { node: NodeId(7), run: run(3), address: "høst:1".into() };
     let testimony = Testimony { from: known.clone(), waits: true, knows: None };
     [
-        Answer::Welcome(Welcome {
-            cluster: ours,
-            node: NodeId(9),
-            format: 1,
-            run: run(4),
-            takes_bundles: true,
-        }),
+        Answer::Welcome(Welcome { cluster: ours, node: NodeId(9), format: 1, run: run(4) }),
         Answer::Refused(Refused::WrongCluster { ours, theirs }),
         Answer::Refused(Refused::Formats(DisjointFormats { ours: FORMATS, theirs: other })),
         Answer::Refused(Refused::TooManyConnections(5)),
@@ -81,9 +75,9 @@ fn both_frames_round_trip_and_no_prefix_is_taken() {
         assert_eq!(Answer::decode(&bytes).as_ref(), Ok(&answer));
         let taken = (1..bytes.len()).filter_map(|len| Answer::decode(&bytes[..len]).ok());
         let of_earlier_builds = match answer {
-            Answer::Welcome(welcome) => [Run::UNKNOWN, welcome.run]
-                .map(|run| Answer::Welcome(Welcome { run, takes_bundles: false, ..welcome }))
-                .into(),
+            Answer::Welcome(welcome) => {
+                vec![Answer::Welcome(Welcome { run: Run::UNKNOWN, ..welcome })]
+            }
             Answer::Refused(_) | Answer::Testimony(..) => Vec::new(),
         };
         assert_eq!(taken.collect::<Vec<_>>(), of_earlier_builds);
