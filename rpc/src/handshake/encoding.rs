@@ -70,8 +70,8 @@ impl Hello {
         let node = NodeId(u64::from_be_bytes(rest.take()?));
         let formats = rest.formats()?;
         let address = rest.text()?.to_owned();
-        let layout = if rest.0.is_empty() { None } else { rest.layout()? };
-        let past = if rest.0.is_empty() { Past::default() } else { rest.past()? };
+        let layout = rest.layout()?;
+        let past = rest.past()?;
         let kind = match kind {
             PEER => Kind::Peer { node, address, past },
             INQUIRY => Kind::Inquiry { node, address, past },
@@ -158,7 +158,7 @@ impl Answer {
                 let cluster = ClusterId(u64::from_be_bytes(rest.take()?));
                 let node = NodeId(u64::from_be_bytes(rest.take()?));
                 let [format] = rest.take()?;
-                let run = if rest.0.is_empty() { Run::UNKNOWN } else { rest.run()? };
+                let run = rest.run()?;
                 Self::Welcome(Welcome { cluster, node, format, run })
             }
             TESTIMONY => {

@@ -13,8 +13,8 @@
 //! | node | 8, big-endian: the dialling node; 0 from a client; of a founder see below |
 //! | oldest and newest format | 1 and 1 |
 //! | address | 2 (length, big-endian) and UTF-8: the dialler's own address; empty from a client |
-//! | layout | 16, big-endian: the hash of the cluster file's first layout; 0 or absent if none |
-//! | runs | 1 (their number) and 24 each: [`Past`], oldest first; absent from earlier builds |
+//! | layout | 16, big-endian: the hash of the cluster file's first layout; 0 if none |
+//! | runs | 1 (their number) and 24 each: [`Past`], oldest first |
 //!
 //! A run is its start, incarnation and commits, eight bytes each and big-endian. In place of a node
 //! a founder sends 1 if silent seeds do not matter, else 0.
@@ -111,7 +111,7 @@ pub struct Welcome {
     pub node: NodeId,
     /// The format of all frames that follow.
     pub format: u8,
-    /// The run of the node that answers; [`Run::UNKNOWN`] from earlier builds.
+    /// The run of the node that answers.
     pub run: Run,
 }
 

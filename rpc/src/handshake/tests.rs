@@ -63,24 +63,12 @@ fn both_frames_round_trip_and_no_prefix_is_taken() {
     for hello in hellos() {
         let bytes = hello.encode();
         assert_eq!(Hello::decode(&bytes).as_ref(), Ok(&hello));
-        let runs =
-            if matches!(hello.kind, Kind::Peer { .. } | Kind::Inquiry { .. }) { 2 } else { 0 };
-        let without_runs = bytes.len() - 1 - 24 * runs;
-        let taken = |len: &usize| Hello::decode(&bytes[..*len]).is_ok();
-        let taken: Vec<usize> = (0..bytes.len()).filter(taken).collect();
-        assert_eq!(taken, [without_runs - 16, without_runs], "an earlier build's are taken");
+        assert!((0..bytes.len()).all(|len| Hello::decode(&bytes[..len]).is_err()));
     }
     for answer in answers() {
         let bytes = answer.encode();
         assert_eq!(Answer::decode(&bytes).as_ref(), Ok(&answer));
-        let taken = (1..bytes.len()).filter_map(|len| Answer::decode(&bytes[..len]).ok());
-        let of_earlier_builds = match answer {
-            Answer::Welcome(welcome) => {
-                vec![Answer::Welcome(Welcome { run: Run::UNKNOWN, ..welcome })]
-            }
-            Answer::Refused(_) | Answer::Testimony(..) => Vec::new(),
-        };
-        assert_eq!(taken.collect::<Vec<_>>(), of_earlier_builds);
+        assert!((0..bytes.len()).all(|len| Answer::decode(&bytes[..len]).is_err()));
     }
 }
 
