@@ -9,24 +9,12 @@
 //! This package depends on no other of the workspace, so that it cannot share a bug with the
 //! protocol that it checks.
 
-pub mod cart;
-mod checker;
-mod draft;
-pub mod duplicates;
-mod edn;
-mod event;
-mod json;
-mod latest;
-mod read;
-pub mod set;
-pub mod set_full;
-mod value;
+mod checkers;
+mod format;
+mod history;
 mod verdict;
-pub mod writable;
 
-pub use checker::{Checker, Judgement};
-pub use edn::write_edn;
-pub use event::{Event, EventType, Process};
-pub use read::{Format, HistoryWriter, JsonLines, ReadError, read_history};
-pub use value::{Float, Value};
+pub use checkers::{Checker, Judgement, cart, duplicates, set, set_full, writable};
+pub use format::{Format, HistoryWriter, JsonLines, ReadError, read_history, write_edn};
+pub use history::{Event, EventType, Float, Process, Value};
 pub use verdict::Verdict;

@@ -8,7 +8,7 @@ pub(crate) use crate::cluster::process::ProcessCluster;
 use crate::fault::{Clock, Connections, Fault, Link, NodeNumber};
 
 /// A kind of fault. Its file implements this. Besides, only the checker's table in
-/// `checker/src/writable.rs` knows its events.
+/// `checker/src/checkers/writable.rs` knows its events.
 pub(super) trait Inject {
     /// The fault in one line, for people: `kill n2`.
     fn text(&self) -> String;

@@ -89,7 +89,11 @@ fn the_checker_knows_the_events_of_every_nemesis() {
         for planned in faults {
             let events = planned.fault.events();
             let is_known = is_known_fault(events.begin, events.end);
-            assert!(is_known, "checker/src/writable.rs lacks {}, {}", events.begin, events.end);
+            assert!(
+                is_known,
+                "checker/src/checkers/writable.rs lacks {}, {}",
+                events.begin, events.end
+            );
         }
     }
 }

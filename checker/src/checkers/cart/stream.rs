@@ -8,11 +8,8 @@ use std::{
     thread,
 };
 
-use crate::{
-    cart::{batch::Batch, checker::CartChecker, report, results::Results},
-    json,
-    read::{Line, Lines, ReadError},
-};
+use super::{batch::Batch, checker::CartChecker, report, results::Results};
+use crate::format::{Line, Lines, ReadError, json};
 
 /// Bytes of the file in one batch; a longer line makes a longer batch.
 const BATCH_BYTES: usize = 1 << 16;

@@ -1,7 +1,7 @@
 //! The timeline of a history: the order of its events, their times, and the gaps in which no write
 //! was acknowledged.
 
-use crate::cart::results::Availability;
+use super::results::Availability;
 
 /// A client's event, by its place in the history among clients' events.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]

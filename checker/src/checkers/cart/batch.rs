@@ -3,13 +3,10 @@
 
 use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128};
 
+use super::argument::{Argument, Item, Object};
 use crate::{
-    cart::{
-        argument::{Argument, Item, Object},
-        value::CartOperation,
-    },
-    draft::{Draft, Subject},
-    event::{EventType, Process},
+    format::draft::{Draft, Subject},
+    history::{EventType, Process, cart::CartOperation},
 };
 
 /// Operations in the order of the history.

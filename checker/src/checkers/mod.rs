@@ -1,8 +1,15 @@
 //! The checkers by name, for commands: a history file in, a verdict and its results out.
 
+pub mod cart;
+pub mod duplicates;
+pub mod set;
+pub mod set_full;
+mod suffix_max;
+pub mod writable;
+
 use std::{path::Path, str::FromStr};
 
-use crate::{Event, Verdict, cart, duplicates, read_history, set, set_full, writable};
+use crate::{format::read_history, history::Event, verdict::Verdict};
 
 /// Owners that a majority of three can do without, and so can w=2.
 const MAY_MISS: usize = 1;

@@ -9,7 +9,10 @@ use std::{collections::BTreeSet, fmt::Write as _};
 
 use serde::Serialize;
 
-use crate::{Event, EventType, Value, Verdict};
+use crate::{
+    history::{Event, EventType, Value},
+    verdict::Verdict,
+};
 
 /// The result of checking a set history, with Jepsen's keys.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize)]

@@ -10,7 +10,10 @@ use serde::{
     de::{DeserializeSeed, Deserializer, Error, MapAccess, Visitor},
 };
 
-use crate::{draft::Draft, event::EventType, value::Value};
+use crate::{
+    format::draft::Draft,
+    history::{EventType, Value},
+};
 
 /// A type that the `value` of an event is read as.
 pub(crate) trait EventValue<'de>: Sized {

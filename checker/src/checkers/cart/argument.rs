@@ -9,11 +9,14 @@ use serde::{
 };
 
 use crate::{
-    cart::value::{self, CartOperation, CartValue},
-    draft::{Draft, Subject},
-    event::{EventType, Process},
-    json::{EventValue, Text},
-    value::Value,
+    format::{
+        draft::{Draft, Subject},
+        json::{EventValue, Text},
+    },
+    history::{
+        EventType, Process, Value,
+        cart::{self, CartOperation, CartValue},
+    },
 };
 
 /// The fault of a read that succeeded and has no answer.
@@ -29,7 +32,7 @@ pub(crate) struct Argument<'a> {
     pub(crate) cancel: Vec<Text<'a>>,
 }
 
-/// One addition: [`value::Item`] with borrowed texts.
+/// One addition: [`cart::Item`] with borrowed texts.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Item<'a> {
@@ -69,7 +72,7 @@ impl<'a> Argument<'a> {
             CartValue::Read { items, .. } => (shown(event, items.as_deref())?, &[]),
         };
         let text = |text: &'a String| Text(text.into());
-        let item = |value::Item { add_id, sku, quantity }: &'a _| {
+        let item = |cart::Item { add_id, sku, quantity }: &'a _| {
             Object(Item { add_id: text(add_id), sku: text(sku), quantity: *quantity })
         };
         let items = items.iter().map(item).collect();
@@ -120,8 +123,8 @@ fn is_needed(event_type: EventType, operation: CartOperation) -> bool {
     }
 }
 
-impl From<value::Item> for Item<'_> {
-    fn from(item: value::Item) -> Self {
+impl From<cart::Item> for Item<'_> {
+    fn from(item: cart::Item) -> Self {
         Self { add_id: item.add_id.into(), sku: item.sku.into(), quantity: item.quantity }
     }
 }
@@ -197,10 +200,11 @@ mod tests {
 
     use super::Argument;
     use crate::{
-        Value,
-        cart::value::{CartValue, Item},
-        event::{Event, EventType},
-        json,
+        format::json,
+        history::{
+            Event, EventType, Value,
+            cart::{CartValue, Item},
+        },
     };
 
     fn text() -> impl Strategy<Value = String> {

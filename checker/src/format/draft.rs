@@ -2,10 +2,7 @@
 
 use std::borrow::Cow;
 
-use crate::{
-    event::{Event, EventType, Process},
-    value::Value,
-};
+use crate::history::{Event, EventType, Process, Value, given_twice};
 
 /// All that was read of an event so far, but for its value. Texts are borrowed where they can be.
 #[derive(Debug)]
@@ -31,11 +28,6 @@ const KEYS: [&str; 12] = [
     "index", "time", "type", "process", "f", "value", "node", "strict", "error", "final?",
     "local?", "digest",
 ];
-
-/// The fault of a map that has this key twice: nobody can tell which of its values is meant.
-pub(crate) fn given_twice(key: &str) -> String {
-    format!("the key {key} is given twice")
-}
 
 /// The keys that every event has: they tell what its value means.
 #[derive(Clone, Copy, Debug)]

@@ -9,9 +9,10 @@
 
 use hashbrown::HashTable;
 
-use crate::cart::{
+use super::{
+    addition::Addition,
     rules::{Notes, Read},
-    state::{Addition, Cart},
+    state::Cart,
 };
 
 /// For multiplicative hashing.

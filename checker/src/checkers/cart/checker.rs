@@ -3,18 +3,15 @@
 
 use hashbrown::HashTable;
 
-use crate::{
-    cart::{
-        batch::{Batch, Operation, Places},
-        results::OpCounts,
-        rules::{Found, Notes, Read},
-        session::Sessions,
-        state::{Cart, Carts, FinalRead, OwnCopy},
-        timeline::{Moment, Timeline, WriteGaps},
-        value::CartOperation,
-    },
-    event::EventType,
+use super::{
+    batch::{Batch, Operation, Places},
+    results::OpCounts,
+    rules::{Found, Notes, Read},
+    session::Sessions,
+    state::{Cart, Carts, FinalRead, OwnCopy},
+    timeline::{Moment, Timeline, WriteGaps},
 };
+use crate::history::{EventType, cart::CartOperation};
 
 /// The state of a check.
 #[derive(Debug, Default)]

@@ -15,8 +15,6 @@ use serde::{
     ser::{Serialize, SerializeMap, Serializer},
 };
 
-use crate::{draft::given_twice, edn};
-
 /// A value of JSON or EDN. Ordered and hashable, so that it can be an element of a checked set.
 #[derive(Clone, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum Value {
@@ -116,14 +114,14 @@ impl Value {
 
     /// The key that a JSON object's `name` stands for: a keyword where EDN could write one.
     pub(crate) fn key(name: String) -> Self {
-        if edn::is_keyword(&name) { Self::Keyword(name) } else { Self::Text(name) }
+        if is_keyword(&name) { Self::Keyword(name) } else { Self::Text(name) }
     }
 }
 
 /// Written as EDN.
 impl fmt::Display for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        edn::write_value(f, self)
+        write_value(f, self)
     }
 }
 
@@ -248,4 +246,81 @@ impl<'de> Visitor<'de> for ValueVisitor {
         }
         Ok(Value::Map(entries))
     }
+}
+
+/// Returns the error message for a map that contains `key` twice.
+pub(crate) fn given_twice(key: &str) -> String {
+    format!("the key {key} is given twice")
+}
+
+/// Writes one value as EDN on one line.
+fn write_value(out: &mut impl fmt::Write, value: &Value) -> fmt::Result {
+    match value {
+        Value::Nil => out.write_str("nil"),
+        Value::Bool(truth) => write!(out, "{truth}"),
+        Value::Int(number) => write!(out, "{number}"),
+        // `Debug` keeps the point, without which the number would be read as a whole one.
+        Value::Float(number) => write!(out, "{:?}", number.get()),
+        Value::Text(text) => write_string(out, text),
+        Value::Keyword(name) => write!(out, ":{name}"),
+        Value::Symbol(name) => out.write_str(name),
+        Value::Vector(elements) => write_all(out, "[", elements, "]"),
+        Value::Set(elements) => write_all(out, "#{", elements, "}"),
+        Value::Map(entries) => write_map(out, entries),
+        Value::Tagged(tag, inner) => {
+            write!(out, "#{tag} ")?;
+            write_value(out, inner)
+        }
+    }
+}
+
+/// Whether `name` can be written as a keyword that every reader takes for one.
+fn is_keyword(name: &str) -> bool {
+    let symbol = |c: char| c.is_ascii_alphanumeric() || "*+!-_?<>=.".contains(c);
+    name.starts_with(|c: char| c.is_ascii_alphabetic()) && name.chars().all(symbol)
+}
+
+fn write_all<'a>(
+    out: &mut impl fmt::Write,
+    open: &str,
+    elements: impl IntoIterator<Item = &'a Value>,
+    close: &str,
+) -> fmt::Result {
+    out.write_str(open)?;
+    for (number, element) in elements.into_iter().enumerate() {
+        if number > 0 {
+            out.write_str(" ")?;
+        }
+        write_value(out, element)?;
+    }
+    out.write_str(close)
+}
+
+fn write_map(out: &mut impl fmt::Write, entries: &BTreeMap<Value, Value>) -> fmt::Result {
+    out.write_str("{")?;
+    for (number, (key, value)) in entries.iter().enumerate() {
+        if number > 0 {
+            out.write_str(", ")?;
+        }
+        write_value(out, key)?;
+        out.write_str(" ")?;
+        write_value(out, value)?;
+    }
+    out.write_str("}")
+}
+
+/// A string with the escapes that EDN knows; other control characters stand for themselves.
+fn write_string(out: &mut impl fmt::Write, text: &str) -> fmt::Result {
+    out.write_str("\"")?;
+    for c in text.chars() {
+        match c {
+            '"' => out.write_str("\\\"")?,
+            '\\' => out.write_str("\\\\")?,
+            '\n' => out.write_str("\\n")?,
+            '\r' => out.write_str("\\r")?,
+            '\t' => out.write_str("\\t")?,
+            other => out.write_char(other)?,
+        }
+    }
+    out.write_str("\"")
 }

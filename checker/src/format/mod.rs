@@ -1,29 +1,19 @@
 //! Histories on disk: JSON lines (our own format) and EDN (Jepsen's), told apart by the file's name
 //! or, failing that, by its first characters.
 
+pub(crate) mod draft;
+mod edn;
+mod error;
+pub(crate) mod json;
+
 use std::{
     fs::File,
     io::{self, BufRead, BufReader, BufWriter, Read, Write},
     path::Path,
 };
 
-use crate::{edn, event::Event, json};
-
-/// Reasons why a history cannot be read. The verdict about it is unknown.
-#[derive(Debug, thiserror::Error)]
-pub enum ReadError {
-    /// The file could not be opened or read.
-    #[error("{0}")]
-    Io(#[from] io::Error),
-    /// A line is no event, or the file ends within one.
-    #[error("line {line}: {reason}")]
-    Malformed {
-        /// The line's number, from 1.
-        line: u64,
-        /// The fault there, in words.
-        reason: String,
-    },
-}
+pub use self::{edn::write_edn, error::ReadError};
+use crate::history::Event;
 
 /// Formats of history files.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -8,7 +8,6 @@
 )]
 
 use std::{
-    collections::BTreeMap,
     fmt::{self, Write as _},
     io,
 };
@@ -19,10 +18,8 @@ use clojure_reader::{
 };
 
 use crate::{
-    draft::Draft,
-    event::{Event, Process},
-    read::ReadError,
-    value::Value,
+    format::{draft::Draft, error::ReadError},
+    history::{Event, Process, Value},
 };
 
 /// Reads a history: maps, or vectors (lists) of maps, one after the other.
@@ -84,91 +81,19 @@ fn write_event(out: &mut String, event: &Event) -> fmt::Result {
     write!(out, ", :type :{}, :process ", event.event_type)?;
     match &event.process {
         Process::Client(number) => write!(out, "{number}")?,
-        Process::Named(name) => write_value(out, &Value::key(name.clone()))?,
+        Process::Named(name) => write!(out, "{}", Value::key(name.clone()))?,
     }
     out.write_str(", :f ")?;
-    write_value(out, &Value::key(event.f.clone()))?;
+    write!(out, "{}", Value::key(event.f.clone()))?;
     out.write_str(", :value ")?;
-    write_value(out, &event.value)?;
+    write!(out, "{}", event.value)?;
     for (key, value) in event.trailing() {
         out.write_str(", ")?;
-        write_value(out, &Value::key(key.to_owned()))?;
+        write!(out, "{}", Value::key(key.to_owned()))?;
         out.write_str(" ")?;
-        write_value(out, &value)?;
+        write!(out, "{value}")?;
     }
     out.write_str("}\n")
-}
-
-/// Writes one value as EDN on one line.
-pub(crate) fn write_value(out: &mut impl fmt::Write, value: &Value) -> fmt::Result {
-    match value {
-        Value::Nil => out.write_str("nil"),
-        Value::Bool(truth) => write!(out, "{truth}"),
-        Value::Int(number) => write!(out, "{number}"),
-        // `Debug` keeps the point, without which the number would be read as a whole one.
-        Value::Float(number) => write!(out, "{:?}", number.get()),
-        Value::Text(text) => write_string(out, text),
-        Value::Keyword(name) => write!(out, ":{name}"),
-        Value::Symbol(name) => out.write_str(name),
-        Value::Vector(elements) => write_all(out, "[", elements, "]"),
-        Value::Set(elements) => write_all(out, "#{", elements, "}"),
-        Value::Map(entries) => write_map(out, entries),
-        Value::Tagged(tag, inner) => {
-            write!(out, "#{tag} ")?;
-            write_value(out, inner)
-        }
-    }
-}
-
-/// Whether `name` can be written as a keyword that every reader takes for one.
-pub(crate) fn is_keyword(name: &str) -> bool {
-    let symbol = |c: char| c.is_ascii_alphanumeric() || "*+!-_?<>=.".contains(c);
-    name.starts_with(|c: char| c.is_ascii_alphabetic()) && name.chars().all(symbol)
-}
-
-fn write_all<'a>(
-    out: &mut impl fmt::Write,
-    open: &str,
-    elements: impl IntoIterator<Item = &'a Value>,
-    close: &str,
-) -> fmt::Result {
-    out.write_str(open)?;
-    for (number, element) in elements.into_iter().enumerate() {
-        if number > 0 {
-            out.write_str(" ")?;
-        }
-        write_value(out, element)?;
-    }
-    out.write_str(close)
-}
-
-fn write_map(out: &mut impl fmt::Write, entries: &BTreeMap<Value, Value>) -> fmt::Result {
-    out.write_str("{")?;
-    for (number, (key, value)) in entries.iter().enumerate() {
-        if number > 0 {
-            out.write_str(", ")?;
-        }
-        write_value(out, key)?;
-        out.write_str(" ")?;
-        write_value(out, value)?;
-    }
-    out.write_str("}")
-}
-
-/// A string with the escapes that EDN knows; other control characters stand for themselves.
-fn write_string(out: &mut impl fmt::Write, text: &str) -> fmt::Result {
-    out.write_str("\"")?;
-    for c in text.chars() {
-        match c {
-            '"' => out.write_str("\\\"")?,
-            '\\' => out.write_str("\\\\")?,
-            '\n' => out.write_str("\\n")?,
-            '\r' => out.write_str("\\r")?,
-            '\t' => out.write_str("\\t")?,
-            other => out.write_char(other)?,
-        }
-    }
-    out.write_str("\"")
 }
 
 fn newlines(text: &str) -> u64 {

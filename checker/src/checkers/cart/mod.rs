@@ -15,6 +15,7 @@
 //! Order is the history's, not the clock's. Final reads (`final?`) are taken after quiet only: a
 //! harness that does not reach quiet must not mark any, and the verdict is unknown.
 
+mod addition;
 mod argument;
 mod batch;
 mod checker;
@@ -26,18 +27,16 @@ mod state;
 mod stream;
 mod timeline;
 mod tracker;
-mod value;
 
 use std::path::Path;
 
 pub use results::{Anomaly, Availability, Class, Diverged, OpCounts, Results};
-pub use value::{CartValue, Item};
 
+use self::{argument::Argument, batch::Batch, checker::CartChecker};
+pub use crate::history::cart::{CartValue, Item};
 use crate::{
-    cart::{argument::Argument, batch::Batch, checker::CartChecker},
-    draft::Draft,
-    event::Event,
-    read::{self, Format, ReadError},
+    format::{self, Format, ReadError, draft::Draft},
+    history::Event,
 };
 
 /// Checks the history of a cart workload. Events of the nemesis are passed over.
@@ -69,9 +68,9 @@ pub fn check_typed<'a>(
 pub fn check_file(path: impl AsRef<Path>) -> Results {
     let path = path.as_ref();
     let results =
-        read::open(path).map_err(ReadError::Io).and_then(|(format, reader)| match format {
+        format::open(path).map_err(ReadError::Io).and_then(|(format, reader)| match format {
             Format::JsonLines => stream::check(reader),
-            Format::Edn => Ok(check(&read::read_history(path)?)),
+            Format::Edn => Ok(check(&format::read_history(path)?)),
         });
     results.unwrap_or_else(|error| Results::unreadable(error.to_string()))
 }

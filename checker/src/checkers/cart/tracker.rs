@@ -6,44 +6,18 @@
 //! the whole is linear in the history. (Reads in flight together while an addition is acknowledged
 //! compare it once each.)
 
-use crate::{
-    cart::{state::Addition, timeline::Moment},
-    latest::LatestSince,
+use super::{
+    addition::{Addition, ReadKind, Watch},
+    timeline::Moment,
 };
-
-/// Kinds of reads, by what they must show.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum ReadKind {
-    /// Every read, everything acknowledged: what is missing is stale, no more.
-    Any,
-    /// Strict reads, what was acknowledged strictly.
-    Strict,
-    /// Strict final reads, everything acknowledged.
-    Final,
-}
-
-impl ReadKind {
-    pub(crate) const ALL: [Self; 3] = [Self::Any, Self::Strict, Self::Final];
-}
+use crate::checkers::suffix_max::SuffixMax;
 
 /// The additions of a cart that reads of one kind must show.
 #[derive(Debug, Default)]
 pub(crate) struct Expected {
     additions: Vec<u32>,
     /// The invocations of the reads that are complete, by their numbers.
-    reads: LatestSince<Moment>,
-}
-
-/// Whether reads of one kind must show an addition.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) enum Watch {
-    /// They need not.
-    #[default]
-    Off,
-    /// They must: it is at this place of its cart's list.
-    Expected(u32),
-    /// They must, but it is missing from the read of this number and from all completed since.
-    Missing(u32),
+    reads: SuffixMax<Moment>,
 }
 
 /// An addition was missing from a read although it had been promised.

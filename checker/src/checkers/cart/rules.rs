@@ -1,12 +1,13 @@
 //! Rules of the cart checker: the effect of each operation on the additions of its cart, and the
 //! faults that reads reveal.
 
-use crate::cart::{
+use super::{
+    addition::ReadKind,
     batch::{Batch, NamedItem},
     results::Class,
     state::{Cart, HeldMiss},
     timeline::{Moment, Timeline},
-    tracker::{Miss, ReadKind},
+    tracker::Miss,
 };
 
 /// A fault of an addition.

@@ -12,7 +12,11 @@ use std::collections::{BTreeMap, HashMap};
 
 use serde::Serialize;
 
-use crate::{Event, EventType, Process, Value, Verdict, latest::LatestSince};
+use crate::{
+    checkers::suffix_max::SuffixMax,
+    history::{Event, EventType, Process, Value},
+    verdict::Verdict,
+};
 
 /// The percentiles that latencies are reported at.
 const PERCENTILES: [(&str, f64); 5] =
@@ -120,7 +124,7 @@ struct Elements<'a> {
     /// Those that the last read showed, or that were added since.
     expected: Vec<u32>,
     reads: u32,
-    invocations: LatestSince<Invocation>,
+    invocations: SuffixMax<Invocation>,
     /// The places at which clients' reads in flight began.
     reading: HashMap<u64, usize>,
 }

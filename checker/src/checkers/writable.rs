@@ -20,10 +20,9 @@ use std::{
 use serde::Serialize;
 
 use crate::{
-    Verdict,
-    event::{Event, EventType, Process},
-    read::{self, Format, JsonLines, ReadError, read_history},
-    value::Value,
+    format::{self, Format, JsonLines, ReadError, read_history},
+    history::{Event, EventType, Process, Value},
+    verdict::Verdict,
 };
 
 /// The time for which nodes still count as disturbed after a fault, in nanoseconds: processes
@@ -119,7 +118,7 @@ pub fn check<'a>(events: impl IntoIterator<Item = &'a Event>, may_miss: usize) -
 /// The file cannot be read, or a line (named) is no event.
 pub fn check_file(path: impl AsRef<Path>, may_miss: usize) -> Result<Writable, ReadError> {
     let path = path.as_ref();
-    let (format, reader) = read::open(path)?;
+    let (format, reader) = format::open(path)?;
     match format {
         Format::JsonLines => {
             let mut checker = WritableChecker { may_miss, ..WritableChecker::default() };

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use crate::Verdict;
+use crate::verdict::Verdict;
 
 /// The result of checking a cart history. Serialises to one JSON object with the keys `valid?`,
 /// `attempt-count`, `lost-count`, `lost` and so on. Lists name add_ids, sorted.

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::ser::{Serialize, SerializeMap, Serializer};
 
-use crate::{cart::CartValue, value::Value};
+use crate::history::value::Value;
 
 /// One event, in Jepsen's terms an op. A completion repeats its invocation's process and `f`; a
 /// process has at most one operation outstanding, and one that got `info` is never used again.
@@ -20,7 +20,7 @@ pub struct Event {
     pub event_type: EventType,
     /// The operation's name, without EDN's colon: `add`, `read`, `start-partition`.
     pub f: String,
-    /// The operation's argument or answer; for carts see [`CartValue`].
+    /// The operation's argument or answer; for carts see [`CartValue`](crate::cart::CartValue).
     pub value: Value,
     /// The reason why it did not end well.
     pub error: Option<Value>,
@@ -131,11 +131,6 @@ impl Event {
             digest: None,
             extras: Vec::new(),
         }
-    }
-
-    /// An event of a cart operation by client `process`: `f` and `value` come from `operation`.
-    pub fn cart(event_type: EventType, process: u64, operation: CartValue) -> Self {
-        Self::new(event_type, Process::Client(process), operation.f(), operation)
     }
 
     /// An event of the nemesis, whose type is always `info`.

@@ -3,18 +3,18 @@
 /// Keys with increasing numbers, of which only those are kept that could still be a largest one:
 /// where keys come in order that is a single one, else about as many as were out of order together.
 #[derive(Debug)]
-pub(crate) struct LatestSince<T> {
+pub(crate) struct SuffixMax<T> {
     /// Numbers ascending, keys descending.
     candidates: Vec<(u32, T)>,
 }
 
-impl<T> Default for LatestSince<T> {
+impl<T> Default for SuffixMax<T> {
     fn default() -> Self {
         Self { candidates: Vec::new() }
     }
 }
 
-impl<T: Copy + Ord> LatestSince<T> {
+impl<T: Copy + Ord> SuffixMax<T> {
     /// Takes a key whose number is larger than all before.
     pub(crate) fn push(&mut self, number: u32, key: T) {
         while self.candidates.last().is_some_and(|(_, smaller)| *smaller <= key) {
@@ -34,12 +34,12 @@ impl<T: Copy + Ord> LatestSince<T> {
 mod tests {
     use proptest::prelude::*;
 
-    use super::LatestSince;
+    use super::SuffixMax;
 
     proptest! {
         #[test]
         fn it_is_the_maximum_of_every_suffix(keys in prop::collection::vec(0_u32..20, 0..30)) {
-            let mut latest = LatestSince::default();
+            let mut latest = SuffixMax::default();
             for (number, key) in keys.iter().enumerate() {
                 latest.push(number as u32, *key);
             }

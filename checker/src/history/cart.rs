@@ -11,7 +11,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::{event::Event, value::Value};
+use crate::history::{
+    event::{Event, EventType, Process},
+    value::Value,
+};
 
 /// One addition: what a cart shows, and what an `add` asks for.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
@@ -93,6 +96,13 @@ impl CartOperation {
             "read" => Ok(Self::Read),
             _ => Err(format!("{f} is no cart operation (add, cancel, change, read)")),
         }
+    }
+}
+
+impl Event {
+    /// An event of a cart operation by client `process`: `f` and `value` come from `operation`.
+    pub fn cart(event_type: EventType, process: u64, operation: CartValue) -> Self {
+        Self::new(event_type, Process::Client(process), operation.f(), operation)
     }
 }
 

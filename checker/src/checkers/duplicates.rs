@@ -5,7 +5,10 @@ use std::collections::{BTreeMap, HashMap};
 
 use serde::Serialize;
 
-use crate::{Event, EventType, Value, Verdict};
+use crate::{
+    history::{Event, EventType, Value},
+    verdict::Verdict,
+};
 
 /// The duplicates that were found.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize)]

@@ -2,17 +2,15 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
-use crate::{
-    Verdict,
-    cart::{
-        checker::CartChecker,
-        results::{Anomaly, Class, Diverged, Results},
-        rules::Found,
-        state::{Addition, Cart},
-        timeline::Moment,
-        value::CartOperation,
-    },
+use super::{
+    addition::Addition,
+    checker::CartChecker,
+    results::{Anomaly, Class, Diverged, Results},
+    rules::Found,
+    state::Cart,
+    timeline::Moment,
 };
+use crate::{history::cart::CartOperation, verdict::Verdict};
 
 /// Limit of the anomalies of one class that are described one by one. All are named and counted.
 const MAX_DESCRIBED: usize = 100;
