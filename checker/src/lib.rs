@@ -1,13 +1,19 @@
-//! Histories and verdicts.
+//! Jepsen-style histories, and the checkers that give a verdict on them.
 //!
-//! A history is a list of [`Event`]s in Jepsen's sense: the operations of clients, their outcomes,
-//! and the doings of the nemesis. It is stored as JSON lines (ours) or EDN (Jepsen's). Four
-//! checkers give a verdict on it: [`cart`] (additions to shopping carts, with removals),
-//! [`writable`] (whether writes were taken whenever they could be), [`set`] and [`set_full`]
-//! (Jepsen's own, with their definitions, result keys and blind spots).
+//! A history is a list of [`Event`]s: client invocations, their completions, and the operations of
+//! the nemesis. It is stored as JSON lines or as Jepsen's EDN; [`read_history`] reads both. Each
+//! checker returns a [`Verdict`] of valid, invalid or unknown:
 //!
-//! This package depends on no other of the workspace, so that it cannot share a bug with the
-//! protocol that it checks.
+//! | checker | property |
+//! | --- | --- |
+//! | [`cart`] | no acknowledged cart addition is lost, and removed ones stay removed |
+//! | [`writable`] | writes succeed whenever a quorum is available |
+//! | [`set`], [`set_full`] | Jepsen's checkers of these names, with the same result keys |
+//! | [`duplicates`] | no read returns an element twice |
+//!
+//! The modules import downwards: `checkers` → `format` → `history`, and `checkers` → `verdict`. The
+//! crate depends on no other crate of the workspace, so it cannot share a bug with the protocol
+//! that it checks.
 
 mod checkers;
 mod format;

@@ -1,4 +1,4 @@
-//! Verdicts: the conclusions of checkers, and the rule by which several become one.
+//! Verdicts (valid, invalid, unknown) and how several are combined into one.
 
 use serde::{Serialize, Serializer};
 

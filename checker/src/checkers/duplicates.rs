@@ -1,5 +1,7 @@
-//! Elements shown more than once in one read of a set: what Jepsen's `set` and `set-full` cannot
-//! see, as a checker of its own, so that theirs stay comparable.
+//! The duplicates checker: finds elements that one read of a set returns more than once.
+//!
+//! Jepsen's `set` and `set-full` do not detect this. It is a separate checker so that their results
+//! stay comparable with Jepsen's.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -61,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_element_in_two_reads_is_none() {
+    fn the_same_element_in_two_reads_is_not_a_duplicate() {
         assert_eq!(check(&[read(&[7]), read(&[7])]).valid, Verdict::Valid);
         assert_eq!(check(&[]).valid, Verdict::Unknown);
     }

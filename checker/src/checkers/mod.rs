@@ -1,4 +1,7 @@
-//! The checkers by name, for commands: a history file in, a verdict and its results out.
+//! The checkers, one module each, and [`Checker`], which selects one by name and runs it on a file.
+//!
+//! Each module has a `check` function that takes events and returns serializable results with a
+//! verdict.
 
 pub mod cart;
 pub mod duplicates;

@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn whole_numbers_are_written_as_runs() {
+    fn integers_are_written_as_ranges() {
         assert_eq!(run_of(&[]), "#{}");
         assert_eq!(run_of(&[3]), "#{3}");
         assert_eq!(run_of(&[9, 0, 1, 2, 5, 7, 8]), "#{0..2 5 7..9}");
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn elements_that_are_no_whole_numbers_are_unknown() {
+    fn non_integer_elements_give_unknown() {
         let client = Process::Client(0);
         let events = [
             Event::new(EventType::Invoke, client.clone(), "add", "a"),

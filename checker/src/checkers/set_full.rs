@@ -1,12 +1,12 @@
-//! Jepsen's `set-full`: every read is judged, each element has its own timeline.
+//! Jepsen's `set-full` checker: it checks every read and keeps a timeline for each element.
 //!
-//! Definitions and result keys are Jepsen's, surprises included: an element that is added again
-//! begins anew, one that was never added is ignored, duplicates are never found (see
-//! [`crate::duplicates`]), and whether replicas that differ for good are noticed depends on which
+//! Definitions and result keys are Jepsen's, including its quirks: adding an element again resets
+//! its timeline, an element that was never added is ignored, duplicates are not detected (see
+//! [`crate::duplicates`]), and whether permanently diverged replicas are detected depends on which
 //! is read last.
 //!
-//! Jepsen compares each read with every element. Here an element that is missing from a read waits
-//! aside until a read shows it, so that the whole is linear in the history.
+//! Jepsen compares each read with every element. Here a missing element is set aside until a read
+//! returns it again, so the check is linear in the size of the history.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -135,7 +135,7 @@ impl<'a> Elements<'a> {
             let Process::Client(process) = event.process else { continue };
             match (event.f.as_str(), event.event_type) {
                 ("add", EventType::Invoke) => self.add(&event.value),
-                ("add", EventType::Ok) => self.know(&event.value, place),
+                ("add", EventType::Ok) => self.acknowledge(&event.value, place),
                 ("read", EventType::Invoke) => {
                     self.reading.insert(process, place);
                 }
@@ -165,7 +165,7 @@ impl<'a> Elements<'a> {
         }
     }
 
-    fn know(&mut self, element: &Value, place: usize) {
+    fn acknowledge(&mut self, element: &Value, place: usize) {
         if let Some(number) = self.numbers.get(element) {
             self.records[*number as usize].known.get_or_insert(place);
         }

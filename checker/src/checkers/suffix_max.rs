@@ -1,7 +1,7 @@
-//! The largest of all keys that came since some point, for keys that come almost in order.
+//! The maximum of any suffix of a sequence, kept in a monotonic stack.
 
-/// Keys with increasing numbers, of which only those are kept that could still be a largest one:
-/// where keys come in order that is a single one, else about as many as were out of order together.
+/// A sequence of numbered keys. Only keys that can be the maximum of a suffix are stored, so a
+/// nearly sorted sequence needs little memory.
 #[derive(Debug)]
 pub(crate) struct SuffixMax<T> {
     /// Numbers ascending, keys descending.
@@ -15,7 +15,7 @@ impl<T> Default for SuffixMax<T> {
 }
 
 impl<T: Copy + Ord> SuffixMax<T> {
-    /// Takes a key whose number is larger than all before.
+    /// Appends a key. `number` must be larger than all earlier numbers.
     pub(crate) fn push(&mut self, number: u32, key: T) {
         while self.candidates.last().is_some_and(|(_, smaller)| *smaller <= key) {
             self.candidates.pop();

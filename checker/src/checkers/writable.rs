@@ -1,16 +1,15 @@
-//! Always writable: was every write taken while a quorum was there for it?
+//! The availability checker: a write must succeed whenever a quorum is available for it.
 //!
-//! The nemesis' events tell which nodes were *disturbed*: those that a fault names, from its
-//! beginning until [`RECOVERY_NS`] after its end; where a fault changes the members or takes a
-//! disk, until [`RECOVERY_NS`] after the next quiet point. A write is judged if, from its
-//! invocation to its completion, no more nodes were disturbed than a quorum of slots may miss, and
-//! the node that was asked was not one of them; one that was refused because a node was overloaded
-//! is not. A judged write that failed, or whose outcome is unknown, was refused without need.
-//! Everything else is not judged: it may have been right to fail.
+//! The nemesis events determine which nodes are *disturbed*. A node named by a fault is disturbed
+//! from the start of the fault until [`RECOVERY_NS`] after its end. For membership changes and lost
+//! disks, the end is the next quiet point (when the cluster has converged).
 //!
-//! A fault is taken to disturb all nodes that it could (a cut link names both of its ends, a
-//! rolling restart all nodes for as long as it takes), so that a write is never condemned for what
-//! may have been a fault's doing.
+//! A write is *judged* if, between its invocation and its completion, no more nodes were disturbed
+//! than its quorum tolerates, the contacted node was not among them, and the write was not rejected
+//! for overload. A judged write that failed or has an unknown outcome is a violation.
+//!
+//! A fault counts against every node that it could affect: both ends of a cut link, and all nodes
+//! during a rolling restart. A failure that a fault may have caused is therefore never reported.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,9 +30,9 @@ pub const RECOVERY_NS: i64 = 5_000_000_000;
 /// Limit of the refused writes that are described. All are counted.
 const MAX_DESCRIBED: usize = 100;
 /// The event that begins a fault of wall clocks.
-const WRONG_CLOCKS: &str = "skew-clocks";
+const CLOCK_SKEW: &str = "skew-clocks";
 /// Faults that pass: the events that begin and end them.
-const PASSING: [(&str, &str); 12] = [
+const TRANSIENT: [(&str, &str); 12] = [
     ("kill", "start"),
     ("pause", "resume"),
     ("start-partition", "stop-partition"),
@@ -44,11 +43,11 @@ const PASSING: [(&str, &str); 12] = [
     ("fill-disk", "free-disk"),
     ("reap", "after-reap"),
     ("start-impostor", "stop-impostor"),
-    (WRONG_CLOCKS, "restore-clocks"),
+    (CLOCK_SKEW, "restore-clocks"),
     ("readdress", "after-readdress"),
 ];
 /// Faults that last until the next quiet point, and the events that tell more of them later.
-const LASTING: [(&str, &str); 10] = [
+const PERSISTENT: [(&str, &str); 10] = [
     ("join", "after-join"),
     ("leave", "after-leave"),
     ("remove", "after-remove"),
@@ -64,7 +63,7 @@ const LASTING: [(&str, &str); 10] = [
 /// Whether a fault with these two events excuses writes to its own nodes only. One that is not
 /// known here excuses every write until the next quiet point.
 pub fn is_known_fault(begin: &str, end: &str) -> bool {
-    PASSING.iter().chain(&LASTING).any(|known| *known == (begin, end))
+    TRANSIENT.iter().chain(&PERSISTENT).any(|known| *known == (begin, end))
 }
 
 /// The writes that were judged.
@@ -157,7 +156,7 @@ impl WritableChecker {
         self.faults.forget(oldest.min(invoked));
         if is_overload(event)
             || !self.faults.leave_a_quorum(event, invoked, self.may_miss)
-            || self.faults.make_too_old(event, invoked)
+            || self.faults.may_have_expired_id(event, invoked)
         {
             return;
         }
@@ -204,20 +203,22 @@ impl Faults {
             self.end(event.time, |fault| fault.lasts);
         } else if f == "heal" {
             self.end(event.time, |fault| !fault.lasts);
-        } else if matches!(f, "quiet" | "waits-for") || LASTING.iter().any(|(_, later)| *later == f)
+        } else if matches!(f, "quiet" | "waits-for")
+            || PERSISTENT.iter().any(|(_, later)| *later == f)
         {
             // These say nothing of a node.
-        } else if let Some((begin, _)) = PASSING.iter().find(|(_, end)| *end == f) {
+        } else if let Some((begin, _)) = TRANSIENT.iter().find(|(_, end)| *end == f) {
             self.end(event.time, |fault| fault.f == *begin && fault.value == event.value);
         } else {
-            let goes_on =
+            let is_active =
                 |fault: &Fault| fault.f == f && fault.value == event.value && fault.ended.is_none();
-            if self.0.iter().any(goes_on) {
+            if self.0.iter().any(is_active) {
                 return;
             }
             let is_known = |table: &[(&str, &str)]| table.iter().any(|(begin, _)| *begin == f);
-            let lasts = !is_known(&PASSING);
-            let nodes = (is_known(&PASSING) || is_known(&LASTING)).then(|| nodes(&event.value));
+            let lasts = !is_known(&TRANSIENT);
+            let nodes =
+                (is_known(&TRANSIENT) || is_known(&PERSISTENT)).then(|| nodes(&event.value));
             let f = event.f.clone();
             let value = event.value.clone();
             let begun = event.time;
@@ -234,24 +235,24 @@ impl Faults {
 
     /// Forgets the faults that no write since this moment can have met.
     fn forget(&mut self, before: i64) {
-        let is_met = |ended: i64| ended.saturating_add(RECOVERY_NS) >= before;
-        self.0.retain(|fault| fault.ended.is_none_or(is_met));
+        let overlaps = |ended: i64| ended.saturating_add(RECOVERY_NS) >= before;
+        self.0.retain(|fault| fault.ended.is_none_or(overlaps));
     }
 
     /// Whether a write may have been refused because its id was too old: clocks were wrong. Its
     /// client makes it anew with a newer one, and that is judged. If a node was late beside that,
     /// the client cannot tell the outcome.
-    fn make_too_old(&self, write: &Event, invoked: i64) -> bool {
+    fn may_have_expired_id(&self, write: &Event, invoked: i64) -> bool {
         let is_too_old =
             matches!(&write.error, Some(Value::Text(why)) if why.contains("add_id is too old"));
         let may_be = is_too_old || write.event_type == EventType::Info;
-        may_be && self.0.iter().any(|fault| fault.f == WRONG_CLOCKS && fault.is_met(write, invoked))
+        may_be && self.0.iter().any(|fault| fault.f == CLOCK_SKEW && fault.overlaps(write, invoked))
     }
 
     /// Returns whether a quorum of slots was there for a write all the time.
     fn leave_a_quorum(&self, write: &Event, invoked: i64, may_miss: usize) -> bool {
         let mut disturbed = BTreeSet::new();
-        for fault in self.0.iter().filter(|fault| fault.is_met(write, invoked)) {
+        for fault in self.0.iter().filter(|fault| fault.overlaps(write, invoked)) {
             let Some(nodes) = &fault.nodes else { return false };
             disturbed.extend(nodes);
         }
@@ -262,7 +263,7 @@ impl Faults {
 
 impl Fault {
     /// Whether it disturbed nodes at some time between a write's invocation and its completion.
-    fn is_met(&self, write: &Event, invoked: i64) -> bool {
+    fn overlaps(&self, write: &Event, invoked: i64) -> bool {
         let recovered = self.ended.map_or(i64::MAX, |ended| ended.saturating_add(RECOVERY_NS));
         self.begun <= write.time && invoked <= recovered
     }
@@ -327,47 +328,47 @@ mod tests {
         check(&events, may_miss)
     }
 
-    fn is_condemned(faults: &[(i64, &str, Value)], node: Option<&str>) -> bool {
+    fn is_violation(faults: &[(i64, &str, Value)], node: Option<&str>) -> bool {
         refused(faults, node, 1).verdict() == Verdict::Invalid
     }
 
     #[test]
-    fn a_write_that_is_refused_without_need_is_condemned() {
-        assert!(is_condemned(&[], Some("n1")));
-        assert!(is_condemned(&[(9, "kill", "n2".into())], Some("n1")), "one may be missing");
-        assert!(is_condemned(&[(9, "kill", "n2".into())], None), "whoever is asked");
+    fn write_refused_despite_a_quorum_is_a_violation() {
+        assert!(is_violation(&[], Some("n1")));
+        assert!(is_violation(&[(9, "kill", "n2".into())], Some("n1")), "one may be missing");
+        assert!(is_violation(&[(9, "kill", "n2".into())], None), "whoever is asked");
         let over = [(1, "kill", "n1".into()), (2, "start", "n1".into())];
-        assert!(is_condemned(&over, Some("n1")), "it has been back for long");
+        assert!(is_violation(&over, Some("n1")), "it has been back for long");
         let quiet = [(1, "wipe", "n1".into()), (4, "quiet", "reached".into())];
-        assert!(is_condemned(&quiet, Some("n1")), "all was quiet since");
+        assert!(is_violation(&quiet, Some("n1")), "all was quiet since");
         let healed = [(1, "pause", "n1".into()), (2, "heal", "everything".into())];
-        assert!(is_condemned(&healed, Some("n1")));
-        assert!(is_condemned(&[(12, "kill", "n1".into())], Some("n1")), "that came later");
+        assert!(is_violation(&healed, Some("n1")));
+        assert!(is_violation(&[(12, "kill", "n1".into())], Some("n1")), "that came later");
     }
 
     #[test]
-    fn a_write_that_may_rightly_fail_is_not_judged() {
+    fn write_excused_by_a_fault_is_not_judged() {
         let pair = |f: &'static str, value: Value| [(9, f, value)];
-        assert!(!is_condemned(&pair("kill", "n1".into()), Some("n1")), "it was asked itself");
+        assert!(!is_violation(&pair("kill", "n1".into()), Some("n1")), "it was asked itself");
         let two = [(8, "kill", "n2".into()), (9, "pause", "n3".into())];
-        assert!(!is_condemned(&two, Some("n1")), "two are missing");
+        assert!(!is_violation(&two, Some("n1")), "two are missing");
         assert_eq!(refused(&pair("kill", "n2".into()), Some("n1"), 0).verdict(), Verdict::Unknown);
         let cut = Value::Map(BTreeMap::from([("n2".into(), Value::Vector(vec!["n3".into()]))]));
         let cut = Value::Vector(vec!["halves".into(), cut]);
-        assert!(!is_condemned(&pair("start-partition", cut), Some("n1")));
+        assert!(!is_violation(&pair("start-partition", cut), Some("n1")));
         let just_back = [(1, "kill", "n1".into()), (7, "start", "n1".into())];
-        assert!(!is_condemned(&just_back, Some("n1")));
+        assert!(!is_violation(&just_back, Some("n1")));
         let lasting = [(1, "wipe", "n1".into()), (2, "after-wipe", "n1".into())];
-        assert!(!is_condemned(&lasting, Some("n1")), "its end ends nothing");
+        assert!(!is_violation(&lasting, Some("n1")), "its end ends nothing");
         assert!(
-            !is_condemned(&pair("flood", "n9".into()), Some("n1")),
+            !is_violation(&pair("flood", "n9".into()), Some("n1")),
             "nobody knows what that is"
         );
-        assert!(!is_condemned(&[(10, "kill", "n1".into())], Some("n1")), "while it is asked");
+        assert!(!is_violation(&[(10, "kill", "n1".into())], Some("n1")), "while it is asked");
     }
 
     #[test]
-    fn who_has_too_much_to_do_may_say_so() {
+    fn overload_rejection_is_not_judged() {
         let invoked = add(EventType::Invoke, 1, None);
         let failed = |why: &str| add(EventType::Fail, 2, None).with_error(why);
         assert_eq!(

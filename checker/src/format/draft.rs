@@ -1,8 +1,8 @@
-//! An event while it is read, key by key: the same rules for JSON and EDN.
+//! A partially parsed event. The JSON and EDN parsers fill it in key by key, and it validates each.
 
 use std::borrow::Cow;
 
-use crate::history::{Event, EventType, Process, Value, given_twice};
+use crate::history::{Event, EventType, Process, Value, duplicate_key};
 
 /// All that was read of an event so far, but for its value. Texts are borrowed where they can be.
 #[derive(Debug)]
@@ -20,7 +20,7 @@ pub(crate) struct Draft<'a> {
     pub(crate) digest: Option<Cow<'a, str>>,
     extras: Vec<(String, Value)>,
     /// A bit for each of [`KEYS`] that was met.
-    met: u16,
+    seen_keys: u16,
 }
 
 /// The keys that have a meaning. Others are kept as extras.
@@ -53,22 +53,22 @@ impl<'a> Draft<'a> {
             local: false,
             digest: None,
             extras: Vec::new(),
-            met: 0,
+            seen_keys: 0,
         }
     }
 
     /// Notes a key before its value is read. One that the event has already is an error.
     #[inline]
-    pub(crate) fn meet(&mut self, key: &str) -> Result<(), String> {
+    pub(crate) fn note_key(&mut self, key: &str) -> Result<(), String> {
         let twice = match KEYS.iter().position(|known| *known == key) {
             Some(place) => {
-                let before = self.met;
-                self.met |= 1 << place;
-                self.met == before
+                let before = self.seen_keys;
+                self.seen_keys |= 1 << place;
+                self.seen_keys == before
             }
             None => self.extras.iter().any(|(extra, _)| extra == key),
         };
-        if twice { Err(given_twice(key)) } else { Ok(()) }
+        if twice { Err(duplicate_key(key)) } else { Ok(()) }
     }
 
     /// Takes a key. A value that a key of ours cannot have is an error that names it.

@@ -1,5 +1,5 @@
-//! EDN, the notation of Jepsen's histories: read with `clojure-reader`, written here, because key
-//! order matters to people (`:index :time :type :process :f :value`, then the rest).
+//! EDN histories. They are parsed with `clojure-reader` and written by hand, to keep Jepsen's key
+//! order (`:index :time :type :process :f :value`, then the rest).
 
 #![expect(
     clippy::wildcard_enum_match_arm,
@@ -123,7 +123,7 @@ fn to_event(form: &Edn<'_>, position: usize) -> Result<Event, String> {
         let (Edn::Key(name) | Edn::Str(name) | Edn::Symbol(name)) = key else {
             return Err(format!("the key {key} is neither a keyword nor a string"));
         };
-        event.meet(name)?;
+        event.note_key(name)?;
         match &**name {
             "value" => event_value = to_value(value),
             name => event.set(name, to_value(value))?,

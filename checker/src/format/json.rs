@@ -1,7 +1,7 @@
-//! One line of a JSON history: the reader of our own format.
+//! The parser for one line of a JSON history.
 //!
-//! Each checker has its own idea of what the `value` of an event is. It is read as the type that
-//! the checker asks for, in one pass with the other keys.
+//! The caller chooses the type of the event's `value`, which is deserialized in the same pass as
+//! the other keys.
 
 use std::{borrow::Cow, fmt, marker::PhantomData};
 
@@ -120,7 +120,7 @@ impl<'de, V: EventValue<'de>> Visitor<'de> for LineVisitor<'_, 'de, V> {
         let Self { event, keys, .. } = self;
         let mut value = None;
         while let Some(Text(key)) = map.next_key()? {
-            event.meet(&key).map_err(A::Error::custom)?;
+            event.note_key(&key).map_err(A::Error::custom)?;
             match (&*key, &keys) {
                 ("value", _) => value = Some(map.next_value_seed(ValueSeed(event, PhantomData))?),
                 ("index", Keys::Typed) => event.index = map.next_value()?,

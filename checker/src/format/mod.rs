@@ -1,5 +1,8 @@
-//! Histories on disk: JSON lines (our own format) and EDN (Jepsen's), told apart by the file's name
-//! or, failing that, by its first characters.
+//! History file formats: JSON lines (Cartwheel's) and EDN (Jepsen's).
+//!
+//! The format is detected from the file extension or, failing that, from the first bytes. JSON
+//! lines are streamed; an EDN file is read into memory. Both parsers build events through a
+//! [`Draft`](draft::Draft), so they accept the same keys and report the same errors.
 
 pub(crate) mod draft;
 mod edn;

@@ -1,4 +1,4 @@
-//! Events, of which a history consists: an operation began, or its outcome became known.
+//! Events: the invocation or the completion of one operation.
 
 use std::fmt;
 

@@ -9,5 +9,5 @@ mod event;
 mod value;
 
 pub use event::{Event, EventType, Process};
-pub(crate) use value::given_twice;
+pub(crate) use value::duplicate_key;
 pub use value::{Float, Value};

@@ -1,8 +1,8 @@
-//! Untyped values, as histories carry them in `value`, `error` and further keys.
+//! Untyped values: the `value`, the `error` and any extra keys of an event.
 //!
-//! One type for JSON and EDN. A JSON object's key that could be an EDN keyword is read as one, and
-//! a keyword is written to JSON as its name, so JSON → EDN → JSON changes nothing. The other way
-//! JSON has no sets, tags or keyword values: they become arrays, the tagged value and strings.
+//! One type represents both JSON and EDN. A JSON object key that is a valid EDN keyword is read as
+//! a keyword, and a keyword is written to JSON as its name, so JSON → EDN → JSON is lossless. EDN →
+//! JSON is lossy: sets become arrays, tags are dropped and keywords become strings.
 
 use std::{
     cmp::Ordering,
@@ -240,7 +240,7 @@ impl<'de> Visitor<'de> for ValueVisitor {
                 Entry::Vacant(entry) => entry.insert(value),
                 Entry::Occupied(entry) => {
                     let key = entry.key().name().unwrap_or_default();
-                    return Err(A::Error::custom(given_twice(key)));
+                    return Err(A::Error::custom(duplicate_key(key)));
                 }
             };
         }
@@ -249,7 +249,7 @@ impl<'de> Visitor<'de> for ValueVisitor {
 }
 
 /// Returns the error message for a map that contains `key` twice.
-pub(crate) fn given_twice(key: &str) -> String {
+pub(crate) fn duplicate_key(key: &str) -> String {
     format!("the key {key} is given twice")
 }
 

@@ -1,4 +1,4 @@
-//! Histories go from one format to the other and back unchanged, and damage is located.
+//! Histories round-trip between JSON and EDN, and parse errors name their line.
 
 use std::path::PathBuf;
 
@@ -204,7 +204,7 @@ fn the_first_fault_is_located() {
 }
 
 #[test]
-fn a_key_that_is_given_twice_is_refused() {
+fn duplicate_key_is_rejected() {
     let cases = [
         ("h.jsonl", r#"{"type":"ok","process":0,"f":"add","value":1,"f":"read"}"#, "f"),
         ("h.jsonl", r#"{"value":1,"type":"ok","process":0,"f":"add","value":2}"#, "value"),
@@ -228,7 +228,7 @@ fn an_empty_file_is_an_empty_history() {
 }
 
 #[test]
-fn the_format_is_told_by_the_contents_where_the_name_does_not() {
+fn format_is_detected_from_contents_without_an_extension() {
     let event = Event::nemesis("kill", "n1").at(0, 5).with_error("none");
     for contents in [as_json(std::slice::from_ref(&event)), as_edn(std::slice::from_ref(&event))] {
         assert_eq!(read("history", &contents), Ok(vec![event.clone()]));

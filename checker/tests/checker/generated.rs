@@ -1,5 +1,5 @@
-//! Generated histories: a sound one is valid, and each way of breaking it is found for what it is.
-//! Also the check that time and memory grow with the history and no faster.
+//! Generated histories: a correct one is valid, each injected anomaly is classified correctly, and
+//! the cost of a check grows linearly.
 
 use std::time::Duration;
 
@@ -112,7 +112,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
     #[test]
-    fn a_sound_history_is_valid_in_every_form(seed: u64) {
+    fn correct_history_is_valid_in_every_format(seed: u64) {
         let history = history(seed);
         let results = cart::check(&history);
         prop_assert_eq!(results.valid, Verdict::Valid, "{:?}", results);
@@ -182,7 +182,7 @@ proptest! {
     }
 
     #[test]
-    fn without_final_reads_nothing_is_known(seed: u64) {
+    fn verdict_is_unknown_without_final_reads(seed: u64) {
         let mut history = history(seed);
         history.retain(|event| !event.final_read);
         let results = cart::check(&history);
@@ -215,7 +215,7 @@ proptest! {
 
 /// Several batches of the streaming reader long, and so is the place of the fault.
 #[test]
-fn a_long_file_is_judged_as_its_events_are_and_its_faults_are_located() {
+fn streamed_file_matches_in_memory_check_and_errors_name_their_line() {
     let shape = Shape { operations: 8_000, carts: 40, items: 11, processes: 20, seed: 7 };
     let lines = lines(shape);
     assert!(lines.len() > 4 << 20, "{} bytes", lines.len());

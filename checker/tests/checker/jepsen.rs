@@ -1,4 +1,4 @@
-//! The set checkers against what Jepsen's own said about the same histories, key by key.
+//! The set checkers' results, compared key by key with Jepsen's for the same histories.
 
 use std::path::{Path, PathBuf};
 
@@ -52,7 +52,7 @@ fn edge_cases_match_in_every_key() {
 }
 
 #[test]
-fn what_jepsen_does_not_see_is_seen_beside_it() {
+fn duplicates_that_jepsen_misses_are_reported() {
     let history = read_history(data("edge/ghost.edn")).expect("the history");
     let full = set_full::check(&history, set_full::Options::default());
     assert_eq!((full.valid, full.duplicated_count), (Verdict::Valid, 0), "theirs");
@@ -90,7 +90,7 @@ fn without_index_and_time_lines_are_counted() {
 }
 
 #[test]
-fn what_is_written_is_what_was_read() {
+fn edn_round_trips() {
     for sample in expected("expected.jsonl") {
         let file = sample["file"].as_str().expect("a file name");
         let text = std::fs::read_to_string(data(file)).expect("the history");

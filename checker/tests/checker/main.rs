@@ -1,4 +1,4 @@
-//! Tests of the checkers: verdicts on sample histories, on generated ones and on damaged files.
+//! Checker tests on sample histories, generated histories and corrupt files.
 
 mod formats;
 mod generated;

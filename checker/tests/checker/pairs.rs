@@ -1,5 +1,5 @@
-//! Cart histories in pairs: `X-ok.jsonl` is sound, `X-bad.jsonl` differs in one point and is
-//! rejected for that point and for nothing else.
+//! Cart histories in pairs: `X-ok.jsonl` is valid, and `X-bad.jsonl` differs in one detail and is
+//! rejected for exactly that reason.
 
 use std::{
     collections::BTreeSet,
@@ -98,7 +98,7 @@ fn good_histories_are_valid_and_bad_ones_invalid_for_the_named_reason() {
 }
 
 #[test]
-fn what_a_process_misses_of_what_it_wrote_or_saw_is_reported() {
+fn session_guarantee_violations_are_reported() {
     for (pair, class, add_id) in REPORTED {
         for (name, expected) in
             [(format!("{pair}-ok"), vec![]), (format!("{pair}-bad"), vec![add_id.to_owned()])]
@@ -118,7 +118,7 @@ fn what_a_process_misses_of_what_it_wrote_or_saw_is_reported() {
 }
 
 #[test]
-fn histories_that_do_not_tell_are_unknown_and_say_why() {
+fn inconclusive_histories_are_unknown_with_a_reason() {
     for (name, reason) in UNKNOWN {
         assert_eq!(check(&format!("{name}-ok")).valid, Verdict::Valid, "{name}");
         let bad = check(&format!("{name}-bad"));
@@ -127,7 +127,7 @@ fn histories_that_do_not_tell_are_unknown_and_say_why() {
 }
 
 #[test]
-fn every_pair_in_the_folder_is_tested() {
+fn every_pair_in_the_directory_is_tested() {
     let tested: BTreeSet<String> = INVALID
         .iter()
         .map(|(name, ..)| *name)
@@ -144,7 +144,7 @@ fn every_pair_in_the_folder_is_tested() {
 }
 
 #[test]
-fn what_is_no_fault_is_reported() {
+fn permitted_anomalies_are_reported() {
     let recovered = check("denied-ok");
     assert_eq!(recovered.recovered, ["a2"], "unknown outcome, found later");
     assert_eq!((recovered.attempt_count, recovered.acknowledged_count), (2, 1));

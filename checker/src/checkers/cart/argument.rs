@@ -1,5 +1,5 @@
-//! The argument of a cart operation, or the answer of a read. All operations have the same type
-//! here, and a line of JSON is read into it without a string of its own.
+//! The argument of a cart operation or the result of a read, parsed from JSON without copying
+//! strings.
 
 use std::{fmt, marker::PhantomData};
 
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_is_refused_as_any_value_is_refused_as_an_argument() {
+    fn typed_parser_rejects_what_the_untyped_parser_rejects() {
         let item = r#""add_id":"a","sku":"s","quantity":1"#;
         let lines = [
             r#""type":"ok","f":"cancel","value":["c",["a"]],"f":"read""#.to_owned(),
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_means_nothing_to_carts_is_passed_over() {
+    fn unrelated_keys_are_ignored() {
         let add = |more: &str| {
             let item = format!(r#"{{"add_id":"a","sku":"s","quantity":1{more}}}"#);
             meanings(&format!(r#"{{"process":1,"type":"invoke","f":"add","value":["c",{item}]}}"#))
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_of_the_nemesis_is_passed_over_whatever_the_order_of_its_keys() {
+    fn nemesis_events_are_ignored_in_any_key_order() {
         let line = r#"{"value":[1],"process":"nemesis","type":"info","f":"kill"}"#;
         assert_eq!(meanings(line), ["None"; 2].map(|nothing| Some(nothing.to_owned())));
     }
@@ -310,7 +310,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(2_000))]
 
         #[test]
-        fn a_damaged_line_means_the_same_read_as_an_argument_or_as_any_value(
+        fn typed_and_untyped_parsers_agree_on_corrupt_lines(
             line in line(),
             edits in prop::collection::vec(edit(), 0..3),
         ) {

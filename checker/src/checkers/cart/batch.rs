@@ -1,5 +1,6 @@
-//! Cart operations on their way from the threads that parse to the one that checks. Each has a
-//! fixed size and points into its batch, so that thousands of them need three allocations.
+//! Batches of parsed cart operations, sent from the parser threads to the checker thread.
+//! Operations have a fixed size and index into their batch, so a batch needs only three
+//! allocations.
 
 use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128};
 

@@ -1,12 +1,12 @@
-//! The cart checker's state while a history goes by: it pairs completions with invocations and
-//! hands them to the rules of the cart that they are about.
+//! The cart checker's state machine: it pairs completions with invocations and applies the rules to
+//! the affected cart.
 
 use hashbrown::HashTable;
 
 use super::{
     batch::{Batch, Operation, Places},
     results::OpCounts,
-    rules::{Found, Notes, Read},
+    rules::{Findings, Read, Recorder},
     session::Sessions,
     state::{Cart, Carts, FinalRead, OwnCopy},
     timeline::{Moment, Timeline, WriteGaps},
@@ -24,7 +24,7 @@ pub(crate) struct CartChecker {
     /// The nodes' names, by their numbers.
     pub(crate) nodes: Vec<String>,
     /// Faults that reads revealed, each addition once in each class.
-    pub(crate) found: Vec<Found>,
+    pub(crate) found: Vec<Findings>,
     processes: Processes,
     sessions: Sessions,
     reads: u32,
@@ -99,11 +99,11 @@ impl CartChecker {
         }
         let Places { cart, items, cancel } = event.argument;
         let cart = self.carts.intern(cart.hash, batch.text(cart.text));
-        let (state, mut notes) = self.cart_and_notes(cart);
+        let (state, mut recorder) = self.cart_and_recorder(cart);
         // A write attempts one addition at most.
         let add = batch.items(items).first();
         let add = add.map(|item| state.attempt(batch, item)).transpose()?;
-        let cancel = state.begin_cancel(batch, batch.items(cancel), &mut notes);
+        let cancel = state.begin_cancel(batch, batch.items(cancel), &mut recorder);
         if event.operation != CartOperation::Read {
             self.gaps.begin(event.time);
         }
@@ -162,8 +162,8 @@ impl CartChecker {
             }
             EventType::Fail => {
                 self.gaps.give_up(event.time);
-                let (cart, mut notes) = self.cart_and_notes(number);
-                cart.fail(add, &cancel, &mut notes);
+                let (cart, mut recorder) = self.cart_and_recorder(number);
+                cart.fail(add, &cancel, &mut recorder);
             }
             EventType::Info | EventType::Invoke => {
                 self.gaps.give_up(event.time);
@@ -200,10 +200,10 @@ impl CartChecker {
         if cart.hash != name.hash {
             return Err(format!("process {} reads another cart than it asked for", event.process));
         }
-        let mut notes = Notes { timeline, found, cart: pending.cart };
-        let shown = cart.read(batch, batch.items(items), read, &mut notes);
+        let mut recorder = Recorder { timeline, found, cart: pending.cart };
+        let shown = cart.read(batch, batch.items(items), read, &mut recorder);
         if !read.local {
-            sessions.read(event.process, cart, read, shown, &mut notes);
+            sessions.read(event.process, cart, read, shown, &mut recorder);
         } else if read.final_read {
             let node = event.node.ok_or("a local read names no node")?;
             let node = self.node(batch.text(node));
@@ -218,8 +218,8 @@ impl CartChecker {
     /// Ends the check: what is missing now was missed, operations in flight are unknown.
     pub(crate) fn finish(&mut self) {
         for cart in 0..self.carts.list.len() as u32 {
-            let (state, mut notes) = self.cart_and_notes(cart);
-            state.end_all_misses(&mut notes);
+            let (state, mut recorder) = self.cart_and_recorder(cart);
+            state.end_all_misses(&mut recorder);
         }
         for slot in self.processes.slots() {
             if let Slot::Busy(pending) = slot {
@@ -228,9 +228,9 @@ impl CartChecker {
         }
     }
 
-    fn cart_and_notes(&mut self, cart: u32) -> (&mut Cart, Notes<'_>) {
+    fn cart_and_recorder(&mut self, cart: u32) -> (&mut Cart, Recorder<'_>) {
         let Self { carts, timeline, found, .. } = self;
-        (&mut carts.list[cart as usize], Notes { timeline, found, cart })
+        (&mut carts.list[cart as usize], Recorder { timeline, found, cart })
     }
 
     /// The node's number. An unknown one gets the next.

@@ -1,19 +1,21 @@
-//! Shopping carts: is every acknowledged addition still there, and does what was removed stay away?
+//! The cart checker: acknowledged additions are never lost, and removed additions stay removed.
 //!
-//! The classes are described at [`Results`]. An addition is known by its add_id within its cart:
-//! - it is *lost* if it was acknowledged, no cancellation of it happened or may have happened (one
-//!   that failed did not, one that was never completed may have), and a final read invoked after
-//!   the acknowledgement does not show it;
-//! - a strict read must show what a strict write was acknowledged for before the read was invoked,
-//!   unless a cancellation naming it was invoked before the read was completed;
-//! - everything else that a read misses, or still shows, is *stale*: reported, not condemned;
-//! - so is what a process had written or seen itself and then misses (the session guarantees *read
-//!   your writes* and *monotonic reads*): where both of its operations were strict, and the
-//!   addition was acknowledged strictly, that is a stale strict read. A strict read promises no
-//!   more: what it shows may be a write that is not acknowledged yet, and that the next one misses.
+//! An addition is identified by its cart and its add_id. [`Results`] describes every anomaly class;
+//! the main rules are:
 //!
-//! Order is the history's, not the clock's. Final reads (`final?`) are taken after quiet only: a
-//! harness that does not reach quiet must not mark any, and the verdict is unknown.
+//! - An addition is *lost* if it was acknowledged, no cancellation of it succeeded or has an
+//!   unknown outcome, and a final read invoked after the acknowledgement does not return it.
+//! - A strict read must return every addition that a strict write acknowledged before the read was
+//!   invoked, unless a cancellation of it was invoked before the read completed.
+//! - Any other read that misses an addition, or returns a cancelled one, is *stale*. Eventual
+//!   consistency allows this, so it is reported but does not make the history invalid.
+//! - Violations of the session guarantees *read your writes* and *monotonic reads* are also only
+//!   reported, unless they break the rule for strict reads. A strict read may return a write that
+//!   is not yet acknowledged, and the next one may miss it.
+//!
+//! Events are ordered by their position in the history, not by their timestamps. A harness marks
+//! reads as final (`final?`) only after the cluster has converged. Without final reads the verdict
+//! is unknown.
 
 mod addition;
 mod argument;

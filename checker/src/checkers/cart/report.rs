@@ -1,4 +1,4 @@
-//! Results of a finished check: additions are sorted into classes, and the verdict is drawn.
+//! The final report: classifies the additions and computes the verdict.
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
@@ -6,7 +6,7 @@ use super::{
     addition::Addition,
     checker::CartChecker,
     results::{Anomaly, Class, Diverged, Results},
-    rules::Found,
+    rules::Findings,
     state::Cart,
     timeline::Moment,
 };
@@ -28,7 +28,7 @@ pub(crate) fn report(mut checker: CartChecker) -> Results {
         for addition in 0..cart.additions.len() as u32 {
             let state = &cart.additions[addition as usize];
             let mut add = |class, promised, read| {
-                found.push(Found { class, cart: place as u32, addition, promised, read });
+                found.push(Findings { class, cart: place as u32, addition, promised, read });
             };
             if let Some(read) = cart.read_finally.filter(|read| is_lost(state, *read)) {
                 add(Class::Lost, state.acknowledged, read);
@@ -55,7 +55,7 @@ fn is_lost(state: &Addition, read_finally: Moment) -> bool {
         && state.open_cancels == 0
 }
 
-fn fill(mut checker: CartChecker, found: &[Found], mut recovered: Vec<String>) -> Results {
+fn fill(mut checker: CartChecker, found: &[Findings], mut recovered: Vec<String>) -> Results {
     recovered.sort_unstable();
     let names = |class| names(&checker, found, class);
     let lost = names(Class::Lost);
@@ -119,7 +119,7 @@ fn count(checker: &CartChecker, which: impl Fn(&Addition) -> bool) -> u64 {
     additions.filter(|state| which(state)).count() as u64
 }
 
-fn names(checker: &CartChecker, found: &[Found], class: Class) -> Vec<String> {
+fn names(checker: &CartChecker, found: &[Findings], class: Class) -> Vec<String> {
     let mut names: Vec<_> = found
         .iter()
         .filter(|found| found.class == class)
@@ -205,7 +205,7 @@ fn differences(checker: &CartChecker, cart: &Cart) -> Option<Diverged> {
     })
 }
 
-fn describe(checker: &CartChecker, found: &Found) -> Anomaly {
+fn describe(checker: &CartChecker, found: &Findings) -> Anomaly {
     let cart = &checker.carts.list[found.cart as usize];
     Anomaly {
         class: found.class,
@@ -217,7 +217,7 @@ fn describe(checker: &CartChecker, found: &Found) -> Anomaly {
     }
 }
 
-fn anomalies(checker: &CartChecker, found: &[Found]) -> Vec<Anomaly> {
+fn anomalies(checker: &CartChecker, found: &[Findings]) -> Vec<Anomaly> {
     let mut described: BTreeMap<Class, usize> = BTreeMap::new();
     let mut anomalies = Vec::new();
     for found in found.iter().filter(|found| found.class.is_fault()) {
@@ -231,8 +231,8 @@ fn anomalies(checker: &CartChecker, found: &[Found]) -> Vec<Anomaly> {
     anomalies
 }
 
-fn worst_stale(checker: &CartChecker, found: &[Found]) -> Vec<Anomaly> {
-    let latency = |found: &&Found| checker.timeline.between(found.promised, found.read);
+fn worst_stale(checker: &CartChecker, found: &[Findings]) -> Vec<Anomaly> {
+    let latency = |found: &&Findings| checker.timeline.between(found.promised, found.read);
     let mut stale: Vec<_> = found.iter().filter(|found| found.class == Class::Stale).collect();
     stale.sort_by_key(|found| Reverse(latency(found)));
     stale.into_iter().take(WORST_STALE).map(|found| describe(checker, found)).collect()

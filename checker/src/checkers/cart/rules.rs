@@ -1,5 +1,5 @@
-//! Rules of the cart checker: the effect of each operation on the additions of its cart, and the
-//! faults that reads reveal.
+//! The cart checker's rules: how each operation changes the state of a cart's additions, and which
+//! anomalies a read reveals.
 
 use super::{
     addition::ReadKind,
@@ -12,7 +12,7 @@ use super::{
 
 /// A fault of an addition.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Found {
+pub(crate) struct Findings {
     pub(crate) class: Class,
     pub(crate) cart: u32,
     /// Its number in the cart.
@@ -24,17 +24,17 @@ pub(crate) struct Found {
 
 /// The faults found so far, and the times by which they are compared.
 #[derive(Debug)]
-pub(crate) struct Notes<'a> {
+pub(crate) struct Recorder<'a> {
     pub(crate) timeline: &'a Timeline,
     /// Each addition once in each class.
-    pub(crate) found: &'a mut Vec<Found>,
+    pub(crate) found: &'a mut Vec<Findings>,
     /// The cart that is being checked.
     pub(crate) cart: u32,
 }
 
-impl Notes<'_> {
+impl Recorder<'_> {
     fn fault(&mut self, class: Class, addition: u32, promised: Moment, read: Moment) {
-        self.found.push(Found { class, cart: self.cart, addition, promised, read });
+        self.found.push(Findings { class, cart: self.cart, addition, promised, read });
     }
 }
 
@@ -84,13 +84,13 @@ impl Cart {
         &mut self,
         batch: &Batch,
         items: &[NamedItem],
-        notes: &mut Notes<'_>,
+        recorder: &mut Recorder<'_>,
     ) -> Vec<u32> {
         let mut cancel = Vec::with_capacity(items.len());
         for item in items {
             let addition = self.intern(item.add_id.hash, batch.text(item.add_id.text));
             for kind in ReadKind::ALL {
-                self.end_miss(kind, addition, notes);
+                self.end_miss(kind, addition, recorder);
             }
             self.additions[addition as usize].open_cancels += 1;
             cancel.push(addition);
@@ -135,7 +135,7 @@ impl Cart {
     }
 
     /// Notes that a write did not happen.
-    pub(crate) fn fail(&mut self, add: Option<u32>, cancel: &[u32], notes: &mut Notes<'_>) {
+    pub(crate) fn fail(&mut self, add: Option<u32>, cancel: &[u32], recorder: &mut Recorder<'_>) {
         if let Some(addition) = add {
             self.additions[addition as usize].failed_attempts += 1;
         }
@@ -143,17 +143,17 @@ impl Cart {
             let state = &mut self.additions[addition as usize];
             state.open_cancels -= 1;
             if state.open_cancels == 0 {
-                self.release(addition, notes);
+                self.release(addition, recorder);
             }
         }
     }
 
     /// Counts the misses that were held back: no cancellation was the reason of them.
-    fn release(&mut self, addition: u32, notes: &mut Notes<'_>) {
+    fn release(&mut self, addition: u32, recorder: &mut Recorder<'_>) {
         let is_of_it = |held: &mut HeldMiss| held.addition == addition;
         let released: Vec<_> = self.held.extract_if(.., is_of_it).collect();
         for HeldMiss { kind, addition, miss } in released {
-            self.note_miss(kind, addition, miss, notes);
+            self.note_miss(kind, addition, miss, recorder);
         }
     }
 
@@ -179,12 +179,12 @@ impl Cart {
         batch: &Batch,
         items: &[NamedItem],
         read: Read,
-        notes: &mut Notes<'_>,
+        recorder: &mut Recorder<'_>,
     ) -> Vec<u32> {
         let mut shown = Vec::with_capacity(items.len());
         for item in items {
             let addition = self.intern(item.add_id.hash, batch.text(item.add_id.text));
-            self.show(read, addition, item.terms, notes);
+            self.show(read, addition, item.terms, recorder);
             shown.push(addition);
         }
         for kind in read.kinds() {
@@ -197,11 +197,11 @@ impl Cart {
         shown
     }
 
-    fn show(&mut self, read: Read, addition: u32, terms: u64, notes: &mut Notes<'_>) {
+    fn show(&mut self, read: Read, addition: u32, terms: u64, recorder: &mut Recorder<'_>) {
         let state = &mut self.additions[addition as usize];
         if state.shown_in == read.number {
             if !std::mem::replace(&mut state.duplicated, true) {
-                notes.fault(Class::Duplicated, addition, Moment::NEVER, read.invoked);
+                recorder.fault(Class::Duplicated, addition, Moment::NEVER, read.invoked);
             }
             return;
         }
@@ -210,7 +210,7 @@ impl Cart {
         state.shown_finally |= read.final_read;
         let unknown = state.attempts == 0 || state.terms != terms;
         if unknown && !std::mem::replace(&mut state.phantom, true) {
-            notes.fault(Class::Phantom, addition, Moment::NEVER, read.invoked);
+            recorder.fault(Class::Phantom, addition, Moment::NEVER, read.invoked);
         }
         let forbidden = match (read.final_read, read.strict) {
             (true, _) => state.cancelled,
@@ -220,72 +220,88 @@ impl Cart {
         let cancelled = state.cancelled;
         if forbidden < read.invoked {
             if !std::mem::replace(&mut state.resurrected, true) {
-                notes.fault(Class::Resurrected, addition, forbidden, read.invoked);
+                recorder.fault(Class::Resurrected, addition, forbidden, read.invoked);
             }
         } else if cancelled < read.invoked && !read.local {
-            self.stale(addition, cancelled, read.invoked, notes);
+            self.stale(addition, cancelled, read.invoked, recorder);
         }
         for kind in read.kinds() {
-            self.end_miss(kind, addition, notes);
+            self.end_miss(kind, addition, recorder);
         }
     }
 
     /// Ends a time in which an addition was missing, if there was one, and counts it.
-    fn end_miss(&mut self, kind: ReadKind, addition: u32, notes: &mut Notes<'_>) {
+    fn end_miss(&mut self, kind: ReadKind, addition: u32, recorder: &mut Recorder<'_>) {
         let expected = &mut self.expected[kind as usize];
         let Some(miss) = expected.end_miss(kind, addition, &mut self.additions) else { return };
         if self.additions[addition as usize].open_cancels > 0 {
             self.held.push(HeldMiss { kind, addition, miss });
         } else {
-            self.note_miss(kind, addition, miss, notes);
+            self.note_miss(kind, addition, miss, recorder);
         }
     }
 
     /// Counts what is missing at the end, unless a cancellation in flight may be the reason.
-    pub(crate) fn end_all_misses(&mut self, notes: &mut Notes<'_>) {
+    pub(crate) fn end_all_misses(&mut self, recorder: &mut Recorder<'_>) {
         for addition in 0..self.additions.len() as u32 {
             for kind in ReadKind::ALL {
                 let state = &self.additions[addition as usize];
                 let miss = self.expected[kind as usize].miss(kind, state);
                 if let Some(miss) = miss.filter(|_| state.open_cancels == 0) {
-                    self.note_miss(kind, addition, miss, notes);
+                    self.note_miss(kind, addition, miss, recorder);
                 }
             }
         }
     }
 
-    fn note_miss(&mut self, kind: ReadKind, addition: u32, miss: Miss, notes: &mut Notes<'_>) {
+    fn note_miss(
+        &mut self,
+        kind: ReadKind,
+        addition: u32,
+        miss: Miss,
+        recorder: &mut Recorder<'_>,
+    ) {
         let Miss { promised, read } = miss;
         match kind {
-            ReadKind::Any => self.stale(addition, promised, read, notes),
+            ReadKind::Any => self.stale(addition, promised, read, recorder),
             ReadKind::Strict | ReadKind::Final => {
                 let state = &mut self.additions[addition as usize];
                 if !std::mem::replace(&mut state.stale_strict, true) {
-                    notes.fault(Class::StaleStrict, addition, promised, read);
+                    recorder.fault(Class::StaleStrict, addition, promised, read);
                 }
             }
         }
     }
 
     /// Notes that a process misses what it wrote itself.
-    pub(crate) fn missed_own_write(&mut self, addition: u32, read: Read, notes: &mut Notes<'_>) {
+    pub(crate) fn missed_own_write(
+        &mut self,
+        addition: u32,
+        read: Read,
+        recorder: &mut Recorder<'_>,
+    ) {
         let state = &mut self.additions[addition as usize];
         if !std::mem::replace(&mut state.own_write_missed, true) {
-            notes.fault(Class::ReadYourWrites, addition, state.acknowledged, read.invoked);
+            recorder.fault(Class::ReadYourWrites, addition, state.acknowledged, read.invoked);
         }
     }
 
     /// Notes that a process misses what it had seen.
-    pub(crate) fn missed_what_it_saw(&mut self, addition: u32, read: Read, notes: &mut Notes<'_>) {
+    pub(crate) fn missed_previously_read(
+        &mut self,
+        addition: u32,
+        read: Read,
+        recorder: &mut Recorder<'_>,
+    ) {
         let state = &mut self.additions[addition as usize];
         if !std::mem::replace(&mut state.missed_again, true) {
-            notes.fault(Class::MonotonicReads, addition, state.acknowledged, read.invoked);
+            recorder.fault(Class::MonotonicReads, addition, state.acknowledged, read.invoked);
         }
     }
 
     /// Keeps the longest staleness of an addition.
-    fn stale(&mut self, addition: u32, promised: Moment, read: Moment, notes: &Notes<'_>) {
-        let latency = |(promised, read)| notes.timeline.between(promised, read);
+    fn stale(&mut self, addition: u32, promised: Moment, read: Moment, recorder: &Recorder<'_>) {
+        let latency = |(promised, read)| recorder.timeline.between(promised, read);
         let stale = &mut self.additions[addition as usize].stale;
         if stale.is_none_or(|worst| latency(worst) < latency((promised, read))) {
             *stale = Some((promised, read));

@@ -1,22 +1,20 @@
-//! Sessions: what each process wrote to a cart and saw in it, for the session guarantees *read your
-//! writes* and *monotonic reads* (Terry et al., PDIS 1994). A process is one client, and does one
-//! thing after the other.
+//! Session guarantees: *read your writes* and *monotonic reads* (Terry et al., PDIS 1994). A
+//! session is the sequence of operations of one process on one cart.
 //!
-//! Only additions are followed: what was cancelled and shows again is for the rules of `stale` and
-//! `resurrected`. A read is compared with what its process had seen before it, and with what it had
-//! written and not seen yet, so that a check costs no more than the reads themselves: what was
-//! shown or missed once is compared no more with the write.
+//! Only additions are tracked; the `stale` and `resurrected` rules cover cancellations. A read is
+//! compared with the session's previous read and with the writes made since, so the cost is
+//! proportional to the size of the reads.
 
 use hashbrown::HashTable;
 
 use super::{
     addition::Addition,
-    rules::{Notes, Read},
+    rules::{Read, Recorder},
     state::Cart,
 };
 
 /// For multiplicative hashing.
-const ODD: u64 = 0x9e37_79b9_7f4a_7c15;
+const HASH_MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// The additions of a cart that a process knows of.
 #[derive(Debug, Default)]
@@ -44,9 +42,9 @@ impl Sessions {
         cart: &mut Cart,
         read: Read,
         shown: Vec<u32>,
-        notes: &mut Notes<'_>,
+        recorder: &mut Recorder<'_>,
     ) {
-        let session = self.session(process, notes.cart);
+        let session = self.session(process, recorder.cart);
         let is_missed = |state: &Addition| state.shown_in != read.number && state.is_due();
         // Whether it is missed cannot be told while a cancellation is in flight, which may fail.
         let waits = |state: &Addition| state.shown_in != read.number && state.may_be_due();
@@ -54,14 +52,14 @@ impl Sessions {
         let seen = std::mem::replace(&mut session.seen, shown);
         for addition in written {
             if is_missed(&cart.additions[addition as usize]) {
-                cart.missed_own_write(addition, read, notes);
+                cart.missed_own_write(addition, read, recorder);
             } else if waits(&cart.additions[addition as usize]) {
                 session.written.push(addition);
             }
         }
         for addition in seen {
             if is_missed(&cart.additions[addition as usize]) {
-                cart.missed_what_it_saw(addition, read, notes);
+                cart.missed_previously_read(addition, read, recorder);
             } else if waits(&cart.additions[addition as usize]) {
                 session.seen.push(addition);
             }
@@ -71,8 +69,8 @@ impl Sessions {
     fn session(&mut self, process: u64, cart: u32) -> &mut Session {
         // The table goes by the lowest bits and the highest: both halves must reach both.
         let hash = |(process, cart): (u64, u32)| {
-            let mixed = (process.rotate_left(32) ^ u64::from(cart)).wrapping_mul(ODD);
-            (mixed ^ mixed >> 32).wrapping_mul(ODD)
+            let mixed = (process.rotate_left(32) ^ u64::from(cart)).wrapping_mul(HASH_MULTIPLIER);
+            (mixed ^ mixed >> 32).wrapping_mul(HASH_MULTIPLIER)
         };
         let key = (process, cart);
         let entry = self.0.entry(hash(key), |(other, _)| *other == key, |(other, _)| hash(*other));

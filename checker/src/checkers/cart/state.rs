@@ -1,4 +1,4 @@
-//! Carts and their additions, as far as the history has told of them. They are found by name.
+//! The state of every cart seen so far. Cart names and add_ids are interned as indexes.
 
 use hashbrown::HashTable;
 

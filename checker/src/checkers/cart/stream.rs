@@ -1,6 +1,5 @@
-//! A history of JSON lines on its way from the file to the verdict. Parsing costs more than
-//! checking, so two threads parse batches of lines while this one checks those before. Only a few
-//! batches are in memory at a time.
+//! Streaming check of a JSON-lines file. Parsing costs more than checking, so two threads parse
+//! batches of lines while the calling thread checks them. Bounded queues limit memory use.
 
 use std::{
     io::{self, BufRead},

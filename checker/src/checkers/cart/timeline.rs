@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_does_not_go_on_while_clients_rest() {
+    fn a_gap_does_not_grow_while_clients_are_idle() {
         let mut gaps = WriteGaps::default();
         gaps.begin(0);
         gaps.give_up(70 * MS);

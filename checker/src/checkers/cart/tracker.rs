@@ -1,10 +1,10 @@
-//! Expected additions: those that a cart's next read must show, and those that reads have missed.
+//! Tracking of the additions that a cart's next read must return, and of those that reads missed.
 //!
-//! Comparing every read with every addition would cost their product where additions are lost. Here
-//! an addition that a read missed leaves the list of what is expected and comes back when a read
-//! shows it, so each comparison is paid for by an acknowledgement or by an add_id in a read, and
-//! the whole is linear in the history. (Reads in flight together while an addition is acknowledged
-//! compare it once each.)
+//! Comparing every read with every addition would be quadratic when additions are lost. Instead, a
+//! missed addition leaves the expected list and re-enters it when a read returns it. Each
+//! comparison is thus amortized over an acknowledgement or an add_id in a read, and the check is
+//! linear in the size of the history. (Reads that are concurrent with an acknowledgement compare it
+//! once each.)
 
 use super::{
     addition::{Addition, ReadKind, Watch},
