@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cartwheel_client::{
-    Closed, found_cluster,
+    Closed, bootstrap_cluster,
     handshake::{HandshakeError, Welcome},
 };
 use serde_json::json;
@@ -47,7 +47,7 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
     let within = Duration::from_millis(*timeout);
     let tls = certificate.read()?;
     let founded = block_on(async {
-        let founded = found_cluster(address, *despite_silence, tls.as_ref(), within).await;
+        let founded = bootstrap_cluster(address, *despite_silence, tls.as_ref(), within).await;
         founded.map_err(|why| failure(address, &why))
     });
     let Welcome { cluster, node, .. } = founded?;

@@ -118,7 +118,7 @@ impl Client {
         for address in self.addresses() {
             let within = left(deadline).min(ONE_NODE_TIMEOUT);
             match self.stage_at(&address, changes.clone(), only_plan, within).await {
-                Ok(Err(why)) if why.is_of_node() => last = Ok(Err(why)),
+                Ok(Err(why)) if why.may_retry_elsewhere() => last = Ok(Err(why)),
                 Ok(answer) => return Ok(answer),
                 Err(error) => last = last.or(Err(error)),
             }

@@ -13,11 +13,11 @@
 
 mod admin;
 mod attempts;
+mod bootstrap;
 mod cart;
 mod client;
 mod connection;
 mod error;
-mod founding;
 mod listing;
 mod outcome;
 mod quiet;
@@ -27,6 +27,7 @@ mod values;
 pub mod verdict;
 
 pub use admin::NodeReport;
+pub use bootstrap::bootstrap_cluster;
 pub use cart::{Added, Cart, Item, Removed, Shown};
 /// The core's types that this crate's functions take and return.
 pub use cartwheel_protocol::{
@@ -45,7 +46,6 @@ pub use cartwheel_rpc::{
 pub use client::{Client, ClientConfig};
 pub use connection::{Attempt, Closed, Connecting, Connection};
 pub use error::{Ambiguity, Error};
-pub use founding::found_cluster;
 pub use outcome::Outcome;
 pub use quiet::NotQuiet;
 pub use resolver::{Resolved, Resolver};

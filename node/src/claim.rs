@@ -203,7 +203,7 @@ fn answer(identity: &Identity, hello: &Hello) -> Answer {
         Kind::Inquiry { node, .. } if hello.cluster == Some(identity.cluster) => {
             identity.testify(*node, true)
         }
-        Kind::Founder { .. } => {
+        Kind::Bootstrap { .. } => {
             let Identity { cluster, node, .. } = *identity;
             Answer::Refused(Refused::HasCluster { cluster, node })
         }

@@ -66,7 +66,7 @@ impl Role {
     pub fn check(role: Option<Self>, hello: &Hello) -> Result<(), Refused> {
         let needed = match hello.kind {
             Kind::Peer { .. } | Kind::Inquiry { .. } => Self::Node,
-            Kind::Founder { .. } => Self::Admin,
+            Kind::Bootstrap { .. } => Self::Admin,
             Kind::Client => Self::Client,
         };
         if role >= Some(needed) {
@@ -158,7 +158,7 @@ impl Tls {
     ///
     /// # Errors
     /// The connection broke, or it is none of TLS.
-    pub async fn accept_stranger(&self, stream: TcpStream) -> io::Result<Stream> {
+    pub async fn accept_anonymous(&self, stream: TcpStream) -> io::Result<Stream> {
         let stream = TlsAcceptor::from(self.configs().pages).accept(stream).await?;
         Ok(Stream::Tls(Box::new(stream.into())))
     }

@@ -125,7 +125,7 @@ async fn answer(
 ) -> Result<(), BoxError> {
     set_options(&stream)?;
     let stream = match tls {
-        Some(tls) => timeout(HEADERS_WITHIN, tls.accept_stranger(stream)).await??,
+        Some(tls) => timeout(HEADERS_WITHIN, tls.accept_anonymous(stream)).await??,
         None => stream.into(),
     };
     let mut http = http1::Builder::new();

@@ -309,7 +309,7 @@ async fn serve<S: NodeService>(
                 client::serve(stream, caller, welcome, common, closed, service).await;
             }
             // It was refused.
-            Kind::Founder { .. } => {}
+            Kind::Bootstrap { .. } => {}
         }
     };
     tokio::pin!(serving);
@@ -345,7 +345,7 @@ impl Common {
         let is_peer = match hello.kind {
             Kind::Peer { .. } | Kind::Inquiry { .. } => true,
             Kind::Client => false,
-            Kind::Founder { .. } => return Err(Refused::HasCluster { cluster, node }),
+            Kind::Bootstrap { .. } => return Err(Refused::HasCluster { cluster, node }),
         };
         match hello.cluster {
             Some(theirs) if theirs != cluster => {

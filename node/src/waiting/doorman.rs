@@ -45,7 +45,7 @@ impl Founder {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Told {
     pub(super) why: String,
-    pub(super) is_founding: bool,
+    pub(super) is_bootstrapping: bool,
 }
 
 /// What the answers to all callers have in common.
@@ -69,7 +69,7 @@ impl Doorman {
                     let _full = self.calls.try_send(Call::Member { address });
                 }
             }
-            Kind::Founder { despite_silence } => {
+            Kind::Bootstrap { despite_silence } => {
                 let format = match self.formats.highest_common(hello.formats) {
                     Ok(format) => format,
                     Err(disjoint) => return Answer::Refused(disjoint.into()),
@@ -85,11 +85,11 @@ impl Doorman {
                 return self.refusal(false, why.to_owned());
             }
         }
-        let Told { why, is_founding } = self.told.borrow().clone();
-        self.refusal(is_founding, why)
+        let Told { why, is_bootstrapping } = self.told.borrow().clone();
+        self.refusal(is_bootstrapping, why)
     }
 
-    fn refusal(&self, is_founding: bool, why: String) -> Answer {
-        Answer::Refused(Refused::NoCluster { node: self.node, is_founding, why })
+    fn refusal(&self, is_bootstrapping: bool, why: String) -> Answer {
+        Answer::Refused(Refused::NoCluster { node: self.node, is_bootstrapping, why })
     }
 }

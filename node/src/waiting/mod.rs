@@ -88,7 +88,7 @@ impl Waiting<'_> {
         let mut callers = BTreeMap::new();
         let mut founder: Option<Founder> = None;
         loop {
-            teller.tell.send_modify(|told| told.is_founding = founder.is_some());
+            teller.tell.send_modify(|told| told.is_bootstrapping = founder.is_some());
             callers.retain(|_, called: &mut Instant| called.elapsed() < CALLERS_FOR);
             let answers = self.ask(&callers).await;
             if let Some((cluster, mut nodes)) = answers.cluster() {
@@ -135,12 +135,12 @@ impl Waiting<'_> {
         match closed {
             Closed::Handshake(HandshakeError::Refused(Refused::NoCluster {
                 node,
-                is_founding,
+                is_bootstrapping,
                 ..
             })) => {
                 if node == self.store.id {
                     Heard::Itself
-                } else if is_founding {
+                } else if is_bootstrapping {
                     Heard::Founds
                 } else {
                     Heard::Waits
@@ -170,7 +170,7 @@ impl Waiting<'_> {
         let why = format!("nothing was founded: {why}");
         tracing::warn!(why, "an operator has asked for a cluster");
         let node = self.store.id;
-        let refused = Refused::NoCluster { node, is_founding: false, why };
+        let refused = Refused::NoCluster { node, is_bootstrapping: false, why };
         founder.answer(Answer::Refused(refused));
     }
 }
@@ -206,7 +206,7 @@ struct Teller<'a> {
 
 impl Teller<'_> {
     fn tell(&mut self, why: String) {
-        self.tell.send_replace(Told { why: why.clone(), is_founding: false });
+        self.tell.send_replace(Told { why: why.clone(), is_bootstrapping: false });
         self.pages.wait_for(why.clone());
         let is_known = self
             .logged

@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 
 use cartwheel_client::{
-    Client, Closed, Options as RequestOptions, found_cluster, handshake::HandshakeError,
+    Client, Closed, Options as RequestOptions, bootstrap_cluster, handshake::HandshakeError,
 };
 use cartwheel_node::{Node, NodeConfig, NodeError, Options};
 use tokio::{net::TcpSocket, task::JoinHandle};
@@ -72,7 +72,7 @@ impl Template {
     }
 
     async fn found(&self, number: usize) -> Result<(), Closed> {
-        found_cluster(&self.address(number), false, None, PATIENCE).await.map(|_| ())
+        bootstrap_cluster(&self.address(number), false, None, PATIENCE).await.map(|_| ())
     }
 }
 

@@ -18,7 +18,7 @@ const MAX_REASON: usize = MAX_FRAME / 2;
 
 const PEER: u8 = 1;
 const CLIENT: u8 = 2;
-const FOUNDER: u8 = 3;
+const BOOTSTRAP: u8 = 3;
 const INQUIRY: u8 = 4;
 const WELCOME: u8 = 0;
 const WRONG_CLUSTER: u8 = 1;
@@ -42,8 +42,8 @@ impl Hello {
                 (INQUIRY, node.0, address.as_str(), past.runs())
             }
             Kind::Client => (CLIENT, 0, "", &[][..]),
-            Kind::Founder { despite_silence } => {
-                (FOUNDER, u64::from(*despite_silence), "", &[][..])
+            Kind::Bootstrap { despite_silence } => {
+                (BOOTSTRAP, u64::from(*despite_silence), "", &[][..])
             }
         };
         let mut bytes = Vec::with_capacity(64 + address.len() + RUN_BYTES * runs.len());
@@ -76,7 +76,7 @@ impl Hello {
             PEER => Kind::Peer { node, address, past },
             INQUIRY => Kind::Inquiry { node, address, past },
             CLIENT => Kind::Client,
-            FOUNDER => Kind::Founder { despite_silence: node.0 != 0 },
+            BOOTSTRAP => Kind::Bootstrap { despite_silence: node.0 != 0 },
             _ => return Err(Malformed("it is neither of a peer nor of a client")),
         };
         Ok(Self { kind, cluster: (cluster != 0).then_some(ClusterId(cluster)), formats, layout })
@@ -134,10 +134,10 @@ impl Answer {
                 bytes.push(TOO_MANY_CONNECTIONS);
                 bytes.extend_from_slice(&most.to_be_bytes());
             }
-            Self::Refused(Refused::NoCluster { node, is_founding, why }) => {
+            Self::Refused(Refused::NoCluster { node, is_bootstrapping, why }) => {
                 bytes.push(NO_CLUSTER);
                 bytes.extend_from_slice(&node.0.to_be_bytes());
-                bytes.push(u8::from(*is_founding));
+                bytes.push(u8::from(*is_bootstrapping));
                 write_text(&mut bytes, why, MAX_REASON);
             }
             Self::Refused(Refused::HasCluster { cluster, node }) => {
@@ -193,9 +193,9 @@ impl Answer {
             }
             NO_CLUSTER => {
                 let node = NodeId(u64::from_be_bytes(rest.take()?));
-                let is_founding = rest.take()? != [0];
+                let is_bootstrapping = rest.take()? != [0];
                 let why = rest.text()?.to_owned();
-                Self::Refused(Refused::NoCluster { node, is_founding, why })
+                Self::Refused(Refused::NoCluster { node, is_bootstrapping, why })
             }
             HAS_CLUSTER => {
                 let cluster = ClusterId(u64::from_be_bytes(rest.take()?));

@@ -84,7 +84,7 @@ pub enum Kind {
     /// A client that makes requests.
     Client,
     /// An operator who has a node without a cluster found one.
-    Founder {
+    Bootstrap {
         /// Whether the node does so although some of its seeds do not answer.
         despite_silence: bool,
     },
@@ -149,7 +149,7 @@ pub enum Refused {
         /// The node that answers.
         node: NodeId,
         /// Whether it is about to found a cluster.
-        is_founding: bool,
+        is_bootstrapping: bool,
         /// For what it waits, or why it founds none.
         why: String,
     },

@@ -22,7 +22,7 @@ fn hellos() -> [Hello; 4] {
         Hello { kind: Kind::Client, cluster: None, formats: FORMATS, layout: None },
         Hello { kind: inquiry, cluster, formats: FORMATS, layout: None },
         Hello {
-            kind: Kind::Founder { despite_silence: true },
+            kind: Kind::Bootstrap { despite_silence: true },
             cluster: None,
             formats: FORMATS,
             layout: None,
@@ -33,7 +33,7 @@ fn hellos() -> [Hello; 4] {
 fn no_cluster(why: &str) -> Answer {
     let node = NodeId(9);
     let why = why.to_owned();
-    Answer::Refused(Refused::NoCluster { node, is_founding: true, why })
+    Answer::Refused(Refused::NoCluster { node, is_bootstrapping: true, why })
 }
 
 fn answers() -> [Answer; 12] {

@@ -107,7 +107,7 @@ pub enum StageError {
 
 impl StageError {
     /// Whether another node may accept what this one refused.
-    pub fn is_of_node(&self) -> bool {
+    pub fn may_retry_elsewhere(&self) -> bool {
         match self {
             Self::NoView | Self::Removed | Self::Busy => true,
             Self::Invalid(_) | Self::Refused { .. } | Self::Full(_) | Self::Forbidden => false,

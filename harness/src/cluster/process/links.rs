@@ -32,7 +32,7 @@ fn identify(roster: Arc<Roster>) -> Identify {
                 let slot = roster.slot_of_peer(node.0, &address);
                 slot.map_or(Dialler::Stranger, Dialler::Node)
             }
-            Ok(Kind::Client | Kind::Founder { .. }) | Err(_) => Dialler::Stranger,
+            Ok(Kind::Client | Kind::Bootstrap { .. }) | Err(_) => Dialler::Stranger,
         },
         Err(_) => Dialler::Stranger,
     })

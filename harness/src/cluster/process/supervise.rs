@@ -189,7 +189,7 @@ impl ProcessCluster {
             match client.stage_at(address, vec![change.clone()], false, STAGE_WITHIN).await {
                 Ok(Ok(_)) => return Ok(Ok(*taker)),
                 // The others would say the same.
-                Ok(Err(why)) if !why.is_of_node() => return Ok(Err(why.to_string())),
+                Ok(Err(why)) if !why.may_retry_elsewhere() => return Ok(Err(why.to_string())),
                 Ok(Err(why)) => refused = why.to_string(),
                 Err(error) => refused = error.to_string(),
             }

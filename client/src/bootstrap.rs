@@ -18,13 +18,13 @@ use crate::connection::{Closed, Connecting};
 /// # Errors
 /// [`Closed`]: nobody listens there; the node refuses, and nothing was founded; or no answer came
 /// within `within`, and the node may have founded one.
-pub async fn found_cluster(
+pub async fn bootstrap_cluster(
     address: &str,
     despite_silence: bool,
     tls: Option<&Tls>,
     within: Duration,
 ) -> Result<Welcome, Closed> {
-    let kind = Kind::Founder { despite_silence };
+    let kind = Kind::Bootstrap { despite_silence };
     let hello = Hello { kind, cluster: None, formats: Formats::SPOKEN, layout: None };
     let (_, welcome) = dial(address, &hello, tls, Connecting::default().connect, within).await?;
     Ok(welcome)
