@@ -28,7 +28,6 @@ mod register;
 mod restore;
 mod serve;
 mod simulate;
-mod store;
 mod sweep;
 
 use std::process::ExitCode;
@@ -117,8 +116,6 @@ Exit codes: 0 all properties hold (with --mutant: it is caught), 1 not, 2 incomp
     Key(key::Args),
     /// Make a node's store and print its line of the cluster file
     Format(serve::FormatArgs),
-    /// Move a stopped node's store to another engine
-    Store(store::Args),
     /// Judge a history file
     Check(check::Args),
 }
@@ -175,7 +172,6 @@ fn run(cli: Cli) -> Exit {
         Command::Cert(args) => cert::run(&args),
         Command::Key(args) => key::run(&args),
         Command::Format(args) => serve::format(&args),
-        Command::Store(args) => store::run(&args),
         Command::Check(args) => check::run(&args),
     };
     ended.unwrap_or_else(|error| {

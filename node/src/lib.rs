@@ -18,7 +18,6 @@ mod clock;
 pub mod committer;
 pub mod config;
 mod control;
-mod convert;
 mod diary;
 mod doors;
 #[doc(hidden)]
@@ -60,7 +59,6 @@ mod waiting;
 
 pub use axum::Router;
 pub use config::{ClusterFile, ConfigError, EngineKind, NodeConfig};
-pub use convert::convert_store;
 pub use error::NodeError;
 pub use node::{EXIT_FAIL_STOP, Node, OnFailure, Options, Routes, Site};
 pub use run::{ExitReason, run};

@@ -101,7 +101,7 @@ pub enum StoreError {
     /// The store belongs to another engine.
     #[error(
         "the store in {} is kept by the engine {stored}, not by {asked}; give --engine {stored}, \
-         or run `cartwheel store convert`",
+         or replace the node to change its engine",
         path.display()
     )]
     OtherEngine {
