@@ -8,6 +8,7 @@ use std::{
 
 use cartwheel_protocol::{
     Config as CoreConfig, Input, KeptTrees,
+    format::Formats,
     id::{ClusterId, Incarnation},
     membership::{MemberConfig, Membership, Saved},
 };
@@ -124,7 +125,7 @@ impl Node {
             cluster,
             node: store.id.id,
             address: advertised,
-            formats: config.formats()?,
+            formats: Formats::SPOKEN,
             layout: first,
             runs: Arc::new(memory.runs(incarnation, config.rules()?)),
             tls: doors.tls.clone(),

@@ -79,9 +79,8 @@ pub(crate) async fn prepare(
             let doors = Doors::open(given.take(), &config).await?;
             let address = own_address(&config, doors.address)?;
             let seeds = &config.seed[..];
-            let formats = config.formats()?;
             let tls = doors.tls.as_ref();
-            let heading = Waiting { store: &id, address, seeds, formats, tls }.wait(&doors).await;
+            let heading = Waiting { store: &id, address, seeds, tls }.wait(&doors).await;
             config.seed.extend(heading.nodes.iter().cloned());
             (heading.cluster, Some((doors, heading)))
         }

@@ -7,7 +7,10 @@
 
 use std::time::{Duration, Instant};
 
-use cartwheel_protocol::id::{ClusterId, NodeId};
+use cartwheel_protocol::{
+    format::Formats,
+    id::{ClusterId, NodeId},
+};
 use cartwheel_rpc::{
     codec::Frames,
     connect::dial,
@@ -107,7 +110,7 @@ impl Succession<'_> {
     }
 
     async fn connect(&self, seed: &str) -> Result<ClientApiClient, String> {
-        let formats = self.config.formats().map_err(|error| error.to_string())?;
+        let formats = Formats::SPOKEN;
         let tls = self.config.certificate().map_err(|error| error.to_string())?;
         let hello =
             Hello { kind: Kind::Client, cluster: Some(self.cluster), formats, layout: None };

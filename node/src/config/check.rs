@@ -18,7 +18,6 @@ impl NodeConfig {
 
     /// Checks what depends on other options, on this build or on the system.
     pub(super) fn check_together(&self) -> Result<(), ConfigError> {
-        self.formats()?;
         self.rules()?;
         self.certificate()?;
         if self.cache_mib() > self.memory_mib / 2 {

@@ -13,7 +13,6 @@ use std::{fmt, path::PathBuf, time::Duration};
 
 use cartwheel_protocol::{
     Config as CoreConfig,
-    format::Formats,
     id::ClusterId,
     rules::{Mutant, NoMutants, Rules},
 };
@@ -125,18 +124,6 @@ impl ConfigError {
 }
 
 impl NodeConfig {
-    /// Formats that the node speaks.
-    ///
-    /// # Errors
-    /// When `speak_version` is a format that this build does not know.
-    pub fn formats(&self) -> Result<Formats, ConfigError> {
-        match self.speak_version {
-            None => Ok(Formats::SPOKEN),
-            Some(newest) => Formats::up_to(newest)
-                .ok_or_else(|| ConfigError::not_allowed("speak_version", newest, Formats::SPOKEN)),
-        }
-    }
-
     /// Rules of the protocol that the node keeps: all, or all but the mutant's.
     ///
     /// # Errors

@@ -5,9 +5,7 @@
 
 use std::{net::SocketAddr, path::PathBuf, thread::available_parallelism};
 
-use cartwheel_protocol::{
-    Config as CoreConfig, MAX_TREE_DEPTH, format::Formats, id::ClusterId, layout::Member,
-};
+use cartwheel_protocol::{Config as CoreConfig, MAX_TREE_DEPTH, id::ClusterId, layout::Member};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -198,15 +196,10 @@ node_options! {
         /// Serve a store that lacks what other nodes remember of it, because it was put back to an
         /// earlier state. What it had acknowledged since then may be lost. For one start.
         accept_rollback: bool = false, Switch;
-        /// Newest format spoken to peers and clients; by default the newest that this build knows.
-        speak_version: Option<u8> = None, Number(OLDEST, NEWEST);
         /// Rule of the protocol to break, in a build with mutants: the mutant's name.
         mutant: Option<String> = None, Text;
     }
 }
-
-const OLDEST: i64 = Formats::SPOKEN.oldest as i64;
-const NEWEST: i64 = Formats::SPOKEN.newest as i64;
 
 /// The core's own defaults.
 fn core() -> CoreConfig {

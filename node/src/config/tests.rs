@@ -31,7 +31,6 @@ fn a_value_that_is_not_allowed_is_named_with_its_option_and_what_is_allowed() {
             "listen = \"nowhere\"",
             "listen is \"nowhere\"; allowed is an IP address and a port, such as 127.0.0.1:7400",
         ),
-        ("speak_version = 9", "speak_version is 9; allowed is 2"),
     ] {
         assert_eq!(refused(text), said);
     }

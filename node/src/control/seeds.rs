@@ -23,7 +23,7 @@ const RETRY_ALL: Duration = Duration::from_secs(30);
 /// Tells the control thread which nodes answer at the seeds' addresses, again and again. A seed
 /// that waits for a cluster is told of this one.
 pub(crate) async fn watch_seeds(seeds: Vec<String>, identity: Identity, control: ControlInbox) {
-    let Identity { cluster, formats, .. } = identity;
+    let cluster = identity.cluster;
     let mut asked = seeds.clone();
     let mut pause = PAUSE;
     // Seeds of which it was logged that they do not answer.
@@ -32,7 +32,7 @@ pub(crate) async fn watch_seeds(seeds: Vec<String>, identity: Identity, control:
     loop {
         let mut in_vain = Vec::new();
         for seed in asked {
-            match identify(&seed, Some(cluster), formats, identity.tls.as_ref()).await {
+            match identify(&seed, Some(cluster), identity.tls.as_ref()).await {
                 Ok(Welcome { node, run, .. }) => {
                     silent.remove(&seed);
                     let address = seed.into();
@@ -65,10 +65,9 @@ pub(crate) async fn watch_seeds(seeds: Vec<String>, identity: Identity, control:
 pub(crate) async fn identify(
     address: &str,
     cluster: Option<ClusterId>,
-    formats: Formats,
     tls: Option<&Tls>,
 ) -> Result<Welcome, Closed> {
-    let hello = Hello { kind: Kind::Client, cluster, formats, layout: None };
+    let hello = Hello { kind: Kind::Client, cluster, formats: Formats::SPOKEN, layout: None };
     let Limits { connect, handshake, .. } = Limits::default();
     let (_, welcome) = dial(address, &hello, tls, connect, handshake).await?;
     Ok(welcome)

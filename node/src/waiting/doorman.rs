@@ -52,7 +52,6 @@ pub(super) struct Told {
 #[derive(Clone)]
 pub(super) struct Doorman {
     pub(super) node: NodeId,
-    pub(super) formats: Formats,
     pub(super) told: watch::Receiver<Told>,
     pub(super) calls: mpsc::Sender<Call>,
 }
@@ -70,7 +69,7 @@ impl Doorman {
                 }
             }
             Kind::Bootstrap { despite_silence } => {
-                let format = match self.formats.highest_common(hello.formats) {
+                let format = match Formats::SPOKEN.highest_common(hello.formats) {
                     Ok(format) => format,
                     Err(disjoint) => return Answer::Refused(disjoint.into()),
                 };

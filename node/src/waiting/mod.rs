@@ -14,7 +14,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use cartwheel_protocol::{format::Formats, id::ClusterId};
+use cartwheel_protocol::id::ClusterId;
 use cartwheel_rpc::{
     connect::Closed,
     handshake::{Answer, HandshakeError, Refused},
@@ -55,7 +55,6 @@ pub(crate) struct Waiting<'a> {
     /// Address under which others reach the node.
     pub(crate) address: Arc<str>,
     pub(crate) seeds: &'a [String],
-    pub(crate) formats: Formats,
     pub(crate) tls: Option<&'a Tls>,
 }
 
@@ -74,7 +73,7 @@ impl Waiting<'_> {
     pub(crate) async fn wait(self, doors: &Doors) -> Heading {
         let (calls, called) = mpsc::channel(CALLS);
         let (tell, told) = watch::channel(Told::default());
-        let doorman = Doorman { node: self.store.id, formats: self.formats, told, calls };
+        let doorman = Doorman { node: self.store.id, told, calls };
         let teller = Teller { tell, pages: &doors.pages, logged: None };
         tokio::select! {
             never = answer_callers(doors, move |hello| doorman.clone().decide(hello)) => {
@@ -123,7 +122,7 @@ impl Waiting<'_> {
     }
 
     async fn ask_at(&self, place: Place) -> (Place, Heard) {
-        let heard = match identify(&place.address, None, self.formats, self.tls).await {
+        let heard = match identify(&place.address, None, self.tls).await {
             Ok(welcome) if welcome.node == self.store.id => Heard::Itself,
             Ok(welcome) => Heard::Cluster(welcome.cluster),
             Err(closed) => self.heard(closed),
