@@ -1,5 +1,5 @@
 //! Part: one file of a backup, with the records of a range of partitions. A reader relies on no
-//! order within a partition: earlier builds wrote them in another.
+//! order within a partition.
 //!
 //! A part begins with [`MAGIC`] and the number of its format. Frames follow: a length (four bytes,
 //! little-endian), the content, and the xxh3 of the content under the frame's number. So a flipped

@@ -15,10 +15,8 @@ use crate::{
     store::{Binding, StoreError, StoreId},
 };
 
-/// Format of the store's folder.
-const FORMAT: u32 = 2;
-/// Oldest format that is read. Such a store is migrated when it is opened.
-const OLDEST: u32 = 1;
+/// Format of the data directory. A store of any other format is refused.
+pub(crate) const FORMAT: u32 = 2;
 pub(crate) const IDENTITY: &str = "node.toml";
 
 /// Content of the identity file.
@@ -54,16 +52,6 @@ impl Identity {
 
 /// Reads the identity of the store in `data`, and to what it is bound.
 pub(crate) fn read_identity(data: &Path) -> Result<(StoreId, Option<Binding>), StoreError> {
-    read_with_format(data).map(|(_, store, served)| (store, served))
-}
-
-/// Gives a locked store the present format, durably: from then on earlier builds refuse it.
-pub(crate) fn raise_format(data: &Path) -> Result<(), StoreError> {
-    let (format, store, served) = read_with_format(data)?;
-    if format == FORMAT { Ok(()) } else { write_identity(data, &store, served) }
-}
-
-fn read_with_format(data: &Path) -> Result<(u32, StoreId, Option<Binding>), StoreError> {
     let path = data.join(IDENTITY);
     let text = match fs::read_to_string(&path) {
         Ok(text) => text,
@@ -75,10 +63,6 @@ fn read_with_format(data: &Path) -> Result<(u32, StoreId, Option<Binding>), Stor
     let bad = |reason: String| StoreError::Identity { path: path.clone(), reason };
     let identity: Identity =
         toml::from_str(&text).map_err(|error| bad(error.message().replace('\n', " ")))?;
-    let format = identity.format;
-    if !(OLDEST..=FORMAT).contains(&format) {
-        return Err(bad(format!("format is {format}; this build reads {OLDEST} to {FORMAT}")));
-    }
     let counted = identity.count().map_err(&bad)?;
     if identity.checksum.as_ref() != Some(&counted) {
         let stored = identity.checksum.as_deref().unwrap_or("missing");
@@ -87,6 +71,10 @@ fn read_with_format(data: &Path) -> Result<(u32, StoreId, Option<Binding>), Stor
              edited, and under another id the node would deny what it acknowledged; restore the \
              file, or format a new store, which is a new node"
         )));
+    }
+    if identity.format != FORMAT {
+        let found = format!("it has format {}", identity.format);
+        return Err(StoreError::OtherFormat { path: data.to_owned(), found });
     }
     let id = parse_node_id(&identity.id).ok_or_else(|| {
         bad(format!("id is {}; allowed is n and 1 to 16 hexadecimal digits", identity.id))
@@ -109,7 +97,7 @@ fn read_with_format(data: &Path) -> Result<(u32, StoreId, Option<Binding>), Stor
             return Err(bad("cluster and engine come together or not at all".to_owned()));
         }
     };
-    Ok((format, StoreId { id, name: identity.name }, served))
+    Ok((StoreId { id, name: identity.name }, served))
 }
 
 /// Writes the identity durably, in place of the old one.
@@ -161,6 +149,20 @@ mod tests {
             fs::write(folder.path().join(IDENTITY), text).expect("a file");
             assert!(refused(folder.path()).contains(IDENTITY));
         }
+    }
+
+    #[test]
+    fn store_of_another_format_is_refused_also_by_salvage() {
+        let folder = tempfile::tempdir().expect("a folder");
+        written(folder.path());
+        let path = folder.path().join(IDENTITY);
+        let text = fs::read_to_string(&path).expect("text");
+        let mut identity = Identity { format: 9, ..toml::from_str(&text).expect("an identity") };
+        identity.checksum = identity.count().ok();
+        fs::write(&path, identity.text().expect("TOML")).expect("a file");
+        assert!(refused(folder.path()).contains("it has format 9"));
+        let salvaged = crate::Salvage::open(folder.path(), &folder.path().join("copy"));
+        assert!(matches!(salvaged, Err(StoreError::OtherFormat { .. })));
     }
 
     #[test]

@@ -34,7 +34,6 @@ mod kept_trees;
 mod local;
 mod memory;
 mod metrics;
-mod migrate;
 mod node;
 mod outbound;
 mod pace;

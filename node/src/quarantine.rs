@@ -114,6 +114,7 @@ fn is_unusable(error: &StoreError) -> bool {
         | StoreError::OtherCluster { .. }
         | StoreError::OtherLayout { .. }
         | StoreError::OtherEngine { .. }
+        | StoreError::OtherFormat { .. }
         | StoreError::Unusable { .. }
         | StoreError::Forgotten { .. }
         | StoreError::Identity { .. }

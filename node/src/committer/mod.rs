@@ -261,7 +261,7 @@ pub fn durable_step(engine: &dyn Engine, shard: ShardId) -> Result<u64, EngineEr
     read_number(engine, &step_key(shard), || format!("the step number of {shard}"))
 }
 
-/// Number of commits that a store has taken in all its runs; 0 in one of an earlier build.
+/// Number of commits that a store has taken in all its runs.
 ///
 /// # Errors
 /// The engine's, and [`EngineError::Damaged`].

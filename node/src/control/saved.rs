@@ -56,7 +56,7 @@ pub(super) fn write(saved: &Saved) -> (Bytes, Option<Bytes>) {
 }
 
 /// Reads the runs that the store lists of its own, with the address on which each listened; none in
-/// a store of an earlier build.
+/// a new store.
 ///
 /// # Errors
 /// As [`read_saved`].

@@ -248,7 +248,7 @@ impl Engine for FjallEngine {
 }
 
 impl Tree for FjallEngine {
-    /// Whole values have no tag, as in the stores of builds that cut none.
+    /// Whole values have no tag.
     const TAGS: Tags = Tags { pieces: 2, whole: &[], cut: b"\xffin pieces" };
 
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
@@ -308,13 +308,11 @@ mod tests {
     }
 
     #[test]
-    fn a_large_value_of_an_earlier_build_is_read_and_is_cut_when_it_is_written_again() {
+    fn large_value_is_split_and_stray_pieces_are_removed_on_open() {
         let folder = tempfile::tempdir().expect("a folder");
         let open = || FjallEngine::open(&folder.path().join("store"), &Options::default());
         let engine = open().expect("a new store");
         let value = vec![1; 160 << 10];
-        engine.apply(vec![(b"\0k".to_vec(), Some(value.clone()))]).expect("it is written");
-        assert_eq!(engine.read(b"k").expect("it is read").as_deref(), Some(&value[..]));
         commit(&engine, Some(&value));
         // What a crash leaves of the next value.
         let strays = [&b"\x03k"[..], b"\x02\0\x01k\0\0\0\0\x01"];

@@ -4,16 +4,12 @@
 //! acknowledged (rule W1). A backup merges what is left with what other stores hold, so here
 //! everything that can be read counts. Opening a store changes it, so a copy is opened: the store
 //! stays as it was, for another attempt.
-//!
-//! The copy is not migrated, for a damaged store may take no writes. Records of format 1 are read
-//! where they lie, and sorted in memory, a partition at a time.
 
 use std::{
     cell::Cell,
-    collections::{BTreeMap, VecDeque},
+    collections::VecDeque,
     fs::{self, File, TryLockError},
     io,
-    iter::Peekable,
     panic::{AssertUnwindSafe, catch_unwind},
     path::{Path, PathBuf},
     sync::Arc,
@@ -35,9 +31,8 @@ use crate::{
         self, Engine, EngineError, Entry, Options, checksum, copy_store, cut_damaged_journals,
     },
     identity::read_identity,
-    migrate::OLD_RECORDS,
     shard::RECORDS,
-    store::{LOCK, StoreError},
+    store::{LOCK, StoreError, check_key_space},
 };
 
 /// Records that are read at a time. Each may be large.
@@ -55,18 +50,7 @@ pub struct Salvage {
 /// The records of a store in the order of their keys. Damaged ones are counted and passed over;
 /// where the keys of a partition cannot be listed, the next partition follows.
 pub struct Records<'a> {
-    new: Peekable<Scan<'a>>,
-    /// The records of format 1. After an interrupted migration a store has both.
-    old: Peekable<Scan<'a>>,
-    /// The rest of one partition of `old`.
-    sorted: BTreeMap<RecordKey, Object>,
-}
-
-/// The records of one format, in the engine's order.
-struct Scan<'a> {
     store: &'a Salvage,
-    /// The first byte of their keys.
-    prefix: u8,
     /// The place in the engine where the next page begins.
     from: Option<Bytes>,
     page: VecDeque<(RecordKey, Object)>,
@@ -86,7 +70,10 @@ impl Salvage {
             // A copied store may have no lock, or lie on a disk that has none.
             Ok(Ok(()) | Err(TryLockError::Error(_))) | Err(_) => {}
         }
-        let identity = read_identity(data).ok();
+        let identity = match read_identity(data) {
+            Err(error @ StoreError::OtherFormat { .. }) => return Err(error),
+            read => read.ok(),
+        };
         let bound = identity.as_ref().and_then(|(_, served)| Some(served.as_ref()?.engine));
         let found = EngineKind::ON_DISK.into_iter().find(|kind| kind.folder(data).exists());
         let kind = bound.or(found).unwrap_or(EngineKind::Sled);
@@ -96,13 +83,19 @@ impl Salvage {
         let identity = identity
             .map(|(store, served)| (store.id, store.name, served.map(|served| served.cluster)));
         let view = read_saved(engine.as_ref()).ok().flatten().map(|saved| saved.view);
-        Ok(Self {
+        let salvage = Self {
             engine,
             identity,
             view,
             damaged: Cell::new(was_cut.into()),
             copy: copy.to_owned(),
-        })
+        };
+        // The engine panics on some damaged pages.
+        let check = || check_key_space(data, salvage.engine.as_ref());
+        match catch_unwind(AssertUnwindSafe(check)) {
+            Ok(Err(error @ StoreError::OtherFormat { .. })) => Err(error),
+            Ok(_) | Err(_) => Ok(salvage),
+        }
     }
 
     /// The node's id and name, if the store still tells them.
@@ -128,11 +121,7 @@ impl Salvage {
 
     /// The records from this partition on.
     pub fn records(&self, from: Partition) -> Records<'_> {
-        let scan = |prefix| {
-            let from = Some(start_of(prefix, from.0));
-            Scan { store: self, prefix, from, page: VecDeque::new() }.peekable()
-        };
-        Records { new: scan(RECORDS), old: scan(OLD_RECORDS), sorted: BTreeMap::new() }
+        Records { store: self, from: Some(start_of(from.0)), page: VecDeque::new() }
     }
 }
 
@@ -143,34 +132,19 @@ impl Drop for Salvage {
     }
 }
 
-impl Iterator for Records<'_> {
-    type Item = (RecordKey, Object);
-
-    fn next(&mut self) -> Option<Self::Item> {
-        if self.sorted.is_empty() {
-            let partition = self.old.peek().map(|(key, _)| key.partition);
-            let next = || self.old.next_if(|(key, _)| Some(key.partition) == partition);
-            self.sorted.extend(std::iter::from_fn(next));
-        }
-        let old = self.sorted.keys().next();
-        let new = self.new.next_if(|(key, _)| old.is_none_or(|old| key < old));
-        new.or_else(|| self.sorted.pop_first())
-    }
-}
-
-impl Scan<'_> {
+impl Records<'_> {
     /// Reads the page that begins at `from`.
     fn read(&mut self, from: &Bytes) {
         let engine = &self.store.engine;
         // The engine panics on some damaged pages.
-        let scan = || engine.scan(from, Some(&[self.prefix + 1]), PAGE);
+        let scan = || engine.scan(from, Some(&[RECORDS + 1]), PAGE);
         let page = catch_unwind(AssertUnwindSafe(scan));
         let page = page.unwrap_or_else(|_| Err(EngineError::Damaged("a page".to_owned())));
         let Ok(page) = page else {
             self.count_damage();
             let next = partition_of(from).map(|partition| partition + 1);
             let next = next.filter(|next| *next < Partitions::MAX);
-            self.from = next.map(|next| start_of(self.prefix, next));
+            self.from = next.map(start_of);
             return;
         };
         let last = page.last().filter(|_| page.len() == PAGE);
@@ -188,7 +162,7 @@ impl Scan<'_> {
     }
 }
 
-impl Iterator for Scan<'_> {
+impl Iterator for Records<'_> {
     type Item = (RecordKey, Object);
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -200,9 +174,9 @@ impl Iterator for Scan<'_> {
     }
 }
 
-/// The place in the engine where a partition begins, in both formats.
-fn start_of(prefix: u8, partition: u32) -> Bytes {
-    [&[prefix][..], &partition.to_be_bytes()].concat().into()
+/// The place in the engine where a partition begins.
+fn start_of(partition: u32) -> Bytes {
+    [&[RECORDS][..], &partition.to_be_bytes()].concat().into()
 }
 
 /// The partition in the key of a record, which begins with one byte for all records.
@@ -214,8 +188,7 @@ fn partition_of(key: &[u8]) -> Option<u32> {
 fn open((key, value): Entry) -> Option<(RecordKey, Object)> {
     let sealed = value.ok()?;
     let record = v1::decode_record(&checksum::open(&key, &sealed).ok()?).ok()?;
-    let parse = if key[0] == OLD_RECORDS { v1::parse_record_key } else { v2::parse_record_key };
-    Some((parse(&key[1..]).ok()?, record.object))
+    Some((v2::parse_record_key(&key[1..]).ok()?, record.object))
 }
 
 #[cfg(test)]

@@ -34,12 +34,14 @@ use cartwheel_protocol::{
 };
 use tokio::sync::oneshot;
 
+#[cfg(test)]
+pub(crate) use self::storage::engine_key;
 pub(crate) use self::{
     exchanges::Exchanges,
     freed::FreedCounts,
     inbox::{Inbox, Outlet, Refused, ShardEvent, inbox},
     status::ShardStatus,
-    storage::{RECORDS, ShardStorage, engine_key, shard_of},
+    storage::{RECORDS, ShardStorage, shard_of},
 };
 use self::{group::Group, page_queue::PageQueue, timers::Timers};
 use crate::{

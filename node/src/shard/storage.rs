@@ -25,7 +25,7 @@ use crate::{
     engine::{EngineError, Entry, Overlay, Unreadable, checksum},
 };
 
-/// First byte of records' keys in the engine. Stores of format 1 have the one before.
+/// First byte of records' keys in the engine.
 pub(crate) const RECORDS: u8 = 0x11;
 /// First key after all records.
 const RECORDS_END: &[u8] = &[RECORDS + 1];

@@ -29,8 +29,8 @@ use crate::{
     config::EngineKind,
     durable,
     engine::{self, Engine, EngineError, Options},
-    identity::{IDENTITY, raise_format, read_identity, write_identity},
-    migrate,
+    identity::{FORMAT, IDENTITY, read_identity, write_identity},
+    shard::RECORDS,
 };
 
 pub(crate) const LOCK: &str = "lock";
@@ -112,6 +112,17 @@ pub enum StoreError {
         /// Engine in the configuration.
         asked: EngineKind,
     },
+    /// The store has an on-disk format that this version does not read.
+    #[error(
+        "the store in {} cannot be read: {found}, and this version reads format {FORMAT} only",
+        path.display()
+    )]
+    OtherFormat {
+        /// Folder of the store.
+        path: PathBuf,
+        /// What shows that the format differs.
+        found: String,
+    },
     /// The store has served, and its records are gone.
     #[error(
         "the store in {} has served and its folder {} is gone",
@@ -184,6 +195,7 @@ impl StoreError {
             | Self::OtherEngine { .. } => true,
             Self::NotFormatted { .. }
             | Self::NotEmpty { .. }
+            | Self::OtherFormat { .. }
             | Self::Lost { .. }
             | Self::Unusable { .. }
             | Self::Forgotten { .. }
@@ -269,7 +281,7 @@ pub(crate) struct Store {
 }
 
 impl Store {
-    /// Opens, locks and migrates the store. It is not bound before [`Store::begin`].
+    /// Opens and locks the store. It is not bound before [`Store::begin`].
     pub(crate) fn open(data: &Path, asked: Binding, cache_mib: u64) -> Result<Self, StoreError> {
         let (id, served) = read_identity(data)?;
         let lock = lock(data)?;
@@ -278,9 +290,7 @@ impl Store {
         }
         let options = Options { cache_bytes: cache_mib << 20, ..Options::default() };
         let engine = engine::open(asked.engine, &asked.engine.folder(data), &options)?;
-        // In this order: an earlier build would take a moved record for absent.
-        raise_format(data)?;
-        migrate::move_records(engine.as_ref())?;
+        check_key_space(data, engine.as_ref())?;
         let has_served = served.is_some();
         let was_clean = data.join(CLEAN).exists() || !has_served;
         let data = data.to_owned();
@@ -343,6 +353,16 @@ fn check_binding(data: &Path, bound: Binding, asked: Binding) -> Result<(), Stor
             Ok(Some(Err(source))) | Err(source) => Err(StoreError::Io { path: records, source }),
         },
     }
+}
+
+/// Refuses a store with keys between the node's metadata and its records. This format defines none
+/// there, and if they are records, they would read as absent.
+pub(crate) fn check_key_space(data: &Path, engine: &dyn Engine) -> Result<(), StoreError> {
+    const METADATA_END: u8 = 4;
+    let page = engine.scan(&[METADATA_END], Some(&[RECORDS]), 1)?;
+    let Some((key, _)) = page.first() else { return Ok(()) };
+    let found = format!("it holds keys of another format (prefix {:#04x})", key[0]);
+    Err(StoreError::OtherFormat { path: data.to_owned(), found })
 }
 
 /// Locks the folder against other processes while the file is held.

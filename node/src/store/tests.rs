@@ -185,3 +185,14 @@ fn a_store_knows_whether_the_last_run_ended_cleanly() {
     drop(second);
     assert!(open(folder.path(), HOME).expect("a third run").was_clean);
 }
+
+#[test]
+fn store_with_keys_of_another_format_is_refused() {
+    let folder = folder();
+    format_store(folder.path(), "n1").expect("a store");
+    let mut batch = engine::Batch::new();
+    batch.write(vec![RECORDS - 1, 7].into(), Some("a record".into()));
+    open(folder.path(), HOME).expect("a first run").engine.commit(batch).expect("it commits");
+    let said = refused(open(folder.path(), HOME));
+    assert!(said.contains("keys of another format"), "{said}");
+}
