@@ -11,7 +11,6 @@
 //!   busy. With two workers, its default on two cores, that is during every compaction.
 //! * An entry is in memory several times while it is written: values are cut into
 //!   [pieces](super::pieces).
-//! * It finds a key by bisection, in each memtable and table: see [`lookup`](super::lookup).
 //! * It syncs and removes large files in one piece: see [`trickle`](super::trickle).
 //! * It opens no journal whose last batch lacks its middle: see [`journal`].
 //! * `Database::disk_space` waits for the running commit: sizes are read from the files.
@@ -34,9 +33,8 @@ use super::{
     Batch, DiskSpace, Engine, EngineError, Entry, Options, folder,
     journal::{self, journals},
     ledger::Ledger,
-    lookup::Lookup,
     memtables::{Memtables, tables},
-    pieces::{self, Tags},
+    pieces::Tags,
     trickle::Trickle,
     values::{Tree, Values, Writes},
 };
@@ -45,15 +43,15 @@ use super::{
 const MARK: u8 = 1;
 /// The number of threads that flush and compact.
 const WORKERS: usize = 4;
-/// The number of flushed memtables with which the first level is written anew, and of its tables.
-/// More of them make less work for compactions, and with locators little more for lookups.
+/// The number of level-0 tables that triggers a compaction. More tables mean less write
+/// amplification, and one more Bloom filter probe each per read.
 const FIRST_TABLES: u8 = 8;
 /// The size of a table, in bytes.
 const TABLE_BYTES: u64 = 24 << 20;
-/// The size of a table's blocks, in bytes. Without a locator a lookup checks a whole one.
+/// The size of a table's blocks, in bytes. A cache miss reads and verifies a whole block.
 const BLOCK_BYTES: u32 = 4 << 10;
-/// The memory that locators get before the cache of blocks, in bytes: for eight million keys.
-const FIRST_LOCATOR_BYTES: u64 = 64 << 20;
+/// The number of entries per restart point in a block. A read scans at most this many.
+const RESTART_INTERVAL: u8 = 4;
 /// The least limit of all journals together that fjall allows, in bytes.
 const JOURNAL_BYTES: u64 = 64 << 20;
 
@@ -62,8 +60,6 @@ const NEEDED_FILES: [&str; 3] = ["version", "keyspaces/0/current", "keyspaces/1/
 
 /// An [`Engine`] on one fjall keyspace.
 pub struct FjallEngine {
-    /// It is dropped before the store.
-    lookup: Lookup,
     records: Keyspace,
     db: Database,
     path: PathBuf,
@@ -106,19 +102,8 @@ impl FjallEngine {
         let commits = commits.into();
         let values = Values::default();
         let memtables = Memtables::within(options.cache_bytes).into();
-        let lookup = Lookup::spawn(&records.tree, locator_and_block_bytes(options).0)?;
-        let engine = Self {
-            lookup,
-            records,
-            db,
-            path,
-            durability,
-            commits,
-            ledger,
-            memtables,
-            trickle,
-            values,
-        };
+        let engine =
+            Self { records, db, path, durability, commits, ledger, memtables, trickle, values };
         engine.values.recover(&engine)?;
         Ok(engine)
     }
@@ -128,18 +113,14 @@ impl FjallEngine {
     fn write(&self, writes: Writes, durability: PersistMode) -> Result<u64, EngineError> {
         let mut commits = self.commits.lock().unwrap_or_else(PoisonError::into_inner);
         let mut memtables = self.memtables.lock().unwrap_or_else(PoisonError::into_inner);
-        if memtables.make_room(&self.db, &self.records, &self.trickle)? {
-            self.lookup.note_seal();
-        }
+        memtables.make_room(&self.db, &self.records, &self.trickle)?;
         let mut entries = self.db.batch().durability(Some(durability));
         for (key, value) in writes {
-            self.lookup.note_write(&key);
             match value {
                 Some(value) => entries.insert(&self.records, key, value),
                 None => entries.remove(&self.records, key),
             }
         }
-        // Marks are only listed, so lookups need not know of them.
         entries.remove(&self.records, mark(*commits));
         entries.insert(&self.records, mark(*commits + 1), []);
         entries.commit()?;
@@ -162,24 +143,19 @@ pub(crate) fn cut_damaged_journals(copy: &Path) -> Result<bool, EngineError> {
     Ok(was_cut)
 }
 
-/// Divides the memory that the memtables leave between the locators and fjall's cache of blocks.
-/// Where there is little, it saves more time in locators.
-fn locator_and_block_bytes(options: &Options) -> (u64, u64) {
-    let left = options.cache_bytes - Memtables::within(options.cache_bytes).total_bytes();
-    let for_locators = (left / 16 * 15).min(FIRST_LOCATOR_BYTES + left / 4);
-    (for_locators, left - for_locators)
-}
-
 /// Opens fjall, which syncs what a killed process has left in its journal.
 fn open_database(path: &Path, options: &Options) -> Result<(Database, Keyspace), EngineError> {
-    let (_, for_blocks) = locator_and_block_bytes(options);
+    // The block cache gets the memory that the memtables leave. The allocator rounds a block up by
+    // as much as a quarter, which the cache does not count.
+    let left = options.cache_bytes - Memtables::within(options.cache_bytes).total_bytes();
+    let for_blocks = left / 5 * 4;
     let open = || {
         let builder = Database::builder(path).cache_size(for_blocks);
         let db = builder.worker_threads(WORKERS).max_journaling_size(JOURNAL_BYTES).open()?;
         let levels = Leveled::default().with_l0_threshold(FIRST_TABLES);
-        // Locators read only entries with their whole key. Other lookups need filter and index.
+        // Every read needs the Bloom filters and block indexes, which take up to 5 bytes per key.
         let keyspace = KeyspaceCreateOptions::default()
-            .data_block_restart_interval_policy(RestartIntervalPolicy::all(1))
+            .data_block_restart_interval_policy(RestartIntervalPolicy::all(RESTART_INTERVAL))
             .compaction_strategy(Arc::new(levels.with_table_target_size(TABLE_BYTES)))
             .data_block_size_policy(BlockSizePolicy::all(BLOCK_BYTES))
             .filter_block_pinning_policy(PinningPolicy::all(true))
@@ -219,10 +195,6 @@ impl Engine for FjallEngine {
         self.values.read(self, key)
     }
 
-    fn read_ahead(&self, keys: &mut dyn Iterator<Item = Bytes>) {
-        self.lookup.read_ahead(keys.map(|key| pieces::head_key(&key)));
-    }
-
     fn scan(
         &self,
         from: &[u8],
@@ -252,7 +224,7 @@ impl Tree for FjallEngine {
     const TAGS: Tags = Tags { pieces: 2, whole: &[], cut: b"\xffin pieces" };
 
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        Ok(self.lookup.get(key).map_err(fjall::Error::from)?)
+        Ok(self.records.get(key)?.map(Bytes::from_owner))
     }
 
     fn range(

@@ -17,11 +17,6 @@ pub trait Layer: Send + Sync + 'static {
         self.below().read(key)
     }
 
-    /// See [`Engine::read_ahead`].
-    fn read_ahead(&self, keys: &mut dyn Iterator<Item = Bytes>) {
-        self.below().read_ahead(keys);
-    }
-
     /// See [`Engine::scan`].
     ///
     /// # Errors
@@ -63,10 +58,6 @@ pub trait Layer: Send + Sync + 'static {
 impl<L: Layer> Engine for L {
     fn read(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         Layer::read(self, key)
-    }
-
-    fn read_ahead(&self, keys: &mut dyn Iterator<Item = Bytes>) {
-        Layer::read_ahead(self, keys);
     }
 
     fn scan(

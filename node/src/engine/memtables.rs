@@ -52,30 +52,30 @@ impl Memtables {
     }
 
     /// Seals the present memtable if it is full or has garbage behind it, once the one before it
-    /// is flushed. Returns whether it did.
+    /// is flushed.
     pub(super) fn make_room(
         &mut self,
         db: &Database,
         of: &Keyspace,
         trickle: &Trickle,
-    ) -> Result<bool, EngineError> {
+    ) -> Result<(), EngineError> {
         let present = of.tree.active_memtable();
         let has_large_values = present.size() > LARGE_BYTES * present.len() as u64;
         let full = if has_large_values { self.bytes / 3 } else { self.bytes };
         if present.size() < full && !self.has_old_garbage(db, of) {
-            return Ok(false);
+            return Ok(());
         }
         if of.tree.sealed_memtable_count() > 0 {
             // It is sealed a commit later: only then does fjall let go of the flushed one.
-            return wait_for_flush(db, of).map(|()| false);
+            return wait_for_flush(db, of);
         }
         trickle.expect_flush(obsolete_tables(of).unwrap_or_default());
-        let has_sealed = of.rotate_memtable()?;
+        of.rotate_memtable()?;
         self.collected = Instant::now();
         let garbage = self.sealed.replace(present);
         // Without a thread it is freed here.
         let _ = thread::Builder::new().name("garbage".into()).spawn(move || drop(garbage));
-        Ok(has_sealed)
+        Ok(())
     }
 
     fn has_old_garbage(&mut self, db: &Database, of: &Keyspace) -> bool {

@@ -4,9 +4,8 @@
 //! writes that are not on disk yet), the committer (which merges the steps of all shards into one
 //! batch) and the typed records. Another engine has to implement five methods and nothing else.
 //!
-//! `fjall_engine` has `journal`, `memtables`, `trickle` and `lookup` (with `locator`, `read_ahead`
-//! and `unflushed`) to itself, and `sled_engine` has `sled_folder`. They share `folder`, `ledger`,
-//! `values` and `pieces`.
+//! `fjall_engine` has `journal`, `memtables` and `trickle` to itself, and `sled_engine` has
+//! `sled_folder`. They share `folder`, `ledger`, `values` and `pieces`.
 //!
 //! **Invariant:** no engine has to detect damaged values. Values are [sealed](checksum::seal) above
 //! the engine, so that a damaged value reads as damaged in every engine.
@@ -17,17 +16,13 @@ mod folder;
 mod journal;
 mod layer;
 mod ledger;
-mod locator;
-mod lookup;
 mod memory;
 mod memtables;
 mod overlay;
 mod pieces;
-mod read_ahead;
 mod sled_engine;
 mod sled_folder;
 mod trickle;
-mod unflushed;
 mod values;
 
 use std::{
@@ -56,10 +51,6 @@ pub trait Engine: Send + Sync + 'static {
     /// # Errors
     /// [`EngineError::Damaged`] when the engine knows that there is a value and cannot read it.
     fn read(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError>;
-
-    /// Hears of keys that will be read soon. An engine may have the disk fetch them side by side;
-    /// one that does not leaves the iterator alone, and so they cost nothing.
-    fn read_ahead(&self, _keys: &mut dyn Iterator<Item = Bytes>) {}
 
     /// Reads the first `limit` entries in the order of their keys, from `from` (inclusive) and, if
     /// given, to `until` (exclusive). A shorter page means that there are no more. Each entry is

@@ -53,11 +53,6 @@ impl Overlay {
         }
     }
 
-    /// See [`Engine::read_ahead`].
-    pub fn read_ahead(&self, mut keys: impl Iterator<Item = Bytes>) {
-        self.engine.read_ahead(&mut keys);
-    }
-
     /// Reads a page as [`Engine::scan`] does, as the present step sees it.
     ///
     /// # Errors

@@ -13,7 +13,6 @@
 mod cache;
 mod exchanges;
 mod freed;
-mod group;
 mod inbox;
 mod page_queue;
 mod status;
@@ -43,7 +42,7 @@ pub(crate) use self::{
     status::ShardStatus,
     storage::{RECORDS, ShardStorage, shard_of},
 };
-use self::{group::Group, page_queue::PageQueue, timers::Timers};
+use self::{page_queue::PageQueue, timers::Timers};
 use crate::{
     committer::{Commit, CommitSender, ShardId, Watermarks},
     memory::{Memory, Part},
@@ -114,7 +113,6 @@ pub(crate) struct Shard<O> {
     /// Bytes of the objects of requests in flight, as they were last counted.
     in_flight_bytes: usize,
     effects: Vec<Effect>,
-    group: Group,
     /// Number of hints handed off in the present pass.
     handed_over: u64,
     /// Start of the turn.
@@ -151,7 +149,6 @@ impl<O: Outbound> Shard<O> {
             has_failed: false,
             in_flight_bytes: 0,
             effects: Vec::new(),
-            group: Group::default(),
             handed_over: 0,
             now: Instant::now(),
         }
@@ -181,15 +178,17 @@ impl<O: Outbound> Shard<O> {
         if self.end_turn(inputs) == ControlFlow::Break(()) { ControlFlow::Break(()) } else { flow }
     }
 
-    /// Processes the events of a turn, group by group, and counts their steps.
-    fn handle_queued(&mut self, first: Option<ShardEvent>, inputs: &mut usize) -> ControlFlow<()> {
-        first.into_iter().for_each(|event| self.group.push(event));
-        while *inputs < TURN_INPUTS && self.group.fill(&self.parts.outlet, TURN_INPUTS - *inputs) {
-            self.parts.storage.read_ahead(self.group.keys());
-            while let Some(event) = self.group.pop() {
-                let Some(steps) = self.handle(event) else { return ControlFlow::Break(()) };
-                *inputs += steps;
-            }
+    /// Processes the queued events of a turn, and counts their steps.
+    fn handle_queued(
+        &mut self,
+        mut first: Option<ShardEvent>,
+        inputs: &mut usize,
+    ) -> ControlFlow<()> {
+        while *inputs < TURN_INPUTS
+            && let Some(event) = first.take().or_else(|| self.parts.outlet.receive_more())
+        {
+            let Some(steps) = self.handle(event) else { return ControlFlow::Break(()) };
+            *inputs += steps;
         }
         ControlFlow::Continue(())
     }

@@ -84,13 +84,6 @@ impl ShardStorage {
         Self { diary, ..self }
     }
 
-    /// Tells the engine of records that the next steps will read, unless the cache has them.
-    pub(crate) fn read_ahead(&self, keys: impl Iterator<Item = RecordKey>) {
-        let cache = self.cache.borrow();
-        let keys = keys.map(|key| engine_key(&key));
-        self.overlay.read_ahead(keys.filter(|key| cache.get(key).is_none()));
-    }
-
     /// Begins a step with this input.
     pub(crate) fn begin_step(&mut self, input: &Input) {
         self.diary.iter_mut().for_each(|diary| diary.begin(input));

@@ -2,7 +2,6 @@
 
 use std::{sync::Mutex, time::Duration};
 
-use bytes::Bytes;
 use cartwheel_protocol::{
     Config as CoreConfig,
     bucket::{Bucket, BucketName},
@@ -19,7 +18,7 @@ use super::*;
 use crate::{
     committer::{self, Committer},
     config::NodeConfig,
-    engine::{Engine, Layer, MemoryEngine, Overlay},
+    engine::{MemoryEngine, Overlay},
 };
 
 /// Time after which every timer of a request is due.
@@ -72,10 +71,7 @@ fn view(nodes: u64) -> Arc<View> {
 
 impl One {
     fn new(id: u64, view: &Arc<View>) -> Self {
-        Self::on(Arc::new(MemoryEngine::new()), id, view)
-    }
-
-    fn on(engine: Arc<dyn Engine>, id: u64, view: &Arc<View>) -> Self {
+        let engine = Arc::new(MemoryEngine::new());
         let memory = Arc::new(NodeConfig::default().memory());
         let (inbox, outlet) = inbox(64, 64, &memory);
         let watermarks = Arc::new(Watermarks::new(&[0], Box::new(|_, _| {})));
@@ -203,43 +199,6 @@ fn a_timer_that_another_of_the_same_turn_set_again_does_not_fire() {
     node.turn();
     let response = hears.try_recv().expect("its time is over").response;
     assert!(matches!(response, Response::Refused(_)), "{response}");
-}
-
-/// An engine that notes each group of keys that it hears of.
-struct Listening(MemoryEngine, Mutex<Vec<Vec<Bytes>>>);
-
-impl Layer for Listening {
-    fn below(&self) -> &dyn Engine {
-        &self.0
-    }
-
-    fn read_ahead(&self, keys: &mut dyn Iterator<Item = Bytes>) {
-        self.1.lock().expect("nobody panicked").push(keys.collect());
-    }
-}
-
-#[test]
-fn the_engine_hears_of_queued_keys_together_and_a_large_request_ends_their_group() {
-    let view = view(3);
-    let engine = Arc::new(Listening(MemoryEngine::new(), Mutex::default()));
-    let mut peer = One::new(2, &view);
-    let _hears = peer.request(request("default", "sent", Operation::Get));
-    let (to, sent) = peer.sent().pop().expect("it asks another owner");
-    let mut node = One::on(engine.clone(), to.0, &view);
-    engine.1.lock().expect("nobody panicked").clear();
-    node.inbox.messages(NodeId(2), vec![sent]).expect("there is room");
-    let value = vec![7; 100_000].into();
-    let large = Operation::Put { context: None, put_id: PutId(7), time_us: 0, value };
-    for (name, operation) in [("asked", Operation::Get), ("large", large), ("last", Operation::Get)]
-    {
-        let asked = request("default", name, operation);
-        node.inbox.request(asked, oneshot::channel().0).expect("there is room");
-    }
-    node.turn();
-    let key = |name: &&str| engine_key(&view.place(request("default", name, Operation::Get).key));
-    let keys = |names: &[&str]| names.iter().map(key).collect::<Vec<_>>();
-    let expected = [keys(&["sent", "asked", "large"]), keys(&["last"])];
-    assert_eq!(*engine.1.lock().expect("nobody panicked"), expected);
 }
 
 #[test]
