@@ -1,7 +1,5 @@
 //! Layouts: one step, a preference list, and the lookup of a key's owner.
 
-#![allow(missing_docs, reason = "criterion's macros make undocumented functions")]
-
 use std::hint::black_box;
 
 use cartwheel_protocol::{
@@ -10,10 +8,11 @@ use cartwheel_protocol::{
     key::{Key, Partition, Partitions},
     layout::{Command, Layout, Member},
 };
-use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
+use cartwheel_simulator::Rng;
+use criterion::{BenchmarkId, Criterion, Throughput};
 
 fn member(number: u64) -> Member {
-    let id = NodeId(number.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15));
+    let id = NodeId(Rng::new(number).bits());
     let zone = Zone(format!("z{}", number % 3).into());
     let address = format!("127.0.0.1:{}", 7_400 + number).into();
     Member { id, name: format!("n{number}").into(), address, zone, weight: 1 }
@@ -84,5 +83,8 @@ fn key_lookup(c: &mut Criterion) {
     group.finish();
 }
 
-criterion_group!(benches, steps, preference_lists, key_lookup);
-criterion_main!(benches);
+pub(crate) fn benches(c: &mut Criterion) {
+    steps(c);
+    preference_lists(c);
+    key_lookup(c);
+}

@@ -1,8 +1,5 @@
 //! Merges, puts and cancellations of objects, which replicas carry out with every message.
 
-#[allow(dead_code, reason = "each benchmark uses a part of it")]
-mod inputs;
-
 use std::hint::black_box;
 
 use cartwheel_protocol::{
@@ -11,9 +8,9 @@ use cartwheel_protocol::{
     object::Merging,
     rules::Rules,
 };
-use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
+use criterion::{BenchmarkId, Criterion, Throughput};
 
-use inputs::{Seeded, VALUES, cart, dot, register};
+use crate::inputs::{Seeded, VALUES, cart, dot, register};
 
 /// Live entries of a cart.
 const ENTRIES: [u64; 5] = [1, 10, 100, 1_000, 10_000];
@@ -111,5 +108,9 @@ fn values(c: &mut Criterion) {
     group.finish();
 }
 
-criterion_group!(benches, merge_carts, change_carts, registers, values);
-criterion_main!(benches);
+pub(crate) fn benches(c: &mut Criterion) {
+    merge_carts(c);
+    change_carts(c);
+    registers(c);
+    values(c);
+}

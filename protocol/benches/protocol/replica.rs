@@ -1,8 +1,5 @@
 //! One step of a replica: what a node does for one message, without network and disk.
 
-#[allow(dead_code, reason = "each benchmark uses a part of it")]
-mod inputs;
-
 use std::{collections::BTreeMap, hint::black_box, sync::Arc};
 
 use cartwheel_protocol::{
@@ -16,9 +13,9 @@ use cartwheel_protocol::{
     request::{Operation, Request},
     view::View,
 };
-use criterion::{BatchSize, BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
+use criterion::{BatchSize, BenchmarkId, Criterion, Throughput};
 
-use inputs::{Seeded, VALUES};
+use crate::inputs::{Seeded, VALUES};
 
 /// Additions that the cart already holds. One more than the last number fills it.
 const ENTRIES: [u64; 4] = [1, 10, 100, 999];
@@ -201,5 +198,8 @@ fn trees(c: &mut Criterion) {
     group.finish();
 }
 
-criterion_group!(benches, carts, registers, trees);
-criterion_main!(benches);
+pub(crate) fn benches(c: &mut Criterion) {
+    carts(c);
+    registers(c);
+    trees(c);
+}

@@ -1,17 +1,11 @@
 //! Encoding and decoding of records in format 1: carts by entries, registers by siblings and bytes.
 
-#[allow(dead_code, reason = "each benchmark uses a part of it")]
-mod inputs;
-
 use std::hint::black_box;
 
 use cartwheel_protocol::{format::v1, object::Object, record::Record};
-use criterion::{
-    BenchmarkGroup, BenchmarkId, Criterion, Throughput, criterion_group, criterion_main,
-    measurement::WallTime,
-};
+use criterion::{BenchmarkGroup, BenchmarkId, Criterion, Throughput, measurement::WallTime};
 
-use inputs::{VALUES, cart, dot, register};
+use crate::inputs::{VALUES, cart, dot, register};
 
 fn record(object: Object) -> Record {
     Record { object, own: Some(dot(0, 1)), ..Record::default() }
@@ -28,7 +22,7 @@ fn both_ways(group: &mut BenchmarkGroup<'_, WallTime>, parameter: u64, record: &
     });
 }
 
-fn format(criterion: &mut Criterion) {
+pub(crate) fn benches(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("format/cart_entries");
     for entries in [1, 10, 100, 1_000] {
         both_ways(&mut group, entries, &record(cart(entries, 1)));
@@ -45,6 +39,3 @@ fn format(criterion: &mut Criterion) {
     }
     group.finish();
 }
-
-criterion_group!(benches, format);
-criterion_main!(benches);

@@ -1,4 +1,4 @@
-//! Inputs of the benchmarks: the same in every run and on every machine, as they come from seeds.
+//! Benchmark inputs, generated from seeds so that every run measures the same data.
 
 use std::sync::Arc;
 
@@ -7,36 +7,29 @@ use cartwheel_protocol::{
     object::{Addition, Entry, Object, Value},
     version::{Actor, Dot, VersionVector},
 };
+use cartwheel_simulator::Rng;
 
-/// Bytes of a value, up to the largest that is taken.
+/// Value sizes in bytes, up to the maximum.
 pub(crate) const VALUES: [usize; 4] = [100, 4_096, 65_536, 1 << 20];
 /// Number of actors that have written each object.
 const ACTORS: u64 = 8;
 
-/// A seeded generator (splitmix64).
-pub(crate) struct Seeded(u64);
+/// Generates ids, values and additions from a seed.
+pub(crate) struct Seeded(Rng);
 
 impl Seeded {
     pub(crate) fn new(seed: u64) -> Self {
-        Self(seed)
-    }
-
-    pub(crate) fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
+        Self(Rng::new(seed))
     }
 
     fn next_id(&mut self) -> u128 {
-        u128::from(self.next()) << 64 | u128::from(self.next())
+        u128::from(self.0.bits()) << 64 | u128::from(self.0.bits())
     }
 
     pub(crate) fn bytes(&mut self, count: usize) -> Arc<[u8]> {
         let mut bytes: Vec<u8> = Vec::with_capacity(count + 8);
         while bytes.len() < count {
-            bytes.extend(self.next().to_le_bytes());
+            bytes.extend(self.0.bits().to_le_bytes());
         }
         bytes.truncate(count);
         bytes.into()
@@ -49,7 +42,7 @@ impl Seeded {
 
     pub(crate) fn addition(&mut self) -> Addition {
         let add_id = AddId(self.next_id());
-        let sku = format!("sku-{:04}", self.next() % 10_000).into();
+        let sku = format!("sku-{:04}", self.0.below(10_000)).into();
         Addition { add_id, sku, quantity: 1 }
     }
 }
@@ -57,7 +50,7 @@ impl Seeded {
 /// The dot with this number in one run of a cluster.
 /// Its incarnation is 64 random bits, as in a real cluster, so that it is encoded in as many bytes.
 pub(crate) fn dot(number: u64, run: u64) -> Dot {
-    let incarnation = Incarnation(Seeded::new(run ^ ((number % ACTORS) << 32)).next());
+    let incarnation = Incarnation(Rng::new(run ^ ((number % ACTORS) << 32)).bits());
     Dot { actor: Actor { incarnation, n: 1 }, counter: number / ACTORS + 1 }
 }
 
