@@ -1,10 +1,11 @@
 //! Durable writes through the committer and the engine.
 //!
 //! An iteration is one durable write of one writer, or with 64 writers 64 writes at once, one of
-//! each. Everything is on the disk of the temporary folder.
+//! each. The stores are in the temporary directory (`TMPDIR`).
 
 use std::{
     hint::black_box,
+    path::Path,
     sync::{
         Arc, Mutex,
         mpsc::{Receiver, Sender, channel},
@@ -15,19 +16,22 @@ use std::{
 
 use bytes::Bytes;
 use cartwheel_node::{
+    EngineKind,
     committer::{Commit, CommitSender, Committer, Config, ShardId, Watermarks},
-    engine::{SledEngine, checksum},
+    engine::{self, checksum},
 };
-use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
+use criterion::{
+    BenchmarkId, Criterion, SamplingMode, Throughput, criterion_group, criterion_main,
+};
 
-const VALUE_BYTES: [usize; 4] = [100, 4 << 10, 64 << 10, 1 << 20];
-const WRITERS: [u16; 2] = [1, 64];
+/// Value size in bytes, and number of concurrent writers.
+const CASES: [(usize, u16); 5] = [(100, 1), (100, 64), (4 << 10, 64), (64 << 10, 64), (1 << 20, 1)];
 /// Number of keys of a writer: they are overwritten, as records are.
 const KEYS: u64 = 100;
 /// Interval of the bytes that make each value differ from the key's last one.
 const STAMPED_BYTES: usize = 4096;
 
-/// A shard's thread without a shard: it writes one record a step and waits until it is durable.
+/// Stands in for a shard: writes one record per step and waits until it is durable.
 struct Writer {
     shard: ShardId,
     step: u64,
@@ -56,8 +60,9 @@ impl Writer {
     }
 }
 
-fn writers(folder: &std::path::Path, count: u16, bytes: usize) -> (Committer, Vec<Writer>) {
-    let engine = Arc::new(SledEngine::open(&folder.join("store")).expect("a new store"));
+fn start(kind: EngineKind, dir: &Path, count: u16, bytes: usize) -> (Committer, Vec<Writer>) {
+    let engine =
+        engine::open(kind, &dir.join("store"), &engine::Options::default()).expect("a new store");
     let (wakers, woken): (Vec<Mutex<Sender<u64>>>, Vec<Receiver<u64>>) = (0..count)
         .map(|_| {
             let (sender, receiver) = channel();
@@ -89,12 +94,11 @@ fn writers(folder: &std::path::Path, count: u16, bytes: usize) -> (Committer, Ve
 }
 
 /// Has each of `writers` write `rounds` times at its own pace. Returns the time until all are done.
-fn timed<W: Send>(writers: &mut [W], rounds: u64, write: impl Fn(&mut W) + Sync) -> Duration {
+fn timed(writers: &mut [Writer], rounds: u64) -> Duration {
     let began = Instant::now();
     thread::scope(|scope| {
         for writer in writers {
-            let write = &write;
-            scope.spawn(move || (0..rounds).for_each(|_| write(writer)));
+            scope.spawn(move || (0..rounds).for_each(|_| writer.write()));
         }
     });
     began.elapsed()
@@ -102,26 +106,37 @@ fn timed<W: Send>(writers: &mut [W], rounds: u64, write: impl Fn(&mut W) + Sync)
 
 fn commit(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("commit");
-    group.sample_size(10).warm_up_time(Duration::from_millis(500));
-    group.measurement_time(Duration::from_secs(2));
-    for bytes in VALUE_BYTES {
-        for count in WRITERS {
+    group.sampling_mode(SamplingMode::Flat);
+    for engine in EngineKind::ON_DISK {
+        for (bytes, count) in CASES {
             group.throughput(Throughput::ElementsAndBytes {
                 elements: u64::from(count),
                 bytes: u64::from(count) * bytes as u64,
             });
-            let parameter = format!("{bytes} B, {count} writers");
-            let folder = tempfile::tempdir().expect("a temporary folder");
-            let (committer, mut writers) = writers(folder.path(), count, bytes);
-            group.bench_function(BenchmarkId::new("sled", &parameter), |bencher| {
-                bencher.iter_custom(|rounds| timed(&mut writers, rounds, Writer::write));
+            let id = BenchmarkId::new(engine.to_string(), format!("{bytes} B, {count} writers"));
+            let dir = tempfile::tempdir().expect("a temporary directory");
+            let mut started = None;
+            group.bench_function(id, |bencher| {
+                let (_, writers) =
+                    started.get_or_insert_with(|| start(engine, dir.path(), count, bytes));
+                bencher.iter_custom(|rounds| timed(writers, rounds));
             });
-            drop(writers);
-            committer.join();
+            if let Some((committer, writers)) = started {
+                drop(writers);
+                committer.join();
+            }
         }
     }
     group.finish();
 }
 
-criterion_group!(benches, commit);
+criterion_group! {
+    name = benches;
+    config = Criterion::default()
+        .sample_size(10)
+        .nresamples(10_000)
+        .warm_up_time(Duration::from_millis(500))
+        .measurement_time(Duration::from_secs(2));
+    targets = commit
+}
 criterion_main!(benches);

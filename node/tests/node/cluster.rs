@@ -15,7 +15,7 @@ use cartwheel_client::{
 };
 use cartwheel_node::{ClusterFile, EngineKind, Node, NodeConfig, NodeError, Options, format_store};
 use cartwheel_protocol::{
-    bucket::BucketName,
+    bucket::{Bucket, BucketName},
     format::{Formats, v1},
     id::{AddId, ClusterId, PutId, Zone},
     key::Key,
@@ -57,6 +57,16 @@ impl Cluster {
         engine: EngineKind,
         change: impl Fn(usize, &mut NodeConfig),
     ) -> Self {
+        Self::start_with_buckets(nodes, engine, Vec::new(), change).await
+    }
+
+    /// Like [`Cluster::start_with`], with these buckets in addition to the built-in ones.
+    pub(crate) async fn start_with_buckets(
+        nodes: usize,
+        engine: EngineKind,
+        buckets: Vec<Bucket>,
+        change: impl Fn(usize, &mut NodeConfig),
+    ) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let cluster = folder.path().join("cluster.toml");
         let mut members = Vec::new();
@@ -73,7 +83,8 @@ impl Cluster {
             configs.push(config);
             reserved.push(socket);
         }
-        ClusterFile::new(ClusterId(0xc1), members).write(&cluster).expect("a cluster file");
+        let file = ClusterFile { buckets, ..ClusterFile::new(ClusterId(0xc1), members) };
+        file.write(&cluster).expect("a cluster file");
         let mut this = Self { folder, configs, nodes: Vec::new(), reserved };
         for config in &this.configs {
             let node = started(config, Options::default()).await.expect("the node starts");
@@ -178,11 +189,36 @@ fn loudly(mut options: Options) -> Options {
             // Nothing can be done if even this fails.
             drop(writeln!(std::io::stderr(), "a node of this test failed: {reason}"));
             #[cfg(target_os = "linux")]
-            crate::space::unmount_all();
+            mounts::unmount_all();
             std::process::exit(cartwheel_node::EXIT_FAIL_STOP)
         })
     });
     options
+}
+
+/// File systems that tests have mounted. A failing node exits without running their destructors.
+#[cfg(target_os = "linux")]
+pub(crate) mod mounts {
+    use std::{
+        path::PathBuf,
+        sync::{Mutex, MutexGuard, PoisonError},
+    };
+
+    use rustix::mount::{UnmountFlags, unmount};
+
+    static MOUNTED: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
+
+    pub(crate) fn mounted() -> MutexGuard<'static, Vec<PathBuf>> {
+        MOUNTED.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn unmount_all() {
+        for path in mounted().drain(..) {
+            // Nothing can be done if this fails.
+            let _: Result<(), rustix::io::Errno> = unmount(&path, UnmountFlags::DETACH);
+            let _: std::io::Result<()> = std::fs::remove_dir(&path);
+        }
+    }
 }
 
 fn member(store: &cartwheel_node::StoreId, listen: SocketAddr) -> Member {

@@ -1,40 +1,18 @@
 //! Full disks: one of three nodes runs on a small file system.
 
-use std::{
-    fs,
-    io::Write,
-    path::{Path, PathBuf},
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Instant,
-};
+use std::{fs, io::Write, path::Path, time::Instant};
 
 use cartwheel_client::service::Status;
 use cartwheel_node::EngineKind;
 use cartwheel_protocol::request::{Refusal, Request, Response};
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 
-use crate::cluster::{Cluster, PATIENCE, add, cancel, get, get_local, put};
+use crate::cluster::{Cluster, PATIENCE, add, cancel, get, get_local, mounts::mounted, put};
 
 const DISK_MIB: u64 = 96;
 const RESERVE_MIB: u64 = 16;
 /// Free space that the ballast leaves, in MiB.
 const FREE_MIB: u64 = 24;
-
-/// Mount points of small disks. A node that fails ends this process without dropping them.
-static MOUNTED: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
-
-fn mounted() -> MutexGuard<'static, Vec<PathBuf>> {
-    MOUNTED.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// Unmounts every small disk of this process, which is about to end.
-pub(crate) fn unmount_all() {
-    for path in mounted().drain(..) {
-        // Nothing can be done if this fails.
-        let _: Result<(), rustix::io::Errno> = unmount(&path, UnmountFlags::DETACH);
-        let _: std::io::Result<()> = fs::remove_dir(&path);
-    }
-}
 
 /// A file system in memory, mounted while this lives.
 struct SmallDisk(tempfile::TempDir);
