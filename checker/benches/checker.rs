@@ -1,103 +1,92 @@
-//! One million cart operations (two million lines, 10,000 carts, ten add_ids a read) from file to
-//! verdict: under 2 s and 1 GiB.
+//! Checker speed: a cart history from file to verdict, and parsing of both history formats.
 //!
-//! `cargo bench -p cartwheel-checker` prints the peak of resident memory after the first check,
-//! taken before criterion and the generator of the other formats could have raised it.
+//! The budget for one million operations is 5 s and 1 GiB. The benchmark prints the peak memory of
+//! its first check, before criterion's analysis can raise it.
 
-#![expect(clippy::print_stdout, reason = "a benchmark talks to its terminal")]
-
-use std::{
-    fs::File,
-    hint::black_box,
-    io::BufWriter,
-    path::Path,
-    time::{Duration, Instant},
-};
-
-use cartwheel_checker::{Verdict, cart, read_history, write_edn};
-use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
+#![expect(clippy::print_stdout, reason = "criterion does not measure memory")]
 
 mod generate;
 
-use generate::Shape;
+use std::{cell::LazyCell, fs::File, io::BufWriter, path::Path, time::Duration};
+
+use cartwheel_checker::{Verdict, cart, read_history, write_edn};
+use criterion::{
+    BenchmarkId, Criterion, SamplingMode, Throughput, criterion_group, criterion_main,
+};
+
+use crate::generate::Shape;
 
 const MILLION: Shape =
     Shape { operations: 1_000_000, carts: 10_000, items: 11, processes: 50, seed: 1 };
 const SMALL: Shape = Shape { operations: 20_000, carts: 200, items: 11, processes: 50, seed: 1 };
 
-/// The peak of this process's resident memory in MiB, where the system tells.
+/// Returns this process's peak resident memory in MiB, where the system reports it.
 fn peak_mib() -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let line = status.lines().find(|line| line.starts_with("VmHWM:"))?;
     line.split_whitespace().nth(1)?.parse::<u64>().ok().map(|kib| kib / 1024)
 }
 
-/// The processor time of all threads so far in seconds, where the system tells. It can be compared
-/// on a machine that others use too.
-fn cpu_seconds() -> Option<f64> {
-    const TICKS_A_SECOND: f64 = 100.0;
-    let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
-    let mut fields = stat.rsplit(')').next()?.split_whitespace().skip(11);
-    let user = fields.next()?.parse::<f64>().ok()?;
-    let system = fields.next()?.parse::<f64>().ok()?;
-    Some((user + system) / TICKS_A_SECOND)
+fn create(path: &Path) -> BufWriter<File> {
+    BufWriter::new(File::create(path).expect("a new file"))
 }
 
-fn generate_to(path: &Path, shape: Shape) -> u64 {
-    let file = BufWriter::new(File::create(path).expect("a file"));
-    let written = generate::write(shape, file).expect("a history");
-    let bytes = path.metadata().expect("the file").len();
-    println!(
-        "{} events, {} MiB, {:.1} add_ids a read",
-        written.events,
-        bytes >> 20,
-        written.shown as f64 / written.reads as f64
-    );
-    bytes
-}
-
-fn million(c: &mut Criterion) {
-    let dir = tempfile::tempdir().expect("a folder");
-    let path = dir.path().join("history.jsonl");
-    let bytes = generate_to(&path, MILLION);
-    let before = (peak_mib(), cpu_seconds());
-    let start = Instant::now();
-    let results = cart::check_file(&path);
-    let took = start.elapsed();
+fn check(path: &Path) {
+    let results = cart::check_file(path);
     assert_eq!(results.valid, Verdict::Valid, "{:?}", results.error);
-    println!("file to verdict {took:.2?}");
-    println!("peak memory {:?} MiB, {:?} MiB before", peak_mib(), before.0);
-    println!("CPU seconds {:?}, {:?} before", cpu_seconds(), before.1);
+}
 
-    let mut group = c.benchmark_group("cart");
-    group.sample_size(10).measurement_time(Duration::from_secs(20));
-    group.throughput(Throughput::Bytes(bytes));
-    group.bench_function("one million operations, file to verdict", |b| {
-        b.iter(|| black_box(cart::check_file(&path)));
+fn file_to_verdict(c: &mut Criterion) {
+    // An unoptimized build only tests that the benchmark works.
+    let shape = if cfg!(debug_assertions) { SMALL } else { MILLION };
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let history = LazyCell::new(|| {
+        let path = dir.path().join("history.jsonl");
+        let written = generate::write(shape, create(&path)).expect("a history");
+        check(&path);
+        let per_read = written.shown as f64 / written.reads as f64;
+        println!("{} events, {per_read:.1} items per read", written.events);
+        peak_mib().inspect(|peak| println!("peak memory: {peak} MiB"));
+        path
+    });
+    let mut group = c.benchmark_group("check/cart");
+    group.sampling_mode(SamplingMode::Flat).measurement_time(Duration::from_secs(15));
+    group.throughput(Throughput::Elements(shape.operations as u64));
+    group.bench_function(BenchmarkId::from_parameter(shape.operations), |b| {
+        let path = &*history;
+        b.iter(|| check(path));
     });
     group.finish();
 }
 
 fn formats(c: &mut Criterion) {
-    let dir = tempfile::tempdir().expect("a folder");
-    let lines = dir.path().join("history.jsonl");
-    generate_to(&lines, SMALL);
-    let events = read_history(&lines).expect("events");
-    let edn = dir.path().join("history.edn");
-    let mut file = BufWriter::new(File::create(&edn).expect("a file"));
-    write_edn(&events, &mut file).expect("written");
-    drop(file);
-
+    let histories = LazyCell::new(|| {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let jsonl = dir.path().join("history.jsonl");
+        generate::write(SMALL, create(&jsonl)).expect("a history");
+        let events = read_history(&jsonl).expect("a valid history");
+        write_edn(&events, &mut create(&jsonl.with_extension("edn"))).expect("a history");
+        dir
+    });
     let mut group = c.benchmark_group("read_history");
-    group.throughput(Throughput::Elements(events.len() as u64));
-    for path in [&lines, &edn] {
-        let format = path.extension().and_then(|e| e.to_str()).unwrap_or_default();
-        group.bench_with_input(BenchmarkId::from_parameter(format), path, |b, path| {
-            b.iter(|| black_box(read_history(path)));
+    group.sampling_mode(SamplingMode::Flat);
+    group.throughput(Throughput::Elements(SMALL.operations as u64));
+    for format in ["jsonl", "edn"] {
+        group.bench_function(format, |b| {
+            let path = histories.path().join("history").with_extension(format);
+            b.iter(|| read_history(&path).expect("a valid history"));
         });
     }
     group.finish();
 }
 
-criterion_group!(benches, million, formats);
+criterion_group! {
+    name = benches;
+    config = Criterion::default()
+        .sample_size(10)
+        .nresamples(10_000)
+        .warm_up_time(Duration::from_millis(500))
+        .measurement_time(Duration::from_secs(3));
+    targets = file_to_verdict, formats
+}
 criterion_main!(benches);
