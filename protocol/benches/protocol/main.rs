@@ -1,7 +1,5 @@
 //! Microbenchmarks of the protocol core: encoding, layouts, merges and single replica steps.
 
-#![allow(missing_docs, reason = "criterion's macros generate undocumented functions")]
-
 mod format;
 mod inputs;
 mod layout;
