@@ -61,16 +61,14 @@ Exit codes: 0 nothing failed, 1 something did, 2 nothing was played.")]
     #[command(after_help = "Examples:
   cartwheel model list
   cartwheel model check
-  cartwheel model check hints --set crash=2 --save trace.txt
+  cartwheel model check hints --set crash=2 --save found
+  cartwheel model replay found/hints.replay
   cartwheel model check --mutant counter-per-key      (in a build with --features mutants)
   cartwheel model check --mutants                     (the same of every rule, as a table)
   cartwheel model explore hints                       (in the browser)
 
 Exit codes: 0 all properties hold (with --mutant: it is caught), 1 not, 2 incomplete.")]
     Model(cartwheel_model::cli::Args),
-    /// Run a trace again that the model saved, one line an effect
-    #[command(after_help = "Example:\n  cartwheel replay trace.txt")]
-    Replay(cartwheel_model::cli::ReplayArgs),
     /// Measure throughput and latency
     Bench(cartwheel_harness::bench::BenchArgs),
     /// Run a local cluster until ctrl-c
@@ -149,7 +147,6 @@ fn run(cli: Cli) -> Exit {
         Command::Campaign(args) => campaign::run(&args),
         Command::Simulate(args) => simulate::run(&args),
         Command::Model(args) => model::run(&args),
-        Command::Replay(args) => model::replay(args),
         Command::Bench(args) => bench::run(&args),
         Command::Dev(args) => dev::run(&args),
         Command::Put(args) => register::put(&args),
