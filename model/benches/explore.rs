@@ -4,7 +4,6 @@ use std::hint::black_box;
 
 use cartwheel_model::{
     explore::{Limits, exhaust},
-    model::WorldModel,
     preset::Preset,
     world::World,
 };
@@ -16,8 +15,8 @@ fn explore(criterion: &mut Criterion) {
     group.sample_size(10);
     for name in ["owners-crash", "suspect-differently"] {
         let preset = Preset::named(name).expect("a preset of that name");
-        let model = WorldModel::new(preset.world(), Rules::sound());
-        let once = || exhaust(&model, true, Limits::default(), &mut |_, _| true).states;
+        let rules = Rules::sound();
+        let once = || exhaust(&preset.plan, rules, Limits::default(), 1, &mut |_, _| true).states;
         group.throughput(Throughput::Elements(once()));
         group.bench_function(name, |bencher| bencher.iter(|| black_box(once())));
     }

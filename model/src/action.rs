@@ -1,9 +1,11 @@
 //! Actions: everything that can happen next in a world, each with the line of text that names it in
 //! traces and replay files.
 
+use std::hash::{Hash, Hasher};
+
 use cartwheel_protocol::Timer;
 
-use crate::world::World;
+use crate::{budget::Budget, hashed::Folding, world::World};
 
 /// One step of a world. Nodes and clients are numbered from zero, messages by their position in
 /// [`crate::network::Network::packets`].
@@ -142,5 +144,51 @@ impl World {
     /// The enabled action that this line names.
     pub fn named(&self, line: &str) -> Option<Action> {
         self.enabled().into_iter().find(|action| self.line(*action) == line)
+    }
+
+    /// Returns an id for an action that, unlike a message's position, is the same in every world in
+    /// which the action is enabled.
+    pub fn action_id(&self, action: Action) -> u64 {
+        let packet = |index: u16| self.network.packets()[usize::from(index)].fingerprint();
+        let mut hasher = Folding::default();
+        match action {
+            Action::Deliver(index) => (0_u8, packet(index)).hash(&mut hasher),
+            Action::Duplicate(index) => (1_u8, packet(index)).hash(&mut hasher),
+            Action::Drop(index) => (2_u8, packet(index)).hash(&mut hasher),
+            Action::Invoke { .. }
+            | Action::Retry { .. }
+            | Action::Sync(_)
+            | Action::Fire(..)
+            | Action::Suspect { .. }
+            | Action::Trust { .. }
+            | Action::Crash { .. }
+            | Action::DropSent(_)
+            | Action::Restart(_)
+            | Action::Wipe(_)
+            | Action::Copy(_)
+            | Action::PutBack(_)
+            | Action::Fill(_)
+            | Action::Decree(_)
+            | Action::Adopt { .. }
+            | Action::Reap(_)
+            | Action::Raise(_)
+            | Action::Damage { .. } => (3_u8, action).hash(&mut hasher),
+        }
+        hasher.finish()
+    }
+}
+
+/// The budget that a timer spends when it fires.
+pub(crate) const fn budget_of(timer: Timer) -> Option<Budget> {
+    match timer {
+        Timer::Fallback(_) => Some(Budget::Silence),
+        Timer::Deadline(_) => Some(Budget::Deadline),
+        Timer::Handoff => Some(Budget::Handoff),
+        Timer::CatchUp => Some(Budget::CatchUp),
+        Timer::AntiEntropy => Some(Budget::AntiEntropy),
+        // This timer is set only until the trees are complete.
+        Timer::Trees => None,
+        Timer::Mend => Some(Budget::Mend),
+        Timer::Reap => Some(Budget::Reap),
     }
 }

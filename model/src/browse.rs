@@ -1,102 +1,87 @@
-//! Models for stateright: its Explorer shows them in the browser, and its checkers are the referee
-//! of our own exploration.
+//! stateright's Explorer, which shows a model in the browser.
+//!
+//! The text of an action depends on its state, and stateright formats actions without one. The
+//! Explorer therefore gets a model whose actions carry their text, which the checkers do not pay
+//! for.
 
-use std::fmt;
+use std::{fmt, net::SocketAddr};
 
-use stateright::{Model, Path, Property as Always};
+use cartwheel_protocol::rules::Rules;
+use stateright::{Model, Path};
 
-use crate::{explore::Explorable, footprint::Memory};
+use crate::{
+    counterexample::Describe,
+    decrees::Cluster,
+    model::{HasProperties, always_properties},
+    preset::Plan,
+    property::Property,
+    world::World,
+};
 
-/// A model as stateright takes it: states and actions show their texts.
-#[derive(Debug)]
-pub struct Browsed<M>(pub M);
+/// Serves the Explorer for a plan until the process ends.
+pub fn serve(plan: &Plan, rules: Rules, address: SocketAddr) {
+    match plan {
+        Plan::World(plan) => drop(Labelled(World::new(plan, rules)).checker().serve(address)),
+        Plan::Decrees(plan) => drop(Labelled(Cluster::new(plan, rules)).checker().serve(address)),
+    }
+}
 
-/// A state that shows its text.
-#[derive(Clone, Eq, Hash, PartialEq)]
-pub struct Shown<S>(S);
+/// The model that begins in this state, with labelled actions.
+struct Labelled<S>(S);
 
-/// An action that shows the line that names it.
-#[derive(Clone)]
-pub struct Named<A> {
+#[derive(Clone, PartialEq)]
+struct LabelledAction<A> {
     action: A,
-    line: String,
+    label: String,
 }
 
-impl<S: fmt::Display> fmt::Debug for Shown<S> {
+impl<A> fmt::Debug for LabelledAction<A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
+        f.write_str(&self.label)
     }
 }
 
-impl<A> fmt::Debug for Named<A> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.line)
+impl<S: Describe> Model for Labelled<S> {
+    type State = S;
+    type Action = LabelledAction<S::Action>;
+
+    fn init_states(&self) -> Vec<S> {
+        vec![self.0.clone()]
+    }
+
+    fn actions(&self, state: &S, actions: &mut Vec<Self::Action>) {
+        let mut enabled = Vec::new();
+        state.actions(&mut enabled);
+        let label = |action| LabelledAction { action, label: state.label(action) };
+        actions.extend(enabled.into_iter().map(label));
+    }
+
+    fn next_state(&self, state: &S, labelled: Self::Action) -> Option<S> {
+        let mut next = state.clone();
+        next.apply(labelled.action, &mut ());
+        Some(next)
+    }
+
+    fn format_step(&self, state: &S, labelled: Self::Action) -> Option<String> {
+        let mut next = state.clone();
+        let effects = next.apply_traced(labelled.action);
+        Some(format!("{}\n\n{next}", effects.join("\n")))
+    }
+
+    fn as_svg(&self, path: Path<S, Self::Action>) -> Option<String> {
+        let actions = path.into_actions().into_iter().map(|labelled| labelled.action);
+        self.0.diagram(&actions.collect::<Vec<_>>())
+    }
+
+    fn properties(&self) -> Vec<stateright::Property<Self>> {
+        always_properties()
     }
 }
 
-impl<A> PartialEq for Named<A> {
-    fn eq(&self, other: &Self) -> bool {
-        self.line == other.line
+impl<S: Describe> HasProperties for Labelled<S> {
+    const PROPERTIES: &'static [Property] = S::PROPERTIES;
+
+    fn holds(&self, state: &S, property: Property) -> bool {
+        !state.breaks(property)
     }
-}
-
-impl<M: Explorable> Model for Browsed<M> {
-    type State = Shown<M::State>;
-    type Action = Named<M::Action>;
-
-    fn init_states(&self) -> Vec<Self::State> {
-        vec![Shown(self.0.start().clone())]
-    }
-
-    fn actions(&self, state: &Self::State, actions: &mut Vec<Self::Action>) {
-        let mut listed = Vec::new();
-        self.0.list(&state.0, &mut listed);
-        let named = |action| Named { action, line: self.0.line(&state.0, action) };
-        actions.extend(listed.into_iter().map(named));
-    }
-
-    fn next_state(&self, before: &Self::State, named: Self::Action) -> Option<Self::State> {
-        Some(Shown(self.0.step(&before.0, named.action, &mut Memory::default()).0))
-    }
-
-    fn format_step(&self, before: &Self::State, named: Self::Action) -> Option<String> {
-        let told = self.0.tell(&before.0, named.action);
-        Some(format!("{}\n\n{}", told.effects.join("\n"), told.after))
-    }
-
-    fn as_svg(&self, path: Path<Self::State, Self::Action>) -> Option<String> {
-        let actions: Vec<M::Action> =
-            path.into_actions().into_iter().map(|named| named.action).collect();
-        self.0.draw(&actions)
-    }
-
-    fn properties(&self) -> Vec<Always<Self>> {
-        let conditions: [fn(&Self, &Self::State) -> bool; 17] = [
-            holds::<M, 0>,
-            holds::<M, 1>,
-            holds::<M, 2>,
-            holds::<M, 3>,
-            holds::<M, 4>,
-            holds::<M, 5>,
-            holds::<M, 6>,
-            holds::<M, 7>,
-            holds::<M, 8>,
-            holds::<M, 9>,
-            holds::<M, 10>,
-            holds::<M, 11>,
-            holds::<M, 12>,
-            holds::<M, 13>,
-            holds::<M, 14>,
-            holds::<M, 15>,
-            holds::<M, 16>,
-        ];
-        let named = M::PROPERTIES.iter().zip(conditions);
-        named.map(|(property, holds)| Always::always(property.name(), holds)).collect()
-    }
-}
-
-/// Whether the property with this number holds. Stateright takes plain functions, so that each of
-/// our properties needs one.
-fn holds<M: Explorable, const NUMBER: usize>(model: &Browsed<M>, state: &Shown<M::State>) -> bool {
-    model.0.check(&state.0, &mut Memory::default()).as_ref() != M::PROPERTIES.get(NUMBER)
 }

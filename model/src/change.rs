@@ -85,7 +85,7 @@ impl World {
     }
 
     /// A node raises the view, saves it, and its shards adopt it.
-    pub(crate) fn raise(&mut self, at: usize, observer: &mut impl Observer) {
+    pub(crate) fn raise(&mut self, at: usize, observer: &mut dyn Observer) {
         let raised = self.next_raised_view(at).expect("a shard wants a newer view");
         match self.view_of_round(at) {
             Some(view) => {
@@ -144,7 +144,7 @@ impl World {
     }
 
     /// Makes the next planned decree.
-    pub(crate) fn decree(&mut self, observer: &mut impl Observer) {
+    pub(crate) fn decree(&mut self, observer: &mut dyn Observer) {
         let was_joint = self.newest().next().is_some();
         // The core ensures that a decree carries what completed reap rounds have left behind.
         let reaped = self.newest().reaped();
@@ -160,7 +160,7 @@ impl World {
     }
 
     /// A node saves a newer view, and its shards adopt it.
-    pub(crate) fn adopt(&mut self, at: usize, number: u8, observer: &mut impl Observer) {
+    pub(crate) fn adopt(&mut self, at: usize, number: u8, observer: &mut dyn Observer) {
         let saves = self.setup.config.rules.saves_views();
         let view = self.view(number).clone();
         let host = self.hosts[at].make_mut();
@@ -171,17 +171,12 @@ impl World {
     }
 
     /// Gives a view to the shards of a node.
-    pub(crate) fn install_view(
-        &mut self,
-        at: usize,
-        view: Arc<View>,
-        observer: &mut impl Observer,
-    ) {
+    pub(crate) fn install_view(&mut self, at: usize, view: Arc<View>, observer: &mut dyn Observer) {
         self.input(at, Input::View(view), observer);
     }
 
     /// Notes what follows from a shard's report for others.
-    pub(crate) fn report(&mut self, at: usize, fact: &Fact, observer: &mut impl Observer) {
+    pub(crate) fn report(&mut self, at: usize, fact: &Fact, observer: &mut dyn Observer) {
         match fact {
             Fact::CaughtUp(view) => {
                 let must = |view: u8| &self.setup.must_catch_up[usize::from(view)];

@@ -4,7 +4,16 @@ use std::fmt::{self, Write as _};
 
 use serde_json::json;
 
-use crate::{explore::Explorable, property::Property};
+use crate::{
+    action::Action,
+    chart,
+    decrees::{Cluster, Event},
+    explain::explain,
+    model::State,
+    property::Property,
+    trace::Lines,
+    world::World,
+};
 
 /// A path through a model that ends in a violation.
 #[derive(Clone, Debug)]
@@ -33,25 +42,22 @@ pub struct Step {
 }
 
 impl Counterexample {
-    /// Follows the actions from the start of a model.
-    pub fn new<M: Explorable>(model: &M, actions: &[M::Action], property: Property) -> Self {
-        let mut state = model.start().clone();
+    /// Replays `actions` from the initial state and describes each step.
+    pub(crate) fn new<S: Describe>(start: &S, actions: &[S::Action], property: Property) -> Self {
+        let mut state = start.clone();
         let mut steps = Vec::new();
         for action in actions {
             let mut enabled = Vec::new();
-            model.list(&state, &mut enabled);
-            let identity = model.identity(&state, *action);
-            let index = enabled.iter().position(|other| model.identity(&state, *other) == identity);
-            let told = model.tell(&state, *action);
+            state.actions(&mut enabled);
+            let index = enabled.iter().position(|other| other == action);
             steps.push(Step {
-                action: told.line,
+                action: state.label(*action),
                 index: index.expect("the action was enabled"),
-                effects: told.effects,
+                effects: state.apply_traced(*action),
             });
-            state = told.after;
         }
-        let why = model.explain(actions, property);
-        Self { property, why, steps, end: state.to_string(), diagram: model.draw(actions) }
+        let why = start.explain(actions, property);
+        Self { property, why, steps, end: state.to_string(), diagram: start.diagram(actions) }
     }
 
     /// The sentence that ends a report: where it is, what is violated, and in how many steps.
@@ -90,5 +96,56 @@ impl fmt::Display for Counterexample {
         }
         f.write_char('\n')?;
         f.write_str(self.end.trim_end())
+    }
+}
+
+/// A state that can describe its actions for a reader.
+pub(crate) trait Describe: State {
+    /// Returns the text of an action, which is unique among those enabled in this state.
+    fn label(&self, action: Self::Action) -> String;
+
+    /// Applies an action and returns its inputs and effects, one line each.
+    fn apply_traced(&mut self, action: Self::Action) -> Vec<String>;
+
+    /// Returns the reason why a property is violated after these actions.
+    fn explain(&self, _actions: &[Self::Action], property: Property) -> String {
+        property.meaning().into()
+    }
+
+    /// Returns a sequence diagram of these actions in SVG, if the model draws them.
+    fn diagram(&self, _actions: &[Self::Action]) -> Option<String> {
+        None
+    }
+}
+
+impl Describe for World {
+    fn label(&self, action: Action) -> String {
+        self.line(action)
+    }
+
+    fn apply_traced(&mut self, action: Action) -> Vec<String> {
+        let mut lines = Lines::default();
+        self.apply(action, &mut lines);
+        lines.into_vec().iter().map(|line| self.setup().renamed(line)).collect()
+    }
+
+    fn explain(&self, actions: &[Action], property: Property) -> String {
+        explain(self, actions, property)
+    }
+
+    fn diagram(&self, actions: &[Action]) -> Option<String> {
+        Some(chart::draw(self, actions))
+    }
+}
+
+impl Describe for Cluster {
+    fn label(&self, event: Event) -> String {
+        self.line(event)
+    }
+
+    fn apply_traced(&mut self, event: Event) -> Vec<String> {
+        let mut lines = Lines::default();
+        self.apply(event, &mut lines);
+        lines.into_vec()
     }
 }

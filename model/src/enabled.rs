@@ -3,7 +3,10 @@
 use cartwheel_protocol::Timer;
 
 use crate::{
-    action::Action, budget::Budget, independence::budget_of, plan::Suspicion, world::World,
+    action::{Action, budget_of},
+    budget::Budget,
+    plan::Suspicion,
+    world::World,
 };
 
 impl World {

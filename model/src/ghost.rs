@@ -108,6 +108,7 @@ impl Ghost {
 
     /// Notes that a property is violated, unless another was before.
     pub(crate) fn violate(&mut self, property: Property) {
+        assert!(Property::ALL.contains(&property), "no checker would report `{property}`");
         self.violated.get_or_insert(property);
     }
 
@@ -121,11 +122,6 @@ impl Ghost {
     pub(crate) fn name_entry(&mut self, dot: Dot, id: u128) {
         let at = self.dots.partition_point(|(known, _)| *known < dot);
         self.dots.insert(at, (dot, id));
-    }
-
-    /// The entries that dots have named.
-    pub(crate) fn dots(&self) -> &[(Dot, u128)] {
-        &self.dots
     }
 
     /// The dots that ever named an entry: more than one if it was coordinated more than once.

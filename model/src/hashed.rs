@@ -26,11 +26,6 @@ impl<T> Hashed<T> {
     pub fn new(value: T) -> Self {
         Self(Arc::new(Inner { value, fingerprint: AtomicU64::new(0) }))
     }
-
-    /// Whether both are the same copy, which no step has changed since.
-    pub fn is_shared_with(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.0, &other.0)
-    }
 }
 
 impl<T: Clone> Hashed<T> {
@@ -49,9 +44,7 @@ impl<T: Hash> Hashed<T> {
         if known != 0 {
             return known;
         }
-        let mut hasher = Folding::default();
-        self.0.value.hash(&mut hasher);
-        let fingerprint = hasher.finish().max(1);
+        let fingerprint = fingerprint(&self.0.value).max(1);
         self.0.fingerprint.store(fingerprint, Ordering::Relaxed);
         fingerprint
     }
@@ -171,6 +164,13 @@ impl Hasher for Identity {
     fn finish(&self) -> u64 {
         self.0
     }
+}
+
+/// Returns the fingerprint of any value.
+pub(crate) fn fingerprint(value: &impl Hash) -> u64 {
+    let mut hasher = Folding::default();
+    value.hash(&mut hasher);
+    hasher.finish()
 }
 
 #[cfg(test)]

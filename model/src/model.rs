@@ -1,83 +1,206 @@
-//! The model of a plan: a thin layer over [`World`].
+//! The stateright [`Model`]. One `impl` serves both kinds of state: a [`World`] in the data model
+//! and a [`Cluster`] in the membership model.
+
+use std::{fmt, hash::Hash, sync::Arc};
 
 use cartwheel_protocol::rules::Rules;
+use stateright::Model;
 
 use crate::{
     action::Action,
-    chart,
-    explain::explain,
-    explore::{Explorable, Told},
-    footprint::{Footprint, Memory, Parts},
+    decrees::{Cluster, DecreePlan, Event},
+    monitor::Monitor,
     plan::WorldPlan,
     property::Property,
-    trace::Lines,
     witness::{Observer, Witness},
     world::World,
 };
 
-/// A plan, ready to be explored.
+/// A stateright [`Model`] of a small cluster whose states are of type `S`.
 #[derive(Clone, Debug)]
-pub struct WorldModel {
-    start: World,
+pub struct ClusterModel<S> {
+    start: S,
+    /// Present in the runs of [`crate::explore`], which count witnesses and enforce limits.
+    monitor: Option<Arc<Monitor>>,
 }
 
-impl WorldModel {
-    /// The model of a plan whose replicas follow these rules.
-    pub fn new(plan: &WorldPlan, rules: Rules) -> Self {
-        Self { start: World::new(plan, rules) }
+/// The data model: replicas serve clients while faults occur.
+pub type WorldModel = ClusterModel<World>;
+
+/// The membership model: members vote on layout changes.
+pub type DecreeModel = ClusterModel<Cluster>;
+
+impl<S: State> Model for ClusterModel<S> {
+    type State = S;
+    type Action = S::Action;
+
+    fn init_states(&self) -> Vec<S> {
+        vec![self.start.clone()]
+    }
+
+    fn actions(&self, state: &S, actions: &mut Vec<S::Action>) {
+        if let Some(monitor) = &self.monitor {
+            // The checkers call this once for each unique state, after evaluating the properties.
+            if !monitor.visit() {
+                return;
+            }
+            monitor.observe(|observer| state.note_witnesses(observer));
+        }
+        state.actions(actions);
+    }
+
+    fn next_state(&self, state: &S, action: S::Action) -> Option<S> {
+        let mut next = state.clone();
+        match &self.monitor {
+            Some(monitor) => monitor.observe(|observer| next.apply(action, observer)),
+            None => next.apply(action, &mut ()),
+        }
+        Some(next)
+    }
+
+    fn properties(&self) -> Vec<stateright::Property<Self>> {
+        always_properties()
     }
 }
 
-impl Explorable for WorldModel {
-    type State = World;
+impl WorldModel {
+    /// Returns the model of a plan whose replicas follow `rules`.
+    pub fn new(plan: &WorldPlan, rules: Rules) -> Self {
+        Self { start: World::new(plan, rules), monitor: None }
+    }
+}
+
+impl DecreeModel {
+    /// Returns the model of a plan whose members follow `rules`.
+    pub fn new(plan: &DecreePlan, rules: Rules) -> Self {
+        Self { start: Cluster::new(plan, rules), monitor: None }
+    }
+}
+
+impl<S> ClusterModel<S> {
+    /// Returns the model that begins in `start` and reports to `monitor`.
+    pub(crate) fn monitored(start: S, monitor: Arc<Monitor>) -> Self {
+        Self { start, monitor: Some(monitor) }
+    }
+}
+
+/// A model whose [`Property`]s can be evaluated by name.
+pub(crate) trait HasProperties: Model {
+    /// The properties that apply to the model.
+    const PROPERTIES: &'static [Property];
+
+    /// Whether a property holds in a state.
+    fn holds(&self, state: &Self::State, property: Property) -> bool;
+}
+
+impl<S: State> HasProperties for ClusterModel<S> {
+    const PROPERTIES: &'static [Property] = S::PROPERTIES;
+
+    fn holds(&self, state: &S, property: Property) -> bool {
+        match &self.monitor {
+            Some(monitor) => monitor.check(|| !state.breaks(property)),
+            None => !state.breaks(property),
+        }
+    }
+}
+
+/// Returns a named `always` for each property of a model.
+///
+/// stateright takes conditions as `fn` pointers, which capture nothing, so each position in the
+/// list needs a function of its own. A list with more properties than positions does not compile.
+pub(crate) fn always_properties<M: HasProperties>() -> Vec<stateright::Property<M>> {
+    macro_rules! conditions {
+        ($($position:literal)*) => {{
+            const { assert!(M::PROPERTIES.len() <= [$($position),*].len(), "add a position") };
+            [$(|model: &M, state: &M::State| model.holds(state, M::PROPERTIES[$position])),*]
+        }};
+    }
+    let conditions = conditions!(0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17);
+    let named = M::PROPERTIES.iter().zip(conditions);
+    named.map(|(property, holds)| stateright::Property::always(property.name(), holds)).collect()
+}
+
+/// A state of a [`ClusterModel`].
+pub trait State: Clone + fmt::Debug + fmt::Display + Eq + Hash + Send + Sync + 'static {
+    /// A transition to the next state.
+    type Action: Copy + fmt::Debug + Eq + Send + Sync;
+
+    /// The properties that must hold in every state, in the order in which they are reported.
+    const PROPERTIES: &'static [Property];
+
+    /// Appends the enabled actions in a deterministic order.
+    fn actions(&self, actions: &mut Vec<Self::Action>);
+
+    /// Applies an enabled action.
+    fn apply(&mut self, action: Self::Action, observer: &mut dyn Observer);
+
+    /// Whether a property is violated.
+    fn breaks(&self, property: Property) -> bool;
+
+    /// Returns the property to report if any is violated.
+    fn violation(&self) -> Option<Property>;
+
+    /// Reports the witnesses that describe a state and not a step.
+    fn note_witnesses(&self, _observer: &mut dyn Observer) {}
+
+    /// Returns an id for an action that is the same in every state in which it is enabled.
+    fn action_id(&self, action: Self::Action) -> u64;
+}
+
+impl State for World {
     type Action = Action;
 
     const PROPERTIES: &'static [Property] = &Property::ALL;
 
-    fn start(&self) -> &World {
-        &self.start
+    fn actions(&self, actions: &mut Vec<Action>) {
+        self.list(actions);
     }
 
-    fn list(&self, world: &World, actions: &mut Vec<Action>) {
-        world.list(actions);
+    fn apply(&mut self, action: Action, observer: &mut dyn Observer) {
+        self.apply(action, observer);
     }
 
-    fn step(&self, before: &World, action: Action, memory: &mut Memory) -> (World, Footprint) {
-        before.after(action, memory)
+    fn breaks(&self, property: Property) -> bool {
+        self.breaks(property)
     }
 
-    fn identity(&self, world: &World, action: Action) -> u64 {
-        world.identity(action)
+    fn violation(&self) -> Option<Property> {
+        self.violation()
     }
 
-    fn locality(&self, world: &World, parts: Parts) -> u64 {
-        world.locality(parts)
-    }
-
-    fn check(&self, world: &World, memory: &mut Memory) -> Option<Property> {
-        if world.is_quiet() && world.is_finished() {
-            memory.witnesses.note(Witness::Quiet);
+    fn note_witnesses(&self, observer: &mut dyn Observer) {
+        if self.is_finished() && self.is_quiet() {
+            observer.note(Witness::Quiet);
         }
-        world.violation()
     }
 
-    fn line(&self, world: &World, action: Action) -> String {
-        world.line(action)
+    fn action_id(&self, action: Action) -> u64 {
+        self.action_id(action)
+    }
+}
+
+impl State for Cluster {
+    type Action = Event;
+
+    const PROPERTIES: &'static [Property] = &Property::OF_DECREES;
+
+    fn actions(&self, events: &mut Vec<Event>) {
+        self.list(events);
     }
 
-    fn tell(&self, before: &World, action: Action) -> Told<World> {
-        let mut after = before.clone();
-        let mut lines = Lines::default();
-        after.apply(action, &mut lines);
-        let effects = lines.into_vec().iter().map(|line| before.setup().renamed(line)).collect();
-        Told { line: before.line(action), effects, after }
+    fn apply(&mut self, event: Event, observer: &mut dyn Observer) {
+        self.apply(event, observer);
     }
 
-    fn explain(&self, actions: &[Action], property: Property) -> String {
-        explain(&self.start, actions, property)
+    fn breaks(&self, property: Property) -> bool {
+        self.breaks(property)
     }
 
-    fn draw(&self, actions: &[Action]) -> Option<String> {
-        Some(chart::draw(&self.start, actions))
+    fn violation(&self) -> Option<Property> {
+        self.violation()
+    }
+
+    fn action_id(&self, event: Event) -> u64 {
+        self.event_id(event)
     }
 }

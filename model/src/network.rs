@@ -28,13 +28,11 @@ impl Network {
         &self.0
     }
 
-    /// Puts a message in flight. Returns `false` if the same one is in flight already.
-    pub fn send(&mut self, packet: Packet) -> bool {
-        let found = self.0.binary_search_by(|known| (**known).cmp(&packet));
-        if let Err(at) = found {
+    /// Puts a message in flight, unless an identical one is in flight already.
+    pub fn send(&mut self, packet: Packet) {
+        if let Err(at) = self.0.binary_search_by(|known| (**known).cmp(&packet)) {
             self.0.insert(at, Hashed::new(packet));
         }
-        found.is_err()
     }
 
     /// Removes the message at `index`, and returns it.

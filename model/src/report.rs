@@ -68,8 +68,6 @@ impl Table {
 
 /// Writes how often each witness was seen.
 pub(crate) fn witnesses(report: &Report, out: &mut dyn Write) -> io::Result<()> {
-    let bytes = report.table_bytes as u64 / report.states.max(1);
-    writeln!(out, "{:>14} bytes a state", bytes)?;
     report.seen().try_for_each(|(witness, count)| writeln!(out, "{count:>14} × {witness}"))
 }
 

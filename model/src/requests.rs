@@ -18,7 +18,6 @@ use crate::{
     action::Action,
     budget::Budget,
     client::{Attempt, CurrentTask, Op, Task, TaskKind},
-    footprint::Part,
     ghost::{InvokedWrite, WriteStatus},
     property::Property,
     witness::{Observer, Witness},
@@ -125,7 +124,7 @@ impl World {
     }
 
     /// A client begins its next task at a node.
-    pub(crate) fn invoke(&mut self, client: u8, at: u8, observer: &mut impl Observer) {
+    pub(crate) fn invoke(&mut self, client: u8, at: u8, observer: &mut dyn Observer) {
         let op = Op { client, step: self.clients[usize::from(client)].begun };
         let request = self.request(op);
         if !request.operation.is_read() && !request.operation.is_local() {
@@ -176,7 +175,7 @@ impl World {
     }
 
     /// A client sends the request of its current task to one more node.
-    pub(crate) fn retry(&mut self, client: u8, at: u8, observer: &mut impl Observer) {
+    pub(crate) fn retry(&mut self, client: u8, at: u8, observer: &mut dyn Observer) {
         let current = self.clients[usize::from(client)].current.as_ref();
         let step = current.expect("a task is in progress").step;
         let op = Op { client, step };
@@ -184,7 +183,7 @@ impl World {
         self.send_attempt(op, at, request, observer);
     }
 
-    fn send_attempt(&mut self, op: Op, at: u8, request: Request, observer: &mut impl Observer) {
+    fn send_attempt(&mut self, op: Op, at: u8, request: Request, observer: &mut dyn Observer) {
         let number = self.hosts[usize::from(at)].requests + 1;
         let attempts = &mut self.clients.make_mut()[usize::from(op.client)].attempts;
         attempts.push(Attempt { host: at, number, step: op.step });
@@ -211,20 +210,16 @@ impl World {
         at: usize,
         number: u64,
         response: &Response,
-        observer: &mut impl Observer,
+        observer: &mut dyn Observer,
     ) {
         let is_answered =
             |attempt: &&Attempt| usize::from(attempt.host) == at && attempt.number == number;
         let found = self.clients.iter().enumerate().find_map(|(client, state)| {
             Some((client as u8, *state.attempts.iter().find(is_answered)?))
         });
-        observer.reads(Part::Facts);
-        observer.reads(Part::Dots);
         let Some((client, attempt)) = found else {
             return self.ghost.make_mut().violate(Property::OneReplyPerRequest);
         };
-        observer.writes(Part::Client(client.into()));
-        self.note_written_facts(response, observer);
         let state = &mut self.clients.make_mut()[usize::from(client)];
         state.attempts.retain(|known| *known != attempt);
         let op = Op { client, step: attempt.step };
@@ -259,19 +254,8 @@ impl World {
         }
     }
 
-    /// Notes which facts change with a reply.
-    fn note_written_facts(&self, response: &Response, observer: &mut impl Observer) {
-        match response {
-            Response::Found { .. } if !self.ghost.dirty => {}
-            Response::Written { .. } => observer.writes(Part::Acknowledged),
-            // No node may hold anything of what was refused.
-            Response::Refused(_) => observer.writes(Part::Everything),
-            Response::Found { .. } | Response::Held { .. } => observer.writes(Part::Facts),
-        }
-    }
-
     /// Notes that a node in a joint view has answered a strict read or a write.
-    fn note_joint(&self, at: usize, op: Op, observer: &mut impl Observer) {
+    fn note_joint(&self, at: usize, op: Op, observer: &mut dyn Observer) {
         if self.view_of(at).is_some_and(|view| view.next().is_some()) {
             let is_read = self.task(op).kind == TaskKind::Get;
             let before = self.clients[usize::from(op.client)].current.as_ref().map(|c| c.before);
@@ -292,7 +276,7 @@ impl World {
         object: &Object,
         context: &Context,
         owners: u8,
-        observer: &mut impl Observer,
+        observer: &mut dyn Observer,
     ) {
         let n = self.setup.bucket.n;
         let tasks = &self.setup.plan.clients[usize::from(op.client)].tasks;
@@ -313,7 +297,7 @@ impl World {
     }
 
     /// Ends a task whose write was acknowledged.
-    fn end_write(&mut self, op: Op, slots: u8, observer: &mut impl Observer) {
+    fn end_write(&mut self, op: Op, slots: u8, observer: &mut dyn Observer) {
         let need = self.write_quorum(op);
         if slots < need || slots > self.setup.bucket.n {
             self.ghost.make_mut().violate(Property::LimitsHold);
@@ -422,7 +406,7 @@ impl World {
 }
 
 /// Notes why a request was refused.
-fn note_refusal(refusal: &Refusal, observer: &mut impl Observer) {
+fn note_refusal(refusal: &Refusal, observer: &mut dyn Observer) {
     match refusal {
         Refusal::ForeignContext => observer.note(Witness::ForeignRefused),
         Refusal::TooOld(_) => observer.note(Witness::TooOld),

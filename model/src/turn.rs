@@ -3,17 +3,13 @@
 //! Worlds that differ elsewhere share the nodes that they have in common. So an exploration
 //! remembers the turns that it has seen, and the core runs once for each.
 
-use std::{
-    collections::HashMap,
-    hash::{BuildHasherDefault, Hash, Hasher},
-    sync::Arc,
-};
+use std::{cell::RefCell, collections::HashMap, hash::BuildHasherDefault, rc::Rc};
 
 use cartwheel_protocol::{Effect, Fact, Input, Ticket};
 
 use crate::{
     disk::{Batch, Replacement},
-    hashed::{Folding, Hashed, Identity},
+    hashed::{Hashed, Identity, fingerprint},
     host::Host,
     network::Packet,
     reap::RoundRequest,
@@ -60,36 +56,40 @@ pub(crate) struct Written {
     pub(crate) reaped: Vec<Replacement>,
 }
 
-/// The turns of an exploration so far, by node, cause, and whether disks are safe.
-#[derive(Debug, Default)]
-pub struct Turns(HashMap<u64, Arc<Turn>, BuildHasherDefault<Identity>>);
+/// The turns that one thread has computed, by the fingerprint of their node, cause and `is_safe`.
+#[derive(Default)]
+struct Memo {
+    /// The fingerprint of the setup that the turns belong to.
+    setup: u64,
+    turns: HashMap<u64, Rc<Turn>, BuildHasherDefault<Identity>>,
+}
 
-/// Number of turns that are remembered: a few hundred megabytes of them.
+thread_local!(static MEMO: RefCell<Memo> = RefCell::default());
+
+/// The size at which the memo is cleared: a few hundred megabytes.
 const MAX_TURNS: usize = 1 << 17;
 
-impl Turns {
-    /// The turn that follows, from memory if it was seen before.
-    pub(crate) fn turn(
-        &mut self,
-        setup: &Setup,
+impl Turn {
+    /// Returns the turn from this thread's memo, and runs the core only if it is not there.
+    pub(crate) fn memoized(
+        setup: &Hashed<Setup>,
         host: &Hashed<Host>,
         cause: &Cause,
         is_safe: bool,
-    ) -> Arc<Turn> {
-        let mut hasher = Folding::default();
-        (host, cause, is_safe).hash(&mut hasher);
-        if self.0.len() == MAX_TURNS {
-            self.0.clear();
-        }
-        let turn = || Arc::new(Turn::new(setup, host, cause, is_safe));
-        Arc::clone(self.0.entry(hasher.finish()).or_insert_with(turn))
+    ) -> Rc<Self> {
+        MEMO.with_borrow_mut(|memo| {
+            if memo.setup != setup.fingerprint() || memo.turns.len() == MAX_TURNS {
+                memo.setup = setup.fingerprint();
+                memo.turns.clear();
+            }
+            let entry = memo.turns.entry(fingerprint(&(host, cause, is_safe)));
+            Rc::clone(entry.or_insert_with(|| Rc::new(Self::new(setup, host, cause, is_safe))))
+        })
     }
-}
 
-impl Turn {
     /// Runs the core. With `is_safe` every batch becomes durable at once: its delay makes no
     /// difference. Neither does that of a batch that writes nothing.
-    pub(crate) fn new(setup: &Setup, host: &Hashed<Host>, cause: &Cause, is_safe: bool) -> Self {
+    fn new(setup: &Setup, host: &Hashed<Host>, cause: &Cause, is_safe: bool) -> Self {
         let mut after = host.clone();
         let host = after.make_mut();
         let mut acts = Vec::new();

@@ -4,7 +4,7 @@ use std::fmt;
 
 use cartwheel_protocol::{Effect, Input, id::NodeId, membership::MemberEffect};
 
-use crate::{coverage::Overtaken, footprint::Part, turn::Turns};
+use crate::coverage::Overtaken;
 
 /// An event that shows that an exploration covers something.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
@@ -252,22 +252,11 @@ pub trait Observer {
     /// A witness was seen.
     fn note(&mut self, _witness: Witness) {}
 
-    /// The step depends on a part that other nodes' steps may write.
-    fn reads(&mut self, _part: Part) {}
-
     /// An object went a way, by its number in [`crate::coverage::WAYS`].
     fn covers(&mut self, _way: usize, _kind: usize, _events: u8) {}
 
     /// A node has come to a newer view before this reached it.
     fn overtakes(&mut self, _overtaken: Overtaken) {}
-
-    /// The turns that were seen before, if anybody remembers them.
-    fn turns(&mut self) -> Option<&mut Turns> {
-        None
-    }
-
-    /// The step writes a part that other nodes' steps may touch.
-    fn writes(&mut self, _part: Part) {}
 }
 
 /// The observer that ignores everything.
@@ -288,10 +277,14 @@ impl Witnesses {
     pub fn count(&self, witness: Witness) -> u64 {
         self.0[witness as usize]
     }
-}
 
-impl Observer for Witnesses {
-    fn note(&mut self, witness: Witness) {
+    /// Counts one occurrence of a witness.
+    pub(crate) fn note(&mut self, witness: Witness) {
         self.0[witness as usize] += 1;
+    }
+
+    /// Adds the counts of another thread.
+    pub(crate) fn add(&mut self, other: &Self) {
+        self.0.iter_mut().zip(&other.0).for_each(|(mine, other)| *mine += other);
     }
 }

@@ -13,16 +13,14 @@ use cartwheel_protocol::{
 };
 
 use crate::{
-    action::Action,
+    action::{Action, budget_of},
     budget::{Budget, Budgets},
     client::{ClientState, Op},
     coverage::{self, Overtaken},
     disk::Cell,
-    footprint::Part,
     ghost::Ghost,
     hashed::Hashed,
     host::Host,
-    independence::budget_of,
     network::{Network, Packet},
     plan::{Suspicion, WorldPlan},
     reap::ReapView,
@@ -123,7 +121,7 @@ impl World {
     /// # Panics
     ///
     /// If the action is not among [`World::enabled`], or if the core panics.
-    pub fn apply(&mut self, action: Action, observer: &mut impl Observer) {
+    pub fn apply(&mut self, action: Action, observer: &mut dyn Observer) {
         match action {
             Action::Invoke { client, at } => self.invoke(client, at, observer),
             Action::Retry { client, at } => {
@@ -194,7 +192,7 @@ impl World {
         self.sync_safe_disks(observer);
     }
 
-    fn lose_message(&mut self, index: usize, observer: &mut impl Observer) {
+    fn lose_message(&mut self, index: usize, observer: &mut dyn Observer) {
         observer.note(Witness::Dropped);
         self.network.make_mut().take(index);
         // The message might have made owners equal.
@@ -206,7 +204,7 @@ impl World {
         self.hosts[at].make_mut().copy();
     }
 
-    fn damage(&mut self, at: usize, key: usize, observer: &mut impl Observer) {
+    fn damage(&mut self, at: usize, key: usize, observer: &mut dyn Observer) {
         self.spend(Budget::Damage);
         observer.note(Witness::Damaged);
         let key = self.setup.keys[key].clone();
@@ -219,7 +217,7 @@ impl World {
         assert!(self.left.spend(kind), "the budget of {} is spent", kind.name());
     }
 
-    fn deliver(&mut self, packet: Hashed<Packet>, observer: &mut impl Observer) {
+    fn deliver(&mut self, packet: Hashed<Packet>, observer: &mut dyn Observer) {
         if let Some((way, objects)) = packet.message.copies(packet.to) {
             let events = self.events_so_far();
             for object in objects {
@@ -230,7 +228,7 @@ impl World {
         self.step(at, &Cause::Message(packet), observer);
     }
 
-    fn fire(&mut self, at: usize, timer: Timer, observer: &mut impl Observer) {
+    fn fire(&mut self, at: usize, timer: Timer, observer: &mut dyn Observer) {
         if let Some(budget) = budget_of(timer) {
             self.spend(budget);
         }
@@ -239,7 +237,7 @@ impl World {
     }
 
     /// Starts the process of a node with the view that it saved.
-    fn start(&mut self, at: usize, observer: &mut impl Observer) {
+    fn start(&mut self, at: usize, observer: &mut dyn Observer) {
         let id = self.setup.nodes[at];
         let mut config = self.setup.config.clone();
         if self.setup.plan.deeper_trees.contains(&(at as u8)) {
@@ -257,12 +255,12 @@ impl World {
         }
     }
 
-    fn suspect(&mut self, node: u8, other: u8, suspected: bool, observer: &mut impl Observer) {
+    fn suspect(&mut self, node: u8, other: u8, suspected: bool, observer: &mut dyn Observer) {
         let input = Input::Suspect { node: self.node(other), suspected };
         self.input(usize::from(node), input, observer);
     }
 
-    fn crash(&mut self, at: usize, keep: usize, observer: &mut impl Observer) {
+    fn crash(&mut self, at: usize, keep: usize, observer: &mut dyn Observer) {
         let tail = self.hosts[at].disk.tail();
         let loses = tail[keep..].iter().any(|batch| !batch.is_empty());
         if keep > 0 {
@@ -276,7 +274,7 @@ impl World {
         }
     }
 
-    fn wipe(&mut self, at: usize, observer: &mut impl Observer) {
+    fn wipe(&mut self, at: usize, observer: &mut dyn Observer) {
         if self.hosts[at].disk.durable().next().is_some() {
             observer.note(Witness::DiskLost);
         }
@@ -288,7 +286,7 @@ impl World {
     }
 
     /// Puts the copy of a disk in its place: what was written since is lost.
-    fn put_back(&mut self, at: usize, observer: &mut impl Observer) {
+    fn put_back(&mut self, at: usize, observer: &mut dyn Observer) {
         self.crash(at, 0, observer);
         let rules = self.setup.config.rules;
         let is_behind = self.hosts[at].make_mut().put_back(rules);
@@ -321,7 +319,7 @@ impl World {
     }
 
     /// Whether no crash can happen any more.
-    pub(crate) fn disks_are_safe(&self) -> bool {
+    fn disks_are_safe(&self) -> bool {
         self.left(Budget::Crash) == 0
     }
 
@@ -333,7 +331,7 @@ impl World {
     }
 
     /// Syncs what is not synced yet once no crash can happen any more.
-    fn sync_safe_disks(&mut self, observer: &mut impl Observer) {
+    fn sync_safe_disks(&mut self, observer: &mut dyn Observer) {
         if self.disks_are_safe() {
             for at in (0..self.hosts.len()).filter(|at| self.is_safe(*at)).collect::<Vec<_>>() {
                 while self.hosts[at].is_up() && !self.hosts[at].disk.tail().is_empty() {
@@ -344,18 +342,15 @@ impl World {
     }
 
     /// Gives a process one input.
-    pub(crate) fn input(&mut self, at: usize, input: Input, observer: &mut impl Observer) {
+    pub(crate) fn input(&mut self, at: usize, input: Input, observer: &mut dyn Observer) {
         self.step(at, &Cause::Input(Box::new(input)), observer);
     }
 
     /// Lets a node take its turn, and carries out what others notice of it.
-    fn step(&mut self, at: usize, cause: &Cause, observer: &mut impl Observer) {
+    fn step(&mut self, at: usize, cause: &Cause, observer: &mut dyn Observer) {
         let id = self.setup.nodes[at];
         let is_safe = self.is_safe(at);
-        let turn = match observer.turns() {
-            Some(turns) => turns.turn(&self.setup, &self.hosts[at], cause, is_safe),
-            None => Arc::new(Turn::new(&self.setup, &self.hosts[at], cause, is_safe)),
-        };
+        let turn = Turn::memoized(&self.setup, &self.hosts[at], cause, is_safe);
         let view = self.hosts[at].view;
         self.hosts[at] = turn.host.clone();
         for act in &turn.acts {
@@ -373,7 +368,7 @@ impl World {
                             self.receive_reply(at, *number, response, observer);
                         }
                         Effect::Send { to, message } => {
-                            self.send(id, *to, message.clone(), observer);
+                            self.send(id, *to, message.clone());
                         }
                         Effect::Report(fact) => self.report(at, fact, observer),
                         Effect::Sync(_) | Effect::SetTimer { .. } | Effect::CancelTimer(_) => {}
@@ -385,11 +380,10 @@ impl World {
     }
 
     /// Puts a message in flight, unless its receiver is lost.
-    fn send(&mut self, from: NodeId, to: NodeId, message: Message, observer: &mut impl Observer) {
+    fn send(&mut self, from: NodeId, to: NodeId, message: Message) {
         let is_lost = self.hosts[self.setup.index(to)].is_lost;
-        if !is_lost && !self.network.make_mut().send(Packet { from, to, message }) {
-            // Whether it arrives once or twice depends on what comes first.
-            observer.writes(Part::Everything);
+        if !is_lost {
+            self.network.make_mut().send(Packet { from, to, message });
         }
     }
 }

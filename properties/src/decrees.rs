@@ -232,6 +232,7 @@ impl Decrees {
 
     /// Notes that a property is violated, unless another one was before.
     pub fn violate(&mut self, property: Property) {
+        assert!(Property::OF_DECREES.contains(&property), "no checker would report `{property}`");
         self.violated.get_or_insert(property);
     }
 }

@@ -20,7 +20,6 @@ use crate::{
     budget::Budget,
     client::Op,
     coverage::REAPED,
-    footprint::Part,
     ghost::{InvokedWrite, WriteStatus, id_of},
     host::Host,
     property::Property,
@@ -242,10 +241,9 @@ impl World {
         &mut self,
         at: usize,
         written: &Written,
-        observer: &mut impl Observer,
+        observer: &mut dyn Observer,
     ) {
         if !written.reaped.is_empty() {
-            observer.writes(Part::Everything);
             for object in &written.reaped {
                 let kind = self.kind_of(&object.before);
                 observer.covers(REAPED, kind, self.events_so_far());
@@ -267,7 +265,6 @@ impl World {
             observer.note(Witness::CancelledBound);
             // An addition may come back at an owner that it reaches only now, until owners exchange
             // what they hold (C1).
-            observer.writes(Part::Everything);
             self.mark_dirty();
         }
         for (key, record) in written.batch.records() {
@@ -292,15 +289,13 @@ impl World {
 
     /// Checks the entries of a record that is written: a client wrote each of them, no dot
     /// names two, and none was reaped before.
-    fn check_entries(&mut self, object: &Object, observer: &mut impl Observer) {
-        observer.reads(Part::Dots);
+    fn check_entries(&mut self, object: &Object, observer: &mut dyn Observer) {
         for (dot, entry) in object.entries() {
             let id = id_of(entry);
             match self.ghost.entry_of(*dot) {
                 Some(named) if named == id => {}
                 Some(_) => self.ghost.make_mut().violate(Property::DotNamesOneValue),
                 None => {
-                    observer.writes(Part::Dots);
                     if self.ghost.dots_of(id).next().is_some() {
                         observer.note(Witness::TwoDots);
                     }
@@ -348,7 +343,7 @@ impl World {
         object: &Object,
         owners: u8,
         fallbacks: u8,
-        observer: &mut impl Observer,
+        observer: &mut dyn Observer,
     ) {
         self.note_read(object, fallbacks, observer);
         if owners > self.setup.bucket.n {
@@ -399,7 +394,7 @@ impl World {
         None
     }
 
-    fn note_read(&self, object: &Object, fallbacks: u8, observer: &mut impl Observer) {
+    fn note_read(&self, object: &Object, fallbacks: u8, observer: &mut dyn Observer) {
         if object.values().len() > 1 {
             observer.note(Witness::Siblings);
         }

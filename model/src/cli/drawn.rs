@@ -16,11 +16,9 @@ use cartwheel_protocol::rules::{Mutant, Rules};
 
 use super::{Check, Outcome, check::tell, mutant_named, refuse};
 use crate::{
-    decrees::DecreeModel,
     drawn::{draw, shrink},
-    explore::{Limits, Report, Verdict, shortest, wander},
-    model::WorldModel,
-    preset::{Plan, Preset},
+    explore::{Limits, Report, Verdict, random_walks, shortest},
+    preset::Preset,
     replay::Scenario,
 };
 
@@ -135,10 +133,7 @@ fn first_violation(jobs: usize, batch: Batch, rules: Rules) -> Option<Preset> {
 
 /// Random paths through a preset. If the core panics, the message has its text.
 fn walk(preset: &Preset, rules: Rules, steps: u64) -> Report {
-    let explore = || match &preset.plan {
-        Plan::World(plan) => wander(&WorldModel::new(plan, rules), 0, steps),
-        Plan::Decrees(plan) => wander(&DecreeModel::new(plan, rules), 0, steps),
-    };
+    let explore = || random_walks(&preset.plan, rules, 0, steps);
     let report = catch_unwind(AssertUnwindSafe(explore));
     report.unwrap_or_else(|_| panic!("the core panicked in this preset:\n{preset}"))
 }
@@ -153,10 +148,7 @@ fn shrunk(check: &Check, preset: Preset, rules: Rules) -> (Preset, Report) {
     let mut fails = |preset: &Preset| violated(&walk(preset, rules, SHRINKING_STEPS)) == property;
     let preset = shrink(preset, &mut fails);
     let limits = Limits { states: SEARCHED_STATES, ..check.limits() };
-    let nearest = match &preset.plan {
-        Plan::World(plan) => shortest(&WorldModel::new(plan, rules), limits),
-        Plan::Decrees(plan) => shortest(&DecreeModel::new(plan, rules), limits),
-    };
+    let nearest = shortest(&preset.plan, rules, limits);
     let report = match nearest.verdict {
         Verdict::Violated(_) => nearest,
         Verdict::Complete | Verdict::Incomplete(_) => walk(&preset, rules, SHRINKING_STEPS),

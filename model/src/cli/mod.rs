@@ -9,19 +9,16 @@ mod variants;
 use std::{
     fs,
     io::{self, Write},
-    net::TcpListener,
+    net::{Ipv4Addr, SocketAddr, TcpListener},
     path::PathBuf,
 };
 
 use cartwheel_protocol::rules::Mutant;
 use clap::{Args as ClapArgs, Subcommand};
-use stateright::Model as _;
 
 use crate::{
-    browse::Browsed,
-    decrees::DecreeModel,
-    model::WorldModel,
-    preset::{Complaint, Plan, Preset},
+    browse,
+    preset::{Complaint, Preset},
     replay::{Replay, Scenario},
     table,
 };
@@ -60,6 +57,7 @@ pub struct ReplayArgs {
   check --fast                          the suite of a minute, after each change
   check                                 all presets, the smallest first
   check late-owner --set crash=2        one preset with more crashes
+  check read-write-three --threads 4    one large preset on four threads
   check my.preset --save found          a preset of your own; its traces are saved
   check --drawn 10000                   presets that nobody thought of, for a minute
   check --mutant ack-before-sync        the counterexample of a mutant")]
@@ -102,9 +100,9 @@ pub struct Check {
     /// Number of presets that are explored at a time.
     #[arg(long, default_value_t = 2)]
     pub jobs: usize,
-    /// Take steps that commute in every order. It takes longer and finds nothing else.
-    #[arg(long)]
-    pub every_order: bool,
+    /// Number of checker threads for each preset, to speed up a single large one.
+    #[arg(long, default_value_t = 1, value_name = "COUNT")]
+    pub threads: usize,
     /// Limit of unique states of each preset.
     #[arg(long, default_value_t = 100_000_000, value_name = "COUNT")]
     pub max_states: u64,
@@ -239,21 +237,14 @@ fn serve(args: &Explore, out: &mut dyn Write) -> io::Result<Outcome> {
         Ok(rules) => rules,
         Err(no_mutants) => return refuse(&no_mutants.to_string(), out),
     };
-    let address = ("127.0.0.1", args.port);
+    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, args.port));
     if let Err(error) = TcpListener::bind(address) {
         let port = args.port;
         return refuse(&format!("port {port}: {error}; name another with --port"), out);
     }
     writeln!(out, "http://127.0.0.1:{}{path} shows {scenario}; end with ctrl-c", args.port)?;
     out.flush()?;
-    match &scenario.preset.plan {
-        Plan::World(plan) => {
-            drop(Browsed(WorldModel::new(plan, rules)).checker().serve(address));
-        }
-        Plan::Decrees(plan) => {
-            drop(Browsed(DecreeModel::new(plan, rules)).checker().serve(address));
-        }
-    }
+    browse::serve(&scenario.preset.plan, rules, address);
     Ok(Outcome::Holds)
 }
 

@@ -12,10 +12,7 @@ use std::{
 
 use super::Check;
 use crate::{
-    decrees::DecreeModel,
-    explore::{Explorable, Report, Verdict, exhaust, shortest, wander},
-    model::WorldModel,
-    preset::Plan,
+    explore::{Report, Verdict, exhaust, random_walks, shortest},
     replay::Scenario,
     report::PROGRESS_EVERY,
 };
@@ -78,6 +75,7 @@ pub(super) fn explore_all(
     })
 }
 
+/// Checks a scenario exhaustively; with a mutant, only up to the nearest violation.
 fn explore(
     check: &Check,
     scenario: &Scenario,
@@ -94,30 +92,18 @@ fn explore(
         }
         !is_over.load(Ordering::Relaxed)
     };
-    match &scenario.preset.plan {
-        Plan::World(plan) => run(check, scenario, &WorldModel::new(plan, rules), &mut goes_on),
-        Plan::Decrees(plan) => run(check, scenario, &DecreeModel::new(plan, rules), &mut goes_on),
-    }
-}
-
-/// Explores a model to the end; with a mutant, only to the nearest violation.
-fn run<M: Explorable>(
-    check: &Check,
-    scenario: &Scenario,
-    model: &M,
-    goes_on: &mut dyn FnMut(u64, Duration) -> bool,
-) -> Report {
+    let plan = &scenario.preset.plan;
     let limits = check.limits_of(scenario);
     if let Some(steps) = check.steps {
-        return wander(model, check.seed(), steps);
+        return random_walks(plan, rules, check.seed(), steps);
     }
     if scenario.mutant.is_some() {
-        return shortest(model, limits);
+        return shortest(plan, rules, limits);
     }
-    let mut report = exhaust(model, !check.every_order, limits, goes_on);
+    let mut report = exhaust(plan, rules, limits, check.threads, &mut goes_on);
     if matches!(report.verdict, Verdict::Violated(_)) {
         // A depth-first trace is long, so that a shorter one is worth a second search.
-        let nearest = shortest(model, limits);
+        let nearest = shortest(plan, rules, limits);
         if matches!(nearest.verdict, Verdict::Violated(_)) {
             report.verdict = nearest.verdict;
         }

@@ -1,5 +1,7 @@
 //! Checks of the properties of decrees, in every cluster and whenever a member saves or sends.
 
+use std::cell::Cell;
+
 use cartwheel_properties::violated_by;
 use cartwheel_protocol::{
     Fact,
@@ -8,19 +10,35 @@ use cartwheel_protocol::{
 };
 
 use super::{Cluster, host::Host};
-use crate::property::Property;
+use crate::{hashed::fingerprint, property::Property};
 
 /// How often members propose in turn before a vote must have ended.
 const ROUNDS: usize = 4;
 
+thread_local! {
+    /// The last result of [`Cluster::violated_after_gossip`], with its cluster's fingerprint. Three
+    /// properties share that expensive lookahead, and a checker evaluates them in a row.
+    static AFTER_GOSSIP: Cell<Option<(u64, Option<Property>)>> = const { Cell::new(None) };
+}
+
 impl Cluster {
-    /// The violated property, if there is one.
+    /// Returns the violated property, if any. One that was violated during a step comes first.
     pub fn violation(&self) -> Option<Property> {
-        let stuck = || (!self.votes_can_end()).then_some(Property::VotesCanEnd);
-        let unsettled = || (!self.settled_stays_settled()).then_some(Property::SettledStaysSettled);
-        let ahead = || (!self.tells_what_shards_told()).then_some(Property::ChangesWaitForShards);
-        let here = || stuck().or_else(unsettled).or_else(ahead);
-        self.ghost.violated().or_else(here).or_else(|| self.stops())
+        let here = || Property::OF_DECREES.into_iter().find(|property| self.breaks(*property));
+        self.ghost.violated().or_else(here)
+    }
+
+    /// Whether a property is violated.
+    pub fn breaks(&self, property: Property) -> bool {
+        use Property::{
+            ChangesWaitForShards, GossipIsEnough, SettledStaysSettled, VotesCanEnd, WantedViewsCome,
+        };
+        let needs_gossip = matches!(property, GossipIsEnough | WantedViewsCome | VotesCanEnd);
+        self.ghost.violated() == Some(property)
+            || (property == VotesCanEnd && !self.votes_can_end())
+            || (property == SettledStaysSettled && !self.settled_stays_settled())
+            || (property == ChangesWaitForShards && !self.tells_what_shards_told())
+            || (needs_gossip && self.violated_after_gossip() == Some(property))
     }
 
     /// Whether no member says of itself what one of its shards has still to report.
@@ -69,12 +87,24 @@ impl Cluster {
         })
     }
 
-    /// The property that would be broken if every message in flight were lost and all members went
-    /// on. Only clusters with gossip are asked.
-    fn stops(&self) -> Option<Property> {
+    /// Returns the property that would be violated if every message in flight were lost and all
+    /// members kept running. Applies only to presets with gossip.
+    fn violated_after_gossip(&self) -> Option<Property> {
         if !self.setup().gossip || !self.hosts().all(Host::is_up) {
             return None;
         }
+        let key = fingerprint(self);
+        if let Some((known, violated)) = AFTER_GOSSIP.get()
+            && known == key
+        {
+            return violated;
+        }
+        let violated = self.gossip_and_check();
+        AFTER_GOSSIP.set(Some((key, violated)));
+        violated
+    }
+
+    fn gossip_and_check(&self) -> Option<Property> {
         let mut cluster = self.clone();
         cluster.lose_messages();
         cluster.gossip_everywhere();

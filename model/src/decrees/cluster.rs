@@ -21,7 +21,6 @@ use super::{
 };
 use crate::{
     budget::{Budget, Budgets},
-    footprint::Part,
     hashed::Hashed,
     property::Property,
     witness::{Observer, Witness},
@@ -29,7 +28,7 @@ use crate::{
 
 /// A state of the exploration. Parts that an event does not change are shared with the cluster
 /// before.
-#[derive(Clone, Debug, Eq, Hash, PartialEq)]
+#[derive(Clone, Eq, Hash, PartialEq)]
 pub struct Cluster {
     setup: Hashed<DecreeSetup>,
     pub(super) hosts: Vec<Hashed<Host>>,
@@ -111,7 +110,7 @@ impl Cluster {
     /// # Panics
     ///
     /// If the event is not enabled, or if the core panics.
-    pub fn apply(&mut self, event: Event, observer: &mut impl Observer) {
+    pub fn apply(&mut self, event: Event, observer: &mut dyn Observer) {
         match event {
             Event::Deliver(index) => self.deliver(usize::from(index), observer),
             Event::Sync(at) => self.sync(usize::from(at), observer),
@@ -126,7 +125,6 @@ impl Cluster {
                 self.spend(Budget::Raise);
                 let view = self.hosts[usize::from(at)].membership.as_ref().and_then(|of| of.view());
                 if let Some(view) = view.map(|view| view.id()) {
-                    observer.writes(Part::Facts);
                     self.ghost.make_mut().wants_above(self.setup.nodes[usize::from(at)], view);
                 }
                 self.report_from_shard(usize::from(at), Fact::Damaged, observer);
@@ -156,7 +154,7 @@ impl Cluster {
         &mut self,
         at: usize,
         fact: impl FnOnce(ViewId) -> Fact,
-        observer: &mut impl Observer,
+        observer: &mut dyn Observer,
     ) {
         let view = self.hosts[at].membership.as_ref().and_then(|of| of.view());
         let Some(view) = view.map(|view| view.id()) else { return };
@@ -167,7 +165,7 @@ impl Cluster {
         assert!(self.left.spend(kind), "the budget of {} is spent", kind.name());
     }
 
-    fn deliver(&mut self, index: usize, observer: &mut impl Observer) {
+    fn deliver(&mut self, index: usize, observer: &mut dyn Observer) {
         let packet = self.network.make_mut().remove(index);
         let from = packet.from;
         let message = packet.message.clone();
@@ -184,7 +182,7 @@ impl Cluster {
         }
     }
 
-    fn start(&mut self, at: usize, observer: &mut impl Observer) {
+    fn start(&mut self, at: usize, observer: &mut dyn Observer) {
         let node = self.setup.nodes[at];
         let config = self.setup.configs[at].clone();
         let host = self.hosts[at].make_mut();
@@ -194,7 +192,7 @@ impl Cluster {
         self.step(at, MemberInput::Start(Some(saved)), observer);
     }
 
-    fn crash(&mut self, at: usize, keep: usize, observer: &mut impl Observer) {
+    fn crash(&mut self, at: usize, keep: usize, observer: &mut dyn Observer) {
         let me = self.setup.nodes[at].0;
         let Saved { promised, accepted, .. } = self.hosts[at].newest_save();
         let has_voted = accepted.as_ref().is_some_and(|vote| vote.ballot == *promised);
@@ -216,7 +214,7 @@ impl Cluster {
     }
 
     /// Makes the oldest pending state of a node durable and hands its ticket back.
-    fn sync(&mut self, at: usize, observer: &mut impl Observer) {
+    fn sync(&mut self, at: usize, observer: &mut dyn Observer) {
         let host = self.hosts[at].make_mut();
         let PendingSave { saved, ticket } = host.tail.remove(0);
         host.saved = saved;
@@ -224,10 +222,9 @@ impl Cluster {
     }
 
     /// Membership receives the next report of the node's shards on their view.
-    fn report(&mut self, at: usize, observer: &mut impl Observer) {
+    fn report(&mut self, at: usize, observer: &mut dyn Observer) {
         let (shard, fact) = self.hosts[at].make_mut().unreported.remove(0);
         if let Fact::CaughtUp(view) = fact {
-            observer.writes(Part::Facts);
             self.ghost.make_mut().shard_caught_up(self.setup.nodes[at], view);
         }
         self.step(at, MemberInput::Report { shard, fact }, observer);
@@ -273,7 +270,7 @@ impl Cluster {
     }
 
     /// Syncs the disks of nodes that cannot crash, where a delay makes no difference.
-    fn sync_safe_disks(&mut self, observer: &mut impl Observer) {
+    fn sync_safe_disks(&mut self, observer: &mut dyn Observer) {
         for at in 0..self.hosts.len() {
             while !self.hosts[at].tail.is_empty() && !self.may_crash(at) {
                 self.sync(at, observer);
@@ -293,7 +290,7 @@ impl Cluster {
     }
 
     /// Gives a membership one input and carries out the effects.
-    fn step(&mut self, at: usize, input: MemberInput, observer: &mut impl Observer) {
+    fn step(&mut self, at: usize, input: MemberInput, observer: &mut dyn Observer) {
         let id = self.setup.nodes[at];
         let Some(membership) = &mut self.hosts[at].make_mut().membership else { return };
         let mut effects = Vec::new();
@@ -305,7 +302,6 @@ impl Cluster {
                     self.send(Packet { from: id, to, message }, observer);
                 }
                 MemberEffect::Save { saved, ticket } => {
-                    observer.reads(Part::SafeDisks);
                     self.check_save(at, &saved);
                     self.hosts[at].make_mut().tail.push(PendingSave { saved, ticket });
                 }
@@ -330,9 +326,8 @@ impl Cluster {
     }
 
     /// Puts a message in flight, unless the same one is in flight already.
-    fn send(&mut self, packet: Packet, observer: &mut impl Observer) {
+    fn send(&mut self, packet: Packet, observer: &mut dyn Observer) {
         if let MemberMessage::Accept(after, ballot, proposal) = &packet.message {
-            (0..self.hosts.len()).for_each(|at| observer.reads(Part::Host(at)));
             self.check_majority(*after, *ballot);
             let differs = |host: &Host| {
                 let save = host.newest_save();
@@ -346,9 +341,8 @@ impl Cluster {
                 observer.note(Witness::Rivals);
             }
         }
-        match self.network.binary_search_by(|known| (**known).cmp(&packet)) {
-            Ok(_) => observer.writes(Part::Everything),
-            Err(at) => self.network.make_mut().insert(at, Hashed::new(packet)),
+        if let Err(at) = self.network.binary_search_by(|known| (**known).cmp(&packet)) {
+            self.network.make_mut().insert(at, Hashed::new(packet));
         }
     }
 
@@ -365,8 +359,7 @@ impl Cluster {
     }
 
     /// Gives a view to the shards of a node.
-    fn install_view(&mut self, at: usize, view: &Arc<View>, observer: &mut impl Observer) {
-        observer.writes(Part::Facts);
+    fn install_view(&mut self, at: usize, view: &Arc<View>, observer: &mut dyn Observer) {
         let id = view.id();
         let node = self.setup.nodes[at];
         if self.setup.reports && self.is_unseen(view) {
@@ -419,5 +412,11 @@ impl fmt::Display for Cluster {
             Some(property) => write!(f, "violated: {property}"),
             None => Ok(()),
         }
+    }
+}
+
+impl fmt::Debug for Cluster {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
     }
 }

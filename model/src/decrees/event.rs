@@ -1,7 +1,9 @@
 //! Events: everything that can happen next in a cluster of members, each with a line of text.
 
+use std::hash::{Hash, Hasher};
+
 use super::Cluster;
-use crate::budget::Budget;
+use crate::{budget::Budget, hashed::Folding};
 
 /// One step of a cluster. Nodes are numbered from zero, messages by their position in
 /// [`Cluster::packets`].
@@ -80,5 +82,24 @@ impl Cluster {
             Event::Crash { node: at, keep } => format!("crash {} keep {keep}", node(at)),
             Event::Restart(at) => format!("restart {}", node(at)),
         }
+    }
+
+    /// Returns an id for an event that, unlike a message's position, is the same in every cluster in
+    /// which the event is enabled.
+    pub fn event_id(&self, event: Event) -> u64 {
+        let mut hasher = Folding::default();
+        match event {
+            Event::Deliver(index) => {
+                (0_u8, self.packets()[usize::from(index)].fingerprint()).hash(&mut hasher);
+            }
+            Event::Sync(_)
+            | Event::Propose(_)
+            | Event::Report(_)
+            | Event::Raise(_)
+            | Event::Reap(_)
+            | Event::Crash { .. }
+            | Event::Restart(_) => (1_u8, event).hash(&mut hasher),
+        }
+        hasher.finish()
     }
 }

@@ -21,14 +21,11 @@ mod checks;
 mod cluster;
 mod event;
 mod host;
-mod independence;
-mod model;
 mod plan;
 
 pub use self::{
     cluster::Cluster,
     event::Event,
     host::{Host, Packet},
-    model::DecreeModel,
     plan::DecreePlan,
 };

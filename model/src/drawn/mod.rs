@@ -1,7 +1,7 @@
 //! Drawn presets: small clusters from a grammar over what a preset file can say.
 //!
 //! People think of few combinations. A seed thinks of thousands: each drawn preset is an ordinary
-//! file, explored by random paths ([`crate::explore::wander`]) and never to the end. All of them
+//! file, explored by random paths ([`crate::explore::random_walks`]) and never to the end. All of them
 //! stay within what is promised, so that a violation is a bug. It is shrunk to the lines that it
 //! needs.
 

@@ -1,22 +1,17 @@
 //! Exploration: of all states that a model can reach, or breadth-first to the nearest violation.
 
-mod all;
-mod nearest;
+mod checker;
 mod walk;
 
-use std::{
-    fmt,
-    hash::{Hash, Hasher},
-    time::Duration,
-};
+use std::time::Duration;
 
-pub use self::{all::exhaust, nearest::shortest, walk::wander};
+pub use self::{
+    checker::{OnProgress, exhaust, shortest},
+    walk::random_walks,
+};
 use crate::{
     counterexample::Counterexample,
     coverage::Coverage,
-    footprint::{Footprint, Memory, Parts},
-    hashed::{Folding, Identity},
-    property::Property,
     witness::{Witness, Witnesses},
 };
 
@@ -29,69 +24,6 @@ pub struct Limits {
     pub memory_bytes: u64,
     /// Duration.
     pub time: Duration,
-}
-
-/// A model that can be explored.
-pub trait Explorable: Send + Sync + 'static {
-    /// A state.
-    type State: Clone + fmt::Display + Hash + PartialEq + Send + Sync;
-    /// A step from one state to the next.
-    type Action: Copy + Send + Sync;
-
-    /// The properties, in the order in which they are reported.
-    const PROPERTIES: &'static [Property];
-
-    /// The state in which every path begins.
-    fn start(&self) -> &Self::State;
-
-    /// Appends the actions that are enabled in a state, in a fixed order.
-    fn list(&self, state: &Self::State, actions: &mut Vec<Self::Action>);
-
-    /// The state after an action, and the parts that the step touched.
-    fn step(
-        &self,
-        before: &Self::State,
-        action: Self::Action,
-        memory: &mut Memory,
-    ) -> (Self::State, Footprint);
-
-    /// A number that names an action, the same in every state that is reached by steps which
-    /// commute with it.
-    fn identity(&self, state: &Self::State, action: Self::Action) -> u64;
-
-    /// A number that stands for everything on which steps depend that touch only these parts.
-    fn locality(&self, state: &Self::State, parts: Parts) -> u64;
-
-    /// The property that a state violates, if there is one. It is called once for each unique
-    /// state.
-    fn check(&self, state: &Self::State, memory: &mut Memory) -> Option<Property>;
-
-    /// The line that names an action, unique among those enabled in a state.
-    fn line(&self, state: &Self::State, action: Self::Action) -> String;
-
-    /// Carries out an action and tells everything that happens.
-    fn tell(&self, before: &Self::State, action: Self::Action) -> Told<Self::State>;
-
-    /// The reason why a property is violated after these actions, in a sentence.
-    fn explain(&self, _actions: &[Self::Action], property: Property) -> String {
-        property.meaning().into()
-    }
-
-    /// A diagram of these actions in SVG, if the model draws any.
-    fn draw(&self, _actions: &[Self::Action]) -> Option<String> {
-        None
-    }
-}
-
-/// One step, told as text.
-#[derive(Clone, Debug)]
-pub struct Told<S> {
-    /// The line that names the action.
-    pub line: String,
-    /// The inputs and effects, a line each.
-    pub effects: Vec<String>,
-    /// The state after it.
-    pub after: S,
 }
 
 /// The result of an exploration.
@@ -118,8 +50,6 @@ pub struct Report {
     pub depth: usize,
     /// Duration of the exploration.
     pub elapsed: Duration,
-    /// Size of the table of known states, in bytes.
-    pub table_bytes: usize,
     /// Number of times that each witness was seen.
     pub witnesses: Witnesses,
     /// The combinations that were covered.
@@ -133,11 +63,9 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// The limit that is reached, if there is one.
-    fn exceeded(&self, states: usize, elapsed: Duration) -> Option<&'static str> {
-        if states as u64 >= self.states {
-            Some("the limit of states")
-        } else if resident_bytes().is_some_and(|bytes| bytes >= self.memory_bytes) {
+    /// Returns the limit of memory or time if one is reached.
+    fn exceeded(&self, elapsed: Duration) -> Option<&'static str> {
+        if resident_bytes().is_some_and(|bytes| bytes >= self.memory_bytes) {
             Some("the limit of memory")
         } else if elapsed >= self.time {
             Some("the limit of time")
@@ -162,10 +90,4 @@ fn resident_bytes() -> Option<u64> {
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
     let kilobytes: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
     Some(kilobytes * 1_024)
-}
-
-fn fingerprint(state: &impl Hash) -> u64 {
-    let mut hasher = Folding::default();
-    state.hash(&mut hasher);
-    hasher.finish()
 }

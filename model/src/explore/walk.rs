@@ -2,8 +2,18 @@
 
 use std::{collections::HashSet, hash::BuildHasherDefault, time::Instant};
 
-use super::{Explorable, Identity, Report, Verdict, fingerprint};
-use crate::{counterexample::Counterexample, dice::Dice, footprint::Memory};
+use cartwheel_protocol::rules::Rules;
+
+use super::{Report, Verdict};
+use crate::{
+    counterexample::{Counterexample, Describe},
+    decrees::Cluster,
+    dice::Dice,
+    hashed::{Identity, fingerprint},
+    monitor::Tally,
+    preset::Plan,
+    world::World,
+};
 
 /// Percentage of steps that are taken whatever their priority is.
 const SURPRISES: usize = 10;
@@ -15,35 +25,43 @@ const SURPRISES: usize = 10;
 /// and others after everything else (Burckhardt et al., *A Randomized Scheduler with Probabilistic
 /// Guarantees of Finding Bugs*, 2010). Where each step is chosen evenly, hardly any message is late
 /// by much.
-pub fn wander<M: Explorable>(model: &M, seed: u64, steps: u64) -> Report {
+pub fn random_walks(plan: &Plan, rules: Rules, seed: u64, steps: u64) -> Report {
+    match plan {
+        Plan::World(plan) => walk(&World::new(plan, rules), seed, steps),
+        Plan::Decrees(plan) => walk(&Cluster::new(plan, rules), seed, steps),
+    }
+}
+
+fn walk<S: Describe>(start: &S, seed: u64, steps: u64) -> Report {
     let begun = Instant::now();
     let mut dice = Dice::new(seed);
-    let mut memory = Memory::default();
+    let mut tally = Tally::default();
     let mut seen: HashSet<u64, BuildHasherDefault<Identity>> = HashSet::default();
     let mut generated = 0;
     let mut depth = 0;
     let mut verdict = Verdict::Incomplete("the limit of steps");
     'paths: while generated < steps {
-        let mut state = model.start().clone();
+        let mut state = start.clone();
         let mut path = Vec::new();
         let order = dice.bits();
         generated += 1;
         loop {
             let mut actions = Vec::new();
-            model.list(&state, &mut actions);
-            let priority =
-                |action: &&M::Action| fingerprint(&(model.identity(&state, **action), order));
+            state.actions(&mut actions);
+            let priority = |action: &&S::Action| fingerprint(&(state.action_id(**action), order));
             let Some(urgent) = actions.iter().max_by_key(priority) else { break };
             let is_surprise = dice.chance(SURPRISES);
             let action = if is_surprise { *dice.pick(&actions) } else { *urgent };
             path.push(action);
-            (state, _) = model.step(&state, action, &mut memory);
+            state.apply(action, &mut tally);
             generated += 1;
             depth = depth.max(path.len());
-            if seen.insert(fingerprint(&state))
-                && let Some(property) = model.check(&state, &mut memory)
-            {
-                let found = Counterexample::new(model, &path, property);
+            if !seen.insert(fingerprint(&state)) {
+                continue;
+            }
+            state.note_witnesses(&mut tally);
+            if let Some(property) = state.violation() {
+                let found = Counterexample::new(start, &path, property);
                 verdict = Verdict::Violated(Box::new(found));
                 break 'paths;
             }
@@ -55,8 +73,7 @@ pub fn wander<M: Explorable>(model: &M, seed: u64, steps: u64) -> Report {
         generated,
         depth,
         elapsed: begun.elapsed(),
-        table_bytes: seen.capacity() / 7 * 8 * (size_of::<u64>() + 1),
-        witnesses: memory.witnesses,
-        coverage: memory.coverage,
+        witnesses: tally.witnesses,
+        coverage: tally.coverage,
     }
 }

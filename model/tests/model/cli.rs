@@ -17,6 +17,20 @@ fn an_exploration_that_reaches_a_limit_is_incomplete() {
 }
 
 #[test]
+fn limits_of_time_and_memory_stop_a_large_preset() {
+    let mut limits = vec![("--max-time-s", "the limit of time was met")];
+    if cfg!(target_os = "linux") {
+        limits.push(("--max-memory-mib", "the limit of memory was met"));
+    }
+    for (flag, reason) in limits {
+        let (outcome, said) =
+            run_model(&["check", "read-write-three", "--threads", "2", flag, "0"]);
+        assert_eq!(outcome, Outcome::Incomplete, "{said}");
+        assert!(said.contains(reason), "{said}");
+    }
+}
+
+#[test]
 fn an_exploration_that_shows_nothing_is_no_success() {
     let (outcome, said) = run_model(&["check", "restart", "--set", "crash=0"]);
     assert_eq!(outcome, Outcome::Violated, "{said}");
@@ -110,7 +124,7 @@ fn a_violation_is_explained_and_saved() {
 fn witnesses_are_counted_and_rules_where_there_are_mutants() {
     let (outcome, said) = run_model(&["check", "cart-bound", "foreign", "--verbose"]);
     assert_eq!(outcome, Outcome::Holds, "{said}");
-    assert_eq!(said.matches(" bytes a state").count(), 2, "{said}");
+    assert_eq!(said.matches("| to the end |").count(), 2, "{said}");
     assert!(said.contains(" × a foreign context is refused"), "{said}");
     let count = |text: &str| said.matches(text).count();
     assert_eq!(count("only builds with mutants") + count("Only builds"), usize::from(!HAS_MUTANTS));

@@ -8,9 +8,7 @@ use std::{fs, path::Path};
 
 use cartwheel_model::{
     budget::Budget,
-    decrees::DecreeModel,
     explore::{Limits, Report, Verdict, exhaust, shortest},
-    model::WorldModel,
     mutants::Caught,
     preset::Plan,
     replay::{self, Scenario},
@@ -23,10 +21,7 @@ fn limits() -> Limits {
 }
 
 fn nearest(plan: &Plan, rules: Rules) -> Report {
-    match plan {
-        Plan::World(plan) => shortest(&WorldModel::new(plan, rules), limits()),
-        Plan::Decrees(plan) => shortest(&DecreeModel::new(plan, rules), limits()),
-    }
+    shortest(plan, rules, limits())
 }
 
 /// Writes the replay of a mutant's shortest trace.
@@ -63,19 +58,12 @@ fn every_mutant_is_caught_as_declared() {
     assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
-/// The nearest violation is searched in every order; explorations to the end leave orders out.
+/// `model check` searches depth-first, so it must find what the breadth-first search finds.
 #[test]
-fn no_mutant_hides_in_the_orders_that_are_left_out() {
+fn the_depth_first_search_catches_every_mutant() {
     let holds = |entry: &&Caught| {
         let rules = Rules::without(entry.mutant);
-        let verdict = match &entry.preset().plan {
-            Plan::World(plan) => {
-                exhaust(&WorldModel::new(plan, rules), true, limits(), &mut |_, _| true).verdict
-            }
-            Plan::Decrees(plan) => {
-                exhaust(&DecreeModel::new(plan, rules), true, limits(), &mut |_, _| true).verdict
-            }
-        };
+        let verdict = exhaust(&entry.preset().plan, rules, limits(), 1, &mut |_, _| true).verdict;
         !matches!(verdict, Verdict::Violated(_))
     };
     let missed: Vec<String> =

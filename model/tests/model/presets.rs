@@ -1,22 +1,25 @@
-//! Quick presets, explored to the end in every test run; the reduction against stateright's own
-//! checker; the documented table of rules; saved replays.
+//! Tests of presets: the quick ones are checked exhaustively, the documented table of rules is
+//! current, and saved replays still apply.
 
 use std::{fs, path::Path};
 
 use cartwheel_model::{
-    browse::Browsed,
     cli::Outcome,
     coverage::Coverage,
-    decrees::DecreeModel,
-    explore::{Explorable, Limits, Verdict, exhaust},
-    model::WorldModel,
+    explore::{Limits, Report, Verdict, exhaust},
+    model::{DecreeModel, WorldModel},
     preset::{Plan, Preset},
+    property::Property,
     replay::Replay,
 };
 use cartwheel_protocol::rules::{HAS_MUTANTS, Rules};
-use stateright::{Checker, Model};
+use stateright::{Expectation, Model};
 
 use crate::run_model;
+
+fn check(preset: &Preset, threads: usize) -> Report {
+    exhaust(&preset.plan, Rules::sound(), Limits::default(), threads, &mut |_, _| true)
+}
 
 #[test]
 fn quick_presets_are_explored_to_the_end_and_show_their_witnesses() {
@@ -57,9 +60,8 @@ const IN_LARGE_PRESETS: &[&str] = &[
 fn no_combination_of_object_way_and_event_is_lost() {
     let mut coverage = Coverage::default();
     for preset in Preset::all().iter().filter(|preset| preset.is_quick()) {
-        if let Plan::World(plan) = &preset.plan {
-            let model = WorldModel::new(plan, Rules::sound());
-            coverage.add(&exhaust(&model, true, Limits::default(), &mut |_, _| true).coverage);
+        if let Plan::World(_) = &preset.plan {
+            coverage.add(&check(preset, 1).coverage);
         }
     }
     let missing: Vec<String> = coverage.missing().iter().map(ToString::to_string).collect();
@@ -80,51 +82,32 @@ fn presets_know_about_how_many_states_they_have() {
     }
 }
 
-/// Checks that our exploration visits as many states as one that takes every order, and as
-/// stateright's.
-fn compare<M: Explorable>(name: &str, settings: &[&str], model: fn(&Preset) -> M) {
-    let settings: Vec<String> = settings.iter().map(|&setting| setting.into()).collect();
-    let preset = &Preset::find(name, &settings).expect("a preset");
-    let explore = |reduces| exhaust(&model(preset), reduces, Limits::default(), &mut |_, _| true);
-    let reduced = explore(true);
-    let whole = explore(false);
-    assert!(matches!(reduced.verdict, Verdict::Complete), "{name}");
-    assert_eq!(reduced.states, whole.states, "{name}");
-    assert!(reduced.generated < whole.generated, "{name}: nothing is left out");
-    let referee = Browsed(model(preset)).checker().spawn_dfs().join();
-    assert_eq!(referee.unique_state_count() as u64, whole.states, "{name}");
-    referee.assert_properties();
+#[test]
+fn several_threads_visit_the_same_states_and_count_the_same_witnesses() {
+    for name in ["cart-clients", "late-owner", "wipe-and-crash", "two-proposers", "one-change"] {
+        let preset = Preset::named(name).expect("a preset");
+        let single = check(preset, 1);
+        let parallel = check(preset, 3);
+        assert!(matches!(parallel.verdict, Verdict::Complete), "{name}");
+        assert_eq!(parallel.states, single.states, "{name}");
+        assert!(parallel.seen().eq(single.seen()), "{name}");
+        assert_eq!(parallel.coverage, single.coverage, "{name}");
+    }
 }
 
 #[test]
-fn steps_that_commute_are_left_out_and_no_state_is() {
-    // Crashes, duplicates, hints, retried additions, trees, changes, damage, reaping, zones, votes.
-    let worlds = [
-        "owners-crash",
-        "duplicates",
-        "late-owner",
-        "cart-retry",
-        "cart-clients",
-        "wipe-and-crash",
-        "anti-entropy",
-        "anti-entropy-lost",
-        "replace",
-        "dead-owner",
-        "put-back",
-        "zones",
-        "reap",
-    ];
-    let world = |preset: &Preset| WorldModel::new(preset.world(), Rules::sound());
-    worlds.into_iter().for_each(|name| compare(name, &[], world));
-    // What is sent to a lost node vanishes, so that steps commute there and nowhere else.
-    compare("fallback-wipe", &["suspect=0", "handoff=1"], world);
-    let votes = |preset: &Preset| match &preset.plan {
-        Plan::Decrees(plan) => DecreeModel::new(plan, Rules::sound()),
-        Plan::World(_) => panic!("{} has no votes", preset.name),
+fn every_property_is_a_named_always() {
+    fn names<M: Model>(model: &M) -> Vec<&'static str> {
+        let properties = model.properties().into_iter();
+        properties.filter(|p| p.expectation == Expectation::Always).map(|p| p.name).collect()
+    }
+    let world = Preset::named("restart").expect("a preset").world();
+    assert_eq!(names(&WorldModel::new(world, Rules::sound())), Property::ALL.map(Property::name));
+    let Plan::Decrees(plan) = &Preset::named("gossip").expect("a preset").plan else {
+        panic!("gossip is a preset of decrees")
     };
-    ["two-proposers", "one-change", "reap-vote"]
-        .into_iter()
-        .for_each(|name| compare(name, &[], votes));
+    let model = DecreeModel::new(plan, Rules::sound());
+    assert_eq!(names(&model), Property::OF_DECREES.map(Property::name));
 }
 
 /// The cells of a row of the table, without the figures of a run.

@@ -1,0 +1,157 @@
+//! Runs of stateright's depth-first and breadth-first checkers, with limits and progress reports.
+
+use std::{
+    panic::resume_unwind,
+    sync::{
+        Arc,
+        mpsc::{RecvTimeoutError, channel},
+    },
+    thread::{self, JoinHandle},
+    time::{Duration, Instant},
+};
+
+use cartwheel_protocol::rules::Rules;
+use stateright::{Checker, HasDiscoveries, Model};
+
+use super::{Limits, Report, Verdict};
+use crate::{
+    counterexample::{Counterexample, Describe},
+    decrees::Cluster,
+    model::ClusterModel,
+    monitor::{Monitor, Tally},
+    preset::Plan,
+    world::World,
+};
+
+/// The interval at which the limits of time and memory are checked.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+const STATE_LIMIT: &str = "the limit of states";
+const CANCELLED: &str = "the end of another exploration";
+
+/// A callback that receives the number of states checked and the time elapsed, and cancels the run
+/// by returning `false`.
+pub type OnProgress<'a> = &'a mut dyn FnMut(u64, Duration) -> bool;
+
+#[derive(Clone, Copy)]
+enum Search {
+    DepthFirst { threads: usize },
+    BreadthFirst,
+}
+
+/// Checks every reachable state of a plan depth-first, up to the first violation.
+pub fn exhaust(
+    plan: &Plan,
+    rules: Rules,
+    limits: Limits,
+    threads: usize,
+    on_progress: OnProgress<'_>,
+) -> Report {
+    check_plan(plan, rules, Search::DepthFirst { threads: threads.max(1) }, limits, on_progress)
+}
+
+/// Searches breadth-first for the shortest trace that violates a property. This needs far more
+/// memory per state than [`exhaust`].
+pub fn shortest(plan: &Plan, rules: Rules, limits: Limits) -> Report {
+    check_plan(plan, rules, Search::BreadthFirst, limits, &mut |_, _| true)
+}
+
+/// Not generic, so that stateright's checkers are compiled in this crate only.
+fn check_plan(
+    plan: &Plan,
+    rules: Rules,
+    search: Search,
+    limits: Limits,
+    on_progress: OnProgress<'_>,
+) -> Report {
+    match plan {
+        Plan::World(plan) => check(&World::new(plan, rules), search, limits, on_progress),
+        Plan::Decrees(plan) => check(&Cluster::new(plan, rules), search, limits, on_progress),
+    }
+}
+
+fn check<S: Describe>(
+    start: &S,
+    search: Search,
+    limits: Limits,
+    on_progress: OnProgress<'_>,
+) -> Report {
+    let started = Instant::now();
+    let monitor = Arc::new(Monitor::new(limits.states));
+    let model = ClusterModel::monitored(start.clone(), Arc::clone(&monitor));
+    let builder = model.checker().finish_when(HasDiscoveries::AnyFailures);
+    let run = Run { monitor: &monitor, limits, started, on_progress };
+    match search {
+        Search::DepthFirst { threads } => run.finish(start, builder.threads(threads).spawn_dfs()),
+        // With several threads the first violation need not be the nearest.
+        Search::BreadthFirst => run.finish(start, builder.spawn_bfs()),
+    }
+}
+
+/// A run whose checker threads have been spawned.
+struct Run<'a, 'b> {
+    monitor: &'a Monitor,
+    limits: Limits,
+    started: Instant,
+    on_progress: OnProgress<'b>,
+}
+
+impl Run<'_, '_> {
+    /// Waits for the checker and returns its results.
+    fn finish<S: Describe>(
+        mut self,
+        start: &S,
+        mut checker: impl Checker<ClusterModel<S>>,
+    ) -> Report {
+        let limit = self.join(checker.handles());
+        let elapsed = self.started.elapsed();
+        let Tally { witnesses, coverage } = self.monitor.tally();
+        // `Checker::is_done` is also true of a run that was cut short.
+        let (mut verdict, states) = match self.monitor.is_stopped() {
+            true => (Verdict::Incomplete(limit.unwrap_or(STATE_LIMIT)), self.monitor.checked()),
+            false => (Verdict::Complete, checker.unique_state_count() as u64),
+        };
+        self.monitor.release();
+        if let Some(path) = checker.discoveries().into_values().next() {
+            let property = path.last_state().violation().expect("the path ends in a violation");
+            let found = Counterexample::new(start, &path.into_actions(), property);
+            verdict = Verdict::Violated(Box::new(found));
+        }
+        Report {
+            verdict,
+            states,
+            generated: checker.state_count() as u64,
+            // stateright counts the states of a path, not its steps.
+            depth: checker.max_depth().saturating_sub(1),
+            elapsed,
+            witnesses,
+            coverage,
+        }
+    }
+
+    /// Joins the checker's threads. Stops them early at a limit of time or memory or when the run
+    /// is cancelled, and then returns the reason.
+    fn join(&mut self, threads: Vec<JoinHandle<()>>) -> Option<&'static str> {
+        let (running, ended) = channel::<()>();
+        let joiner = thread::spawn(move || {
+            let joined = threads.into_iter().try_for_each(JoinHandle::join);
+            drop(running);
+            joined
+        });
+        let mut reason = None;
+        while reason.is_none()
+            && ended.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout)
+        {
+            let elapsed = self.started.elapsed();
+            let is_cancelled = !(self.on_progress)(self.monitor.checked(), elapsed);
+            reason = self.limits.exceeded(elapsed).or(is_cancelled.then_some(CANCELLED));
+        }
+        if reason.is_some() {
+            self.monitor.stop();
+        }
+        if let Err(panic) = joiner.join().flatten() {
+            resume_unwind(panic);
+        }
+        reason
+    }
+}
