@@ -137,8 +137,8 @@ pub(super) fn check_presets(check: &Check, out: &mut dyn Write) -> io::Result<Ou
     if check.is_suite() && explored == scenarios.len() {
         write!(out, "\n{coverage}")?;
         let mut found = variants::explore(check, out)?;
-        if found.is_none() || check.all {
-            found = found.or(drawn::explore(check, Batch::USUAL, None, out)?);
+        if found.is_none() {
+            found = drawn::explore(check, Batch::USUAL, None, out)?;
         }
         if let Some(violation) = found {
             worst = Outcome::Violated;
@@ -258,8 +258,7 @@ pub(super) fn check_mutants(check: &Check, out: &mut dyn Write) -> io::Result<Ou
     let mut worst = Outcome::Holds;
     let mut figures = vec![Figures { states: 0, steps: None }; all.len()];
     let rows = Table::begin(&scenarios, out)?;
-    let check = Check { all: true, ..check.clone() };
-    explore_all(&check, &scenarios, |news| {
+    explore_all(check, &scenarios, |news| {
         let News::Done { at, report } = news else { return Ok(()) };
         figures[at] = Figures::of(all[at], &report);
         worst = worst.max(report::outcome(&scenarios[at], &report));

@@ -85,9 +85,6 @@ pub struct Check {
     /// large to be explored to the end.
     #[arg(long, value_name = "STEPS", conflicts_with_all = ["drawn", "mutants"])]
     pub steps: Option<u64>,
-    /// Go on after a violation.
-    #[arg(long)]
-    pub all: bool,
     /// Set a line of the presets, whatever they say, such as `crash=2` or `w=3`.
     #[arg(long = "set", value_name = "NAME=VALUE")]
     pub settings: Vec<String>,

@@ -38,7 +38,7 @@ pub(super) enum News {
 }
 
 /// Explores the scenarios in their order, as many at a time as the arguments say, and passes on
-/// what happens. After the first violation no other begins, unless the arguments ask for all.
+/// what happens. The first violation cancels the others, except with `--mutants`.
 ///
 /// Errors: those of `hear`.
 pub(super) fn explore_all(
@@ -60,7 +60,7 @@ pub(super) fn explore_all(
                     let Some(scenario) = scenarios.get(at) else { return };
                     let report = explore(check, scenario, at, is_over, &sender);
                     let found = matches!(report.verdict, Verdict::Violated(_));
-                    if found && !check.all {
+                    if found && !check.mutants {
                         is_over.store(true, Ordering::Relaxed);
                     }
                     // Nobody listens any more once the output has failed.
