@@ -46,7 +46,6 @@ pub mod client;
 pub mod counterexample;
 pub mod coverage;
 pub mod decrees;
-mod dice;
 pub mod disk;
 pub mod drawn;
 mod enabled;

@@ -2,7 +2,12 @@
 
 use std::fmt::Write as _;
 
-use super::grammar::{Draft, Theme, node};
+use rand::RngExt;
+
+use super::{
+    Choose,
+    grammar::{Draft, Theme, node},
+};
 
 /// What clients do with a register. Most stories remove something, since that is what comes back
 /// where a rule is broken.
@@ -35,9 +40,9 @@ const CARTS: [&str; 10] = [
 
 /// Draws the lines of clients and returns the names of their tasks.
 pub(super) fn draw(draft: &mut Draft<'_>) -> Vec<String> {
-    let story = *draft.dice.pick(if draft.is_cart { &CARTS } else { &REGISTERS });
-    let strict = [100, 0, 50][draft.dice.weighted(&[45, 25, 30])];
-    let who = if draft.dice.chance(12) { "client-goes-on" } else { "client" };
+    let story = *draft.rng.pick(if draft.is_cart { &CARTS } else { &REGISTERS });
+    let strict = [100, 0, 50][draft.rng.weighted(&[45, 25, 30])];
+    let who = if draft.rng.random_ratio(12, 100) { "client-goes-on" } else { "client" };
     let mut names = Vec::new();
     let mut on_second_key = Vec::new();
     for (client, script) in story.split(" | ").enumerate() {
@@ -45,15 +50,15 @@ pub(super) fn draw(draft: &mut Draft<'_>) -> Vec<String> {
         let mut read = None;
         for (step, kind) in script.split(", ").enumerate() {
             let mut task = format!("{kind} at {}", places(draft, kind));
-            if draft.dice.chance(strict) {
+            if draft.rng.random_ratio(strict, 100) {
                 task += " strict";
-            } else if draft.dice.chance(50) {
-                let quorum = 1 + draft.dice.below(draft.owners);
+            } else if draft.rng.random_ratio(50, 100) {
+                let quorum = 1 + draft.rng.random_range(0..draft.owners);
                 write!(task, " quorum {quorum}").expect("a string takes all");
             }
             let is_second = match kind.strip_prefix("cancel ") {
                 Some(added) => on_second_key.iter().any(|name| name == added),
-                None => read.unwrap_or_else(|| draft.keys > 1 && draft.dice.chance(40)),
+                None => read.unwrap_or_else(|| draft.keys > 1 && draft.rng.random_ratio(40, 100)),
             };
             // What follows a read depends on it.
             read = read.or((kind == "get").then_some(is_second));
@@ -62,7 +67,9 @@ pub(super) fn draw(draft: &mut Draft<'_>) -> Vec<String> {
                 task += " key 1";
                 on_second_key.push(name.clone());
             }
-            if let Some(last) = names.last().filter(|_| step == 0 && draft.dice.chance(75)) {
+            if let Some(last) =
+                names.last().filter(|_| step == 0 && draft.rng.random_ratio(75, 100))
+            {
                 write!(task, " after {last}").expect("a string takes all");
             }
             names.push(name);
@@ -76,25 +83,25 @@ pub(super) fn draw(draft: &mut Draft<'_>) -> Vec<String> {
 /// Where a task may go, and where it may be retried.
 fn places(draft: &mut Draft<'_>, kind: &str) -> String {
     let place = |draft: &mut Draft<'_>| {
-        if draft.outsiders > 0 && draft.dice.chance(if kind == "get" { 35 } else { 15 }) {
+        if draft.outsiders > 0 && draft.rng.random_ratio(if kind == "get" { 35 } else { 15 }, 100) {
             draft.members()
         } else if draft.fallbacks > 0
-            && draft.dice.chance(if draft.has(Theme::Strangers) { 60 } else { 8 })
+            && draft.rng.random_ratio(if draft.has(Theme::Strangers) { 60 } else { 8 }, 100)
         {
-            draft.owners + draft.dice.below(draft.fallbacks)
+            draft.owners + draft.rng.random_range(0..draft.fallbacks)
         } else {
-            draft.dice.below(draft.owners)
+            draft.rng.random_range(0..draft.owners)
         }
     };
     let first = place(draft);
     let mut text = node(first);
     let other = place(draft);
     let elsewhere = place(draft);
-    if other != first && draft.dice.chance(12) {
+    if other != first && draft.rng.random_ratio(12, 100) {
         write!(text, " {}", node(other)).expect("a string takes all");
     }
     let is_retried = draft.has(Theme::Retry) && draft.is_cart && kind != "get";
-    if is_retried && elsewhere != first && draft.dice.chance(80) {
+    if is_retried && elsewhere != first && draft.rng.random_ratio(80, 100) {
         write!(text, " retry {}", node(elsewhere)).expect("a string takes all");
     }
     text

@@ -1,7 +1,8 @@
 //! The grammar: what a drawn preset says of its nodes, changes, faults and limits.
 
-use super::clients;
-use crate::dice::Dice;
+use rand::RngExt;
+
+use super::{Choose, Generator, clients};
 
 /// What a preset is about. Each theme brings all lines that it needs to matter.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -61,7 +62,7 @@ const LIMITS: [&str; 7] = [
 
 /// A preset in the making.
 pub(super) struct Draft<'a> {
-    pub(super) dice: &'a mut Dice,
+    pub(super) rng: &'a mut Generator,
     themes: Vec<Theme>,
     pub(super) is_cart: bool,
     pub(super) owners: usize,
@@ -74,8 +75,8 @@ pub(super) struct Draft<'a> {
 }
 
 /// Draws the text of a preset.
-pub(super) fn text(dice: &mut Dice) -> String {
-    let mut draft = Draft::new(dice);
+pub(super) fn text(rng: &mut Generator) -> String {
+    let mut draft = Draft::new(rng);
     draft.draw_bucket();
     let tasks = clients::draw(&mut draft);
     if draft.has(Change) {
@@ -91,28 +92,28 @@ pub(super) fn text(dice: &mut Dice) -> String {
 
 impl<'a> Draft<'a> {
     /// Chooses themes and nodes.
-    fn new(dice: &'a mut Dice) -> Self {
-        let (_, theme, near) = THEMES[dice.weighted(&THEMES.map(|(weight, ..)| weight))];
+    fn new(rng: &'a mut Generator) -> Self {
+        let (_, theme, near) = THEMES[rng.weighted(&THEMES.map(|(weight, ..)| weight))];
         let mut themes = vec![theme];
-        for _ in 0..dice.weighted(&[15, 45, 40]) {
-            themes.push(*dice.pick(near));
+        for _ in 0..rng.weighted(&[15, 45, 40]) {
+            themes.push(*rng.pick(near));
         }
         let has = |theme| themes.contains(&theme);
-        let owners = 1 + dice.weighted(&[15, 55, if has(Trees) { 50 } else { 25 }]);
+        let owners = 1 + rng.weighted(&[15, 55, if has(Trees) { 50 } else { 25 }]);
         let needs_fallback = has(Hints) || has(Silence) || has(Strangers);
         Self {
-            is_cart: dice.chance(if has(Retry) { 75 } else { 45 }),
+            is_cart: rng.random_ratio(if has(Retry) { 75 } else { 45 }, 100),
             owners,
             fallbacks: match needs_fallback {
-                true => 1 + usize::from(dice.chance(12)),
-                false => usize::from(dice.chance(8)),
+                true => 1 + usize::from(rng.random_ratio(12, 100)),
+                false => usize::from(rng.random_ratio(8, 100)),
             },
             outsiders: has(Change).into(),
             keys: if has(Pages) { 2 } else { 1 },
             w: owners / 2 + 1,
             lines: Vec::new(),
             themes,
-            dice,
+            rng,
         }
     }
 
@@ -133,55 +134,55 @@ impl<'a> Draft<'a> {
         self.line("owners", self.owners);
         self.line("fallbacks", self.fallbacks);
         self.line("outsiders", self.outsiders);
-        if self.fallbacks > 1 && self.dice.chance(50) {
+        if self.fallbacks > 1 && self.rng.random_ratio(50, 100) {
             self.line("first-fallback", 1);
         }
         match self.is_cart {
             true => self.line("kind", "cart"),
-            false if self.dice.chance(10) => self.line("conflict", "last-write-wins"),
+            false if self.rng.random_ratio(10, 100) => self.line("conflict", "last-write-wins"),
             false => {}
         }
         if self.has(Quorums) {
-            self.w = 1 + self.dice.below(self.owners);
+            self.w = 1 + self.rng.random_range(0..self.owners);
             let least = self.owners + 1 - self.w;
-            let more = usize::from(least < self.owners && self.dice.chance(25));
+            let more = usize::from(least < self.owners && self.rng.random_ratio(25, 100));
             self.line("r", least + more);
             self.line("w", self.w);
         }
         if self.keys > 1 {
             self.line("keys", 2);
             let others = ["tree-page", "reap-page", "max-marks", "mend-parallel"];
-            let moves = self.has(Change) && self.dice.chance(60);
-            let page = if moves { "handoff-page" } else { *self.dice.pick(&others) };
+            let moves = self.has(Change) && self.rng.random_ratio(60, 100);
+            let page = if moves { "handoff-page" } else { *self.rng.pick(&others) };
             self.line(page, 1);
         }
         if self.has(Zones) {
             // A bucket cannot ask for more zones than its owners have.
             let owners = (0..self.owners).map(|owner| owner % self.w.max(2)).collect::<Vec<_>>();
-            let others = (0..3).map(|_| self.dice.below(2)).collect::<Vec<_>>();
+            let others = (0..3).map(|_| self.rng.random_range(0..2)).collect::<Vec<_>>();
             let zones = owners.iter().chain(&others).map(usize::to_string);
             self.line("zones", zones.collect::<Vec<_>>().join(" "));
             self.line("spread", "zone");
         }
-        if self.dice.chance(4) {
+        if self.rng.random_ratio(4, 100) {
             self.line("other-owners", self.members());
-            let keys = self.dice.below(3);
+            let keys = self.rng.random_range(0..3);
             self.line("other-keys", keys);
         }
     }
 
     /// A change of the layout, after one of the tasks or at any time.
     fn draw_change(&mut self, tasks: &[String]) {
-        let after = if self.dice.chance(65) {
-            format!(", after {}", self.dice.pick(tasks))
+        let after = if self.rng.random_ratio(65, 100) {
+            format!(", after {}", self.rng.pick(tasks))
         } else {
             String::new()
         };
         let new = node(self.members());
-        let old = node(self.dice.below(self.owners));
+        let old = node(self.rng.random_range(0..self.owners));
         let replace = format!("replace {old} by {new}");
         let lost = if self.has(Wipe) { 30 } else { 0 };
-        let (first, then) = match self.dice.weighted(&[50, 12, 12, 4, lost, 7, 7]) {
+        let (first, then) = match self.rng.weighted(&[50, 12, 12, 4, lost, 7, 7]) {
             0 => (replace, vec!["finish"]),
             1 => (format!("join {new}"), vec!["finish"]),
             2 => (format!("leave {old}"), vec!["finish"]),
@@ -192,30 +193,30 @@ impl<'a> Draft<'a> {
         };
         self.line("decree", format!("{first}{after}"));
         then.into_iter().for_each(|decree| self.line("decree", decree));
-        if self.dice.chance(50) {
-            let count = 1 + self.dice.below(2);
+        if self.rng.random_ratio(50, 100) {
+            let count = 1 + self.rng.random_range(0..2);
             self.line("catch-up", count);
         }
-        if after.is_empty() && self.dice.chance(20) {
+        if after.is_empty() && self.rng.random_ratio(20, 100) {
             self.line("decreed", 1);
-            let behind = self.dice.below(self.owners);
+            let behind = self.rng.random_range(0..self.owners);
             self.line("behind", node(behind));
         }
     }
 
     fn draw_suspicions(&mut self) {
-        let one = self.dice.below(self.members());
-        let other = self.dice.below(self.owners);
-        if one != other && (self.has(Hints) || self.dice.chance(8)) {
+        let one = self.rng.random_range(0..self.members());
+        let other = self.rng.random_range(0..self.owners);
+        if one != other && (self.has(Hints) || self.rng.random_ratio(8, 100)) {
             let suspicion = format!("{} {}", node(one), node(other));
             self.line("suspects", &suspicion);
-            if self.dice.chance(25) {
+            if self.rng.random_ratio(25, 100) {
                 self.line("may-suspect", &suspicion);
             }
         }
-        let moves = self.has(Change) && self.dice.chance(40);
+        let moves = self.has(Change) && self.rng.random_ratio(40, 100);
         if self.has(Hints) || self.has(Silence) || self.has(Strangers) || moves {
-            let count = 1 + self.dice.below(2);
+            let count = 1 + self.rng.random_range(0..2);
             self.line("handoff", count);
         }
     }
@@ -224,12 +225,12 @@ impl<'a> Draft<'a> {
         let all = self.members() + self.outsiders;
         if self.has(Crash) {
             self.line("crash", 1);
-            let joiner = self.outsiders > 0 && self.dice.chance(40);
-            let crashing = if joiner { all - 1 } else { self.dice.below(all) };
-            if self.dice.chance(80) {
+            let joiner = self.outsiders > 0 && self.rng.random_ratio(40, 100);
+            let crashing = if joiner { all - 1 } else { self.rng.random_range(0..all) };
+            if self.rng.random_ratio(80, 100) {
                 self.line("crashing", node(crashing));
             }
-        } else if self.dice.chance(8) {
+        } else if self.rng.random_ratio(8, 100) {
             self.line("slow-disks", "yes");
         }
         for (theme, budget) in [(Wipe, "wipe"), (OldCopy, "copy"), (Fill, "fill")] {
@@ -239,28 +240,29 @@ impl<'a> Draft<'a> {
         }
         let mut raises = if self.has(Reap) { self.keys } else { 0 };
         if self.has(Damage) {
-            let count = 1 + self.dice.weighted(&[70, 30]);
+            let count = 1 + self.rng.weighted(&[70, 30]);
             raises += count;
             self.line("damage", count);
             self.line("mend", 2 * count);
         }
         if self.has(Wipe) || self.has(OldCopy) || self.has(Damage) || self.has(Fill) {
-            let losing = self.dice.below(if self.has(Fill) { self.members() } else { self.owners });
+            let losing =
+                self.rng.random_range(0..if self.has(Fill) { self.members() } else { self.owners });
             self.line("losing", node(losing));
         }
         if self.has(Trees) {
             self.line("trees", "yes");
-            let count = 1 + self.dice.below(2);
+            let count = 1 + self.rng.random_range(0..2);
             self.line("anti-entropy", count);
         }
-        if self.has(Drop) || self.has(Trees) && self.dice.chance(35) {
+        if self.has(Drop) || self.has(Trees) && self.rng.random_ratio(35, 100) {
             self.line("drop", 1);
         }
         if self.has(Duplicate) {
             self.line("duplicate", 1);
         }
-        if (self.has(Drop) || self.has(Duplicate)) && self.dice.chance(50) {
-            let lossy = self.dice.below(self.members());
+        if (self.has(Drop) || self.has(Duplicate)) && self.rng.random_ratio(50, 100) {
+            let lossy = self.rng.random_range(0..self.members());
             self.line("lossy", node(lossy));
         }
         for (theme, budget) in [(Silence, "silence"), (Retry, "retry")] {
@@ -268,12 +270,12 @@ impl<'a> Draft<'a> {
                 self.line(budget, 1);
             }
         }
-        let is_late = (self.has(Retry) || self.has(Drop)) && self.dice.chance(50);
+        let is_late = (self.has(Retry) || self.has(Drop)) && self.rng.random_ratio(50, 100);
         if self.has(Deadline) || is_late {
             self.line("deadline", 1);
         }
         if self.has(Limits) {
-            let limit = *self.dice.pick(&LIMITS);
+            let limit = *self.rng.pick(&LIMITS);
             self.line(limit, 1);
         }
         if raises > 0 {
@@ -283,23 +285,23 @@ impl<'a> Draft<'a> {
 
     /// Who reaps, mostly after the last task, and of a cart perhaps only what is old.
     fn draw_reaper(&mut self, tasks: &[String]) {
-        let reaper = node(self.dice.below(self.owners));
-        let last = tasks.last().filter(|_| self.dice.chance(75));
-        let after = last.unwrap_or_else(|| self.dice.pick(tasks));
-        let up_to = if self.is_cart && self.dice.chance(60) {
-            format!(" up-to {}", self.dice.pick(tasks))
+        let reaper = node(self.rng.random_range(0..self.owners));
+        let last = tasks.last().filter(|_| self.rng.random_ratio(75, 100));
+        let after = last.unwrap_or_else(|| self.rng.pick(tasks));
+        let up_to = if self.is_cart && self.rng.random_ratio(60, 100) {
+            format!(" up-to {}", self.rng.pick(tasks))
         } else {
             String::new()
         };
         self.line("reaper", format!("{reaper} after {after}{up_to}"));
-        let count = if self.keys > 1 || self.dice.chance(15) { 2 } else { 1 };
+        let count = if self.keys > 1 || self.rng.random_ratio(15, 100) { 2 } else { 1 };
         self.line("reap", count);
         // Most of what goes wrong needs something deleted first, which takes many steps.
-        if !self.has(Change) && self.dice.chance(50) {
+        if !self.has(Change) && self.rng.random_ratio(50, 100) {
             let last = tasks.iter().rfind(|task| task.starts_with("c1.")).cloned();
             self.line("begins-after", last.as_ref().unwrap_or(&tasks[0]));
-            if self.dice.chance(40) {
-                let away = self.dice.below(self.members());
+            if self.rng.random_ratio(40, 100) {
+                let away = self.rng.random_range(0..self.members());
                 self.line("away", node(away));
             }
         }

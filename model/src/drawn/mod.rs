@@ -9,17 +9,44 @@ mod clients;
 mod grammar;
 mod shrink;
 
+use rand::{
+    RngExt, SeedableRng, distr::weighted::WeightedIndex, rngs::Xoshiro256PlusPlus,
+    seq::IndexedRandom,
+};
+
 pub use self::shrink::shrink;
-use crate::{dice::Dice, preset::Preset};
+use crate::{hashed::fingerprint, preset::Preset};
+
+/// A portable generator, so that a seed draws the same presets on every machine.
+type Generator = Xoshiro256PlusPlus;
 
 /// The preset with this number among those of a seed, always the same.
 pub fn draw(seed: u64, number: u64) -> Preset {
-    let mut dice = Dice::new(Dice::new(seed).bits() ^ number);
+    let mut rng = Generator::seed_from_u64(fingerprint(&(seed, number)));
     let name = format!("drawn-{seed}-{number}");
     loop {
         // Not every change leads to layouts that exist, so that some drafts are thrown away.
-        if let Ok(preset) = Preset::checked(&name, &grammar::text(&mut dice), &[]) {
+        if let Ok(preset) = Preset::checked(&name, &grammar::text(&mut rng), &[]) {
             return preset;
         }
+    }
+}
+
+/// Choices among the grammar's alternatives, of which there is always at least one.
+trait Choose {
+    /// Returns one of the items, chosen uniformly.
+    fn pick<'a, T>(&mut self, items: &'a [T]) -> &'a T;
+
+    /// Returns an index with a probability proportional to its weight.
+    fn weighted(&mut self, weights: &[usize]) -> usize;
+}
+
+impl Choose for Generator {
+    fn pick<'a, T>(&mut self, items: &'a [T]) -> &'a T {
+        items.choose(self).expect("there is an item")
+    }
+
+    fn weighted(&mut self, weights: &[usize]) -> usize {
+        self.sample(WeightedIndex::new(weights).expect("a weight is positive"))
     }
 }

@@ -3,20 +3,20 @@
 use std::{collections::HashSet, hash::BuildHasherDefault, time::Instant};
 
 use cartwheel_protocol::rules::Rules;
+use rand::{RngExt, SeedableRng, rngs::Xoshiro256PlusPlus};
 
 use super::{Report, Verdict};
 use crate::{
     counterexample::{Counterexample, Describe},
     decrees::Cluster,
-    dice::Dice,
     hashed::{Identity, fingerprint},
     monitor::Tally,
     preset::Plan,
     world::World,
 };
 
-/// Percentage of steps that are taken whatever their priority is.
-const SURPRISES: usize = 10;
+/// The percentage of steps that are chosen uniformly and not by priority.
+const UNIFORM_PERCENT: u32 = 10;
 
 /// Follows random paths from the start for this number of steps, or until one violates a property.
 /// That nothing is found proves nothing.
@@ -34,7 +34,7 @@ pub fn random_walks(plan: &Plan, rules: Rules, seed: u64, steps: u64) -> Report 
 
 fn walk<S: Describe>(start: &S, seed: u64, steps: u64) -> Report {
     let begun = Instant::now();
-    let mut dice = Dice::new(seed);
+    let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
     let mut tally = Tally::default();
     let mut seen: HashSet<u64, BuildHasherDefault<Identity>> = HashSet::default();
     let mut generated = 0;
@@ -43,15 +43,16 @@ fn walk<S: Describe>(start: &S, seed: u64, steps: u64) -> Report {
     'paths: while generated < steps {
         let mut state = start.clone();
         let mut path = Vec::new();
-        let order = dice.bits();
+        let order: u64 = rng.random();
         generated += 1;
         loop {
             let mut actions = Vec::new();
             state.actions(&mut actions);
             let priority = |action: &&S::Action| fingerprint(&(state.action_id(**action), order));
             let Some(urgent) = actions.iter().max_by_key(priority) else { break };
-            let is_surprise = dice.chance(SURPRISES);
-            let action = if is_surprise { *dice.pick(&actions) } else { *urgent };
+            let is_uniform = rng.random_ratio(UNIFORM_PERCENT, 100);
+            let action =
+                if is_uniform { actions[rng.random_range(0..actions.len())] } else { *urgent };
             path.push(action);
             state.apply(action, &mut tally);
             generated += 1;
