@@ -4,7 +4,7 @@ use std::hint::black_box;
 
 use cartwheel_model::{
     explore::{Limits, exhaust},
-    preset::Preset,
+    presets::Preset,
     world::World,
 };
 use cartwheel_protocol::rules::Rules;

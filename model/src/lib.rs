@@ -35,43 +35,18 @@
 //!   ensures.
 //! * Client k begins after client k − 1, which breaks the symmetry between them.
 
-pub mod action;
-pub mod browse;
 pub mod budget;
-pub mod change;
-mod chart;
 mod checks;
 pub mod cli;
-pub mod client;
 pub mod counterexample;
-pub mod coverage;
 pub mod decrees;
-pub mod disk;
-pub mod drawn;
-mod enabled;
-mod explain;
 pub mod explore;
-mod ghost;
 pub mod hashed;
-pub mod host;
 pub mod model;
-mod monitor;
 pub mod mutants;
-pub mod network;
-pub mod plan;
-pub mod planned;
-mod prelude;
-pub mod preset;
-mod reap;
-pub mod replay;
-mod report;
-mod requests;
-mod rest;
-pub mod setup;
-pub mod table;
-pub mod trace;
-pub mod turn;
-pub mod witness;
+pub mod observer;
+pub mod presets;
+pub mod report;
 pub mod world;
 
 pub use cartwheel_properties as property;

@@ -7,13 +7,10 @@ use cartwheel_protocol::rules::Rules;
 use stateright::Model;
 
 use crate::{
-    action::Action,
     decrees::{Cluster, DecreePlan, Event},
-    monitor::Monitor,
-    plan::WorldPlan,
+    observer::{Observer, Witness, monitor::Monitor},
     property::Property,
-    witness::{Observer, Witness},
-    world::World,
+    world::{World, action::Action, plan::WorldPlan},
 };
 
 /// A stateright [`Model`] of a small cluster whose states are of type `S`.

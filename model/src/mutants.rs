@@ -2,7 +2,7 @@
 
 use cartwheel_protocol::rules::Mutant;
 
-use crate::{preset::Preset, property::Property};
+use crate::{presets::Preset, property::Property};
 
 /// A mutant that a property catches in a preset.
 #[derive(Clone, Copy, Debug)]

@@ -8,8 +8,10 @@ use cartwheel_protocol::{
 
 use crate::{
     budget::Budget,
-    client::{Op, TaskKind},
-    world::World,
+    world::{
+        World,
+        client::{Op, TaskKind},
+    },
 };
 
 impl World {

@@ -2,7 +2,7 @@
 
 use cartwheel_protocol::{Input, Timer, id::NodeId, key::RecordKey};
 
-use crate::{action::Action, disk::Cell, host::Host, world::World};
+use crate::world::{World, action::Action, disk::Cell, host::Host};
 
 /// Number of times that each timer fires. It is enough for hints, which go from their holder to an
 /// owner and no further, for an owner to compare its tree with each of two others, and to mend a

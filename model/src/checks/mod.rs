@@ -18,14 +18,15 @@ use cartwheel_protocol::{
 
 use crate::{
     budget::Budget,
-    client::Op,
-    coverage::REAPED,
-    ghost::{InvokedWrite, WriteStatus, id_of},
-    host::Host,
+    observer::{Observer, Witness, coverage::REAPED},
     property::Property,
-    turn::Written,
-    witness::{Observer, Witness},
-    world::World,
+    world::{
+        World,
+        client::Op,
+        ghost::{InvokedWrite, WriteStatus, id_of},
+        host::Host,
+        turn::Written,
+    },
 };
 
 impl World {

@@ -14,11 +14,13 @@ use cartwheel_protocol::{
 
 use super::*;
 use crate::{
-    action::Action,
     budget::Budget,
-    client::{Attempt, Script, Task, TaskKind},
-    network::Network,
-    plan::WorldPlan,
+    world::{
+        action::Action,
+        client::{Attempt, Script, Task, TaskKind},
+        network::Network,
+        plan::WorldPlan,
+    },
 };
 
 fn dot(counter: u64) -> Dot {

@@ -18,14 +18,18 @@ use super::{
     refuse, variants,
 };
 use crate::{
-    counterexample::Counterexample,
-    coverage::Coverage,
+    counterexample::{
+        Counterexample,
+        replay::{self, Scenario},
+    },
     explore::{Limits, Report, Verdict},
     mutants::Caught,
-    preset::{Complaint, Plan, Preset},
-    replay::{self, Scenario},
-    report::{self, Table},
-    table::{self, Figures},
+    observer::coverage::Coverage,
+    presets::{Complaint, Plan, Preset},
+    report::{
+        self, Table,
+        rules::{self, Figures},
+    },
 };
 
 /// Unique states that `--fast` explores, all presets together.
@@ -266,7 +270,7 @@ pub(super) fn check_mutants(check: &Check, out: &mut dyn Write) -> io::Result<Ou
         out.flush()
     })?;
     writeln!(out)?;
-    table::write(Some(&figures), out)?;
+    rules::write(Some(&figures), out)?;
     let missed = figures.iter().filter(|figures| figures.steps.is_none()).count();
     let count = figures.len();
     let elapsed = begun.elapsed();

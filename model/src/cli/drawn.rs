@@ -16,10 +16,12 @@ use cartwheel_protocol::rules::{Mutant, Rules};
 
 use super::{Check, Outcome, check::tell, mutant_named, refuse};
 use crate::{
-    drawn::{draw, shrink},
+    counterexample::replay::Scenario,
     explore::{Limits, Report, Verdict, random_walks, shortest},
-    preset::Preset,
-    replay::Scenario,
+    presets::{
+        Preset,
+        drawn::{draw, shrink},
+    },
 };
 
 /// Steps that are taken in each drawn preset. More presets find more than longer explorations.

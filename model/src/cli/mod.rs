@@ -16,11 +16,12 @@ use std::{
 use cartwheel_protocol::rules::Mutant;
 use clap::{Args as ClapArgs, Subcommand};
 
+pub use crate::report::Outcome;
 use crate::{
-    browse,
-    preset::{Complaint, Preset},
-    replay::{Replay, Scenario},
-    table,
+    counterexample::replay::{Replay, Scenario},
+    explore::browser,
+    presets::{Complaint, Preset},
+    report::rules,
 };
 
 /// The arguments of the model's command line.
@@ -127,31 +128,6 @@ pub struct Explore {
     pub mutant: Option<String>,
 }
 
-/// The outcome of a command, worst last.
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub enum Outcome {
-    /// All properties hold; with a mutant: it was caught.
-    Holds,
-    /// An exploration reached a limit before anything was found.
-    Incomplete,
-    /// A property is violated, or an exploration shows nothing; with a mutant: it was not caught.
-    Violated,
-    /// The arguments make no sense, and nothing was done.
-    BadArguments,
-}
-
-impl Outcome {
-    /// The exit code.
-    pub const fn code(self) -> u8 {
-        match self {
-            Self::Holds => 0,
-            Self::Violated => 1,
-            Self::Incomplete => 2,
-            Self::BadArguments => 254,
-        }
-    }
-}
-
 /// Runs a command and writes its output to `out`.
 ///
 /// Errors: those of `out`.
@@ -174,7 +150,7 @@ fn list(out: &mut dyn Write) -> io::Result<Outcome> {
         writeln!(out, "  {:24} {}", preset.name, preset.why)?;
     }
     writeln!(out, "\nMutants, each with the preset and the property that catch it:")?;
-    table::write(None, out)?;
+    rules::write(None, out)?;
     Ok(Outcome::Holds)
 }
 
@@ -241,7 +217,7 @@ fn serve(args: &Explore, out: &mut dyn Write) -> io::Result<Outcome> {
     }
     writeln!(out, "http://127.0.0.1:{}{path} shows {scenario}; end with ctrl-c", args.port)?;
     out.flush()?;
-    browse::serve(&scenario.preset.plan, rules, address);
+    browser::serve(&scenario.preset.plan, rules, address);
     Ok(Outcome::Holds)
 }
 

@@ -12,8 +12,8 @@ use std::{
 
 use super::Check;
 use crate::{
+    counterexample::replay::Scenario,
     explore::{Report, Verdict, exhaust, random_walks, shortest},
-    replay::Scenario,
     report::PROGRESS_EVERY,
 };
 

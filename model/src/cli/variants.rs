@@ -13,7 +13,7 @@ use super::{
     check::tell,
     pool::{News, explore_all},
 };
-use crate::{explore::Verdict, preset::Preset, replay::Scenario};
+use crate::{counterexample::replay::Scenario, explore::Verdict, presets::Preset};
 
 /// The largest number of states of presets that are varied.
 const SMALL: u64 = 5_000;

@@ -22,8 +22,8 @@ use super::{
 use crate::{
     budget::{Budget, Budgets},
     hashed::Hashed,
+    observer::{Observer, Witness},
     property::Property,
-    witness::{Observer, Witness},
 };
 
 /// A state of the exploration. Parts that an event does not change are shared with the cluster

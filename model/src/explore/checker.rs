@@ -18,8 +18,8 @@ use crate::{
     counterexample::{Counterexample, Describe},
     decrees::Cluster,
     model::ClusterModel,
-    monitor::{Monitor, Tally},
-    preset::Plan,
+    observer::monitor::{Monitor, Tally},
+    presets::Plan,
     world::World,
 };
 

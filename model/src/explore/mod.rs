@@ -1,5 +1,6 @@
 //! Exploration: of all states that a model can reach, or breadth-first to the nearest violation.
 
+pub mod browser;
 mod checker;
 mod walk;
 
@@ -11,8 +12,7 @@ pub use self::{
 };
 use crate::{
     counterexample::Counterexample,
-    coverage::Coverage,
-    witness::{Witness, Witnesses},
+    observer::{Witness, Witnesses, coverage::Coverage},
 };
 
 /// The limits at which an exploration gives up.

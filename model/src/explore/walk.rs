@@ -10,8 +10,8 @@ use crate::{
     counterexample::{Counterexample, Describe},
     decrees::Cluster,
     hashed::{Identity, fingerprint},
-    monitor::Tally,
-    preset::Plan,
+    observer::monitor::Tally,
+    presets::Plan,
     world::World,
 };
 

@@ -1,7 +1,10 @@
 //! Drawn presets: a seed draws the same ones each time, they are ordinary files, and one that fails
 //! is shrunk to a file that fails too.
 
-use cartwheel_model::{cli::Outcome, drawn::draw, preset::Preset};
+use cartwheel_model::{
+    cli::Outcome,
+    presets::{Preset, drawn::draw},
+};
 
 use crate::run_model;
 

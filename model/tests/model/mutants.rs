@@ -8,10 +8,10 @@ use std::{fs, path::Path};
 
 use cartwheel_model::{
     budget::Budget,
+    counterexample::replay::{self, Scenario},
     explore::{Limits, Report, Verdict, exhaust, shortest},
     mutants::Caught,
-    preset::Plan,
-    replay::{self, Scenario},
+    presets::Plan,
 };
 use cartwheel_protocol::rules::{Mutant, Rules};
 

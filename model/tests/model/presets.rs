@@ -5,12 +5,12 @@ use std::{fs, path::Path};
 
 use cartwheel_model::{
     cli::Outcome,
-    coverage::Coverage,
+    counterexample::replay::Replay,
     explore::{Limits, Report, Verdict, exhaust},
     model::{DecreeModel, WorldModel},
-    preset::{Plan, Preset},
+    observer::coverage::Coverage,
+    presets::{Plan, Preset},
     property::Property,
-    replay::Replay,
 };
 use cartwheel_protocol::rules::{HAS_MUTANTS, Rules};
 use stateright::{Expectation, Model};
@@ -65,7 +65,7 @@ fn no_combination_of_object_way_and_event_is_lost() {
         }
     }
     let missing: Vec<String> = coverage.missing().iter().map(ToString::to_string).collect();
-    assert_eq!(missing, IN_LARGE_PRESETS, "see model/src/coverage.rs");
+    assert_eq!(missing, IN_LARGE_PRESETS, "see model/src/observer/coverage/mod.rs");
     assert_eq!(coverage.needless_exceptions(), [], "they can be shown after all");
 }
 

@@ -1,0 +1,153 @@
+//! Counterexamples: the steps that lead to a violation, told as text, as JSON and as a diagram.
+
+mod chart;
+mod explain;
+pub mod replay;
+
+use std::fmt::{self, Write as _};
+
+use serde_json::json;
+
+use self::explain::explain;
+use crate::{
+    decrees::{Cluster, Event},
+    model::State,
+    observer::Lines,
+    property::Property,
+    world::{World, action::Action},
+};
+
+/// A path through a model that ends in a violation.
+#[derive(Clone, Debug)]
+pub struct Counterexample {
+    /// The property that is violated at the end.
+    pub property: Property,
+    /// The reason in a sentence.
+    pub why: String,
+    /// The steps, from the start.
+    pub steps: Vec<Step>,
+    /// The last state.
+    pub end: String,
+    /// A sequence diagram in SVG, of worlds only.
+    pub diagram: Option<String>,
+}
+
+/// One step of a counterexample.
+#[derive(Clone, Debug)]
+pub struct Step {
+    /// The line that names the action, as in replay files.
+    pub action: String,
+    /// The position of the action among those that were enabled.
+    pub index: usize,
+    /// The inputs that nodes took and the effects that they gave.
+    pub effects: Vec<String>,
+}
+
+impl Counterexample {
+    /// Replays `actions` from the initial state and describes each step.
+    pub(crate) fn new<S: Describe>(start: &S, actions: &[S::Action], property: Property) -> Self {
+        let mut state = start.clone();
+        let mut steps = Vec::new();
+        for action in actions {
+            let mut enabled = Vec::new();
+            state.actions(&mut enabled);
+            let index = enabled.iter().position(|other| other == action);
+            steps.push(Step {
+                action: state.label(*action),
+                index: index.expect("the action was enabled"),
+                effects: state.apply_traced(*action),
+            });
+        }
+        let why = start.explain(actions, property);
+        Self { property, why, steps, end: state.to_string(), diagram: start.diagram(actions) }
+    }
+
+    /// The sentence that ends a report: where it is, what is violated, and in how many steps.
+    pub fn summary(&self, scenario: impl fmt::Display) -> String {
+        format!("{scenario} violates `{}`, {} steps", self.property, self.steps.len())
+    }
+
+    /// The path that leads there in the Explorer's address.
+    pub fn address(&self) -> String {
+        self.steps
+            .iter()
+            .fold("/#/steps/0".to_owned(), |path, step| format!("{path}/{}", step.index))
+    }
+
+    /// The counterexample as JSON: `property`, `why`, `steps` with `action` and `effects`, `end`.
+    pub fn json(&self, preset: &str) -> String {
+        let step = |step: &Step| json!({"action": step.action, "effects": step.effects});
+        let steps: Vec<_> = self.steps.iter().map(step).collect();
+        let value = json!({
+            "preset": preset,
+            "property": self.property.name(),
+            "why": self.why,
+            "steps": steps,
+            "end": self.end.lines().collect::<Vec<_>>(),
+        });
+        format!("{value:#}\n")
+    }
+}
+
+impl fmt::Display for Counterexample {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{}", self.why)?;
+        for (number, step) in self.steps.iter().enumerate() {
+            writeln!(f, "{:>3}. {}", number + 1, step.action)?;
+            step.effects.iter().try_for_each(|line| writeln!(f, "     {line}"))?;
+        }
+        f.write_char('\n')?;
+        f.write_str(self.end.trim_end())
+    }
+}
+
+/// A state that can describe its actions for a reader.
+pub(crate) trait Describe: State {
+    /// Returns the text of an action, which is unique among those enabled in this state.
+    fn label(&self, action: Self::Action) -> String;
+
+    /// Applies an action and returns its inputs and effects, one line each.
+    fn apply_traced(&mut self, action: Self::Action) -> Vec<String>;
+
+    /// Returns the reason why a property is violated after these actions.
+    fn explain(&self, _actions: &[Self::Action], property: Property) -> String {
+        property.meaning().into()
+    }
+
+    /// Returns a sequence diagram of these actions in SVG, if the model draws them.
+    fn diagram(&self, _actions: &[Self::Action]) -> Option<String> {
+        None
+    }
+}
+
+impl Describe for World {
+    fn label(&self, action: Action) -> String {
+        self.line(action)
+    }
+
+    fn apply_traced(&mut self, action: Action) -> Vec<String> {
+        let mut lines = Lines::default();
+        self.apply(action, &mut lines);
+        lines.into_vec().iter().map(|line| self.setup().renamed(line)).collect()
+    }
+
+    fn explain(&self, actions: &[Action], property: Property) -> String {
+        explain(self, actions, property)
+    }
+
+    fn diagram(&self, actions: &[Action]) -> Option<String> {
+        Some(chart::draw(self, actions))
+    }
+}
+
+impl Describe for Cluster {
+    fn label(&self, event: Event) -> String {
+        self.line(event)
+    }
+
+    fn apply_traced(&mut self, event: Event) -> Vec<String> {
+        let mut lines = Lines::default();
+        self.apply(event, &mut lines);
+        lines.into_vec()
+    }
+}

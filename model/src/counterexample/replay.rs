@@ -1,0 +1,268 @@
+//! Replay files: a header, then one line for each action. A replay fails at a line that names no
+//! enabled action.
+
+use std::fmt;
+
+use cartwheel_protocol::rules::{Mutant, NoMutants, Rules};
+
+use crate::{
+    counterexample::Counterexample,
+    observer::Lines,
+    presets::{Complaint, Plan, Preset},
+    property::Property,
+    world::{World, action::Action},
+};
+
+/// A preset and the mutant that replaces a rule: the start of an exploration and of its replay.
+#[derive(Clone, Debug)]
+pub struct Scenario {
+    /// The preset, with the settings of the command line.
+    pub preset: Preset,
+    /// The mutant, if there is one.
+    pub mutant: Option<Mutant>,
+}
+
+/// A replay file.
+#[derive(Clone, Debug)]
+pub struct Replay {
+    /// The start.
+    pub scenario: Scenario,
+    /// The property that is violated at the end; `None` if all properties hold all the way.
+    pub expected: Option<Property>,
+    /// The build that wrote it.
+    pub commit: String,
+    /// Its actions, with their line numbers in the file.
+    pub actions: Vec<(usize, String)>,
+}
+
+/// The reason why a replay failed.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum ReplayError {
+    /// A line of the header is not understood.
+    Header {
+        /// The number of the line.
+        line: usize,
+        /// The reason.
+        why: Complaint,
+    },
+    /// A line names no enabled action.
+    NotEnabled {
+        /// The number of the line.
+        line: usize,
+        /// Its text.
+        action: String,
+        /// The lines of the enabled actions.
+        enabled: Vec<String>,
+    },
+    /// The replay violates another property than its header says.
+    Unexpected {
+        /// The property that the header names.
+        expected: Option<Property>,
+        /// The property that was violated.
+        found: Option<Property>,
+    },
+    /// The replay needs a mutant, and this build has none.
+    NoMutants,
+}
+
+impl Scenario {
+    /// The rules that replicas follow. Fails for a mutant in a build without mutants.
+    pub fn rules(&self) -> Result<Rules, NoMutants> {
+        Rules::with_mutant(self.mutant)
+    }
+}
+
+impl fmt::Display for Scenario {
+    /// `owners-crash crash=2 with ack-before-sync`
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.preset.name)?;
+        self.preset.settings.iter().try_for_each(|setting| write!(f, " {setting}"))?;
+        self.mutant.map_or(Ok(()), |mutant| write!(f, " with {mutant}"))
+    }
+}
+
+const TITLE: &str = "cartwheel model replay 2";
+
+/// The text of a replay file.
+pub fn write(scenario: &Scenario, found: &Counterexample, commit: &str) -> String {
+    let mut text = format!("{TITLE}\npreset: {}\n", scenario.preset.name);
+    let mut line = |line: &str| text.extend([line, "\n"]);
+    for setting in &scenario.preset.settings {
+        line(&format!("set: {setting}"));
+    }
+    if let Some(mutant) = scenario.mutant {
+        line(&format!("mutant: {mutant}"));
+    }
+    line(&format!("commit: {commit}"));
+    line(&format!("violates: {}", found.property));
+    line(&format!("\n# {}", found.why));
+    found.steps.iter().for_each(|step| line(&step.action));
+    text
+}
+
+impl Replay {
+    /// Reads a replay file. Empty lines and those that begin with `#` are ignored.
+    pub fn read(text: &str) -> Result<Self, ReplayError> {
+        let mut lines = text.lines().enumerate().map(|(at, line)| (at + 1, line.trim_end()));
+        let wrong = |line: usize, why: String| ReplayError::Header { line, why };
+        if lines.next().map(|(_, line)| line) != Some(TITLE) {
+            return Err(wrong(1, format!("a replay file begins with `{TITLE}`")));
+        }
+        let mut preset = None;
+        let mut settings = Vec::new();
+        let mut mutant = None;
+        let mut expected = None;
+        let mut commit = String::new();
+        for (at, line) in lines.by_ref().take_while(|(_, line)| !line.is_empty()) {
+            match line.split_once(": ") {
+                _ if line.starts_with('#') => {}
+                Some(("preset", name)) => preset = Some((at, name)),
+                Some(("set", text)) => settings.push(text.to_owned()),
+                Some(("mutant", name)) => {
+                    let named = Mutant::named(name);
+                    mutant = Some(named.ok_or_else(|| wrong(at, format!("no mutant `{name}`")))?);
+                }
+                Some(("commit", id)) => id.clone_into(&mut commit),
+                Some(("violates", "nothing")) => expected = None,
+                Some(("violates", name)) => {
+                    let named = Property::named(name);
+                    expected =
+                        Some(named.ok_or_else(|| wrong(at, format!("no property `{name}`")))?);
+                }
+                Some(_) | None => return Err(wrong(at, format!("`{line}` is not understood"))),
+            }
+        }
+        let (at, name) = preset.ok_or_else(|| wrong(2, "it names no preset".into()))?;
+        let preset = Preset::find(name, &settings).map_err(|why| wrong(at, why))?;
+        if let Plan::Decrees(_) = preset.plan {
+            return Err(wrong(at, "traces of decrees cannot be replayed".into()));
+        }
+        let is_action = |(_, line): &(usize, &str)| !line.is_empty() && !line.starts_with('#');
+        let actions = lines.filter(is_action).map(|(at, line)| (at, line.to_owned())).collect();
+        let scenario = Scenario { preset, mutant };
+        Ok(Self { scenario, expected, commit, actions })
+    }
+
+    /// The path in the Explorer's address that leads to the end.
+    pub fn address(&self) -> Result<String, ReplayError> {
+        let mut path = "/#/steps/0".to_owned();
+        self.follow(&mut |world, action| {
+            let index = world.enabled().iter().position(|enabled| *enabled == action);
+            path += &format!("/{}", index.expect("the action is enabled"));
+            world.apply(action, &mut ());
+        })?;
+        Ok(path)
+    }
+
+    /// Applies the actions one by one. `tell` receives each action, then its inputs and effects.
+    pub fn run(&self, tell: &mut dyn FnMut(&str)) -> Result<World, ReplayError> {
+        let mut found = None;
+        let world = self.follow(&mut |world, action| {
+            let line = world.line(action);
+            let mut lines = Lines::default();
+            found = found.or_else(|| world.violation());
+            world.apply(action, &mut lines);
+            tell(&line);
+            let lines = lines.into_vec();
+            lines.iter().for_each(|line| tell(&format!("  {}", world.setup().renamed(line))));
+        })?;
+        let found = found.or_else(|| world.violation());
+        if found != self.expected {
+            return Err(ReplayError::Unexpected { expected: self.expected, found });
+        }
+        Ok(world)
+    }
+
+    /// Has `apply` carry out each action, and returns the last world.
+    fn follow(&self, apply: &mut dyn FnMut(&mut World, Action)) -> Result<World, ReplayError> {
+        let rules = self.scenario.rules().map_err(|NoMutants| ReplayError::NoMutants)?;
+        let mut world = World::new(self.scenario.preset.world(), rules);
+        for (at, line) in &self.actions {
+            let Some(action) = world.named(line) else {
+                let enabled = world.enabled().into_iter().map(|action| world.line(action));
+                let action = line.clone();
+                let line = *at;
+                return Err(ReplayError::NotEnabled { line, action, enabled: enabled.collect() });
+            };
+            apply(&mut world, action);
+        }
+        Ok(world)
+    }
+}
+
+impl fmt::Display for ReplayError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let name = |property: &Option<Property>| property.map_or("nothing", Property::name);
+        match self {
+            Self::Header { line, why } => write!(f, "line {line}: {why}"),
+            Self::NotEnabled { line, action, enabled } => {
+                write!(f, "line {line}: `{action}` is not enabled; these actions are:")?;
+                enabled.iter().try_for_each(|line| write!(f, "\n  {line}"))
+            }
+            Self::Unexpected { expected, found } => {
+                write!(f, "it should violate `{}`, it violates `{}`", name(expected), name(found))
+            }
+            Self::NoMutants => NoMutants.fmt(f),
+        }
+    }
+}
+
+impl std::error::Error for ReplayError {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn with(actions: &str) -> Result<Replay, ReplayError> {
+        Replay::read(&format!("{TITLE}\npreset: restart\ncommit: x\n\n{actions}"))
+    }
+
+    #[test]
+    fn a_line_that_is_not_enabled_fails_and_tells_what_is() {
+        let replay = with("# a comment\nc9 asks n1: nonsense\n").expect("a valid file");
+        match replay.run(&mut |_| {}).map(drop) {
+            Err(ReplayError::NotEnabled { line: 6, action, enabled }) => {
+                assert_eq!(action, "c9 asks n1: nonsense");
+                assert!(enabled.iter().any(|line| line.starts_with("c1 asks")), "{enabled:?}");
+            }
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn a_replay_that_violates_another_property_fails() {
+        let text = format!("{TITLE}\npreset: restart\nviolates: limits hold\n\n");
+        let replay = Replay::read(&text).expect("a valid file");
+        let unexpected =
+            ReplayError::Unexpected { expected: Some(Property::LimitsHold), found: None };
+        assert_eq!(replay.run(&mut |_| {}).map(drop), Err(unexpected));
+    }
+
+    #[test]
+    fn headers_are_checked() {
+        for header in ["preset: none", "preset: restart\nset: crush=1", "preset: restart\nbroken"] {
+            let read = Replay::read(&format!("{TITLE}\n{header}\n\n"));
+            assert!(matches!(read, Err(ReplayError::Header { .. })), "{header}");
+        }
+    }
+
+    #[test]
+    fn every_line_names_one_enabled_action() {
+        for preset in Preset::all() {
+            let Plan::World(plan) = &preset.plan else { continue };
+            let mut world = World::new(plan, Rules::sound());
+            for step in 0..30_usize {
+                let enabled = world.enabled();
+                let mut lines: Vec<String> = enabled.iter().map(|a| world.line(*a)).collect();
+                for (action, line) in enabled.iter().zip(&lines) {
+                    assert_eq!(world.named(line), Some(*action), "{}: {line}", preset.name);
+                }
+                lines.sort_unstable();
+                lines.dedup();
+                assert_eq!(lines.len(), enabled.len());
+                let Some(action) = enabled.get(step % enabled.len().max(1)) else { break };
+                world.apply(*action, &mut ());
+            }
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! Traces: the inputs and effects of a step as lines of text.
+
+pub mod coverage;
+pub(crate) mod monitor;
+mod witness;
+
+use cartwheel_protocol::{
+    Effect, Input,
+    id::NodeId,
+    membership::{MemberEffect, Saved},
+};
+
+use self::coverage::Overtaken;
+pub use self::witness::{Witness, Witnesses};
+
+/// An observer of the steps of a world, or of a cluster of members.
+pub trait Observer {
+    /// A replica takes an input.
+    fn input(&mut self, _at: NodeId, _input: &Input) {}
+
+    /// A replica gives an effect.
+    fn effect(&mut self, _at: NodeId, _effect: &Effect) {}
+
+    /// A membership gives an effect.
+    fn member_effect(&mut self, _at: NodeId, _effect: &MemberEffect) {}
+
+    /// A witness was seen.
+    fn note(&mut self, _witness: Witness) {}
+
+    /// An object went a way, by its number in [`coverage::WAYS`].
+    fn covers(&mut self, _way: usize, _kind: usize, _events: u8) {}
+
+    /// A node has come to a newer view before this reached it.
+    fn overtakes(&mut self, _overtaken: Overtaken) {}
+}
+
+/// The observer that ignores everything.
+impl Observer for () {}
+
+/// An observer that records each input and effect as a line of text.
+#[derive(Clone, Debug, Default)]
+pub struct Lines(Vec<String>);
+
+impl Lines {
+    /// The recorded lines.
+    pub fn into_vec(self) -> Vec<String> {
+        self.0
+    }
+}
+
+impl Observer for Lines {
+    fn input(&mut self, at: NodeId, input: &Input) {
+        self.0.push(format!("{at} takes {input}"));
+    }
+
+    fn effect(&mut self, at: NodeId, effect: &Effect) {
+        self.0.push(format!("  {at} {effect}"));
+    }
+
+    fn member_effect(&mut self, at: NodeId, effect: &MemberEffect) {
+        let text = match effect {
+            MemberEffect::Send { to, message } => format!("sends {to} {message}"),
+            MemberEffect::Save { saved, ticket: _ } => {
+                let Saved { view, promised, accepted, .. } = &**saved;
+                let voted = accepted.as_ref();
+                let voted =
+                    voted.map(|vote| format!(", voted in {} to {}", vote.ballot, vote.decree));
+                format!("saves {} promised {promised}{}", view.id(), voted.unwrap_or_default())
+            }
+            MemberEffect::View(view) => format!("gives its shards {}", view.id()),
+            // Members do not suspect each other here, and time does not pass.
+            MemberEffect::Suspect { .. }
+            | MemberEffect::Addresses
+            | MemberEffect::Displaced(_)
+            | MemberEffect::Disagrees { .. }
+            | MemberEffect::ReadClock { .. }
+            | MemberEffect::SetTimer { .. }
+            | MemberEffect::Choose { .. } => return,
+        };
+        self.0.push(format!("  {at} {text}"));
+    }
+
+    fn note(&mut self, witness: Witness) {
+        self.0.push(format!("  * {witness}"));
+    }
+}

@@ -1,0 +1,133 @@
+//! The monitor of a checker run: it counts witnesses outside the state and stops the run.
+//!
+//! stateright cannot stop a checker on request, and its own stop conditions take effect only after
+//! a block of 1,500 states, during which a later violation overwrites the first. So the model asks
+//! the monitor, and once the run is stopped it lists no actions and reports no violations.
+
+use std::{
+    cell::RefCell,
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    },
+};
+
+use crate::observer::{
+    Observer, Witness, Witnesses,
+    coverage::{Coverage, Overtaken},
+};
+
+/// The state that the threads of one checker run share.
+#[derive(Debug)]
+pub(crate) struct Monitor {
+    max_states: AtomicU64,
+    checked: AtomicU64,
+    is_stopped: AtomicBool,
+    /// The tallies of the threads that have ended.
+    tally: Mutex<Tally>,
+}
+
+/// An observer that counts witnesses and records coverage.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Tally {
+    pub(crate) witnesses: Witnesses,
+    pub(crate) coverage: Coverage,
+}
+
+/// The tally of one thread, which is added to its monitor's when the thread ends.
+struct ThreadTally {
+    monitor: Arc<Monitor>,
+    tally: Tally,
+}
+
+thread_local!(static TALLY: RefCell<Option<ThreadTally>> = const { RefCell::new(None) });
+
+impl Monitor {
+    /// Returns a monitor that stops the run when `max_states` unique states have been checked.
+    pub(crate) fn new(max_states: u64) -> Self {
+        Self {
+            max_states: max_states.into(),
+            checked: AtomicU64::new(0),
+            is_stopped: AtomicBool::new(false),
+            tally: Mutex::default(),
+        }
+    }
+
+    /// Evaluates a property unless the run is stopped, and stops the run if it does not hold.
+    pub(crate) fn check(&self, holds: impl FnOnce() -> bool) -> bool {
+        if self.is_stopped() || holds() {
+            return true;
+        }
+        self.checked.fetch_add(1, Relaxed);
+        self.stop();
+        false
+    }
+
+    /// Counts a state in which all properties hold. Returns whether to explore its successors.
+    pub(crate) fn visit(&self) -> bool {
+        if self.is_stopped() {
+            return false;
+        }
+        if self.checked.fetch_add(1, Relaxed) + 1 >= self.max_states.load(Relaxed) {
+            self.stop();
+        }
+        !self.is_stopped()
+    }
+
+    /// Calls `step` with this thread's tally.
+    pub(crate) fn observe(self: &Arc<Self>, step: impl FnOnce(&mut dyn Observer)) {
+        TALLY.with_borrow_mut(|local| {
+            local.take_if(|local| !Arc::ptr_eq(&local.monitor, self));
+            let new = || ThreadTally { monitor: Arc::clone(self), tally: Tally::default() };
+            step(&mut local.get_or_insert_with(new).tally);
+        });
+    }
+
+    /// Stops the run.
+    pub(crate) fn stop(&self) {
+        self.is_stopped.store(true, Relaxed);
+    }
+
+    /// Lets the model list actions again after the run, so that stateright can reconstruct a path.
+    pub(crate) fn release(&self) {
+        self.max_states.store(u64::MAX, Relaxed);
+        self.is_stopped.store(false, Relaxed);
+    }
+
+    /// Whether the run was stopped before it had visited all states.
+    pub(crate) fn is_stopped(&self) -> bool {
+        self.is_stopped.load(Relaxed)
+    }
+
+    /// Returns the number of unique states whose properties have been evaluated.
+    pub(crate) fn checked(&self) -> u64 {
+        self.checked.load(Relaxed)
+    }
+
+    /// Returns the sum of the tallies, which is complete once the checker's threads are joined.
+    pub(crate) fn tally(&self) -> Tally {
+        self.tally.lock().expect("adding a tally does not panic").clone()
+    }
+}
+
+impl Drop for ThreadTally {
+    fn drop(&mut self) {
+        let mut total = self.monitor.tally.lock().expect("adding a tally does not panic");
+        total.witnesses.add(&self.tally.witnesses);
+        total.coverage.add(&self.tally.coverage);
+    }
+}
+
+impl Observer for Tally {
+    fn note(&mut self, witness: Witness) {
+        self.witnesses.note(witness);
+    }
+
+    fn covers(&mut self, way: usize, kind: usize, events: u8) {
+        self.coverage.note(way, kind, events);
+    }
+
+    fn overtakes(&mut self, overtaken: Overtaken) {
+        self.coverage.note_late(overtaken);
+    }
+}

@@ -1,0 +1,52 @@
+//! Drawn presets: small clusters from a grammar over what a preset file can say.
+//!
+//! People think of few combinations. A seed thinks of thousands: each drawn preset is an ordinary
+//! file, explored by random paths ([`crate::explore::random_walks`]) and never to the end. All of them
+//! stay within what is promised, so that a violation is a bug. It is shrunk to the lines that it
+//! needs.
+
+mod clients;
+mod grammar;
+mod shrink;
+
+use rand::{
+    RngExt, SeedableRng, distr::weighted::WeightedIndex, rngs::Xoshiro256PlusPlus,
+    seq::IndexedRandom,
+};
+
+pub use self::shrink::shrink;
+use crate::{hashed::fingerprint, presets::Preset};
+
+/// A portable generator, so that a seed draws the same presets on every machine.
+type Generator = Xoshiro256PlusPlus;
+
+/// The preset with this number among those of a seed, always the same.
+pub fn draw(seed: u64, number: u64) -> Preset {
+    let mut rng = Generator::seed_from_u64(fingerprint(&(seed, number)));
+    let name = format!("drawn-{seed}-{number}");
+    loop {
+        // Not every change leads to layouts that exist, so that some drafts are thrown away.
+        if let Ok(preset) = Preset::checked(&name, &grammar::text(&mut rng), &[]) {
+            return preset;
+        }
+    }
+}
+
+/// Choices among the grammar's alternatives, of which there is always at least one.
+trait Choose {
+    /// Returns one of the items, chosen uniformly.
+    fn pick<'a, T>(&mut self, items: &'a [T]) -> &'a T;
+
+    /// Returns an index with a probability proportional to its weight.
+    fn weighted(&mut self, weights: &[usize]) -> usize;
+}
+
+impl Choose for Generator {
+    fn pick<'a, T>(&mut self, items: &'a [T]) -> &'a T {
+        items.choose(self).expect("there is an item")
+    }
+
+    fn weighted(&mut self, weights: &[usize]) -> usize {
+        self.sample(WeightedIndex::new(weights).expect("a weight is positive"))
+    }
+}

@@ -1,0 +1,331 @@
+//! Presets: small clusters with few faults, each a short text file and explored to the end.
+//!
+//! ```text
+//! why: An owner answers late, after its fallback: together they count as one copy.
+//! owners: 2
+//! fallbacks: 1
+//! client: put at n1
+//! silence: 1
+//! handoff: 1
+//! crash: 1
+//! shows: w is met by a fallback
+//! ```
+//!
+//! `model/presets/README.md` lists what a file may say. Those of this crate are part of the
+//! program; `check` takes the path of any other.
+
+pub mod drawn;
+mod read;
+mod tasks;
+mod write;
+
+use std::{fs, sync::LazyLock};
+
+use crate::{
+    decrees::DecreePlan,
+    observer::Witness,
+    world::plan::{WorldPlan, setup::Setup, warmup},
+};
+
+/// A cluster to explore, the reason, and the events that it must show.
+#[derive(Clone, Debug)]
+pub struct Preset {
+    /// Its name on the command line, or the path of its file.
+    pub name: String,
+    /// The reason why it is explored, in one sentence.
+    pub why: String,
+    /// The cluster.
+    pub plan: Plan,
+    /// The witnesses without which the exploration shows nothing.
+    pub shows: Vec<Witness>,
+    /// About the number of its states, if it is known. Small presets are explored first.
+    pub states: Option<u64>,
+    /// The lines that the command line adds to its text.
+    pub settings: Vec<String>,
+    text: String,
+}
+
+/// One of the two kinds of worlds.
+#[derive(Clone, Debug)]
+pub enum Plan {
+    /// Replicas that serve clients, in layouts that the plan decrees.
+    World(Box<WorldPlan>),
+    /// Members that vote on layouts.
+    Decrees(DecreePlan),
+}
+
+/// The reason why a preset cannot be read, as a sentence.
+pub type Complaint = String;
+
+macro_rules! files {
+    ($($name:literal)*) => {
+        &[$(($name, include_str!(concat!("../../presets/", $name, ".preset"))),)*]
+    };
+}
+
+/// The files in `model/presets`, by theme: requests, fallbacks, carts, trees, changes, damage, reap
+/// rounds, votes.
+const FILES: &[(&str, &str)] = files![
+    "owners-crash"
+    "restart"
+    "duplicates"
+    "siblings"
+    "large-object"
+    "large-cart"
+    "repair"
+    "read-write"
+    "read-write-three"
+    "forward"
+    "foreign"
+    "strict-read"
+    "strict-quorum"
+    "overload"
+    "owners-storm"
+    "delete"
+    "replaced"
+    "hints"
+    "late-owner"
+    "fallback-crash"
+    "fallback-wipe"
+    "suspect-differently"
+    "forgetful"
+    "old-copy"
+    "three-and-fallback"
+    "owes-all"
+    "two-silent"
+    "zones"
+    "zone-hint"
+    "late-zone"
+    "spare-fallback"
+    "spared-owner-damage"
+    "spared-owner"
+    "zone-in-vain"
+    "hint-lost"
+    "wipe-and-crash"
+    "cart-retry"
+    "cart-context"
+    "cart-bound"
+    "few-siblings"
+    "full-cart"
+    "full-cart-forward"
+    "second-fallback"
+    "cart-clients"
+    "foreign-cart"
+    "cart-replica"
+    "cart-hint"
+    "cart-trees"
+    "cart-change"
+    "mend"
+    "anti-entropy"
+    "other-keys"
+    "anti-entropy-fallback"
+    "anti-entropy-lost"
+    "replace"
+    "other-quorums"
+    "other-sizes"
+    "leave"
+    "behind"
+    "bucket-deleted"
+    "bucket-spared"
+    "unseen"
+    "shrink-and-grow"
+    "amend"
+    "amend-barrier"
+    "leave-amid-pass"
+    "drained-suspect"
+    "drain-slow-disk"
+    "replace-raise"
+    "large-object-change"
+    "large-object-raise"
+    "large-object-reap"
+    "hint-raise"
+    "trees-raise"
+    "trees-deeper"
+    "trees-rebuild"
+    "trees-reap"
+    "trees-reap-write"
+    "damage-again"
+    "one-mark"
+    "reap-amid-raises"
+    "replace-reap"
+    "reap-slow-verdict"
+    "reap-of-two-and-join"
+    "reap-and-join"
+    "large-object-replace"
+    "large-object-read"
+    "forward-raise"
+    "former-owner-stands-in"
+    "drained-then-raise"
+    "drained-then-change"
+    "dead-owner"
+    "change-crash"
+    "drain"
+    "hint-across"
+    "stale-settlement"
+    "moved-owner"
+    "leave-with-hints"
+    "forward-change"
+    "forward-read-twice"
+    "grow-and-shrink"
+    "grow-to-four"
+    "replace-of-three"
+    "unseen-of-three"
+    "settle-three"
+    "put-back"
+    "damage"
+    "damage-and-write"
+    "damage-then-write"
+    "damage-twice"
+    "damage-crash"
+    "damage-change"
+    "damage-leave"
+    "damage-joiner"
+    "damage-dead-owner"
+    "damage-dead-owner-read"
+    "accept-loss"
+    "reap"
+    "reap-late-verdict"
+    "reap-restart"
+    "reap-memory"
+    "reap-crash"
+    "reap-drain"
+    "reap-cart"
+    "reap-clock"
+    "reads-in-a-row"
+    "taken-back"
+    "hint-beside-records"
+    "tombstone-change"
+    "two-deletes"
+    "reap-two-pages"
+    "cart-damage"
+    "trees-change"
+    "trees-wipe"
+    "reap-beside-damage"
+    "last-write"
+    "last-write-trees"
+    "last-write-change"
+    "last-write-reap"
+    "two-sources"
+    "anywhere"
+    "damage-of-two"
+    "last-write-damage"
+    "cart-reap"
+    "trees-crash"
+    "delete-elsewhere"
+    "delete-then-put"
+    "catch-up-pages"
+    "trees-of-two-left"
+    "reap-some"
+    "other-source"
+    "two-proposers"
+    "voter-crash"
+    "raised-vote"
+    "one-change"
+    "two-shards"
+    "two-saves"
+    "proposer-crash"
+    "gossip"
+    "raise-amid-change"
+    "reap-between-votes"
+    "three-ballots"
+    "reap-vote"
+    "reap-future"
+];
+
+static ALL: LazyLock<Vec<Preset>> = LazyLock::new(|| {
+    let read = |(name, text): &(&str, &str)| {
+        Preset::read(name, text, &[]).unwrap_or_else(|complaint| panic!("{name}: {complaint}"))
+    };
+    FILES.iter().map(read).collect()
+});
+
+/// The largest number of states of presets that every test run explores.
+const QUICK: u64 = 45_000;
+
+impl Preset {
+    /// All presets of this crate.
+    pub fn all() -> &'static [Self] {
+        &ALL
+    }
+
+    /// The preset of that name in this crate.
+    pub fn named(name: &str) -> Option<&'static Self> {
+        ALL.iter().find(|preset| preset.name == name)
+    }
+
+    /// The preset of that name, or in the file at that path, with further lines such as `crash=2`.
+    pub fn find(name: &str, settings: &[String]) -> Result<Self, Complaint> {
+        let text = match Self::named(name) {
+            Some(known) => known.text.clone(),
+            None => fs::read_to_string(name).map_err(|error| {
+                let names: Vec<&str> = ALL.iter().map(|preset| preset.name.as_str()).collect();
+                let names = names.join(", ");
+                format!("`{name}` is no preset, and no file ({error}); there are {names}")
+            })?,
+        };
+        let preset = Self::checked(name, &text, settings);
+        preset.map_err(|complaint| format!("{name}: {complaint}"))
+    }
+
+    /// Reads a text and checks that it can be explored.
+    pub(crate) fn checked(name: &str, text: &str, settings: &[String]) -> Result<Self, Complaint> {
+        let preset = Self::read(name, text, settings)?;
+        match &preset.plan {
+            Plan::World(plan) => Setup::check(plan).and_then(|()| warmup::check(plan))?,
+            Plan::Decrees(_) => {}
+        }
+        Ok(preset)
+    }
+
+    /// What its file says in the last line of this name.
+    pub(crate) fn line(&self, name: &str) -> Option<&str> {
+        let mut lines = self.text.lines().rev();
+        lines.find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(':')?.trim()))
+    }
+
+    /// Whether it is small enough for every test run.
+    pub fn is_quick(&self) -> bool {
+        self.states.is_some_and(|states| states <= QUICK)
+    }
+
+    /// Its plan.
+    ///
+    /// # Panics
+    ///
+    /// If it is a preset of decrees.
+    pub fn world(&self) -> &WorldPlan {
+        match &self.plan {
+            Plan::World(plan) => plan,
+            Plan::Decrees(_) => panic!("{} is a preset of decrees", self.name),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{collections::BTreeSet, path::Path};
+
+    use super::*;
+
+    #[test]
+    fn every_file_is_part_of_the_program() {
+        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("presets");
+        let files = fs::read_dir(folder).expect("the folder is there");
+        let files = files.map(|file| file.expect("it can be listed").path());
+        let stem = |file: &Path| file.file_stem().map(|stem| stem.to_string_lossy().into_owned());
+        let presets = files.filter(|file| file.extension().is_some_and(|end| end == "preset"));
+        let found: BTreeSet<String> = presets.filter_map(|file| stem(&file)).collect();
+        let known: BTreeSet<String> = ALL.iter().map(|preset| preset.name.clone()).collect();
+        assert_eq!(found, known, "see FILES");
+    }
+
+    #[test]
+    fn what_is_written_reads_the_same() {
+        for preset in Preset::all() {
+            let text = preset.to_string();
+            let again = Preset::read(&preset.name, &text, &[]).expect("it was written so");
+            assert_eq!(format!("{:?}", again.plan), format!("{:?}", preset.plan), "{text}");
+            assert_eq!(again.to_string(), text);
+        }
+    }
+}

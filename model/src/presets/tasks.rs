@@ -1,0 +1,191 @@
+//! The texts of clients' tasks and of decrees: `put at n1 strict`, `replace n2 by n3`.
+
+use std::fmt;
+
+use super::Complaint;
+use crate::world::{
+    client::{Op, Task, TaskKind},
+    plan::decrees::{PlannedCommand, PlannedDecree},
+};
+
+/// The words of a text, taken one by one.
+pub(super) struct Words<'a>(std::iter::Peekable<std::str::SplitWhitespace<'a>>);
+
+/// The kinds of tasks that need no argument, by the words that name them.
+const KINDS: [(&str, TaskKind); 9] = [
+    ("get", TaskKind::Get),
+    ("put", TaskKind::Put),
+    ("put-forged", TaskKind::PutForeign),
+    ("delete", TaskKind::Delete),
+    ("add", TaskKind::Add),
+    ("add-forged", TaskKind::AddForeign),
+    ("cancel-shown", TaskKind::CancelShown),
+    ("change", TaskKind::Change),
+    ("accept-loss", TaskKind::AcceptLoss),
+];
+
+impl<'a> Words<'a> {
+    pub(super) fn of(text: &'a str) -> Self {
+        Self(text.split_whitespace().peekable())
+    }
+
+    pub(super) fn next(&mut self) -> Option<&'a str> {
+        self.0.next()
+    }
+
+    /// The next word, which must be there.
+    fn expect(&mut self, what: &str) -> Result<&'a str, Complaint> {
+        self.next().ok_or_else(|| format!("{what} is missing at the end"))
+    }
+
+    /// A number.
+    fn number(&mut self) -> Result<u8, Complaint> {
+        let word = self.expect("a number")?;
+        word.parse().map_err(|_| format!("`{word}` is not a number from 0 to 255"))
+    }
+
+    /// A node such as `n1`, as its number from zero.
+    pub(super) fn node(&mut self) -> Result<u8, Complaint> {
+        let word = self.expect("a node")?;
+        node(word).ok_or_else(|| format!("`{word}` is not a node such as n1"))
+    }
+
+    /// As many nodes as follow.
+    pub(super) fn nodes(&mut self) -> Vec<u8> {
+        let mut nodes = Vec::new();
+        while let Some(known) = self.0.peek().and_then(|word| node(word)) {
+            nodes.push(known);
+            self.0.next();
+        }
+        nodes
+    }
+
+    /// A task such as `c1.2`: the first client's second one.
+    pub(super) fn op(&mut self) -> Result<Op, Complaint> {
+        let word = self.expect("a task")?;
+        let parts = word.strip_prefix('c').and_then(|rest| rest.split_once('.'));
+        let number = |text: &str| text.parse::<u8>().ok()?.checked_sub(1);
+        let op = parts
+            .and_then(|(client, step)| Some(Op { client: number(client)?, step: number(step)? }));
+        op.ok_or_else(|| format!("`{word}` is not a task such as c1.2"))
+    }
+}
+
+fn node(word: &str) -> Option<u8> {
+    word.strip_prefix('n')?.parse::<u8>().ok()?.checked_sub(1)
+}
+
+/// Reads one task of a client.
+pub(super) fn task(text: &str) -> Result<Task, Complaint> {
+    let mut words = Words::of(text);
+    let kind = words.expect("a task")?;
+    let kind = match KINDS.iter().find(|(name, _)| *name == kind) {
+        Some((_, kind)) => *kind,
+        None if kind == "cancel" => TaskKind::Cancel(words.op()?),
+        None => {
+            let names = KINDS.map(|(name, _)| name).join(", ");
+            return Err(format!("there is no task `{kind}`; there are cancel, {names}"));
+        }
+    };
+    let mut task = Task::new(kind, &[]);
+    while let Some(word) = words.next() {
+        match word {
+            "at" => task.at = words.nodes(),
+            "retry" => task.retry_at = words.nodes(),
+            "strict" => task.strict = true,
+            "quorum" => task.quorum = Some(words.number()?),
+            "key" => task.key = words.number()?,
+            "after" => task.after = Some(words.op()?),
+            _ => {
+                return Err(format!(
+                    "`{word}` is not understood; a task has at, retry, strict, quorum, key, after"
+                ));
+            }
+        }
+    }
+    if task.at.is_empty() {
+        return Err(format!("`{text}` names no node: at n1"));
+    }
+    Ok(task)
+}
+
+/// Reads a decree: commands, then the owners that it leads to, and the task that comes before it.
+pub(super) fn decree(text: &str) -> Result<PlannedDecree, Complaint> {
+    let mut commands = Vec::new();
+    let mut owners = Vec::new();
+    let mut after = None;
+    let mut finishes = false;
+    for part in text.split(',') {
+        let mut words = Words::of(part);
+        let word = words.expect("a command")?;
+        match word {
+            "finish" => finishes = true,
+            "abort" => {}
+            "owners" => owners = words.nodes(),
+            "after" => after = Some(words.op()?),
+            "join" => commands.push(PlannedCommand::Join(words.node()?)),
+            "leave" => commands.push(PlannedCommand::Leave(words.node()?)),
+            "forget" => commands.push(PlannedCommand::Forget(words.node()?)),
+            "address" => commands.push(PlannedCommand::Address(words.node()?)),
+            "delete-bucket" => commands.push(PlannedCommand::DeleteBucket),
+            "weight" => commands.push(PlannedCommand::Weight(words.node()?, words.number()?)),
+            "replace" | "replace-lost" => {
+                let old = words.node()?;
+                if words.next() != Some("by") {
+                    return Err(format!("`{}` is not `{word} n1 by n2`", part.trim()));
+                }
+                let new = words.node()?;
+                commands.push(match word {
+                    "replace" => PlannedCommand::Replace { old, new },
+                    _ => PlannedCommand::ReplaceLost { old, new },
+                });
+            }
+            _ => {
+                return Err(format!(
+                    "there is no command `{word}`; there are join, leave, replace, replace-lost, \
+                     forget, address, weight, delete-bucket, abort, finish"
+                ));
+            }
+        }
+        if let Some(word) = words.next() {
+            return Err(format!("`{word}` is too much in `{}`", part.trim()));
+        }
+    }
+    let decree = PlannedDecree::change(commands, &owners);
+    let decree = if finishes { PlannedDecree::finish() } else { decree };
+    Ok(after.map_or(decree.clone(), |op: Op| decree.after(op.client, op.step)))
+}
+
+/// Nodes such as `n1 n3`, separated by spaces.
+pub(super) struct Nodes<'a>(pub(super) &'a [u8]);
+
+impl fmt::Display for Nodes<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0
+            .iter()
+            .enumerate()
+            .try_for_each(|(at, node)| write!(f, "{}n{}", if at > 0 { " " } else { "" }, node + 1))
+    }
+}
+
+impl fmt::Display for Task {
+    /// `put at n1 n2 strict`
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self.kind, KINDS.iter().find(|(_, kind)| *kind == self.kind)) {
+            (TaskKind::Cancel(op), _) => write!(f, "cancel {op}")?,
+            (_, known) => f.write_str(known.map_or("", |(name, _)| name))?,
+        }
+        write!(f, " at {}", Nodes(&self.at))?;
+        if !self.retry_at.is_empty() {
+            write!(f, " retry {}", Nodes(&self.retry_at))?;
+        }
+        if self.strict {
+            f.write_str(" strict")?;
+        }
+        self.quorum.map_or(Ok(()), |quorum| write!(f, " quorum {quorum}"))?;
+        if self.key > 0 {
+            write!(f, " key {}", self.key)?;
+        }
+        self.after.map_or(Ok(()), |op| write!(f, " after {op}"))
+    }
+}

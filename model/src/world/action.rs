@@ -1,0 +1,342 @@
+//! Actions: everything that can happen next in a world, each with the line of text that names it in
+//! traces and replay files.
+
+use std::hash::{Hash, Hasher};
+
+use cartwheel_protocol::Timer;
+
+use crate::{
+    budget::Budget,
+    hashed::Folding,
+    world::{World, plan::Suspicion},
+};
+
+/// One step of a world. Nodes and clients are numbered from zero, messages by their position in
+/// [`crate::world::network::Network::packets`].
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+pub enum Action {
+    /// A client sends the request of its next task to a node.
+    Invoke {
+        /// The client.
+        client: u8,
+        /// The node.
+        at: u8,
+    },
+    /// A client sends the same request to one more node while the first attempt is in flight.
+    Retry {
+        /// The client.
+        client: u8,
+        /// The node.
+        at: u8,
+    },
+    /// A message arrives.
+    Deliver(u16),
+    /// A message arrives and stays in flight, so that it arrives once more.
+    Duplicate(u16),
+    /// A message is lost.
+    Drop(u16),
+    /// The oldest unsynced batch of a node becomes durable, and its tickets are handed back.
+    Sync(u8),
+    /// A timer of a node runs out.
+    Fire(u8, Timer),
+    /// A node begins to suspect another.
+    Suspect {
+        /// The node that suspects.
+        node: u8,
+        /// The node that is suspected.
+        other: u8,
+    },
+    /// A node ends its suspicion of another.
+    Trust {
+        /// The node that suspected.
+        node: u8,
+        /// The node that is trusted again.
+        other: u8,
+    },
+    /// A process dies.
+    Crash {
+        /// The node.
+        node: u8,
+        /// Number of unsynced batches that survive, oldest first.
+        keep: u8,
+    },
+    /// All messages in flight from a dead process are lost with it.
+    DropSent(u8),
+    /// A process starts again.
+    Restart(u8),
+    /// A disk is lost, and with it the node.
+    Wipe(u8),
+    /// A disk is copied.
+    Copy(u8),
+    /// The copy of a disk is put in its place.
+    PutBack(u8),
+    /// The free space of a disk falls below its reserve.
+    Fill(u8),
+    /// The next planned decree is made; decrees are numbered from one.
+    Decree(u8),
+    /// A node adopts a newer view.
+    Adopt {
+        /// The node.
+        node: u8,
+        /// The number of the view.
+        view: u8,
+    },
+    /// An operator starts reaping at a node.
+    Reap(u8),
+    /// A node raises the view, because a shard of it found damage or wants to begin a reap round.
+    Raise(u8),
+    /// The checksum of a durable record fails from now on.
+    Damage {
+        /// The node.
+        node: u8,
+        /// The number of the key.
+        key: u8,
+    },
+}
+
+impl World {
+    /// The line that names an enabled action, unique among those enabled here.
+    pub fn line(&self, action: Action) -> String {
+        let line = self.setup.renamed(&self.raw_line(action));
+        // Plans name nodes by their numbers already.
+        if let Action::Decree(view) = action {
+            return format!("{line}: {}", self.setup.plan.decrees[usize::from(view) - 1]);
+        }
+        line
+    }
+
+    fn raw_line(&self, action: Action) -> String {
+        let node = |index: u8| self.node(index);
+        match action {
+            Action::Invoke { client, at } => {
+                format!("c{} asks {}: {}", client + 1, node(at), self.next_request(client))
+            }
+            Action::Retry { client, at } => format!("c{} retries at {}", client + 1, node(at)),
+            Action::Deliver(index) => {
+                format!("deliver {}", self.network().name(usize::from(index)))
+            }
+            Action::Duplicate(index) => {
+                format!("duplicate {}", self.network().name(usize::from(index)))
+            }
+            Action::Drop(index) => format!("drop {}", self.network().name(usize::from(index))),
+            Action::Sync(at) => format!("sync {}", node(at)),
+            Action::Fire(at, timer) => format!("fire {} {timer}", node(at)),
+            Action::Suspect { node: at, other } => format!("{} suspects {}", node(at), node(other)),
+            Action::Trust { node: at, other } => format!("{} trusts {}", node(at), node(other)),
+            Action::Crash { node: at, keep } => format!("crash {} keep {keep}", node(at)),
+            Action::DropSent(at) => format!("lose what {} sent", node(at)),
+            Action::Restart(at) => format!("restart {}", node(at)),
+            Action::Wipe(at) => format!("wipe {}", node(at)),
+            Action::Copy(at) => format!("copy the disk of {}", node(at)),
+            Action::PutBack(at) => format!("put the copy of {} back", node(at)),
+            Action::Fill(at) => format!("fill the disk of {}", node(at)),
+            Action::Decree(view) => {
+                let leads_to = self.setup().decreed_views[usize::from(view)];
+                format!("decree {}", self.view(leads_to).id())
+            }
+            Action::Adopt { node: at, view } => {
+                format!("{} adopts {}", node(at), self.view(view).id())
+            }
+            Action::Reap(at) => format!("{} reaps", node(at)),
+            Action::Raise(at) => format!("{} raises the view", node(at)),
+            Action::Damage { node: at, key } => {
+                format!("damage {} {}", node(at), self.setup().keys[usize::from(key)])
+            }
+        }
+    }
+
+    /// The enabled action that this line names.
+    pub fn named(&self, line: &str) -> Option<Action> {
+        self.enabled().into_iter().find(|action| self.line(*action) == line)
+    }
+
+    /// Returns an id for an action that, unlike a message's position, is the same in every world in
+    /// which the action is enabled.
+    pub fn action_id(&self, action: Action) -> u64 {
+        let packet = |index: u16| self.network.packets()[usize::from(index)].fingerprint();
+        let mut hasher = Folding::default();
+        match action {
+            Action::Deliver(index) => (0_u8, packet(index)).hash(&mut hasher),
+            Action::Duplicate(index) => (1_u8, packet(index)).hash(&mut hasher),
+            Action::Drop(index) => (2_u8, packet(index)).hash(&mut hasher),
+            Action::Invoke { .. }
+            | Action::Retry { .. }
+            | Action::Sync(_)
+            | Action::Fire(..)
+            | Action::Suspect { .. }
+            | Action::Trust { .. }
+            | Action::Crash { .. }
+            | Action::DropSent(_)
+            | Action::Restart(_)
+            | Action::Wipe(_)
+            | Action::Copy(_)
+            | Action::PutBack(_)
+            | Action::Fill(_)
+            | Action::Decree(_)
+            | Action::Adopt { .. }
+            | Action::Reap(_)
+            | Action::Raise(_)
+            | Action::Damage { .. } => (3_u8, action).hash(&mut hasher),
+        }
+        hasher.finish()
+    }
+}
+
+impl World {
+    /// The enabled actions in a fixed order: requests, messages, disks, timers, suspicions, layout
+    /// changes, reaping, faults.
+    pub fn enabled(&self) -> Vec<Action> {
+        let mut actions = Vec::new();
+        self.list(&mut actions);
+        actions
+    }
+
+    /// Appends the actions of [`World::enabled`].
+    pub fn list(&self, actions: &mut Vec<Action>) {
+        self.list_clients(actions);
+        self.list_messages(actions);
+        for (at, host) in self.hosts.iter().enumerate() {
+            if host.is_up() && !host.disk.tail().is_empty() {
+                actions.push(Action::Sync(at as u8));
+            }
+        }
+        self.list_timers(actions);
+        self.list_suspicions(actions);
+        self.list_changes(actions);
+        self.list_reaping(actions);
+        for at in 0..self.hosts.len() {
+            self.list_faults(at as u8, actions);
+        }
+    }
+
+    fn list_reaping(&self, actions: &mut Vec<Action>) {
+        let Some(reaper) = self.setup.plan.reaper else { return };
+        let replica = self.hosts[usize::from(reaper.node)].replica.as_ref();
+        let is_idle = replica.is_some_and(|replica| replica.reaps_at().is_none());
+        if self.left(Budget::Reap) > 0 && is_idle && self.is_over(reaper.after) {
+            actions.push(Action::Reap(reaper.node));
+        }
+    }
+
+    fn list_messages(&self, actions: &mut Vec<Action>) {
+        let can_duplicate = self.left(Budget::Duplicate) > 0;
+        let can_drop = self.left(Budget::Drop) > 0;
+        let lossy = &self.setup.plan.lossy;
+        for (index, packet) in self.network.packets().iter().enumerate() {
+            let is_lossy =
+                lossy.is_empty() || lossy.contains(&(self.setup.index(packet.from) as u8));
+            if can_drop && is_lossy {
+                actions.push(Action::Drop(index as u16));
+            }
+            if !self.hosts[self.setup.index(packet.to)].is_up() {
+                continue;
+            }
+            actions.push(Action::Deliver(index as u16));
+            if can_duplicate && is_lossy && packet.message.may_be_duplicated() {
+                actions.push(Action::Duplicate(index as u16));
+            }
+        }
+    }
+
+    fn list_timers(&self, actions: &mut Vec<Action>) {
+        for (at, host) in self.hosts.iter().enumerate() {
+            for timer in &host.timers {
+                let matters = match timer {
+                    Timer::Mend => host.disk.has_damage(),
+                    Timer::Handoff => self.may_hand_off(at),
+                    Timer::Fallback(_)
+                    | Timer::Deadline(_)
+                    | Timer::CatchUp
+                    | Timer::AntiEntropy
+                    | Timer::Trees
+                    | Timer::Reap => true,
+                };
+                if budget_of(*timer).is_none_or(|budget| self.left(budget) > 0) && matters {
+                    actions.push(Action::Fire(at as u8, *timer));
+                }
+            }
+        }
+    }
+
+    /// Whether the timer of hand-off makes a difference at a node. Owners hold no hints, and a node
+    /// with an empty disk has only to report that it is drained. Where there are more partitions
+    /// than one, a pass may be half done when the view changes.
+    fn may_hand_off(&self, at: usize) -> bool {
+        let host = &self.hosts[at];
+        self.view_of(at).is_some_and(|view| {
+            let reports =
+                !self.setup.plan.decrees.is_empty() && !view.is_member(self.setup.nodes[at]);
+            let owns = self.setup.owns_in(at, view) && self.setup.plan.partitions == 1;
+            !owns && (!host.disk.is_empty() || reports)
+        })
+    }
+
+    fn list_suspicions(&self, actions: &mut Vec<Action>) {
+        for Suspicion { node, other } in self.setup.plan.possible_suspicions.iter().copied() {
+            let host = &self.hosts[usize::from(node)];
+            if host.is_up() && host.does_suspect(other) {
+                actions.push(Action::Trust { node, other });
+            } else if host.is_up() && self.left(Budget::Suspect) > 0 {
+                actions.push(Action::Suspect { node, other });
+            }
+        }
+    }
+
+    fn list_faults(&self, node: u8, actions: &mut Vec<Action>) {
+        let host = &self.hosts[usize::from(node)];
+        let is_among = |nodes: &[u8]| nodes.is_empty() || nodes.contains(&node);
+        if host.is_up() && self.left(Budget::Crash) > 0 && is_among(&self.setup.plan.crashing) {
+            actions.push(Action::Crash { node, keep: 0 });
+            let tail = host.disk.tail().iter().enumerate();
+            // To keep a batch that writes nothing is the same as to lose it.
+            actions.extend(
+                tail.filter(|(_, batch)| !batch.is_empty())
+                    .map(|(keep, _)| Action::Crash { node, keep: keep as u8 + 1 }),
+            );
+        }
+        // All messages of the dead process are lost, or none: some of them may have arrived before.
+        // That some arrive after its restart and others never do takes the budget of drops.
+        if !host.is_up() && self.network.packets().iter().any(|p| p.from == self.node(node)) {
+            actions.push(Action::DropSent(node));
+        }
+        let comes_back = !host.is_lost || !self.setup.config.rules.wiped_disk_is_new();
+        if !host.is_up() && comes_back {
+            actions.push(Action::Restart(node));
+        }
+        let may_lose = !host.is_lost && is_among(&self.setup.plan.losing);
+        if may_lose && self.left(Budget::Wipe) > 0 {
+            actions.push(Action::Wipe(node));
+        }
+        if may_lose && host.copy.is_none() && self.left(Budget::Copy) > 0 {
+            actions.push(Action::Copy(node));
+        }
+        if host.is_up() && !host.is_full && may_lose && self.left(Budget::Fill) > 0 {
+            actions.push(Action::Fill(node));
+        }
+        if host.copy.is_some() && !host.is_lost {
+            actions.push(Action::PutBack(node));
+        }
+        if may_lose && self.left(Budget::Damage) > 0 {
+            for (number, key) in self.setup.keys.iter().enumerate() {
+                if host.disk.durable_cell(key).is_some_and(|cell| cell.record().is_some()) {
+                    actions.push(Action::Damage { node, key: number as u8 });
+                }
+            }
+        }
+    }
+}
+
+/// The budget that a timer spends when it fires.
+pub(crate) const fn budget_of(timer: Timer) -> Option<Budget> {
+    match timer {
+        Timer::Fallback(_) => Some(Budget::Silence),
+        Timer::Deadline(_) => Some(Budget::Deadline),
+        Timer::Handoff => Some(Budget::Handoff),
+        Timer::CatchUp => Some(Budget::CatchUp),
+        Timer::AntiEntropy => Some(Budget::AntiEntropy),
+        // This timer is set only until the trees are complete.
+        Timer::Trees => None,
+        Timer::Mend => Some(Budget::Mend),
+        Timer::Reap => Some(Budget::Reap),
+    }
+}

@@ -1,0 +1,208 @@
+//! Ghost state: facts that no node knows, with which the properties are checked.
+
+use std::sync::Arc;
+
+use cartwheel_protocol::{
+    id::AddId,
+    object::{Entry, Object},
+    record::Record,
+    version::{Dot, VersionVector},
+};
+
+use crate::{
+    property::Property,
+    world::{client::Op, reap::ReapedEntries},
+};
+
+/// Facts about the past of a world, in an order that does not depend on the path that led to it.
+#[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
+pub(crate) struct Ghost {
+    /// Every write that a client has invoked, sorted by operation.
+    writes: Vec<InvokedWrite>,
+    /// The id of the entry that each dot ever named, sorted by dot.
+    dots: Vec<(Dot, u128)>,
+    pub(crate) reaped: ReapedEntries,
+    /// Of concurrent values the one with the highest id stays: model clients' clocks stand still.
+    pub(crate) last_write_wins: bool,
+    /// The nodes that lost their disk or a record, by number. Between two writes each is there
+    /// once, in ascending order.
+    lost: Vec<u8>,
+    /// Owners may differ: something was lost since all of them answered a read.
+    pub(crate) dirty: bool,
+    /// The first property that was found violated on the way.
+    pub(crate) violated: Option<Property>,
+}
+
+/// A write that a client has invoked.
+#[derive(Clone, Debug, Eq, Hash, PartialEq)]
+pub(crate) struct InvokedWrite {
+    pub(crate) op: Op,
+    /// The writes that its context covers, and that it removes from a register.
+    pub(crate) removes: VersionVector,
+    /// The additions that it cancels.
+    pub(crate) cancels: Arc<[AddId]>,
+    /// Number of entries in the list of losses before.
+    pub(crate) lost_before: u8,
+    /// All additions that it cancels were acknowledged before. Once it has reached every owner none
+    /// of them may come back, whatever the cart forgets.
+    pub(crate) cancels_for_good: bool,
+    pub(crate) status: WriteStatus,
+}
+
+/// The outcome of a write.
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+pub(crate) enum WriteStatus {
+    /// It may have taken effect, or may do so later.
+    Invoked,
+    /// Its client was told that it is durable.
+    Acknowledged,
+    /// Its client was told that it took no effect and never will.
+    Refused,
+}
+
+impl Ghost {
+    /// No facts yet, of a bucket whose values are siblings unless the last write wins.
+    pub(crate) fn new(last_write_wins: bool) -> Self {
+        Self { last_write_wins, ..Self::default() }
+    }
+
+    /// Every write that a client has invoked.
+    pub(crate) fn writes(&self) -> impl Iterator<Item = &InvokedWrite> {
+        self.writes.iter()
+    }
+
+    pub(crate) fn write(&self, op: Op) -> Option<&InvokedWrite> {
+        let at = self.writes.binary_search_by_key(&op, |write| write.op).ok()?;
+        Some(&self.writes[at])
+    }
+
+    pub(crate) fn write_mut(&mut self, op: Op) -> Option<&mut InvokedWrite> {
+        let at = self.writes.binary_search_by_key(&op, |write| write.op).ok()?;
+        Some(&mut self.writes[at])
+    }
+
+    /// Adds a write that a client invokes.
+    pub(crate) fn invoke(&mut self, write: InvokedWrite) {
+        let at = self.writes.partition_point(|known| known.op < write.op);
+        self.writes.insert(at, write);
+    }
+
+    /// Notes that a node has lost its disk or a record.
+    pub(crate) fn lose(&mut self, node: u8) {
+        let last_write = self.writes().map(|write| usize::from(write.lost_before)).max();
+        let since = last_write.unwrap_or(0);
+        if let Err(at) = self.lost[since..].binary_search(&node) {
+            self.lost.insert(since + at, node);
+        }
+    }
+
+    /// Number of entries in the list of losses.
+    pub(crate) fn losses(&self) -> u8 {
+        self.lost.len() as u8
+    }
+
+    /// Number of nodes that have lost anything since a write was invoked. A node whose record is
+    /// damaged twice counts once.
+    pub(crate) fn lost_since(&self, write: &InvokedWrite) -> u8 {
+        let since = &self.lost[usize::from(write.lost_before)..];
+        let is_first = |(at, node): &(usize, &u8)| !since[..*at].contains(node);
+        since.iter().enumerate().filter(is_first).count() as u8
+    }
+
+    /// Notes that a property is violated, unless another was before.
+    pub(crate) fn violate(&mut self, property: Property) {
+        assert!(Property::ALL.contains(&property), "no checker would report `{property}`");
+        self.violated.get_or_insert(property);
+    }
+
+    /// The id of the entry that a dot names, if it was ever written.
+    pub(crate) fn entry_of(&self, dot: Dot) -> Option<u128> {
+        let at = self.dots.binary_search_by_key(&dot, |(dot, _)| *dot).ok()?;
+        Some(self.dots[at].1)
+    }
+
+    /// Notes that a dot names the entry with this id.
+    pub(crate) fn name_entry(&mut self, dot: Dot, id: u128) {
+        let at = self.dots.partition_point(|(known, _)| *known < dot);
+        self.dots.insert(at, (dot, id));
+    }
+
+    /// The dots that ever named an entry: more than one if it was coordinated more than once.
+    pub(crate) fn dots_of(&self, id: u128) -> impl Iterator<Item = Dot> {
+        self.dots.iter().filter(move |(_, named)| *named == id).map(|(dot, _)| *dot)
+    }
+
+    /// Whether a client has invoked a write that cancels this addition.
+    pub(crate) fn is_cancelled(&self, add_id: AddId) -> bool {
+        self.writes().any(|write| write.cancels.contains(&add_id))
+    }
+
+    /// Number of newer additions that clients have cancelled.
+    pub(crate) fn newer_cancelled(&self, add_id: AddId) -> usize {
+        let all = self.writes().flat_map(|write| write.cancels.iter());
+        let mut newer: Vec<AddId> = all.copied().filter(|other| *other > add_id).collect();
+        newer.sort_unstable();
+        newer.dedup();
+        newer.len()
+    }
+
+    /// Whether an object has merged an entry: it is live there, or a client that had read it has
+    /// removed it, or where the last write wins another one has won.
+    pub(crate) fn accounts_for(&self, object: &Object, id: u128) -> bool {
+        let has_lost = |entry: &Entry| self.last_write_wins && id_of(entry) > id;
+        let stands = |(_, entry): &(Dot, Entry)| id_of(entry) == id || has_lost(entry);
+        object.entries().iter().any(stands) || self.is_gone(object, id)
+    }
+
+    /// Whether an object has merged an entry and its removal.
+    fn is_gone(&self, object: &Object, id: u128) -> bool {
+        let add_id = AddId(id);
+        let is_covered = |dot: &Dot| object.seen().covers(*dot) || self.reaped.seen.covers(*dot);
+        if self.is_cancelled(add_id) {
+            let is_known = object.cancelled().binary_search(&add_id).is_ok()
+                || self.reaped.cancelled.contains(&add_id);
+            return is_known || self.dots_of(id).any(|dot| is_covered(&dot));
+        }
+        let is_removed = |dot: &Dot| self.writes().any(|write| write.removes.covers(*dot));
+        // The entry that has won may have been removed since.
+        let has_won = |(dot, other): &(Dot, u128)| *other > id && is_covered(dot);
+        self.last_write_wins && self.dots.iter().any(has_won)
+            || self.dots_of(id).any(|dot| is_covered(&dot) && is_removed(&dot))
+    }
+
+    /// Whether an entry that a write removed is live in a record.
+    pub(crate) fn resurrects(&self, record: &Record, op: Op) -> bool {
+        let is_removed = |dot| self.write(op).is_some_and(|write| write.removes.covers(dot));
+        record.object.entries().iter().any(|(dot, _)| is_removed(*dot))
+    }
+
+    /// Whether a record holds all effects of a write: its entry, if it is to write one, and its
+    /// removals. `bound` is the number of cancelled add_ids that a cart remembers.
+    pub(crate) fn holds(&self, record: &Record, op: Op, has_entry: bool, bound: usize) -> bool {
+        let Some(write) = self.write(op) else { return false };
+        let object = &record.object;
+        let is_forgotten = |add_id: &AddId| {
+            object.cancelled().len() == bound && object.cancelled().first() > Some(add_id)
+        };
+        let is_cancelled = |add_id: &AddId| {
+            object.cancelled().binary_search(add_id).is_ok()
+                || self.reaped.cancelled.contains(add_id)
+        };
+        let is_own = |(_, entry): &(Dot, Entry)| has_entry && id_of(entry) == op.id();
+        // A live entry was written over what the write removed: whether that has come back is
+        // another question. Without the entry only the version vector can tell.
+        let has_removed = object.entries().iter().any(is_own)
+            || object.seen().join(&self.reaped.seen).includes(&write.removes);
+        (!has_entry || self.accounts_for(object, op.id()))
+            && has_removed
+            && write.cancels.iter().all(|add_id| is_cancelled(add_id) || is_forgotten(add_id))
+    }
+}
+
+/// The id of a value or an addition.
+pub(crate) fn id_of(entry: &Entry) -> u128 {
+    match entry {
+        Entry::Value(value) => value.put_id.0,
+        Entry::Addition(addition) => addition.add_id.0,
+    }
+}

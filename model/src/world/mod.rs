@@ -1,0 +1,491 @@
+//! The world: replicas, disks, the network, clients and facts as one value that is cheap to copy.
+
+pub mod action;
+mod change;
+pub mod client;
+pub mod disk;
+pub(crate) mod ghost;
+pub mod host;
+pub mod network;
+pub mod plan;
+pub(crate) mod reap;
+mod requests;
+mod rest;
+pub(crate) mod turn;
+
+use std::{
+    fmt::{self, Write as _},
+    sync::Arc,
+};
+
+use cartwheel_protocol::{
+    Effect, Input, Message, Timer,
+    bucket::{Conflict, Kind},
+    id::{AddId, NodeId},
+    object::{Entry, Object},
+    rules::Rules,
+};
+
+use self::{
+    action::{Action, budget_of},
+    client::{ClientState, Op},
+    disk::Cell,
+    ghost::Ghost,
+    host::Host,
+    network::{Network, Packet},
+    plan::{Suspicion, WorldPlan, setup::Setup},
+    reap::ReapView,
+    turn::{Act, Cause, Turn},
+};
+use crate::{
+    budget::{Budget, Budgets},
+    hashed::Hashed,
+    observer::{
+        Observer, Witness,
+        coverage::{self, Overtaken},
+    },
+};
+
+/// A state of the exploration. Parts that an action does not change are shared with the world
+/// before.
+#[derive(Clone, Eq, Hash, PartialEq)]
+pub struct World {
+    pub(crate) setup: Hashed<Setup>,
+    pub(crate) hosts: Vec<Hashed<Host>>,
+    pub(crate) network: Hashed<Network>,
+    pub(crate) clients: Hashed<Vec<ClientState>>,
+    pub(crate) ghost: Hashed<Ghost>,
+    /// The events that may still happen.
+    pub(crate) left: Budgets,
+    /// Number of decrees that were made.
+    pub(crate) decreed: u8,
+    /// The numbers of the views that nodes raised, ascending.
+    pub(crate) raised: Vec<u8>,
+    /// The views that begin a reap round or carry what one has left behind, in place of those of
+    /// the setup.
+    pub(crate) reap_views: Hashed<Vec<ReapView>>,
+}
+
+impl World {
+    /// The first world: every node runs and has its view.
+    pub fn new(plan: &WorldPlan, rules: Rules) -> Self {
+        let setup = Setup::new(plan, rules);
+        let mut world = Self {
+            hosts: setup.nodes.iter().map(|_| Hashed::new(Host::new())).collect(),
+            network: Hashed::new(Network::default()),
+            clients: Hashed::new(vec![ClientState::default(); setup.plan.clients.len()]),
+            ghost: Hashed::new(Ghost::new(plan.conflict == Conflict::LastWriteWins)),
+            left: plan.budgets,
+            decreed: plan.decreed,
+            raised: Vec::new(),
+            reap_views: Hashed::new(Vec::new()),
+            setup: Hashed::new(setup),
+        };
+        for at in 0..world.hosts.len() {
+            let is_behind = plan.behind.contains(&(at as u8));
+            let decreed = world.setup.decreed_views[usize::from(plan.decreed)];
+            let saved = if is_behind { 0 } else { decreed };
+            if world.setup.view(saved).lists(world.setup.nodes[at]) {
+                world.hosts[at].make_mut().saved_view = Some(saved);
+            }
+            for key in world.setup.other_keys_of(at) {
+                world.hosts[at].make_mut().disk.hold_tombstone(key);
+            }
+            world.start(at, &mut ());
+        }
+        for Suspicion { node, other } in plan.suspicions.iter().copied() {
+            world.suspect(node, other, true, &mut ());
+        }
+        // Nothing is written yet, so that trees are complete; after a crash they are not.
+        for at in 0..world.hosts.len() {
+            while world.hosts[at].timers.contains(&Timer::Trees) {
+                world.input(at, Input::Timeout(Timer::Trees), &mut ());
+            }
+        }
+        if let Some(op) = plan.begins_after {
+            world.hurry_to(op);
+        }
+        world
+    }
+
+    /// The cluster and its clients, which never change.
+    pub fn setup(&self) -> &Setup {
+        &self.setup
+    }
+
+    /// The nodes.
+    pub fn hosts(&self) -> impl ExactSizeIterator<Item = &Host> {
+        self.hosts.iter().map(|host| &**host)
+    }
+
+    /// The messages in flight.
+    pub fn network(&self) -> &Network {
+        &self.network
+    }
+
+    /// How often an event of this kind may still happen.
+    pub fn left(&self, kind: Budget) -> u8 {
+        self.left.left(kind)
+    }
+
+    /// The id of the node with this number.
+    pub(crate) fn node(&self, at: u8) -> NodeId {
+        self.setup.nodes[usize::from(at)]
+    }
+
+    /// Applies an enabled action.
+    ///
+    /// # Panics
+    ///
+    /// If the action is not among [`World::enabled`], or if the core panics.
+    pub fn apply(&mut self, action: Action, observer: &mut dyn Observer) {
+        match action {
+            Action::Invoke { client, at } => self.invoke(client, at, observer),
+            Action::Retry { client, at } => {
+                self.spend(Budget::Retry);
+                self.retry(client, at, observer);
+            }
+            Action::Deliver(index) => {
+                let packet = self.network.make_mut().take(usize::from(index));
+                self.deliver(packet, observer);
+            }
+            Action::Duplicate(index) => {
+                self.spend(Budget::Duplicate);
+                let packet = self.network.packets()[usize::from(index)].clone();
+                observer.note(Witness::Duplicated);
+                self.deliver(packet, observer);
+            }
+            Action::Drop(index) => {
+                self.spend(Budget::Drop);
+                self.lose_message(usize::from(index), observer);
+            }
+            Action::Sync(at) => self.step(usize::from(at), &Cause::Sync, observer),
+            Action::Fire(at, timer) => self.fire(usize::from(at), timer, observer),
+            Action::Suspect { node, other } => {
+                self.spend(Budget::Suspect);
+                self.suspect(node, other, true, observer);
+            }
+            Action::Trust { node, other } => self.suspect(node, other, false, observer),
+            Action::Crash { node, keep } => {
+                self.spend(Budget::Crash);
+                self.crash(usize::from(node), usize::from(keep), observer);
+            }
+            Action::DropSent(at) => {
+                observer.note(Witness::CrashDroppedSent);
+                let node = self.node(at);
+                self.network.make_mut().drop_from(node);
+                self.mark_dirty();
+            }
+            Action::Restart(at) => {
+                observer.note(Witness::Restarted);
+                self.start(usize::from(at), observer);
+            }
+            Action::Wipe(at) => {
+                self.spend(Budget::Wipe);
+                self.wipe(usize::from(at), observer);
+            }
+            Action::Copy(at) => self.copy_store(usize::from(at)),
+            Action::PutBack(at) => self.put_back(usize::from(at), observer),
+            Action::Fill(at) => {
+                self.spend(Budget::Fill);
+                self.input(usize::from(at), Input::Space { short: true }, observer);
+            }
+            Action::Decree(_) => self.decree(observer),
+            Action::Adopt { node, view } => self.adopt(usize::from(node), view, observer),
+            Action::Reap(at) => {
+                self.spend(Budget::Reap);
+                let up_to = self.setup.plan.reaper.and_then(|reaper| reaper.up_to);
+                let bound = Some(up_to.map_or(AddId(u128::MAX), Op::add_id));
+                self.input(usize::from(at), Input::Reap { bound }, observer);
+            }
+            Action::Raise(at) => {
+                self.spend(Budget::Raise);
+                self.raise(usize::from(at), observer);
+            }
+            Action::Damage { node, key } => {
+                self.damage(usize::from(node), usize::from(key), observer)
+            }
+        }
+        self.sync_safe_disks(observer);
+    }
+
+    fn lose_message(&mut self, index: usize, observer: &mut dyn Observer) {
+        observer.note(Witness::Dropped);
+        self.network.make_mut().take(index);
+        // The message might have made owners equal.
+        self.mark_dirty();
+    }
+
+    fn copy_store(&mut self, at: usize) {
+        self.spend(Budget::Copy);
+        self.hosts[at].make_mut().copy();
+    }
+
+    fn damage(&mut self, at: usize, key: usize, observer: &mut dyn Observer) {
+        self.spend(Budget::Damage);
+        observer.note(Witness::Damaged);
+        let key = self.setup.keys[key].clone();
+        self.hosts[at].make_mut().disk.damage(&key);
+        self.count_loss(at);
+    }
+
+    /// Counts an event against its budget.
+    fn spend(&mut self, kind: Budget) {
+        assert!(self.left.spend(kind), "the budget of {} is spent", kind.name());
+    }
+
+    fn deliver(&mut self, packet: Hashed<Packet>, observer: &mut dyn Observer) {
+        if let Some((way, objects)) = packet.message.copies(packet.to) {
+            let events = self.events_so_far();
+            for object in objects {
+                observer.covers(coverage::way(way), self.kind_of(object), events);
+            }
+        }
+        let at = self.setup.index(packet.to);
+        self.step(at, &Cause::Message(packet), observer);
+    }
+
+    fn fire(&mut self, at: usize, timer: Timer, observer: &mut dyn Observer) {
+        if let Some(budget) = budget_of(timer) {
+            self.spend(budget);
+        }
+        assert!(self.hosts[at].timers.contains(&timer), "{timer} is not set");
+        self.input(at, Input::Timeout(timer), observer);
+    }
+
+    /// Starts the process of a node with the view that it saved.
+    fn start(&mut self, at: usize, observer: &mut dyn Observer) {
+        let id = self.setup.nodes[at];
+        let mut config = self.setup.config.clone();
+        if self.setup.plan.deeper_trees.contains(&(at as u8)) {
+            Arc::make_mut(&mut config).tree_depth += 1;
+        }
+        let host = self.hosts[at].make_mut();
+        host.is_lost = false;
+        host.start(id, &config);
+        if let Some(saved) = host.saved_view {
+            let view = self.view(saved).clone();
+            if !self.newest().is_member(id) {
+                observer.note(Witness::RemovedReturns);
+            }
+            self.install_view(at, view, observer);
+        }
+    }
+
+    fn suspect(&mut self, node: u8, other: u8, suspected: bool, observer: &mut dyn Observer) {
+        let input = Input::Suspect { node: self.node(other), suspected };
+        self.input(usize::from(node), input, observer);
+    }
+
+    fn crash(&mut self, at: usize, keep: usize, observer: &mut dyn Observer) {
+        let tail = self.hosts[at].disk.tail();
+        let loses = tail[keep..].iter().any(|batch| !batch.is_empty());
+        if keep > 0 {
+            observer.note(Witness::CrashKept);
+        }
+        self.hosts[at].make_mut().crash(keep);
+        self.fail_attempts_at(at);
+        if loses {
+            observer.note(Witness::CrashLost);
+            self.mark_dirty();
+        }
+    }
+
+    fn wipe(&mut self, at: usize, observer: &mut dyn Observer) {
+        if self.hosts[at].disk.durable().next().is_some() {
+            observer.note(Witness::DiskLost);
+        }
+        self.hosts[at].make_mut().wipe();
+        let node = self.setup.nodes[at];
+        self.network.make_mut().drop_to(node);
+        self.fail_attempts_at(at);
+        self.count_loss(at);
+    }
+
+    /// Puts the copy of a disk in its place: what was written since is lost.
+    fn put_back(&mut self, at: usize, observer: &mut dyn Observer) {
+        self.crash(at, 0, observer);
+        let rules = self.setup.config.rules;
+        let is_behind = self.hosts[at].make_mut().put_back(rules);
+        if is_behind {
+            observer.note(Witness::RolledBack);
+            self.count_loss(at);
+        }
+        if self.hosts[at].is_lost {
+            let node = self.setup.nodes[at];
+            self.network.make_mut().drop_to(node);
+        }
+    }
+
+    /// Counts a lost disk or record.
+    fn count_loss(&mut self, at: usize) {
+        self.ghost.make_mut().lose(at as u8);
+        self.mark_dirty();
+    }
+
+    /// From now on an owner may lack what another holds.
+    pub(crate) fn mark_dirty(&mut self) {
+        if !self.ghost.dirty {
+            self.ghost.make_mut().dirty = true;
+        }
+        if self.clients.iter().any(|client| client.current.as_ref().is_some_and(|c| c.clean)) {
+            for client in self.clients.make_mut() {
+                client.current.iter_mut().for_each(|current| current.clean = false);
+            }
+        }
+    }
+
+    /// Whether no crash can happen any more.
+    fn disks_are_safe(&self) -> bool {
+        self.left(Budget::Crash) == 0
+    }
+
+    /// Whether the delay of a node's disk makes no difference: no crash can happen any more.
+    fn is_safe(&self, at: usize) -> bool {
+        let plan = &self.setup.plan;
+        let may_be_slow = plan.slow.is_empty() || plan.slow.contains(&(at as u8));
+        self.disks_are_safe() && !(plan.slow_disks && may_be_slow)
+    }
+
+    /// Syncs what is not synced yet once no crash can happen any more.
+    fn sync_safe_disks(&mut self, observer: &mut dyn Observer) {
+        if self.disks_are_safe() {
+            for at in (0..self.hosts.len()).filter(|at| self.is_safe(*at)).collect::<Vec<_>>() {
+                while self.hosts[at].is_up() && !self.hosts[at].disk.tail().is_empty() {
+                    self.step(at, &Cause::Sync, observer);
+                }
+            }
+        }
+    }
+
+    /// Gives a process one input.
+    pub(crate) fn input(&mut self, at: usize, input: Input, observer: &mut dyn Observer) {
+        self.step(at, &Cause::Input(Box::new(input)), observer);
+    }
+
+    /// Lets a node take its turn, and carries out what others notice of it.
+    fn step(&mut self, at: usize, cause: &Cause, observer: &mut dyn Observer) {
+        let id = self.setup.nodes[at];
+        let is_safe = self.is_safe(at);
+        let turn = Turn::memoized(&self.setup, &self.hosts[at], cause, is_safe);
+        let view = self.hosts[at].view;
+        self.hosts[at] = turn.host.clone();
+        for act in &turn.acts {
+            match act {
+                Act::Took(input) => {
+                    let view = view.map(|view| self.view(view));
+                    let overtaken = view.and_then(|view| Overtaken::of(input, view));
+                    overtaken.into_iter().for_each(|overtaken| observer.overtakes(overtaken));
+                    observer.input(id, input);
+                }
+                Act::Gave(effect) => {
+                    observer.effect(id, effect);
+                    match effect {
+                        Effect::Reply { number, response } => {
+                            self.receive_reply(at, *number, response, observer);
+                        }
+                        Effect::Send { to, message } => {
+                            self.send(id, *to, message.clone());
+                        }
+                        Effect::Report(fact) => self.report(at, fact, observer),
+                        Effect::Sync(_) | Effect::SetTimer { .. } | Effect::CancelTimer(_) => {}
+                    }
+                }
+                Act::Wrote(written) => self.check_written(at, written, observer),
+            }
+        }
+    }
+
+    /// Puts a message in flight, unless its receiver is lost.
+    fn send(&mut self, from: NodeId, to: NodeId, message: Message) {
+        let is_lost = self.hosts[self.setup.index(to)].is_lost;
+        if !is_lost {
+            self.network.make_mut().send(Packet { from, to, message });
+        }
+    }
+}
+
+impl World {
+    /// The number of an object's kind in [`coverage::KINDS`].
+    pub(crate) fn kind_of(&self, object: &Object) -> usize {
+        let is_addition = |entry: &Entry| matches!(entry, Entry::Addition(_));
+        let is_cart = self.setup.plan.kind == Kind::Cart;
+        debug_assert!(is_cart || !object.entries().iter().any(|(_, entry)| is_addition(entry)));
+        match (is_cart, self.setup.plan.conflict) {
+            (true, _) if !object.cancelled().is_empty() => 3,
+            (true, _) => 2,
+            (false, Conflict::LastWriteWins) => 1,
+            (false, Conflict::Siblings) => 0,
+        }
+    }
+
+    /// The events of [`coverage::EVENTS`] that have happened, as bits.
+    pub(crate) fn events_so_far(&self) -> u8 {
+        let plan = &self.setup.plan;
+        let has_spent = |budget: Budget| self.left(budget) < plan.budgets.left(budget);
+        let writers =
+            |client: usize| self.ghost.writes().any(|write| usize::from(write.op.client) == client);
+        let writers = (0..plan.clients.len()).filter(|client| writers(*client)).count();
+        let happened = [
+            has_spent(Budget::Crash),
+            self.ghost.losses() > 0,
+            self.decreed > 0 || !self.raised.is_empty(),
+            has_spent(Budget::Retry),
+            writers > 1,
+        ];
+        happened.iter().enumerate().fold(0, |bits, (at, is_so)| bits | u8::from(*is_so) << at)
+    }
+}
+
+impl fmt::Display for World {
+    /// One line for each node, message and client.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut text = String::new();
+        self.describe(&mut text)?;
+        f.write_str(&self.setup.renamed(&text))
+    }
+}
+
+impl World {
+    fn describe(&self, f: &mut String) -> fmt::Result {
+        for (node, host) in self.setup.nodes.iter().zip(self.hosts()) {
+            write!(f, "{node}")?;
+            if !host.is_up() {
+                f.write_str(if host.is_lost { " lost" } else { " down" })?;
+            }
+            for key in &self.setup.keys {
+                match host.disk.durable_cell(key) {
+                    Some(Cell::Sound(record)) => write!(f, " {key} {record}")?,
+                    Some(Cell::Damaged) => write!(f, " {key} damaged")?,
+                    None => {}
+                }
+            }
+            for batch in host.disk.tail() {
+                f.write_str(" | unsynced")?;
+                batch.records().try_for_each(|(key, record)| write!(f, " {key} {record}"))?;
+                batch.removals().try_for_each(|key| write!(f, " {key} dropped"))?;
+            }
+            if let Some(view) = host.view.filter(|_| !self.setup.plan.decrees.is_empty()) {
+                write!(f, " in {}", self.view(view).id())?;
+            }
+            host.timers.iter().try_for_each(|timer| write!(f, " [{timer}]"))?;
+            for other in (0..self.hosts.len() as u8).filter(|other| host.does_suspect(*other)) {
+                write!(f, " suspects {}", self.node(other))?;
+            }
+            writeln!(f)?;
+        }
+        for index in 0..self.network.packets().len() {
+            writeln!(f, "in flight: {}", self.network.name(index))?;
+        }
+        for write in self.ghost.writes() {
+            writeln!(f, "{} {:?}", write.op, write.status)?;
+        }
+        self.violation().map_or(Ok(()), |property| writeln!(f, "violated: {property}"))
+    }
+}
+
+impl fmt::Debug for World {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}

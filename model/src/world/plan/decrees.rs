@@ -1,0 +1,198 @@
+//! Planned decrees: the layout changes that a plan lists, and the views that they lead to.
+
+use std::{fmt, sync::Arc};
+
+use cartwheel_protocol::{
+    bucket::RestoreId,
+    id::{NodeId, Zone},
+    layout::{Command, Layout, Member},
+    membership::{Decree, Staged, StagedChange, outcome},
+    view::View,
+};
+
+use crate::world::{
+    client::Op,
+    plan::{WorldPlan, setup::bucket},
+};
+
+/// A command of a planned decree. Nodes are named by their number.
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+pub enum PlannedCommand {
+    /// A node becomes a member.
+    Join(u8),
+    /// A living member leaves.
+    Leave(u8),
+    /// A new node takes the seats of a living one.
+    Replace {
+        /// The node that goes.
+        old: u8,
+        /// The node that comes.
+        new: u8,
+    },
+    /// A new node takes the seats of a dead one, and the operator accepts the loss of what only the
+    /// dead one holds.
+    ReplaceLost {
+        /// The node that goes.
+        old: u8,
+        /// The node that comes.
+        new: u8,
+    },
+    /// A former member is forgotten, once it has reported that it is drained.
+    Forget(u8),
+    /// A node's address changes, and nobody's seats do.
+    Address(u8),
+    /// A node comes to weigh this much: all others weigh one.
+    Weight(u8, u8),
+    /// The bucket is deleted.
+    DeleteBucket,
+}
+
+/// A decree that a plan lists.
+#[derive(Clone, Debug, Eq, Hash, PartialEq)]
+pub struct PlannedDecree {
+    /// The commands that lead to a joint view, or amend the change of one; `None` finishes a
+    /// change.
+    pub(crate) commands: Option<Vec<PlannedCommand>>,
+    /// The expected owners of the keys in the next layout, in any order; empty for no expectation.
+    pub(crate) owners: Vec<u8>,
+    /// The operation that must be over before the decree is made.
+    pub(crate) after: Option<Op>,
+}
+
+impl PlannedDecree {
+    /// Begins a change that makes these nodes the owners, or amends the change in progress.
+    pub fn change(commands: impl IntoIterator<Item = PlannedCommand>, owners: &[u8]) -> Self {
+        Self { commands: Some(Vec::from_iter(commands)), owners: owners.to_vec(), after: None }
+    }
+
+    /// Finishes the change in progress, as soon as the core allows it.
+    pub fn finish() -> Self {
+        Self { commands: None, owners: Vec::new(), after: None }
+    }
+
+    /// Holds the decree back until a client's task is over.
+    #[must_use]
+    pub fn after(mut self, client: u8, step: u8) -> Self {
+        self.after = Some(Op { client, step });
+        self
+    }
+}
+
+impl PlannedDecree {
+    /// The numbers of all nodes that it names.
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = u8> {
+        let commands = self.commands.iter().flatten().flat_map(|command| match *command {
+            PlannedCommand::Replace { old, new } | PlannedCommand::ReplaceLost { old, new } => {
+                vec![old, new]
+            }
+            PlannedCommand::Join(node)
+            | PlannedCommand::Leave(node)
+            | PlannedCommand::Forget(node)
+            | PlannedCommand::Address(node)
+            | PlannedCommand::Weight(node, _) => vec![node, node],
+            PlannedCommand::DeleteBucket => Vec::new(),
+        });
+        commands.chain(self.owners.iter().copied())
+    }
+}
+
+impl PlannedCommand {
+    /// The change that an operator would stage for it.
+    fn staged(self, plan: &WorldPlan, nodes: &[NodeId]) -> StagedChange {
+        let id = |node: u8| nodes[usize::from(node)];
+        let member = |node: u8| member(id(node), plan.zone(usize::from(node)));
+        let replace = |old, new| Command::Replace { old: id(old), new: member(new) };
+        let (command, accept_loss) = match self {
+            Self::Join(node) => (Command::Join(member(node)), false),
+            Self::Leave(node) => (Command::Leave(id(node)), false),
+            Self::Replace { old, new } => (replace(old, new), false),
+            Self::ReplaceLost { old, new } => (replace(old, new), true),
+            Self::Forget(node) => (Command::Forget(id(node)), false),
+            Self::Address(node) => (Command::Address(id(node), Arc::from("elsewhere")), false),
+            Self::Weight(node, weight) => (Command::Weight(id(node), weight.into()), false),
+            Self::DeleteBucket => (
+                Command::BucketRestore { name: bucket(plan).name, restore: Some(RestoreId::NEVER) },
+                false,
+            ),
+        };
+        StagedChange::Change { command, accept_loss }
+    }
+}
+
+/// A member as plans make them, in the zone with this number.
+pub(crate) fn member(id: NodeId, zone: u8) -> Member {
+    let name: Arc<str> = id.to_string().into();
+    let zone = Zone(Arc::from(format!("z{zone}")));
+    Member { id, name: name.clone(), address: name, zone, weight: 1 }
+}
+
+/// The first view, followed by the one that each of a plan's decrees leads to. `None` if the
+/// layouts do not give these nodes the seats that the plan expects.
+pub(crate) fn planned_views(
+    plan: &WorldPlan,
+    first: Arc<View>,
+    nodes: &[NodeId],
+) -> Option<Vec<Arc<View>>> {
+    let mut views = vec![first];
+    for (number, planned) in plan.decrees.iter().enumerate() {
+        let before = &views[number];
+        let Some(commands) = &planned.commands else {
+            views.push(Arc::new(outcome(before, &Decree::Finish)?));
+            continue;
+        };
+        let stage = |(position, command): (usize, &PlannedCommand)| Staged {
+            id: (number * 16 + position) as u128,
+            base: before.layout().number(),
+            change: command.staged(plan, nodes),
+        };
+        let commands = commands.iter().enumerate().map(stage).collect();
+        let decree = Decree::Joint { commands, withdrawn: Arc::from([]), reaped: before.reaped() };
+        let after = outcome(before, &decree)?;
+        let next: &Layout = after.next()?;
+        let partition = next.partitions().iter().next()?;
+        let mut owners: Vec<NodeId> =
+            next.owners(partition).take(usize::from(plan.owners)).collect();
+        owners.sort_unstable();
+        let mut expected: Vec<NodeId> =
+            planned.owners.iter().map(|node| nodes[usize::from(*node)]).collect();
+        expected.sort_unstable();
+        if !expected.is_empty() && owners != expected {
+            return None;
+        }
+        views.push(Arc::new(after));
+    }
+    Some(views)
+}
+
+impl fmt::Display for PlannedDecree {
+    /// The commands, one after the other: `replace n1 by n3, join n4`; `finish`, or `abort` for
+    /// none.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.commands {
+            None => f.write_str("finish"),
+            Some(commands) if commands.is_empty() => f.write_str("abort"),
+            Some(commands) => commands.iter().enumerate().try_for_each(|(at, command)| {
+                write!(f, "{}{command}", if at > 0 { ", " } else { "" })
+            }),
+        }
+    }
+}
+
+impl fmt::Display for PlannedCommand {
+    /// `join n3`, with the plan's numbers of nodes.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let name = |node: &u8| format!("n{}", node + 1);
+        match self {
+            Self::Join(node) => write!(f, "join {}", name(node)),
+            Self::Leave(node) => write!(f, "leave {}", name(node)),
+            Self::Replace { old, new } => write!(f, "replace {} by {}", name(old), name(new)),
+            Self::ReplaceLost { old, new } => {
+                write!(f, "replace-lost {} by {}", name(old), name(new))
+            }
+            Self::Forget(node) => write!(f, "forget {}", name(node)),
+            Self::Address(node) => write!(f, "address {}", name(node)),
+            Self::Weight(node, weight) => write!(f, "weight {} {weight}", name(node)),
+            Self::DeleteBucket => f.write_str("delete-bucket"),
+        }
+    }
+}

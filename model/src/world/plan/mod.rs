@@ -1,0 +1,271 @@
+//! The plan of an exploration: the cluster, what its clients do, and which faults may happen.
+
+pub mod decrees;
+pub mod setup;
+pub(crate) mod warmup;
+
+use cartwheel_protocol::bucket::{Bucket, Conflict, Kind, Spread};
+
+use self::decrees::{PlannedCommand, PlannedDecree};
+use crate::{
+    budget::{Budget, Budgets},
+    world::client::{Op, Script, Task, TaskKind},
+};
+
+/// A small cluster with its clients and its faults. Nodes are numbered from zero in the order of
+/// the key's preference list: first the owners, then the fallbacks, then the outsiders.
+#[derive(Clone, Debug, Eq, Hash, PartialEq)]
+pub struct WorldPlan {
+    /// Number of owners that a key has.
+    pub(crate) owners: u8,
+    /// Number of fallbacks: nodes that own nothing.
+    pub(crate) fallbacks: u8,
+    /// Number of owners and fallbacks that are members at the start; all, if this is not smaller.
+    pub(crate) members: u8,
+    /// Number of further nodes, which are no members at the start.
+    pub(crate) outsiders: u8,
+    /// The zones of the nodes, by number; zero for nodes beyond the list.
+    pub(crate) zones: Vec<u8>,
+    pub(crate) spread: Spread,
+    /// The decrees, made one after the other.
+    pub(crate) decrees: Vec<PlannedDecree>,
+    /// Number of decrees that were made before the start.
+    pub(crate) decreed: u8,
+    /// The nodes that still have the first view at the start, whatever was decreed.
+    pub(crate) behind: Vec<u8>,
+    pub(crate) kind: Kind,
+    pub(crate) conflict: Conflict,
+    pub(crate) quorums: Quorums,
+    /// Two more buckets, before and after this one by name, which nobody uses.
+    pub(crate) others: OtherBuckets,
+    /// Number of partitions. All keys are in the first; its first owner owns every second one.
+    pub(crate) partitions: u8,
+    /// Number of cancelled add_ids that a cart remembers.
+    pub(crate) cancelled_bound: u32,
+    /// Number of keys that clients use.
+    pub(crate) keys: u8,
+    /// Limits of replicas, by the names that [`cartwheel_protocol::Config::limit_mut`] knows.
+    pub(crate) limits: Vec<(String, usize)>,
+    /// Whether owners keep trees and compare them.
+    pub(crate) trees: bool,
+    /// Whether disks take their time even when no crash can happen any more.
+    pub(crate) slow_disks: bool,
+    /// The nodes whose disks do; empty for all.
+    pub(crate) slow: Vec<u8>,
+    /// The script of each client.
+    pub(crate) clients: Vec<Script>,
+    pub(crate) budgets: Budgets,
+    /// The task that is over before the exploration begins, and all before it of the same client:
+    /// until then every message arrives at once, and every disk is quick.
+    pub(crate) begins_after: Option<Op>,
+    /// The nodes that no message reaches until then.
+    pub(crate) away: Vec<u8>,
+    /// The suspicions that may come up and go again.
+    pub(crate) possible_suspicions: Vec<Suspicion>,
+    /// The suspicions at the start.
+    pub(crate) suspicions: Vec<Suspicion>,
+    /// The nodes whose messages may be duplicated or lost; empty for all.
+    pub(crate) lossy: Vec<u8>,
+    /// The nodes that may crash; empty for all.
+    pub(crate) crashing: Vec<u8>,
+    /// The nodes whose disk may be wiped or damaged; empty for all.
+    pub(crate) losing: Vec<u8>,
+    /// The nodes whose trees are one level deeper than the others': a setting may differ.
+    pub(crate) deeper_trees: Vec<u8>,
+    pub(crate) reaper: Option<Reaper>,
+}
+
+/// The quorums of the bucket, the same for sloppy and for strict requests.
+#[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
+pub(crate) struct Quorums {
+    pub(crate) r: u8,
+    pub(crate) w: u8,
+}
+
+/// Buckets that nobody uses, so that sizes, quorums and records differ within a partition.
+#[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
+pub(crate) struct OtherBuckets {
+    /// The owners of a key; zero without such buckets.
+    pub(crate) owners: u8,
+    /// Their strict quorums; zero for majorities.
+    pub(crate) quorums: Quorums,
+    /// Number of keys in the first of them, whose owners hold a tombstone from the start.
+    pub(crate) keys: u8,
+}
+
+/// One node's suspicion of another, by their numbers.
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+pub(crate) struct Suspicion {
+    pub(crate) node: u8,
+    pub(crate) other: u8,
+}
+
+/// The node at which an operator starts reaping, once an operation is over.
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+pub(crate) struct Reaper {
+    pub(crate) node: u8,
+    pub(crate) after: Op,
+    /// The newest addition whose cancellation may go; all, if there is none.
+    pub(crate) up_to: Option<Op>,
+}
+
+impl WorldPlan {
+    /// A cluster with one key, majorities as quorums, no clients and no faults.
+    pub fn new(owners: u8, fallbacks: u8, kind: Kind) -> Self {
+        let majority = owners / 2 + 1;
+        Self {
+            owners,
+            fallbacks,
+            members: u8::MAX,
+            outsiders: 0,
+            zones: Vec::new(),
+            spread: Spread::Node,
+            decrees: Vec::new(),
+            decreed: 0,
+            behind: Vec::new(),
+            kind,
+            conflict: Conflict::Siblings,
+            quorums: Quorums { r: majority, w: majority },
+            others: OtherBuckets::default(),
+            partitions: 1,
+            cancelled_bound: Bucket::CANCELLED_BOUND,
+            keys: 1,
+            limits: Vec::new(),
+            trees: false,
+            slow_disks: false,
+            slow: Vec::new(),
+            clients: Vec::new(),
+            budgets: Budgets::default(),
+            begins_after: None,
+            away: Vec::new(),
+            possible_suspicions: Vec::new(),
+            suspicions: Vec::new(),
+            lossy: Vec::new(),
+            crashing: Vec::new(),
+            losing: Vec::new(),
+            deeper_trees: Vec::new(),
+            reaper: None,
+        }
+    }
+
+    /// Sets the number of cancelled add_ids that a cart remembers.
+    #[must_use]
+    pub fn cancelled_bound(mut self, bound: u32) -> Self {
+        self.cancelled_bound = bound;
+        self
+    }
+
+    /// Makes owners keep trees and compare them.
+    #[must_use]
+    pub fn trees(mut self) -> Self {
+        self.trees = true;
+        self
+    }
+
+    /// Adds one more client.
+    #[must_use]
+    pub fn client(mut self, script: Script) -> Self {
+        self.clients.push(script);
+        self
+    }
+
+    /// Sets how often something may happen.
+    #[must_use]
+    pub fn may(mut self, kind: Budget, count: u8) -> Self {
+        self.budgets = self.budgets.with(kind, count);
+        self
+    }
+
+    /// Makes a node suspect another at the start.
+    #[must_use]
+    pub fn suspects(mut self, node: u8, other: u8) -> Self {
+        self.suspicions.push(Suspicion { node, other });
+        self
+    }
+
+    /// Fails with a sentence if it names a node or a task that does not exist.
+    pub(crate) fn check_names(&self, nodes: u8) -> Result<(), String> {
+        let tasks = || self.clients.iter().flat_map(|script| &script.tasks);
+        let suspicions = self.suspicions.iter().chain(&self.possible_suspicions);
+        let named = tasks().flat_map(|task| task.at.iter().chain(&task.retry_at)).copied();
+        let named = named.chain(suspicions.flat_map(|one| [one.node, one.other]));
+        let listed = [
+            &self.behind,
+            &self.lossy,
+            &self.crashing,
+            &self.losing,
+            &self.deeper_trees,
+            &self.slow,
+            &self.away,
+        ]
+        .into_iter()
+        .flatten()
+        .copied();
+        let commanded = self.decrees.iter().flat_map(PlannedDecree::nodes);
+        let reaping = self.reaper.iter().map(|reaper| reaper.node);
+        let mut all = named.chain(listed).chain(commanded).chain(reaping);
+        if let Some(node) = all.find(|node| *node >= nodes) {
+            return Err(format!("there is no node n{}; there are {nodes}", node + 1));
+        }
+        if self.clients.len() > 8 || self.clients.iter().any(|script| script.tasks.len() > 8) {
+            return Err("there are more than 8 clients, or more than 8 tasks of one".into());
+        }
+        self.check_keys()?;
+        let past = self.decrees.iter().take(self.decreed.into());
+        let mut commands = past.flat_map(|decree| decree.commands.iter().flatten());
+        if let Some(command) =
+            commands.find(|command| matches!(command, PlannedCommand::ReplaceLost { .. }))
+        {
+            return Err(format!("`{command}` before the start, when no disk is lost yet"));
+        }
+        let exists = |op: &Op| self.task(*op).is_some();
+        let awaited = tasks().filter_map(|task| task.after);
+        let awaited = awaited.chain(self.decrees.iter().filter_map(|decree| decree.after));
+        let awaited = awaited.chain(self.begins_after);
+        let mut awaited = awaited.chain(self.reaper.iter().map(|reaper| reaper.after));
+        awaited.find(|op| !exists(op)).map_or(Ok(()), |op| Err(format!("there is no task {op}")))
+    }
+
+    fn task(&self, Op { client, step }: Op) -> Option<&Task> {
+        self.clients.get(usize::from(client))?.tasks.get(usize::from(step))
+    }
+
+    /// Fails with a sentence if a task is on a key that does not exist, or removes what was read or
+    /// added on another key: no client would.
+    fn check_keys(&self) -> Result<(), String> {
+        for script in &self.clients {
+            let mut read = None;
+            for task in &script.tasks {
+                let from = if let TaskKind::Cancel(added) = task.kind {
+                    self.task(added).map(|added| added.key)
+                } else {
+                    read.filter(|_| task.kind.uses_context())
+                };
+                if task.key >= self.keys {
+                    return Err(format!("there is no key {}; there are {}", task.key, self.keys));
+                }
+                if from.is_some_and(|from| from != task.key) {
+                    return Err(format!("`{task}` removes what is on another key"));
+                }
+                if task.kind == TaskKind::Get {
+                    read = Some(task.key);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a request may end before an owner has asked it for the rest of a large object. The
+    /// owner gets that by trees or a later read.
+    pub(crate) fn may_leave_rest_unsent(&self) -> bool {
+        let has_limit = |name| self.limits.iter().any(|(limit, _)| limit == name);
+        let may_end = [Budget::Copy, Budget::Crash, Budget::Deadline];
+        has_limit("large-object-bytes")
+            && (has_limit("max-replied") || may_end.iter().any(|kind| self.budgets.left(*kind) > 0))
+    }
+
+    /// The zone of a node.
+    pub(crate) fn zone(&self, node: usize) -> u8 {
+        self.zones.get(node).copied().unwrap_or(0)
+    }
+}

@@ -1,0 +1,296 @@
+//! The setup of a world: what a plan leads to, shared by all worlds of an exploration.
+
+use std::sync::Arc;
+
+use cartwheel_protocol::{
+    Config,
+    bucket::{Bucket, BucketName, Kind},
+    id::{ClusterId, NodeId},
+    key::{Key, Partition, Partitions, RecordKey},
+    layout::Layout,
+    membership::who_must_catch_up,
+    rules::Rules,
+    view::{View, ViewId},
+};
+
+use crate::{
+    budget::Budget,
+    world::plan::{
+        OtherBuckets, Quorums, WorldPlan,
+        decrees::{member, planned_views},
+    },
+};
+
+/// Everything in a world that never changes.
+#[derive(Clone, Debug, Eq, Hash, PartialEq)]
+pub struct Setup {
+    pub(crate) plan: WorldPlan,
+    /// Every view that may come up, ascending: that of the start, then that of each decree, each
+    /// followed by the views that it may be raised to.
+    pub(crate) views: Vec<Arc<View>>,
+    /// The number of the view at the start, then of the view that each decree leads to.
+    pub(crate) decreed_views: Vec<u8>,
+    /// The nodes that must catch up before the change of each view may finish.
+    pub(crate) must_catch_up: Vec<Vec<NodeId>>,
+    /// The configuration of every replica.
+    pub(crate) config: Arc<Config>,
+    /// The bucket of all keys.
+    pub(crate) bucket: Bucket,
+    /// The keys, each with its partition.
+    pub(crate) keys: Vec<RecordKey>,
+    /// The keys of another bucket in the same partition.
+    pub(crate) other_keys: Vec<RecordKey>,
+    /// All nodes, in the order of the preference list, which is also that of their ids.
+    pub(crate) nodes: Vec<NodeId>,
+}
+
+const CLUSTER: ClusterId = ClusterId(1);
+const MAX_KEYS: u8 = 3;
+
+/// Views in ascending order, and the positions of those that were decreed.
+struct Views {
+    all: Vec<Arc<View>>,
+    decreed: Vec<u8>,
+}
+
+/// The bucket of all keys.
+pub(crate) fn bucket(plan: &WorldPlan) -> Bucket {
+    let name = BucketName::new("b").expect("a valid bucket name");
+    Bucket {
+        strict_r: plan.quorums.r,
+        strict_w: plan.quorums.w,
+        r: plan.quorums.r,
+        w: plan.quorums.w,
+        conflict: plan.conflict,
+        spread: plan.spread,
+        cancelled_bound: plan.cancelled_bound,
+        ..Bucket::new(name, plan.kind, plan.owners)
+    }
+}
+
+/// A bucket that nobody uses.
+fn other_bucket(plan: &WorldPlan, name: &str) -> Bucket {
+    let name = BucketName::new(name).expect("a valid bucket name");
+    let bucket = Bucket::new(name, Kind::Register, plan.others.owners);
+    let or = |quorum, majority| if quorum == 0 { majority } else { quorum };
+    let Quorums { r, w } = plan.others.quorums;
+    Bucket { strict_r: or(r, bucket.strict_r), strict_w: or(w, bucket.strict_w), ..bucket }
+}
+
+/// Number of nodes that a plan may have.
+const MAX_NODES: u8 = 10;
+
+impl Setup {
+    /// Fails with a sentence if a plan cannot be explored.
+    pub(crate) fn check(plan: &WorldPlan) -> Result<(), String> {
+        let nodes = plan.owners.saturating_add(plan.fallbacks).saturating_add(plan.outsiders);
+        if plan.owners == 0 || nodes > MAX_NODES {
+            return Err(format!("there are {nodes} nodes; 1 to {MAX_NODES} are allowed"));
+        }
+        let Quorums { r, w } = plan.quorums;
+        let is_quorum = |quorum| (1..=plan.owners).contains(&quorum);
+        if !is_quorum(r) || !is_quorum(w) || r + w <= plan.owners {
+            let owners = plan.owners;
+            return Err(format!("r={r} and w={w} are no strict quorums of {owners} owners"));
+        }
+        if !(1..=MAX_KEYS).contains(&plan.keys) {
+            return Err(format!("there are {} keys; 1 to {MAX_KEYS} are allowed", plan.keys));
+        }
+        if ![1, 2, 4].contains(&plan.partitions) {
+            return Err(format!("there are {} partitions; 1, 2 or 4 are allowed", plan.partitions));
+        }
+        let others = plan.others;
+        if others.owners == 0 && others != OtherBuckets::default() {
+            return Err("the other buckets have no owners: other-owners is missing".into());
+        }
+        plan.check_names(nodes)?;
+        let found = choose_nodes(plan, &bucket(plan));
+        found.map(drop).ok_or_else(|| "no layouts give the owners that it names".into())
+    }
+
+    /// The setup of a plan whose replicas follow these rules.
+    pub fn new(plan: &WorldPlan, rules: Rules) -> Self {
+        let bucket = bucket(plan);
+        let name = bucket.name.clone();
+        let (nodes, decreed) = choose_nodes(plan, &bucket).expect("the plan was checked");
+        let views = with_raised(&decreed, &nodes, plan.budgets.left(Budget::Raise));
+        let first = &views.all[0];
+        let keys = |bucket: BucketName, count: u8| -> Vec<RecordKey> {
+            let names = (b'k'..=b'z').chain(b'a'..b'k').map(|n| Key::new(bucket.clone(), [n]));
+            let placed = names.map(|key| first.place(key));
+            let here = placed.filter(|key| key.partition == Partition(0));
+            let mut keys: Vec<RecordKey> = here.take(count.into()).collect();
+            // Presets number their keys in the order in which pages meet them.
+            keys.sort_unstable();
+            keys
+        };
+        let other_keys = keys(other_bucket(plan, "a").name, plan.others.keys);
+        let keys = keys(name, plan.keys);
+        let mut config = Config::new(CLUSTER);
+        // Time does not pass in a world: these say only whether owners compare trees, and that no
+        // partition is scanned on a schedule.
+        config.anti_entropy_every_ms = u32::from(plan.trees);
+        config.anti_entropy_batch = 1;
+        config.anti_entropy_doublings = 0;
+        config.tree_rescan_every_ms = 0;
+        config.tree_depth = 1;
+        config.tree_page = 2;
+        for (name, value) in &plan.limits {
+            *config.limit_mut(name).expect("the preset was read") = *value;
+        }
+        config.rules = rules;
+        Self {
+            plan: plan.clone(),
+            must_catch_up: views.all.iter().map(|view| who_must_catch_up(view)).collect(),
+            views: views.all,
+            decreed_views: views.decreed,
+            config: Arc::new(config),
+            bucket,
+            keys,
+            other_keys,
+            nodes,
+        }
+    }
+
+    /// A text in which nodes are named n1, n2 and so on, in the order of the preference list, and
+    /// their runs i11, i12, i21. Their ids are chosen for the layouts that they lead to.
+    pub(crate) fn renamed(&self, text: &str) -> String {
+        let mut renamed = String::with_capacity(text.len());
+        let mut rest = text;
+        let mut before = ' ';
+        while let Some(at) = rest.find(['n', 'i']) {
+            let is_run = rest[at..].starts_with('i');
+            let radix = if is_run { 16 } else { 10 };
+            let is_digit = |letter: &char| letter.is_digit(radix);
+            let end = at + 1 + rest[at + 1..].chars().take_while(is_digit).count();
+            let begins = !rest[..at].chars().next_back().unwrap_or(before).is_alphanumeric();
+            let number = u64::from_str_radix(&rest[at + 1..end], radix).ok().filter(|_| begins);
+            let position = number.and_then(|number| {
+                let node = NodeId(if is_run { number / 16 } else { number });
+                self.nodes.binary_search(&node).ok()
+            });
+            match (position, number) {
+                (Some(position), Some(number)) if is_run => {
+                    let run = (position as u64 + 1) * 16 + number % 16;
+                    renamed += &format!("{}{run:x}", &rest[..=at]);
+                }
+                (Some(position), Some(_)) => {
+                    renamed += &format!("{}{}", &rest[..=at], position + 1);
+                }
+                _ => renamed += &rest[..end],
+            }
+            before = rest[..end].chars().next_back().unwrap_or(before);
+            rest = &rest[end..];
+        }
+        renamed + rest
+    }
+
+    /// The index of a node in [`Setup::nodes`].
+    pub(crate) fn index(&self, node: NodeId) -> usize {
+        self.nodes.binary_search(&node).expect("messages go to members only")
+    }
+
+    /// The view with this number, as the plan has it.
+    pub(crate) fn view(&self, number: u8) -> &Arc<View> {
+        &self.views[usize::from(number)]
+    }
+
+    /// The number of the view with this id.
+    pub(crate) fn number_of(&self, id: ViewId) -> Option<u8> {
+        self.views.iter().position(|view| view.id() == id).map(|at| at as u8)
+    }
+
+    /// The keys of another bucket that a node owns in the first view.
+    pub(crate) fn other_keys_of(&self, at: usize) -> Vec<RecordKey> {
+        let owns = |key: &&RecordKey| {
+            self.views[0].owns(self.nodes[at], key.partition, self.plan.others.owners)
+        };
+        self.other_keys.iter().filter(owns).cloned().collect()
+    }
+
+    /// Whether a node owns the keys in some layout of a view.
+    pub(crate) fn owns_in(&self, at: usize, view: &View) -> bool {
+        let partition = self.keys[0].partition;
+        view.owns(self.nodes[at], partition, self.bucket.n)
+    }
+}
+
+/// Adds to each decreed view those that any node may raise it to.
+fn with_raised(decreed_views: &[Arc<View>], nodes: &[NodeId], raises: u8) -> Views {
+    let mut all = Vec::new();
+    let mut decreed = Vec::new();
+    for view in decreed_views {
+        decreed.push(all.len() as u8);
+        all.push(view.clone());
+        let mut before = view.clone();
+        for _ in 0..raises {
+            all.extend(nodes.iter().map(|raiser| Arc::new(before.raised(*raiser))));
+            before = Arc::new(before.raised(NodeId(0)));
+        }
+    }
+    Views { all, decreed }
+}
+
+/// Chooses node ids that make traces easy to read, and gives the views that they lead to: the
+/// preference list ascends with the ids, and each change makes those nodes owners that the plan
+/// expects. The first fitting choice is taken; `None` if none of them fits.
+fn choose_nodes(plan: &WorldPlan, bucket: &Bucket) -> Option<(Vec<NodeId>, Vec<Arc<View>>)> {
+    let partitions = Partitions::new(plan.partitions.into()).expect("the plan was checked");
+    let members = plan.members.min(plan.owners + plan.fallbacks);
+    let count = usize::from(members + plan.outsiders);
+    for ids in 0_u32..1 << 15 {
+        let nodes: Vec<NodeId> =
+            (0..15).filter(|bit| ids >> bit & 1 == 1).map(|bit| NodeId(bit + 1)).collect();
+        if nodes.len() != count {
+            continue;
+        }
+        let first = &nodes[..usize::from(members)];
+        let listed = first.iter().enumerate().map(|(at, id)| member(*id, plan.zone(at)));
+        let buckets = [other_bucket(plan, "a"), bucket.clone(), other_bucket(plan, "c")];
+        // An exchange meets the keys of "a" only where it seeks in an empty bucket before them.
+        let name = BucketName::new("0").expect("a valid bucket name");
+        let empty = (plan.others.keys > 0).then(|| Bucket { name, ..bucket.clone() });
+        let buckets = empty.into_iter().chain(buckets).filter(|bucket| bucket.n > 0);
+        let layout = Layout::form(listed, partitions, buckets).ok()?;
+        let view = View::new(Arc::new(layout));
+        let owns = |partition| view.owns(first[0], partition, bucket.n);
+        let others = plan.others.owners;
+        if others > 0 && !first.starts_with(view.owners(Partition(0), others)) {
+            continue;
+        }
+        if view.preference_list(Partition(0), bucket.n) != first
+            || partitions.iter().any(|partition| owns(partition) != (partition.0 % 2 == 0))
+        {
+            continue;
+        }
+        if let Some(views) = planned_views(plan, Arc::new(view), &nodes) {
+            return Some((nodes, views));
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use cartwheel_protocol::id::Incarnation;
+
+    use super::*;
+
+    #[test]
+    fn nodes_are_named_by_their_place() {
+        let setup = Setup::new(&WorldPlan::new(2, 1, Kind::Register), Rules::sound());
+        let [first, _, last] = setup.nodes[..] else { panic!("there are three") };
+        let text = format!("{first}→{last} in flight {}", Incarnation(last.0 * 16 + 2));
+        assert_eq!(setup.renamed(&text), "n1→n3 in flight i32");
+    }
+
+    #[test]
+    fn nodes_stand_in_the_order_of_the_preference_list() {
+        for (owners, others) in [(1, 1), (2, 1), (3, 0), (3, 1), (2, 2)] {
+            let setup = Setup::new(&WorldPlan::new(owners, others, Kind::Register), Rules::sound());
+            let owned = setup.views[0].owners(setup.keys[0].partition, owners);
+            assert_eq!(owned, &setup.nodes[..usize::from(owners)]);
+            assert_eq!(setup.nodes.len(), usize::from(owners + others));
+        }
+    }
+}

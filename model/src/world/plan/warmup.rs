@@ -1,0 +1,48 @@
+//! The prelude: what is over before an exploration begins. Where it matters only that something
+//! was written or deleted, and not how, that saves most of the states.
+
+use cartwheel_protocol::{Timer, rules::Rules};
+
+use crate::world::{World, action::Action, client::Op, plan::WorldPlan};
+
+/// Fails with a sentence if the tasks before the exploration do not come to their end.
+pub(crate) fn check(plan: &WorldPlan) -> Result<(), String> {
+    let Some(op) = plan.begins_after else { return Ok(()) };
+    let is_over = World::new(plan, Rules::sound()).is_over(op);
+    is_over.then_some(()).ok_or_else(|| format!("{op} is not over while the others are away"))
+}
+
+impl World {
+    /// Lets the client of this task do it and all before it, while every message arrives at once.
+    pub(crate) fn hurry_to(&mut self, op: Op) {
+        let is_theirs = |action: &Action| {
+            let theirs = op.client;
+            matches!(action, Action::Invoke { client, .. } if *client == theirs)
+        };
+        while !self.is_over(op)
+            && let Some(invoke) = self.enabled().into_iter().find(is_theirs)
+        {
+            self.apply(invoke, &mut ());
+            self.hurry();
+        }
+    }
+
+    /// Delivers all messages but those to nodes that are away, and syncs all disks.
+    fn hurry(&mut self) {
+        let away = self.setup.plan.away.clone();
+        let goes_on = |action: &Action| {
+            matches!(action, Action::Deliver(_) | Action::Sync(_) | Action::Fire(_, Timer::Trees))
+        };
+        loop {
+            for at in &away {
+                let node = self.node(*at);
+                if self.network.packets().iter().any(|packet| packet.to == node) {
+                    self.network.make_mut().drop_to(node);
+                    self.mark_dirty();
+                }
+            }
+            let Some(action) = self.enabled().into_iter().find(goes_on) else { return };
+            self.apply(action, &mut ());
+        }
+    }
+}

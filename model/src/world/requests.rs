@@ -1,0 +1,438 @@
+//! Client requests: which a client may send next, and how it takes the replies.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use cartwheel_protocol::{
+    Input,
+    bucket::Spread,
+    context::{Binding, Context},
+    id::{AddId, Incarnation},
+    key::Key,
+    object::{Addition, Object},
+    record::Record,
+    request::{Operation, Refusal, Request, Response},
+    version::{Actor, Dot, VersionVector},
+};
+
+use crate::{
+    budget::Budget,
+    observer::{Observer, Witness},
+    property::Property,
+    world::{
+        World,
+        action::Action,
+        client::{Attempt, CurrentTask, Op, Task, TaskKind},
+        ghost::{InvokedWrite, WriteStatus},
+    },
+};
+
+impl World {
+    /// Lists the requests that clients may send now.
+    pub(crate) fn list_clients(&self, actions: &mut Vec<Action>) {
+        for number in 0..self.clients.len() {
+            let client = number as u8;
+            if let Some(task) = self.next_task(client) {
+                let at = task.at.iter().filter(|at| self.hosts[usize::from(**at)].view.is_some());
+                actions.extend(at.map(|at| Action::Invoke { client, at: *at }));
+            }
+            if self.left(Budget::Retry) > 0 {
+                self.list_retries(client, actions);
+            }
+        }
+    }
+
+    fn list_retries(&self, client: u8, actions: &mut Vec<Action>) {
+        let state = &self.clients[usize::from(client)];
+        let Some(current) = &state.current else { return };
+        let task = self.task(Op { client, step: current.step });
+        for at in &task.retry_at {
+            let tried = state.attempts.iter().any(|a| a.host == *at && a.step == current.step);
+            if !tried && self.hosts[usize::from(*at)].is_up() {
+                actions.push(Action::Retry { client, at: *at });
+            }
+        }
+    }
+
+    /// The task that a client may begin now. Client k starts after client k − 1.
+    fn next_task(&self, client: u8) -> Option<&Task> {
+        let state = &self.clients[usize::from(client)];
+        let free = state.current.is_none() && !state.stopped;
+        let in_turn =
+            client == 0 || state.begun > 0 || self.clients[usize::from(client) - 1].begun > 0;
+        let task =
+            self.setup.plan.clients[usize::from(client)].tasks.get(usize::from(state.begun))?;
+        let ready = task.after.is_none_or(|op| self.is_over(op));
+        (free && in_turn && ready).then_some(task)
+    }
+
+    /// The request of the client's next task.
+    pub(crate) fn next_request(&self, client: u8) -> Request {
+        self.request(Op { client, step: self.clients[usize::from(client)].begun })
+    }
+
+    /// The task that an operation carries out.
+    pub(crate) fn task(&self, op: Op) -> &Task {
+        &self.setup.plan.clients[usize::from(op.client)].tasks[usize::from(op.step)]
+    }
+
+    /// The request of an operation, the same in every attempt.
+    fn request(&self, op: Op) -> Request {
+        let task = self.task(op);
+        let key = self.setup.keys[usize::from(task.key)].key.clone();
+        let client = &self.clients[usize::from(op.client)];
+        let context = match task.kind {
+            TaskKind::PutForeign | TaskKind::AddForeign => Some(self.foreign_context()),
+            TaskKind::Put | TaskKind::Delete | TaskKind::Add | TaskKind::Change => {
+                client.context.clone()
+            }
+            TaskKind::Get | TaskKind::CancelShown | TaskKind::Cancel(_) | TaskKind::AcceptLoss => {
+                None
+            }
+        };
+        let added = || Addition { add_id: op.add_id(), sku: Arc::from("milk"), quantity: 1 };
+        let operation = match task.kind {
+            TaskKind::Get => Operation::Get,
+            TaskKind::AcceptLoss => Operation::AcceptLoss,
+            TaskKind::Put | TaskKind::PutForeign => {
+                let value = Arc::from(op.to_string().as_bytes());
+                Operation::Put { context, put_id: op.put_id(), time_us: 0, value }
+            }
+            TaskKind::Delete => Operation::Delete { context },
+            TaskKind::Add | TaskKind::AddForeign => {
+                Operation::Change { cancel: Arc::from([]), add: Some(added()), context }
+            }
+            TaskKind::Change => {
+                Operation::Change { cancel: client.shown.clone(), add: Some(added()), context }
+            }
+            TaskKind::CancelShown => {
+                Operation::Change { cancel: client.shown.clone(), add: None, context }
+            }
+            TaskKind::Cancel(other) => {
+                Operation::Change { cancel: Arc::from([other.add_id()]), add: None, context }
+            }
+        };
+        Request { key, operation, quorum: task.quorum, strict: task.strict, timeout_ms: 1_000 }
+    }
+
+    /// A context of another key that covers every dot of the nodes' first runs.
+    fn foreign_context(&self) -> Context {
+        let other = Key::new(self.setup.bucket.name.clone(), &b"another"[..]);
+        let dots = self.setup.nodes.iter().flat_map(|node| {
+            let incarnation = Incarnation(node.0 * 16 + 1);
+            (0..4).map(move |n| Dot { actor: Actor { incarnation, n }, counter: 9 })
+        });
+        let binding = Binding::new(self.setup.config.cluster, &other);
+        Context::new(binding, VersionVector::from_dots(dots))
+    }
+
+    /// A client begins its next task at a node.
+    pub(crate) fn invoke(&mut self, client: u8, at: u8, observer: &mut dyn Observer) {
+        let op = Op { client, step: self.clients[usize::from(client)].begun };
+        let request = self.request(op);
+        if !request.operation.is_read() && !request.operation.is_local() {
+            self.remember_write(op, &request);
+        }
+        let before = self.acknowledged_strict_writes();
+        // That every owner answers a read shows that they are equal only if nothing older can
+        // still arrive, from a hint's holder either.
+        let clean = self.ghost.dirty && self.is_at_rest() && !self.has_hints();
+        let state = &mut self.clients.make_mut()[usize::from(client)];
+        state.begun += 1;
+        state.current = Some(CurrentTask { step: op.step, before, clean, unknown: false });
+        self.send_attempt(op, at, request, observer);
+    }
+
+    /// Records an invoked write. What it removes is known from the request itself.
+    fn remember_write(&mut self, op: Op, request: &Request) {
+        let (removes, cancels) = match &request.operation {
+            Operation::Put { context, .. } | Operation::Delete { context } => {
+                let is_own = !self.task(op).kind.is_foreign();
+                let removes = context.as_ref().filter(|_| is_own).map(|c| c.seen().clone());
+                (removes.unwrap_or_default(), Arc::from([]))
+            }
+            Operation::Change { cancel, .. } => (VersionVector::default(), cancel.clone()),
+            Operation::Get
+            | Operation::GetLocal
+            | Operation::AcceptLoss
+            | Operation::Restore { .. } => (VersionVector::default(), Arc::from([])),
+        };
+        let ghost = self.ghost.make_mut();
+        let lost_before = ghost.losses();
+        let acknowledged = |add_id: &AddId| {
+            let write = Op::of(add_id.0).and_then(|op| ghost.write(op));
+            write.is_some_and(|write| write.status == WriteStatus::Acknowledged)
+        };
+        let cancels_for_good = !cancels.is_empty() && cancels.iter().all(acknowledged);
+        let status = WriteStatus::Invoked;
+        ghost.invoke(InvokedWrite { op, removes, cancels, lost_before, cancels_for_good, status });
+    }
+
+    /// The strict writes that were acknowledged so far, as a set of [`Op::bit`]s.
+    fn acknowledged_strict_writes(&self) -> u64 {
+        let acknowledged = self
+            .ghost
+            .writes()
+            .filter(|write| write.status == WriteStatus::Acknowledged && self.is_strict(write.op));
+        acknowledged.fold(0, |bits, write| bits | write.op.bit())
+    }
+
+    /// A client sends the request of its current task to one more node.
+    pub(crate) fn retry(&mut self, client: u8, at: u8, observer: &mut dyn Observer) {
+        let current = self.clients[usize::from(client)].current.as_ref();
+        let step = current.expect("a task is in progress").step;
+        let op = Op { client, step };
+        let request = self.request(op);
+        self.send_attempt(op, at, request, observer);
+    }
+
+    fn send_attempt(&mut self, op: Op, at: u8, request: Request, observer: &mut dyn Observer) {
+        let number = self.hosts[usize::from(at)].requests + 1;
+        let attempts = &mut self.clients.make_mut()[usize::from(op.client)].attempts;
+        attempts.push(Attempt { host: at, number, step: op.step });
+        attempts.sort_unstable();
+        self.input(usize::from(at), Input::Request { number, request }, observer);
+    }
+
+    /// Fails all requests in flight at a node that died. Their outcomes are unknown.
+    pub(crate) fn fail_attempts_at(&mut self, at: usize) {
+        for number in 0..self.clients.len() {
+            let attempts = &self.clients[number].attempts;
+            let lost: Vec<Attempt> =
+                attempts.iter().filter(|a| usize::from(a.host) == at).copied().collect();
+            for attempt in lost {
+                self.clients.make_mut()[number].attempts.retain(|known| *known != attempt);
+                self.fail_attempt(number as u8, attempt.step, false);
+            }
+        }
+    }
+
+    /// A client receives the reply of a node.
+    pub(crate) fn receive_reply(
+        &mut self,
+        at: usize,
+        number: u64,
+        response: &Response,
+        observer: &mut dyn Observer,
+    ) {
+        let is_answered =
+            |attempt: &&Attempt| usize::from(attempt.host) == at && attempt.number == number;
+        let found = self.clients.iter().enumerate().find_map(|(client, state)| {
+            Some((client as u8, *state.attempts.iter().find(is_answered)?))
+        });
+        let Some((client, attempt)) = found else {
+            return self.ghost.make_mut().violate(Property::OneReplyPerRequest);
+        };
+        let state = &mut self.clients.make_mut()[usize::from(client)];
+        state.attempts.retain(|known| *known != attempt);
+        let op = Op { client, step: attempt.step };
+        if self.task(op).kind.is_foreign()
+            && *response != Response::Refused(Refusal::ForeignContext)
+        {
+            self.ghost.make_mut().violate(Property::ForeignContextsAreRefused);
+        }
+        match response {
+            Response::Found { object, context, owners, fallbacks } => {
+                self.note_joint(at, op, observer);
+                // A copy that lags behind learns from the next write what is gone.
+                if !context.seen().includes(object.seen()) {
+                    self.ghost.make_mut().violate(Property::NoResurrectedSibling);
+                }
+                self.check_read(op, object, *owners, *fallbacks, observer);
+                self.end_read(op, object, context, *owners, observer);
+            }
+            // No client of the model reads a node's own record, so a loss was accepted.
+            Response::Held { .. } => {
+                observer.note(Witness::LossAccepted);
+                self.end_task(op, true);
+            }
+            Response::Written { slots, .. } => {
+                self.note_joint(at, op, observer);
+                self.end_write(op, *slots, observer);
+            }
+            Response::Refused(refusal) => {
+                note_refusal(refusal, observer);
+                self.fail_attempt(client, attempt.step, refusal.is_definite());
+            }
+        }
+    }
+
+    /// Notes that a node in a joint view has answered a strict read or a write.
+    fn note_joint(&self, at: usize, op: Op, observer: &mut dyn Observer) {
+        if self.view_of(at).is_some_and(|view| view.next().is_some()) {
+            let is_read = self.task(op).kind == TaskKind::Get;
+            let before = self.clients[usize::from(op.client)].current.as_ref().map(|c| c.before);
+            match is_read {
+                true if before.is_some_and(|before| before != 0) => {
+                    observer.note(Witness::JointRead);
+                }
+                true => {}
+                false => observer.note(Witness::JointWrite),
+            }
+        }
+    }
+
+    /// Ends a task whose read was answered. The client keeps what its later tasks use.
+    fn end_read(
+        &mut self,
+        op: Op,
+        object: &Object,
+        context: &Context,
+        owners: u8,
+        observer: &mut dyn Observer,
+    ) {
+        let n = self.setup.bucket.n;
+        let tasks = &self.setup.plan.clients[usize::from(op.client)].tasks;
+        let later = tasks[usize::from(op.step) + 1..].iter();
+        let mut later = later.take_while(|task| task.kind != TaskKind::Get);
+        let used = later.any(|task| task.kind.uses_context());
+        let additions = object.additions();
+        let state = &mut self.clients.make_mut()[usize::from(op.client)];
+        let Some(current) = state.current.take_if(|current| current.step == op.step) else {
+            return;
+        };
+        state.context = used.then(|| context.clone());
+        state.shown = additions.iter().filter(|_| used).map(|addition| addition.add_id).collect();
+        if self.ghost.dirty && current.clean && owners == n && self.setup.keys.len() == 1 {
+            self.ghost.make_mut().dirty = false;
+            observer.note(Witness::Mended);
+        }
+    }
+
+    /// Ends a task whose write was acknowledged.
+    fn end_write(&mut self, op: Op, slots: u8, observer: &mut dyn Observer) {
+        let need = self.write_quorum(op);
+        if slots < need || slots > self.setup.bucket.n {
+            self.ghost.make_mut().violate(Property::LimitsHold);
+        }
+        observer.note(Witness::Acknowledged);
+        if slots == self.setup.bucket.n {
+            observer.note(Witness::SlotsAll);
+        }
+        let newest = self.newest().clone();
+        let owns = |at: usize| self.setup.owns_in(at, &newest);
+        if self.count_holders(op, owns) < usize::from(need) {
+            observer.note(Witness::FallbackCounted);
+        }
+        let everywhere = self.hosts.len() == usize::from(slots);
+        let write = self.ghost.make_mut().write_mut(op).expect("it was recorded when invoked");
+        if write.status == WriteStatus::Acknowledged {
+            observer.note(Witness::RetriedTwice);
+        }
+        write.status = WriteStatus::Acknowledged;
+        write.cancels_for_good &= everywhere;
+        self.end_task(op, true);
+    }
+
+    /// Fails an attempt, and with the last one its task. `definite` says that the attempt took no
+    /// effect and never will.
+    fn fail_attempt(&mut self, client: u8, step: u8, definite: bool) {
+        let state = &mut self.clients.make_mut()[usize::from(client)];
+        let open = state.attempts.iter().any(|attempt| attempt.step == step);
+        let Some(current) = state.current.as_mut().filter(|current| current.step == step) else {
+            return;
+        };
+        current.unknown |= !definite;
+        if open {
+            return;
+        }
+        let op = Op { client, step };
+        if !current.unknown
+            && let Some(write) = self.ghost.make_mut().write_mut(op)
+        {
+            write.status = WriteStatus::Refused;
+            self.check_refused(op);
+        }
+        self.end_task(op, false);
+    }
+
+    /// Ends a task. After its last one a client keeps nothing, so that equal worlds are equal.
+    fn end_task(&mut self, op: Op, succeeded: bool) {
+        let script = &self.setup.plan.clients[usize::from(op.client)];
+        let tasks = script.tasks.len();
+        let continues = script.continues_after_failure;
+        let state = &mut self.clients.make_mut()[usize::from(op.client)];
+        if state.current.take_if(|current| current.step == op.step).is_some() {
+            state.stopped |= !succeeded && !continues;
+            if usize::from(state.begun) == tasks || state.stopped {
+                state.context = None;
+                state.shown = Arc::from([]);
+            }
+        }
+    }
+
+    /// Number of slots that a write must fill.
+    pub(crate) fn write_quorum(&self, op: Op) -> u8 {
+        let task = self.task(op);
+        let bucket = &self.setup.bucket;
+        let default = if task.strict { bucket.w.max(bucket.strict_w) } else { bucket.w };
+        task.quorum.unwrap_or(default)
+    }
+
+    /// Number of nodes whose answers a read needs.
+    pub(crate) fn read_quorum(&self, op: Op) -> u8 {
+        let task = self.task(op);
+        let bucket = &self.setup.bucket;
+        let default = if task.strict { bucket.r.max(bucket.strict_r) } else { bucket.r };
+        task.quorum.unwrap_or(default)
+    }
+
+    /// Number of nodes `among` which a write is durable with all its effects; the number of their
+    /// zones, if copies are spread over zones.
+    pub(crate) fn count_holders(&self, op: Op, among: impl Fn(usize) -> bool) -> usize {
+        let task = self.task(op);
+        let key = &self.setup.keys[usize::from(task.key)];
+        let bound = self.setup.bucket.cancelled_bound as usize;
+        let holds = |at: &usize| {
+            // A missing record may have gone in a reap round.
+            let absent = Record::default();
+            let cell = self.hosts[*at].disk.durable_cell(key);
+            let record = cell.map_or(Some(&absent), |cell| cell.record());
+            record.is_some_and(|r| self.ghost.holds(r, op, task.kind.is_entry(), bound))
+        };
+        let holders = (0..self.hosts.len()).filter(|at| among(*at)).filter(holds);
+        match self.setup.bucket.spread {
+            Spread::Node => holders.count(),
+            Spread::Zone => {
+                holders.map(|at| self.setup.plan.zone(at)).collect::<BTreeSet<u8>>().len()
+            }
+        }
+    }
+
+    pub(crate) fn is_strict(&self, op: Op) -> bool {
+        self.task(op).strict
+    }
+
+    pub(crate) fn key_of(&self, op: Op) -> u8 {
+        self.task(op).key
+    }
+}
+
+/// Notes why a request was refused.
+fn note_refusal(refusal: &Refusal, observer: &mut dyn Observer) {
+    match refusal {
+        Refusal::ForeignContext => observer.note(Witness::ForeignRefused),
+        Refusal::TooOld(_) => observer.note(Witness::TooOld),
+        Refusal::DiskFull => observer.note(Witness::DiskFull),
+        Refusal::TooManySiblings(_) => observer.note(Witness::TooManySiblings),
+        Refusal::CartFull(_) => observer.note(Witness::CartFull),
+        Refusal::Overloaded => observer.note(Witness::Overloaded),
+        Refusal::Unavailable { .. } => observer.note(Witness::Unavailable),
+        Refusal::KeyEmpty
+        | Refusal::KeyTooLong(_)
+        | Refusal::ValueTooLong(_)
+        | Refusal::SkuLength(_)
+        | Refusal::UnknownBucket
+        | Refusal::WrongKind(_)
+        | Refusal::Quantity(_)
+        | Refusal::TooManyCancels { .. }
+        | Refusal::Quorum { .. }
+        | Refusal::StrictQuorum { .. }
+        | Refusal::TooFewZones { .. }
+        | Refusal::NotReady
+        | Refusal::Damaged
+        | Refusal::NotDamaged
+        | Refusal::OwnersSilent { .. }
+        | Refusal::Closed
+        | Refusal::OtherRestore => {}
+    }
+}

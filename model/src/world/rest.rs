@@ -1,0 +1,139 @@
+//! Rest: whether anything is still in progress in a world, and whether all copies have been made
+//! equal.
+
+use cartwheel_protocol::{
+    Timer,
+    id::AddId,
+    object::{Entry, Object},
+    version::Dot,
+};
+
+use crate::world::{World, client::Op, ghost::id_of, host::Host, reap::ReapedEntries};
+
+impl World {
+    /// Whether an operation is over, with whatever outcome.
+    pub(crate) fn is_over(&self, op: Op) -> bool {
+        let client = &self.clients[usize::from(op.client)];
+        let running = client.current.as_ref().is_some_and(|current| current.step == op.step);
+        (client.begun > op.step && !running) || client.stopped
+    }
+
+    /// Whether every client has done all of its tasks, or stopped at a failure.
+    pub fn is_finished(&self) -> bool {
+        let scripts = self.setup.plan.clients.iter();
+        let mut clients = self.clients.iter().zip(scripts);
+        clients.all(|(client, script)| {
+            let begun = usize::from(client.begun) == script.tasks.len();
+            client.stopped || (begun && client.current.is_none())
+        })
+    }
+
+    /// Whether the world is at rest, no hints are left, and all owners should be equal: their trees
+    /// are. Without trees, all owners have answered a read since something was last lost.
+    pub fn is_quiet(&self) -> bool {
+        let is_whole = |host: &Host| host.is_lost || host.disk.is_whole();
+        let newest = self.newest();
+        let are_equal = if self.setup.plan.trees {
+            self.trees_agree()
+        } else {
+            !self.ghost.dirty && !self.setup.plan.may_leave_rest_unsent()
+        };
+        are_equal
+            && newest.next().is_none()
+            && newest.layout().draining().is_empty()
+            && self.is_at_rest()
+            && self.hosts().all(is_whole)
+            && !self.has_hints()
+    }
+
+    /// Whether any node holds a hint.
+    pub(crate) fn has_hints(&self) -> bool {
+        (0..self.hosts.len()).any(|at| self.holds_a_hint(at))
+    }
+
+    /// Whether the trees of all living owners are complete and the same.
+    fn trees_agree(&self) -> bool {
+        let newest = self.newest();
+        let hosts = self.hosts().enumerate();
+        let owners = hosts.filter(|(at, host)| self.setup.owns_in(*at, newest) && !host.is_lost);
+        let mut trees = owners.map(|(_, host)| {
+            let complete = host.replica.as_ref().filter(|replica| replica.trees_left() == 0);
+            complete.map(|replica| replica.trees().collect::<Vec<_>>())
+        });
+        let first = trees.next().flatten();
+        first.is_some() && trees.all(|other| other == first)
+    }
+
+    /// Whether no node that the newest view lists holds an entry that a reap round has taken away.
+    pub(crate) fn reaped_is_gone(&self) -> bool {
+        let reaped = &self.ghost.reaped;
+        if *reaped == ReapedEntries::default() {
+            return true;
+        }
+        let newest = self.newest();
+        let mut hosts = self.setup.nodes.iter().zip(self.hosts());
+        hosts.all(|(node, host)| {
+            let mut records = host.disk.durable().filter_map(|(_, cell)| cell.record());
+            let is_gone = |(dot, entry): &(Dot, Entry)| {
+                reaped.seen.covers(*dot) || reaped.cancelled.contains(&AddId(id_of(entry)))
+            };
+            host.is_lost
+                || !newest.lists(*node)
+                || !records.any(|record| record.object.entries().iter().any(is_gone))
+        })
+    }
+
+    /// Whether every two owners with complete and equal trees read the same objects.
+    pub(crate) fn equal_trees_mean_equal_copies(&self) -> bool {
+        if !self.setup.plan.trees {
+            return true;
+        }
+        let newest = self.newest();
+        let objects = |host: &Host| -> Vec<Object> {
+            let cells = self.setup.keys.iter().map(|key| host.disk.cell(key));
+            let records = cells.map(|cell| cell.and_then(|cell| cell.record()));
+            records.map(|record| record.map(|r| r.object.clone()).unwrap_or_default()).collect()
+        };
+        let hosts = self.hosts().enumerate().filter(|(at, _)| self.setup.owns_in(*at, newest));
+        let complete = hosts.filter_map(|(_, host)| {
+            let replica = host.replica.as_ref().filter(|replica| replica.trees_left() == 0)?;
+            host.disk.is_whole().then(|| (replica.trees().collect::<Vec<_>>(), host))
+        });
+        let owners: Vec<_> = complete.collect();
+        owners.windows(2).all(|pair| {
+            let [(one, first), (other, second)] = pair else { return true };
+            one.is_empty() || one != other || objects(first) == objects(second)
+        })
+    }
+
+    /// Whether a node holds a durable record that it does not own, and so owes to others, whatever
+    /// the record says.
+    pub(crate) fn holds_a_hint(&self, at: usize) -> bool {
+        let owns = self.view_of(at).is_some_and(|view| self.setup.owns_in(at, view));
+        let bucket = &self.setup.bucket.name;
+        !owns && self.hosts[at].disk.durable().any(|(key, _)| key.key.bucket == *bucket)
+    }
+
+    /// Whether nothing is in progress: every living node runs and has the newest view, everything
+    /// is durable, no message is in flight, no request is open, and no node catches up.
+    pub(crate) fn is_at_rest(&self) -> bool {
+        let catches_up = |host: &Host| host.timers.contains(&Timer::CatchUp);
+        self.waits_for_background() && !self.hosts().any(catches_up)
+    }
+
+    /// Whether nothing is in progress but background work, such as catching up.
+    pub(crate) fn waits_for_background(&self) -> bool {
+        let is_background = |timer: &Timer| {
+            use Timer::{AntiEntropy, CatchUp, Handoff, Mend, Reap, Trees};
+            matches!(timer, Handoff | Trees | AntiEntropy | Mend | Reap | CatchUp)
+        };
+        let only_background = |host: &Host| host.timers.iter().all(is_background);
+        let rests = |host: &Host| {
+            host.is_lost || (host.is_up() && host.disk.tail().is_empty() && only_background(host))
+        };
+        self.network.packets().is_empty()
+            && self.clients.iter().all(|client| client.current.is_none())
+            && self.all_are_up_to_date()
+            && self.hosts().all(rests)
+    }
+}

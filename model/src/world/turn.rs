@@ -1,0 +1,202 @@
+//! Turns: everything that one node does with one input, which depends on nothing but that node.
+//!
+//! Worlds that differ elsewhere share the nodes that they have in common. So an exploration
+//! remembers the turns that it has seen, and the core runs once for each.
+
+use std::{cell::RefCell, collections::HashMap, hash::BuildHasherDefault, rc::Rc};
+
+use cartwheel_protocol::{Effect, Fact, Input, Ticket};
+
+use crate::{
+    hashed::{Hashed, Identity, fingerprint},
+    world::{
+        disk::{Batch, Replacement},
+        host::Host,
+        network::Packet,
+        plan::setup::Setup,
+        reap::RoundRequest,
+    },
+};
+
+/// The start of a turn.
+#[derive(Clone, Debug, Hash)]
+pub(crate) enum Cause {
+    /// The process takes an input.
+    Input(Box<Input>),
+    /// A message arrives.
+    Message(Hashed<Packet>),
+    /// The oldest unsynced batch becomes durable.
+    Sync,
+}
+
+/// A node after a turn, and what others may notice of it.
+#[derive(Debug)]
+pub(crate) struct Turn {
+    pub(crate) host: Hashed<Host>,
+    pub(crate) acts: Vec<Act>,
+}
+
+/// A part of a turn, in the order in which they happen.
+#[derive(Debug)]
+pub(crate) enum Act {
+    /// The process took this input.
+    Took(Input),
+    /// The process gave this effect.
+    Gave(Effect),
+    /// The process wrote to its disk.
+    Wrote(Written),
+}
+
+/// The writes of one step.
+#[derive(Debug)]
+pub(crate) struct Written {
+    pub(crate) batch: Hashed<Batch>,
+    pub(crate) drops_hint: bool,
+    pub(crate) forgets_cancel: bool,
+    pub(crate) mends_record: bool,
+    /// The objects that a reap round replaced.
+    pub(crate) reaped: Vec<Replacement>,
+}
+
+/// The turns that one thread has computed, by the fingerprint of their node, cause and `is_safe`.
+#[derive(Default)]
+struct Memo {
+    /// The fingerprint of the setup that the turns belong to.
+    setup: u64,
+    turns: HashMap<u64, Rc<Turn>, BuildHasherDefault<Identity>>,
+}
+
+thread_local!(static MEMO: RefCell<Memo> = RefCell::default());
+
+/// The size at which the memo is cleared: a few hundred megabytes.
+const MAX_TURNS: usize = 1 << 17;
+
+impl Turn {
+    /// Returns the turn from this thread's memo, and runs the core only if it is not there.
+    pub(crate) fn memoized(
+        setup: &Hashed<Setup>,
+        host: &Hashed<Host>,
+        cause: &Cause,
+        is_safe: bool,
+    ) -> Rc<Self> {
+        MEMO.with_borrow_mut(|memo| {
+            if memo.setup != setup.fingerprint() || memo.turns.len() == MAX_TURNS {
+                memo.setup = setup.fingerprint();
+                memo.turns.clear();
+            }
+            let entry = memo.turns.entry(fingerprint(&(host, cause, is_safe)));
+            Rc::clone(entry.or_insert_with(|| Rc::new(Self::new(setup, host, cause, is_safe))))
+        })
+    }
+
+    /// Runs the core. With `is_safe` every batch becomes durable at once: its delay makes no
+    /// difference. Neither does that of a batch that writes nothing.
+    fn new(setup: &Setup, host: &Hashed<Host>, cause: &Cause, is_safe: bool) -> Self {
+        let mut after = host.clone();
+        let host = after.make_mut();
+        let mut acts = Vec::new();
+        match cause {
+            Cause::Input(input) => host.take(setup, (**input).clone(), &mut acts),
+            Cause::Message(packet) => {
+                let from = packet.from;
+                let message = packet.message.clone();
+                host.take(setup, Input::Message { from, message }, &mut acts);
+            }
+            Cause::Sync => host.sync(setup, &mut acts),
+        }
+        while host.is_up() && host.disk.tail().first().is_some_and(|b| is_safe || b.is_empty()) {
+            host.sync(setup, &mut acts);
+        }
+        Self { host: after, acts }
+    }
+}
+
+impl Host {
+    /// Makes the oldest batch durable and hands its tickets back.
+    fn sync(&mut self, setup: &Setup, acts: &mut Vec<Act>) {
+        for ticket in self.disk.sync() {
+            self.take(setup, Input::Synced(ticket), acts);
+        }
+    }
+
+    /// Gives the process one input and carries out the effects that concern the node alone.
+    fn take(&mut self, setup: &Setup, input: Input, acts: &mut Vec<Act>) {
+        self.note_input(setup, &input);
+        let Some(replica) = &mut self.replica else { return };
+        acts.push(Act::Took(input.clone()));
+        let mut effects = Vec::new();
+        replica.step(&mut self.disk, input, &mut effects);
+        let mut tickets: Vec<Ticket> = Vec::new();
+        let is_reap = |effect: &Effect| matches!(effect, Effect::Report(Fact::Reaped(_)));
+        let reaps = effects.iter().any(is_reap);
+        for effect in effects {
+            match &effect {
+                Effect::Sync(ticket) => tickets.push(ticket.clone()),
+                Effect::SetTimer { timer, after_ms: _, yields: _ } => {
+                    self.timers.insert(*timer);
+                }
+                Effect::CancelTimer(timer) => {
+                    self.timers.remove(timer);
+                }
+                Effect::Report(fact) => self.note_fact(setup, fact),
+                Effect::Reply { .. } | Effect::Send { .. } => {}
+            }
+            acts.push(Act::Gave(effect));
+        }
+        let drops_hint = self.disk.drops_hint();
+        let mends_record = self.disk.mends_record();
+        let forgets_cancel = self.disk.forgets_cancel();
+        let reaped = self.disk.replacements().filter(|_| reaps).collect();
+        if let Some(batch) = self.disk.end_step(tickets) {
+            let written = Written { batch, drops_hint, forgets_cancel, mends_record, reaped };
+            acts.push(Act::Wrote(written));
+        }
+    }
+
+    /// Keeps what the model knows of a node in step with its inputs.
+    fn note_input(&mut self, setup: &Setup, input: &Input) {
+        match input {
+            Input::Request { number, .. } => self.requests = *number,
+            Input::View(view) => self.view = setup.number_of(view.id()),
+            Input::Suspect { node, suspected } => {
+                let other = setup.index(*node);
+                self.suspects = (self.suspects & !(1 << other)) | (u16::from(*suspected) << other);
+            }
+            Input::Timeout(timer) => {
+                self.timers.remove(timer);
+            }
+            Input::Space { short } => self.is_full = *short,
+            Input::Abandon { .. }
+            | Input::Message { .. }
+            | Input::Synced(_)
+            | Input::Reap { .. } => {}
+        }
+    }
+
+    /// Keeps what a shard reports of itself, which stays true.
+    fn note_fact(&mut self, setup: &Setup, fact: &Fact) {
+        match fact {
+            Fact::Adopted(view) => self.progress.view = self.progress.view.max(Some(*view)),
+            Fact::CaughtUp(view) => {
+                self.progress.caught_up = self.progress.caught_up.max(Some(*view));
+            }
+            Fact::Drained(view) => self.drained = self.drained.max(Some(*view)),
+            Fact::Damaged(view) => {
+                self.wants_above = self.wants_above.max(setup.number_of(*view));
+            }
+            Fact::Reap { view: above, page, floor } => {
+                self.round_request =
+                    Some(RoundRequest { above: *above, page: page.clone(), floor: *floor });
+            }
+            // To suspect a node and to learn of a newer view are actions of their own here.
+            Fact::Answered(_)
+            | Fact::Silent(_)
+            | Fact::Newer(_)
+            | Fact::Compared { .. }
+            | Fact::ComparedAll(_)
+            | Fact::Judged { .. }
+            | Fact::Reaped(_)
+            | Fact::ReapEnded { .. } => {}
+        }
+    }
+}
