@@ -17,10 +17,5 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Exit, Failure> {
     } else {
         output::line(report.table());
     }
-    if let Some(percent) = args.fail_on_regression
-        && report.standings.iter().any(|standing| standing.shows_regression(percent))
-    {
-        return Err(Failure::new(Exit::Failed, format!("more than {percent}% below the baseline")));
-    }
     Ok(Exit::Done)
 }

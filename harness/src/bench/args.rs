@@ -3,7 +3,7 @@
 use clap::{Args, ValueEnum};
 
 use crate::{
-    bench::{Spread, gap, saved},
+    bench::{Spread, gap},
     workload::LWW_BUCKET,
 };
 
@@ -17,8 +17,6 @@ const NOT_COMPARED: [&str; 6] = ["against", "gap", "join", "restart", "repair", 
   cartwheel bench --operation get --clients 64 --spread zipf
   cartwheel bench --operation put --rate 2000       (open loop: latency from when each was due)
   cartwheel bench --against-peers --gateway         (by turns with etcd, Redis and DynamoDB's API)
-  cartwheel bench --save main                       (and after a change of the code:)
-  cartwheel bench --baseline main --fail-on-regression 10%
   cartwheel bench --gap                             (the longest time without writes as nodes die)
   cartwheel bench --join --time 60                  (latencies while a node joins)
   cartwheel bench --restart get --keys 1000000      (until a killed node serves and has its trees)
@@ -38,16 +36,6 @@ pub struct BenchArgs {
     /// Take turns with PutItem and GetItem of DynamoDB's API, on the same nodes
     #[arg(long, conflicts_with_all = NOT_COMPARED)]
     pub gateway: bool,
-    /// Keep the report, this program and the nodes' options in store/bench/NAME
-    #[arg(long, value_name = "NAME", value_parser = crate::options::parse_name)]
-    pub save: Option<String>,
-    /// Take turns with the program that --save has kept under this name
-    #[arg(long, value_name = "NAME", value_parser = saved::parse_saved,
-        conflicts_with_all = NOT_COMPARED)]
-    pub baseline: Option<String>,
-    /// Exit with 1 if an operation is so much slower than the baseline in two rounds of three: 10%
-    #[arg(long, value_name = "PERCENT", requires = "baseline", value_parser = parse_percent)]
-    pub fail_on_regression: Option<u8>,
     /// The number of nodes of a cluster of its own
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=32))]
     pub nodes: u16,
@@ -146,11 +134,6 @@ impl BenchArgs {
             None => vec![(Operation::Put, all), (Operation::Put, 1), (Operation::Get, all)],
         }
     }
-}
-
-fn parse_percent(text: &str) -> Result<u8, String> {
-    let percent = text.strip_suffix('%').unwrap_or(text).parse().ok();
-    percent.filter(|percent| *percent < 100).ok_or_else(|| "allowed is 0% to 99%".to_owned())
 }
 
 /// An operation that is measured.

@@ -15,8 +15,7 @@ use super::{
     peers::{Etcd, Redis, installed},
     report::{ServerWork, cpu_time},
     requests::{Draws, FILLERS, Requests, value},
-    saved,
-    standing::{BASELINE, Standing},
+    standing::Standing,
 };
 use crate::{
     cluster::{
@@ -57,18 +56,8 @@ pub(super) async fn measure(
     let mut own = args.clone();
     own.node_option.extend(args.gateway.then(gateway_option));
     let ours = Subject::start(&own, program, folder).await?;
-    let before = match &args.baseline {
-        Some(name) => {
-            let (program, node_option) = saved::read(name)?;
-            let args = BenchArgs { node_option, ..args.clone() };
-            Some(Subject::start(&args, &program, &folder.join(BASELINE)).await?)
-        }
-        None => None,
-    };
-    let standings = by_turns(args, &sides(args, &ours, before.as_ref(), folder).await?).await;
-    for subject in [Some(ours), before].iter().flatten() {
-        subject.stop().await;
-    }
+    let standings = by_turns(args, &sides(args, &ours, folder).await?).await;
+    ours.stop().await;
     standings
 }
 
@@ -76,14 +65,10 @@ pub(super) async fn measure(
 async fn sides<'a>(
     args: &BenchArgs,
     ours: &'a Subject,
-    before: Option<&'a Subject>,
     folder: &Path,
 ) -> anyhow::Result<Vec<Side<'a>>> {
     let mut sides =
         vec![Side { name: "cartwheel", pids: ours.pids().await, way: Way::Client(ours) }];
-    if let Some(before) = before {
-        sides.push(Side { name: BASELINE, pids: before.pids().await, way: Way::Client(before) });
-    }
     if let Some(cluster) = ours.own.as_ref().filter(|_| args.gateway) {
         cluster.create_table("Bench", &["id"]).await?;
         let all =

@@ -14,7 +14,6 @@ mod messages;
 mod peers;
 mod report;
 mod requests;
-mod saved;
 mod standing;
 
 use std::{
@@ -55,16 +54,12 @@ pub fn run(args: &BenchArgs, program: &Path) -> anyhow::Result<Report> {
     std::fs::create_dir_all(&folder).with_context(|| folder.display().to_string())?;
     let measured = measure(args, program, &folder);
     std::fs::remove_dir_all(&folder).with_context(|| folder.display().to_string())?;
-    let report = measured?;
-    if let Some(name) = &args.save {
-        saved::write(name, args, program, &report)?;
-    }
-    Ok(report)
+    measured
 }
 
 fn measure(args: &BenchArgs, program: &Path, folder: &Path) -> anyhow::Result<Report> {
     let runtime = runtime::of_one_thread()?;
-    if args.against_peers || args.gateway || args.baseline.is_some() {
+    if args.against_peers || args.gateway {
         let stop = Stop::default();
         // Peers do not end with their parent: they must be dropped.
         runtime.spawn(runtime::request_on_interrupt(stop.clone()));

@@ -6,14 +6,11 @@ use serde::Serialize;
 
 use super::Row;
 
-/// The name of the side that `--baseline` runs.
-pub(super) const BASELINE: &str = "baseline";
-
 /// One side's result for one operation.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Standing {
-    /// `cartwheel`, `baseline`, `gateway`, `etcd` or `redis`.
+    /// `cartwheel`, `gateway`, `etcd` or `redis`.
     pub side: &'static str,
     /// Its rounds, the slowest first.
     pub rounds: Vec<Row>,
@@ -27,12 +24,6 @@ impl Standing {
         let ratio = median_ratio(rates);
         rounds.sort_by(|one, other| one.per_s.total_cmp(&other.per_s));
         Self { side, rounds, ratio }
-    }
-
-    /// Whether this is the baseline, and the program is slower than it by more than `percent`.
-    pub fn shows_regression(&self, percent: u8) -> bool {
-        self.side == BASELINE
-            && (self.ratio.is_nan() || self.ratio < 1.0 - f64::from(percent) / 100.0)
     }
 }
 
@@ -66,13 +57,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_slow_round_is_no_regression_and_two_are() {
-        let regresses = |side, ours: [f64; 3]| {
-            let ratio = median_ratio(ours.into_iter().zip([100.0, 50.0, 100.0]));
-            Standing { side, rounds: Vec::new(), ratio }.shows_regression(10)
-        };
-        assert!(!regresses(BASELINE, [95.0, 48.0, 10.0]));
-        assert!(regresses(BASELINE, [85.0, 50.0, 85.0]));
-        assert!(!regresses("redis", [85.0, 50.0, 85.0]));
+    fn ratio_is_the_median_of_the_rounds() {
+        let ratio = |ours: [f64; 3]| median_ratio(ours.into_iter().zip([100.0, 50.0, 100.0]));
+        assert_eq!(ratio([75.0, 50.0, 10.0]), 0.75);
+        assert_eq!(ratio([25.0, 50.0, 25.0]), 0.25);
     }
 }
