@@ -25,7 +25,7 @@ fn bench(arguments: &[&str]) -> Value {
 #[test]
 fn a_short_benchmark_prints_all_its_figures_as_json() {
     let report = bench(&["--time", "1"]);
-    for (key, value) in [("nodes", 3.into()), ("keys", 200.into()), ("spread", "uniform".into())] {
+    for (key, value) in [("nodes", 3.into()), ("keys", 200.into())] {
         let value: Value = value;
         assert_eq!(report[key], value, "{key}: {report}");
     }

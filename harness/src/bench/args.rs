@@ -2,10 +2,7 @@
 
 use clap::{Args, ValueEnum};
 
-use crate::{
-    bench::{Spread, gap},
-    workload::LWW_BUCKET,
-};
+use crate::{bench::gap, workload::LWW_BUCKET};
 
 /// The flags that a comparison cannot have.
 const NOT_COMPARED: [&str; 6] = ["against", "gap", "join", "restart", "repair", "hints"];
@@ -14,7 +11,7 @@ const NOT_COMPARED: [&str; 6] = ["against", "gap", "join", "restart", "repair", 
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   cartwheel bench                                   (puts with 64 clients and with one, gets)
-  cartwheel bench --operation get --clients 64 --spread zipf
+  cartwheel bench --operation get --clients 64
   cartwheel bench --operation put --rate 2000       (open loop: latency from when each was due)
   cartwheel bench --against-peers --gateway         (by turns with etcd, Redis and DynamoDB's API)
   cartwheel bench --gap                             (the longest time without writes as nodes die)
@@ -47,7 +44,7 @@ pub struct BenchArgs {
     /// it, and a cart-add is made elsewhere [default operation: cart-add]
     #[arg(long, value_name = "OPERATION", num_args = 0..=1, default_missing_value = "cart-add",
         value_parser = gap::parse_write,
-        conflicts_with_all = ["against", "nodes", "operation", "r", "w", "strict"])]
+        conflicts_with_all = ["against", "nodes", "operation", "r", "w"])]
     pub gap: Option<Operation>,
     /// Clients of `--gap` drop a write after this time without telling the library, as an
     /// application with a timeout of its own does
@@ -70,12 +67,12 @@ pub struct BenchArgs {
     /// relative to those before, for at most `--time` each. Nodes have no fallbacks then [default
     /// operation: get]
     #[arg(long, value_name = "KEYS",
-        conflicts_with_all = ["against", "gap", "join", "restart", "strict"])]
+        conflicts_with_all = ["against", "gap", "join", "restart"])]
     pub repair: Option<u64>,
     /// The same with hints that bring the node what it missed: nodes do not compare trees then, and
     /// there must be four or more, so that one holds what another misses [default operation: get]
     #[arg(long, value_name = "KEYS",
-        conflicts_with_all = ["against", "gap", "join", "restart", "repair", "strict"])]
+        conflicts_with_all = ["against", "gap", "join", "restart", "repair"])]
     pub hints: Option<u64>,
     /// How often the write gap with each fault, or an impact, is measured
     #[arg(long, default_value_t = 5,
@@ -95,9 +92,6 @@ pub struct BenchArgs {
     #[arg(long, default_value_t = 100_000,
         value_parser = clap::value_parser!(u64).range(1..=10_000_000))]
     pub keys: u64,
-    /// How requests are spread over the keys
-    #[arg(long, value_enum, default_value_t = Spread::Uniform)]
-    pub spread: Spread,
     /// The length of values, in bytes
     #[arg(long, default_value_t = 100, value_name = "BYTES",
         value_parser = clap::value_parser!(u64).range(1..=1_048_576))]
@@ -111,9 +105,6 @@ pub struct BenchArgs {
     /// The quorum of writes [default: the bucket's]
     #[arg(short, long)]
     pub w: Option<u8>,
-    /// Count owners only
-    #[arg(long)]
-    pub strict: bool,
     /// The seed from which keys are drawn
     #[arg(long, default_value_t = 1)]
     pub seed: u64,

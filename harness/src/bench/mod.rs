@@ -8,7 +8,6 @@ mod args;
 mod compare;
 mod gap;
 mod impact;
-mod keys;
 mod load;
 mod messages;
 mod peers;
@@ -27,7 +26,6 @@ use anyhow::Context;
 pub use args::{BenchArgs, Operation};
 pub use gap::Gap;
 pub use impact::{Figure, Figures, Impact, ImpactReport, Repetition};
-pub use keys::{Keys, Spread};
 pub use load::{Load, Measured};
 pub use report::{Report, Row};
 pub use standing::Standing;
@@ -149,7 +147,7 @@ impl Subject {
         let draws = Draws::new(args, args.keys);
         let requests = Requests { args, operation, w: args.w, client: &self.client };
         if operation == Operation::Get && !args.filled {
-            requests.fill(draws.keys.count()).await?;
+            requests.fill(args.keys).await?;
         }
         let pids = self.pids().await;
         let time = Duration::from_secs(args.time);

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fmt::Write as _, time::Duration};
 use serde::Serialize;
 
 use crate::bench::{
-    BenchArgs, Measured, Operation, Spread,
+    BenchArgs, Measured, Operation,
     gap::{self, Gap},
     impact::ImpactReport,
     standing::{self, Standing},
@@ -19,8 +19,6 @@ pub struct Report {
     pub nodes: Option<u16>,
     /// The number of keys.
     pub keys: u64,
-    /// `uniform` or `zipf`.
-    pub spread: &'static str,
     /// The length of values.
     pub value_bytes: u64,
     /// The number of processors of this machine, which clients and nodes share.
@@ -76,10 +74,6 @@ impl Report {
         Self {
             nodes: args.against.is_none().then_some(args.nodes),
             keys: args.keys,
-            spread: match args.spread {
-                Spread::Uniform => "uniform",
-                Spread::Zipf => "zipf",
-            },
             value_bytes: args.value_bytes,
             processors: std::thread::available_parallelism().map_or(1, usize::from),
             rows: Vec::new(),
@@ -102,8 +96,8 @@ impl Report {
         // Writing to a string cannot fail.
         let _ = write!(
             table,
-            "{nodes}, {} {} keys, values of {} bytes; clients and nodes share {} processors",
-            self.keys, self.spread, self.value_bytes, self.processors
+            "{nodes}, {} keys, values of {} bytes; clients and nodes share {} processors",
+            self.keys, self.value_bytes, self.processors
         );
         table
     }

@@ -8,7 +8,7 @@ use futures::stream::{self, StreamExt};
 use uuid::Uuid;
 
 use crate::{
-    bench::{BenchArgs, Keys, Operation},
+    bench::{BenchArgs, Operation},
     cluster::{Action, Answer, Call, process::SharedClient},
     rng::Rng,
     workload::CART_BUCKET,
@@ -21,7 +21,7 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Draws of all clients, each from a stream of its own.
 pub(super) struct Draws {
-    pub(super) keys: Keys,
+    keys: u64,
     rngs: Vec<RefCell<Rng>>,
 }
 
@@ -29,13 +29,13 @@ impl Draws {
     /// Draws from the first `keys` keys.
     pub(super) fn new(args: &BenchArgs, keys: u64) -> Self {
         let rng = |client| RefCell::new(Rng::of(args.seed, client));
-        Self { keys: Keys::new(keys, args.spread), rngs: (0..args.clients).map(rng).collect() }
+        Self { keys, rngs: (0..args.clients).map(rng).collect() }
     }
 
     /// Draws a key, and a random number for the value.
     pub(super) fn next(&self, client: usize) -> (u64, u64) {
         let mut rng = self.rngs[client].borrow_mut();
-        (self.keys.draw(&mut rng), rng.bits())
+        (rng.below(self.keys), rng.bits())
     }
 }
 
@@ -90,7 +90,7 @@ impl Requests<'_> {
             bucket: bucket.to_owned(),
             key,
             action,
-            strict: self.args.strict,
+            strict: false,
             quorum: if reads { self.args.r } else { self.w },
             timeout: TIMEOUT,
         };
