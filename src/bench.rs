@@ -10,6 +10,7 @@ use crate::{
 /// Measures, and prints the report.
 pub(crate) fn run(args: &BenchArgs) -> Result<Exit, Failure> {
     serve::check_node_options(&args.node_option)?;
+    args.check().map_err(Failure::arguments)?;
     let report = bench::run(args, &program::path()?)
         .map_err(|error| Failure::crashed(format!("{error:#}")))?;
     if args.json {

@@ -67,25 +67,41 @@ fn a_put_takes_as_many_messages_in_a_larger_cluster() {
 }
 
 #[test]
-fn keys_that_a_node_missed_are_repaired_while_clients_ask_for_others() {
-    let report = bench(&["--repair", "20", "--repetitions", "1", "--time", "4", "--rate", "200"]);
-    let repairs = &report["repairs"];
-    assert_eq!(repairs["differing"], 20, "{report}");
-    let repair = &repairs["repairs"][0];
-    assert!(repair["repaired"].as_u64() >= Some(20), "{report}");
-    assert_eq!(repair["failed-count"], 0, "{report}");
-    let seconds = |name: &str| repair[name].as_f64().unwrap_or_else(|| panic!("{name}: {report}"));
-    assert!(seconds("trees-after-s") <= seconds("took-s"), "{report}");
+fn during_reports_latencies_and_write_gap_of_each_phase() {
+    for nemesis in ["kill", "partition"] {
+        let report = bench(&["--during", nemesis, "--time", "2", "--rate", "200"]);
+        let during = &report["during"];
+        assert!(during["fault"].as_str().is_some_and(|name| name.starts_with(nemesis)), "{report}");
+        let phases = during["phases"].as_array().expect("phases");
+        assert!(phases.iter().map(|row| &row["phase"]).eq(["before", "during", "after"]));
+        for row in phases {
+            assert_eq!(row["operation"], "cart-add", "{row}");
+            for figure in ["ok-count", "p999-ms", "longest-gap-ms"] {
+                assert!(row[figure].as_f64() > Some(0.0), "{figure}: {row}");
+            }
+        }
+        assert_eq!(phases[0]["failed-count"], 0, "{report}");
+    }
 }
 
 #[test]
-fn hints_bring_a_node_what_it_missed_where_one_more_node_holds_them() {
-    let hints = ["--hints", "20", "--repetitions", "1", "--time", "4", "--rate", "200"];
-    let report = bench(&[&hints[..], &["--nodes", "4"]].concat());
-    let repairs = &report["repairs"];
-    assert_eq!((&repairs["by"], &repairs["differing"]), (&"hints".into(), &20.into()), "{report}");
-    let repair = &repairs["repairs"][0];
-    assert_eq!((&repair["repaired"], &repair["failed-count"]), (&0.into(), &0.into()), "{report}");
-    let (code, said) = cartwheel(&[&["bench"], &hints[..]].concat());
-    assert!(code != 0 && said.contains("--nodes 4 or more"), "{code}: {said}");
+fn write_gap_shows_an_outage() {
+    let report = bench(&["--during", "pause", "--time", "2", "--rate", "200", "-w", "3"]);
+    let gap = &report["during"]["phases"][1]["longest-gap-ms"];
+    assert!(gap.as_f64() > Some(1_000.0), "W=3 is unreachable while a node is paused: {report}");
+}
+
+#[test]
+fn during_rejects_impossible_faults() {
+    for (arguments, reason) in [
+        (&["flood"][..], "no such nemesis; choose one of kill, pause"),
+        (&["zone"], "needs several zones"),
+        (&["partition", "--nodes", "1"], "needs more than --nodes 1"),
+        (&["wipe", "--nodes", "2"], "needs more than --nodes 2"),
+        (&["kill", "--node-option", "engine=memory"], "restarts nodes"),
+        (&["kill", "--against", "127.0.0.1:1"], "cannot be used with"),
+    ] {
+        let (code, output) = cartwheel(&[&["bench", "--during"], arguments].concat());
+        assert!(code == 254 && output.contains(reason), "{arguments:?}: {code}: {output}");
+    }
 }

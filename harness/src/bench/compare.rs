@@ -11,10 +11,11 @@ use futures::stream::{self, StreamExt, TryStreamExt};
 use uuid::Uuid;
 
 use super::{
-    BenchArgs, Load, Operation, Row, Subject, load,
+    BenchArgs, Operation, Row, Subject,
+    load::{self, Load},
     peers::{Etcd, Redis, installed},
     report::{ServerWork, cpu_time},
-    requests::{Draws, FILLERS, Requests, value},
+    requests::{FILLERS, Requests, Sampler, value},
     standing::Standing,
 };
 use crate::{
@@ -23,7 +24,6 @@ use crate::{
         process::{NodeProcess, gateway_option},
     },
     http::Http,
-    progress::say,
 };
 
 /// The number of turns that each side has.
@@ -98,13 +98,8 @@ async fn sides<'a>(
 }
 
 async fn by_turns(args: &BenchArgs, sides: &[Side<'_>]) -> anyhow::Result<Vec<Standing>> {
-    let tell = |text: String| {
-        if !args.json {
-            say(&text)
-        }
-    };
     for side in sides {
-        tell(format!("{}: writing {} keys …", side.name, args.keys));
+        args.progress(&format!("{}: writing {} keys …", side.name, args.keys));
         side.fill(args).await.context(side.name)?;
     }
     let mut standings = Vec::new();
@@ -113,7 +108,7 @@ async fn by_turns(args: &BenchArgs, sides: &[Side<'_>]) -> anyhow::Result<Vec<St
         let able = sides.iter().filter(|side| side.has(operation));
         let mut rounds: Vec<_> = able.map(|side| (side, Vec::new())).collect();
         for round in 1..=ROUNDS {
-            tell(format!("{} with {clients} clients, round {round} …", operation.name()));
+            args.progress(&format!("{} with {clients} clients, round {round} …", operation.name()));
             for (side, rows) in &mut rounds {
                 rows.push(side.measure(&args, operation).await);
             }
@@ -150,11 +145,11 @@ impl Side<'_> {
     }
 
     async fn measure(&self, args: &BenchArgs, operation: Operation) -> Row {
-        let draws = Draws::new(args, args.keys);
+        let sampler = Sampler::new(args);
         let before = Cell::new(None);
         let load = Load::new(args, Duration::from_millis(500), Duration::from_secs(args.time));
         let operate = |client, _| {
-            let (key, number) = draws.next(client);
+            let (key, number) = sampler.next(client);
             self.operate(args, operation, key, number)
         };
         let measured = load::run(&load, operate, async || before.set(cpu_time(&self.pids))).await;
@@ -172,7 +167,7 @@ impl Side<'_> {
     ) -> Result<(), String> {
         let done = match &self.way {
             Way::Client(subject) => {
-                let requests = Requests { args, operation, w: args.w, client: &subject.client };
+                let requests = Requests { args, operation, client: &subject.client };
                 return requests.operate(key, number).await;
             }
             Way::Gateways(all) => {

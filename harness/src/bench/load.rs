@@ -19,18 +19,20 @@ use crate::bench::BenchArgs;
 
 /// The longest latency that is recorded as it is, in nanoseconds: two minutes.
 const MAX_LATENCY_NS: u64 = 120_000_000_000;
+/// The default warm-up time.
+pub(super) const WARM_UP: Duration = Duration::from_secs(2);
 
 /// The load on a cluster.
 #[derive(Clone, Copy, Debug)]
-pub struct Load {
+pub(super) struct Load {
     /// The number of clients, each with one operation under way.
-    pub clients: usize,
+    pub(super) clients: usize,
     /// The number of operations due in a second (open loop); `None` for the closed loop.
-    pub rate: Option<f64>,
+    pub(super) rate: Option<f64>,
     /// The time at the beginning in which nothing is measured.
-    pub warm_up: Duration,
+    pub(super) warm_up: Duration,
     /// The time that is measured.
-    pub time: Duration,
+    pub(super) time: Duration,
 }
 
 impl Load {
@@ -43,25 +45,47 @@ impl Load {
 
 /// The measurements of one load.
 #[derive(Clone, Debug)]
-pub struct Measured {
+pub(super) struct Measured {
     /// The time from the first operation that counts to the last answer.
-    pub elapsed: Duration,
+    pub(super) elapsed: Duration,
     /// Latencies of operations that succeeded, in nanoseconds.
-    pub latencies: Histogram<u64>,
+    pub(super) latencies: Histogram<u64>,
     /// The number of operations that failed, in the warm-up too.
-    pub failed: u64,
+    pub(super) failed: u64,
     /// The error of one of them.
-    pub failure: Option<String>,
+    pub(super) failure: Option<String>,
 }
 
 impl Measured {
+    /// Creates an empty measurement of an interval of this length.
+    pub(super) fn new(elapsed: Duration) -> Self {
+        let Ok(latencies) = Histogram::new_with_bounds(1, MAX_LATENCY_NS, 3) else {
+            unreachable!("the bounds are valid constants")
+        };
+        Self { elapsed, latencies, failed: 0, failure: None }
+    }
+
+    /// Records the latency of a successful operation, or counts a failure.
+    pub(super) fn record(&mut self, latency: Duration, result: Result<(), String>) {
+        match result {
+            Ok(()) => {
+                let nanos = u64::try_from(latency.as_nanos()).unwrap_or(MAX_LATENCY_NS);
+                self.latencies.saturating_record(nanos.max(1));
+            }
+            Err(error) => {
+                self.failed += 1;
+                self.failure = Some(error);
+            }
+        }
+    }
+
     /// Operations that succeeded in a second.
-    pub fn per_second(&self) -> f64 {
+    pub(super) fn per_second(&self) -> f64 {
         self.latencies.len() as f64 / self.elapsed.as_secs_f64().max(f64::MIN_POSITIVE)
     }
 
     /// A quantile of the latencies, in milliseconds.
-    pub fn quantile_ms(&self, part: f64) -> f64 {
+    pub(super) fn quantile_ms(&self, part: f64) -> f64 {
         self.latencies.value_at_quantile(part) as f64 / 1e6
     }
 }
@@ -77,9 +101,7 @@ pub(super) async fn run<F: Future<Output = Result<(), String>>>(
     let counted = began + load.warm_up;
     let end = began + load.warm_up + load.time;
     let due = Due { began, rate: load.rate, next: Cell::new(0) };
-    let elapsed = Duration::ZERO;
-    let latencies = histogram();
-    let measured = RefCell::new(Measured { elapsed, latencies, failed: 0, failure: None });
+    let measured = RefCell::new(Measured::new(Duration::ZERO));
     let operate = &operate;
     let due = &due;
     let all = &measured;
@@ -89,16 +111,9 @@ pub(super) async fn run<F: Future<Output = Result<(), String>>>(
             if due >= end {
                 return;
             }
-            let done = operate(client, due).await;
-            let latency = u64::try_from(due.elapsed().as_nanos()).unwrap_or(MAX_LATENCY_NS);
-            let mut all = all.borrow_mut();
-            match done {
-                Ok(()) if due < counted => {}
-                Ok(()) => all.latencies.saturating_record(latency.max(1)),
-                Err(error) => {
-                    all.failed += 1;
-                    all.failure = Some(error);
-                }
+            let result = operate(client, due).await;
+            if due >= counted || result.is_err() {
+                all.borrow_mut().record(due.elapsed(), result);
             }
         }
     });
@@ -128,14 +143,6 @@ impl Due {
         let due = self.began + Duration::from_secs_f64(number as f64 / rate.max(0.001));
         tokio::time::sleep_until(due.into()).await;
         due
-    }
-}
-
-/// An empty histogram for latencies in nanoseconds.
-pub(super) fn histogram() -> Histogram<u64> {
-    match Histogram::new_with_bounds(1, MAX_LATENCY_NS, 3) {
-        Ok(histogram) => histogram,
-        Err(error) => unreachable!("the bounds are constants that fit: {error}"),
     }
 }
 

@@ -1,13 +1,13 @@
-//! `cartwheel bench`: throughput and latency of a cluster.
+//! `cartwheel bench`: a load generator that reports throughput and latency percentiles.
 //!
-//! Plain measurements are rows of a [`Report`]. The write gap (`gap.rs`) and the impact of
-//! disturbances on the foreground (`impact/`, one file for each disturbance) have reports of their
-//! own in it.
+//! By default it starts a cluster of processes and measures puts and gets, one [`Row`] each;
+//! `--against` uses a running cluster instead. `compare` alternates the same load between
+//! Cartwheel, its gateway and the `peers` etcd and Redis, and `during` measures around a fault.
+//! All modes issue `requests` from the closed or open loop in `load`.
 
 mod args;
 mod compare;
-mod gap;
-mod impact;
+mod during;
 mod load;
 mod messages;
 mod peers;
@@ -24,21 +24,20 @@ use std::{
 use anyhow::Context;
 
 pub use args::{BenchArgs, Operation};
-pub use gap::Gap;
-pub use impact::{Figure, Figures, Impact, ImpactReport, Repetition};
-pub use load::{Load, Measured};
+pub use during::{FaultReport, Phase};
 pub use report::{Report, Row};
 pub use standing::Standing;
 
 use crate::{
     bench::{
+        load::{Load, WARM_UP},
         messages::Messages,
         report::ServerWork,
-        requests::{Draws, Requests},
+        requests::{Requests, Sampler},
     },
     campaign::Stop,
     cluster::process::{ClusterSpec, ProcessCluster, SharedClient},
-    progress::say,
+    fault::Need,
     runtime,
 };
 
@@ -64,19 +63,19 @@ fn measure(args: &BenchArgs, program: &Path, folder: &Path) -> anyhow::Result<Re
         let standings = runtime.block_on(stop.unless(compare::measure(args, program, folder)));
         return Ok(Report { standings: standings.context("interrupted")??, ..Report::new(args) });
     }
-    let subject = runtime.block_on(Subject::start(args, program, folder))?;
-    if let Some(own) = &subject.own {
-        let report = runtime.block_on(measure_disturbed(args, own, &subject.client)).transpose();
-        if let Some(report) = report {
-            runtime.block_on(subject.stop());
-            return report;
-        }
+    if let Some(nemesis) = args.during {
+        let fault = during::draw(args, nemesis)?;
+        let has_proxies = nemesis.needs(Need::Links);
+        let spec = ClusterSpec { has_proxies, ..cluster_spec(args, program, folder) };
+        let cluster = runtime.block_on(ProcessCluster::start(&spec))?;
+        let measured = runtime.block_on(during::measure(args, &cluster, &fault));
+        runtime.block_on(cluster.stop());
+        return Ok(Report { during: Some(measured?), ..Report::new(args) });
     }
+    let subject = runtime.block_on(Subject::start(args, program, folder))?;
     let mut rows = Vec::new();
     for (operation, clients) in args.plan() {
-        if !args.json {
-            say(&format!("{} with {clients} clients, {} s …", operation.name(), args.time));
-        }
+        args.progress(&format!("{} with {clients} clients, {} s …", operation.name(), args.time));
         let args = BenchArgs { clients, ..args.clone() };
         rows.push(runtime.block_on(subject.measure(&args, operation))?);
     }
@@ -84,20 +83,9 @@ fn measure(args: &BenchArgs, program: &Path, folder: &Path) -> anyhow::Result<Re
     Ok(Report { rows, ..Report::new(args) })
 }
 
-/// Measures the write gap or an impact, if the arguments ask for one.
-async fn measure_disturbed(
-    args: &BenchArgs,
-    cluster: &ProcessCluster,
-    client: &SharedClient,
-) -> anyhow::Result<Option<Report>> {
-    if let Some(operation) = args.gap {
-        let gaps = gap::measure(args, operation, cluster, client).await?;
-        return Ok(Some(Report { gaps, ..Report::new(args) }));
-    }
-    let Some(chosen) = impact::chosen(args) else { return Ok(None) };
-    let name = chosen.disturbance.name();
-    let impact = impact::measure(args, chosen, cluster, client).await?;
-    Ok(Some(Report { impacts: [(name, impact)].into(), ..Report::new(args) }))
+fn cluster_spec(args: &BenchArgs, program: &Path, folder: &Path) -> ClusterSpec {
+    let options = args.node_option.clone();
+    ClusterSpec { options, ..ClusterSpec::in_folder(program, args.nodes.into(), folder) }
 }
 
 /// The cluster that is measured.
@@ -111,13 +99,7 @@ impl Subject {
     async fn start(args: &BenchArgs, program: &Path, folder: &Path) -> anyhow::Result<Self> {
         let own = match args.against {
             Some(_) => None,
-            None => {
-                let mut options = args.node_option.clone();
-                let chosen = impact::chosen(args);
-                options.extend(chosen.and_then(|chosen| chosen.disturbance.node_option()));
-                let spec = ClusterSpec::in_folder(program, args.nodes.into(), folder);
-                Some(ProcessCluster::start(&ClusterSpec { options, ..spec }).await?)
-            }
+            None => Some(ProcessCluster::start(&cluster_spec(args, program, folder)).await?),
         };
         let addresses = match (&args.against, &own) {
             (Some(address), _) => vec![address.clone()],
@@ -144,20 +126,20 @@ impl Subject {
 
     /// Makes one plain measurement.
     async fn measure(&self, args: &BenchArgs, operation: Operation) -> anyhow::Result<Row> {
-        let draws = Draws::new(args, args.keys);
-        let requests = Requests { args, operation, w: args.w, client: &self.client };
+        let sampler = Sampler::new(args);
+        let requests = Requests { args, operation, client: &self.client };
         if operation == Operation::Get && !args.filled {
-            requests.fill(args.keys).await?;
+            requests.fill().await?;
         }
         let pids = self.pids().await;
         let time = Duration::from_secs(args.time);
-        let load = Load::new(args, time.min(Duration::from_secs(2)), time);
+        let load = Load::new(args, time.min(WARM_UP), time);
         let messages = Messages::of(&self.client).await;
         let sent = async || messages.as_ref()?.sent().await;
         let cpu_before = Cell::new(None);
         let sent_before = RefCell::new(None);
         let operate = |client, _| {
-            let (key, number) = draws.next(client);
+            let (key, number) = sampler.next(client);
             requests.operate(key, number)
         };
         let warm = async || {

@@ -1,13 +1,12 @@
 //! The report of a benchmark, as JSON and as a table.
 
-use std::{collections::BTreeMap, fmt::Write as _, time::Duration};
+use std::{fmt::Write as _, time::Duration};
 
 use serde::Serialize;
 
 use crate::bench::{
-    BenchArgs, Measured, Operation,
-    gap::{self, Gap},
-    impact::ImpactReport,
+    BenchArgs, FaultReport, Operation,
+    load::Measured,
     standing::{self, Standing},
 };
 
@@ -27,11 +26,8 @@ pub struct Report {
     pub rows: Vec<Row>,
     /// The sides of a comparison, if one was made.
     pub standings: Vec<Standing>,
-    /// The write gap with each fault, if that was measured.
-    pub gaps: Vec<Gap>,
-    /// The impact of a disturbance under its name, if that was measured.
-    #[serde(flatten)]
-    pub impacts: BTreeMap<&'static str, ImpactReport>,
+    /// The measurements around the fault of `--during`.
+    pub during: Option<FaultReport>,
 }
 
 /// One plain measurement.
@@ -78,19 +74,16 @@ impl Report {
             processors: std::thread::available_parallelism().map_or(1, usize::from),
             rows: Vec::new(),
             standings: Vec::new(),
-            gaps: Vec::new(),
-            impacts: BTreeMap::new(),
+            during: None,
         }
     }
 
     /// A table with a line for each measurement.
     pub fn table(&self) -> String {
-        let impacts: String = self.impacts.values().map(ImpactReport::table).collect();
-        let mut table = match (&impacts[..], &self.gaps[..]) {
-            _ if !self.standings.is_empty() => standing::table(&self.standings),
-            ("", []) => self.table_of_rows(),
-            ("", gaps) => gap::table(gaps),
-            (_, _) => impacts,
+        let mut table = match &self.during {
+            Some(during) => during.table(),
+            None if self.standings.is_empty() => self.table_of_rows(),
+            None => standing::table(&self.standings),
         };
         let nodes = self.nodes.map_or("a running cluster".to_owned(), |n| format!("{n} nodes"));
         // Writing to a string cannot fail.
@@ -133,15 +126,14 @@ impl Report {
                 cell(row.server_cpu_us, 1),
                 cell(row.messages, 2),
             );
-            if let Some(failure) = &row.failure {
-                let _ = writeln!(table, "          {} failed: {failure}", row.failed_count);
-            }
+            table += &row.failure_line();
         }
         table
     }
 }
 
 /// What the nodes did for a plain measurement, as far as that is known.
+#[derive(Default)]
 pub(super) struct ServerWork {
     /// The processor time of all nodes together.
     pub(super) cpu: Option<Duration>,
@@ -173,6 +165,12 @@ impl Row {
             server_cpu_us: work.cpu.map(for_one),
             messages: work.messages.map(|sent| sent as f64 / ok_count.max(1) as f64),
         }
+    }
+
+    /// Formats the table line about failed requests, which is empty if none failed.
+    pub(super) fn failure_line(&self) -> String {
+        let line = |failure| format!("          {} failed: {failure}\n", self.failed_count);
+        self.failure.as_ref().map(line).unwrap_or_default()
     }
 }
 

@@ -17,22 +17,21 @@ use crate::{
 /// The number of keys that are written at the same time before anything is measured.
 pub(super) const FILLERS: usize = 256;
 /// Timeout of one operation.
-pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Draws of all clients, each from a stream of its own.
-pub(super) struct Draws {
+/// Sampler of all clients, each from a stream of its own.
+pub(super) struct Sampler {
     keys: u64,
     rngs: Vec<RefCell<Rng>>,
 }
 
-impl Draws {
-    /// Draws from the first `keys` keys.
-    pub(super) fn new(args: &BenchArgs, keys: u64) -> Self {
+impl Sampler {
+    pub(super) fn new(args: &BenchArgs) -> Self {
         let rng = |client| RefCell::new(Rng::of(args.seed, client));
-        Self { keys, rngs: (0..args.clients).map(rng).collect() }
+        Self { keys: args.keys, rngs: (0..args.clients).map(rng).collect() }
     }
 
-    /// Draws a key, and a random number for the value.
+    /// Sampler a key, and a random number for the value.
     pub(super) fn next(&self, client: usize) -> (u64, u64) {
         let mut rng = self.rngs[client].borrow_mut();
         (rng.below(self.keys), rng.bits())
@@ -43,8 +42,6 @@ impl Draws {
 pub(super) struct Requests<'a> {
     pub(super) args: &'a BenchArgs,
     pub(super) operation: Operation,
-    /// The quorum of writes; `None` is the bucket's.
-    pub(super) w: Option<u8>,
     pub(super) client: &'a SharedClient,
 }
 
@@ -68,12 +65,7 @@ impl Requests<'_> {
         }
     }
 
-    pub(super) async fn put(
-        &self,
-        key: String,
-        context: Option<Vec<u8>>,
-        number: u64,
-    ) -> Result<(), String> {
+    async fn put(&self, key: String, context: Option<Vec<u8>>, number: u64) -> Result<(), String> {
         let value = value(self.args, number);
         self.call(key, Action::Put { context, value }).await.map(|_| ())
     }
@@ -91,15 +83,15 @@ impl Requests<'_> {
             key,
             action,
             strict: false,
-            quorum: if reads { self.args.r } else { self.w },
+            quorum: if reads { self.args.r } else { self.args.w },
             timeout: TIMEOUT,
         };
         self.client.call(call).await.map_err(|error| error.message)
     }
 
-    /// Writes the first `keys` keys once, so that gets find something.
-    pub(super) async fn fill(&self, keys: u64) -> anyhow::Result<()> {
-        let puts = (0..keys).map(|key| self.put(format!("key-{key}"), None, key));
+    /// Writes every key once, so that gets find something.
+    pub(super) async fn fill(&self) -> anyhow::Result<()> {
+        let puts = (0..self.args.keys).map(|key| self.put(format!("key-{key}"), None, key));
         let failed = stream::iter(puts)
             .buffer_unordered(FILLERS)
             .filter_map(|put| std::future::ready(put.err()))

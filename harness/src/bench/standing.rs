@@ -43,11 +43,7 @@ pub(super) fn table(standings: &[Standing]) -> String {
         let figures = format!("{per_s:>9.0} {p99_ms:>8.2} {cpu:>10} {ratio:>11.2} ×");
         // Writing to a string cannot fail.
         let _ = writeln!(table, "{operation:<9} {clients:>7} {side:<9} {figures}");
-        for row in rounds {
-            if let Some(failure) = &row.failure {
-                let _ = writeln!(table, "          {} failed: {failure}", row.failed_count);
-            }
-        }
+        table.extend(rounds.iter().map(Row::failure_line));
     }
     table
 }

@@ -148,6 +148,11 @@ impl ProcessCluster {
         &self.addresses
     }
 
+    /// The cluster's own client, which is reconnected when a fault changes the nodes' addresses.
+    pub(crate) fn client(&self) -> &SharedClient {
+        &self.client
+    }
+
     /// The ids of the processes that run.
     pub async fn pids(&self) -> Vec<u32> {
         self.slots.lock().await.values().filter_map(|slot| slot.process.pid()).collect()

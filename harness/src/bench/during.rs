@@ -1,0 +1,246 @@
+//! `bench --during FAULT`: latencies and availability before, during and after one fault.
+//!
+//! The load runs without interruption through three phases of `--time` each. The nemesis draws its
+//! fault from `--seed`, as in a campaign; the fault is injected when the second phase starts and
+//! healed when it ends. The third phase shows the cost of recovery (restart, hinted handoff,
+//! anti-entropy). A request belongs to the phase in which it was due.
+
+use std::{
+    cell::RefCell,
+    fmt::Write as _,
+    pin::pin,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context, bail, ensure};
+use futures::future::{Either, join, select};
+use serde::Serialize;
+use tokio::time::{sleep, sleep_until};
+
+use super::{
+    BenchArgs, Operation,
+    load::{self, Load, Measured, WARM_UP},
+    report::{Row, ServerWork},
+    requests::{Requests, Sampler},
+};
+use crate::{
+    cluster::{Cluster, process::ProcessCluster},
+    fault::{Fault, NEMESES, Need, Nemesis},
+    schedule::{Pace, Schedule},
+};
+
+const PHASES: [&str; 3] = ["before", "during", "after"];
+/// The interval at which faults with several steps, such as a rolling restart, are advanced.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The measurements around one fault.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct FaultReport {
+    /// The fault that the nemesis drew, such as `kill n2`.
+    pub fault: String,
+    /// The phases before, during and after the fault.
+    pub phases: Vec<Phase>,
+}
+
+/// The measurements of one phase.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Phase {
+    /// `before`, `during` or `after`.
+    pub phase: &'static str,
+    /// Throughput, latencies and failures.
+    #[serde(flatten)]
+    pub row: Row,
+    /// The longest time in which no client's request succeeded, in milliseconds. For writes this
+    /// is the *write gap*.
+    pub longest_gap_ms: f64,
+}
+
+/// Whether the nemesis works on a benchmark's cluster, which has one zone and mounts no disks.
+fn is_supported(nemesis: &Nemesis) -> bool {
+    !nemesis.needs(Need::Zones) && !nemesis.needs(Need::OwnDisks)
+}
+
+/// Lists the names that `--during` accepts.
+pub(super) fn supported() -> String {
+    let supported = NEMESES.iter().filter(|nemesis| is_supported(nemesis));
+    supported.map(|nemesis| nemesis.name).collect::<Vec<_>>().join(", ")
+}
+
+/// Parses the name of a supported nemesis.
+pub(super) fn parse(name: &str) -> Result<&'static Nemesis, String> {
+    let reason = match name.parse::<&'static Nemesis>() {
+        Ok(nemesis) if is_supported(nemesis) => return Ok(nemesis),
+        Ok(_) => "it needs several zones or mounted disks, which only `campaign` sets up",
+        Err(_) => "there is no such nemesis",
+    };
+    Err(format!("{reason}; choose one of {}", supported()))
+}
+
+/// Returns the first fault that the nemesis draws from the seed.
+pub(super) fn draw(args: &BenchArgs, nemesis: &'static Nemesis) -> anyhow::Result<Fault> {
+    let in_memory = args.node_option.iter().any(|(name, to)| name == "engine" && to == "memory");
+    ensure!(
+        !(in_memory && nemesis.restarts_nodes),
+        "--during {nemesis} restarts nodes, which is impossible with engine=memory"
+    );
+    let too_few = || format!("--during {nemesis} needs more than --nodes {}", args.nodes);
+    ensure!(args.nodes > 1 || !nemesis.needs(Need::Links), too_few());
+    let pace = Pace {
+        nodes: args.nodes.into(),
+        zones: 1,
+        time_limit_ms: 60_000,
+        nemeses: vec![nemesis],
+        fault_every_ms: 1_000,
+        may_lose: 1,
+    };
+    let first = Schedule::generate(args.seed, &pace).faults.into_iter().next();
+    first.map(|planned| planned.fault).with_context(too_few)
+}
+
+/// Runs the load through the three phases.
+pub(super) async fn measure(
+    args: &BenchArgs,
+    cluster: &ProcessCluster,
+    fault: &Fault,
+) -> anyhow::Result<FaultReport> {
+    let operation = args.operation.unwrap_or(Operation::CartAdd);
+    let requests = Requests { args, operation, client: cluster.client() };
+    if operation != Operation::CartAdd {
+        args.progress(&format!("writing {} keys …", args.keys));
+        requests.fill().await?;
+    }
+    args.progress(&format!("{} before, during and after {fault} …", operation.name()));
+
+    let time = Duration::from_secs(args.time);
+    let warm_up = time.min(WARM_UP);
+    let load = Load::new(args, warm_up, time * PHASES.len() as u32);
+    let sampler = Sampler::new(args);
+    let measured = RefCell::new(PHASES.map(|_| Measured::new(time)));
+    let successes = RefCell::new(Vec::new());
+    let start = Instant::now();
+    // Offsets from `start`; phase i lasts from bounds[i] to bounds[i + 1].
+    let bounds = [0, 1, 2, 3].map(|phase| warm_up + time * phase);
+    let operate = async |client, due: Instant| {
+        let (key, number) = sampler.next(client);
+        let result = requests.operate(key, number).await;
+        if result.is_ok() {
+            successes.borrow_mut().push(start.elapsed());
+        }
+        if let Some(phase) = (0..PHASES.len()).rfind(|phase| start + bounds[*phase] <= due) {
+            measured.borrow_mut()[phase].record(due.elapsed(), result.clone());
+        }
+        result
+    };
+    let inject = async {
+        sleep_until((start + bounds[1]).into()).await;
+        ensure!(cluster.begin(0, fault).await?, "it had no effect");
+        sleep_until((start + bounds[2]).into()).await;
+        cluster.end(0).await
+    };
+    let run = pin!(join(load::run(&load, &operate, async || {}), inject));
+    match select(run, pin!(poll(cluster))).await {
+        Either::Left(((_, injected), _)) => injected,
+        Either::Right((error, _)) => Err(error),
+    }
+    .with_context(|| fault.to_string())?;
+    if let Some(mishap) = cluster.mishaps().first() {
+        bail!("{mishap}");
+    }
+
+    let phase = |index: usize| {
+        let gap = longest_gap(&successes.borrow(), bounds[index], bounds[index + 1]);
+        Phase {
+            phase: PHASES[index],
+            row: Row::new(args, operation, &measured.borrow()[index], ServerWork::default()),
+            longest_gap_ms: gap.as_secs_f64() * 1e3,
+        }
+    };
+    Ok(FaultReport { fault: fault.to_string(), phases: (0..PHASES.len()).map(phase).collect() })
+}
+
+/// Polls the cluster until that fails.
+async fn poll(cluster: &ProcessCluster) -> anyhow::Error {
+    loop {
+        if let Err(error) = cluster.poll().await {
+            return error;
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Returns the longest interval without a success that overlaps `from..until`. An interval that is
+/// open at `from` counts from its start, and none counts beyond `until`. `successes` is sorted.
+fn longest_gap(successes: &[Duration], from: Duration, until: Duration) -> Duration {
+    let first = successes.partition_point(|at| *at <= from);
+    let end = successes.partition_point(|at| *at < until);
+    let mut last = if first > 0 { successes[first - 1] } else { from };
+    let mut longest = Duration::ZERO;
+    for at in successes[first..end.max(first)].iter().chain([&until]) {
+        longest = longest.max(at.saturating_sub(last));
+        last = *at;
+    }
+    longest
+}
+
+impl FaultReport {
+    /// Formats one line per phase.
+    pub(super) fn table(&self) -> String {
+        let Row { operation, clients, .. } = self.phases[0].row;
+        let mut table = format!(
+            "{}: {operation} with {clients} clients\n           \
+             ops/s   p50 ms   p99 ms p99.9 ms   max ms longest gap ms\n",
+            self.fault
+        );
+        for Phase { phase, row, longest_gap_ms } in &self.phases {
+            let Row { per_s, p50_ms, p99_ms, p999_ms, max_ms, .. } = row;
+            // Writing to a string cannot fail.
+            let _ = writeln!(
+                table,
+                "{phase:<6} {per_s:>9.0} {p50_ms:>8.2} {p99_ms:>8.2} {p999_ms:>8.2} \
+                 {max_ms:>8.2} {longest_gap_ms:>14.1}"
+            );
+            table += &row.failure_line();
+        }
+        table
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::longest_gap;
+
+    /// The gap between 100 ms and 200 ms.
+    fn gap(successes: &[u64]) -> u64 {
+        let ms = Duration::from_millis;
+        let successes: Vec<_> = successes.iter().copied().map(ms).collect();
+        longest_gap(&successes, ms(100), ms(200)).as_millis() as u64
+    }
+
+    #[test]
+    fn gap_is_longest_interval_without_success() {
+        assert_eq!(gap(&[99, 101, 110, 150, 190, 199, 205]), 40);
+        assert_eq!(gap(&[100, 120, 121, 122, 199]), 77);
+    }
+
+    #[test]
+    fn intervals_outside_the_phase_are_ignored() {
+        assert_eq!(gap(&[1, 99, 130, 160, 190, 201, 900]), 31);
+    }
+
+    #[test]
+    fn interval_open_at_phase_start_counts_in_full() {
+        assert_eq!(gap(&[50, 130, 160, 190]), 80);
+    }
+
+    #[test]
+    fn unfinished_gap_lasts_until_phase_end() {
+        assert_eq!(gap(&[99, 110]), 90);
+        assert_eq!(gap(&[99, 110, 900]), 90);
+        assert_eq!(gap(&[99]), 101);
+        assert_eq!(gap(&[]), 100);
+    }
+}
