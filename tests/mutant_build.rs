@@ -84,18 +84,13 @@ fn a_live_campaign_on_a_broken_rule_loses_additions_and_says_so() {
     assert!(simulated.is_some_and(|said| said.contains("--on simulator")), "{said}");
 }
 
-/// What one seed shows becomes a file in which the model finds it again, in every order.
 #[test]
-fn a_simulated_failure_becomes_a_preset_of_the_model() {
-    let store = tempfile::tempdir().expect("a folder");
-    let path = |name: &str| store.path().join(name).to_str().expect("a path in UTF-8").to_owned();
-    let preset = path("seed.preset");
-    let saved = path("saved");
+fn a_replayed_scenario_catches_its_mutant() {
+    let store = tempfile::tempdir().expect("a directory");
+    let saved = store.path().to_str().expect("a path in UTF-8");
     let mutant = "hint-without-cancelled";
     let replay = format!("{}/simulator/seeds/{mutant}.json", env!("CARGO_MANIFEST_DIR"));
-    let simulate = ["simulate", "--replay", &replay, "--mutant", mutant, "--save", &saved];
-    let (code, said) = cartwheel(&[&simulate[..], &["--as-preset", &preset]].concat());
-    assert!(code == 1 && said.contains("cartwheel model check"), "{code}: {said}");
-    let (code, said) = cartwheel(&["model", "check", &preset, "--mutant", mutant]);
-    assert!(said.contains("acknowledged is durable"), "{code}: {said}");
+    let (code, said) =
+        cartwheel(&["simulate", "--replay", &replay, "--mutant", mutant, "--save", saved]);
+    assert!(code == 1 && said.contains("cartwheel simulate --replay"), "{code}: {said}");
 }

@@ -16,8 +16,8 @@ use cartwheel_simulator::{
 use uuid::Uuid;
 
 use super::{
-    Batch, Failure, Future, Played, Scenario, Seed, Shrinking, Summary, as_preset, bench::bench,
-    kill_all, play, play_batch, tell,
+    Batch, Failure, Future, Played, Scenario, Seed, Shrinking, Summary, bench::bench, kill_all,
+    play, play_batch, tell,
 };
 use crate::progress::{Progress, say};
 
@@ -63,9 +63,6 @@ pub struct SimulateArgs {
     /// The folder for scenarios that fail
     #[arg(long, default_value = "store/simulated", value_name = "DIR")]
     pub save: PathBuf,
-    /// Write what fails as a preset, in which the model tries every order: model check FILE
-    #[arg(long, value_name = "FILE")]
-    pub as_preset: Option<PathBuf>,
     /// Keep what fails as a regression that `cargo test --test seeds` plays: a name for it
     #[arg(long, value_name = "NAME", value_parser = parse_name)]
     pub as_test: Option<String>,
@@ -224,24 +221,6 @@ impl SimulateArgs {
         self.mutant.as_ref().map(|name| format!(" --mutant {name}")).unwrap_or_default()
     }
 
-    /// Keeps a failure in the other forms that the arguments ask for.
-    fn keep(&self, scenario: &Scenario, failure: &Failure) -> anyhow::Result<()> {
-        if let Some(path) = &self.as_preset {
-            fs::write(path, as_preset(scenario, failure))
-                .with_context(|| path.display().to_string())?;
-            say(&format!(
-                "  preset   cartwheel model check {}{}",
-                path.display(),
-                self.with_mutant()
-            ));
-        }
-        if let Some(name) = &self.as_test {
-            let path = save_as(Path::new(REGRESSIONS), name, scenario)?;
-            say(&format!("  test     cargo test --test seeds, which plays {}", path.display()));
-        }
-        Ok(())
-    }
-
     /// Plays one scenario. If it fails, shrinks it, tells its story and saves it.
     fn play_one(&self, scenario: &Scenario, rules: Rules) -> anyhow::Result<u8> {
         let played = play(scenario, rules);
@@ -259,7 +238,10 @@ impl SimulateArgs {
         say(&format!("{} fails after {lasted:.1} s", self.again(seed)));
         let (smallest, failure) = shrink(scenario, &played, failure, rules);
         say(tell(&smallest, &failure, rules).trim_end());
-        self.keep(&smallest, &failure)?;
+        if let Some(name) = &self.as_test {
+            let path = save_as(Path::new(REGRESSIONS), name, &smallest)?;
+            say(&format!("  test     cargo test --test seeds, which plays {}", path.display()));
+        }
         let path = save_as(&self.save, &format!("seed-{}", smallest.seed), &smallest)?;
         say(&format!(
             "  again    cartwheel simulate --replay {}{}",
