@@ -91,37 +91,9 @@ impl Folder {
     }
 }
 
-/// A time as `20261120T080734.766Z`, in UTC.
+/// Formats a time as `20261120T080734.766Z`, in UTC.
 fn basic_date_time(since_1970: Duration) -> String {
-    let days = since_1970.as_secs() / 86_400;
-    let seconds = since_1970.as_secs() % 86_400;
-    let (year, month, day) = civil(days);
-    let hour = seconds / 3_600;
-    let minute = seconds / 60 % 60;
-    let second = seconds % 60;
-    let millis = since_1970.subsec_millis();
-    format!("{year:04}{month:02}{day:02}T{hour:02}{minute:02}{second:02}.{millis:03}Z")
-}
-
-/// Year, month and day of a day since 1970-01-01, in the Gregorian calendar.
-fn civil(mut days: u64) -> (u64, u64, u64) {
-    let is_leap = |year: u64| {
-        year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400))
-    };
-    let mut year = 1970;
-    while days >= 365 + u64::from(is_leap(year)) {
-        days -= 365 + u64::from(is_leap(year));
-        year += 1;
-    }
-    let february = 28 + u64::from(is_leap(year));
-    for (month, length) in [31, february, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31].iter().enumerate()
-    {
-        if days < *length {
-            return (year, month as u64 + 1, days + 1);
-        }
-        days -= length;
-    }
-    (year, 12, 31)
+    humantime::format_rfc3339_millis(UNIX_EPOCH + since_1970).to_string().replace(['-', ':'], "")
 }
 
 #[cfg(test)]

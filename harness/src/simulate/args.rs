@@ -46,7 +46,7 @@ pub struct SimulateArgs {
     #[arg(long, value_name = "FILE")]
     pub replay: Option<PathBuf>,
     /// No further seed begins after this time: 90s, 10m, 8h
-    #[arg(long, default_value = "60s", value_name = "TIME", value_parser = parse_time)]
+    #[arg(long, default_value = "60s", value_name = "TIME", value_parser = humantime::parse_duration)]
     pub within: Duration,
     /// The number of threads [default: one for each processor]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=1_024))]
@@ -95,19 +95,6 @@ impl FromStr for SeedRange {
         let range = bounds.filter(|range| !range.is_empty());
         range.map(Self).ok_or_else(|| "allowed is FROM..TO with FROM below TO".to_owned())
     }
-}
-
-fn parse_time(text: &str) -> Result<Duration, String> {
-    let (number, unit) = text.split_at(text.trim_end_matches(char::is_alphabetic).len());
-    let seconds = match unit {
-        "s" => 1,
-        "m" => 60,
-        "h" => 3_600,
-        _ => 0,
-    };
-    let number = number.parse::<u64>().ok().filter(|_| seconds > 0);
-    let time = number.and_then(|number| number.checked_mul(seconds)).map(Duration::from_secs);
-    time.ok_or_else(|| "allowed is a number with s, m or h: 90s, 10m, 8h".to_owned())
 }
 
 fn parse_name(text: &str) -> Result<String, String> {
@@ -314,13 +301,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_and_seeds_are_read_as_people_write_them() {
-        for (text, seconds) in [("90s", Some(90)), ("10m", Some(600)), ("8h", Some(28_800))] {
-            assert_eq!(parse_time(text).ok().map(|time| time.as_secs()), seconds);
-        }
-        for wrong in ["", "10", "m", "1.5h", "10 m", "3d"] {
-            assert!(parse_time(wrong).is_err(), "{wrong}");
-        }
+    fn shards_and_seed_ranges_are_parsed() {
         assert_eq!(parse_shard("3/8"), Ok((2, 8)));
         assert!(["0/2", "3/2", "1", "a/b"].iter().all(|text| parse_shard(text).is_err()));
         assert_eq!("1..5".parse(), Ok(SeedRange(1..5)));
