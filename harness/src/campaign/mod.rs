@@ -126,7 +126,7 @@ async fn run_on_processes(
 ) -> anyhow::Result<(Results, PathBuf)> {
     let stop = Stop::default();
     let interrupts = tokio::spawn(runtime::request_on_interrupt(stop.clone()));
-    let folder = Folder::create(&args.store, args.name())?;
+    let folder = Folder::create(&args.store, args.workload.name())?;
     folder.write_json("schedule.json", &plan.schedule)?;
     let has_gateways = plan.workload == Workload::DynamodbCart;
     let mut options = args.options_on_disks(plan.needs_own_disks());

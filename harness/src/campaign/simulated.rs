@@ -36,7 +36,7 @@ struct Played {
 
 /// Runs a campaign in virtual time, which takes seconds, and prints its verdict.
 pub(super) fn run(args: &CampaignArgs, plan: &CampaignPlan) -> anyhow::Result<(Results, PathBuf)> {
-    let folder = Folder::create(&args.store, args.name())?;
+    let folder = Folder::create(&args.store, args.workload.name())?;
     folder.write_json("schedule.json", &plan.schedule)?;
     let history = folder.join("history.jsonl");
     let recorder = Recorder::create(&history).with_context(|| history.display().to_string())?;

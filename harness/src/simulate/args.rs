@@ -57,9 +57,6 @@ pub struct SimulateArgs {
     /// Fail if some kind of fault never met some way of copies: for thousands of seeds
     #[arg(long)]
     pub must_cover: bool,
-    /// Stop at the first failure
-    #[arg(long)]
-    pub fail_fast: bool,
     /// The folder for scenarios that fail
     #[arg(long, default_value = "store/simulated", value_name = "DIR")]
     pub save: PathBuf,
@@ -139,8 +136,7 @@ pub fn run(args: &SimulateArgs) -> anyhow::Result<u8> {
     say(&format!("seeds from {}, {jobs} at a time", seeds.start));
     let shard = args.shard;
     let within = args.within;
-    let fails_fast = args.fail_fast;
-    let batch = Batch { seeds, shard, jobs, within, fails_fast, rules };
+    let batch = Batch { seeds, shard, jobs, within, rules };
     let mut progress = Progress::new(args.within);
     let mut told = 0;
     let summary = play_batch(&batch, |summary| {

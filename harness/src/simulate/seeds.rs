@@ -9,7 +9,7 @@ use std::{
     ops::Range,
     sync::{
         Mutex, PoisonError,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicU64, Ordering},
         mpsc,
     },
     thread,
@@ -38,8 +38,6 @@ pub struct Batch {
     pub jobs: usize,
     /// The time after which no further seed begins.
     pub within: Duration,
-    /// Whether the first failure ends the batch.
-    pub fails_fast: bool,
     /// The rules that nodes keep.
     pub rules: Rules,
 }
@@ -117,17 +115,15 @@ pub fn play_batch(batch: &Batch, mut told: impl FnMut(&Summary)) -> Summary {
     let mut summary = Summary::default();
     let (shard, shards) = batch.shard;
     let next = AtomicU64::new(batch.seeds.start + shard);
-    let stop = AtomicBool::new(false);
     let (sender, results) = mpsc::channel();
     let seen = Mutex::new(Seen::default());
     thread::scope(|scope| {
         for _ in 0..batch.jobs.max(1) {
             let sender = sender.clone();
             let next = &next;
-            let stop = &stop;
             let seen = &seen;
             scope.spawn(move || {
-                while !stop.load(Ordering::Relaxed) && began.elapsed() < batch.within {
+                while began.elapsed() < batch.within {
                     let seed = next.fetch_add(shards, Ordering::Relaxed);
                     if seed >= batch.seeds.end {
                         return;
@@ -139,7 +135,7 @@ pub fn play_batch(batch: &Batch, mut told: impl FnMut(&Summary)) -> Summary {
                     drop(seen);
                     // Who gives results out lives as long as this does.
                     let _ = sender.send(result);
-                    for number in (1..=FUTURES).filter(|_| !stop.load(Ordering::Relaxed)) {
+                    for number in 1..=FUTURES {
                         let Some(from_us) = rare else { break };
                         let future = Some(Future { from_us, number });
                         let _ = sender.send(play_seed(Seed { future, ..seed }, batch.rules));
@@ -151,9 +147,6 @@ pub fn play_batch(batch: &Batch, mut told: impl FnMut(&Summary)) -> Summary {
         for result in results {
             summary.add(result);
             summary.took = began.elapsed();
-            if batch.fails_fast && !summary.failures.is_empty() {
-                stop.store(true, Ordering::Relaxed);
-            }
             told(&summary);
         }
     });

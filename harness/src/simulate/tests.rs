@@ -15,7 +15,6 @@ fn clusters_keep_their_promise_whatever_a_seed_does_to_them() {
         shard: (0, 1),
         jobs: 2,
         within: Duration::from_secs(600),
-        fails_fast: false,
         rules: Rules::sound(),
     };
     let summary = play_batch(&batch, |_| {});
@@ -31,7 +30,7 @@ fn machines_that_share_seeds_play_each_once() {
     let play = |shard| {
         let within = Duration::from_secs(600);
         let rules = Rules::sound();
-        let batch = Batch { seeds: 0..3, shard, jobs: 1, within, fails_fast: false, rules };
+        let batch = Batch { seeds: 0..3, shard, jobs: 1, within, rules };
         play_batch(&batch, |_| {}).clusters
     };
     assert_eq!([play((0, 2)), play((1, 2))], [2, 1]);

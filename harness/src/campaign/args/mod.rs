@@ -12,7 +12,6 @@ use crate::{
     },
     cluster::process::RESERVE_MIB,
     fault::{NEMESES, Need, Nemesis},
-    options::parse_name,
     schedule::{Pace, Schedule},
     simulate::SeedRange,
     workload::{Mix, Workload},
@@ -98,9 +97,6 @@ pub struct CampaignArgs {
     /// The part of all operations that are additions, 0 to 1
     #[arg(long, default_value_t = 0.5, value_name = "FRACTION", value_parser = parse_fraction)]
     pub add_fraction: f64,
-    /// The part of the others that remove what they were shown, 0 to 1
-    #[arg(long, default_value_t = 0.25, value_name = "FRACTION", value_parser = parse_fraction)]
-    pub remove_fraction: f64,
     /// The part of all operations that are strict, 0 to 1
     #[arg(long, default_value_t = 0.3, value_name = "FRACTION", value_parser = parse_fraction)]
     pub strict_fraction: f64,
@@ -117,9 +113,6 @@ pub struct CampaignArgs {
     /// The folder for results
     #[arg(long, default_value = "store", value_name = "DIR")]
     pub store: PathBuf,
-    /// The campaign's name: its folder within the store [default: the workload's]
-    #[arg(long, value_parser = parse_name)]
-    pub name: Option<String>,
     /// Run nodes that break this rule of the protocol (needs a build with mutants)
     #[arg(long, value_name = "MUTANT")]
     pub mutant: Option<String>,
@@ -186,11 +179,6 @@ impl CampaignArgs {
         self.seed.unwrap_or_else(|| Uuid::new_v4().as_u64_pair().0 >> 32)
     }
 
-    /// The campaign's name.
-    pub fn name(&self) -> &str {
-        self.name.as_deref().unwrap_or(self.workload.name())
-    }
-
     /// The plan that follows from these arguments and the seed.
     ///
     /// # Errors
@@ -214,7 +202,6 @@ impl CampaignArgs {
             time_limit,
             mix: Mix {
                 adds: self.add_fraction,
-                removes: self.remove_fraction,
                 strict: if self.client == Api::Rust { self.strict_fraction } else { 0.0 },
                 ..Mix::default()
             },
@@ -394,7 +381,6 @@ impl CampaignArgs {
         flag("carts", self.carts.to_string());
         flag("cart-size", self.cart_size.to_string());
         flag("add-fraction", self.add_fraction.to_string());
-        flag("remove-fraction", self.remove_fraction.to_string());
         flag("strict-fraction", self.strict_fraction.to_string());
         let quorums = [("r", self.r), ("w", self.w)];
         quorums.into_iter().for_each(|(name, value)| {

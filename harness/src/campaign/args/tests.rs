@@ -18,13 +18,13 @@ fn parse(words: &str) -> Result<CampaignArgs, String> {
 }
 
 /// Flags that change where results lie and what is kept, and not the verdict.
-const OF_THE_FOLDER: [&str; 3] = ["store", "name", "keep-data"];
+const OF_THE_FOLDER: [&str; 2] = ["store", "keep-data"];
 
 /// What a campaign does, for comparing.
 fn run(args: &CampaignArgs) -> String {
     let folder = parse("").expect("defaults").store;
     let keep_data = false;
-    format!("{:?}", CampaignArgs { store: folder, name: None, keep_data, ..args.clone() })
+    format!("{:?}", CampaignArgs { store: folder, keep_data, ..args.clone() })
 }
 
 #[test]
@@ -33,12 +33,12 @@ fn the_command_that_repeats_a_run_says_the_same() {
         --nemesis kill,zone \
         --fault-every-ms 700 --concurrency 3 --rate 50 --timeout-ms 900 --stubborn 2 --carts 2 \
         --wait-for-additions 70 \
-        --cart-size 9 --add-fraction 0.7 --remove-fraction 0.1 --strict-fraction 0.2 \
+        --cart-size 9 --add-fraction 0.7 --strict-fraction 0.2 \
         --r 2 --w 1 --quiet-within 120 \
         --mutant expire-hints --fallback-after-ms 30 --handoff-every-ms 40 --fallbacks off \
         --node-option shards=1 --node-option gossip-every-ms=300";
     let scheduled = "--nodes 1 --nemesis none --schedule s.json --node-option mutant=expire-hints";
-    let folder = "--store elsewhere --name mine --keep-data";
+    let folder = "--store elsewhere --keep-data";
     for words in ["", drawn, scheduled] {
         let args = parse(&format!("{words} {folder} --seed 9")).expect("good arguments");
         let command = args.command(9);
@@ -86,8 +86,6 @@ fn bad_values_are_named_with_what_is_allowed() {
         ("--workload carts", "allowed are cart, paper-cart and lww-cart"),
         ("--nemesis kill,flood", "flood is no nemesis; allowed are kill, pause, partition"),
         ("--strict-fraction 1.5", "allowed is a number from 0 to 1"),
-        ("--name latest", "but not latest"),
-        ("--name ../x", "allowed are 1 to 64"),
         ("--node-option shards", "allowed is NAME=VALUE"),
     ] {
         let said = parse(words).expect_err(words);
