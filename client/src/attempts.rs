@@ -14,14 +14,16 @@ use std::{
     time::{Duration, Instant},
 };
 
-use cartwheel_protocol::request::{Refusal, Request, Response};
+use cartwheel_protocol::{
+    request::{Refusal, Request, Response},
+    requests::retry::Outcome,
+};
 use tokio::time::{sleep, timeout};
 
 use crate::{
     client::Client,
     connection::Attempt,
     error::Error,
-    outcome::Outcome,
     route::Routes,
     service::{LocalNode, RequestError},
     values::{Options, Target},
@@ -79,7 +81,7 @@ impl<'a> Attempts<'a> {
             patience: client.config.patience,
             running: Running::default(),
             asked: Vec::new(),
-            outcome: Outcome::new(&request, options.target),
+            outcome: Outcome::new(&request, matches!(options.target, Target::Only(_))),
             request,
         }
     }
@@ -194,7 +196,7 @@ impl<'a> Attempts<'a> {
                 return end;
             }
         }
-        Err(self.outcome.give_up())
+        Err(Error::of_failure(self.outcome.give_up()))
     }
 
     fn record(&mut self, ended: Option<(String, Attempt)>) -> Option<End> {
@@ -202,7 +204,18 @@ impl<'a> Attempts<'a> {
         if let Some(at) = self.asked.iter().position(|asked| *asked == address) {
             self.asked.swap_remove(at);
         }
-        self.outcome.record(attempt)
+        let end = match attempt {
+            Attempt::Answered(response) => self.outcome.record_response(response),
+            Attempt::Rejected(rejected) => match refusal(rejected) {
+                Ok(refusal) => self.outcome.record_response(Response::Refused(refusal)),
+                Err(error) => {
+                    return Some(Err(self.outcome.ambiguity().map_or(error, Error::Unknown)));
+                }
+            },
+            Attempt::NotSent(why) => self.outcome.record_not_sent(why),
+            Attempt::Silent(why) => self.outcome.record_silence(why),
+        };
+        end.map(|end| end.map_err(Error::of_failure))
     }
 
     /// Notes that no node has answered in time. Whatever others say, a write may take effect there.
@@ -220,6 +233,18 @@ impl<'a> Attempts<'a> {
 
     fn routes(&self) -> &'a Arc<Routes> {
         self.client.routes()
+    }
+}
+
+/// Converts a rejection into a refusal after which another node may be tried, or into the error
+/// that ends the operation.
+fn refusal(rejected: RequestError) -> Result<Refusal, Error> {
+    match rejected {
+        RequestError::Overloaded => Ok(Refusal::Overloaded),
+        RequestError::ShuttingDown | RequestError::Removed => Ok(Refusal::NotReady),
+        RequestError::DamagedContext => Err(Error::DamagedContext),
+        RequestError::Undecodable(why) => Err(Error::Unexpected(why)),
+        RequestError::Forbidden => Err(Error::Forbidden),
     }
 }
 

@@ -8,6 +8,7 @@ use cartwheel_protocol::{
     key::Key,
     object::{Entry, Object},
     request::{Operation, Refusal, Request, Response},
+    requests::retry::{Ambiguity, GRACE, PATIENCE},
 };
 use cartwheel_rpc::ids::new_put_id;
 use futures::{FutureExt, future::BoxFuture};
@@ -15,7 +16,7 @@ use futures::{FutureExt, future::BoxFuture};
 use crate::{
     attempts::{Attempts, End},
     connection::Connecting,
-    error::{Ambiguity, Error},
+    error::Error,
     route::Routes,
     service::{Directory, LocalNode},
     values::{Context, Found, Held, Options, Written},
@@ -38,12 +39,7 @@ pub struct ClientConfig {
 
 impl Default for ClientConfig {
     fn default() -> Self {
-        Self {
-            connecting: Connecting::default(),
-            patience: Duration::from_millis(100),
-            grace: Duration::from_millis(250),
-            local: None,
-        }
+        Self { connecting: Connecting::default(), patience: PATIENCE, grace: GRACE, local: None }
     }
 }
 

@@ -1,6 +1,10 @@
 //! Errors of operations, and whether a failed write may have taken effect.
 
-use cartwheel_protocol::{id::AddId, request::Refusal};
+use cartwheel_protocol::{
+    id::AddId,
+    request::Refusal,
+    requests::retry::{Ambiguity, Failure},
+};
 
 /// Why an operation did not succeed, or is not known to have succeeded.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
@@ -40,23 +44,16 @@ pub enum Error {
     BadValue(String),
 }
 
-/// Why the outcome of a write is not known.
-#[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
-pub enum Ambiguity {
-    /// Too few slots held the write in time; those that do keep it.
-    #[error("{have} of {need} slots held it in time")]
-    Unavailable {
-        /// The number of slots that held it.
-        have: u8,
-        /// The quorum.
-        need: u8,
-    },
-    /// The write was sent and no answer came.
-    #[error("no answer: {0}")]
-    Silence(String),
-}
-
 impl Error {
+    pub(crate) fn of_failure(failure: Failure) -> Self {
+        match failure {
+            Failure::Refused(refusal) => Self::Refused(refusal),
+            Failure::Unavailable { have, need } => Self::Unavailable { have, need },
+            Failure::Unknown(ambiguity) => Self::Unknown(ambiguity),
+            Failure::Unreachable(why) => Self::Unreachable(why),
+        }
+    }
+
     /// The newest add_id that is refused, if the addition's is too old (T1): nothing has changed,
     /// and the addition may be made anew with a newer id, as [`Cart::add`](crate::Cart::add) does.
     pub fn floor(&self) -> Option<AddId> {

@@ -19,7 +19,6 @@ mod client;
 mod connection;
 mod error;
 mod listing;
-mod outcome;
 mod quiet;
 mod resolver;
 mod route;
@@ -35,6 +34,7 @@ pub use cartwheel_protocol::{
     limits::MAX_SKU,
     object::Addition,
     request::Refusal,
+    requests::retry::Ambiguity,
 };
 pub use cartwheel_rpc::{
     TARPC_LOG_FILTER, copies, handshake,
@@ -45,8 +45,7 @@ pub use cartwheel_rpc::{
 };
 pub use client::{Client, ClientConfig};
 pub use connection::{Attempt, Closed, Connecting, Connection};
-pub use error::{Ambiguity, Error};
-pub use outcome::Outcome;
+pub use error::Error;
 pub use quiet::NotQuiet;
 pub use resolver::{Resolved, Resolver};
 pub use values::{Context, Found, Held, Options, Target, Written};

@@ -1,7 +1,6 @@
 //! Subjects of failures: the entry that one is about, and until when its life tells anything.
 
 use cartwheel_checker::{Event, EventType, cart::CartValue};
-use cartwheel_client::parse_add_id;
 use cartwheel_simulator::{
     Subject,
     protocol::{
@@ -12,6 +11,7 @@ use cartwheel_simulator::{
 };
 
 use super::Scenario;
+use crate::cluster::simulated::parse_add_id;
 
 /// A whole cart: no entry has the id 0, but the steps about the key are told.
 pub(super) fn of_cart(scenario: &Scenario, cart: &str) -> Option<Subject> {

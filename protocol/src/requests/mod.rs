@@ -2,6 +2,7 @@
 
 pub mod limits;
 pub mod request;
+pub mod retry;
 
 pub(crate) mod coordinate;
 pub(crate) mod forward;

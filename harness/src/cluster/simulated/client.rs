@@ -4,23 +4,21 @@
 use std::{sync::Arc, time::Duration};
 
 use cartwheel_checker::cart::Item;
-use cartwheel_client::{
-    AddId, Addition, Attempt, ClientConfig, Error, NodeId, Outcome, Target, add_id_text,
-    parse_add_id,
-};
 use cartwheel_simulator::{
     Answer as Told,
     protocol::{
-        id::PutId,
+        id::{AddId, PutId},
         key::Key,
-        object::Object,
-        request::{Operation, Request, Response},
+        object::{Addition, Object},
+        request::{Operation, Refusal, Request, Response},
+        requests::retry::{Failure, GRACE, Outcome, PATIENCE},
         view::View,
     },
 };
-use futures::stream::{FuturesUnordered, StreamExt};
+use futures::{FutureExt, StreamExt, stream::FuturesUnordered};
+use uuid::Uuid;
 
-use super::{SimulatedCluster, key_of, time::Reply};
+use super::{SimulatedCluster, key_of};
 use crate::{
     cluster::{Action, Answer, Call, CallError, Cluster as _, OwnCopy},
     fault::NodeNumber,
@@ -48,11 +46,6 @@ impl SimulatedCluster {
         let request = Request { key: key.clone(), operation, quorum, strict, timeout_ms };
         self.try_foreign_context(&request, call.node, call.timeout).await;
         let response = self.attempt(request, call.node, call.only, call.timeout).await;
-        let failed = |error: Error| CallError {
-            definite: error.is_definite(),
-            floor_ms: error.floor().map(AddId::time_ms),
-            message: error.to_string(),
-        };
         Ok(match response.map_err(failed)? {
             Response::Found { object, context, .. } => {
                 let mut state = self.state();
@@ -67,7 +60,7 @@ impl SimulatedCluster {
                 answer(&object, is_cart, None, Some(copy))
             }
             Response::Written { .. } => Answer::Written,
-            Response::Refused(refusal) => return Err(failed(Error::Refused(refusal))),
+            Response::Refused(refusal) => return Err(failed(Failure::Refused(refusal))),
         })
     }
 
@@ -100,7 +93,7 @@ impl SimulatedCluster {
         if foreign.is_some() {
             *context = foreign;
             // The cluster itself checks the answer.
-            let _: Result<Response, Error> = self.attempt(request, node, true, timeout).await;
+            let _: Result<Response, Failure> = self.attempt(request, node, true, timeout).await;
         }
     }
 
@@ -143,16 +136,11 @@ impl SimulatedCluster {
         node: Option<NodeNumber>,
         only: bool,
         timeout: Duration,
-    ) -> Result<Response, Error> {
-        let target = match node {
-            None => Target::Owners,
-            Some(NodeNumber(host)) if only => Target::Only(NodeId(host as u64)),
-            Some(NodeNumber(host)) => Target::First(NodeId(host as u64)),
-        };
-        let ClientConfig { mut patience, grace, .. } = ClientConfig::default();
+    ) -> Result<Response, Failure> {
+        let mut patience = PATIENCE;
         let deadline = self.now() + timeout;
         let mut pause = Duration::from_millis(5);
-        let mut outcome = Outcome::new(&request, target);
+        let mut outcome = Outcome::new(&request, only && node.is_some());
         let mut asked = FuturesUnordered::new();
         while self.now() < deadline {
             for host in self.candidates(&request.key, node, only) {
@@ -162,17 +150,19 @@ impl SimulatedCluster {
                 }
                 let timeout_ms = left.as_millis().max(1) as u32;
                 let reply = self.ask(host.0, Request { timeout_ms, ..request.clone() });
-                asked.push(attempted(host, reply));
+                asked.push(reply.map(move |told| (host, told)));
                 let until =
-                    if outcome.may_repeat() { self.now() + patience } else { deadline + grace };
+                    if outcome.may_repeat() { self.now() + patience } else { deadline + GRACE };
                 match self.by(until, asked.next()).await {
-                    Some(Some((host, attempt))) => {
-                        self.note_attempt(host, &attempt);
-                        if let Some(end) = outcome.record(attempt) {
+                    Some(Some((host, told))) => {
+                        self.note_attempt(host, &told);
+                        if let Some(end) = record(&mut outcome, host, told) {
                             return end;
                         }
                     }
-                    Some(None) | None => outcome.record_silence(format!("not within {patience:?}")),
+                    Some(None) | None => {
+                        outcome.record_silence(format!("not within {patience:?}"));
+                    }
                 }
             }
             if only {
@@ -182,8 +172,8 @@ impl SimulatedCluster {
             pause = (pause * 2).min(MAX_PAUSE);
             patience = (patience * 2).min(timeout);
         }
-        while let Some(Some((_, attempt))) = self.by(deadline + grace, asked.next()).await {
-            if let Some(end) = outcome.record(attempt) {
+        while let Some(Some((host, told))) = self.by(deadline + GRACE, asked.next()).await {
+            if let Some(end) = record(&mut outcome, host, told) {
                 return end;
             }
         }
@@ -232,24 +222,38 @@ impl SimulatedCluster {
         state.directory.as_ref().map(|(_, view)| view.clone())
     }
 
-    fn note_attempt(&self, host: NodeNumber, attempt: &Attempt) {
+    fn note_attempt(&self, host: NodeNumber, told: &Told) {
         let now = self.now();
-        match attempt {
-            Attempt::Answered(_) | Attempt::Rejected(_) => drop(self.state().failed.remove(&host)),
-            Attempt::NotSent(_) | Attempt::Silent(_) => {
-                self.state().failed.insert(host, now);
-            }
-        }
+        match told {
+            Told::Response(_) => self.state().failed.remove(&host),
+            Told::Refused | Told::Closed => self.state().failed.insert(host, now),
+        };
     }
 }
 
-async fn attempted(host: NodeNumber, reply: Reply<'_>) -> (NodeNumber, Attempt) {
-    let attempt = match reply.await {
-        Told::Response(response) => Attempt::Answered(response),
-        Told::Refused => Attempt::NotSent(format!("{host} does not run")),
-        Told::Closed => Attempt::Silent(format!("{host} has ended")),
-    };
-    (host, attempt)
+fn record(
+    outcome: &mut Outcome,
+    host: NodeNumber,
+    told: Told,
+) -> Option<Result<Response, Failure>> {
+    match told {
+        Told::Response(response) => outcome.record_response(response),
+        Told::Refused => outcome.record_not_sent(format!("{host} does not run")),
+        Told::Closed => outcome.record_silence(format!("{host} has ended")),
+    }
+}
+
+fn failed(failure: Failure) -> CallError {
+    let mut error = CallError::new(!matches!(failure, Failure::Unknown(_)), failure.to_string());
+    if let Failure::Refused(Refusal::TooOld(floor)) = failure {
+        error.floor_ms = Some(floor.time_ms());
+    }
+    error
+}
+
+/// Parses an add_id as histories write it: a UUID.
+pub(crate) fn parse_add_id(text: &str) -> Option<AddId> {
+    Uuid::parse_str(text).ok().map(|uuid| AddId(uuid.as_u128()))
 }
 
 fn answer(
@@ -263,7 +267,7 @@ fn answer(
         return Answer::Register { values, context, copy };
     }
     let item = |addition: &&Addition| Item {
-        add_id: add_id_text(addition.add_id),
+        add_id: Uuid::from_u128(addition.add_id.0).to_string(),
         sku: String::from(&*addition.sku),
         quantity: addition.quantity,
     };

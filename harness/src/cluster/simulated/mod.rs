@@ -23,6 +23,7 @@ use cartwheel_simulator::{
 };
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::client::parse_add_id;
 use self::{changes::Changes, time::Waiting};
 use crate::{
     cluster::{Answer, Call, CallError, Cluster, rolling::Rolling},

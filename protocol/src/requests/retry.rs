@@ -1,0 +1,149 @@
+//! The client's retry policy: whether an operation ends after an attempt or moves to another node.
+//!
+//! The client library and the simulated client both use it, so simulated clusters test the
+//! decisions that applications rely on. A register put is retried only if it is certain that no
+//! node has started it (F1).
+
+use alloc::string::String;
+use core::{fmt, time::Duration};
+
+use crate::request::{Refusal, Request, Response};
+
+/// Default time that a client waits for a silent node before it also asks the next one.
+pub const PATIENCE: Duration = Duration::from_millis(100);
+/// Default time that a client waits beyond the timeout, at which a node answers *unavailable*.
+pub const GRACE: Duration = Duration::from_millis(250);
+
+/// What is known about one operation while the client tries one node after another.
+///
+/// The `record_` methods return the operation's result if the attempt ends the operation.
+#[derive(Debug)]
+pub struct Outcome {
+    is_read: bool,
+    may_repeat: bool,
+    /// Set once an attempt may have taken effect; no later refusal clears it.
+    ambiguity: Option<Ambiguity>,
+    last: Failure,
+}
+
+/// Why an operation failed, or is not known to have succeeded.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum Failure {
+    /// A node refused the operation, which has no effect.
+    Refused(Refusal),
+    /// Too few replicas answered a read in time.
+    Unavailable {
+        /// The number of answers.
+        have: u8,
+        /// The quorum.
+        need: u8,
+    },
+    /// The write may or may not take effect.
+    Unknown(Ambiguity),
+    /// No node could be reached, or none answered a read. The operation has no effect.
+    Unreachable(String),
+}
+
+/// Why the outcome of a write is unknown.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum Ambiguity {
+    /// Too few replicas acknowledged the write in time. Those that stored it keep it.
+    Unavailable {
+        /// The number of acknowledgements.
+        have: u8,
+        /// The quorum.
+        need: u8,
+    },
+    /// The write was sent, but no response arrived.
+    Silence(String),
+}
+
+impl Outcome {
+    /// Starts an operation. With `single_node` it is never repeated on another node.
+    pub fn new(request: &Request, single_node: bool) -> Self {
+        Self {
+            is_read: request.operation.is_read(),
+            may_repeat: request.operation.is_repeatable() && !single_node,
+            ambiguity: None,
+            last: Failure::Unreachable("no node is known".into()),
+        }
+    }
+
+    /// Records a node's response.
+    pub fn record_response(&mut self, response: Response) -> Option<Result<Response, Failure>> {
+        let Response::Refused(refusal) = response else { return Some(Ok(response)) };
+        if let Refusal::Unavailable { have, need } = refusal {
+            let ambiguity = Ambiguity::Unavailable { have, need };
+            return self.record_ambiguity(ambiguity, Failure::Unavailable { have, need });
+        }
+        self.last = Failure::Refused(refusal);
+        (!refusal.is_the_nodes()).then(|| Err(self.give_up()))
+    }
+
+    /// Records that the request was not sent. Another node may always be tried.
+    pub fn record_not_sent(&mut self, why: String) -> Option<Result<Response, Failure>> {
+        self.last = Failure::Unreachable(why);
+        None
+    }
+
+    /// Records that the request was sent and not answered. A write may still take effect.
+    pub fn record_silence(&mut self, why: String) -> Option<Result<Response, Failure>> {
+        self.record_ambiguity(Ambiguity::Silence(why.clone()), Failure::Unreachable(why))
+    }
+
+    /// Whether the operation only reads.
+    pub fn is_read(&self) -> bool {
+        self.is_read
+    }
+
+    /// Whether another node may be asked while one is silent.
+    pub fn may_repeat(&self) -> bool {
+        self.may_repeat
+    }
+
+    /// Returns why an attempt so far may have taken effect, if one may have.
+    pub fn ambiguity(&self) -> Option<Ambiguity> {
+        self.ambiguity.clone()
+    }
+
+    /// Returns the failure to report when no attempt has succeeded.
+    pub fn give_up(&self) -> Failure {
+        self.ambiguity().map_or_else(|| self.last.clone(), Failure::Unknown)
+    }
+
+    fn record_ambiguity(
+        &mut self,
+        ambiguity: Ambiguity,
+        if_read: Failure,
+    ) -> Option<Result<Response, Failure>> {
+        if !self.is_read {
+            self.ambiguity = Some(ambiguity);
+        }
+        self.last = if_read;
+        (!self.may_repeat).then(|| Err(self.give_up()))
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Refused(refusal) => write!(f, "refused: {refusal}"),
+            Self::Unavailable { have, need } => {
+                write!(f, "unavailable: {have} of {need} answered in time")
+            }
+            Self::Unknown(ambiguity) => write!(f, "outcome unknown: {ambiguity}"),
+            Self::Unreachable(why) => write!(f, "no node could be reached: {why}"),
+        }
+    }
+}
+
+impl fmt::Display for Ambiguity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unavailable { have, need } => write!(f, "{have} of {need} slots held it in time"),
+            Self::Silence(why) => write!(f, "no answer: {why}"),
+        }
+    }
+}
+
+impl core::error::Error for Ambiguity {}
