@@ -56,7 +56,7 @@ enum Command {
   cartwheel simulate --replay store/simulated/seed-4711.json
 
 Exit codes: 0 nothing failed, 1 something did, 2 nothing was played.")]
-    Simulate(cartwheel_harness::simulate::SimulateArgs),
+    Simulate(cartwheel_campaign::simulate::SimulateArgs),
     /// Explore the protocol in every order of messages, crashes and retries
     #[command(after_help = "Examples:
   cartwheel model list

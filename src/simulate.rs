@@ -1,6 +1,6 @@
 //! `cartwheel simulate`: thousands of clusters in virtual time.
 
-use cartwheel_harness::simulate::{self, SimulateArgs};
+use cartwheel_campaign::simulate::{self, SimulateArgs};
 
 use crate::{
     exit::{Exit, Failure},

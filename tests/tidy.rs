@@ -20,7 +20,8 @@ type Complaint = String;
 
 /// Allowed dependencies between crates (ARCHITECTURE.md):
 /// `model, simulator → properties → protocol ← rpc ← client, node`, `gateway, backup → client`,
-/// `harness → checker, simulator, client`, the command → all. The checker depends on none of ours.
+/// `campaign → checker, simulator`, `harness → campaign, client` and those two, the command → all.
+/// The checker depends on none of ours.
 const ARROWS: &[(&str, &[&str])] = &[
     ("protocol", &[]),
     ("checker", &[]),
@@ -32,7 +33,8 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("node", &["protocol", "rpc"]),
     ("gateway", &["client"]),
     ("backup", &["client", "protocol"]),
-    ("harness", &["checker", "client", "simulator"]),
+    ("campaign", &["checker", "simulator"]),
+    ("harness", &["campaign", "checker", "client", "simulator"]),
 ];
 
 /// Dependencies that tests may have beside [`ARROWS`]: the node is tested through the client, and
@@ -108,6 +110,7 @@ fn check_drivers_name_no_message(source: &Source) -> Vec<Complaint> {
         "node/src/",
         "model/src/",
         "simulator/src/",
+        "campaign/src/",
         "harness/src/",
         "client/src/",
         "backup/src/",

@@ -1,25 +1,19 @@
-//! Workloads, nemeses, schedules and campaigns against live clusters.
+//! The test harness for real nodes: fault-injection campaigns, benchmarks and development clusters.
 //!
-//! A [`campaign`] has clients work on a [`cluster`] ([`workload`]), disturbs it by a seeded
-//! [`schedule`] of [`fault`]s, heals it, waits for quiet, reads everything, and has the checker
-//! judge the history. The nodes are real processes, and the links between them run through a faulty
-//! [`proxy`].
+//! A [`cluster`] is a set of `cartwheel serve` processes on this machine, and the links between
+//! them pass through a fault-injecting TCP [`proxy`]. [`campaign`] runs the workloads, nemeses and
+//! driver of [`cartwheel_campaign`] against it, as Jepsen would, and writes a [`report`].
+//! [`mod@bench`] measures such a cluster, and [`dev`] keeps one running for interactive use.
 
 pub mod bench;
 pub mod campaign;
 pub mod cluster;
 pub mod dev;
-pub mod fault;
-pub mod history;
 mod http;
 mod options;
-pub mod progress;
 pub mod proxy;
 pub mod report;
 pub mod runtime;
-pub mod schedule;
-pub mod simulate;
 mod temporary;
-pub mod workload;
 
-pub use cartwheel_simulator::rng;
+pub use cartwheel_campaign::{fault, history, progress, rng, schedule, workload};

@@ -1,8 +1,7 @@
 //! The async runtime of everything that works on processes.
 
+use cartwheel_campaign::driver::Stop;
 use tokio::signal::unix::{SignalKind, signal};
-
-use crate::campaign::Stop;
 
 /// Makes a runtime whose `block_on` polls on the calling thread. Processes are started on that
 /// thread, and are killed when it ends.

@@ -8,15 +8,13 @@ use std::{
     time::Duration,
 };
 
+use cartwheel_campaign::driver::Lives;
 use cartwheel_checker::cart;
 
 /// The number of additions that are followed.
 const MAX_ADDITIONS: usize = 5;
 /// The number of lines of a life: the last ones tell what became of it.
 const MAX_LINES: usize = 30;
-
-/// The lives of additions, by add_id.
-pub type Lives = BTreeMap<String, Vec<String>>;
 
 /// An entry that came into a record, or went, as a line of a diary has it.
 struct Line {

@@ -5,23 +5,10 @@
 //! stopped and what is known is written.
 
 mod args;
-mod drive;
-mod evidence;
-mod final_phase;
-mod gate;
-mod injector;
 mod lives;
-mod operations;
-mod plan;
-mod results;
 mod series;
 mod simulated;
-mod stop;
 mod store;
-mod worker;
-
-#[cfg(test)]
-mod tests;
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
@@ -30,18 +17,14 @@ use std::{
 };
 
 use anyhow::Context;
+use cartwheel_campaign::driver::{
+    Campaign, CampaignPlan, Driven, FinalPhase, Found, Gate, Results,
+};
 use cartwheel_checker::{Verdict, cart, writable};
 
 pub use args::{BadArguments, CampaignArgs, Ground, Nemeses};
-pub use drive::{Campaign, Driven};
-pub use final_phase::FinalPhase;
-pub use gate::Gate;
-pub use lives::Lives;
-pub use operations::PlannedOperation;
-pub use plan::{CampaignPlan, majority};
-pub use results::{Found, Results};
+pub use cartwheel_campaign::driver::Stop;
 pub use series::run_series;
-pub use stop::Stop;
 pub use store::Folder;
 
 use crate::{
@@ -193,7 +176,7 @@ async fn drive(
     let began = cluster.now();
     let gate = Gate::default();
     let campaign = Campaign { cluster, plan, recorder, stop, gate: &gate, epoch };
-    let mut driven = std::pin::pin!(campaign.drive());
+    let mut driven = campaign.drive();
     let mut shows = tokio::time::interval(SHOW_EVERY);
     let mut is_final = false;
     let driven = loop {

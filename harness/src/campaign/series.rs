@@ -2,8 +2,10 @@
 
 use std::{fmt::Write as _, path::Path};
 
+use cartwheel_campaign::simulate::SeedRange;
+
 use super::{BAD_ARGUMENTS, CRASHED, CampaignArgs, Outcome, run};
-use crate::{progress::say, simulate::SeedRange};
+use crate::progress::say;
 
 /// Runs a campaign for each seed that the arguments name, and prints a table at the end; without
 /// such seeds it is [`run`]. The outcome is the worst of all, with the folder of that campaign.

@@ -1,12 +1,16 @@
 //! Campaigns on a simulated cluster: the same flags, history and checker, and no processes.
 
 use std::{
+    panic::{AssertUnwindSafe, catch_unwind},
     path::PathBuf,
-    thread,
     time::{Duration, Instant},
 };
 
 use anyhow::{Context as _, bail};
+use cartwheel_campaign::{
+    driver::{Campaign, CampaignPlan, Driven, FinalPhase, Gate, Results, Stop},
+    simulate::SimulatedCluster,
+};
 use cartwheel_checker::Verdict;
 use cartwheel_simulator::{
     Cluster as Simulation, Settings,
@@ -14,11 +18,7 @@ use cartwheel_simulator::{
 };
 
 use crate::{
-    campaign::{
-        Campaign, CampaignArgs, CampaignPlan, Driven, FinalPhase, Folder, Gate, Ground, Judged,
-        Results, Stop, check_history, plan::N,
-    },
-    cluster::simulated::SimulatedCluster,
+    campaign::{CampaignArgs, Folder, Ground, Judged, args::N, check_history},
     history::Recorder,
     progress::say,
     workload::buckets,
@@ -73,11 +73,8 @@ fn play(args: &CampaignArgs, plan: &CampaignPlan, recorder: &Recorder) -> anyhow
 
 /// Tries the flags of a campaign that failed on simulated clusters, from its seed on. Returns the
 /// command that fails there, or says that none did.
-///
-/// It has a thread of its own: a task of tokio's may only poll so often before it must let others
-/// run, and here whoever waits for virtual time is polled until it goes on.
 pub(super) fn also_fails(args: &CampaignArgs, seed: u64) -> String {
-    let tried = thread::scope(|scope| scope.spawn(|| try_seeds(args, seed)).join());
+    let tried = catch_unwind(AssertUnwindSafe(|| try_seeds(args, seed)));
     tried.unwrap_or_else(|_| "the simulator panicked (see above)".to_owned())
 }
 

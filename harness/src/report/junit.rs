@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
+use cartwheel_campaign::driver::Results;
 use cartwheel_checker::Verdict;
 use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
-
-use crate::campaign::Results;
 
 /// Renders the results of one campaign.
 pub(super) fn render(results: &Results) -> anyhow::Result<String> {

@@ -7,23 +7,13 @@ mod chart;
 mod junit;
 mod page;
 
-use std::{fs, time::Duration};
+use std::fs;
 
 use anyhow::Context as _;
+use cartwheel_campaign::driver::{Band, Results};
 use cartwheel_checker::read_history;
 
-use crate::campaign::{Folder, Results};
-
-/// A fault while it lasted, as a campaign has seen it.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Band {
-    /// The fault in one line.
-    pub fault: String,
-    /// When it began.
-    pub from: Duration,
-    /// When it ended; `None` if it did not.
-    pub to: Option<Duration>,
-}
+use crate::campaign::Folder;
 
 /// Writes `report.html` and `junit.xml` into the folder of a campaign, whose history is there.
 ///

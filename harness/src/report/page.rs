@@ -2,13 +2,13 @@
 
 use std::fmt::Write as _;
 
+use cartwheel_campaign::driver::Results;
 use cartwheel_checker::{
     Event, EventType, Process,
     cart::{Anomaly, CartValue},
 };
 
 use super::{Band, chart::Timeline};
-use crate::campaign::Results;
 
 /// The number of additions whose story is told.
 const MAX_STORIES: usize = 10;

@@ -1,12 +1,15 @@
 use std::time::Duration;
 
+use cartwheel_campaign::{
+    driver::{CampaignPlan, Driven, FinalPhase, Found},
+    simulate::Scenario,
+};
 use cartwheel_checker::{
     Event, EventType, cart,
     cart::{CartValue, Item},
 };
 
 use super::*;
-use crate::campaign::{CampaignPlan, Driven, FinalPhase, Found};
 
 fn event(event_type: EventType, index: u64, value: CartValue) -> Event {
     Event::cart(event_type, 0, value).at(index, index as i64 * 1_000_000_000)
@@ -26,7 +29,7 @@ fn lost() -> Vec<Event> {
 }
 
 fn results(events: &[Event]) -> Results {
-    let plan: CampaignPlan = crate::simulate::Scenario::draw(1).plan();
+    let plan: CampaignPlan = Scenario::draw(1).plan();
     let driven = Driven::nothing(FinalPhase::unknown(Vec::new()));
     let found = Found {
         check: cart::check(events),

@@ -2,20 +2,26 @@
 
 use std::{path::PathBuf, time::Duration};
 
+use cartwheel_campaign::{
+    driver::{CampaignPlan, majority},
+    simulate::SeedRange,
+};
 use clap::Args;
 use uuid::Uuid;
 
 use crate::{
-    campaign::{
-        CampaignPlan,
-        plan::{MAJORITY, MIN_ADDITIONS, N},
-    },
     cluster::process::RESERVE_MIB,
     fault::{NEMESES, Need, Nemesis},
     schedule::{Pace, Schedule},
-    simulate::SeedRange,
     workload::{Mix, Workload},
 };
+
+/// The replication factor of campaigns.
+pub(super) const N: u8 = 3;
+/// The default write quorum.
+const MAJORITY: u8 = majority(N);
+/// The minimum number of acknowledged additions in a valid campaign.
+const MIN_ADDITIONS: u64 = 100;
 
 /// Arguments of `cartwheel campaign`.
 #[derive(Args, Clone, Debug)]

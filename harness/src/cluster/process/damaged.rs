@@ -20,7 +20,8 @@ impl ProcessCluster {
     pub(crate) async fn damage(&self, number: NodeNumber, damage: &Damage) -> anyhow::Result<bool> {
         let mut slots = self.slots.lock().await;
         let slot = slots.get_mut(&number).context("there is no such slot")?;
-        let done = damage.apply(&slot.data).with_context(|| slot.data.display().to_string())?;
+        let done = super::corruption::apply(damage, &slot.data)
+            .with_context(|| slot.data.display().to_string())?;
         done.iter().for_each(|done| tracing::info!("{number}: {done}"));
         slot.damaged = !done.is_empty();
         Ok(slot.damaged)

@@ -1,12 +1,20 @@
-//! Faults on processes: begun, healed, and enforced as long as they are active.
+//! Fault injection on real processes: how each kind of fault begins and is healed.
 //!
-//! Each fault says in its own file (`fault/`) how it begins and heals. The conditions that active
-//! faults demand are enforced here, for all of them together: a node that two faults keep down
-//! starts again when both have ended.
+//! The conditions of all active faults are enforced together, so faults may overlap: a node that
+//! two faults keep down restarts when both have ended.
+
+use std::time::Duration;
+
+use anyhow::Context as _;
+use cartwheel_client::members::StagedChange;
 
 use crate::{
-    cluster::process::{ProcessCluster, Role, links},
-    fault::{Clock, Condition, Fault, NodeNumber, ZoneNumber},
+    cluster::{
+        Cluster as _,
+        process::{ProcessCluster, Role, links},
+        rolling::Job,
+    },
+    fault::{Clock, Condition, Fault, NodeNumber, REAP_OLDER_THAN, WayBack, ZoneNumber},
     schedule::MIN_MEMBERS,
 };
 
@@ -14,26 +22,140 @@ impl ProcessCluster {
     /// Begins a fault. Returns whether it changed anything: it is left out where the cluster lacks
     /// what it needs.
     pub(super) async fn begin_fault(&self, id: usize, fault: &Fault) -> anyhow::Result<bool> {
-        if !fault.can_begin(self).await {
+        if !self.can_begin(fault).await {
             return Ok(false);
         }
         self.active().insert(id, fault.clone());
-        fault.begin(self, id).await
+        let changed = self.enforce(fault.condition()).await?;
+        match fault {
+            Fault::Kill(_)
+            | Fault::Pause(_)
+            | Fault::Partition(_)
+            | Fault::Slow(_)
+            | Fault::ZoneCut(_)
+            | Fault::ZoneKill(_)
+            | Fault::DiskFull(_) => return Ok(changed),
+            Fault::Join(join) => {
+                self.start_fresh(join.node, join.zone, true).await?;
+                let seat = self.seat(join.node).await?;
+                self.changes().expect(StagedChange::Join(seat), "joins-completed");
+            }
+            Fault::Leave(leave) => {
+                let change = StagedChange::Leave(self.node_id(leave.node)?);
+                self.set_role(leave.node, Role::Drains).await;
+                self.changes().begin(change, Some("leaves-completed"));
+            }
+            Fault::Remove(remove) => {
+                let change = StagedChange::Remove(self.node_id(remove.node)?);
+                self.changes().begin(change, Some("removals-completed"));
+            }
+            Fault::Replace(replace) => {
+                let zone = self.zone(replace.old).await.context("there is no node to replace")?;
+                self.start_fresh(replace.new, zone, false).await?;
+                self.replace(self.node_id(replace.old)?, replace.new).await?;
+            }
+            Fault::Weight(weight) => {
+                let change = StagedChange::Weight(self.node_id(weight.node)?, weight.weight);
+                self.changes().begin(change, Some("weights-completed"));
+            }
+            Fault::Wipe(wipe) => self.wipe(wipe.node, wipe.way).await?,
+            Fault::ZoneDestroy(zone) => {
+                // All nodes are down before the first one restarts.
+                for node in &zone.nodes {
+                    self.kill(*node).await?;
+                }
+                for node in &zone.nodes {
+                    self.wipe(*node, WayBack::Replace).await?;
+                }
+            }
+            Fault::Corrupt(corrupt) => return self.damage(corrupt.node, &corrupt.damage).await,
+            Fault::Reap(reap) => {
+                let older_than = Duration::from_secs(reap.older_than_s.into());
+                return self.begin_rolling(id, Job::Reap { older_than }, &reap.nodes).await;
+            }
+            Fault::RollingRestart(restart) => {
+                return self.begin_rolling(id, Job::Restart, &restart.nodes).await;
+            }
+            Fault::Readdress(readdress) => return self.readdress(&readdress.nodes).await,
+            Fault::Clock(_) => {
+                let job = Job::Reap { older_than: REAP_OLDER_THAN };
+                self.begin_rolling(id, job, &self.members()).await?;
+                return Ok(changed);
+            }
+            Fault::Impostor(impostor) => self.start_impostor(id, impostor.node).await?,
+            Fault::Rollback(rollback) => self.copy_store(rollback.node).await?,
+            Fault::CloneStore(clone) => self.start_clone(clone.node).await?,
+        }
+        Ok(true)
     }
 
-    /// Ends a fault, if it was begun.
+    /// Heals a fault, if it is active.
     pub(super) async fn end_fault(&self, id: usize) -> anyhow::Result<()> {
         self.rolling().remove(&id);
-        let fault = self.active().remove(&id);
+        let Some(fault) = self.active().remove(&id) else { return Ok(()) };
+        match &fault {
+            Fault::Remove(remove) if remove.returns => {
+                self.set_role(remove.node, Role::Drains).await;
+            }
+            Fault::Remove(remove) => return self.give_up(remove.node).await,
+            Fault::Replace(replace) => return self.give_up(replace.old).await,
+            Fault::Corrupt(corrupt) => self.start_by_seeds(corrupt.node, false).await?,
+            Fault::Impostor(impostor) => self.end_strangers(impostor.node).await?,
+            Fault::Rollback(rollback) => self.roll_back(rollback.node).await?,
+            Fault::CloneStore(clone) => self.stop_clone(clone.node).await?,
+            Fault::Kill(_)
+            | Fault::Pause(_)
+            | Fault::Partition(_)
+            | Fault::Slow(_)
+            | Fault::ZoneCut(_)
+            | Fault::ZoneKill(_)
+            | Fault::DiskFull(_)
+            | Fault::Clock(_)
+            | Fault::Join(_)
+            | Fault::Leave(_)
+            | Fault::Weight(_)
+            | Fault::Wipe(_)
+            | Fault::ZoneDestroy(_)
+            | Fault::Reap(_)
+            | Fault::RollingRestart(_)
+            | Fault::Readdress(_) => {}
+        }
+        self.enforce(fault.condition()).await.map(drop)
+    }
+
+    /// Whether the cluster is in a state in which the fault can begin.
+    async fn can_begin(&self, fault: &Fault) -> bool {
+        let nodes = fault.nodes();
         match fault {
-            Some(fault) => fault.heal(self).await,
-            None => Ok(()),
+            Fault::Partition(_)
+            | Fault::Slow(_)
+            | Fault::ZoneCut(_)
+            | Fault::Join(_)
+            | Fault::Reap(_)
+            | Fault::RollingRestart(_)
+            | Fault::Readdress(_) => true,
+            Fault::Kill(_) | Fault::Pause(_) | Fault::Impostor(_) | Fault::Clock(_) => {
+                let slots = self.slots.lock().await;
+                nodes.iter().all(|node| slots.get(node).is_some_and(|slot| slot.is_in_use()))
+            }
+            Fault::DiskFull(full) => !self.is_active(fault) && self.has_own_disk(full.node).await,
+            Fault::ZoneKill(_) => self.count_serving(&nodes).await > 0,
+            Fault::Leave(_) | Fault::Remove(_) => {
+                self.can_shrink() && self.count_serving(&nodes).await == nodes.len()
+            }
+            Fault::Replace(_)
+            | Fault::Weight(_)
+            | Fault::Wipe(_)
+            | Fault::ZoneDestroy(_)
+            | Fault::Corrupt(_)
+            | Fault::Rollback(_)
+            | Fault::CloneStore(_) => self.count_serving(&nodes).await == nodes.len(),
         }
     }
 
     /// Puts the nodes and links of a condition that holds now, or holds no more, into the state
     /// that all active faults together demand. Returns whether that changed any.
-    pub(crate) async fn enforce(&self, changed: Condition<'_>) -> anyhow::Result<bool> {
+    async fn enforce(&self, changed: Condition<'_>) -> anyhow::Result<bool> {
         let mut any = links::enforce(&self.links, self.active().values(), changed.links);
         for node in changed.killed.iter().chain(changed.paused) {
             any |= self.enforce_on_process(*node).await?;
@@ -118,22 +240,12 @@ impl ProcessCluster {
     }
 
     /// Whether an equal fault is active.
-    pub(crate) fn is_active(&self, fault: &Fault) -> bool {
+    fn is_active(&self, fault: &Fault) -> bool {
         self.active().values().any(|other| other == fault)
     }
 
-    /// Whether a node is in this slot, down or not.
-    pub(crate) async fn is_in_use(&self, number: NodeNumber) -> bool {
-        self.slots.lock().await.get(&number).is_some_and(|slot| slot.is_in_use())
-    }
-
-    /// Whether the node is a member that runs on a sound store.
-    pub(crate) async fn serves(&self, number: NodeNumber) -> bool {
-        self.count_serving(&[number]).await > 0
-    }
-
     /// How many of these nodes are members that run on sound stores.
-    pub(crate) async fn count_serving(&self, numbers: &[NodeNumber]) -> usize {
+    async fn count_serving(&self, numbers: &[NodeNumber]) -> usize {
         let members = self.roster.members();
         let slots = self.slots.lock().await;
         let serves = |number: &&NodeNumber| {
@@ -145,12 +257,12 @@ impl ProcessCluster {
     }
 
     /// Whether enough members are left for one more to go.
-    pub(crate) fn can_shrink(&self) -> bool {
+    fn can_shrink(&self) -> bool {
         self.roster.members().len() > MIN_MEMBERS + self.changes().shrinking()
     }
 
     /// Whether a node has a disk of its own.
-    pub(crate) async fn has_own_disk(&self, number: NodeNumber) -> bool {
+    async fn has_own_disk(&self, number: NodeNumber) -> bool {
         let slots = self.slots.lock().await;
         slots.get(&number).is_some_and(|slot| slot.is_in_use() && slot.disk.is_some())
     }

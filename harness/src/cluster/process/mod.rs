@@ -7,6 +7,7 @@
 
 mod changes;
 mod copies;
+mod corruption;
 mod damaged;
 mod disks;
 mod faults;
@@ -24,7 +25,6 @@ mod supervise;
 
 use std::{
     collections::BTreeMap,
-    future::Future,
     net::SocketAddr,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
@@ -35,6 +35,7 @@ use std::{
 
 use anyhow::{Context as _, bail};
 use cartwheel_client::{Connecting, Connection as NodeConnection, service::Status};
+use futures::future::LocalBoxFuture;
 use tokio::sync::Mutex as AsyncMutex;
 
 pub use changes::Changes;
@@ -299,42 +300,56 @@ impl Cluster for ProcessCluster {
         self.began.elapsed()
     }
 
-    fn sleep_until(&self, at: Duration) -> impl Future<Output = ()> {
-        tokio::time::sleep_until((self.began + at).into())
+    fn sleep_until(&self, at: Duration) -> LocalBoxFuture<'_, ()> {
+        Box::pin(tokio::time::sleep_until((self.began + at).into()))
     }
 
-    async fn call(&self, call: Call) -> Result<Answer, CallError> {
-        if call.bucket == CART_TABLE {
-            return Box::pin(self.call_gateway(call)).await;
-        }
-        self.client.call(call).await
+    fn call(&self, call: Call) -> LocalBoxFuture<'_, Result<Answer, CallError>> {
+        Box::pin(async move {
+            if call.bucket == CART_TABLE {
+                return Box::pin(self.call_gateway(call)).await;
+            }
+            self.client.call(call).await
+        })
     }
 
     fn clients_clock_ms(&self) -> i64 {
         self.wrong_clock_ms(|clock| clock.clients_s)
     }
 
-    async fn begin(&self, id: usize, fault: &Fault) -> anyhow::Result<bool> {
-        let needs_links = !fault.condition().links.is_empty();
-        anyhow::ensure!(
-            self.spec.has_proxies || !needs_links,
-            "{fault}: the cluster was started without proxies, so its links cannot be touched"
-        );
-        self.begin_fault(id, fault).await
+    fn begin<'a>(
+        &'a self,
+        id: usize,
+        fault: &'a Fault,
+    ) -> LocalBoxFuture<'a, anyhow::Result<bool>> {
+        Box::pin(async move {
+            let needs_links = !fault.condition().links.is_empty();
+            anyhow::ensure!(
+                self.spec.has_proxies || !needs_links,
+                "{fault}: the cluster was started without proxies, so its links cannot be touched"
+            );
+            self.begin_fault(id, fault).await
+        })
     }
 
-    async fn end(&self, id: usize) -> anyhow::Result<()> {
-        self.end_fault(id).await
+    fn end(&self, id: usize) -> LocalBoxFuture<'_, anyhow::Result<()>> {
+        Box::pin(self.end_fault(id))
     }
 
-    async fn poll(&self) -> anyhow::Result<()> {
-        self.poll_rolling().await?;
-        self.poll_damaged().await?;
-        self.poll_members().await
+    fn poll(&self) -> LocalBoxFuture<'_, anyhow::Result<()>> {
+        Box::pin(async move {
+            self.poll_rolling().await?;
+            self.poll_damaged().await?;
+            self.poll_members().await
+        })
     }
 
-    async fn unsettled(&self, within: Duration, tell: &mut dyn FnMut(&[String])) -> Vec<String> {
-        self.wait_until_settled(within, tell).await
+    fn unsettled<'a>(
+        &'a self,
+        within: Duration,
+        tell: &'a mut dyn FnMut(&[String]),
+    ) -> LocalBoxFuture<'a, Vec<String>> {
+        Box::pin(self.wait_until_settled(within, tell))
     }
 
     fn completed(&self) -> BTreeMap<&'static str, u64> {
@@ -344,29 +359,39 @@ impl Cluster for ProcessCluster {
         completed
     }
 
-    async fn heal(&self) -> anyhow::Result<()> {
-        let active: Vec<_> = self.active().keys().copied().collect();
-        for id in active {
-            self.end_fault(id).await?;
-        }
-        self.links.heal();
-        Ok(())
+    fn heal(&self) -> LocalBoxFuture<'_, anyhow::Result<()>> {
+        Box::pin(async move {
+            let active: Vec<_> = self.active().keys().copied().collect();
+            for id in active {
+                self.end_fault(id).await?;
+            }
+            self.links.heal();
+            Ok(())
+        })
     }
 
-    async fn ready(&self) -> anyhow::Result<()> {
-        let deadline = Instant::now() + READY_WITHIN;
-        let all: Vec<_> = self.slots.lock().await.keys().copied().collect();
-        for node in all {
-            self.wait_until_ready(node, deadline).await?;
-        }
-        Ok(())
+    fn ready(&self) -> LocalBoxFuture<'_, anyhow::Result<()>> {
+        Box::pin(async move {
+            let deadline = Instant::now() + READY_WITHIN;
+            let all: Vec<_> = self.slots.lock().await.keys().copied().collect();
+            for node in all {
+                self.wait_until_ready(node, deadline).await?;
+            }
+            Ok(())
+        })
     }
 
-    async fn owners(&self, bucket: &str, key: &str) -> anyhow::Result<Vec<NodeNumber>> {
-        if bucket == CART_TABLE {
-            return self.client.owners(CART_BUCKET, &gateways::record_of(key)).await;
-        }
-        self.client.owners(bucket, key).await
+    fn owners<'a>(
+        &'a self,
+        bucket: &'a str,
+        key: &'a str,
+    ) -> LocalBoxFuture<'a, anyhow::Result<Vec<NodeNumber>>> {
+        Box::pin(async move {
+            if bucket == CART_TABLE {
+                return self.client.owners(CART_BUCKET, &gateways::record_of(key)).await;
+            }
+            self.client.owners(bucket, key).await
+        })
     }
 
     fn mishaps(&self) -> Vec<String> {

@@ -1,0 +1,278 @@
+//! A fake cluster for tests: one map in memory that all nodes share, with flaws to choose from.
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::{BTreeMap, BTreeSet},
+    fmt::Debug,
+    time::{Duration, Instant},
+};
+
+use cartwheel_checker::cart::Item;
+use futures::future::LocalBoxFuture;
+
+use crate::{
+    cluster::{Action, Answer, Call, CallError, Cluster, OwnCopy},
+    fault::{Fault, NodeNumber},
+};
+
+/// The flaws of a cluster. The default is a sound one.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Flaws {
+    /// Every n-th write is acknowledged and forgotten.
+    pub(crate) forgets_every: Option<u64>,
+    /// Every n-th write happens, and its client gets no answer.
+    pub(crate) silent_every: Option<u64>,
+    /// This node's own copy always looks empty.
+    pub(crate) empty_copy: Option<NodeNumber>,
+    /// The last node, no owner, still owes a copy.
+    pub(crate) owes: bool,
+    /// The last node, no owner, still holds a copy that it does not owe.
+    pub(crate) keeps: bool,
+    /// This node's own copy shows what the others show, and has another digest.
+    pub(crate) odd_copy: Option<NodeNumber>,
+    /// Until a cart is read with a quorum of its own, only the first node holds it.
+    pub(crate) thin: bool,
+    /// The cluster never settles.
+    pub(crate) unsettled: bool,
+    /// A register forgets siblings: the last write wins.
+    pub(crate) last_write_wins: bool,
+}
+
+/// The number of owners of each key: the first nodes.
+const OWNERS: usize = 3;
+
+/// A register.
+#[derive(Clone, Debug, Default)]
+struct Register {
+    /// The number of its writes.
+    writes: u64,
+    /// Its value or siblings, each with the number of its write.
+    values: Vec<(u64, Vec<u8>)>,
+}
+
+/// The cluster. Its clock is the real one.
+pub(crate) struct FakeCluster {
+    members: RefCell<BTreeSet<NodeNumber>>,
+    flaws: Flaws,
+    began: Instant,
+    writes: Cell<u64>,
+    carts: RefCell<BTreeMap<String, BTreeMap<String, Item>>>,
+    registers: RefCell<BTreeMap<String, Register>>,
+    /// The keys that were read with an explicit quorum.
+    repaired: RefCell<BTreeSet<String>>,
+    pub(crate) active: RefCell<BTreeSet<usize>>,
+    pub(crate) begun: Cell<usize>,
+    /// Changes of the members that are not completed yet.
+    changing: Cell<u64>,
+    changed: Cell<u64>,
+    /// The disks lost since the cluster was last settled, and the highest such number.
+    lost: Cell<usize>,
+    pub(crate) most_lost: Cell<usize>,
+    /// The nodes that were asked after the first change.
+    pub(crate) asked: RefCell<BTreeSet<NodeNumber>>,
+}
+
+impl FakeCluster {
+    pub(crate) fn new(nodes: usize, flaws: Flaws) -> Self {
+        Self {
+            members: RefCell::new((0..nodes).map(NodeNumber).collect()),
+            flaws,
+            began: Instant::now(),
+            writes: Cell::new(0),
+            carts: RefCell::default(),
+            registers: RefCell::default(),
+            repaired: RefCell::default(),
+            active: RefCell::default(),
+            begun: Cell::new(0),
+            changing: Cell::new(0),
+            changed: Cell::new(0),
+            lost: Cell::new(0),
+            most_lost: Cell::new(0),
+            asked: RefCell::default(),
+        }
+    }
+
+    /// Changes a cart.
+    fn change(&self, key: &str, cancel: &[String], add: Option<Item>) {
+        let mut carts = self.carts.borrow_mut();
+        let cart = carts.entry(key.to_owned()).or_default();
+        cart.retain(|add_id, _| !cancel.contains(add_id));
+        cart.extend(add.map(|item| (item.add_id.clone(), item)));
+    }
+
+    /// Puts a value beside those that the context does not cover. A context is a number of writes.
+    fn put(&self, key: &str, context: Option<Vec<u8>>, value: Vec<u8>) {
+        let mut registers = self.registers.borrow_mut();
+        let register = registers.entry(key.to_owned()).or_default();
+        let seen = context.map_or(0, |bytes| u64::from(bytes[0]) << 8 | u64::from(bytes[1]));
+        register.writes += 1;
+        let last_write_wins = self.flaws.last_write_wins;
+        register.values.retain(|(written, _)| *written > seen && !last_write_wins);
+        register.values.push((register.writes, value));
+    }
+
+    /// The node's own copy behind what was shown.
+    fn own_copy(&self, call: &Call, shown: impl Debug) -> OwnCopy {
+        let odd = self.flaws.odd_copy.is_some() && call.node == self.flaws.odd_copy;
+        let last = call.node.is_some() && call.node == self.members.borrow().last().copied();
+        OwnCopy {
+            digest: format!("{shown:?}{}", if odd { " and more" } else { "" }),
+            is_stored: self.is_owner(call) || (last && self.flaws.keeps),
+            owes: u8::from(last && self.flaws.owes),
+        }
+    }
+
+    /// Whether the call goes to an owner of the key that holds it by now.
+    fn is_owner(&self, call: &Call) -> bool {
+        let late = self.flaws.thin && !self.repaired.borrow().contains(&call.key);
+        let members = self.members.borrow();
+        let mut owners = members.iter().take(if late { 1 } else { OWNERS });
+        owners.any(|owner| call.node == Some(*owner))
+    }
+
+    fn is_every(&self, every: Option<u64>) -> bool {
+        every.is_some_and(|every| self.writes.get().is_multiple_of(every))
+    }
+}
+
+impl Cluster for FakeCluster {
+    fn members(&self) -> Vec<NodeNumber> {
+        self.members.borrow().iter().copied().collect()
+    }
+
+    fn now(&self) -> Duration {
+        self.began.elapsed()
+    }
+
+    fn sleep_until(&self, at: Duration) -> LocalBoxFuture<'_, ()> {
+        Box::pin(tokio::time::sleep(at.saturating_sub(self.now())))
+    }
+
+    fn clients_clock_ms(&self) -> i64 {
+        0
+    }
+
+    fn call(&self, call: Call) -> LocalBoxFuture<'_, Result<Answer, CallError>> {
+        Box::pin(async move {
+            // Others get their turn between the halves of a read-modify-write.
+            tokio::task::yield_now().await;
+            let local = matches!(call.action, Action::ReadLocal);
+            if self.begun.get() > 1 {
+                self.asked.borrow_mut().extend(call.node);
+            }
+            if matches!(call.action, Action::Read) && call.quorum.is_some() {
+                self.repaired.borrow_mut().insert(call.key.clone());
+            }
+            let empty = self.flaws.empty_copy.is_some() && call.node == self.flaws.empty_copy;
+            let empty = local && (empty || !self.is_owner(&call));
+            match call.action {
+                Action::Read | Action::ReadLocal if call.bucket == crate::workload::CART_BUCKET => {
+                    let carts = self.carts.borrow();
+                    let cart = carts.get(&call.key).filter(|_| !empty);
+                    let items: Vec<Item> =
+                        cart.map(|cart| cart.values().cloned().collect()).unwrap_or_default();
+                    let copy = local.then(|| self.own_copy(&call, &items));
+                    Ok(Answer::Cart { items, copy })
+                }
+                Action::Read | Action::ReadLocal => {
+                    let registers = self.registers.borrow();
+                    let register = registers.get(&call.key).filter(|_| !empty);
+                    let Register { writes, values } = register.cloned().unwrap_or_default();
+                    let values: Vec<_> = values.into_iter().map(|(_, value)| value).collect();
+                    let context = Some(vec![(writes >> 8) as u8, writes as u8]);
+                    let copy = local.then(|| self.own_copy(&call, &values));
+                    Ok(Answer::Register { values, context, copy })
+                }
+                write @ (Action::Change { .. } | Action::Put { .. }) => {
+                    self.writes.set(self.writes.get() + 1);
+                    if self.is_every(self.flaws.forgets_every) {
+                        return Ok(Answer::Written);
+                    }
+                    match write {
+                        Action::Change { cancel, add } => self.change(&call.key, &cancel, add),
+                        Action::Put { context, value } => self.put(&call.key, context, value),
+                        Action::Read | Action::ReadLocal => {}
+                    }
+                    if self.is_every(self.flaws.silent_every) {
+                        return Err(CallError::new(false, "silence"));
+                    }
+                    Ok(Answer::Written)
+                }
+            }
+        })
+    }
+
+    fn begin<'a>(
+        &'a self,
+        id: usize,
+        fault: &'a Fault,
+    ) -> LocalBoxFuture<'a, anyhow::Result<bool>> {
+        Box::pin(async move {
+            self.begun.set(self.begun.get() + 1);
+            let cost = fault.cost();
+            self.changing.set(self.changing.get() + u64::from(cost.is_for_good));
+            self.lost.set(self.lost.get() + cost.disks);
+            self.most_lost.set(self.most_lost.get().max(self.lost.get()));
+            let mut members = self.members.borrow_mut();
+            members.extend(cost.joins);
+            members.retain(|node| cost.leaves != Some(*node));
+            Ok(self.active.borrow_mut().insert(id))
+        })
+    }
+
+    fn end(&self, id: usize) -> LocalBoxFuture<'_, anyhow::Result<()>> {
+        Box::pin(async move {
+            self.active.borrow_mut().remove(&id);
+            Ok(())
+        })
+    }
+
+    fn poll(&self) -> LocalBoxFuture<'_, anyhow::Result<()>> {
+        Box::pin(async move {
+            let never = self.flaws.unsettled;
+            self.changed.set(self.changed.get() + self.changing.take() * u64::from(!never));
+            Ok(())
+        })
+    }
+
+    fn unsettled<'a>(
+        &'a self,
+        _within: Duration,
+        _tell: &'a mut dyn FnMut(&[String]),
+    ) -> LocalBoxFuture<'a, Vec<String>> {
+        Box::pin(async move {
+            if self.changing.get() > 0 || self.flaws.unsettled {
+                return vec!["a change is under way".to_owned()];
+            }
+            self.lost.set(0);
+            Vec::new()
+        })
+    }
+
+    fn completed(&self) -> BTreeMap<&'static str, u64> {
+        BTreeMap::from([("changes-completed", self.changed.get())])
+    }
+
+    fn heal(&self) -> LocalBoxFuture<'_, anyhow::Result<()>> {
+        Box::pin(async move {
+            self.active.borrow_mut().clear();
+            Ok(())
+        })
+    }
+
+    fn ready(&self) -> LocalBoxFuture<'_, anyhow::Result<()>> {
+        Box::pin(async move { Ok(()) })
+    }
+
+    fn owners<'a>(
+        &'a self,
+        _: &'a str,
+        _: &'a str,
+    ) -> LocalBoxFuture<'a, anyhow::Result<Vec<NodeNumber>>> {
+        Box::pin(async move { Ok(self.members.borrow().iter().copied().take(OWNERS).collect()) })
+    }
+
+    fn mishaps(&self) -> Vec<String> {
+        Vec::new()
+    }
+}

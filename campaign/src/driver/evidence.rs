@@ -1,0 +1,41 @@
+//! Evidence: what a campaign must have seen before it says that the promise was kept.
+//!
+//! A cluster that nothing disturbed, or that hardly anybody wrote to, loses nothing either.
+
+use std::collections::BTreeMap;
+
+use crate::driver::CampaignPlan;
+
+/// Why a campaign without a fault of the cluster still proves nothing: a sentence for each nemesis
+/// that was asked for and never acted, and one if too few additions were acknowledged. `applied`
+/// says how many faults of each nemesis changed something, by its name.
+pub(super) fn lacking(
+    plan: &CampaignPlan,
+    applied: &BTreeMap<&'static str, u64>,
+    acknowledged: u64,
+) -> Vec<String> {
+    let planned = plan.schedule.counts();
+    let idle = plan.nemeses.iter().map(|nemesis| nemesis.name);
+    let idle = idle.filter(|name| applied.get(name).is_none_or(|count| *count == 0));
+    let mut lacking: Vec<_> = idle
+        .map(|name| match planned.get(name) {
+            None => format!(
+                "{name} was asked for and never acted: {} s have no room for it, so let \
+                 --time-limit be longer or --fault-every-ms shorter",
+                plan.time_limit.as_secs()
+            ),
+            Some(count) => format!(
+                "{name} was asked for and never acted: it was planned {count} times, and each time \
+                 the cluster had not what it needs; try another seed or a longer --time-limit"
+            ),
+        })
+        .collect();
+    let fewest = plan.fewest_additions;
+    if acknowledged < fewest {
+        lacking.push(format!(
+            "only {acknowledged} additions were acknowledged, and fewer than {fewest} prove \
+             nothing: let --time-limit be longer or --rate higher, or give --wait-for-additions"
+        ));
+    }
+    lacking
+}

@@ -1,0 +1,333 @@
+//! The final phase of a campaign: heal everything, wait for quiet, read everything.
+//!
+//! Quiet is what the cluster itself must reach; until then two copies may rightly differ. It is
+//! checked from outside: every cart is read with r = n (which also repairs it), then every node's
+//! own copy. A cart is quiet when the copies of all owners are equal, cancellations included, no
+//! other node holds one, and no node owes one. Only then are the final reads taken that the checker
+//! holds against the cluster.
+//!
+//! Before the first of these reads every node's own copy is read once, to count the acknowledged
+//! additions that had fewer copies than they were acknowledged for. Reads with r = n mend those,
+//! and they would be seen nowhere else.
+
+use std::time::Duration;
+
+use cartwheel_checker::cart::{CartValue, Item};
+use futures::{
+    future::join_all,
+    stream::{self, StreamExt},
+};
+
+use crate::{
+    cluster::{Action, OwnCopy},
+    driver::{Campaign, plan::majority},
+    fault::NodeNumber,
+    history::{Invocation, Kept},
+    workload::{Manner, Shown, Workload},
+};
+
+/// The time between two checks of what is not quiet yet.
+const CHECK_EVERY: Duration = Duration::from_millis(100);
+/// How often a final read is tried.
+const FINAL_TRIES: usize = 5;
+/// How often a cart is checked before an addition counts as thin: a copy may be on its way from a
+/// node that was read last to one that was read first.
+const THIN_CHECKS: usize = 3;
+/// The number of carts that a complaint names.
+const MAX_NAMED: usize = 5;
+
+/// How the cluster ended.
+#[derive(Debug)]
+pub struct FinalPhase {
+    /// Why the history cannot tell whether the promise was kept; empty if it can.
+    pub missing: Vec<String>,
+    /// The time from healing to quiet.
+    pub quiet_after: Option<Duration>,
+    /// The number of acknowledged additions that were on fewer nodes than their quorum before any
+    /// read with r = n; `None` if that is not known.
+    pub thin: Option<u64>,
+}
+
+/// One of the final reads.
+struct FinalRead {
+    cart: String,
+    node: NodeNumber,
+    /// Whether it reads the node's own copy, and not a quorum through the node.
+    local: bool,
+}
+
+impl FinalPhase {
+    /// A final phase that shows nothing, for these reasons.
+    pub fn unknown(missing: Vec<String>) -> Self {
+        Self { missing, quiet_after: None, thin: None }
+    }
+}
+
+impl Campaign<'_> {
+    /// Heals the cluster, waits for quiet and takes the final reads. `processes` are the clients'
+    /// last.
+    pub(super) async fn final_phase(&self, processes: &[u64]) -> FinalPhase {
+        let Campaign { cluster, plan, recorder, stop, .. } = *self;
+        let interrupted =
+            || FinalPhase::unknown(vec!["interrupted before the final reads".to_owned()]);
+        recorder.nemesis(cluster.now(), "heal", "everything");
+        if let Err(error) = cluster.heal().await {
+            return FinalPhase::unknown(vec![format!("the cluster does not heal: {error:#}")]);
+        }
+        recorder.nemesis(cluster.now(), "heal", "everything");
+        let healed = cluster.now();
+        match stop.unless(cluster.ready()).await {
+            None => return interrupted(),
+            Some(Err(error)) => return FinalPhase::unknown(vec![format!("{error:#}")]),
+            Some(Ok(())) => {}
+        }
+        let deadline = healed + plan.quiet_within;
+        // Before hints are handed over and owners made equal.
+        let Some(thin) = stop.unless(self.count_thin()).await else { return interrupted() };
+        let Some(missing) = stop.unless(self.wait_for_quiet(deadline)).await else {
+            return interrupted();
+        };
+        if !missing.is_empty() {
+            return FinalPhase { thin, ..FinalPhase::unknown(missing) };
+        }
+        let quiet_after = Some(cluster.now().saturating_sub(healed));
+        match stop.unless(self.read_everything(processes)).await {
+            None => interrupted(),
+            Some(missing) => FinalPhase { missing, quiet_after, thin },
+        }
+    }
+
+    /// A quiet point, while no client works and no fault is active. Returns what is not quiet if
+    /// that takes too long.
+    pub(super) async fn quiet_point(&self) -> Vec<String> {
+        let deadline = self.cluster.now() + self.plan.quiet_within;
+        match self.cluster.ready().await {
+            Ok(()) => self.wait_for_quiet(deadline).await,
+            Err(error) => vec![format!("{error:#}")],
+        }
+    }
+
+    /// Waits until the cluster is settled and every cart quiet. Returns what is not after the
+    /// deadline.
+    async fn wait_for_quiet(&self, deadline: Duration) -> Vec<String> {
+        let unsettled = self.wait_until_settled(deadline).await;
+        if unsettled.is_empty() { self.wait_for_quiet_carts(deadline).await } else { unsettled }
+    }
+
+    async fn wait_until_settled(&self, deadline: Duration) -> Vec<String> {
+        let mut told = Vec::new();
+        let mut tell = |waits_for: &[String]| {
+            if waits_for != told {
+                self.recorder.nemesis(self.cluster.now(), "waits-for", waits_for.join("; "));
+                told = waits_for.to_vec();
+            }
+        };
+        loop {
+            let left = deadline.saturating_sub(self.cluster.now());
+            let mut unsettled = self.cluster.unsettled(left, &mut tell).await;
+            if unsettled.is_empty() {
+                return unsettled;
+            }
+            tell(&unsettled);
+            if self.cluster.now() >= deadline {
+                let seconds = self.plan.quiet_within.as_secs();
+                unsettled.truncate(MAX_NAMED);
+                unsettled.insert(0, format!("members not at rest within {seconds} s"));
+                return unsettled;
+            }
+            self.cluster.sleep_until(self.cluster.now() + CHECK_EVERY).await;
+        }
+    }
+
+    /// The number of acknowledged additions that are on fewer nodes than they were acknowledged
+    /// for. `None` if a node's own copy cannot be read, or if disks were lost or members changed:
+    /// copies are moved and mended then.
+    async fn count_thin(&self) -> Option<u64> {
+        let mut faults = self.plan.schedule.faults.iter().map(|planned| &planned.fault);
+        let is_opaque = self.plan.workload == Workload::DynamodbCart;
+        if is_opaque || faults.any(|fault| fault.cost().moves_copies()) {
+            return None;
+        }
+        let checks = self.recorder.carts().into_iter().map(|cart| async move {
+            let mut thin = self.recorder.kept(&cart);
+            for check in 0..THIN_CHECKS {
+                if thin.is_empty() {
+                    break;
+                }
+                if check > 0 {
+                    self.cluster.sleep_until(self.cluster.now() + CHECK_EVERY).await;
+                }
+                thin = self.keep_thin(&cart, thin).await?;
+            }
+            Some(thin.len() as u64)
+        });
+        let counts: Vec<Option<u64>> =
+            stream::iter(checks).buffer_unordered(self.plan.concurrency as usize).collect().await;
+        counts.into_iter().sum()
+    }
+
+    /// Keeps those of a cart's additions that are on too few nodes now.
+    async fn keep_thin(&self, cart: &str, mut additions: Vec<Kept>) -> Option<Vec<Kept>> {
+        let mut copies = Vec::new();
+        for node in self.cluster.members() {
+            copies.push(self.own_copy(cart, node).await.ok()?.0.items);
+        }
+        additions.retain(|addition| {
+            let shows = |items: &&Vec<Item>| items.iter().any(|i| i.add_id == addition.add_id);
+            let majority = majority(self.plan.n);
+            let needed = self.plan.w.filter(|_| !addition.strict).unwrap_or(majority);
+            copies.iter().filter(shows).count() < usize::from(needed)
+        });
+        Some(additions)
+    }
+
+    /// Reads a node's own copy of a cart: what it shows, and what is stored.
+    async fn own_copy(&self, cart: &str, node: NodeNumber) -> Result<(Shown, OwnCopy), String> {
+        let workload = self.plan.workload;
+        let manner = self.manner(Some(node));
+        let shown = workload.show(self.cluster, cart, Action::ReadLocal, manner).await;
+        let mut shown = shown.map_err(|error| format!("own copy of {node}: {error}"))?;
+        let copy = shown.copy.take();
+        Ok((shown, copy.ok_or_else(|| format!("{node} does not say what it stores"))?))
+    }
+
+    async fn wait_for_quiet_carts(&self, deadline: Duration) -> Vec<String> {
+        // What a client has given up may be under way for as long as the client would have waited.
+        self.cluster.sleep_until(self.cluster.now() + self.plan.timeout).await;
+        let mut unquiet = self.recorder.carts();
+        loop {
+            let checks = unquiet.into_iter().map(|cart| async {
+                let complaint = self.check_quiet(&cart).await.err();
+                complaint.map(|complaint| (cart, complaint))
+            });
+            let complaints: Vec<_> = stream::iter(checks)
+                .buffer_unordered(self.plan.concurrency as usize)
+                .filter_map(std::future::ready)
+                .collect()
+                .await;
+            if complaints.is_empty() {
+                return Vec::new();
+            }
+            if self.cluster.now() >= deadline {
+                return not_quiet(&complaints, self.plan.quiet_within);
+            }
+            unquiet = complaints.into_iter().map(|(cart, _)| cart).collect();
+            self.cluster.sleep_until(self.cluster.now() + CHECK_EVERY).await;
+        }
+    }
+
+    /// Checks that a cart is quiet. The error says why it is not.
+    async fn check_quiet(&self, cart: &str) -> Result<(), String> {
+        let mut call = self.manner(None).call(self.plan.workload.bucket(), cart, Action::Read);
+        call.strict = true;
+        let members = u8::try_from(self.cluster.members().len()).unwrap_or(u8::MAX);
+        call.quorum = Some(self.plan.n.min(members));
+        self.cluster.call(call).await.map_err(|error| format!("r=n: {error}"))?;
+        let owners = self.owners(cart).await?;
+        let mut first: Option<(NodeNumber, String)> = None;
+        for node in self.cluster.members() {
+            let (_, copy) = self.own_copy(cart, node).await?;
+            if copy.owes > 0 {
+                return Err(format!("{node} still owes its copy to {} owners", copy.owes));
+            }
+            if !owners.contains(&node) {
+                if copy.is_stored {
+                    return Err(format!("{node}, no owner, still holds a copy"));
+                }
+                continue;
+            }
+            match &first {
+                None => first = Some((node, copy.digest)),
+                Some((other, digest)) if *digest != copy.digest => {
+                    return Err(format!("the copies of {other} and {node} differ"));
+                }
+                Some(_) => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads every cart from every owner's own copy and, strictly, through every node. Returns the
+    /// reads that are missing.
+    async fn read_everything(&self, processes: &[u64]) -> Vec<String> {
+        let mut reads = Vec::new();
+        let mut missing = Vec::new();
+        for cart in self.recorder.carts() {
+            let read = |node, local| FinalRead { cart: cart.clone(), node, local };
+            match self.owners(&cart).await {
+                Ok(owners) => reads.extend(owners.into_iter().map(|owner| read(owner, true))),
+                Err(error) => missing.push(format!("{cart}: {error}")),
+            }
+            reads.extend(self.cluster.members().into_iter().map(|node| read(node, false)));
+        }
+        let shares: Vec<Vec<&FinalRead>> = (0..processes.len())
+            .map(|share| reads.iter().skip(share).step_by(processes.len()).collect())
+            .collect();
+        let readers = processes.iter().zip(shares).map(|(process, share)| async move {
+            let mut failed = Vec::new();
+            for read in share {
+                if let Err(error) = self.read_finally(*process, read).await {
+                    let FinalRead { cart, node, .. } = read;
+                    failed.push(format!("no final read of {cart} from {node}: {error}"));
+                }
+            }
+            failed
+        });
+        missing.extend(join_all(readers).await.into_iter().flatten());
+        missing.truncate(MAX_NAMED);
+        missing
+    }
+
+    async fn read_finally(&self, process: u64, read: &FinalRead) -> Result<(), String> {
+        let FinalRead { cart, node, local } = read;
+        let name = Some(node.to_string());
+        let local = *local;
+        let invocation = Invocation {
+            node: name,
+            strict: !local,
+            final_read: true,
+            local,
+            ..Invocation::by(process)
+        };
+        let manner = Manner { strict: !local, ..self.manner(Some(*node)) };
+        let value = |items| CartValue::Read { cart: cart.clone(), items };
+        let mut last = String::new();
+        for _ in 0..FINAL_TRIES {
+            let action = if local { Action::ReadLocal } else { Action::Read };
+            self.recorder.invoke(self.cluster.now(), &invocation, value(None));
+            let shown = self.plan.workload.show(self.cluster, cart, action, manner).await;
+            let now = self.cluster.now();
+            match shown {
+                Ok(shown) => {
+                    let invocation =
+                        Invocation { digest: shown.copy.map(|copy| copy.digest), ..invocation };
+                    self.recorder.ok(now, &invocation, value(Some(shown.items)));
+                    return Ok(());
+                }
+                Err(error) => {
+                    self.recorder.failed(now, &invocation, value(None), &error.message, true);
+                    last = error.message;
+                }
+            }
+            self.cluster.sleep_until(now + CHECK_EVERY).await;
+        }
+        Err(last)
+    }
+
+    async fn owners(&self, cart: &str) -> Result<Vec<NodeNumber>, String> {
+        let owners = self.cluster.owners(self.plan.workload.bucket(), cart).await;
+        owners.map_err(|error| format!("its owners are not known: {error:#}"))
+    }
+
+    fn manner(&self, node: Option<NodeNumber>) -> Manner {
+        Manner { node, only: true, strict: false, r: None, w: None, timeout: self.plan.timeout }
+    }
+}
+
+fn not_quiet(complaints: &[(String, String)], within: Duration) -> Vec<String> {
+    let seconds = within.as_secs();
+    let mut missing = vec![format!("{} carts not quiet within {seconds} s", complaints.len())];
+    let named = complaints.iter().take(MAX_NAMED);
+    missing.extend(named.map(|(cart, complaint)| format!("{cart}: {complaint}")));
+    missing
+}

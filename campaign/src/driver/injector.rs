@@ -1,0 +1,137 @@
+//! The injector: carries out a schedule, fault by fault and quiet point by quiet point.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use crate::{
+    driver::{Band, Campaign},
+    fault::Fault,
+    schedule::{Act, TimedAct},
+};
+
+/// The nemesis at work.
+pub(super) struct Injector<'a> {
+    campaign: &'a Campaign<'a>,
+    began: Duration,
+    injected: Injected,
+}
+
+/// The work of the injector.
+#[derive(Debug, Default)]
+pub(super) struct Injected {
+    /// How many faults of each nemesis changed something, by its name.
+    pub(super) faults: BTreeMap<&'static str, u64>,
+    /// The faults that changed something, with their times.
+    pub(super) bands: BTreeMap<usize, Band>,
+    /// The number of quiet points that were reached.
+    pub(super) quiet_points: u64,
+    /// What was not quiet at quiet points.
+    pub(super) unsettled: Vec<String>,
+    /// Why it could not go on.
+    pub(super) failed: Option<String>,
+}
+
+impl<'a> Injector<'a> {
+    pub(super) fn new(campaign: &'a Campaign<'a>, began: Duration) -> Self {
+        Self { campaign, began, injected: Injected::default() }
+    }
+
+    /// Carries out the whole schedule, unless it fails or is stopped.
+    pub(super) async fn run(mut self) -> Injected {
+        let Campaign { plan, stop, .. } = *self.campaign;
+        for timed in plan.schedule.acts() {
+            if stop.unless(self.until_due(Duration::from_millis(timed.at_ms))).await.is_none() {
+                break;
+            }
+            if let Err(error) = self.act(timed).await {
+                stop.request();
+                self.injected.failed = Some(format!("the nemesis failed at {error:#}"));
+                break;
+            }
+        }
+        self.injected
+    }
+
+    /// Waits for an act's time. Nothing waits for clients while a fault lasts: it may be what holds
+    /// them up.
+    async fn until_due(&self, after: Duration) {
+        let Campaign { cluster, gate, .. } = *self.campaign;
+        if self.injected.bands.values().any(|band| band.to.is_none()) {
+            return cluster.sleep_until(self.began + after + gate.paused_for()).await;
+        }
+        let mut reached = None;
+        loop {
+            let due = self.campaign.due(self.began, after, cluster.now());
+            if reached.replace(due) == Some(due) {
+                return;
+            }
+            cluster.sleep_until(due).await;
+        }
+    }
+
+    async fn act(&mut self, timed: TimedAct) -> anyhow::Result<()> {
+        let (id, begins) = match timed.act {
+            Act::Quiet => {
+                // If one was not reached the next would not be either, and the verdict is unknown
+                // already.
+                if self.injected.unsettled.is_empty() {
+                    self.pause_until_quiet().await;
+                }
+                return Ok(());
+            }
+            Act::Begin(id) => (id, true),
+            Act::End(id) => (id, false),
+        };
+        let fault = &self.campaign.plan.schedule.faults[id].fault;
+        // After a quiet point that was not reached no more disks may be lost.
+        if fault.cost().disks > 0 && !self.injected.unsettled.is_empty() {
+            return Ok(());
+        }
+        let done = if begins { self.begin(id, fault).await } else { self.end(id, fault).await };
+        done.map_err(|error| error.context(fault.to_string()))
+    }
+
+    async fn begin(&mut self, id: usize, fault: &Fault) -> anyhow::Result<()> {
+        let Campaign { cluster, recorder, .. } = *self.campaign;
+        let events = fault.events();
+        recorder.nemesis(cluster.now(), events.begin, events.value.clone());
+        let from = cluster.now();
+        if cluster.begin(id, fault).await? {
+            recorder.applied();
+            self.injected.bands.insert(id, Band { fault: fault.to_string(), from, to: None });
+            *self.injected.faults.entry(fault.nemesis().name).or_default() += 1;
+        }
+        recorder.nemesis(cluster.now(), events.begin, events.value);
+        Ok(())
+    }
+
+    async fn end(&mut self, id: usize, fault: &Fault) -> anyhow::Result<()> {
+        let Campaign { cluster, recorder, .. } = *self.campaign;
+        let events = fault.events();
+        recorder.nemesis(cluster.now(), events.end, events.value.clone());
+        cluster.end(id).await?;
+        self.injected.bands.entry(id).and_modify(|band| band.to = Some(cluster.now()));
+        recorder.nemesis(cluster.now(), events.end, events.value);
+        Ok(())
+    }
+
+    /// A quiet point: clients pause until the cluster is quiet.
+    async fn pause_until_quiet(&mut self) {
+        let Campaign { cluster, recorder, stop, gate, .. } = *self.campaign;
+        let began = cluster.now();
+        recorder.nemesis(began, "quiet", "begins");
+        let quiet = async {
+            gate.shut().await;
+            self.campaign.quiet_point().await
+        };
+        let unsettled = stop.unless(quiet).await;
+        let now = cluster.now();
+        let reached = unsettled.as_ref().is_some_and(Vec::is_empty);
+        recorder.nemesis(now, "quiet", if reached { "reached" } else { "not reached" });
+        self.injected.quiet_points += u64::from(reached);
+        let at = now.saturating_sub(self.began).as_secs();
+        let complaints = unsettled.unwrap_or_default().into_iter();
+        let complaints = complaints.map(|why| format!("quiet point at {at} s: {why}"));
+        self.injected.unsettled.extend(complaints);
+        gate.open(now.saturating_sub(began));
+    }
+}

@@ -1,0 +1,157 @@
+//! The campaign driver: runs clients and the nemesis against any [`Cluster`], then the final phase.
+//!
+//! A [`CampaignPlan`] fixes everything in advance. Workers issue the client operations, the
+//! injector applies the fault schedule, and both record their events in one history. The final
+//! phase heals the cluster, waits for the replicas to converge and reads every cart. [`Results`]
+//! combines what the checkers found with the evidence that the campaign tested something.
+
+mod evidence;
+mod final_phase;
+mod gate;
+mod injector;
+mod operations;
+mod plan;
+mod results;
+mod stop;
+mod worker;
+
+#[cfg(test)]
+mod tests;
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use futures::{
+    future::{Either, LocalBoxFuture, join, select},
+    stream::{FuturesOrdered, StreamExt},
+};
+
+pub use final_phase::FinalPhase;
+pub use gate::Gate;
+pub use operations::PlannedOperation;
+pub use plan::{CampaignPlan, majority};
+pub use results::{Found, Lives, Results};
+pub use stop::Stop;
+
+use self::{injector::Injector, worker::Worker};
+use crate::{cluster::Cluster, history::Recorder, workload::Carts};
+
+/// The time between two polls of the cluster.
+const POLL_EVERY: Duration = Duration::from_millis(200);
+
+/// The state that clients, nemesis and final phase share.
+pub struct Campaign<'a> {
+    /// The cluster.
+    pub cluster: &'a dyn Cluster,
+    /// The plan.
+    pub plan: &'a CampaignPlan,
+    /// The history.
+    pub recorder: &'a Recorder,
+    /// The early stop.
+    pub stop: &'a Stop,
+    /// The gate that clients pass.
+    pub gate: &'a Gate,
+    /// The wall clock at the cluster's time 0, since 1970.
+    pub epoch: Duration,
+}
+
+/// The results of driving a cluster.
+#[derive(Debug)]
+pub struct Driven {
+    /// How many faults of each nemesis changed something, by its name.
+    pub faults: BTreeMap<&'static str, u64>,
+    /// The number of completed changes of the members, by name.
+    pub completed: BTreeMap<&'static str, u64>,
+    /// The faults that changed something, with their times.
+    pub bands: Vec<Band>,
+    /// The number of quiet points that were reached.
+    pub quiet_points: u64,
+    /// The final phase.
+    pub final_phase: FinalPhase,
+}
+
+/// A fault while it lasted, as a campaign has seen it.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Band {
+    /// The fault in one line.
+    pub fault: String,
+    /// When it began.
+    pub from: Duration,
+    /// When it ended; `None` if it did not.
+    pub to: Option<Duration>,
+}
+
+impl Driven {
+    /// Of a campaign that ended before it did anything.
+    pub fn nothing(final_phase: FinalPhase) -> Self {
+        let faults = BTreeMap::new();
+        let completed = BTreeMap::new();
+        Self { faults, completed, bands: Vec::new(), quiet_points: 0, final_phase }
+    }
+}
+
+impl Campaign<'_> {
+    /// Works on the cluster as planned, and polls it meanwhile.
+    ///
+    /// The future is boxed so that the driver is compiled once, and not in every calling crate.
+    pub fn drive(&self) -> LocalBoxFuture<'_, Driven> {
+        Box::pin(self.work_and_poll())
+    }
+
+    async fn work_and_poll(&self) -> Driven {
+        let driven = std::pin::pin!(self.work());
+        let polled = std::pin::pin!(self.poll());
+        match select(driven, polled).await {
+            Either::Left((driven, _)) => driven,
+            Either::Right((error, driven)) => {
+                self.stop.request();
+                let mut driven = driven.await;
+                let missing = &mut driven.final_phase.missing;
+                missing.push(format!("the nemesis failed: {error:#}"));
+                driven
+            }
+        }
+    }
+
+    async fn work(&self) -> Driven {
+        let began = self.cluster.now();
+        let carts = Arc::new(Carts::new(self.plan.carts, self.plan.cart_size));
+        let workers = (0..self.plan.concurrency)
+            .map(|thread| Worker::new(self, thread, began, Arc::clone(&carts)).run());
+        let injector = Injector::new(self, began);
+        // Unlike `join_all` this polls only the workers that were woken.
+        let workers = workers.collect::<FuturesOrdered<_>>().collect::<Vec<_>>();
+        let (processes, injected) = join(workers, injector.run()).await;
+        let mut final_phase = match injected.failed {
+            Some(failed) => FinalPhase::unknown(vec![failed]),
+            None => self.final_phase(&processes).await,
+        };
+        final_phase.missing.extend(injected.unsettled);
+        let completed = self.cluster.completed();
+        let quiet_points = injected.quiet_points;
+        let bands = injected.bands.into_values().collect();
+        Driven { faults: injected.faults, completed, bands, quiet_points, final_phase }
+    }
+
+    /// The cluster's time at which something is due that was planned for `after` the beginning. If
+    /// that has come by `now` and clients lag behind their additions, it is put off.
+    pub(super) fn due(&self, began: Duration, after: Duration, now: Duration) -> Duration {
+        let Self { plan, gate, recorder, .. } = self;
+        let due = || began + after + gate.paused_for();
+        let share = after.div_duration_f64(plan.time_limit).min(1.0);
+        let awaited = (plan.awaited_additions as f64 * share) as u64;
+        if now >= due() && recorder.tally().acknowledged < awaited {
+            gate.add_lag(now - due() + POLL_EVERY, plan.quiet_within);
+        }
+        due()
+    }
+
+    /// Polls the cluster until that fails.
+    async fn poll(&self) -> anyhow::Error {
+        loop {
+            if let Err(error) = self.cluster.poll().await {
+                return error;
+            }
+            self.cluster.sleep_until(self.cluster.now() + POLL_EVERY).await;
+        }
+    }
+}

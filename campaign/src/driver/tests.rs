@@ -1,0 +1,334 @@
+//! Campaigns on a cluster that is one map in memory, sound and flawed.
+
+use std::time::Duration;
+
+use cartwheel_checker::{Verdict, cart, writable};
+
+use crate::{
+    cluster::fake::{FakeCluster, Flaws},
+    driver::{Campaign, CampaignPlan, Driven, FinalPhase, Found, Gate, Results, Stop},
+    fault::{Fault, Join, Kill, Leave, NEMESES, Nemesis, NodeNumber, WayBack, Wipe, ZoneNumber},
+    history::Recorder,
+    schedule::{Pace, Planned, Schedule},
+    workload::{Mix, Workload},
+};
+
+fn pace() -> Pace {
+    Pace {
+        nodes: 5,
+        zones: 1,
+        time_limit_ms: 700,
+        nemeses: Nemesis::DEFAULT.to_vec(),
+        fault_every_ms: 100,
+        may_lose: 1,
+    }
+}
+
+fn plan(workload: Workload) -> CampaignPlan {
+    let schedule = Schedule::generate(1, &pace());
+    CampaignPlan {
+        seed: 1,
+        workload,
+        concurrency: 4,
+        rate: 2_000.0,
+        time_limit: Duration::from_millis(700),
+        mix: Mix::default(),
+        stubborn: 1,
+        carts: 3,
+        cart_size: 20,
+        operations: None,
+        n: 3,
+        r: None,
+        w: None,
+        timeout: Duration::from_millis(20),
+        quiet_within: Duration::from_millis(300),
+        nemeses: schedule.nemeses(),
+        // The machine may be busy.
+        fewest_additions: 5,
+        awaited_additions: 0,
+        schedule,
+    }
+}
+
+/// Runs a whole campaign, on a map instead of processes.
+async fn campaign(workload: Workload, flaws: Flaws, stop: &Stop) -> (Results, FakeCluster) {
+    let cluster = FakeCluster::new(5, flaws);
+    (campaign_on(&cluster, workload, stop).await, cluster)
+}
+
+async fn campaign_on(cluster: &FakeCluster, workload: Workload, stop: &Stop) -> Results {
+    campaign_of(cluster, plan(workload), stop).await
+}
+
+async fn campaign_of(cluster: &FakeCluster, plan: CampaignPlan, stop: &Stop) -> Results {
+    let folder = tempfile::tempdir().expect("a folder");
+    let path = folder.path().join("history.jsonl");
+    let recorder = Recorder::create(&path).expect("a history");
+    let gate = Gate::default();
+    let epoch = Duration::from_secs(1_700_000_000);
+    let campaign = Campaign { cluster, plan: &plan, recorder: &recorder, stop, gate: &gate, epoch };
+    let driven = campaign.drive().await;
+    recorder.finish().expect("written");
+    let writable = writable::check_file(&path, 1).expect("a history");
+    Results::new(&plan, driven, found(cart::check_file(&path), Some(writable)))
+}
+
+/// What the checkers found, and no mishap.
+fn found(check: cart::Results, always_writable: Option<writable::Writable>) -> Found {
+    let mishaps = Vec::new();
+    let command = "again".to_owned();
+    let lives = Default::default();
+    Found { check, always_writable, mishaps, violation: None, lives, mutant: None, command }
+}
+
+async fn results(workload: Workload, flaws: Flaws) -> Results {
+    campaign(workload, flaws, &Stop::default()).await.0
+}
+
+#[tokio::test]
+async fn a_sound_cluster_is_valid_and_every_fault_is_applied_and_ended() {
+    let (results, cluster) = campaign(Workload::Cart, Flaws::default(), &Stop::default()).await;
+    assert_eq!(results.check.valid, Verdict::Valid, "{:?}", results.check.error);
+    let applied: u64 = NEMESES.iter().map(|nemesis| results.faults[nemesis.name]).sum();
+    assert_eq!(applied, cluster.begun.get() as u64);
+    assert!(cluster.begun.get() > 0 && cluster.active.borrow().is_empty());
+    assert!(results.missing.is_empty() && results.quiet_after_ms.is_some());
+}
+
+#[tokio::test]
+async fn a_cluster_that_forgets_acknowledged_writes_is_invalid() {
+    let flaws = Flaws { forgets_every: Some(10), ..Flaws::default() };
+    let results = results(Workload::Cart, flaws).await;
+    assert_eq!(results.check.valid, Verdict::Invalid);
+    assert!(results.check.lost_count > 0);
+}
+
+#[tokio::test]
+async fn unknown_outcomes_are_no_faults_and_kill_their_process() {
+    let flaws = Flaws { silent_every: Some(7), ..Flaws::default() };
+    let results = results(Workload::Cart, flaws).await;
+    // The checker refuses a history in which a process goes on after an unknown outcome.
+    assert_eq!(results.check.error, None);
+    assert!(results.check.recovered_count > 0);
+    // Nothing is lost, but there was no need to leave clients without an answer.
+    let found = results.always_writable.expect("it was judged");
+    assert!(found.refused_count > 0 && found.judged_count > found.refused_count, "{found:?}");
+    assert_eq!((results.check.lost_count, results.check.valid), (0, Verdict::Invalid));
+}
+
+#[tokio::test]
+async fn carts_in_registers_keep_additions_with_siblings_and_lose_them_without() {
+    let paper = results(Workload::PaperCart, Flaws::default()).await;
+    assert_eq!(paper.check.lost_count, 0, "{:?}", paper.check.lost);
+    assert!(paper.check.acknowledged_count > 50);
+    let lww = Flaws { last_write_wins: true, ..Flaws::default() };
+    let lww = results(Workload::LwwCart, lww).await;
+    assert_eq!(lww.check.valid, Verdict::Invalid);
+    assert!(lww.check.lost_count > 0);
+}
+
+#[tokio::test]
+async fn a_cluster_that_does_not_become_quiet_is_unknown_and_the_cart_is_named() {
+    for (flaws, complaint) in [
+        (Flaws { empty_copy: Some(NodeNumber(1)), ..Flaws::default() }, "of n1 and n2 differ"),
+        (Flaws { odd_copy: Some(NodeNumber(2)), ..Flaws::default() }, "of n1 and n3 differ"),
+        (Flaws { keeps: true, ..Flaws::default() }, "n5, no owner, still holds a copy"),
+        (Flaws { owes: true, ..Flaws::default() }, "n5 still owes its copy to 1 owners"),
+    ] {
+        let results = results(Workload::Cart, flaws).await;
+        assert_eq!(results.check.valid, Verdict::Unknown);
+        let error = results.check.error.expect("a reason");
+        assert!(error.contains("not quiet within") && error.contains(complaint), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn additions_on_fewer_nodes_than_their_quorum_are_counted_before_they_are_mended() {
+    let sound = results(Workload::Cart, Flaws::default()).await;
+    assert_eq!(sound.thin_count, Some(0));
+    let thin = results(Workload::Cart, Flaws { thin: true, ..Flaws::default() }).await;
+    assert_eq!(thin.check.valid, Verdict::Valid, "{:?}", thin.check.error);
+    assert!(thin.thin_count > Some(0), "{:?}", thin.thin_count);
+}
+
+#[tokio::test]
+async fn an_interrupted_campaign_is_unknown_and_healed() {
+    let stop = Stop::default();
+    let cluster = FakeCluster::new(5, Flaws::default());
+    let request = async {
+        while cluster.active.borrow().is_empty() {
+            tokio::task::yield_now().await;
+        }
+        stop.request();
+    };
+    let interrupted =
+        async { tokio::join!(request, campaign_on(&cluster, Workload::Cart, &stop)).1 };
+    let within = Duration::from_secs(30);
+    let results = tokio::time::timeout(within, interrupted).await.expect("a fault has begun");
+    assert_eq!(results.check.valid, Verdict::Unknown);
+    assert!(results.check.error.expect("a reason").contains("interrupted"));
+    assert!(cluster.active.borrow().is_empty());
+}
+
+#[tokio::test]
+async fn results_have_the_keys_that_others_rely_on() {
+    let results = results(Workload::Cart, Flaws::default()).await;
+    let json = serde_json::to_value(&results).expect("json");
+    for key in [
+        "valid?",
+        "seed",
+        "workload",
+        "acknowledged-count",
+        "attempt-count",
+        "lost-count",
+        "lost",
+        "resurrected-count",
+        "resurrected",
+        "phantom-count",
+        "phantom",
+        "duplicated-count",
+        "duplicated",
+        "recovered-count",
+        "recovered",
+        "diverged-count",
+        "diverged",
+        "stale-count",
+        "stale",
+        "read-your-writes-count",
+        "monotonic-reads-count",
+        "worst-stale-latency-ms",
+        "faults",
+        "availability",
+        "thin-count",
+        "command",
+    ] {
+        assert!(json.get(key).is_some(), "{key} is missing in {json}");
+    }
+    assert_eq!(json["valid?"], true);
+    assert_eq!(json["workload"], "cart");
+    assert!(json["faults"]["kill"].is_u64() && json["faults"]["pause"].is_u64());
+    assert!(json["availability"]["longest-gap-ms"].is_f64(), "{}", json["availability"]);
+    assert!(results.table().contains("VALID"));
+}
+
+/// A plan with quiet points, and with faults that begin at the given times and last for a tenth of
+/// a second.
+fn plan_of(faults: &[(u64, Fault)], quiet_at_ms: &[u64]) -> CampaignPlan {
+    let planned = |(at_ms, fault): &(u64, Fault)| Planned {
+        at_ms: *at_ms,
+        for_ms: 100,
+        fault: fault.clone(),
+    };
+    let faults = faults.iter().map(planned).collect();
+    let quiet_at_ms = quiet_at_ms.to_vec();
+    let schedule =
+        Schedule { seed: 1, nodes: 5, zones: 1, time_limit_ms: 700, faults, quiet_at_ms };
+    schedule.check(&pace()).expect("it keeps within the budget");
+    CampaignPlan { nemeses: schedule.nemeses(), schedule, ..plan(Workload::Cart) }
+}
+
+fn two_wipes() -> CampaignPlan {
+    let wipe = |node| Wipe { node: NodeNumber(node), way: WayBack::Replace }.into();
+    plan_of(&[(100, wipe(0)), (400, wipe(1))], &[300])
+}
+
+#[tokio::test]
+async fn disks_are_lost_only_with_quiet_points_in_between() {
+    let cluster = FakeCluster::new(5, Flaws::default());
+    let results = campaign_of(&cluster, two_wipes(), &Stop::default()).await;
+    assert_eq!(results.check.valid, Verdict::Valid, "{:?}", results.check.error);
+    assert_eq!((results.quiet_points, results.faults["wipe"]), (1, 2));
+    assert_eq!(cluster.most_lost.get(), 1, "the cluster was settled before the second");
+    assert!(results.faults["changes-completed"] == 2, "{:?}", results.faults);
+    assert!(results.table().contains("quiet points"));
+}
+
+#[tokio::test]
+async fn where_a_quiet_point_is_not_reached_no_other_disk_is_lost_and_all_is_unknown() {
+    let cluster = FakeCluster::new(5, Flaws { unsettled: true, ..Flaws::default() });
+    let results = campaign_of(&cluster, two_wipes(), &Stop::default()).await;
+    assert_eq!(results.check.valid, Verdict::Unknown);
+    assert_eq!((results.quiet_points, results.faults["wipe"]), (0, 1));
+    assert_eq!(cluster.most_lost.get(), 1);
+    let error = results.check.error.expect("a reason");
+    assert!(error.contains("quiet point at") && error.contains("a change is under way"), "{error}");
+}
+
+#[tokio::test]
+async fn clients_pause_at_a_quiet_point_and_work_on_as_long_as_planned() {
+    let cluster = FakeCluster::new(5, Flaws::default());
+    let quiet = plan_of(&[], &[100, 200, 300]);
+    let began = std::time::Instant::now();
+    let results = campaign_of(&cluster, quiet, &Stop::default()).await;
+    let lasted = began.elapsed();
+    assert_eq!(results.check.valid, Verdict::Valid, "{:?}", results.check.error);
+    assert_eq!(results.quiet_points, 3);
+    let least = Duration::from_millis(700 + 3 * 20);
+    assert!(lasted > least, "each quiet point waits for what clients gave up: {lasted:?}");
+}
+
+#[tokio::test]
+async fn clients_talk_to_members_only() {
+    let join = Join { node: NodeNumber(5), zone: ZoneNumber(0) }.into();
+    let leave = Leave { node: NodeNumber(0) }.into();
+    let cluster = FakeCluster::new(5, Flaws::default());
+    let plan = plan_of(&[(1, leave), (2, join)], &[]);
+    let results = campaign_of(&cluster, plan, &Stop::default()).await;
+    assert_eq!(results.check.valid, Verdict::Valid, "{:?}", results.check.error);
+    assert_eq!(results.faults["membership"], 2);
+    let asked = cluster.asked.borrow();
+    assert!(asked.contains(&NodeNumber(5)), "{asked:?}");
+    assert!(!asked.contains(&NodeNumber(0)), "{asked:?}");
+}
+
+#[tokio::test]
+async fn a_mishap_makes_a_valid_history_unknown() {
+    let plan = plan(Workload::Cart);
+    let final_phase = FinalPhase { missing: Vec::new(), quiet_after: None, thin: None };
+    let faults = [("kill", 2), ("pause", 1), ("partition", 1)].into();
+    let driven = Driven { faults, ..Driven::nothing(final_phase) };
+    let mut check = results(Workload::Cart, Flaws::default()).await.check;
+    check.valid = Verdict::Valid;
+    let mishaps = vec!["n2 ended by itself".to_owned()];
+    let results = Results::new(&plan, driven, Found { mishaps, ..found(check, None) });
+    assert_eq!(results.check.valid, Verdict::Unknown);
+    assert_eq!(results.faults["wipe"], 0, "every nemesis is listed");
+    assert!(results.table().contains("n2 ended by itself"));
+}
+
+#[tokio::test]
+async fn a_campaign_in_which_a_nemesis_never_acted_proves_nothing() {
+    let cluster = FakeCluster::new(5, Flaws::default());
+    let kill = (100, Kill { node: NodeNumber(0) }.into());
+    let plan = CampaignPlan { nemeses: Nemesis::DEFAULT.to_vec(), ..plan_of(&[kill], &[]) };
+    let results = campaign_of(&cluster, plan, &Stop::default()).await;
+    assert_eq!(results.check.valid, Verdict::Unknown);
+    let why = results.missing.join("; ");
+    assert!(why.contains("pause was asked for and never acted"), "{why}");
+    assert!(why.contains("partition was") && !why.contains("kill was"), "{why}");
+}
+
+#[tokio::test]
+async fn a_campaign_with_hardly_any_addition_proves_nothing() {
+    let cluster = FakeCluster::new(5, Flaws::default());
+    let plan = CampaignPlan { rate: 20.0, fewest_additions: 100, ..plan_of(&[], &[]) };
+    let results = campaign_of(&cluster, plan, &Stop::default()).await;
+    assert_eq!(results.check.valid, Verdict::Unknown);
+    let error = results.check.error.expect("a reason");
+    assert!(error.contains("additions were acknowledged, and fewer than 100"), "{error}");
+}
+
+#[tokio::test]
+async fn a_campaign_waits_for_slow_clients_if_it_is_told_to() {
+    let cluster = FakeCluster::new(5, Flaws::default());
+    let plan = CampaignPlan {
+        rate: 100.0,
+        time_limit: Duration::from_millis(500),
+        quiet_within: Duration::from_secs(60),
+        fewest_additions: 100,
+        awaited_additions: 100,
+        ..plan_of(&[], &[])
+    };
+    let results = campaign_of(&cluster, plan, &Stop::default()).await;
+    assert_eq!(results.check.valid, Verdict::Valid, "{:?}", results.check.error);
+}

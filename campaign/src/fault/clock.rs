@@ -1,0 +1,86 @@
+//! `clock`: wall clocks of a node, of clients and of whoever reaps are wrong by days.
+
+use cartwheel_checker::Value;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    fault::{Condition, Cost, Events, Nemesis, NodeNumber, describe::Describe},
+    rng::Rng,
+    schedule::{Drawn, Planner},
+};
+
+/// The most days by which a clock is wrong.
+const MAX_DAYS: u64 = 30;
+const DAY_S: i64 = 86_400;
+
+pub(super) static NEMESIS: Nemesis = Nemesis {
+    name: "clock",
+    about: "wall clocks of a node, of clients and of who reaps are days off",
+    needs: &[],
+    costs_disks: false,
+    restarts_nodes: true,
+    lasts_ms: 4_000..=10_000,
+    draw,
+};
+
+/// Wall clocks are wrong: a node's, which restarts with it, those of some clients, and that of the
+/// operator who has all members reap meanwhile. Each is ahead, or behind if negative.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct Clock {
+    /// The node.
+    pub node: NodeNumber,
+    /// How far the node's clock is ahead, in seconds.
+    pub node_s: i64,
+    /// How far those of some clients are ahead, in seconds.
+    pub clients_s: i64,
+    /// How far the operator's is ahead, in seconds.
+    pub operator_s: i64,
+}
+
+/// At most one at a time: its reap runs would end another's rounds.
+fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Drawn> {
+    if planner.is_under_way(&NEMESIS, at_ms) {
+        return None;
+    }
+    let node = planner.pick_node(at_ms)?;
+    let [node_s, clients_s, operator_s] = std::array::from_fn(|_| days(&mut planner.rng) * DAY_S);
+    Some(Drawn::new(at_ms, Clock { node, node_s, clients_s, operator_s }))
+}
+
+fn days(rng: &mut Rng) -> i64 {
+    let days = rng.between(1, MAX_DAYS) as i64;
+    if rng.chance(0.5) { days } else { -days }
+}
+
+impl Clock {
+    fn offsets(&self) -> String {
+        let [node, clients, operator] =
+            [self.node_s, self.clients_s, self.operator_s].map(|seconds| seconds / DAY_S);
+        format!("{node:+} d, clients {clients:+} d, operator {operator:+} d")
+    }
+}
+
+impl Describe for Clock {
+    fn text(&self) -> String {
+        format!("clock {} {}", self.node, self.offsets())
+    }
+
+    fn events(&self) -> Events {
+        let value = vec![self.node.to_string().into(), self.offsets().into()];
+        Events::new("skew-clocks", "restore-clocks", Value::Vector(value))
+    }
+
+    fn nodes(&self) -> Vec<NodeNumber> {
+        vec![self.node]
+    }
+
+    fn cost(&self) -> Cost<'_> {
+        // It is down for two moments, as in a rolling restart.
+        Cost { down_in_turn: 1, ..Cost::default() }
+    }
+
+    fn condition(&self) -> Condition<'_> {
+        Condition { clocks: Some(self), ..Condition::default() }
+    }
+}

@@ -1,0 +1,58 @@
+//! `disk-full`: a disk has less free space than its node keeps in reserve.
+
+use std::slice::from_ref;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    fault::{Condition, Events, Need, Nemesis, NodeNumber, describe::Describe},
+    schedule::{Drawn, Planner, most_disturbed},
+};
+
+pub(super) static NEMESIS: Nemesis = Nemesis {
+    name: "disk-full",
+    about: "needs root",
+    needs: &[Need::OwnDisks],
+    costs_disks: false,
+    restarts_nodes: true,
+    // Nodes measure their disks once a second.
+    lasts_ms: 2_000..=8_000,
+    draw,
+};
+
+/// A disk has less free space than its node keeps in reserve, and has it back at the end.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct DiskFull {
+    /// The node whose disk it is.
+    pub node: NodeNumber,
+}
+
+/// Fewer than half of the disks are full at any moment: the others are to take writes.
+fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Drawn> {
+    let fills = planner.active(at_ms).filter(|fault| *fault.nemesis() == NEMESIS);
+    let full: Vec<NodeNumber> = fills.flat_map(|fault| fault.nodes()).collect();
+    let mut members = planner.members.all();
+    members.retain(|member| !full.contains(member));
+    let has_room = full.len() < most_disturbed(planner.members.count());
+    let node = *planner.rng.pick(&members).filter(|_| has_room)?;
+    Some(Drawn::new(at_ms, DiskFull { node }))
+}
+
+impl Describe for DiskFull {
+    fn text(&self) -> String {
+        format!("disk-full {}", self.node)
+    }
+
+    fn events(&self) -> Events {
+        Events::new("fill-disk", "free-disk", self.node.to_string())
+    }
+
+    fn nodes(&self) -> Vec<NodeNumber> {
+        vec![self.node]
+    }
+
+    fn condition(&self) -> Condition<'_> {
+        Condition { full_disks: from_ref(&self.node), ..Condition::default() }
+    }
+}

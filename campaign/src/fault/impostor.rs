@@ -1,0 +1,59 @@
+//! `impostor`: while a member is down, a node of another cluster has its address.
+
+use std::slice::from_ref;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    fault::{Condition, Cost, Events, Need, Nemesis, NodeNumber, describe::Describe},
+    schedule::{Drawn, Planner},
+};
+
+pub(super) static NEMESIS: Nemesis = Nemesis {
+    name: "impostor",
+    about: "a node of another cluster has the address of a member that is down",
+    needs: &[Need::Links, Need::Processes],
+    costs_disks: false,
+    restarts_nodes: true,
+    lasts_ms: 3_000..=8_000,
+    draw,
+};
+
+/// A process is ended with SIGKILL, and a node of another cluster listens where it did. What goes
+/// into that cluster is lost. At the end the other cluster is gone and the process starts again.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct Impostor {
+    /// The member whose address it is.
+    pub node: NodeNumber,
+}
+
+/// At most one at a time: each is a cluster of its own.
+fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Drawn> {
+    if planner.is_under_way(&NEMESIS, at_ms) {
+        return None;
+    }
+    Some(Drawn::new(at_ms, Impostor { node: planner.pick_node(at_ms)? }))
+}
+
+impl Describe for Impostor {
+    fn text(&self) -> String {
+        format!("impostor at {}", self.node)
+    }
+
+    fn events(&self) -> Events {
+        Events::new("start-impostor", "stop-impostor", self.node.to_string())
+    }
+
+    fn nodes(&self) -> Vec<NodeNumber> {
+        vec![self.node]
+    }
+
+    fn cost(&self) -> Cost<'_> {
+        Cost { down: from_ref(&self.node), ..Cost::default() }
+    }
+
+    fn condition(&self) -> Condition<'_> {
+        Condition { killed: from_ref(&self.node), ..Condition::default() }
+    }
+}

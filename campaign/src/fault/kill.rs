@@ -1,0 +1,51 @@
+//! `kill`: a process is ended with SIGKILL, and started again when the fault ends.
+
+use std::slice::from_ref;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    fault::{Condition, Cost, Events, Nemesis, NodeNumber, describe::Describe},
+    schedule::Drawn,
+};
+
+pub(super) static NEMESIS: Nemesis = Nemesis {
+    name: "kill",
+    about: "",
+    needs: &[],
+    costs_disks: false,
+    restarts_nodes: true,
+    // Mostly short, sometimes long enough for fallbacks to take over for good.
+    lasts_ms: 300..=4_000,
+    draw: |planner, at_ms| Some(Drawn::new(at_ms, Kill { node: planner.pick_node(at_ms)? })),
+};
+
+/// A process is ended with SIGKILL, and started again at the end.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct Kill {
+    /// The node whose process it is.
+    pub node: NodeNumber,
+}
+
+impl Describe for Kill {
+    fn text(&self) -> String {
+        format!("kill {}", self.node)
+    }
+
+    fn events(&self) -> Events {
+        Events::new("kill", "start", self.node.to_string())
+    }
+
+    fn nodes(&self) -> Vec<NodeNumber> {
+        vec![self.node]
+    }
+
+    fn cost(&self) -> Cost<'_> {
+        Cost { down: from_ref(&self.node), ..Cost::default() }
+    }
+
+    fn condition(&self) -> Condition<'_> {
+        Condition { killed: from_ref(&self.node), ..Condition::default() }
+    }
+}

@@ -1,0 +1,68 @@
+//! Faults: what a campaign does to a cluster, as data that schedules, flags and histories share.
+//!
+//! A *nemesis* is what `--nemesis` names; it draws one or several kinds of faults. Each nemesis has
+//! one file here and one row in the table below. The file says what the nemesis is called and what
+//! it needs, how a schedule draws its faults, and for each fault what it costs of the promise's
+//! budget, how it begins on a live cluster and how it is healed. CONTRIBUTING.md, *A new nemesis*,
+//! has the steps for adding one.
+
+#[macro_use]
+mod table;
+
+mod describe;
+mod lost_disk;
+mod names;
+mod nemesis;
+mod shape;
+
+mod clock;
+mod clone;
+mod corrupt;
+mod disk_full;
+mod impostor;
+mod kill;
+mod membership;
+mod partition;
+mod pause;
+mod readdress;
+mod reap;
+mod rollback;
+mod rolling_restart;
+mod slow;
+mod wipe;
+mod zone;
+mod zone_destroy;
+
+#[cfg(test)]
+mod tests;
+
+pub use corrupt::Damage;
+pub use describe::{Condition, Cost, Events, LinkFault};
+pub use names::{Link, NodeNumber, ZoneNumber};
+pub use nemesis::{Need, Nemesis};
+pub use reap::OLDER_THAN as REAP_OLDER_THAN;
+pub use shape::{Connections, Shape};
+pub use wipe::WayBack;
+
+pub(crate) use membership::Change;
+
+// The table: a nemesis' file, and the faults in it.
+nemeses! {
+    kill: Kill;
+    pause: Pause;
+    partition: Partition;
+    membership: Join, Leave, Remove, Replace, Weight;
+    wipe: Wipe;
+    rolling_restart: RollingRestart;
+    zone: ZoneCut, ZoneKill;
+    zone_destroy: ZoneDestroy;
+    disk_full: DiskFull;
+    corrupt: Corrupt;
+    reap: Reap;
+    slow: Slow;
+    impostor: Impostor;
+    clock: Clock;
+    readdress: Readdress;
+    clone: CloneStore;
+    rollback: Rollback;
+}

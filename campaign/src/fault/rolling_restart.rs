@@ -1,0 +1,55 @@
+//! `rolling-restart`: nodes restart in order, one after the other.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    fault::{
+        Cost, Events, Nemesis, NodeNumber,
+        describe::{Describe, node_names, spaced},
+    },
+    schedule::{Drawn, Planner},
+};
+
+pub(super) static NEMESIS: Nemesis = Nemesis {
+    name: "rolling-restart",
+    about: "",
+    needs: &[],
+    costs_disks: false,
+    restarts_nodes: true,
+    lasts_ms: 8_000..=15_000,
+    draw,
+};
+
+/// One node after the other is stopped in order and started again, each when the one before serves.
+#[derive(Clone, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct RollingRestart {
+    /// The nodes, in this order.
+    pub nodes: Vec<NodeNumber>,
+}
+
+fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Drawn> {
+    if planner.is_under_way(&NEMESIS, at_ms) {
+        return None;
+    }
+    planner.make_room(1, at_ms)?;
+    Some(Drawn::new(at_ms, RollingRestart { nodes: planner.shuffled_members() }))
+}
+
+impl Describe for RollingRestart {
+    fn text(&self) -> String {
+        format!("rolling-restart {}", spaced(&self.nodes))
+    }
+
+    fn events(&self) -> Events {
+        Events::new("start-rolling-restart", "stop-rolling-restart", node_names(&self.nodes))
+    }
+
+    fn nodes(&self) -> Vec<NodeNumber> {
+        self.nodes.clone()
+    }
+
+    fn cost(&self) -> Cost<'_> {
+        Cost { down_in_turn: 1, ..Cost::default() }
+    }
+}

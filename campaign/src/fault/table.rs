@@ -1,0 +1,45 @@
+//! The macro behind the table in `fault/mod.rs`: rows become [`NEMESES`](super::NEMESES) and the
+//! enum [`Fault`](super::Fault), whose variants pass every question on to the fault's own file.
+
+macro_rules! nemeses {
+    ($($file:ident: $($Fault:ident),+;)+) => {
+        $(pub use $file::{$($Fault),+};)+
+
+        /// All nemeses, in the order in which they are listed.
+        pub static NEMESES: &[&Nemesis] = &[$(&$file::NEMESIS),+];
+
+        /// One thing that is done to a cluster for a while. Its end undoes it, unless it is for
+        /// good.
+        #[derive(Clone, Debug, Eq, Hash, PartialEq, serde::Deserialize, serde::Serialize)]
+        #[serde(rename_all = "kebab-case", tag = "kind")]
+        pub enum Fault {
+            $($(
+                #[doc = concat!("See [`struct@", stringify!($Fault), "`].")]
+                $Fault($Fault),
+            )+)+
+        }
+
+        impl Fault {
+            /// The nemesis that draws it.
+            pub fn nemesis(&self) -> &'static Nemesis {
+                match self {
+                    $($(Self::$Fault(_))|+ => &$file::NEMESIS,)+
+                }
+            }
+
+            fn describe(&self) -> &dyn describe::Describe {
+                match self {
+                    $($(Self::$Fault(fault) => fault,)+)+
+                }
+            }
+        }
+
+        $($(
+            impl From<$Fault> for Fault {
+                fn from(fault: $Fault) -> Self {
+                    Self::$Fault(fault)
+                }
+            }
+        )+)+
+    };
+}

@@ -1,0 +1,106 @@
+//! `zone`: a whole zone is cut off, or all of its processes are killed.
+
+use cartwheel_checker::Value;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    fault::{
+        Condition, Connections, Cost, Events, Link, LinkFault, Need, Nemesis, NodeNumber,
+        ZoneNumber,
+        describe::{Describe, node_names, spaced, unheard},
+    },
+    schedule::{Drawn, Planner},
+};
+
+pub(super) static NEMESIS: Nemesis = Nemesis {
+    name: "zone",
+    about: "a whole zone is cut off or killed; needs --zones 2 or more",
+    needs: &[Need::Zones],
+    costs_disks: false,
+    restarts_nodes: true,
+    lasts_ms: 300..=4_000,
+    draw,
+};
+
+/// A zone and all other nodes do not hear each other.
+#[derive(Clone, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct ZoneCut {
+    /// The zone. For people: only `cut` counts.
+    pub zone: ZoneNumber,
+    /// The fate of existing connections.
+    pub connections: Connections,
+    /// The links that carry nothing.
+    pub cut: Vec<Link>,
+}
+
+/// The processes of a zone are ended with SIGKILL, and started again at the end.
+#[derive(Clone, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct ZoneKill {
+    /// The zone. For people: only `nodes` count.
+    pub zone: ZoneNumber,
+    /// Its nodes.
+    pub nodes: Vec<NodeNumber>,
+}
+
+fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Drawn> {
+    if planner.rng.chance(0.5) {
+        let (zone, nodes) = planner.pick_whole_zone(at_ms)?;
+        return Some(Drawn::new(at_ms, ZoneKill { zone, nodes }));
+    }
+    let mut zones = planner.members.zones();
+    zones.retain(|(_, nodes)| !nodes.is_empty());
+    let (zone, inside) = planner.rng.pick(&zones)?.clone();
+    let connections = if planner.rng.chance(0.5) { Connections::Stall } else { Connections::Reset };
+    let mut outside = planner.members.all();
+    outside.retain(|node| !inside.contains(node));
+    let pairs = inside.iter().flat_map(|one| outside.iter().map(|other| (*one, *other)));
+    let mut cut: Vec<Link> =
+        pairs.flat_map(|(from, to)| [Link { from, to }, Link { from: to, to: from }]).collect();
+    cut.sort_unstable();
+    (!cut.is_empty()).then(|| Drawn::new(at_ms, ZoneCut { zone, connections, cut }))
+}
+
+impl Describe for ZoneCut {
+    fn text(&self) -> String {
+        format!("zone-cut {} {}", self.zone, spaced(&self.cut))
+    }
+
+    fn events(&self) -> Events {
+        let value = unheard(self.zone.to_string(), &self.cut);
+        Events::new("start-zone-cut", "stop-zone-cut", value)
+    }
+
+    fn nodes(&self) -> Vec<NodeNumber> {
+        Link::ends(&self.cut)
+    }
+
+    fn condition(&self) -> Condition<'_> {
+        let link_fault = LinkFault { cut: Some(self.connections), ..LinkFault::default() };
+        Condition { links: &self.cut, link_fault, ..Condition::default() }
+    }
+}
+
+impl Describe for ZoneKill {
+    fn text(&self) -> String {
+        format!("zone-kill {} {}", self.zone, spaced(&self.nodes))
+    }
+
+    fn events(&self) -> Events {
+        let value = vec![self.zone.to_string().into(), node_names(&self.nodes)];
+        Events::new("zone-kill", "zone-start", Value::Vector(value))
+    }
+
+    fn nodes(&self) -> Vec<NodeNumber> {
+        self.nodes.clone()
+    }
+
+    fn cost(&self) -> Cost<'_> {
+        Cost { down: &self.nodes, ..Cost::default() }
+    }
+
+    fn condition(&self) -> Condition<'_> {
+        Condition { killed: &self.nodes, ..Condition::default() }
+    }
+}

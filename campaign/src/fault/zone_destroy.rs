@@ -1,0 +1,59 @@
+//! `zone-destroy`: the disks of a whole zone are erased.
+
+use cartwheel_checker::Value;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    fault::{
+        Cost, Events, Need, Nemesis, NodeNumber, ZoneNumber,
+        describe::{Describe, node_names, spaced},
+    },
+    schedule::{Drawn, Planner},
+};
+
+pub(super) static NEMESIS: Nemesis = Nemesis {
+    name: "zone-destroy",
+    about: "the disks of a whole zone are erased; needs --zones 2 or more",
+    needs: &[Need::Zones, Need::SecondCopy],
+    costs_disks: true,
+    restarts_nodes: true,
+    lasts_ms: 3_000..=8_000,
+    draw,
+};
+
+/// Every node of a zone is wiped and replaced.
+#[derive(Clone, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct ZoneDestroy {
+    /// The zone. For people: only `nodes` count.
+    pub zone: ZoneNumber,
+    /// Its nodes.
+    pub nodes: Vec<NodeNumber>,
+}
+
+fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Drawn> {
+    let (zone, nodes) = planner.pick_whole_zone(at_ms)?;
+    let at_ms = planner.spend_disk(&NEMESIS, at_ms)?;
+    nodes.iter().for_each(|node| planner.members.unsettle(*node, at_ms));
+    Some(Drawn::new(at_ms, ZoneDestroy { zone, nodes }))
+}
+
+impl Describe for ZoneDestroy {
+    fn text(&self) -> String {
+        format!("zone-destroy {} {}", self.zone, spaced(&self.nodes))
+    }
+
+    fn events(&self) -> Events {
+        let value = vec![self.zone.to_string().into(), node_names(&self.nodes)];
+        Events::new("zone-destroy", "after-zone-destroy", Value::Vector(value))
+    }
+
+    fn nodes(&self) -> Vec<NodeNumber> {
+        self.nodes.clone()
+    }
+
+    /// Copies are spread over zones, so that a whole zone costs no more than one disk.
+    fn cost(&self) -> Cost<'_> {
+        Cost { down: &self.nodes, disks: 1, is_for_good: true, ..Cost::default() }
+    }
+}

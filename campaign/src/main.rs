@@ -1,0 +1,35 @@
+//! `cartwheel simulate` as a binary of its own, which builds without the node.
+
+use std::{
+    io::{self, Write as _},
+    process::ExitCode,
+};
+
+use cartwheel_campaign::simulate::{self, SimulateArgs};
+use clap::Parser;
+
+/// Exit code for unusable arguments. Clap's own code, 2, means an unknown verdict here.
+const BAD_ARGUMENTS: u8 = 254;
+
+/// Runs fault-injection campaigns on simulated clusters, one for each seed.
+#[derive(Parser)]
+#[command(name = "cartwheel-simulate", version)]
+struct Cli {
+    #[command(flatten)]
+    args: SimulateArgs,
+}
+
+fn main() -> ExitCode {
+    // If an error cannot be printed, the exit code still reports it.
+    let code = match Cli::try_parse() {
+        Ok(cli) => simulate::run(&cli.args).unwrap_or_else(|error| {
+            let _ = writeln!(io::stderr(), "error: {error:#}");
+            BAD_ARGUMENTS
+        }),
+        Err(error) => {
+            let _ = error.print();
+            if error.use_stderr() { BAD_ARGUMENTS } else { 0 }
+        }
+    };
+    ExitCode::from(code)
+}

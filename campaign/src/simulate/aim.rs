@@ -1,0 +1,156 @@
+//! Aimed scenarios: small clusters in which an adversary attacks one part of the protocol.
+//!
+//! Carts are short-lived there. Every write carries its whole cart, so the next write to a cart
+//! would mend what the last one has left out.
+
+use cartwheel_simulator::{Adversary, DiskSpeed, Network, Span};
+
+use super::Scenario;
+use crate::{
+    fault::{Fault, Leave, NEMESES, NodeNumber, Remove},
+    rng::Rng,
+    schedule::{Pace, Planned, Schedule},
+    simulate::cluster::Reaping,
+    workload::Workload,
+};
+
+impl Scenario {
+    /// Reap rounds follow each other closely, among late messages, restarts and nodes that drain.
+    pub(super) fn aim_at_reaping(&mut self, rng: &mut Rng) {
+        let mut adversary = self.make_small(rng);
+        adversary.jam_ppm /= 2;
+        adversary.starves = false;
+        adversary.crash_ppm = sometimes(0.6, 60_000, rng);
+        self.cluster.reaping = Some(Reaping { every_ms: rng.between(50, 300), older_than_ms: 1 });
+        self.cluster.partitions = 1;
+        self.cluster.limits.insert("reap-page".to_owned(), rng.between(1, 4) as usize);
+        self.clients.rate = rng.between(20, 100) as u32;
+        (self.clients.carts, self.clients.removes, self.clients.strict) = (1, 90, 10);
+        (self.clients.adds, self.clients.cart_size) = (35, rng.between(1, 6));
+        adversary.unfit_crash_ppm = sometimes(0.4, 1_000_000, rng);
+        self.cluster.adversary = Some(adversary);
+    }
+
+    /// Records are damaged while strict writes to them are under way.
+    pub(super) fn aim_at_mending(&mut self, rng: &mut Rng) {
+        let mut adversary = self.make_small(rng);
+        adversary.damage_ppm = rng.between(5_000, 100_000);
+        adversary.change_ppm = sometimes(0.4, 10_000, rng);
+        self.cluster.adversary = Some(adversary);
+        if rng.chance(0.25) {
+            (self.cluster.n, self.cluster.other_n) = (5, 5);
+        }
+    }
+
+    /// The layout changes again and again, while voters crash.
+    pub(super) fn aim_at_changes(&mut self, rng: &mut Rng) {
+        let mut adversary = self.make_small(rng);
+        adversary.change_ppm = rng.between(2_000, 30_000);
+        adversary.crash_ppm = sometimes(0.5, 400_000, rng);
+        self.cluster.adversary = Some(adversary);
+        self.cluster.partitions = 1 << rng.between(1, 3);
+        self.cluster.n = *rng.pick(&[1, 3, 3, 3, 5]).unwrap_or(&3);
+        self.cluster.other_n = self.cluster.n;
+        self.clients.removes = rng.between(20, 90) as u8;
+    }
+
+    /// The sources of catching up and mending are few: one is enough, or one goes for good.
+    pub(super) fn aim_at_sources(&mut self, rng: &mut Rng) {
+        let mut adversary = self.make_small(rng);
+        self.plan_faults(1, &[], rng);
+        let nodes = self.schedule.nodes;
+        let node = NodeNumber(rng.below(nodes as u64) as usize);
+        let fault = match rng.below(4) {
+            // Every node is an owner, so all partitions get fewer owners.
+            0 => {
+                (self.cluster.n, self.cluster.other_n) = (nodes as u8, nodes as u8);
+                Some(Fault::Leave(Leave { node }))
+            }
+            // Any one owner answers a strict read, so a dead one must be named as lost.
+            1 => {
+                self.cluster.writes_all = true;
+                adversary = Adversary { accepts_losses: true, ..Adversary::default() };
+                Some(Fault::Remove(Remove { node, returns: false }))
+            }
+            _ => {
+                self.cluster.writes_all = true;
+                (adversary.starves, adversary.accepts_losses) = (false, rng.chance(0.5));
+                adversary.damage_ppm = rng.between(20_000, 200_000);
+                adversary.change_ppm = rng.between(10_000, 60_000);
+                None
+            }
+        };
+        let at_ms = rng.between(1_000, 2_000);
+        let for_ms = 1_500;
+        self.schedule.faults.extend(fault.map(|fault| Planned { at_ms, for_ms, fault }));
+        self.cluster.adversary = Some(adversary);
+    }
+
+    /// Owners in two zones answer later than their fallbacks are asked.
+    pub(super) fn make_owners_late(&mut self, rng: &mut Rng) {
+        self.make_small(rng);
+        self.plan_faults(3, &[], rng);
+        (self.cluster.n, self.cluster.other_n) = (2, 2);
+        self.cluster.fallback_after_ms = rng.between(5, 20) as u32;
+        let late_us = Span::new(20_000, 100_000);
+        self.cluster.network = Some(Network { late_ppm: 200_000, late_us, ..Network::SOUND });
+        self.cluster.disk = None;
+        (self.clients.workload, self.clients.strict) = (Workload::Cart, 0);
+        self.clients.concurrency = 3;
+        if rng.chance(0.3) {
+            // Two of three owners share a zone, and a hint reaches one before the third has a copy.
+            self.plan_faults(2, &[], rng);
+            (self.cluster.n, self.cluster.other_n, self.cluster.handoff_every_ms) = (3, 3, 20);
+        }
+    }
+
+    /// Makes the cluster small and quick, with few faults in its schedule. Returns an adversary
+    /// that jams messages.
+    fn make_small(&mut self, rng: &mut Rng) -> Adversary {
+        let nemeses: [&[&str]; 4] = [&[], &["membership"], &["membership"], &["partition"]];
+        self.plan_faults(1, rng.pick(&nemeses).copied().unwrap_or_default(), rng);
+        let Self { cluster, clients, .. } = self;
+        (cluster.n, cluster.other_n, cluster.partitions) = (3, 3, 1 << rng.between(0, 2));
+        (cluster.fallbacks, cluster.reaping) = (true, None);
+        cluster.gossip_every_ms = rng.between(30, 200) as u32;
+        cluster.anti_entropy_rest_ms = rng.between(200, 2_000) as u32;
+        cluster.fallback_after_ms = rng.between(30, 400) as u32;
+        cluster.handoff_every_ms = rng.between(200, 1_000) as u32;
+        cluster.retry_ms = Some(rng.between(40, 300) as u32);
+        cluster.limits.retain(|name, _| !name.ends_with("-page"));
+        let delay_us = Span::new(100, rng.between(500, 5_000));
+        cluster.network = Some(Network { delay_us, twice_ppm: 10_000, ..Network::SOUND });
+        let slow_ppm = sometimes(0.6, 100_000, rng);
+        let slow_us = Span::new(10_000, 200_000);
+        cluster.disk = Some(DiskSpeed { slow_ppm, slow_us, ..DiskSpeed::SOUND });
+        clients.workload = if rng.chance(0.6) { Workload::Cart } else { Workload::PaperCart };
+        (clients.concurrency, clients.rate) = (rng.between(8, 24), 100);
+        (clients.carts, clients.cart_size) = (rng.between(1, 4) as usize, rng.between(1, 4));
+        (clients.adds, clients.removes, clients.strict) = (55, 10, 90);
+        Adversary {
+            jam_us: rng.between(50_000, 1_500_000),
+            jam_ppm: rng.between(50_000, 400_000),
+            starves: rng.chance(0.7),
+            ..Adversary::default()
+        }
+    }
+
+    /// Draws a schedule of these nemeses that loses no disk.
+    fn plan_faults(&mut self, zones: usize, names: &[&str], rng: &mut Rng) {
+        let nemeses = NEMESES.iter().filter(|nemesis| names.contains(&nemesis.name));
+        let pace = Pace {
+            nodes: rng.between(4, 5) as usize,
+            zones,
+            time_limit_ms: rng.between(4, 12) * 1_000,
+            nemeses: nemeses.copied().collect(),
+            fault_every_ms: rng.between(500, 2_000),
+            may_lose: 0,
+        };
+        self.schedule = Schedule::generate(self.seed, &pace);
+    }
+}
+
+/// With this probability a number up to `most`, and else zero.
+fn sometimes(probability: f64, most: u64, rng: &mut Rng) -> u64 {
+    if rng.chance(probability) { rng.between(1, most) } else { 0 }
+}

@@ -1,0 +1,213 @@
+//! Drawing: which scenario a seed stands for.
+//!
+//! Every seed has faults of its own: which kinds, how often and how bad. Half of the clusters meet
+//! limits that others never come near. The schedule keeps to the promise's budget, so that every
+//! failure is a bug.
+
+use std::collections::BTreeMap;
+
+use cartwheel_simulator::{DiskSpeed, Network, Span};
+
+use super::scenario::{ClientPlan, ClusterPlan, Scenario};
+use crate::{
+    driver::majority,
+    fault::{NEMESES, Need, Nemesis},
+    rng::Rng,
+    schedule::{Pace, Schedule},
+    simulate::cluster::Reaping,
+    workload::Workload,
+};
+
+/// The stream of the seed that scenarios are drawn from.
+const STREAM: u64 = 0x5ce7_a210;
+/// Limits of the core that may be small, with the greatest small value.
+const LIMITS: [(&str, u64); 7] = [
+    ("handoff-page", 8),
+    ("tree-page", 8),
+    ("reap-page", 4),
+    ("max-marks", 4),
+    ("mend-parallel", 2),
+    ("large-object-bytes", 2_000),
+    ("first-source", 2),
+];
+
+/// Storms: work that is over in a moment and hardly ever meets a fault. In a storm it happens again
+/// and again, and messages take long enough for anything to come in between.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Storm {
+    Reaping,
+    Mending,
+    Changing,
+}
+
+impl Scenario {
+    /// Draws the scenario of a seed: the same everywhere and always.
+    pub fn draw(seed: u64) -> Self {
+        let mut scenario = Self::draw_scheduled(seed);
+        let mut rng = Rng::of(seed, STREAM + 1);
+        match rng.below(16) {
+            0 | 1 => scenario.aim_at_reaping(&mut rng),
+            2 | 3 => scenario.aim_at_mending(&mut rng),
+            4 | 5 => scenario.aim_at_changes(&mut rng),
+            6 => scenario.make_owners_late(&mut rng),
+            7 => scenario.aim_at_sources(&mut rng),
+            _ => {}
+        }
+        scenario
+    }
+
+    /// Draws a scenario whose faults are all in its schedule.
+    pub(super) fn draw_scheduled(seed: u64) -> Self {
+        let mut rng = Rng::of(seed, STREAM);
+        let nodes = rng.between(4, 9) as usize;
+        let zones = if rng.chance(0.25) { 3 } else { 1 };
+        // Mostly three owners, as everywhere. More than zones could lose a majority with one zone.
+        let n = if zones > 1 || rng.chance(0.6) { 3 } else { rng.between(1, 5) as u8 };
+        let mut cluster = draw_cluster(n, zones > 1, &mut rng);
+        let mut clients = ClientPlan {
+            workload: if rng.chance(0.7) { Workload::Cart } else { Workload::PaperCart },
+            concurrency: rng.between(2, 12),
+            rate: 200,
+            carts: rng.between(1, 8) as usize,
+            cart_size: rng.between(5, 40),
+            adds: rng.between(25, 60) as u8,
+            removes: rng.between(20, 90) as u8,
+            strict: 30,
+        };
+        let storm = Storm::draw(&mut rng);
+        if let Some(storm) = storm {
+            storm.raise(&mut cluster, &mut clients, &mut rng);
+        }
+        let nemeses = storm.map_or(&[][..], Storm::nemeses);
+        let pace = if storm.is_some() { 600 } else { 2_000 };
+        let schedule = draw_schedule(seed, [nodes, zones], n, nemeses, pace, &mut rng);
+        Self { seed, future: None, cluster, clients, schedule, operations: None }
+    }
+}
+
+impl Storm {
+    /// Half of the clusters have none.
+    fn draw(rng: &mut Rng) -> Option<Self> {
+        match rng.below(6) {
+            0 => Some(Self::Reaping),
+            1 => Some(Self::Mending),
+            2 => Some(Self::Changing),
+            _ => None,
+        }
+    }
+
+    /// The names of what disturbs it; anything if there are none.
+    fn nemeses(self) -> &'static [&'static str] {
+        match self {
+            Self::Reaping => &[],
+            Self::Mending => &["corrupt", "kill", "partition", "pause"],
+            Self::Changing => &["membership", "kill", "partition", "pause", "wipe"],
+        }
+    }
+
+    fn raise(self, cluster: &mut ClusterPlan, clients: &mut ClientPlan, rng: &mut Rng) {
+        let often = Reaping { every_ms: rng.between(50, 200), older_than_ms: 1 };
+        cluster.reaping = Some(often).filter(|_| self == Self::Reaping);
+        cluster.network = Some(Network {
+            delay_us: Span::new(500, rng.between(5_000, 50_000)),
+            lost_ppm: rng.below(20_000),
+            twice_ppm: rng.below(50_000),
+            late_ppm: rng.between(20_000, 200_000),
+            late_us: Span::new(20_000, rng.between(100_000, 1_000_000)),
+        });
+        if self != Self::Reaping && rng.chance(0.7) {
+            cluster.fallbacks = false;
+            cluster.anti_entropy_rest_ms = rng.between(2_000, 10_000) as u32;
+            clients.strict = 80;
+        }
+        cluster.partitions = 1 << rng.between(0, 2);
+        clients.carts = rng.between(1, 3) as usize;
+        clients.cart_size = rng.between(2, 10);
+        clients.removes = rng.between(60, 90) as u8;
+    }
+}
+
+fn draw_cluster(n: u8, has_zones: bool, rng: &mut Rng) -> ClusterPlan {
+    let mut limits = BTreeMap::new();
+    for (name, most) in LIMITS {
+        if rng.chance(0.5) {
+            limits.insert(name.to_owned(), rng.between(1, most) as usize);
+        }
+    }
+    // From a stream of its own, so that all else stays what a seed has drawn before.
+    let mut apart = Rng::of(rng.clone().bits(), STREAM);
+    if apart.chance(0.5) {
+        limits.insert("read-all-one-in".to_owned(), apart.between(2, 16) as usize);
+    }
+    ClusterPlan {
+        n,
+        // It must bear the loss of as many disks.
+        other_n: if has_zones { n } else { rng.between(n.max(3).into(), 5) as u8 },
+        writes_all: false,
+        partitions: 1 << rng.between(1, 5),
+        shards: rng.between(1, 3) as u16,
+        shards_vary: rng.chance(0.3),
+        encodes: rng.chance(0.1),
+        gossip_every_ms: rng.between(100, 500) as u32,
+        suspect_after: rng.between(3, 10) as u32,
+        fallback_after_ms: rng.between(5, 150) as u32,
+        handoff_every_ms: rng.between(20, 1_000) as u32,
+        anti_entropy_rest_ms: rng.between(50, 2_000) as u32,
+        reaping: rng.chance(0.5).then(|| Reaping {
+            every_ms: rng.between(100, 1_000),
+            older_than_ms: rng.between(1, 1_500),
+        }),
+        fallbacks: true,
+        adversary: None,
+        retry_ms: None,
+        limits,
+        network: rng.chance(0.6).then(|| Network {
+            delay_us: Span::new(50, rng.between(200, 20_000)),
+            lost_ppm: rng.below(50_000),
+            twice_ppm: rng.below(50_000),
+            late_ppm: rng.below(20_000),
+            late_us: Span::new(10_000, rng.between(20_000, 3_000_000)),
+        }),
+        disk: rng.chance(0.4).then(|| DiskSpeed {
+            sync_us: Span::new(100, rng.between(500, 20_000)),
+            slow_ppm: rng.below(50_000),
+            slow_us: Span::new(20_000, rng.between(50_000, 1_000_000)),
+        }),
+    }
+}
+
+/// The schedule, of the nemeses of these names or, if there are none, of any. `slowest_ms` is the
+/// longest time between two faults on average.
+fn draw_schedule(
+    seed: u64,
+    [nodes, zones]: [usize; 2],
+    n: u8,
+    only: &[&str],
+    slowest_ms: u64,
+    rng: &mut Rng,
+) -> Schedule {
+    let copies = usize::from(majority(n)).min(if zones > 1 { zones } else { nodes });
+    let has = |need: Need| match need {
+        Need::Zones => zones > 1,
+        Need::SecondCopy => copies > 1,
+        Need::Links | Need::OwnDisks => true,
+        Need::Processes => false,
+    };
+    let may_act = |nemesis: &&&'static Nemesis| {
+        let is_asked = only.is_empty() || only.contains(&nemesis.name);
+        is_asked && nemesis.needs.iter().all(|need| has(*need))
+    };
+    let mut nemeses: Vec<&'static Nemesis> = NEMESES.iter().filter(may_act).copied().collect();
+    rng.shuffle(&mut nemeses);
+    nemeses.truncate(rng.between(1, 5) as usize);
+    let pace = Pace {
+        nodes,
+        zones,
+        time_limit_ms: rng.between(4, 16) * 1_000,
+        nemeses,
+        fault_every_ms: rng.between(200, slowest_ms),
+        // The members that are left must be able to agree that the lost ones are replaced.
+        may_lose: (copies - 1).min(if zones > 1 { (zones - 1) / 2 } else { (nodes - 2) / 2 }),
+    };
+    Schedule::generate(seed, &pace)
+}

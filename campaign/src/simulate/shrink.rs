@@ -1,0 +1,171 @@
+//! Shrinking: the fewest operations and faults, and the plainest cluster, that still fail for the
+//! same reason.
+//!
+//! Every number that the simulator draws depends on its moment, not on what was drawn before. So an
+//! operation that is left out leaves most of the others as they were, and one after the other can
+//! go.
+
+use std::time::{Duration, Instant};
+
+use cartwheel_simulator::protocol::rules::Rules;
+
+use super::{Failure, Kind, Played, Scenario, play};
+
+/// A failing scenario that gets smaller.
+pub struct Shrinking {
+    /// The smallest scenario so far.
+    pub scenario: Scenario,
+    /// Its failure.
+    pub failure: Failure,
+    /// The number of scenarios that were played.
+    pub played: u64,
+    rules: Rules,
+    deadline: Instant,
+}
+
+impl Shrinking {
+    /// Begins with a scenario that was played and failed. `None` if it fails in another way when
+    /// its operations are given and not drawn.
+    pub fn begin(
+        scenario: &Scenario,
+        played: &Played,
+        rules: Rules,
+        within: Duration,
+    ) -> Option<Self> {
+        let failure = played.failure.clone()?;
+        let deadline = Instant::now() + within;
+        let scenario = scenario.clone();
+        let mut shrinking = Self { scenario, failure, played: 0, rules, deadline };
+        let given = shrinking.scenario.with_history(&played.history.to_events());
+        shrinking.try_scenario(given).then_some(shrinking)
+    }
+
+    /// Leaves out what the failure does not need, until nothing can be left out or time is up.
+    pub fn run(&mut self) {
+        self.cut_end();
+        loop {
+            let before = self.scenario.clone();
+            self.drop_faults();
+            self.drop_operations();
+            self.simplify_cluster();
+            if self.scenario == before || Instant::now() >= self.deadline {
+                return;
+            }
+        }
+    }
+
+    /// The number of operations and faults.
+    pub fn actions(&self) -> usize {
+        let operations = self.scenario.operations.as_ref().map_or(0, Vec::len);
+        operations + self.scenario.schedule.faults.len()
+    }
+
+    /// Plays a smaller scenario, and goes on from there if it fails in the same way.
+    fn try_scenario(&mut self, smaller: Scenario) -> bool {
+        // The ids of additions keep the time that a wrong clock gave them. With a right one they
+        // would be refused for their age, and rightly.
+        let clocks = |scenario: &Scenario| scenario.schedule.counts().get("clock").copied();
+        let has_other_clocks = clocks(&smaller) != clocks(&self.scenario);
+        let is_other = self.failure.kind == Kind::Refused && has_other_clocks;
+        if is_other || smaller == self.scenario || Instant::now() >= self.deadline {
+            return false;
+        }
+        self.played += 1;
+        let failure = play(&smaller, self.rules).failure;
+        let is_same = failure.as_ref().is_some_and(|failure| failure.is_like(&self.failure));
+        if let Some(failure) = failure.filter(|_| is_same) {
+            (self.scenario, self.failure) = (smaller, failure);
+        }
+        is_same
+    }
+
+    /// Leaves out the second half of what happens, again and again.
+    fn cut_end(&mut self) {
+        while let Some(last_us) = self.operations().last().map(|operation| operation.at_us) {
+            let mut smaller = self.scenario.clone();
+            let half_us = last_us / 2;
+            smaller.schedule.faults.retain(|planned| planned.at_ms * 1_000 <= half_us);
+            let operations = smaller.operations.iter_mut().flatten();
+            let kept = operations.filter(|operation| operation.at_us <= half_us).count();
+            smaller.operations.iter_mut().for_each(|all| all.truncate(kept));
+            if !self.try_scenario(smaller) {
+                return;
+            }
+        }
+    }
+
+    fn operations(&self) -> &[crate::driver::PlannedOperation] {
+        self.scenario.operations.as_deref().unwrap_or_default()
+    }
+
+    fn drop_faults(&mut self) {
+        let count = self.scenario.schedule.faults.len();
+        self.drop_parts(count, |scenario, from, to| {
+            let faults = &mut scenario.schedule.faults;
+            faults.drain(from.min(faults.len())..to.min(faults.len()));
+        });
+        self.drop_parts(self.scenario.schedule.quiet_at_ms.len(), |scenario, from, to| {
+            let quiet = &mut scenario.schedule.quiet_at_ms;
+            quiet.drain(from.min(quiet.len())..to.min(quiet.len()));
+        });
+    }
+
+    fn drop_operations(&mut self) {
+        self.drop_parts(self.operations().len(), |scenario, from, to| {
+            if let Some(operations) = &mut scenario.operations {
+                operations.drain(from.min(operations.len())..to.min(operations.len()));
+            }
+        });
+    }
+
+    /// Leaves out parts of a list of `count` things, first large ones, then single things.
+    fn drop_parts(&mut self, mut count: usize, drop: impl Fn(&mut Scenario, usize, usize)) {
+        let mut size = count.div_ceil(2);
+        while size > 0 && count > 0 {
+            let mut from = 0;
+            while from < count {
+                let mut smaller = self.scenario.clone();
+                let to = (from + size).min(count);
+                drop(&mut smaller, from, to);
+                if self.try_scenario(smaller) {
+                    count -= to - from;
+                } else {
+                    from = to;
+                }
+            }
+            size = if size == 1 { 0 } else { size.div_ceil(2) };
+        }
+    }
+
+    /// Makes the cluster plainer, one setting after the other.
+    fn simplify_cluster(&mut self) {
+        let simpler: [fn(&mut Scenario); 16] = [
+            |scenario| scenario.cluster.adversary = None,
+            |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.crash_ppm = 0),
+            |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.unfit_crash_ppm = 0),
+            |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.damage_ppm = 0),
+            |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.change_ppm = 0),
+            |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.jam_ppm = 0),
+            |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.starves = false),
+            |scenario| scenario.cluster.writes_all = false,
+            |scenario| scenario.cluster.reaping = None,
+            |scenario| scenario.cluster.network = None,
+            |scenario| scenario.cluster.disk = None,
+            |scenario| scenario.cluster.encodes = false,
+            |scenario| scenario.cluster.shards_vary = false,
+            |scenario| scenario.cluster.shards = 1,
+            |scenario| scenario.cluster.partitions = 2,
+            |scenario| scenario.cluster.limits.clear(),
+        ];
+        for simplify in simpler {
+            let mut smaller = self.scenario.clone();
+            simplify(&mut smaller);
+            self.try_scenario(smaller);
+        }
+        for name in self.scenario.cluster.limits.clone().into_keys() {
+            let mut smaller = self.scenario.clone();
+            smaller.cluster.limits.remove(&name);
+            self.try_scenario(smaller);
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! Subjects of failures: the entry that one is about, and until when its life tells anything.
+
+use cartwheel_checker::{Event, EventType, cart::CartValue};
+use cartwheel_simulator::{
+    Subject,
+    protocol::{
+        bucket::BucketName,
+        key::{Key, RecordKey},
+        rules::Rules,
+    },
+};
+
+use super::Scenario;
+use crate::simulate::cluster::parse_add_id;
+
+/// A whole cart: no entry has the id 0, but the steps about the key are told.
+pub(super) fn of_cart(scenario: &Scenario, cart: &str) -> Option<Subject> {
+    let bucket = BucketName::new(scenario.clients.workload.bucket())?;
+    let key = Key::new(bucket, cart.as_bytes());
+    let partition = scenario.settings(Rules::sound()).partitions.of(&key);
+    Some(Subject { key: RecordKey { partition, key }, entry: 0, until_us: u64::MAX })
+}
+
+/// An addition, by its add_id as the history has it.
+pub(super) fn of_addition(scenario: &Scenario, events: &[Event], add_id: &str) -> Option<Subject> {
+    let cart = events.iter().find_map(|event| added(event).filter(|(_, id)| id == add_id))?.0;
+    let entry = parse_add_id(add_id)?.0;
+    Some(Subject { entry, ..of_cart(scenario, &cart)? })
+}
+
+/// The same until the first strict read that does not show it although it was acknowledged before:
+/// the reads after that one are many, and say nothing new.
+pub(super) fn of_stale_read(
+    scenario: &Scenario,
+    events: &[Event],
+    add_id: &str,
+) -> Option<Subject> {
+    let subject = of_addition(scenario, events, add_id)?;
+    let mut rest = events.iter().filter(|event| event.event_type == EventType::Ok);
+    let (cart, _) = rest.find_map(|event| added(event).filter(|(_, id)| id == add_id))?;
+    let misses = |event: &&Event| {
+        let Ok(CartValue::Read { cart: read, items: Some(items) }) = CartValue::from_event(event)
+        else {
+            return false;
+        };
+        event.strict && read == cart && items.iter().all(|item| item.add_id != add_id)
+    };
+    let until_us = rest.find(misses).map_or(u64::MAX, |event| event.time as u64 / 1_000);
+    Some(Subject { until_us, ..subject })
+}
+
+/// An addition until its client is told that it has failed.
+pub(super) fn of_refusal(scenario: &Scenario, events: &[Event], add_id: &str) -> Option<Subject> {
+    let mut failed = events.iter().filter(|event| event.event_type == EventType::Fail);
+    let refusal = failed.find(|event| added(event).is_some_and(|(_, id)| id == add_id))?;
+    Some(Subject {
+        until_us: refusal.time as u64 / 1_000,
+        ..of_addition(scenario, events, add_id)?
+    })
+}
+
+/// The cart and the add_id of an event that adds something.
+fn added(event: &Event) -> Option<(String, String)> {
+    match CartValue::from_event(event).ok()? {
+        CartValue::Add { cart, item } | CartValue::Change { cart, add: Some(item), .. } => {
+            Some((cart, item.add_id))
+        }
+        CartValue::Change { add: None, .. } | CartValue::Cancel { .. } | CartValue::Read { .. } => {
+            None
+        }
+    }
+}

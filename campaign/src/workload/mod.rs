@@ -1,0 +1,216 @@
+//! Workloads: the operations of clients, the carts that they work on, and how each is carried out.
+//!
+//! All workloads are about carts and are judged by the same checker. They differ in how a cart is
+//! stored: as the store's own cart type, or in a register whose siblings the client merges.
+
+mod blob;
+mod carts;
+mod mix;
+
+use std::{fmt, str::FromStr, time::Duration};
+
+use cartwheel_checker::cart::{CartValue, Item};
+use cartwheel_simulator::protocol::bucket::{Bucket, BucketName, Conflict, Kind, Spread};
+use serde::{Deserialize, Serialize};
+
+pub use carts::Carts;
+pub use mix::{Generator, Mix, Operation};
+
+use crate::{
+    cluster::{Action, Answer, Call, CallError, Cluster, OwnCopy},
+    fault::NodeNumber,
+};
+
+/// The bucket of the `cart` workload: built in.
+pub const CART_BUCKET: &str = "carts";
+/// The bucket of the `paper-cart` workload: a register with siblings.
+pub const PAPER_BUCKET: &str = "paper";
+/// The bucket of the `lww-cart` workload: a register where the last write wins.
+pub const LWW_BUCKET: &str = "lww";
+
+/// The table of carts that are written through DynamoDB's API. No bucket can have this name.
+pub const CART_TABLE: &str = "Carts";
+
+/// The buckets of the workloads. With several zones their copies are spread over them.
+pub fn buckets(n: u8, has_zones: bool) -> Vec<Bucket> {
+    let named = |name: &str, kind, conflict| Bucket {
+        conflict,
+        spread: if has_zones { Spread::Zone } else { Spread::Node },
+        ..Bucket::new(BucketName::new(name).expect("a valid name"), kind, n)
+    };
+    vec![
+        named(CART_BUCKET, Kind::Cart, Conflict::Siblings),
+        named(LWW_BUCKET, Kind::Register, Conflict::LastWriteWins),
+        named(PAPER_BUCKET, Kind::Register, Conflict::Siblings),
+    ]
+}
+
+/// How carts are stored, and so how they are changed.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Workload {
+    /// As the store's cart type, which adds and cancels by add_id.
+    Cart,
+    /// In a register: the client merges the siblings that it reads, changes the result and puts it
+    /// back (the paper's §4.4). Every addition is kept; what was removed may come back.
+    PaperCart,
+    /// The same in a bucket where the last write wins. It loses additions, and so is the control
+    /// that shows that the checker would notice.
+    LwwCart,
+    /// As items of a table with a sort key, through DynamoDB's API (`--client dynamodb`).
+    #[serde(skip_deserializing)]
+    DynamodbCart,
+}
+
+/// The circumstances of a client's requests.
+#[derive(Clone, Copy, Debug)]
+pub struct Manner {
+    /// The node that is asked first; `None` leaves the choice to the client library.
+    pub node: Option<NodeNumber>,
+    /// Whether no other node is asked if that one fails.
+    pub only: bool,
+    /// Whether only owners count.
+    pub strict: bool,
+    /// The quorum of sloppy reads; `None` is the bucket's.
+    pub r: Option<u8>,
+    /// The quorum of sloppy writes; `None` is the bucket's.
+    pub w: Option<u8>,
+    /// Timeout of one operation.
+    pub timeout: Duration,
+}
+
+/// The result of a read.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Shown {
+    /// The cart's additions, in no order.
+    pub items: Vec<Item>,
+    /// The copy that was read, if it was one node's own.
+    pub copy: Option<OwnCopy>,
+}
+
+impl Workload {
+    /// The workloads that `--workload` names.
+    pub const ALL: [Self; 3] = [Self::Cart, Self::PaperCart, Self::LwwCart];
+
+    /// The name in flags and results.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Cart => "cart",
+            Self::PaperCart => "paper-cart",
+            Self::LwwCart => "lww-cart",
+            Self::DynamodbCart => "dynamodb-cart",
+        }
+    }
+
+    /// The bucket of its carts.
+    pub fn bucket(self) -> &'static str {
+        match self {
+            Self::Cart => CART_BUCKET,
+            Self::PaperCart => PAPER_BUCKET,
+            Self::LwwCart => LWW_BUCKET,
+            Self::DynamodbCart => CART_TABLE,
+        }
+    }
+
+    /// Carries out one operation, and returns the value of its completion.
+    ///
+    /// # Errors
+    /// It did not happen, or its outcome is unknown: see [`CallError::definite`].
+    pub async fn execute(
+        self,
+        cluster: &dyn Cluster,
+        operation: &CartValue,
+        manner: Manner,
+    ) -> Result<CartValue, CallError> {
+        if let CartValue::Read { cart, .. } = operation {
+            let shown = self.show(cluster, cart, Action::Read, manner).await?;
+            return Ok(CartValue::Read { cart: cart.clone(), items: Some(shown.items) });
+        }
+        match self {
+            Self::Cart | Self::DynamodbCart => {
+                let action = cart_change(operation);
+                cluster.call(manner.call(self.bucket(), operation.cart(), action)).await?;
+            }
+            Self::PaperCart | Self::LwwCart => {
+                blob::change(cluster, self.bucket(), operation, manner).await?;
+            }
+        }
+        Ok(operation.clone())
+    }
+
+    /// Reads a cart from a quorum or from one node's own copy, as `action` says.
+    ///
+    /// # Errors
+    /// Nothing was read. The error is definite, because a read changes nothing.
+    pub async fn show(
+        self,
+        cluster: &dyn Cluster,
+        cart: &str,
+        action: Action,
+        manner: Manner,
+    ) -> Result<Shown, CallError> {
+        let definite = |error: CallError| CallError { definite: true, ..error };
+        let call = manner.call(self.bucket(), cart, action);
+        match cluster.call(call).await.map_err(definite)? {
+            Answer::Cart { items, copy } => Ok(Shown { items, copy }),
+            Answer::Register { values, copy, .. } => {
+                Ok(Shown { items: blob::merge(&values).map_err(definite)?, copy })
+            }
+            Answer::Written => Err(definite(unexpected("a read was answered as a write"))),
+        }
+    }
+}
+
+impl Manner {
+    /// A call in this manner.
+    pub fn call(&self, bucket: &str, key: &str, action: Action) -> Call {
+        let quorum = match &action {
+            Action::Read => self.r,
+            Action::ReadLocal => None,
+            Action::Change { .. } | Action::Put { .. } => self.w,
+        };
+        Call {
+            node: self.node,
+            only: self.only,
+            bucket: bucket.to_owned(),
+            key: key.to_owned(),
+            action,
+            strict: self.strict,
+            quorum: quorum.filter(|_| !self.strict),
+            timeout: self.timeout,
+        }
+    }
+}
+
+/// An operation on a cart, as the store's cart type has it.
+fn cart_change(operation: &CartValue) -> Action {
+    match operation.clone() {
+        CartValue::Add { item, .. } => Action::Change { cancel: Vec::new(), add: Some(item) },
+        CartValue::Cancel { add_ids, .. } => Action::Change { cancel: add_ids, add: None },
+        CartValue::Change { cancel, add, .. } => Action::Change { cancel, add },
+        CartValue::Read { .. } => Action::Read,
+    }
+}
+
+fn unexpected(message: &str) -> CallError {
+    CallError::new(false, message)
+}
+
+impl fmt::Display for Workload {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+impl FromStr for Workload {
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<Self, String> {
+        Self::ALL.into_iter().find(|workload| workload.name() == name).ok_or_else(|| {
+            format!("{name} is no workload; allowed are cart, paper-cart and lww-cart")
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests;
