@@ -1,6 +1,6 @@
-//! Benchmarks of the model: states explored in a second, and the cost of one step of a world.
+//! Model-checker speed: unique states explored per second, and the cost of one transition.
 
-use std::hint::black_box;
+use std::{hint::black_box, time::Duration};
 
 use cartwheel_model::{
     explore::{Limits, exhaust},
@@ -8,11 +8,11 @@ use cartwheel_model::{
     world::World,
 };
 use cartwheel_protocol::rules::Rules;
-use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
+use criterion::{BatchSize, Criterion, SamplingMode, Throughput, criterion_group, criterion_main};
 
 fn explore(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("explore");
-    group.sample_size(10);
+    group.sampling_mode(SamplingMode::Flat);
     for name in ["owners-crash", "suspect-differently"] {
         let preset = Preset::named(name).expect("a preset of that name");
         let rules = Rules::sound();
@@ -42,5 +42,13 @@ fn step(criterion: &mut Criterion) {
     group.finish();
 }
 
-criterion_group!(benches, explore, step);
+criterion_group! {
+    name = benches;
+    config = Criterion::default()
+        .sample_size(10)
+        .nresamples(10_000)
+        .warm_up_time(Duration::from_millis(500))
+        .measurement_time(Duration::from_secs(4));
+    targets = explore, step
+}
 criterion_main!(benches);
