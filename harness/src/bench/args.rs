@@ -10,7 +10,7 @@ use crate::{bench::during, fault::Nemesis, progress::say, workload::LWW_BUCKET};
   cartwheel bench                                   (puts with 64 clients and with one, gets)
   cartwheel bench --operation get --clients 64
   cartwheel bench --operation put --rate 2000       (open loop: latency from when each was due)
-  cartwheel bench --against-peers --gateway         (by turns with etcd, Redis and DynamoDB's API)
+  cartwheel bench --against-peers --gateway         (compare with etcd, Redis and the DynamoDB API)
   cartwheel bench --during kill                     (latencies and write gap around a fault)
   cartwheel bench --against 127.0.0.1:7400 --json")]
 pub struct BenchArgs {
@@ -41,7 +41,7 @@ pub struct BenchArgs {
     /// The number of clients that work at the same time
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u64).range(1..=10_000))]
     pub clients: u64,
-    /// Operations due in a second, whatever the cluster does (open loop) [default: closed loop]
+    /// Operations due per second, whatever the cluster does (open loop) [default: closed loop]
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     pub rate: Option<u64>,
     /// How long each measurement takes, in seconds

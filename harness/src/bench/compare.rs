@@ -1,4 +1,5 @@
-//! Comparisons: the same load on several sides by turns, so that ratios survive a noisy machine.
+//! Comparisons with the gateway, etcd and Redis. The systems (*sides*) run the same load in
+//! alternating rounds, so that their ratios stay meaningful on a noisy machine.
 
 use std::{
     cell::Cell,
@@ -11,12 +12,11 @@ use futures::stream::{self, StreamExt, TryStreamExt};
 use uuid::Uuid;
 
 use super::{
-    BenchArgs, Operation, Row, Subject,
+    BenchArgs, Comparison, Operation, Row, Target,
     load::{self, Load},
-    peers::{Etcd, Redis, installed},
+    peers::{Etcd, Redis, find_on_path},
     report::{ServerWork, cpu_time},
-    requests::{FILLERS, Requests, Sampler, value},
-    standing::Standing,
+    requests::{FILL_CONCURRENCY, Requests, Sampler, value},
 };
 use crate::{
     cluster::{
@@ -26,22 +26,22 @@ use crate::{
     http::Http,
 };
 
-/// The number of turns that each side has.
+/// The number of rounds per side and operation.
 const ROUNDS: usize = 3;
-/// The time within which a side must take its first write.
-const READY_WITHIN: Duration = Duration::from_secs(30);
-/// The pause before a side that is not ready is asked again.
-const RETRY_EVERY: Duration = Duration::from_millis(100);
+/// The time within which a side must accept its first write.
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
+/// The delay before that write is retried.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Something that takes puts and gets.
+/// A system under comparison.
 struct Side<'a> {
     name: &'static str,
     pids: Vec<u32>,
-    way: Way<'a>,
+    backend: Backend<'a>,
 }
 
-enum Way<'a> {
-    Client(&'a Subject),
+enum Backend<'a> {
+    Client(&'a Target),
     Gateways(Vec<Http>),
     Etcd(Etcd),
     Redis(Redis),
@@ -50,63 +50,67 @@ enum Way<'a> {
 /// Measures all sides that the arguments ask for.
 pub(super) async fn measure(
     args: &BenchArgs,
-    program: &Path,
-    folder: &Path,
-) -> anyhow::Result<Vec<Standing>> {
+    binary: &Path,
+    dir: &Path,
+) -> anyhow::Result<Vec<Comparison>> {
     let mut own = args.clone();
     own.node_option.extend(args.gateway.then(gateway_option));
-    let ours = Subject::start(&own, program, folder).await?;
-    let standings = by_turns(args, &sides(args, &ours, folder).await?).await;
+    let ours = Target::start(&own, binary, dir).await?;
+    let comparisons = run_rounds(args, &sides(args, &ours, dir).await?).await;
     ours.stop().await;
-    standings
+    comparisons
 }
 
-/// Starts the sides. The first is this program.
+/// Starts the sides. The first is Cartwheel through its client library.
 async fn sides<'a>(
     args: &BenchArgs,
-    ours: &'a Subject,
-    folder: &Path,
+    ours: &'a Target,
+    dir: &Path,
 ) -> anyhow::Result<Vec<Side<'a>>> {
     let mut sides =
-        vec![Side { name: "cartwheel", pids: ours.pids().await, way: Way::Client(ours) }];
+        vec![Side { name: "cartwheel", pids: ours.pids().await, backend: Backend::Client(ours) }];
     if let Some(cluster) = ours.own.as_ref().filter(|_| args.gateway) {
         cluster.create_table("Bench", &["id"]).await?;
         let all =
             cluster.members().into_iter().map(|node| cluster.http_address(node).map(Http::new));
-        let way = Way::Gateways(all.collect::<anyhow::Result<_>>()?);
-        sides.push(Side { name: "gateway", pids: ours.pids().await, way });
+        let backend = Backend::Gateways(all.collect::<anyhow::Result<_>>()?);
+        sides.push(Side { name: "gateway", pids: ours.pids().await, backend });
     }
     if args.against_peers {
         let pids = |all: &[NodeProcess]| all.iter().filter_map(NodeProcess::pid).collect();
-        let etcd = installed("etcd");
-        let redis = installed("redis-server");
+        let etcd = find_on_path("etcd");
+        let redis = find_on_path("redis-server");
         ensure!(etcd.is_some() || redis.is_some(), "neither etcd nor redis-server is on the PATH");
-        if let Some(program) = etcd {
-            let etcd = Etcd::start(&program, folder)?;
-            sides.push(Side { name: "etcd", pids: pids(&etcd.processes), way: Way::Etcd(etcd) });
+        if let Some(binary) = etcd {
+            let etcd = Etcd::start(&binary, dir)?;
+            sides.push(Side {
+                name: "etcd",
+                pids: pids(&etcd.processes),
+                backend: Backend::Etcd(etcd),
+            });
         }
-        if let Some(program) = redis {
-            let redis = Redis::start(&program, folder)?;
+        if let Some(binary) = redis {
+            let redis = Redis::start(&binary, dir)?;
             sides.push(Side {
                 name: "redis",
                 pids: pids(&redis.processes),
-                way: Way::Redis(redis),
+                backend: Backend::Redis(redis),
             });
         }
     }
     Ok(sides)
 }
 
-async fn by_turns(args: &BenchArgs, sides: &[Side<'_>]) -> anyhow::Result<Vec<Standing>> {
+async fn run_rounds(args: &BenchArgs, sides: &[Side<'_>]) -> anyhow::Result<Vec<Comparison>> {
     for side in sides {
         args.progress(&format!("{}: writing {} keys …", side.name, args.keys));
         side.fill(args).await.context(side.name)?;
     }
-    let mut standings = Vec::new();
+    let mut comparisons = Vec::new();
     for (operation, clients) in args.plan() {
         let args = BenchArgs { clients, ..args.clone() };
-        let able = sides.iter().filter(|side| side.has(operation));
-        let mut rounds: Vec<_> = able.map(|side| (side, Vec::new())).collect();
+        let supporting = sides.iter().filter(|side| side.supports(operation));
+        let mut rounds: Vec<_> = supporting.map(|side| (side, Vec::new())).collect();
         for round in 1..=ROUNDS {
             args.progress(&format!("{} with {clients} clients, round {round} …", operation.name()));
             for (side, rows) in &mut rounds {
@@ -114,33 +118,33 @@ async fn by_turns(args: &BenchArgs, sides: &[Side<'_>]) -> anyhow::Result<Vec<St
             }
         }
         let ours = rounds[0].1.clone();
-        standings
-            .extend(rounds.into_iter().map(|(side, rows)| Standing::new(side.name, rows, &ours)));
+        comparisons
+            .extend(rounds.into_iter().map(|(side, rows)| Comparison::new(side.name, rows, &ours)));
     }
-    Ok(standings)
+    Ok(comparisons)
 }
 
 impl Side<'_> {
-    /// Whether it has a like operation. A get of Redis reads one node's memory, and no quorum.
-    fn has(&self, operation: Operation) -> bool {
-        match self.way {
-            Way::Client(_) => true,
+    /// Whether the side has an equivalent operation. A Redis get is not a quorum read.
+    fn supports(&self, operation: Operation) -> bool {
+        match self.backend {
+            Backend::Client(_) => true,
             // `PutItem` reads before it writes, as an update does.
-            Way::Gateways(_) => operation != Operation::CartAdd,
-            Way::Etcd(_) => matches!(operation, Operation::Put | Operation::Get),
-            Way::Redis(_) => operation == Operation::Put,
+            Backend::Gateways(_) => operation != Operation::CartAdd,
+            Backend::Etcd(_) => matches!(operation, Operation::Put | Operation::Get),
+            Backend::Redis(_) => operation == Operation::Put,
         }
     }
 
-    /// Waits until it takes a write, and writes every key.
+    /// Waits until the side accepts a write, then writes every key.
     async fn fill(&self, args: &BenchArgs) -> anyhow::Result<()> {
         let put = |key| self.operate(args, Operation::Put, key, key);
         let began = Instant::now();
         while let Err(error) = put(0).await {
-            ensure!(began.elapsed() < READY_WITHIN, "it takes no write: {error}");
-            tokio::time::sleep(RETRY_EVERY).await;
+            ensure!(began.elapsed() < READY_TIMEOUT, "it takes no write: {error}");
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
-        let puts = stream::iter(1..args.keys).map(put).buffer_unordered(FILLERS);
+        let puts = stream::iter(1..args.keys).map(put).buffer_unordered(FILL_CONCURRENCY);
         puts.try_collect().await.map_err(|error| anyhow!("the keys cannot be written: {error}"))
     }
 
@@ -165,12 +169,12 @@ impl Side<'_> {
         key: u64,
         number: u64,
     ) -> Result<(), String> {
-        let done = match &self.way {
-            Way::Client(subject) => {
-                let requests = Requests { args, operation, client: &subject.client };
+        let done = match &self.backend {
+            Backend::Client(target) => {
+                let requests = Requests { args, operation, client: &target.client };
                 return requests.operate(key, number).await;
             }
-            Way::Gateways(all) => {
+            Backend::Gateways(all) => {
                 let id = format!(r#""id":{{"S":"key-{key}"}}"#);
                 let width = args.value_bytes as usize;
                 let (name, field) = if operation.writes() {
@@ -182,10 +186,10 @@ impl Side<'_> {
                 let invocation = Uuid::from_u64_pair(key, number).to_string();
                 all[number as usize % all.len()].dynamodb(name, &invocation, body).await.map(drop)
             }
-            Way::Etcd(etcd) => {
+            Backend::Etcd(etcd) => {
                 etcd.operate(key, operation.writes().then(|| value(args, number)).as_deref()).await
             }
-            Way::Redis(redis) => redis.put(key, &value(args, number)).await,
+            Backend::Redis(redis) => redis.put(key, &value(args, number)).await,
         };
         done.map_err(|error| format!("{error:#}"))
     }

@@ -1,4 +1,4 @@
-//! Load on a cluster, and its latencies.
+//! The load generator, which records latencies in a histogram.
 //!
 //! In the *closed* loop every client waits for its answer before its next request: this measures
 //! throughput, and latency as such clients see it. In the *open* loop operations are due at a fixed
@@ -25,9 +25,9 @@ pub(super) const WARM_UP: Duration = Duration::from_secs(2);
 /// The load on a cluster.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Load {
-    /// The number of clients, each with one operation under way.
+    /// The number of clients, each with one operation in flight.
     pub(super) clients: usize,
-    /// The number of operations due in a second (open loop); `None` for the closed loop.
+    /// The number of operations due per second (open loop); `None` for the closed loop.
     pub(super) rate: Option<f64>,
     /// The time at the beginning in which nothing is measured.
     pub(super) warm_up: Duration,
@@ -79,7 +79,7 @@ impl Measured {
         }
     }
 
-    /// Operations that succeeded in a second.
+    /// Operations that succeeded per second.
     pub(super) fn per_second(&self) -> f64 {
         self.latencies.len() as f64 / self.elapsed.as_secs_f64().max(f64::MIN_POSITIVE)
     }
@@ -90,8 +90,8 @@ impl Measured {
     }
 }
 
-/// Loads a cluster. `operate` carries out one operation of a client, which was due at the given
-/// time. `warm` is called when the measurement begins, and runs at the same time.
+/// Generates the load. `operate` performs one operation of a client, which was due at the given
+/// time. `warm` runs concurrently with the load once the warm-up has ended.
 pub(super) async fn run<F: Future<Output = Result<(), String>>>(
     load: &Load,
     operate: impl Fn(usize, Instant) -> F,
@@ -155,7 +155,7 @@ mod tests {
     const MS: Duration = Duration::from_millis(1);
 
     #[tokio::test]
-    async fn an_open_loop_counts_the_wait_for_a_stalled_cluster() {
+    async fn open_loop_has_no_coordinated_omission() {
         let load = Load { clients: 1, rate: Some(200.0), warm_up: Duration::ZERO, time: 500 * MS };
         let stalled = Cell::new(false);
         let measured = run(
@@ -175,21 +175,21 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_closed_loop_has_one_operation_a_client() {
+    async fn closed_loop_has_one_request_in_flight_per_client() {
         let load = Load { clients: 3, rate: None, warm_up: 20 * MS, time: 1_000 * MS };
-        let under_way = Cell::new(0);
+        let in_flight = Cell::new(0);
         let most = Cell::new(0);
         let warm = Cell::new(0);
         let measured = run(
             &load,
             |client, _| {
-                let under_way = &under_way;
+                let in_flight = &in_flight;
                 let most = &most;
                 async move {
-                    under_way.set(under_way.get() + 1);
-                    most.set(most.get().max(under_way.get()));
+                    in_flight.set(in_flight.get() + 1);
+                    most.set(most.get().max(in_flight.get()));
                     tokio::time::sleep(MS).await;
-                    under_way.set(under_way.get() - 1);
+                    in_flight.set(in_flight.get() - 1);
                     if client == 0 { Err("refused".to_owned()) } else { Ok(()) }
                 }
             },

@@ -1,4 +1,4 @@
-//! Messages between nodes, counted to know how many an operation costs.
+//! Counts the messages between nodes, to report how many one operation costs.
 //!
 //! Each node counts what it sends to each peer. The counts of all nodes are read before and after a
 //! measurement, and the difference is divided by the number of operations in between. Background
@@ -11,8 +11,8 @@ use cartwheel_client::{Connecting, Connection as NodeConnection, service::Status
 use crate::cluster::process::SharedClient;
 
 /// Timeout for a node's answer.
-const ANSWER_WITHIN: Duration = Duration::from_secs(5);
-/// The beginning of the names of the counts that are summed; a peer's id follows.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
+/// The prefix of the counters that are summed; a peer's id follows it.
 const SENT_TO: &str = "sent-to-";
 
 /// Connections to all members, open during a measurement.
@@ -35,7 +35,7 @@ struct SentByNode {
 impl Messages {
     /// Connects to all members of a cluster; `None` if one cannot be reached.
     pub(super) async fn of(client: &SharedClient) -> Option<Self> {
-        let members = client.connect().await.ok()?.members(ANSWER_WITHIN).await.ok()?;
+        let members = client.connect().await.ok()?.members(STATUS_TIMEOUT).await.ok()?;
         let mut nodes = Vec::new();
         for row in members.rows.iter().filter(|row| row.is_member()) {
             nodes.push(NodeConnection::open(&row.address, &Connecting::default()).await.ok()?);
@@ -45,7 +45,7 @@ impl Messages {
 
     /// Reads the counts of all members; `None` if one does not answer.
     pub(super) async fn sent(&self) -> Option<Sent> {
-        let asked = self.nodes.iter().map(|node| node.status(ANSWER_WITHIN));
+        let asked = self.nodes.iter().map(|node| node.status(STATUS_TIMEOUT));
         let statuses = futures::future::join_all(asked).await;
         statuses
             .iter()

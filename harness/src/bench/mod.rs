@@ -13,7 +13,6 @@ mod messages;
 mod peers;
 mod report;
 mod requests;
-mod standing;
 
 use std::{
     cell::{Cell, RefCell},
@@ -25,8 +24,7 @@ use anyhow::Context;
 
 pub use args::{BenchArgs, Operation};
 pub use during::{FaultReport, Phase};
-pub use report::{Report, Row};
-pub use standing::Standing;
+pub use report::{Comparison, Report, Row};
 
 use crate::{
     bench::{
@@ -41,65 +39,68 @@ use crate::{
     runtime,
 };
 
-/// Measures what the arguments ask for, and prints the progress unless the report is to be JSON. It
-/// must be called from the main thread, outside any async runtime.
+/// Runs the benchmark that the arguments select. Call it from the main thread, outside any async
+/// runtime.
 ///
 /// # Errors
 /// The cluster cannot be started or reached.
-pub fn run(args: &BenchArgs, program: &Path) -> anyhow::Result<Report> {
-    let folder = std::env::current_dir()?.join(format!(".cartwheel-bench-{}", std::process::id()));
-    std::fs::create_dir_all(&folder).with_context(|| folder.display().to_string())?;
-    let measured = measure(args, program, &folder);
-    std::fs::remove_dir_all(&folder).with_context(|| folder.display().to_string())?;
+pub fn run(args: &BenchArgs, binary: &Path) -> anyhow::Result<Report> {
+    let dir = std::env::current_dir()?.join(format!(".cartwheel-bench-{}", std::process::id()));
+    std::fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;
+    let measured = measure(args, binary, &dir);
+    std::fs::remove_dir_all(&dir).with_context(|| dir.display().to_string())?;
     measured
 }
 
-fn measure(args: &BenchArgs, program: &Path, folder: &Path) -> anyhow::Result<Report> {
+fn measure(args: &BenchArgs, binary: &Path, dir: &Path) -> anyhow::Result<Report> {
     let runtime = runtime::of_one_thread()?;
     if args.against_peers || args.gateway {
         let stop = Stop::default();
-        // Peers do not end with their parent: they must be dropped.
+        // etcd and Redis would outlive this process: on an interrupt their handles must be dropped.
         runtime.spawn(runtime::request_on_interrupt(stop.clone()));
-        let standings = runtime.block_on(stop.unless(compare::measure(args, program, folder)));
-        return Ok(Report { standings: standings.context("interrupted")??, ..Report::new(args) });
+        let comparisons = runtime.block_on(stop.unless(compare::measure(args, binary, dir)));
+        return Ok(Report {
+            comparisons: comparisons.context("interrupted")??,
+            ..Report::new(args)
+        });
     }
     if let Some(nemesis) = args.during {
         let fault = during::draw(args, nemesis)?;
         let has_proxies = nemesis.needs(Need::Links);
-        let spec = ClusterSpec { has_proxies, ..cluster_spec(args, program, folder) };
+        let spec = ClusterSpec { has_proxies, ..cluster_spec(args, binary, dir) };
         let cluster = runtime.block_on(ProcessCluster::start(&spec))?;
         let measured = runtime.block_on(during::measure(args, &cluster, &fault));
         runtime.block_on(cluster.stop());
         return Ok(Report { during: Some(measured?), ..Report::new(args) });
     }
-    let subject = runtime.block_on(Subject::start(args, program, folder))?;
+    let target = runtime.block_on(Target::start(args, binary, dir))?;
     let mut rows = Vec::new();
     for (operation, clients) in args.plan() {
         args.progress(&format!("{} with {clients} clients, {} s …", operation.name(), args.time));
         let args = BenchArgs { clients, ..args.clone() };
-        rows.push(runtime.block_on(subject.measure(&args, operation))?);
+        rows.push(runtime.block_on(target.measure(&args, operation))?);
     }
-    runtime.block_on(subject.stop());
+    runtime.block_on(target.stop());
     Ok(Report { rows, ..Report::new(args) })
 }
 
-fn cluster_spec(args: &BenchArgs, program: &Path, folder: &Path) -> ClusterSpec {
+fn cluster_spec(args: &BenchArgs, binary: &Path, dir: &Path) -> ClusterSpec {
     let options = args.node_option.clone();
-    ClusterSpec { options, ..ClusterSpec::in_folder(program, args.nodes.into(), folder) }
+    ClusterSpec { options, ..ClusterSpec::in_folder(binary, args.nodes.into(), dir) }
 }
 
 /// The cluster that is measured.
-struct Subject {
-    /// A cluster of its own: its processes and their processor time are known.
+struct Target {
+    /// The cluster, if the benchmark started it. Only then is its CPU time known.
     own: Option<ProcessCluster>,
     client: SharedClient,
 }
 
-impl Subject {
-    async fn start(args: &BenchArgs, program: &Path, folder: &Path) -> anyhow::Result<Self> {
+impl Target {
+    async fn start(args: &BenchArgs, binary: &Path, dir: &Path) -> anyhow::Result<Self> {
         let own = match args.against {
             Some(_) => None,
-            None => Some(ProcessCluster::start(&cluster_spec(args, program, folder)).await?),
+            None => Some(ProcessCluster::start(&cluster_spec(args, binary, dir)).await?),
         };
         let addresses = match (&args.against, &own) {
             (Some(address), _) => vec![address.clone()],
@@ -124,7 +125,7 @@ impl Subject {
         }
     }
 
-    /// Makes one plain measurement.
+    /// Measures one operation.
     async fn measure(&self, args: &BenchArgs, operation: Operation) -> anyhow::Result<Row> {
         let sampler = Sampler::new(args);
         let requests = Requests { args, operation, client: &self.client };

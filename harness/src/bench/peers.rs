@@ -1,4 +1,4 @@
-//! Peers: etcd and Redis, each as three processes that make every write durable.
+//! etcd and Redis for `--against-peers`, each as three processes that fsync every write.
 
 use std::{
     cell::RefCell,
@@ -21,7 +21,7 @@ use crate::{
 /// The number of processes of each peer.
 const NODES: usize = 3;
 
-/// An etcd cluster, asked through its JSON gateway. Its reads are linearizable.
+/// An etcd cluster, accessed through its JSON gateway. Its reads are linearizable.
 pub(super) struct Etcd {
     pub(super) processes: Vec<NodeProcess>,
     members: Vec<Http>,
@@ -35,10 +35,10 @@ pub(super) struct Redis {
     idle: RefCell<Vec<BufReader<TcpStream>>>,
 }
 
-/// Finds a program on the `PATH`.
-pub(super) fn installed(name: &str) -> Option<PathBuf> {
-    let folders = std::env::var_os("PATH")?;
-    std::env::split_paths(&folders).map(|folder| folder.join(name)).find(|path| path.is_file())
+/// Finds a binary on the `PATH`.
+pub(super) fn find_on_path(name: &str) -> Option<PathBuf> {
+    let dirs = std::env::var_os("PATH")?;
+    std::env::split_paths(&dirs).map(|dir| dir.join(name)).find(|path| path.is_file())
 }
 
 fn free_addresses(count: usize) -> std::io::Result<Vec<SocketAddr>> {
@@ -46,18 +46,18 @@ fn free_addresses(count: usize) -> std::io::Result<Vec<SocketAddr>> {
     Ok(reserved?.into_iter().map(|(address, _)| address).collect())
 }
 
-/// Starts a process whose arguments are these words, followed by a folder of its own.
-fn start(program: &Path, name: String, words: &str, folder: &Path) -> anyhow::Result<NodeProcess> {
-    let data = folder.join(&name);
+/// Starts a process whose arguments are these words, followed by its data directory.
+fn start(binary: &Path, name: String, words: &str, dir: &Path) -> anyhow::Result<NodeProcess> {
+    let data = dir.join(&name);
     std::fs::create_dir_all(&data)?;
     let words = words.split_whitespace().map(str::to_owned).chain([data.display().to_string()]);
-    let mut process = NodeProcess::new(name, program, words.collect(), data.with_extension("log"));
+    let mut process = NodeProcess::new(name, binary, words.collect(), data.with_extension("log"));
     process.start()?;
     Ok(process)
 }
 
 impl Etcd {
-    pub(super) fn start(program: &Path, folder: &Path) -> anyhow::Result<Self> {
+    pub(super) fn start(binary: &Path, dir: &Path) -> anyhow::Result<Self> {
         let addresses = free_addresses(2 * NODES)?;
         let (clients, peers) = addresses.split_at(NODES);
         let all: Vec<_> = (0..NODES).map(|at| format!("e{at}=http://{}", peers[at])).collect();
@@ -70,7 +70,7 @@ impl Etcd {
                  --initial-advertise-peer-urls http://{peer} --listen-client-urls http://{client} \
                  --advertise-client-urls http://{client} --data-dir"
             );
-            start(program, format!("etcd-{at}"), &words, folder)
+            start(binary, format!("etcd-{at}"), &words, dir)
         };
         let processes = (0..NODES).map(member).collect::<anyhow::Result<_>>()?;
         Ok(Self { processes, members: clients.iter().copied().map(Http::new).collect() })
@@ -89,7 +89,7 @@ impl Etcd {
 }
 
 impl Redis {
-    pub(super) fn start(program: &Path, folder: &Path) -> anyhow::Result<Self> {
+    pub(super) fn start(binary: &Path, dir: &Path) -> anyhow::Result<Self> {
         let addresses = free_addresses(NODES)?;
         let primary = addresses[0];
         let server = |at: usize| {
@@ -100,7 +100,7 @@ impl Redis {
                 "--bind 127.0.0.1 --port {port} --appendonly yes --appendfsync always \
                  --save 86400 1 --repl-diskless-sync-delay 0 {follows} --dir"
             );
-            start(program, format!("redis-{at}"), &words, folder)
+            start(binary, format!("redis-{at}"), &words, dir)
         };
         let processes = (0..NODES).map(server).collect::<anyhow::Result<_>>()?;
         Ok(Self { processes, primary, idle: RefCell::default() })

@@ -1,20 +1,16 @@
-//! The report of a benchmark, as JSON and as a table.
+//! Benchmark results, serialized as JSON or formatted as a table.
 
 use std::{fmt::Write as _, time::Duration};
 
 use serde::Serialize;
 
-use crate::bench::{
-    BenchArgs, FaultReport, Operation,
-    load::Measured,
-    standing::{self, Standing},
-};
+use crate::bench::{BenchArgs, FaultReport, Operation, load::Measured};
 
 /// All measurements of one run, and the arguments that matter for them.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Report {
-    /// The number of nodes of a cluster of its own; `None` for a cluster that ran already.
+    /// The number of nodes; `None` with `--against`.
     pub nodes: Option<u16>,
     /// The number of keys.
     pub keys: u64,
@@ -22,15 +18,16 @@ pub struct Report {
     pub value_bytes: u64,
     /// The number of processors of this machine, which clients and nodes share.
     pub processors: usize,
-    /// Plain measurements.
+    /// One row per operation and number of clients.
     pub rows: Vec<Row>,
-    /// The sides of a comparison, if one was made.
-    pub standings: Vec<Standing>,
+    /// The results of `--against-peers` and `--gateway`.
+    #[serde(rename = "standings")]
+    pub comparisons: Vec<Comparison>,
     /// The measurements around the fault of `--during`.
     pub during: Option<FaultReport>,
 }
 
-/// One plain measurement.
+/// Throughput and latencies of one operation.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Row {
@@ -38,9 +35,9 @@ pub struct Row {
     pub operation: &'static str,
     /// The number of clients.
     pub clients: usize,
-    /// The number of operations due in a second (open loop).
+    /// The number of operations due per second (open loop).
     pub rate: Option<u64>,
-    /// The number of operations that succeeded in a second.
+    /// The number of operations that succeeded per second.
     pub per_s: f64,
     /// The number of operations that succeeded.
     pub ok_count: u64,
@@ -56,11 +53,11 @@ pub struct Row {
     pub p999_ms: f64,
     /// The longest latency, in milliseconds.
     pub max_ms: f64,
-    /// The processor time of all nodes together for one operation, in microseconds; `None` for a
-    /// cluster that ran already.
+    /// The CPU time of all nodes together for one operation, in microseconds; `None` where
+    /// it is not measured.
     pub server_cpu_us: Option<f64>,
     /// The number of messages between nodes for one operation, background work included; `None` if
-    /// a node could not be asked, or restarted.
+    /// a node was unreachable or restarted.
     pub messages: Option<f64>,
 }
 
@@ -73,7 +70,7 @@ impl Report {
             value_bytes: args.value_bytes,
             processors: std::thread::available_parallelism().map_or(1, usize::from),
             rows: Vec::new(),
-            standings: Vec::new(),
+            comparisons: Vec::new(),
             during: None,
         }
     }
@@ -82,8 +79,8 @@ impl Report {
     pub fn table(&self) -> String {
         let mut table = match &self.during {
             Some(during) => during.table(),
-            None if self.standings.is_empty() => self.table_of_rows(),
-            None => standing::table(&self.standings),
+            None if self.comparisons.is_empty() => self.table_of_rows(),
+            None => comparison_table(&self.comparisons),
         };
         let nodes = self.nodes.map_or("a running cluster".to_owned(), |n| format!("{n} nodes"));
         // Writing to a string cannot fail.
@@ -132,10 +129,10 @@ impl Report {
     }
 }
 
-/// What the nodes did for a plain measurement, as far as that is known.
+/// The nodes' work during a measurement, where it is known.
 #[derive(Default)]
 pub(super) struct ServerWork {
-    /// The processor time of all nodes together.
+    /// The CPU time of all nodes together.
     pub(super) cpu: Option<Duration>,
     /// The number of messages between nodes.
     pub(super) messages: Option<u64>,
@@ -149,7 +146,7 @@ impl Row {
         work: ServerWork,
     ) -> Self {
         let ok_count = measured.latencies.len();
-        let for_one = |cpu: Duration| cpu.as_secs_f64() * 1e6 / ok_count.max(1) as f64;
+        let per_operation = |cpu: Duration| cpu.as_secs_f64() * 1e6 / ok_count.max(1) as f64;
         Self {
             operation: operation.name(),
             clients: args.clients as usize,
@@ -162,7 +159,7 @@ impl Row {
             p99_ms: measured.quantile_ms(0.99),
             p999_ms: measured.quantile_ms(0.999),
             max_ms: measured.latencies.max() as f64 / 1e6,
-            server_cpu_us: work.cpu.map(for_one),
+            server_cpu_us: work.cpu.map(per_operation),
             messages: work.messages.map(|sent| sent as f64 / ok_count.max(1) as f64),
         }
     }
@@ -174,8 +171,50 @@ impl Row {
     }
 }
 
-/// The processor time that these processes have used so far, user and system together; `None` if
-/// there are none, or the system does not tell.
+/// One side's result for one operation.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Comparison {
+    /// `cartwheel`, `gateway`, `etcd` or `redis`.
+    pub side: &'static str,
+    /// Its rounds, the slowest first.
+    pub rounds: Vec<Row>,
+    /// Cartwheel's rate divided by this side's in the same round; the median over all rounds.
+    pub ratio: f64,
+}
+
+impl Comparison {
+    pub(super) fn new(side: &'static str, mut rounds: Vec<Row>, ours: &[Row]) -> Self {
+        let rates = ours.iter().zip(&rounds).map(|(ours, its)| (ours.per_s, its.per_s));
+        let ratio = median_ratio(rates);
+        rounds.sort_by(|one, other| one.per_s.total_cmp(&other.per_s));
+        Self { side, rounds, ratio }
+    }
+}
+
+fn median_ratio(rates: impl Iterator<Item = (f64, f64)>) -> f64 {
+    let mut ratios: Vec<f64> = rates.map(|(ours, its)| ours / its).collect();
+    ratios.sort_by(f64::total_cmp);
+    ratios[ratios.len() / 2]
+}
+
+/// Formats the median round of each comparison.
+fn comparison_table(comparisons: &[Comparison]) -> String {
+    let mut table =
+        "          clients side          ops/s   p99 ms  CPU µs/op  cartwheel is\n".to_owned();
+    for Comparison { side, rounds, ratio } in comparisons {
+        let Row { operation, clients, per_s, p99_ms, server_cpu_us, .. } = rounds[rounds.len() / 2];
+        let cpu = server_cpu_us.map_or("-".to_owned(), |cpu| format!("{cpu:.0}"));
+        let figures = format!("{per_s:>9.0} {p99_ms:>8.2} {cpu:>10} {ratio:>11.2} ×");
+        // Writing to a string cannot fail.
+        let _ = writeln!(table, "{operation:<9} {clients:>7} {side:<9} {figures}");
+        table.extend(rounds.iter().map(Row::failure_line));
+    }
+    table
+}
+
+/// The CPU time that these processes have used so far, user and system together; `None` if
+/// there are none, or the system does not report it.
 pub(super) fn cpu_time(pids: &[u32]) -> Option<Duration> {
     let per_second = rustix::param::clock_ticks_per_second();
     let mut ticks = 0;
@@ -186,7 +225,7 @@ pub(super) fn cpu_time(pids: &[u32]) -> Option<Duration> {
     (!pids.is_empty()).then_some(time)
 }
 
-/// The sum of the fields utime and stime of `/proc/PID/stat`. The program's name, which may contain
+/// The sum of the fields utime and stime of `/proc/PID/stat`. The binary's name, which may contain
 /// anything, ends with the last closing parenthesis.
 fn cpu_ticks(stat: &str) -> Option<u64> {
     let (_, fields) = stat.rsplit_once(')')?;
@@ -200,10 +239,10 @@ fn cpu_ticks(stat: &str) -> Option<u64> {
 mod tests {
     use std::time::{Duration, Instant};
 
-    use super::{cpu_ticks, cpu_time};
+    use super::{cpu_ticks, cpu_time, median_ratio};
 
     #[test]
-    fn the_processor_time_is_found_behind_any_name() {
+    fn cpu_ticks_are_parsed_after_any_process_name() {
         let stat = "7 (a) b (c) S 1 7 7 0 -1 4194304 9 0 0 0 250 50 0 0 20 0 1 0 5 0 0";
         assert_eq!(cpu_ticks(stat), Some(300));
         assert_eq!(cpu_ticks("7 (sh) S 1"), None);
@@ -211,12 +250,19 @@ mod tests {
     }
 
     #[test]
-    fn work_takes_processor_time() {
+    fn cpu_time_advances() {
         let before = cpu_time(&[std::process::id()]).expect("our own");
         let began = Instant::now();
         while cpu_time(&[std::process::id()]).expect("our own") <= before {
             assert!(began.elapsed() < Duration::from_secs(60), "no time passes");
         }
         assert_eq!(cpu_time(&[]), None);
+    }
+
+    #[test]
+    fn ratio_is_the_median_of_the_rounds() {
+        let ratio = |ours: [f64; 3]| median_ratio(ours.into_iter().zip([100.0, 50.0, 100.0]));
+        assert_eq!(ratio([75.0, 50.0, 10.0]), 0.75);
+        assert_eq!(ratio([25.0, 50.0, 25.0]), 0.25);
     }
 }

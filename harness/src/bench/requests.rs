@@ -1,4 +1,4 @@
-//! Requests of benchmark clients: the keys and values that they draw, and each operation.
+//! Benchmark requests: random keys and values, and the operations on them.
 
 use std::{cell::RefCell, time::Duration};
 
@@ -14,12 +14,12 @@ use crate::{
     workload::CART_BUCKET,
 };
 
-/// The number of keys that are written at the same time before anything is measured.
-pub(super) const FILLERS: usize = 256;
+/// The number of concurrent puts that load the keys before a measurement.
+pub(super) const FILL_CONCURRENCY: usize = 256;
 /// Timeout of one operation.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Sampler of all clients, each from a stream of its own.
+/// Chooses keys uniformly, with a separate random stream for each client.
 pub(super) struct Sampler {
     keys: u64,
     rngs: Vec<RefCell<Rng>>,
@@ -31,7 +31,7 @@ impl Sampler {
         Self { keys: args.keys, rngs: (0..args.clients).map(rng).collect() }
     }
 
-    /// Sampler a key, and a random number for the value.
+    /// Returns a key, and a random number for the value.
     pub(super) fn next(&self, client: usize) -> (u64, u64) {
         let mut rng = self.rngs[client].borrow_mut();
         (rng.below(self.keys), rng.bits())
@@ -46,7 +46,7 @@ pub(super) struct Requests<'a> {
 }
 
 impl Requests<'_> {
-    /// Carries out one operation on a key. `number` makes the value.
+    /// Performs one operation on a key. The value is derived from `number`.
     pub(super) async fn operate(&self, key: u64, number: u64) -> Result<(), String> {
         let key = format!("key-{key}");
         match self.operation {
@@ -93,7 +93,7 @@ impl Requests<'_> {
     pub(super) async fn fill(&self) -> anyhow::Result<()> {
         let puts = (0..self.args.keys).map(|key| self.put(format!("key-{key}"), None, key));
         let failed = stream::iter(puts)
-            .buffer_unordered(FILLERS)
+            .buffer_unordered(FILL_CONCURRENCY)
             .filter_map(|put| std::future::ready(put.err()))
             .next()
             .await;
@@ -104,7 +104,7 @@ impl Requests<'_> {
     }
 }
 
-/// The value that a number makes.
+/// Derives a value of `--value-bytes` from a number.
 pub(super) fn value(args: &BenchArgs, number: u64) -> Vec<u8> {
     let mut value = number.to_le_bytes().to_vec();
     value.resize(args.value_bytes as usize, 0x5a);
