@@ -368,10 +368,8 @@ impl Drop for Node {
 /// Limits of the transport: the configured ones, and the defaults for the others.
 fn limits(config: &NodeConfig) -> Limits {
     Limits {
-        queued_messages: config.peer_queue,
         queued_bytes: config.memory().waiting_limit() / 4,
         connections: config.connections,
-        requests_in_flight: config.max_requests,
         request: Duration::from_millis(config.max_timeout_ms.into()),
         ..Limits::default()
     }

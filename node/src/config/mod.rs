@@ -27,6 +27,10 @@ pub use self::{
 };
 use crate::{control::Schedule, memory::Memory, pace::Limits};
 
+/// One read in this many asks all replicas, for read repair. The others ask R replicas, and the rest
+/// only if a response is late or differs.
+const READ_ALL_ONE_IN: usize = 16;
+
 /// Storage engine of a node.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
@@ -193,10 +197,7 @@ impl NodeConfig {
 
     /// Limits within which background work yields to requests.
     pub(crate) fn pace_limits(&self) -> Limits {
-        Limits {
-            least: f64::from(self.background_least_percent) / 100.0,
-            slowdown: f64::from(self.background_slowdown_percent) / 100.0,
-        }
+        Limits { least: f64::from(self.background_least_percent) / 100.0, slowdown: 1.5 }
     }
 
     /// Configuration of the protocol core.
@@ -208,17 +209,15 @@ impl NodeConfig {
             cluster,
             fallback_after_ms: self.fallback_after_ms,
             fallbacks: self.fallbacks,
-            read_all_one_in: self.read_all_one_in,
+            read_all_one_in: READ_ALL_ONE_IN,
             clock_entries: self.clock_entries,
             max_timeout_ms: self.max_timeout_ms,
             handoff_every_ms: self.handoff_every_ms,
-            handoff_page: self.handoff_page,
             anti_entropy_every_ms: self.anti_entropy_every_ms,
             anti_entropy_rest_ms: self.anti_entropy_rest_ms,
             tree_depth: self.tree_depth,
             tree_rescan_every_ms: self.tree_rescan_every_ms,
             move_bytes_per_s: self.move_bytes_per_s(),
-            max_pending: self.max_pending,
             max_object_bytes: self.memory().waiting_limit() / usize::from(self.shards),
             rules: self.rules()?,
             ..CoreConfig::new(cluster)

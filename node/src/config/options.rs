@@ -145,9 +145,6 @@ node_options! {
         /// Number of entries to which a key's version vector is truncated when it is written, as in
         /// the paper; by default all are kept. Values that were replaced may come back.
         clock_entries: Option<usize> = core().clock_entries, Number(1, 1_000_000);
-        /// One of so many reads asks all owners, for read repair. The others ask as many as they
-        /// need, and the rest when an answer is late or differs. With 1 all do, with 0 none.
-        read_all_one_in: usize = 16, Number(0, 1_000_000);
         /// Longest timeout of a request, in milliseconds.
         max_timeout_ms: u32 = core().max_timeout_ms, Number(1, 600_000);
         /// Interval of gossip, in milliseconds.
@@ -156,8 +153,6 @@ node_options! {
         suspect_after: u32 = 10, Number(2, 1_000);
         /// Pause between two passes over the hints, in milliseconds.
         handoff_every_ms: u32 = core().handoff_every_ms, Number(1, 3_600_000);
-        /// Number of hints that are handed off in one step.
-        handoff_page: usize = core().handoff_page, Number(1, 4_096);
         /// Pause between two batches of anti-entropy exchanges, in milliseconds; 0 for no
         /// anti-entropy.
         anti_entropy_every_ms: u32 = core().anti_entropy_every_ms, Number(0, 3_600_000);
@@ -168,24 +163,10 @@ node_options! {
         /// Pause between rebuilding the trees of two partitions once all are complete, in
         /// milliseconds; 0 for never.
         tree_rescan_every_ms: u32 = core().tree_rescan_every_ms, Number(0, 3_600_000);
-        /// Latency of clients' requests above which background work slows down, in percent of their
-        /// usual latency.
-        background_slowdown_percent: u32 = 150, Number(100, 100_000);
         /// Speed below which background work is never slowed, in percent; with 100 it never yields.
         background_least_percent: u32 = 10, Number(1, 100);
-        /// Limit of clients' requests in flight on all connections; one more is refused as
-        /// overloaded.
-        max_requests: usize = 8_192, Number(1, 1_000_000);
-        /// Limit of requests that a shard coordinates at once; one more is refused as overloaded.
-        max_pending: usize = core().max_pending, Number(1, 1_000_000);
-        /// Limit of requests queued for a shard; one more is refused as overloaded.
-        request_queue: usize = 4_096, Number(1, 1_000_000);
         /// Limit of peers' messages queued for a shard; one more is dropped.
         message_queue: usize = 65_536, Number(1, 1_000_000);
-        /// Limit of messages queued for each peer; one more is dropped.
-        peer_queue: usize = 65_536, Number(1, 1_000_000);
-        /// Limit of steps queued for the disk; a shard with one more waits.
-        commit_queue: usize = 4_096, Number(1, 1_000_000);
         /// Folder of a diary that says which entries came into each record, which went, and why;
         /// none by default: for campaigns.
         diary: Option<PathBuf> = None, Text;

@@ -32,6 +32,9 @@ use crate::{
     },
 };
 
+/// Maximum number of client requests queued for one shard; more are refused as overloaded.
+const MAX_QUEUED_REQUESTS: usize = 4_096;
+
 /// Stops the node for good, with a reason: the store has failed or a thread has panicked. Writes
 /// that are not acknowledged by then never will be.
 pub(crate) type FailStop = Arc<dyn Fn(&str) + Send + Sync>;
@@ -80,7 +83,7 @@ pub(crate) struct Writer {
 impl Inboxes {
     pub(crate) fn new(config: &NodeConfig) -> Self {
         let memory = Arc::new(config.memory());
-        let end = |_| inbox(config.request_queue, config.message_queue, &memory);
+        let end = |_| inbox(MAX_QUEUED_REQUESTS, config.message_queue, &memory);
         let (inboxes, outlets) = (0..config.shards).map(end).unzip();
         let pace = Arc::new(Pace::new(config.pace_limits()));
         Self { inboxes, outlets, pace, memory }
@@ -129,8 +132,7 @@ impl Inboxes {
         let watermarks = Watermarks::new(&durable, Box::new(wake)).counting_from(commits);
         let watermarks = Arc::new(watermarks);
         let queued_bytes = self.memory.part(Part::Commits).clone();
-        let limits =
-            committer::Config { queue: config.commit_queue, queued_bytes, ..Default::default() };
+        let limits = committer::Config { queued_bytes, ..Default::default() };
         let fail_stop = common.fail_stop.clone();
         let failed = Box::new(move |error| fail_stop(&format!("{error}")));
         let committer = Committer::spawn(engine.clone(), watermarks.clone(), limits, failed)

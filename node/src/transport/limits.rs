@@ -112,7 +112,7 @@ impl Default for Limits {
             slowest_link: 128 << 10,
             backoff_least: Duration::from_millis(20),
             backoff_most: Duration::from_millis(500),
-            queued_messages: 16_384,
+            queued_messages: 65_536,
             queued_bytes: 64 << 20,
             batch_bytes: 256 << 10,
             batches_in_flight: 24,
