@@ -11,55 +11,27 @@
 //! requests are slow, `space.rs` watches the disk, and `memory.rs` counts the bytes that wait.
 //! [`config`] has all options.
 
-#[doc(hidden)]
-pub mod bell;
-mod claim;
-mod clock;
 pub mod committer;
 pub mod config;
 mod control;
-mod diary;
-mod doors;
-#[doc(hidden)]
-pub mod drain;
-mod durable;
 pub mod engine;
 mod error;
-#[doc(hidden)]
-pub mod gate;
-mod http;
-mod identity;
-mod isolation;
-mod kept_trees;
-mod local;
-mod memory;
+mod load;
 mod metrics;
 mod node;
-mod outbound;
-mod pace;
-mod prepare;
-mod process;
-mod quarantine;
-mod reply;
-mod router;
-mod run;
-mod runs;
-mod salvage;
 mod server;
-mod service;
 mod shard;
-mod shards;
-mod space;
+mod startup;
 mod store;
-mod succession;
-mod sync;
+#[doc(hidden)]
+pub mod sync;
+mod system;
 mod transport;
-mod waiting;
 
 pub use axum::Router;
-pub use config::{ClusterFile, ConfigError, EngineKind, NodeConfig};
+pub use config::{ClusterFile, ConfigError, NodeConfig};
+pub use engine::EngineKind;
 pub use error::NodeError;
-pub use node::{EXIT_FAIL_STOP, Node, OnFailure, Options, Routes, Site};
-pub use run::{ExitReason, run};
-pub use salvage::{Records, Salvage};
-pub use store::{StoreError, StoreId, format_store, store_id};
+pub use node::{EXIT_FAIL_STOP, ExitReason, Node, OnFailure, Options, run};
+pub use server::http::{Routes, Site};
+pub use store::{Records, Salvage, StoreError, StoreId, format_store, store_id};

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 
-use crate::gate::Gate;
+use crate::sync::Gate;
 
 /// The bytes, and the shards that wait for some of them to be gone.
 #[derive(Debug)]

@@ -13,6 +13,7 @@
 //! proceed.
 
 mod backlog;
+mod overlay;
 mod watermark;
 
 use std::{
@@ -30,10 +31,13 @@ use std::{
 use bytes::{BufMut, Bytes, BytesMut};
 
 use self::backlog::{Backlog, Closing};
-pub use self::watermark::{Wake, Watermarks};
+pub use self::{
+    overlay::Overlay,
+    watermark::{Wake, Watermarks},
+};
 use crate::{
     engine::{Batch, Engine, EngineError, checksum},
-    gate::Gate,
+    sync::Gate,
 };
 
 /// First byte of the committer's keys in the engine. All other keys begin with a greater byte.

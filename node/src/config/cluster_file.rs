@@ -30,7 +30,7 @@ use cartwheel_rpc::ids::parse_node_id;
 use serde::Deserialize;
 
 use super::ConfigError;
-use crate::durable;
+use crate::system::durable;
 
 /// A cluster as its operator describes it.
 #[derive(Clone, Debug, Eq, PartialEq)]

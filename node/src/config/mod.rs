@@ -4,12 +4,11 @@
 //! the option, its value and what is allowed.
 
 mod allowed;
-mod check;
 mod cluster_file;
 mod options;
 mod read;
 
-use std::{fmt, path::PathBuf, time::Duration};
+use std::{fmt, path::PathBuf};
 
 use cartwheel_protocol::{
     Config as CoreConfig,
@@ -17,7 +16,6 @@ use cartwheel_protocol::{
     rules::{Mutant, NoMutants, Rules},
 };
 use cartwheel_rpc::tls::Tls;
-use serde::{Deserialize, Serialize};
 
 pub use self::{
     allowed::Allowed,
@@ -25,43 +23,10 @@ pub use self::{
     options::{Audience, NodeConfig, NodeOption},
     read::Flags,
 };
-use crate::{control::Schedule, memory::Memory, pace::Limits};
 
 /// One read in this many asks all replicas, for read repair. The others ask R replicas, and the rest
 /// only if a response is late or differs.
 const READ_ALL_ONE_IN: usize = 16;
-
-/// Storage engine of a node.
-#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum EngineKind {
-    /// sled, on disk.
-    Sled,
-    /// fjall, on disk.
-    Fjall,
-    /// The process's memory: all data is gone when the process ends, so the store serves only once.
-    Memory,
-}
-
-impl EngineKind {
-    /// The engines that keep their records on a disk.
-    pub const ON_DISK: [Self; 2] = [Self::Sled, Self::Fjall];
-
-    /// The engine's folder within a node's.
-    pub fn folder(self, data: &std::path::Path) -> PathBuf {
-        data.join(self.to_string())
-    }
-}
-
-impl fmt::Display for EngineKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Sled => "sled",
-            Self::Fjall => "fjall",
-            Self::Memory => "memory",
-        })
-    }
-}
 
 /// Reason why a configuration or a cluster file is refused.
 #[derive(Debug, thiserror::Error)]
@@ -175,36 +140,17 @@ impl NodeConfig {
         self.cache_mib() / 4
     }
 
-    /// Memory of the node.
-    pub(crate) fn memory(&self) -> Memory {
-        let bytes = |mib: u64| usize::try_from(mib << 20).unwrap_or(usize::MAX);
-        Memory::new(bytes(self.memory_mib), bytes(self.cache_mib()))
-    }
-
     /// Transfer rate limit of one shard: an equal part of the node's.
     fn move_bytes_per_s(&self) -> u32 {
         let bytes = (u64::from(self.move_mib_per_s) << 20) / u64::from(self.shards);
         u32::try_from(bytes).unwrap_or(u32::MAX)
     }
 
-    /// Schedule of the node's own reap rounds, if it has one.
-    pub(crate) fn reap_schedule(&self) -> Option<Schedule> {
-        let seconds = |seconds: u32| Duration::from_secs(seconds.into());
-        let every = seconds(self.reap_every_s);
-        let older_than = seconds(self.reap_older_than_s);
-        (!every.is_zero()).then_some(Schedule { every, older_than })
-    }
-
-    /// Limits within which background work yields to requests.
-    pub(crate) fn pace_limits(&self) -> Limits {
-        Limits { least: f64::from(self.background_least_percent) / 100.0, slowdown: 1.5 }
-    }
-
-    /// Configuration of the protocol core.
+    /// Configuration of the protocol core, except for its share of the memory budget.
     ///
     /// # Errors
     /// As [`NodeConfig::rules`].
-    pub fn core(&self, cluster: ClusterId) -> Result<CoreConfig, ConfigError> {
+    pub(crate) fn core(&self, cluster: ClusterId) -> Result<CoreConfig, ConfigError> {
         Ok(CoreConfig {
             cluster,
             fallback_after_ms: self.fallback_after_ms,
@@ -218,7 +164,6 @@ impl NodeConfig {
             tree_depth: self.tree_depth,
             tree_rescan_every_ms: self.tree_rescan_every_ms,
             move_bytes_per_s: self.move_bytes_per_s(),
-            max_object_bytes: self.memory().waiting_limit() / usize::from(self.shards),
             rules: self.rules()?,
             ..CoreConfig::new(cluster)
         })

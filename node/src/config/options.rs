@@ -8,12 +8,10 @@ use std::{net::SocketAddr, path::PathBuf, thread::available_parallelism};
 use cartwheel_protocol::{Config as CoreConfig, MAX_TREE_DEPTH, id::ClusterId, layout::Member};
 use serde::{Deserialize, Serialize};
 
-use super::{
-    EngineKind,
-    allowed::Allowed::{
-        self, Address, Addresses, AnyNumber, Number, OneOf, SocketAddress, Switch, Text, TextOfUpTo,
-    },
+use super::allowed::Allowed::{
+    self, Address, Addresses, AnyNumber, Number, OneOf, SocketAddress, Switch, Text, TextOfUpTo,
 };
+use crate::engine::EngineKind;
 
 /// One option of a node.
 #[derive(Clone, Copy, Debug)]
@@ -188,7 +186,7 @@ fn core() -> CoreConfig {
 }
 
 fn share_of_memory_mib() -> u64 {
-    ((crate::process::memory_bytes().unwrap_or(0) / 8) >> 20).clamp(512, 1 << 20)
+    ((crate::system::process::memory_bytes().unwrap_or(0) / 8) >> 20).clamp(512, 1 << 20)
 }
 
 fn half_the_cores() -> u16 {

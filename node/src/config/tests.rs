@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use super::*;
+use crate::engine::EngineKind;
 
 fn parse(text: &str) -> Result<NodeConfig, ConfigError> {
     NodeConfig::from_table(text.parse().expect("the text is TOML"))

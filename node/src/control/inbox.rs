@@ -23,7 +23,7 @@ use cartwheel_rpc::{
 use metrics::Counter;
 use tokio::sync::oneshot;
 
-use crate::{gate::Gate, metrics::dropped, transport::PeerEvents};
+use crate::{metrics::dropped, sync::Gate, transport::PeerEvents};
 
 /// Limit of queued evidence about peers. The next request or answer repeats what is dropped.
 const EVIDENCE: usize = 1_024;

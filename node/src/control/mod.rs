@@ -8,10 +8,10 @@
 //! **Invariant:** no rule of membership is here. A view reaches the shards only as an effect of the
 //! core, which asks for it to be saved first.
 
-mod dialler;
+mod dialer;
 mod inbox;
+pub(crate) mod outbound;
 mod reaping;
-mod saved;
 mod seeds;
 mod sightings;
 mod snapshot;
@@ -43,10 +43,9 @@ use metrics::counter;
 use tokio::sync::watch;
 
 pub(crate) use self::{
-    dialler::Dialler,
+    dialer::Dialler,
     inbox::{ControlEvent, ControlInbox, ControlOutlet, inbox},
     reaping::{Reaping, Schedule},
-    saved::{read_known_runs, read_own_runs, read_saved, write_own_runs, write_saved},
     seeds::{identify, watch_seeds},
     snapshot::Snapshot,
 };
@@ -58,10 +57,12 @@ use self::{
 use crate::{
     committer::Commit,
     error::NodeError,
-    router::Router,
-    runs::Runs,
-    shard::ShardStatus,
-    shards::{FailStop, Writer, panic_message},
+    shard::{
+        Router, ShardStatus,
+        pool::{FailStop, Writer, panic_message},
+    },
+    store::metadata,
+    transport::Runs,
 };
 
 /// Parts that the control thread is made of.
@@ -327,7 +328,7 @@ impl Control {
         writer.step += 1;
         let shard = writer.shard;
         let step = writer.step;
-        let commit = Commit { shard, step, writes: vec![saved::write(saved)] };
+        let commit = Commit { shard, step, writes: vec![metadata::write(saved)] };
         self.tickets.push_back((step, ticket));
         // The committer has stopped the node: this state will never be durable.
         self.has_stopped |= writer.commits.send(commit).is_err();

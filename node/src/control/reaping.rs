@@ -13,7 +13,7 @@ use cartwheel_protocol::id::AddId;
 use cartwheel_rpc::reaping::{Freed, ReapEnd, ReapError, ReapSeen, made_before};
 use metrics::{Counter, counter};
 
-use crate::shard::ShardStatus;
+use crate::{config::NodeConfig, shard::ShardStatus};
 
 /// Time without a change of the view before a scheduled run begins: another node's rounds may be
 /// running.
@@ -29,6 +29,15 @@ pub(crate) struct Schedule {
     pub(crate) every: Duration,
     /// Age from which cancelled additions may be forgotten.
     pub(crate) older_than: Duration,
+}
+
+impl Schedule {
+    /// Returns the configured schedule, or `None` if the node does not reap on its own.
+    pub(crate) fn from_config(config: &NodeConfig) -> Option<Self> {
+        let every = Duration::from_secs(config.reap_every_s.into());
+        let older_than = Duration::from_secs(config.reap_older_than_s.into());
+        (!every.is_zero()).then_some(Self { every, older_than })
+    }
 }
 
 /// State of the node's runs.

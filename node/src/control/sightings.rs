@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use cartwheel_protocol::membership::{MemberInput, Row, Sighting};
 
-use super::{Control, saved};
-use crate::committer::Commit;
+use super::Control;
+use crate::{committer::Commit, store::metadata};
 
 /// Interval at which the last known runs of other nodes are saved, if they have changed.
 const SAVE_EVERY: Duration = Duration::from_secs(10);
@@ -51,7 +51,7 @@ impl Control {
         writer.step += 1;
         let shard = writer.shard;
         let step = writer.step;
-        let commit = Commit { shard, step, writes: vec![saved::write_known_runs(known)] };
+        let commit = Commit { shard, step, writes: vec![metadata::write_known_runs(known)] };
         // The committer has stopped the node.
         self.has_stopped |= writer.commits.send(commit).is_err();
     }

@@ -11,35 +11,27 @@
 //! the engine, so that a damaged value reads as damaged in every engine.
 
 pub mod checksum;
-mod fjall_engine;
-mod folder;
-mod journal;
+mod dir;
+mod fjall;
 mod layer;
 mod ledger;
 mod memory;
-mod memtables;
-mod overlay;
 mod pieces;
-mod sled_engine;
-mod sled_folder;
-mod trickle;
+mod sled;
 mod values;
 
 use std::{
     collections::BTreeMap,
-    io,
+    fmt, io,
     path::{Path, PathBuf},
     sync::Arc,
 };
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
-pub use self::{
-    fjall_engine::FjallEngine, layer::Layer, memory::MemoryEngine, overlay::Overlay,
-    sled_engine::SledEngine,
-};
-pub(crate) use self::{fjall_engine::cut_damaged_journals, folder::copy_store};
-use crate::config::EngineKind;
+pub(crate) use self::{dir::copy_store, fjall::cut_damaged_journals};
+pub use self::{fjall::FjallEngine, layer::Layer, memory::MemoryEngine, sled::SledEngine};
 
 /// An ordered map of bytes on a disk.
 ///
@@ -87,6 +79,38 @@ pub trait Engine: Send + Sync + 'static {
     /// # Errors
     /// When the file system does not say.
     fn space(&self) -> Result<DiskSpace, EngineError>;
+}
+
+/// Storage engine of a node.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum EngineKind {
+    /// sled, on disk.
+    Sled,
+    /// fjall, on disk.
+    Fjall,
+    /// The process's memory: all data is gone when the process ends, so the store serves only once.
+    Memory,
+}
+
+impl EngineKind {
+    /// The engines that keep their records on a disk.
+    pub const ON_DISK: [Self; 2] = [Self::Sled, Self::Fjall];
+
+    /// The engine's folder within a node's.
+    pub fn folder(self, data: &Path) -> PathBuf {
+        data.join(self.to_string())
+    }
+}
+
+impl fmt::Display for EngineKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Sled => "sled",
+            Self::Fjall => "fjall",
+            Self::Memory => "memory",
+        })
+    }
 }
 
 /// Options of an engine on a disk.

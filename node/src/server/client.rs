@@ -35,8 +35,8 @@ use tokio::{
     sync::{OwnedSemaphorePermit, watch},
 };
 
-use super::{Common, NodeService, Stage, answers::Answers, clamped, refusals::Sender};
-use crate::reply::Reply;
+use super::{Common, NodeService, Stage, clamped, refusals::Sender, responses::Answers};
+use crate::shard::Reply;
 
 /// Serves a client until its connection ends.
 pub(super) async fn serve<S: NodeService>(

@@ -4,11 +4,14 @@
 //! alone. tarpc drops a handler at the deadline and when the client disconnects; a write that was
 //! begun then goes on in a task of its own.
 
-mod answers;
+mod acks;
 mod client;
+mod handle;
+pub(crate) mod http;
+pub(crate) mod isolation;
 mod peer;
-mod receipts;
 mod refusals;
+mod responses;
 #[cfg(test)]
 pub(crate) mod scripted;
 #[cfg(test)]
@@ -48,12 +51,13 @@ use tokio::{
     time::timeout,
 };
 
+pub(crate) use self::handle::NodeHandle;
 use self::{
     client::Caller,
     refusals::{Refusals, Sender},
 };
 use crate::{
-    reply::Reply,
+    shard::Reply,
     transport::{Identity, Limits},
 };
 

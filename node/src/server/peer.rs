@@ -21,7 +21,7 @@ use tarpc::{
 };
 use tokio::sync::Notify;
 
-use super::{Common, NodeService, Overloaded, clamped, receipts::Receipts, refusals::Sender};
+use super::{Common, NodeService, Overloaded, acks::Receipts, clamped, refusals::Sender};
 use crate::transport::Assembler;
 
 /// Serves a peer until its connection ends, or it sends bytes that cannot be decoded.

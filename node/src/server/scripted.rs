@@ -30,7 +30,7 @@ use tokio::{
 
 use super::{NodeService, Overloaded, Server};
 use crate::{
-    reply::Reply,
+    shard::Reply,
     transport::{Identity, Limits},
 };
 

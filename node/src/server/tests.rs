@@ -30,7 +30,7 @@ use tokio::{
 
 use super::scripted::{Act, CLUSTER, Cluster, LAYOUT, WRITTEN, identity, node_id, until};
 use crate::{
-    gate::Gate,
+    sync::Gate,
     transport::{
         Identity, Limits, TcpPeers,
         tests::{DIALLER, Events, get, greet, peer, quick},

@@ -21,9 +21,8 @@ use tokio::sync::oneshot;
 
 use super::Reply;
 use crate::{
-    bell::Bell,
-    gate::Gate,
-    memory::{Memory, Part},
+    load::memory::{Memory, Part},
+    sync::{Bell, Gate},
 };
 
 /// Longest wait without a timer. The last sender does not ring when it is dropped.

@@ -12,9 +12,12 @@
 
 mod cache;
 mod exchanges;
-mod freed;
 mod inbox;
+mod key_trace;
 mod page_queue;
+pub(crate) mod pool;
+mod reply;
+mod router;
 mod status;
 mod storage;
 mod timers;
@@ -33,22 +36,22 @@ use cartwheel_protocol::{
 };
 use tokio::sync::oneshot;
 
-#[cfg(test)]
-pub(crate) use self::storage::engine_key;
 pub(crate) use self::{
     exchanges::Exchanges,
-    freed::FreedCounts,
     inbox::{Inbox, Outlet, Refused, ShardEvent, inbox},
+    reply::Reply,
+    router::Router,
     status::ShardStatus,
-    storage::{RECORDS, ShardStorage, shard_of},
+    storage::{ShardStorage, shard_of},
 };
 use self::{page_queue::PageQueue, timers::Timers};
 use crate::{
     committer::{Commit, CommitSender, ShardId, Watermarks},
-    memory::{Memory, Part},
+    load::{
+        memory::{Memory, Part},
+        throttle::{Foreground, Pace},
+    },
     metrics::{RequestKind, ShardMetrics},
-    pace::{Foreground, Pace},
-    reply::Reply,
 };
 
 /// Limit of inputs in a turn, so that their messages and writes leave soon.

@@ -1,8 +1,11 @@
 //! Status of a shard, for the threads that answer status and metrics.
 
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 
-use super::{Exchanges, FreedCounts};
+use cartwheel_protocol::Freed;
+use cartwheel_rpc::reaping::Freed as Seen;
+
+use super::Exchanges;
 
 /// State of a running shard that other threads may read.
 #[derive(Debug, Default)]
@@ -31,4 +34,33 @@ pub(crate) struct ShardStatus {
     pub(crate) freed: FreedCounts,
     /// Most entries of a version vector written since the start.
     pub(crate) clock_entries: AtomicUsize,
+}
+
+/// Totals of the data that reap rounds have freed since the node started.
+#[derive(Debug, Default)]
+pub(crate) struct FreedCounts {
+    records: AtomicU64,
+    cancelled: AtomicU64,
+    clock_entries: AtomicU64,
+    bytes: AtomicU64,
+}
+
+impl FreedCounts {
+    /// Adds the data that a round has freed.
+    pub(crate) fn add(&self, freed: &Freed) {
+        self.records.fetch_add(freed.records, Ordering::Relaxed);
+        self.cancelled.fetch_add(freed.cancelled, Ordering::Relaxed);
+        self.clock_entries.fetch_add(freed.clock_entries, Ordering::Relaxed);
+        self.bytes.fetch_add(freed.bytes, Ordering::Relaxed);
+    }
+
+    /// The sums, as clients see them.
+    pub(crate) fn sums(&self) -> Seen {
+        Seen {
+            records: self.records.load(Ordering::Relaxed),
+            cancelled: self.cancelled.load(Ordering::Relaxed),
+            clock_entries: self.clock_entries.load(Ordering::Relaxed),
+            bytes: self.bytes.load(Ordering::Relaxed),
+        }
+    }
 }

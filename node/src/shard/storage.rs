@@ -18,21 +18,17 @@ use cartwheel_protocol::{
 };
 use metrics::Counter;
 
-use super::cache::RecordCache;
+use super::{cache::RecordCache, key_trace::Diary};
 use crate::{
-    committer::{Commit, STEP_PREFIX, ShardId},
-    diary::Diary,
-    engine::{EngineError, Entry, Overlay, Unreadable, checksum},
+    committer::{Commit, Overlay, ShardId},
+    engine::{EngineError, Entry, Unreadable, checksum},
+    store::{RECORDS, engine_key},
 };
 
-/// First byte of records' keys in the engine.
-pub(crate) const RECORDS: u8 = 0x11;
 /// First key after all records.
 const RECORDS_END: &[u8] = &[RECORDS + 1];
 /// Number of damaged records that are remembered, so that each is logged once.
 const MAX_LOGGED: usize = 1_024;
-
-const _: () = assert!(RECORDS > STEP_PREFIX, "the committer's keys are apart");
 
 /// Records of one shard's partitions.
 pub(crate) struct ShardStorage {
@@ -251,12 +247,6 @@ impl Storage for ShardStorage {
         }
         found
     }
-}
-
-/// Key of a record in the engine.
-pub(crate) fn engine_key(key: &RecordKey) -> Bytes {
-    let bytes = v2::record_key_bytes(key);
-    Bytes::from([&[RECORDS], bytes.as_slice()].concat())
 }
 
 /// Ends the thread, and with it the node: whoever started the thread sees to that.

@@ -16,9 +16,9 @@ use metrics::Counter;
 
 use super::*;
 use crate::{
-    committer::{self, Committer},
+    committer::{self, Committer, Overlay},
     config::NodeConfig,
-    engine::{MemoryEngine, Overlay},
+    engine::MemoryEngine,
 };
 
 /// Time after which every timer of a request is due.
@@ -72,7 +72,7 @@ fn view(nodes: u64) -> Arc<View> {
 impl One {
     fn new(id: u64, view: &Arc<View>) -> Self {
         let engine = Arc::new(MemoryEngine::new());
-        let memory = Arc::new(NodeConfig::default().memory());
+        let memory = Arc::new(Memory::from_config(&NodeConfig::default()));
         let (inbox, outlet) = inbox(64, 64, &memory);
         let watermarks = Arc::new(Watermarks::new(&[0], Box::new(|_, _| {})));
         let limits = committer::Config::default();
@@ -91,7 +91,7 @@ impl One {
             watermarks,
             commits: committer.sender(),
             outbound: left.clone(),
-            pace: Arc::new(Pace::new(NodeConfig::default().pace_limits())),
+            pace: Arc::new(Pace::from_config(&NodeConfig::default())),
             memory,
             status: Arc::default(),
             metrics: ShardMetrics::new(),

@@ -11,6 +11,12 @@
 //! A node *is* its disk: its id is drawn when the folder is formatted, and never again. So a wiped
 //! disk is another node (rule W1).
 
+pub(crate) mod identity;
+pub(crate) mod metadata;
+pub(crate) mod quarantine;
+mod salvage;
+pub(crate) mod tree_file;
+
 use std::{
     fs::{self, File, TryLockError},
     io,
@@ -20,25 +26,32 @@ use std::{
     time::{Duration, Instant},
 };
 
+use bytes::Bytes;
 use cartwheel_protocol::{
+    format::v2,
     id::{ClusterId, Incarnation, NodeId},
+    key::RecordKey,
     layout::LayoutHash,
 };
 
+use self::identity::{FORMAT, IDENTITY, read_identity, write_identity};
+pub use self::salvage::{Records, Salvage};
 use crate::{
-    config::EngineKind,
-    durable,
-    engine::{self, Engine, EngineError, Options},
-    identity::{FORMAT, IDENTITY, read_identity, write_identity},
-    shard::RECORDS,
+    committer::STEP_PREFIX,
+    engine::{self, Engine, EngineError, EngineKind, Options},
+    system::durable,
 };
 
+/// First byte of records' keys in the engine.
+pub(crate) const RECORDS: u8 = 0x11;
 pub(crate) const LOCK: &str = "lock";
 const CLEAN: &str = "clean-shutdown";
 /// Longest wait for the lock of a process that is just ending.
 const LOCK_WAIT: Duration = Duration::from_secs(1);
 /// Interval between attempts to lock.
 const LOCK_RETRY: Duration = Duration::from_millis(10);
+
+const _: () = assert!(RECORDS > STEP_PREFIX, "the committer's keys are apart");
 
 /// Identity of a formatted store.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -363,6 +376,12 @@ pub(crate) fn check_key_space(data: &Path, engine: &dyn Engine) -> Result<(), St
     let Some((key, _)) = page.first() else { return Ok(()) };
     let found = format!("it holds keys of another format (prefix {:#04x})", key[0]);
     Err(StoreError::OtherFormat { path: data.to_owned(), found })
+}
+
+/// Key of a record in the engine.
+pub(crate) fn engine_key(key: &RecordKey) -> Bytes {
+    let bytes = v2::record_key_bytes(key);
+    Bytes::from([&[RECORDS], bytes.as_slice()].concat())
 }
 
 /// Locks the folder against other processes while the file is held.

@@ -19,7 +19,7 @@ use super::{
     Dropped, Limits, PeerCounts, lock,
     pieces::{Cut, split},
 };
-use crate::gate::Gate;
+use crate::sync::Gate;
 
 /// One peer: its queue and its counters.
 pub(super) struct Link {

@@ -5,12 +5,13 @@
 //! the way. A lost connection is reported at once; that is how a killed neighbour is noticed in no
 //! time.
 
+mod identity;
 mod limits;
 mod link;
-mod patience;
 mod pieces;
 #[cfg(test)]
 pub(crate) mod tests;
+mod window;
 
 use std::{
     collections::BTreeMap,
@@ -40,11 +41,12 @@ use tokio::{
 };
 
 pub(crate) use self::{
-    limits::{Identity, Limits},
+    identity::{Identity, Runs},
+    limits::Limits,
     pieces::Assembler,
 };
-use self::{link::Link, patience::Patience};
-use crate::gate::Gate;
+use self::{link::Link, window::Patience};
+use crate::sync::Gate;
 
 /// A shard's way to the peers.
 ///

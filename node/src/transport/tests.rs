@@ -27,15 +27,14 @@ use tokio::{
 };
 
 use super::{
-    Dialler, Dropped, Identity, Limits, Link, PeerEvents, PeerTransport, TcpPeers, is_behind,
+    Dialler, Dropped, Identity, Limits, Link, PeerEvents, PeerTransport, Runs, TcpPeers, is_behind,
 };
 use crate::{
-    gate::Gate,
-    runs::Runs,
     server::{
         Server,
         scripted::{CLUSTER, Cluster, LAYOUT, identity, node_id, until},
     },
+    sync::Gate,
 };
 
 pub(crate) const DIALLER: NodeId = NodeId(0xd1);

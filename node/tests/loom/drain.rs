@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use cartwheel_node::drain::Drain;
+use cartwheel_node::sync::Drain;
 use loom::{
     sync::atomic::{AtomicBool, AtomicUsize, Ordering},
     thread,

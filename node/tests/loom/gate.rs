@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use cartwheel_node::gate::Gate;
+use cartwheel_node::sync::Gate;
 use loom::{
     sync::atomic::{AtomicUsize, Ordering},
     thread,

@@ -2,7 +2,7 @@
 
 #![cfg(feature = "loom")]
 
-mod bell;
 mod drain;
 mod gate;
+mod wakeup;
 mod watermark;

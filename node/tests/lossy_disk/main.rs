@@ -23,7 +23,7 @@ use std::{
 
 use bytes::Bytes;
 use cartwheel_node::{
-    config::EngineKind,
+    EngineKind,
     engine::{self, Batch, Engine, EngineError, Options},
 };
 

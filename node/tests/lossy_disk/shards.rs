@@ -13,9 +13,9 @@ use std::{
 
 use bytes::Bytes;
 use cartwheel_node::{
-    committer::{CommitSender, Committer, Config, ShardId, Watermarks, durable_step},
-    config::EngineKind,
-    engine::{self, Engine, Options, Overlay, Unreadable, checksum},
+    EngineKind,
+    committer::{CommitSender, Committer, Config, Overlay, ShardId, Watermarks, durable_step},
+    engine::{self, Engine, Options, Unreadable, checksum},
 };
 
 use crate::{disk::LossyDisks, random::Random};

@@ -5,7 +5,7 @@ use std::{fs::File, os::unix::fs::FileExt, path::Path, sync::Arc};
 
 use bytes::Bytes;
 use cartwheel_node::{
-    config::EngineKind,
+    EngineKind,
     engine::{self, Batch, Engine, EngineError, Options, SledEngine, checksum},
 };
 

@@ -6,16 +6,16 @@
 
 #![cfg(not(feature = "loom"))]
 
+mod anti_entropy;
+mod bootstrap;
 mod changes;
 mod cluster;
 mod committer;
 mod damage;
 mod engines;
-mod exchanges;
 mod flipped_node;
 mod flipped_store;
 mod flips;
-mod founding;
 mod identity;
 mod losses;
 #[cfg(target_os = "linux")]
@@ -24,4 +24,4 @@ mod reaping;
 mod serving;
 #[cfg(target_os = "linux")]
 mod space;
-mod yielding;
+mod throttle;

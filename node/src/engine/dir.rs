@@ -1,0 +1,153 @@
+//! The folder of an engine: its creation, which no crash leaves half done, its copies, and the note
+//! that it is damaged.
+
+use std::{
+    ffi::OsString,
+    fs::{self, File},
+    io,
+    panic::{self, AssertUnwindSafe},
+    path::{Path, PathBuf},
+};
+
+use super::{
+    DiskSpace, EngineError,
+    ledger::{self, Ledger},
+};
+use crate::system::durable;
+
+/// File that marks a store as found damaged while it was in use.
+const SPOILT_FILE: &str = "damaged";
+
+/// Has `create` make a store beside `path`, and renames it when it is complete and durable. A crash
+/// at any moment leaves either no store or a good one.
+pub(super) fn create_if_absent(
+    path: &Path,
+    create: impl FnOnce(&Path) -> Result<(), EngineError>,
+) -> Result<(), EngineError> {
+    if !is_absent_or_empty(path)? {
+        return Ok(());
+    }
+    let mut beside = OsString::from(path);
+    beside.push(".creating");
+    let beside = PathBuf::from(beside);
+    if beside.exists() {
+        fs::remove_dir_all(&beside)?;
+    }
+    let parent = durable::parent(path);
+    durable::create_folder(parent)?;
+    create(&beside)?;
+    Ledger::create(&beside)?;
+    sync_all_below(&beside)?;
+    fs::rename(&beside, path)?;
+    Ok(durable::sync_folder(parent)?)
+}
+
+/// Opens a store, and turns the engine's panics into errors.
+pub(super) fn caught<T>(path: &Path, open: impl FnOnce() -> T) -> Result<T, EngineError> {
+    panic::catch_unwind(AssertUnwindSafe(open)).map_err(|panic| {
+        let said = panic
+            .downcast_ref::<String>()
+            .map(String::as_str)
+            .or_else(|| panic.downcast_ref::<&str>().copied())
+            .unwrap_or("no message");
+        let reason = format!("the engine panicked: {said}");
+        EngineError::CannotOpen { path: path.to_owned(), reason }
+    })
+}
+
+/// Space of the file system that holds a folder.
+pub(super) fn space(path: &Path) -> Result<DiskSpace, EngineError> {
+    let stat = rustix::fs::statvfs(path).map_err(io::Error::from)?;
+    let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
+    Ok(DiskSpace { free_bytes: bytes(stat.f_bavail), total_bytes: bytes(stat.f_blocks) })
+}
+
+/// Copies a store that nobody uses to a new folder, without what was noted of it: its copy opens
+/// whatever is left of it.
+pub(crate) fn copy_store(from: &Path, to: &Path) -> io::Result<()> {
+    copy_files(from, to)?;
+    for name in [SPOILT_FILE, ledger::FILE] {
+        match fs::remove_file(to.join(name)) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            Ok(()) | Err(_) => {}
+        }
+    }
+    Ledger::create(to)
+}
+
+fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
+    fs::create_dir(to)?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let to = to.join(entry.file_name());
+        if entry.file_type()?.is_dir() {
+            copy_files(&entry.path(), &to)?;
+        } else {
+            fs::copy(entry.path(), to)?;
+        }
+    }
+    Ok(())
+}
+
+/// Reads a page of keys, and marks the store as damaged if they cannot be listed. That stops the
+/// node. An engine reads little at a start, so it would open the store again, and stop at the same
+/// page again.
+pub(super) fn list<T>(
+    path: &Path,
+    page: impl Fn() -> Result<T, EngineError>,
+) -> Result<T, EngineError> {
+    // Read twice: if the second read succeeds, the page on the disk is sound.
+    let page = page().or_else(|_| page());
+    if let Err(EngineError::Damaged(what)) = &page
+        && let Err(error) = durable::write(&path.join(SPOILT_FILE), &format!("{what}\n"))
+    {
+        tracing::error!(%error, what, "that the store is damaged could not be noted");
+    }
+    page
+}
+
+/// Refuses a store that is marked as damaged or lacks a file. Without it the engine would silently
+/// begin a new one, and so forget all data.
+pub(super) fn check_files(path: &Path, needed: &[&str]) -> Result<(), EngineError> {
+    let spoilt = path.join(SPOILT_FILE);
+    match fs::read(&spoilt) {
+        Ok(what) => {
+            let what = String::from_utf8_lossy(&what);
+            let file = spoilt.display();
+            let what = what.trim_end();
+            let reason =
+                format!("it was found damaged while it was in use: {what} (noted in {file})");
+            return Err(EngineError::CannotOpen { path: path.to_owned(), reason });
+        }
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+        Err(error) => return Err(error.into()),
+    }
+    for name in needed {
+        if !path.join(name).try_exists()? {
+            let reason = format!("the file {name} is missing");
+            return Err(EngineError::CannotOpen { path: path.to_owned(), reason });
+        }
+    }
+    Ok(())
+}
+
+fn is_absent_or_empty(path: &Path) -> io::Result<bool> {
+    match fs::read_dir(path) {
+        Ok(mut entries) => Ok(entries.next().transpose()?.is_none()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(true),
+        Err(error) => Err(error),
+    }
+}
+
+/// Fsyncs every file and folder in `folder`, then `folder`.
+pub(super) fn sync_all_below(folder: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() {
+            sync_all_below(&entry.path())?;
+        } else {
+            File::open(entry.path())?.sync_all()?;
+        }
+    }
+    File::open(folder)?.sync_all()
+}

@@ -1,0 +1,158 @@
+//! fjall's journals, and the batches in them that keep fjall from opening.
+//!
+//! fjall ends a journal where it cannot parse it, but refuses one with a batch that parses and has
+//! a wrong checksum. A power loss leaves just that when a sector within a value does not reach the
+//! disk and a later one does. fjall does not tell where the batch is, so its format is read here:
+//! a start, the items, and an end with their checksum.
+
+use std::{
+    fs::{self, File},
+    io,
+    path::{Path, PathBuf},
+};
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::number_of;
+use crate::engine::{ledger::Ledger, pieces};
+
+/// Tag and size of a batch's start: the tag, the number of items, the sequence number.
+const START: (u8, usize) = (1, 13);
+/// Tag and size of an item before its key. The last ten bytes are the length of the key, and twice
+/// that of the value.
+const ITEM: (u8, usize) = (2, 21);
+/// Tag and size of a batch's end: the tag, the checksum, four fixed bytes.
+const END: (u8, usize) = (3, 13);
+
+/// A batch that parses.
+struct Parsed {
+    /// Offset of its start in the journal.
+    at: u64,
+    is_sound: bool,
+    /// Number in its mark, which is its last key.
+    number: u64,
+    /// Whether it has more than pieces and marks: then it was synced before the next was written.
+    has_heads: bool,
+}
+
+/// The journals of a store, oldest first.
+pub(super) fn journals(store: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut files =
+        fs::read_dir(store)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
+    files.retain(|path| path.extension().is_some_and(|extension| extension == "jnl"));
+    files.sort_by_key(|path| (path.as_os_str().len(), path.clone()));
+    Ok(files)
+}
+
+/// Cuts a store's newest journal before a batch that a power loss may have torn, and returns
+/// whether there was one. A batch that is known to have been synced is damaged, and stays.
+pub(super) fn cut_torn_batch(store: &Path) -> io::Result<bool> {
+    let Some(journal) = journals(store)?.pop() else { return Ok(false) };
+    let all: Vec<Parsed> = batches(&fs::read(&journal)?).collect();
+    let (sound, rest) = all.split_at(all.iter().take_while(|batch| batch.is_sound).count());
+    let (Some(torn), Some(noted)) = (rest.first(), Ledger::noted_in(store)?) else {
+        return Ok(false);
+    };
+    let is_noted = sound.last().is_some_and(|before| before.number < noted);
+    if is_noted || rest.iter().rev().skip(1).any(|batch| batch.has_heads) {
+        return Ok(false);
+    }
+    tracing::warn!(journal = %journal.display(), at = torn.at, "a torn batch is cut off");
+    cut(&journal, torn.at).map(|()| true)
+}
+
+/// Cuts a journal before its first unsound batch; returns whether it has one.
+pub(super) fn cut_unsound_batch(journal: &Path) -> io::Result<bool> {
+    let unsound = batches(&fs::read(journal)?).find(|batch| !batch.is_sound);
+    unsound.map_or(Ok(false), |batch| cut(journal, batch.at).map(|()| true))
+}
+
+fn cut(journal: &Path, length: u64) -> io::Result<()> {
+    let file = File::options().write(true).open(journal)?;
+    file.set_len(length)?;
+    file.sync_all()
+}
+
+/// The batches of a journal, as far as they parse.
+fn batches(journal: &[u8]) -> impl Iterator<Item = Parsed> {
+    let mut rest = journal;
+    let end_of_heads = pieces::end_of_heads();
+    std::iter::from_fn(move || {
+        let at = (journal.len() - rest.len()) as u64;
+        let mut lacking = number(&take(&mut rest, START)?[1..5]);
+        let items = rest;
+        let mut key = &[][..];
+        let mut has_heads = false;
+        while let Some(item) = take(&mut rest, ITEM) {
+            key = rest.split_off(..number(&item[11..13]) as usize)?;
+            rest.split_off(..number(&item[17..]) as usize)?;
+            // The key of a torn piece may be zeros, as a head's begins.
+            has_heads |= key < end_of_heads.as_slice() && key.get(1) > Some(&0);
+            lacking = lacking.wrapping_sub(1);
+        }
+        let checksum = xxh3_64(&items[..items.len() - rest.len()]);
+        let is_sound = number(&take(&mut rest, END)?[1..9]) == checksum && lacking == 0;
+        Some(Parsed { at, is_sound, number: number_of(key), has_heads })
+    })
+}
+
+/// Takes so many bytes, if they begin with this tag.
+fn take<'a>(rest: &mut &'a [u8], (tag, size): (u8, usize)) -> Option<&'a [u8]> {
+    if rest.first() == Some(&tag) { rest.split_off(..size) } else { None }
+}
+
+/// Reads a little-endian number of up to eight bytes.
+fn number(bytes: &[u8]) -> u64 {
+    bytes.iter().rev().fold(0, |number, byte| number << 8 | u64::from(*byte))
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::engine::{Batch, Engine, FjallEngine, Options, ledger};
+
+    /// Commits values of these sizes, zeroes some bytes of the second one in the journal, and opens
+    /// the store. Returns the number of its values; `None` if it is refused and left as it was.
+    fn reopen_torn(sizes: &[usize], ledger_is_current: bool) -> Option<usize> {
+        let folder = tempfile::tempdir().expect("a folder");
+        let store = folder.path().join("store");
+        let options = Options::default();
+        let engine = FjallEngine::open(&store, &options).expect("a new store");
+        let first_ledger = fs::read(store.join(ledger::FILE)).expect("a ledger");
+        for (byte, size) in (b'a'..).zip(sizes) {
+            let mut batch = Batch::new();
+            batch.write(Bytes::from(vec![byte]), Some(vec![byte; *size].into()));
+            engine.commit(batch).expect("it commits");
+        }
+        drop(engine);
+        let journal = journals(&store).expect("a folder").pop().expect("a journal");
+        let mut bytes = fs::read(&journal).expect("it is read");
+        // The power fails in the last commit, before its stray pieces are removed.
+        let after = batches(&bytes).last().filter(|batch| !batch.has_heads);
+        bytes.truncate(after.map_or(bytes.len(), |batch| batch.at as usize));
+        let at = bytes.windows(100).position(|part| part == [b'b'; 100]).expect("the value");
+        bytes[at + 50..at + 100].fill(0);
+        fs::write(&journal, &bytes).expect("it is written");
+        if !ledger_is_current {
+            fs::write(store.join(ledger::FILE), first_ledger).expect("it is written");
+        }
+        let engine = FjallEngine::open(&store, &options).ok();
+        assert!(engine.is_some() || fs::read(&journal).expect("it is read") == bytes, "it is cut");
+        Some(engine?.scan(b"", None, 9).expect("it is listed").len())
+    }
+
+    #[test]
+    fn a_torn_last_commit_is_gone_also_where_its_pieces_are_torn() {
+        assert_eq!(reopen_torn(&[200, 200], false), Some(1));
+        assert_eq!(reopen_torn(&[200, 3 << 20], false), Some(1));
+    }
+
+    #[test]
+    fn a_batch_that_the_ledger_or_later_commits_show_to_be_synced_is_damaged_and_not_torn() {
+        assert_eq!(reopen_torn(&[200, 200], true), None);
+        assert_eq!(reopen_torn(&[200, 200, 200], false), None);
+        assert_eq!(reopen_torn(&[200, 3 << 20, 200], false), None);
+    }
+}

@@ -1,0 +1,144 @@
+//! fjall's memtables, kept within a share of the memory.
+//!
+//! Left to itself fjall keeps the size with which a store was created, lets four full memtables
+//! wait, and frees flushed ones and compacted tables under a lock that every read needs, for up to
+//! half a second. So memtables are sealed here, and other threads free what that lets go of.
+//! fjall hides these calls from its documentation; its version is pinned.
+
+use std::{
+    collections::HashSet,
+    ffi::OsString,
+    fs, io,
+    path::PathBuf,
+    sync::Arc,
+    thread,
+    time::{Duration, Instant},
+};
+
+use fjall::{AbstractTree, Database, Keyspace, PersistMode};
+
+use super::incremental_sync::Trickle;
+use crate::engine::EngineError;
+
+/// The largest memtable, in bytes. Compactions copy less with large ones, and searches take longer.
+const MAX_BYTES: u64 = 24 << 20;
+/// Mean size of entries from which a memtable is full at a third: whoever merges large objects
+/// needs the memory, and the allocator rounds a piece up by a quarter.
+const LARGE_BYTES: u64 = 4 << 10;
+/// Time after which a memtable is sealed for the sake of compacted tables: nothing else removes
+/// them, and they may be half as much as the store.
+const COLLECT_AFTER: Duration = Duration::from_secs(20);
+/// Pause between two looks at a flush that a commit waits for.
+const LOOK_EVERY: Duration = Duration::from_millis(1);
+
+/// The memtables of one keyspace: one is written, one flushed, and one freed.
+pub(super) struct Memtables {
+    /// Size from which a memtable is sealed.
+    bytes: u64,
+    /// The one that was sealed last.
+    sealed: Option<Arc<dyn Send + Sync>>,
+    /// Time of the last look for compacted tables.
+    collected: Instant,
+}
+
+impl Memtables {
+    /// Memtables that take at most three fifths of the engine's memory.
+    pub(super) fn within(cache_bytes: u64) -> Self {
+        Self { bytes: (cache_bytes / 5).min(MAX_BYTES), sealed: None, collected: Instant::now() }
+    }
+
+    /// The memory that they take together.
+    pub(super) fn total_bytes(&self) -> u64 {
+        3 * self.bytes
+    }
+
+    /// Seals the present memtable if it is full or has garbage behind it, once the one before it
+    /// is flushed.
+    pub(super) fn make_room(
+        &mut self,
+        db: &Database,
+        of: &Keyspace,
+        trickle: &Trickle,
+    ) -> Result<(), EngineError> {
+        let present = of.tree.active_memtable();
+        let has_large_values = present.size() > LARGE_BYTES * present.len() as u64;
+        let full = if has_large_values { self.bytes / 3 } else { self.bytes };
+        if present.size() < full && !self.has_old_garbage(db, of) {
+            return Ok(());
+        }
+        if of.tree.sealed_memtable_count() > 0 {
+            // It is sealed a commit later: only then does fjall let go of the flushed one.
+            return wait_for_flush(db, of);
+        }
+        trickle.expect_flush(obsolete_tables(of).unwrap_or_default());
+        of.rotate_memtable()?;
+        self.collected = Instant::now();
+        let garbage = self.sealed.replace(present);
+        // Without a thread it is freed here.
+        let _ = thread::Builder::new().name("garbage".into()).spawn(move || drop(garbage));
+        Ok(())
+    }
+
+    fn has_old_garbage(&mut self, db: &Database, of: &Keyspace) -> bool {
+        // A table that is being written looks like an obsolete one.
+        if self.collected.elapsed() < COLLECT_AFTER || db.active_compactions() > 0 {
+            return false;
+        }
+        self.collected = Instant::now();
+        obsolete_tables(of).is_ok_and(|tables| !tables.is_empty())
+    }
+}
+
+fn wait_for_flush(db: &Database, of: &Keyspace) -> Result<(), EngineError> {
+    while of.tree.sealed_memtable_count() > 0 {
+        // This fails if the flush has failed.
+        db.persist(PersistMode::Buffer)?;
+        thread::sleep(LOOK_EVERY);
+    }
+    Ok(())
+}
+
+/// The folder of a keyspace's tables.
+pub(super) fn tables(of: &Keyspace) -> PathBuf {
+    of.path().join("tables")
+}
+
+/// Lists the tables that no new read needs.
+fn obsolete_tables(of: &Keyspace) -> io::Result<Vec<PathBuf>> {
+    let version = of.tree.current_version();
+    let live: HashSet<OsString> =
+        version.iter_tables().map(|table| table.id().to_string().into()).collect();
+    let all = fs::read_dir(tables(of))?.flatten();
+    Ok(all.filter(|table| !live.contains(&table.file_name())).map(|table| table.path()).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use fjall::KeyspaceCreateOptions;
+
+    use super::*;
+
+    #[test]
+    fn compacted_tables_go_though_no_memtable_fills() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let db = Database::builder(folder.path()).open().expect("a store");
+        let records = db.keyspace("records", KeyspaceCreateOptions::default).expect("a keyspace");
+        let write = || records.insert("k", "v").expect("it is written");
+        write();
+        records.rotate_memtable_and_wait().expect("a table");
+        let trickle = Trickle::spawn(folder.path(), tables(&records)).expect("a thread");
+        let tables = fs::read_dir(tables(&records));
+        let table = tables.expect("a folder").flatten().next().expect("a table").path();
+        records.major_compact().expect("it is written anew");
+        let mut memtables = Memtables::within(1 << 30);
+        let began = Instant::now();
+        assert!(table.exists(), "fjall keeps it");
+        while table.exists() {
+            assert!(began.elapsed() < COLLECT_AFTER, "the table stays");
+            write();
+            memtables.collected = began - COLLECT_AFTER;
+            memtables.make_room(&db, &records, &trickle).expect("there is room");
+            thread::sleep(LOOK_EVERY);
+        }
+    }
+}

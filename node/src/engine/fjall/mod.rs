@@ -1,0 +1,346 @@
+//! Storage engine on fjall, a log-structured merge tree.
+//!
+//! Properties of fjall 3.1, and what this file does about them:
+//! * A journal that is damaged in the middle may end there, without an error: see
+//!   [`ledger`](super::ledger).
+//! * There can be several journals, so commits can be missing before the last one too. Each commit
+//!   writes a mark with its number and removes that of the commit before: after a gap two are left.
+//! * Without its version file fjall begins a new store, and it removes a keyspace that lacks its
+//!   marker: these files are looked for first.
+//! * Its first worker does not compact, and spins while a compaction is due and all others are
+//!   busy. With two workers, its default on two cores, that is during every compaction.
+//! * An entry is in memory several times while it is written: values are cut into
+//!   [pieces](super::pieces).
+//! * It syncs and removes large files in one piece: see [`trickle`](super::trickle).
+//! * It opens no journal whose last batch lacks its middle: see [`journal`].
+//! * `Database::disk_space` waits for the running commit: sizes are read from the files.
+
+mod incremental_sync;
+mod journal;
+mod memtables;
+
+use std::{
+    io,
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, PoisonError},
+};
+
+use bytes::Bytes;
+use fjall::{
+    Database, Keyspace, KeyspaceCreateOptions, LsmError, PersistMode,
+    compaction::Leveled,
+    config::{BlockSizePolicy, PinningPolicy, RestartIntervalPolicy},
+};
+
+use self::{
+    incremental_sync::Trickle,
+    journal::journals,
+    memtables::{Memtables, tables},
+};
+use super::{
+    Batch, DiskSpace, Engine, EngineError, Entry, Options, dir,
+    ledger::Ledger,
+    pieces::Tags,
+    values::{Tree, Values, Writes},
+};
+
+/// The first byte of commits' marks. Mark 0 is written with the store, and stays.
+const MARK: u8 = 1;
+/// The number of threads that flush and compact.
+const WORKERS: usize = 4;
+/// The number of level-0 tables that triggers a compaction. More tables mean less write
+/// amplification, and one more Bloom filter probe each per read.
+const FIRST_TABLES: u8 = 8;
+/// The size of a table, in bytes.
+const TABLE_BYTES: u64 = 24 << 20;
+/// The size of a table's blocks, in bytes. A cache miss reads and verifies a whole block.
+const BLOCK_BYTES: u32 = 4 << 10;
+/// The number of entries per restart point in a block. A read scans at most this many.
+const RESTART_INTERVAL: u8 = 4;
+/// The least limit of all journals together that fjall allows, in bytes.
+const JOURNAL_BYTES: u64 = 64 << 20;
+
+/// The files without which fjall must not open a store.
+const NEEDED_FILES: [&str; 3] = ["version", "keyspaces/0/current", "keyspaces/1/current"];
+
+/// An [`Engine`] on one fjall keyspace.
+pub struct FjallEngine {
+    records: Keyspace,
+    db: Database,
+    path: PathBuf,
+    durability: PersistMode,
+    /// Number of the last commit; held during a commit.
+    commits: Mutex<u64>,
+    ledger: Ledger,
+    memtables: Mutex<Memtables>,
+    trickle: Trickle,
+    values: Values,
+}
+
+impl FjallEngine {
+    /// Opens the store in the folder `path`, and creates it if there is none.
+    ///
+    /// # Errors
+    /// [`EngineError::InUse`], [`EngineError::CannotOpen`], or an error of the disk.
+    pub fn open(path: &Path, options: &Options) -> Result<Self, EngineError> {
+        dir::create_if_absent(path, |beside| {
+            let (db, records) = open_database(beside, options)?;
+            records.insert(mark(0), [])?;
+            records.insert(mark(1), [])?;
+            Ok(db.persist(PersistMode::SyncAll)?)
+        })?;
+        dir::check_files(path, &NEEDED_FILES)?;
+        let (db, records) = open_database(path, options)?;
+        let marks = records.prefix([MARK]).map(|entry| Ok(number_of(&entry.key()?)));
+        let marks = marks.collect::<Result<Vec<_>, EngineError>>()?;
+        let commits = marks.last().copied().unwrap_or(0);
+        let ledger = Ledger::confirming(path, commits)?;
+        // The ledger of a copy that is salvaged asks for nothing.
+        if marks != [0, commits] && ledger.noted()? != Some(0) {
+            let reason = format!("commits are missing: the marks {marks:?} are left");
+            return Err(EngineError::CannotOpen { path: path.to_owned(), reason });
+        }
+        let durability =
+            if options.fdatasync { PersistMode::SyncData } else { PersistMode::Buffer };
+        let trickle = Trickle::spawn(path, tables(&records))?;
+        let path = path.to_owned();
+        let commits = commits.into();
+        let values = Values::default();
+        let memtables = Memtables::within(options.cache_bytes).into();
+        let engine =
+            Self { records, db, path, durability, commits, ledger, memtables, trickle, values };
+        engine.values.recover(&engine)?;
+        Ok(engine)
+    }
+
+    /// Applies writes as one commit, and returns its number. Pieces have marks too: without them a
+    /// head could name the pieces of an older value.
+    fn write(&self, writes: Writes, durability: PersistMode) -> Result<u64, EngineError> {
+        let mut commits = self.commits.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut memtables = self.memtables.lock().unwrap_or_else(PoisonError::into_inner);
+        memtables.make_room(&self.db, &self.records, &self.trickle)?;
+        let mut entries = self.db.batch().durability(Some(durability));
+        for (key, value) in writes {
+            match value {
+                Some(value) => entries.insert(&self.records, key, value),
+                None => entries.remove(&self.records, key),
+            }
+        }
+        entries.remove(&self.records, mark(*commits));
+        entries.insert(&self.records, mark(*commits + 1), []);
+        entries.commit()?;
+        *commits += 1;
+        Ok(*commits)
+    }
+}
+
+/// Cuts the journals of a store's *copy* where they are damaged: one wrong checksum in a journal
+/// keeps fjall from all records. Returns whether anything was cut.
+pub(crate) fn cut_damaged_journals(copy: &Path) -> Result<bool, EngineError> {
+    dir::check_files(copy, &NEEDED_FILES)?;
+    let mut was_cut = false;
+    for journal in journals(copy)? {
+        let opened = dir::caught(copy, || Database::builder(copy).open().map(drop));
+        if matches!(opened, Ok(Err(fjall::Error::JournalRecovery(_)))) {
+            was_cut |= journal::cut_unsound_batch(&journal)?;
+        }
+    }
+    Ok(was_cut)
+}
+
+/// Opens fjall, which syncs what a killed process has left in its journal.
+fn open_database(path: &Path, options: &Options) -> Result<(Database, Keyspace), EngineError> {
+    // The block cache gets the memory that the memtables leave. The allocator rounds a block up by
+    // as much as a quarter, which the cache does not count.
+    let left = options.cache_bytes - Memtables::within(options.cache_bytes).total_bytes();
+    let for_blocks = left / 5 * 4;
+    let open = || {
+        let builder = Database::builder(path).cache_size(for_blocks);
+        let db = builder.worker_threads(WORKERS).max_journaling_size(JOURNAL_BYTES).open()?;
+        let levels = Leveled::default().with_l0_threshold(FIRST_TABLES);
+        // Every read needs the Bloom filters and block indexes, which take up to 5 bytes per key.
+        let keyspace = KeyspaceCreateOptions::default()
+            .data_block_restart_interval_policy(RestartIntervalPolicy::all(RESTART_INTERVAL))
+            .compaction_strategy(Arc::new(levels.with_table_target_size(TABLE_BYTES)))
+            .data_block_size_policy(BlockSizePolicy::all(BLOCK_BYTES))
+            .filter_block_pinning_policy(PinningPolicy::all(true))
+            .index_block_pinning_policy(PinningPolicy::all(true));
+        let records = db.keyspace("records", || keyspace)?;
+        Ok((db, records))
+    };
+    let mut opened = dir::caught(path, open)?;
+    if matches!(opened, Err(fjall::Error::JournalRecovery(_))) && journal::cut_torn_batch(path)? {
+        opened = dir::caught(path, open)?;
+    }
+    opened.map_err(|error| {
+        let path = path.to_owned();
+        if matches!(error, fjall::Error::Locked) {
+            return EngineError::InUse { path };
+        }
+        let error = EngineError::from(error);
+        if let EngineError::Damaged(reason) = error {
+            EngineError::CannotOpen { path, reason }
+        } else {
+            error
+        }
+    })
+}
+
+fn mark(commit: u64) -> Vec<u8> {
+    [&[MARK][..], &commit.to_be_bytes()].concat()
+}
+
+/// Reads the number of a commit from its mark.
+pub(super) fn number_of(mark: &[u8]) -> u64 {
+    mark.last_chunk().copied().map_or(0, u64::from_be_bytes)
+}
+
+impl Engine for FjallEngine {
+    fn read(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        self.values.read(self, key)
+    }
+
+    fn scan(
+        &self,
+        from: &[u8],
+        until: Option<&[u8]>,
+        limit: usize,
+    ) -> Result<Vec<Entry>, EngineError> {
+        dir::list(&self.path, || self.values.scan(self, from, until, limit))
+    }
+
+    fn commit(&self, batch: Batch) -> Result<(), EngineError> {
+        self.values.commit(self, &batch)
+    }
+
+    fn size_bytes(&self) -> Result<u64, EngineError> {
+        // A journal is a sparse file, and may have been removed since it was listed.
+        let journals = journals(&self.path)?.into_iter().filter_map(|path| path.metadata().ok());
+        Ok(self.records.disk_space() + journals.map(|file| file.blocks() * 512).sum::<u64>())
+    }
+
+    fn space(&self) -> Result<DiskSpace, EngineError> {
+        dir::space(&self.path)
+    }
+}
+
+impl Tree for FjallEngine {
+    /// Whole values have no tag.
+    const TAGS: Tags = Tags { pieces: 2, whole: &[], cut: b"\xffin pieces" };
+
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        Ok(self.records.get(key)?.map(Bytes::from_owner))
+    }
+
+    fn range(
+        &self,
+        from: Vec<u8>,
+        until: Vec<u8>,
+    ) -> impl Iterator<Item = Result<(Bytes, Bytes), EngineError>> {
+        self.records.range(from..until).map(|entry| {
+            let (key, value) = entry.into_inner()?;
+            Ok((Bytes::from_owner(key), Bytes::from_owner(value)))
+        })
+    }
+
+    fn apply(&self, writes: Writes) -> Result<(), EngineError> {
+        self.write(writes, PersistMode::Buffer).map(drop)
+    }
+
+    fn apply_durably(&self, writes: Writes) -> Result<(), EngineError> {
+        Ok(self.ledger.note(self.write(writes, self.durability)?)?)
+    }
+}
+
+impl From<fjall::Error> for EngineError {
+    /// fjall reports bytes that it cannot decode as errors of I/O too. Those have no code of the
+    /// system.
+    fn from(error: fjall::Error) -> Self {
+        let text = error.to_string();
+        if matches!(error, fjall::Error::Poisoned) {
+            return Self::Failed(text);
+        }
+        if let fjall::Error::Io(error) | fjall::Error::Storage(LsmError::Io(error)) = error
+            && error.raw_os_error().is_some()
+            && !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::InvalidInput)
+        {
+            return Self::Io(error);
+        }
+        Self::Damaged(text)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn commit(engine: &FjallEngine, value: Option<&[u8]>) {
+        let mut batch = Batch::new();
+        batch.write(Bytes::from_static(b"k"), value.map(Bytes::copy_from_slice));
+        engine.commit(batch).expect("it commits");
+    }
+
+    fn pieces(engine: &FjallEngine) -> usize {
+        engine.records.prefix([FjallEngine::TAGS.pieces]).count()
+    }
+
+    #[test]
+    fn large_value_is_split_and_stray_pieces_are_removed_on_open() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let open = || FjallEngine::open(&folder.path().join("store"), &Options::default());
+        let engine = open().expect("a new store");
+        let value = vec![1; 160 << 10];
+        commit(&engine, Some(&value));
+        // What a crash leaves of the next value.
+        let strays = [&b"\x03k"[..], b"\x02\0\x01k\0\0\0\0\x01"];
+        engine.apply(strays.map(|key| (key.to_vec(), Some(vec![]))).into()).expect("written");
+        assert_eq!(pieces(&engine), 11);
+        drop(engine);
+        let engine = open().expect("a sound store");
+        assert_eq!(pieces(&engine), 10);
+        assert_eq!(engine.read(b"k").expect("it is read").as_deref(), Some(&value[..]));
+        commit(&engine, None);
+        assert_eq!(pieces(&engine), 0);
+    }
+
+    #[test]
+    fn memtables_keep_to_the_memory_of_this_start_and_not_of_the_first() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let open = |cache_bytes| {
+            let options = Options { cache_bytes, ..Options::default() };
+            FjallEngine::open(&folder.path().join("store"), &options).expect("a store")
+        };
+        drop(open(1 << 30));
+        let engine = open(1 << 20);
+        for number in 0..=u8::MAX {
+            commit(&engine, Some(&[number; 8_000]));
+            assert!(engine.db.write_buffer_size() < 1 << 20, "after commit {number}");
+        }
+        drop(engine);
+        let read = open(1 << 20).read(b"k").expect("it is read");
+        assert_eq!(read.as_deref(), Some(&[u8::MAX; 8_000][..]));
+    }
+
+    #[test]
+    fn a_value_that_looks_like_a_head_is_read_as_it_was_written() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let engine = FjallEngine::open(&folder.path().join("store"), &Options::default());
+        let engine = engine.expect("a store");
+        let value = [FjallEngine::TAGS.cut, &[0; 8]].concat();
+        commit(&engine, Some(&value));
+        assert_eq!(engine.read(b"k").expect("it is read").as_deref(), Some(&value[..]));
+    }
+
+    #[test]
+    fn a_store_that_lacks_a_commit_before_its_last_one_does_not_open() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let open = || FjallEngine::open(&folder.path().join("store"), &Options::default());
+        open().expect("a new store").commit(Batch::new()).expect("it commits");
+        let engine = open().expect("a sound store");
+        *engine.commits.lock().expect("nobody has panicked") += 1;
+        engine.commit(Batch::new()).expect("it commits");
+        drop(engine);
+        assert!(open().is_err_and(|error| error.to_string().contains("commits are missing")));
+    }
+}

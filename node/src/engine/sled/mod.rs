@@ -1,0 +1,170 @@
+//! Storage engine on sled 0.34.7.
+//!
+//! Measured properties of sled 0.34.7, and what this file does about them:
+//! * `flush()` ends in `sync_file_range`, never in fsync: a power loss takes what it acknowledged.
+//!   A commit is `flush()`, **then** `fdatasync` of the log file.
+//! * `flush_async` deadlocks with eight or more callers: it is never called, and sled's own
+//!   flusher, which would wake up between our commits, is off.
+//! * A value above a quarter of a segment goes to a file that is never fsynced: segments are as
+//!   large as sled allows and values are cut into [pieces](super::pieces).
+//! * A log that is damaged in the middle ends there, without an error: see
+//!   [`ledger`](super::ledger).
+//! * For creating and opening a store, see [`sled_folder`].
+
+mod open;
+
+use std::{
+    fs::File,
+    path::{Path, PathBuf},
+    sync::atomic::{AtomicU64, Ordering},
+};
+
+use bytes::Bytes;
+
+use self::open::LOG_FILE;
+use super::{
+    Batch, DiskSpace, Engine, EngineError, Entry, Options, dir,
+    ledger::Ledger,
+    pieces::Tags,
+    values::{Tree, Values, Writes},
+};
+
+/// Entry key of the number of the last commit (u64, big-endian).
+const COMMITS: [u8; 1] = [2];
+
+/// An [`Engine`] on one sled tree.
+#[derive(Debug)]
+pub struct SledEngine {
+    db: sled::Db,
+    /// Log file of sled, opened a second time to sync it.
+    log: File,
+    path: PathBuf,
+    fdatasync: bool,
+    /// Number of the last commit.
+    commits: AtomicU64,
+    ledger: Ledger,
+    values: Values,
+}
+
+impl SledEngine {
+    /// Opens the store in the folder `path`, and creates it if there is none.
+    ///
+    /// # Errors
+    /// [`EngineError::InUse`], [`EngineError::CannotOpen`] (also where sled panics), or an error of
+    /// the disk.
+    pub fn open(path: &Path) -> Result<Self, EngineError> {
+        Self::open_with(path, &Options::default())
+    }
+
+    /// As [`SledEngine::open`], with options.
+    ///
+    /// # Errors
+    /// As [`SledEngine::open`].
+    pub fn open_with(path: &Path, options: &Options) -> Result<Self, EngineError> {
+        // sled takes more than its cache: with the whole share large objects exceed the budget.
+        let db = open::open(path, options.cache_bytes / 9 * 5)?;
+        let log = File::open(path.join(LOG_FILE))?;
+        let commits = last_commit(&db)?;
+        let ledger = Ledger::confirming(path, commits)?;
+        let engine = Self {
+            db,
+            log,
+            path: path.to_owned(),
+            fdatasync: options.fdatasync,
+            commits: AtomicU64::new(commits),
+            ledger,
+            values: Values::default(),
+        };
+        engine.values.recover(&engine)?;
+        Ok(engine)
+    }
+}
+
+/// Number of the last commit in sled's log.
+fn last_commit(db: &sled::Db) -> Result<u64, EngineError> {
+    let Some(number) = db.get(COMMITS)? else { return Ok(0) };
+    let number: Result<[u8; 8], _> = number.as_ref().try_into();
+    let damaged = |_| EngineError::Damaged("the number of the last commit".to_owned());
+    number.map(u64::from_be_bytes).map_err(damaged)
+}
+
+impl Engine for SledEngine {
+    fn read(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        self.values.read(self, key)
+    }
+
+    fn scan(
+        &self,
+        from: &[u8],
+        until: Option<&[u8]>,
+        limit: usize,
+    ) -> Result<Vec<Entry>, EngineError> {
+        dir::list(&self.path, || self.values.scan(self, from, until, limit))
+    }
+
+    fn commit(&self, batch: Batch) -> Result<(), EngineError> {
+        self.values.commit(self, &batch)
+    }
+
+    fn size_bytes(&self) -> Result<u64, EngineError> {
+        Ok(self.db.size_on_disk()?)
+    }
+
+    fn space(&self) -> Result<DiskSpace, EngineError> {
+        dir::space(&self.path)
+    }
+}
+
+impl Tree for SledEngine {
+    const TAGS: Tags = Tags { pieces: 1, whole: &[0], cut: &[1] };
+
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        Ok(self.db.get(key)?.map(Bytes::from_owner))
+    }
+
+    fn range(
+        &self,
+        from: Vec<u8>,
+        until: Vec<u8>,
+    ) -> impl Iterator<Item = Result<(Bytes, Bytes), EngineError>> {
+        self.db.range(from..until).map(|entry| {
+            let (key, value) = entry?;
+            Ok((Bytes::from_owner(key), Bytes::from_owner(value)))
+        })
+    }
+
+    fn apply(&self, writes: Writes) -> Result<(), EngineError> {
+        let mut batch = sled::Batch::default();
+        for (key, value) in writes {
+            match value {
+                Some(value) => batch.insert(key, value),
+                None => batch.remove(key),
+            }
+        }
+        Ok(self.db.apply_batch(batch)?)
+    }
+
+    fn apply_durably(&self, mut writes: Writes) -> Result<(), EngineError> {
+        let number = self.commits.load(Ordering::Relaxed) + 1;
+        writes.push((COMMITS.to_vec(), Some(number.to_be_bytes().to_vec())));
+        self.apply(writes)?;
+        self.db.flush()?;
+        if self.fdatasync {
+            self.log.sync_data()?;
+        }
+        self.commits.store(number, Ordering::Relaxed);
+        Ok(self.ledger.note(number)?)
+    }
+}
+
+impl From<sled::Error> for EngineError {
+    fn from(error: sled::Error) -> Self {
+        match error {
+            sled::Error::Io(error) => Self::Io(error),
+            error @ sled::Error::Corruption { .. } => Self::Damaged(error.to_string()),
+            error @ (sled::Error::CollectionNotFound(_)
+            | sled::Error::Unsupported(_)
+            | sled::Error::ReportableBug(_)) => Self::Failed(error.to_string()),
+        }
+    }
+}

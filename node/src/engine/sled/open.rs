@@ -1,0 +1,112 @@
+//! Folder of a sled store: its creation, which no crash leaves half done, and its opening.
+//!
+//! sled itself fsyncs neither its folder nor its configuration file, leaves `snap.*.generating`
+//! files that its next start takes for snapshots, and panics on some damaged stores. This file
+//! works around all that.
+
+use std::{
+    fs, io,
+    path::Path,
+    thread,
+    time::{Duration, Instant},
+};
+
+use crate::engine::{EngineError, dir};
+
+/// sled's log file, whose synced bytes are the durable data.
+pub(super) const LOG_FILE: &str = "db";
+/// File with sled's segment size, which sled needs to read the log.
+const CONFIGURATION_FILE: &str = "conf";
+/// Largest segment that sled allows, in bytes.
+const SEGMENT_BYTES: usize = 16 * 1024 * 1024;
+/// Longest wait for the lock of a store. A store that was closed releases it only when its
+/// background threads have ended.
+const LOCK_WAIT: Duration = Duration::from_secs(2);
+/// Interval between attempts to lock.
+const LOCK_RETRY: Duration = Duration::from_millis(5);
+/// Prefix of the names of sled's snapshots: summaries of the log that can be computed again.
+const SNAPSHOT_PREFIX: &str = "snap.";
+/// Suffix of the name of an unfinished snapshot.
+const UNFINISHED_SUFFIX: &str = ".generating";
+
+/// Opens the store in `path`, and creates it if `path` is absent or an empty folder.
+///
+/// On return all data in the store is durable, also what a killed process wrote and did not sync.
+pub(super) fn open(path: &Path, cache_bytes: u64) -> Result<sled::Db, EngineError> {
+    dir::create_if_absent(path, |beside| {
+        let flushed = open_caught(beside, cache_bytes)?.and_then(|db| db.flush());
+        flushed.map(drop).map_err(|error| cannot_open(path, error))
+    })?;
+    dir::check_files(path, &[CONFIGURATION_FILE, LOG_FILE])?;
+    remove_snapshots(path, |name| name.ends_with(UNFINISHED_SUFFIX))?;
+    let db = match open_unlocked(path, cache_bytes)? {
+        Ok(db) => db,
+        Err(sled::Error::Corruption { .. }) => {
+            remove_snapshots(path, |_| true)?;
+            open_unlocked(path, cache_bytes)?.map_err(|error| cannot_open(path, error))?
+        }
+        Err(error) => return Err(cannot_open(path, error)),
+    };
+    dir::sync_all_below(path)?;
+    Ok(db)
+}
+
+/// Opens sled, and waits a while for its lock.
+fn open_unlocked(
+    path: &Path,
+    cache_bytes: u64,
+) -> Result<Result<sled::Db, sled::Error>, EngineError> {
+    let began = Instant::now();
+    loop {
+        let answer = open_caught(path, cache_bytes)?;
+        if !answer.as_ref().is_err_and(is_locked) || began.elapsed() > LOCK_WAIT {
+            return Ok(answer);
+        }
+        thread::sleep(LOCK_RETRY);
+    }
+}
+
+/// Opens sled, and turns its panics into errors.
+fn open_caught(
+    path: &Path,
+    cache_bytes: u64,
+) -> Result<Result<sled::Db, sled::Error>, EngineError> {
+    let config = sled::Config::new()
+        .path(path)
+        .cache_capacity(cache_bytes)
+        .segment_size(SEGMENT_BYTES)
+        .flush_every_ms(None);
+    dir::caught(path, || config.open())
+}
+
+fn cannot_open(path: &Path, error: sled::Error) -> EngineError {
+    if is_locked(&error) {
+        return EngineError::InUse { path: path.to_owned() };
+    }
+    match error {
+        sled::Error::Io(error) => EngineError::Io(error),
+        error @ (sled::Error::Corruption { .. }
+        | sled::Error::CollectionNotFound(_)
+        | sled::Error::Unsupported(_)
+        | sled::Error::ReportableBug(_)) => {
+            EngineError::CannotOpen { path: path.to_owned(), reason: error.to_string() }
+        }
+    }
+}
+
+/// Whether another process has the lock, for which sled has no error of its own.
+fn is_locked(error: &sled::Error) -> bool {
+    matches!(error, sled::Error::Io(error) if error.to_string().contains("could not acquire lock"))
+}
+
+fn remove_snapshots(path: &Path, which: impl Fn(&str) -> bool) -> io::Result<()> {
+    for entry in fs::read_dir(path)? {
+        let entry = entry?;
+        let name = entry.file_name();
+        let name = name.to_string_lossy();
+        if name.starts_with(SNAPSHOT_PREFIX) && which(&name) {
+            fs::remove_file(entry.path())?;
+        }
+    }
+    Ok(())
+}

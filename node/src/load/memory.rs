@@ -1,0 +1,169 @@
+//! Memory: one budget for all that waits in a node, in bytes.
+//!
+//! The caches have a fixed share. A quarter of the rest may wait: what is counted
+//! here exists up to four times while it is read, merged, encoded and written. Above that clients'
+//! requests are refused as overloaded, and each queue has a limit of its own, so that one kind of
+//! load cannot take the room of another. A limit always admits one item where nothing else waits:
+//! an object can be larger than any limit.
+
+use std::{sync::Arc, time::Duration};
+
+use crate::{config::NodeConfig, engine::Engine, sync::Gate};
+
+/// It stands here because the command's own crate is not optimized, and every allocation would pass
+/// through that.
+#[cfg(feature = "jemalloc")]
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
+/// What waits in memory.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Part {
+    /// Clients' requests queued for the shards.
+    Requests,
+    /// Peers' messages queued for the shards.
+    Messages,
+    /// Objects of the requests that the shards coordinate, replied ones included.
+    InFlight,
+    /// Steps queued for the disk.
+    Commits,
+    /// Messages and pages queued for the peers.
+    Peers,
+    /// Answers that clients have not received yet.
+    Answers,
+}
+
+impl Part {
+    /// All parts with their names, in the order of their numbers.
+    pub(crate) const ALL: [(Self, &'static str); 6] = [
+        (Self::Requests, "requests"),
+        (Self::Messages, "messages"),
+        (Self::InFlight, "in-flight"),
+        (Self::Commits, "commits"),
+        (Self::Peers, "peers"),
+        (Self::Answers, "answers"),
+    ];
+
+    /// Share of the waiting bytes that this part may take, as a divisor.
+    fn divisor(self) -> usize {
+        match self {
+            Self::Requests | Self::Commits => 4,
+            Self::Messages => 2,
+            Self::InFlight | Self::Peers | Self::Answers => 1,
+        }
+    }
+}
+
+/// The budget of a node, and the bytes that wait now.
+#[derive(Debug)]
+pub(crate) struct Memory {
+    budget_bytes: usize,
+    cache_bytes: usize,
+    waiting_limit: usize,
+    parts: [Arc<Gate>; Part::ALL.len()],
+}
+
+/// Bytes that are counted until this is dropped.
+#[derive(Debug)]
+pub(crate) struct Held {
+    part: Arc<Gate>,
+    bytes: usize,
+}
+
+impl Memory {
+    /// A budget of so many bytes, the caches included.
+    pub(crate) fn new(budget_bytes: usize, cache_bytes: usize) -> Self {
+        let waiting_limit = budget_bytes.saturating_sub(cache_bytes) / 4;
+        let gate = |(part, _): (Part, _)| Arc::new(Gate::new(waiting_limit / part.divisor()));
+        Self { budget_bytes, cache_bytes, waiting_limit, parts: Part::ALL.map(gate) }
+    }
+
+    /// Creates the budget that a configuration describes.
+    pub(crate) fn from_config(config: &NodeConfig) -> Self {
+        let bytes = |mib: u64| usize::try_from(mib << 20).unwrap_or(usize::MAX);
+        Self::new(bytes(config.memory_mib), bytes(config.cache_mib()))
+    }
+
+    /// The whole budget.
+    pub(crate) fn budget_bytes(&self) -> usize {
+        self.budget_bytes
+    }
+
+    /// The share of the caches.
+    pub(crate) fn cache_bytes(&self) -> usize {
+        self.cache_bytes
+    }
+
+    /// Number of waiting bytes above which clients' requests are refused.
+    pub(crate) fn waiting_limit(&self) -> usize {
+        self.waiting_limit
+    }
+
+    /// Counter and limit of one part.
+    pub(crate) fn part(&self, part: Part) -> &Arc<Gate> {
+        &self.parts[part as usize]
+    }
+
+    /// Counts bytes that are there in any case, until the guard is dropped.
+    pub(crate) fn hold(&self, part: Part, bytes: usize) -> Held {
+        let part = self.part(part).clone();
+        part.add(bytes);
+        Held { part, bytes }
+    }
+
+    /// Whether one more request of a client may be admitted.
+    pub(crate) fn has_room(&self) -> bool {
+        let waiting: usize = self.parts.iter().map(|part| part.within()).sum();
+        waiting <= self.waiting_limit
+    }
+}
+
+/// Warns once when the store has outgrown its cache.
+pub(crate) async fn watch_cache(engine: Arc<dyn Engine>, cache_mib: u64) {
+    /// Engines keep journals and old versions, which no read needs.
+    const ON_DISK_PER_CACHED: u64 = 3;
+    loop {
+        tokio::time::sleep(Duration::from_secs(60)).await;
+        let engine = engine.clone();
+        // A disk that does not answer is reported by whoever watches its space.
+        if let Ok(Ok(bytes)) = tokio::task::spawn_blocking(move || engine.size_bytes()).await
+            && bytes >> 20 > ON_DISK_PER_CACHED * cache_mib
+        {
+            let why = "the store has outgrown its cache; with more --memory-mib reads are faster";
+            return tracing::warn!(store_mib = bytes >> 20, cache_mib, "{why}");
+        }
+    }
+}
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        self.part.leave(self.bytes);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+
+    #[test]
+    fn parts_are_in_the_order_of_their_numbers() {
+        for (number, (part, _)) in Part::ALL.into_iter().enumerate() {
+            assert_eq!(part as usize, number);
+        }
+    }
+
+    #[test]
+    fn all_that_waits_counts_together_until_it_is_gone() {
+        let memory = Memory::new(500 * MIB, 100 * MIB);
+        let answer = memory.hold(Part::Answers, 60 * MIB);
+        assert!(memory.part(Part::Messages).enter(40 * MIB));
+        assert!(memory.has_room());
+        let object = memory.hold(Part::InFlight, MIB);
+        assert!(!memory.has_room(), "a quarter of what the cache leaves");
+        drop((answer, object));
+        assert!(memory.has_room());
+        assert!(!memory.part(Part::Messages).enter(20 * MIB), "it has a limit of its own");
+    }
+}

@@ -1,0 +1,239 @@
+//! Pace of background work, which yields to foreground requests (paper §6.5).
+//!
+//! A node's shards move, compare and mend data in pages, with a pause after each. The pace
+//! lengthens these pauses: one feedback controller a node, driven by the latency of the foreground,
+//! which is the requests that the node coordinates and the copies that it makes durable for other
+//! coordinators. Ten times a second the controller compares that latency with the usual one and
+//! sets an *allowance*, between a floor and 1, by which all pauses are divided. See
+//! [`controller`](self::controller).
+//!
+//! The pace holds for hand-off, catching up, the scan for damage, trees, their exchange, and for
+//! answers to peers that ask for a page: the node that answers is as busy as the one that asks. The
+//! hot path touches atomics only.
+
+mod controller;
+mod latencies;
+
+use std::{
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicU32, AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use self::{
+    controller::{Controller, Limits, Tick},
+    latencies::Meter,
+};
+use crate::config::NodeConfig;
+
+/// Interval at which the allowance is set.
+const TICK: Duration = Duration::from_millis(100);
+/// Most that a pause is lengthened by: safety also needs background work to finish in time.
+const MAX_EXTRA_PAUSE_MS: u32 = 1_000;
+/// Pause after a page for a peer, at half speed.
+const PAGE_GAP: Duration = Duration::from_millis(2);
+/// Foreground latency above which background work yields, as a multiple of the usual latency.
+const MAX_SLOWDOWN: f64 = 1.5;
+/// An allowance of 1, as the atomic holds it.
+const WHOLE: u32 = 1 << 16;
+
+/// Kinds of foreground work, whose latencies are compared each with its own kind.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Foreground {
+    /// A client's read, from its arrival to its reply.
+    Read,
+    /// A client's write.
+    Write,
+    /// A copy for another coordinator, from its arrival until it is durable.
+    Copy,
+}
+
+impl Foreground {
+    /// All kinds, with their names in counts and metrics.
+    pub(crate) const ALL: [(Self, &'static str); 3] =
+        [(Self::Read, "read"), (Self::Write, "write"), (Self::Copy, "copy")];
+}
+
+/// Pace of a node, shared by its shards, router and controller.
+pub(crate) struct Pace {
+    meters: [Meter; 3],
+    /// The allowance, in parts of [`WHOLE`].
+    allowance: AtomicU32,
+    /// Number of pages of background work.
+    pages: AtomicU64,
+    /// Number of pages whose pause was lengthened.
+    held: AtomicU64,
+    /// Number of requests and copies by kind, as of the last tick.
+    done: [AtomicU64; 3],
+    /// Locked by each tick and by readers of the figures, not on the hot path.
+    controller: Mutex<Controller>,
+}
+
+/// State of the pace, for status and metrics.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Figures {
+    /// The allowance, from just above 0 to 1.
+    pub(crate) allowance: f64,
+    /// Latencies by kind, in the order of [`Foreground::ALL`].
+    pub(crate) latencies: [Latency; 3],
+    /// Number of requests and copies by kind, in the same order.
+    pub(crate) done: [u64; 3],
+    /// Number of pages of background work since the start.
+    pub(crate) pages: u64,
+    /// Number of pages whose pause was lengthened.
+    pub(crate) held: u64,
+}
+
+/// 95th percentile of a latency, recent and usual; zero before the first measurement.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(crate) struct Latency {
+    pub(crate) recent_us: f64,
+    pub(crate) usual_us: f64,
+}
+
+impl Pace {
+    pub(crate) fn from_config(config: &NodeConfig) -> Self {
+        let least = f64::from(config.background_least_percent) / 100.0;
+        Self::new(Limits { least, slowdown: MAX_SLOWDOWN })
+    }
+
+    fn new(limits: Limits) -> Self {
+        Self {
+            meters: Default::default(),
+            allowance: AtomicU32::new(WHOLE),
+            pages: AtomicU64::new(0),
+            held: AtomicU64::new(0),
+            done: Default::default(),
+            controller: Mutex::new(Controller::new(limits)),
+        }
+    }
+
+    /// Records the latency of a request or copy.
+    pub(crate) fn observe(&self, kind: Foreground, took: Duration) {
+        self.meters[kind as usize].observe(took);
+    }
+
+    /// Lengthens a pause of background work, in milliseconds, as the allowance demands.
+    pub(crate) fn stretch_ms(&self, after_ms: u32) -> u32 {
+        let allowance = self.allowance.load(Ordering::Relaxed);
+        self.count_page(allowance);
+        let longer = u64::from(after_ms) * u64::from(WHOLE) / u64::from(allowance);
+        let most = after_ms.saturating_add(MAX_EXTRA_PAUSE_MS);
+        u32::try_from(longer).unwrap_or(most).min(most)
+    }
+
+    /// Pause after a page for a peer: none at full speed.
+    pub(crate) fn page_pause(&self) -> Duration {
+        let allowance = self.allowance.load(Ordering::Relaxed);
+        self.count_page(allowance);
+        PAGE_GAP * (WHOLE - allowance) / allowance
+    }
+
+    fn count_page(&self, allowance: u32) {
+        self.pages.fetch_add(1, Ordering::Relaxed);
+        if allowance < WHOLE {
+            self.held.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Sets the allowance anew. `open` is the number of clients' requests in flight.
+    fn tick(&self, open: usize) {
+        let mut controller = self.controller.lock().unwrap_or_else(PoisonError::into_inner);
+        let pages = self.pages.load(Ordering::Relaxed);
+        let latencies = self.meters.each_ref().map(Meter::take);
+        for (done, counts) in self.done.iter().zip(&latencies) {
+            done.fetch_add(counts.total(), Ordering::Relaxed);
+        }
+        let tick = Tick { latencies, open, pages };
+        let allowance = controller.tick(&tick);
+        // Never 0, since pauses are divided by it.
+        let parts = (allowance * f64::from(WHOLE)).clamp(1.0, f64::from(WHOLE)) as u32;
+        self.allowance.store(parts, Ordering::Relaxed);
+    }
+
+    /// Sets the allowance to its floor, as if requests were stalled.
+    #[cfg(test)]
+    pub(crate) fn slow_down(&self) {
+        for _ in 0..100 {
+            self.tick(1);
+        }
+    }
+
+    /// Updates the allowance every tick, until the task is aborted. `in_flight` returns the number
+    /// of client requests in flight.
+    pub(crate) async fn watch(self: Arc<Self>, in_flight: impl Fn() -> usize) {
+        let mut ticks = tokio::time::interval(TICK);
+        loop {
+            ticks.tick().await;
+            self.tick(in_flight());
+        }
+    }
+
+    pub(crate) fn figures(&self) -> Figures {
+        let controller = self.controller.lock().unwrap_or_else(PoisonError::into_inner);
+        Figures {
+            allowance: controller.allowance(),
+            latencies: controller.latencies(),
+            done: self.done.each_ref().map(|done| done.load(Ordering::Relaxed)),
+            pages: self.pages.load(Ordering::Relaxed),
+            held: self.held.load(Ordering::Relaxed),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LIMITS: Limits = Limits { least: 0.02, slowdown: 1.5 };
+
+    fn ms(ms: u64) -> Duration {
+        Duration::from_millis(ms)
+    }
+
+    /// Records requests of this latency in each of some ticks.
+    fn load(pace: &Pace, took: Duration, ticks: usize) {
+        for _ in 0..ticks {
+            (0..100).for_each(|_| pace.observe(Foreground::Write, took));
+            pace.tick(1);
+        }
+    }
+
+    #[test]
+    fn pauses_get_longer_under_pressure_up_to_a_bound_and_shorter_again() {
+        let pace = Pace::new(LIMITS);
+        load(&pace, ms(4), 50);
+        assert_eq!((pace.stretch_ms(5), pace.page_pause()), (5, Duration::ZERO));
+        assert_eq!(pace.figures().held, 0);
+        load(&pace, ms(40), 4);
+        let longer = pace.stretch_ms(5);
+        let rest = pace.page_pause();
+        assert!((40..=5 * 50).contains(&longer), "{longer} ms");
+        assert!((ms(10)..=ms(100)).contains(&rest), "{rest:?}");
+        assert_eq!(pace.stretch_ms(500), 500 + MAX_EXTRA_PAUSE_MS);
+        assert_eq!((pace.figures().held, pace.figures().pages), (3, 5));
+        load(&pace, ms(4), 100);
+        assert_eq!((pace.stretch_ms(5), pace.page_pause()), (5, Duration::ZERO));
+    }
+
+    #[test]
+    fn kinds_are_in_the_order_of_their_numbers() {
+        for (number, (kind, _)) in Foreground::ALL.into_iter().enumerate() {
+            assert_eq!(kind as usize, number);
+        }
+    }
+
+    #[test]
+    fn figures_show_what_is_recent_and_what_is_usual() {
+        let pace = Pace::new(LIMITS);
+        assert_eq!(pace.figures().latencies, [Latency::default(); 3]);
+        load(&pace, ms(4), 50);
+        load(&pace, ms(40), 2);
+        let [read, write, _] = pace.figures().latencies;
+        assert_eq!(read, Latency::default());
+        assert!((36_000.0..46_000.0).contains(&write.recent_us), "{write:?}");
+        assert!((3_600.0..8_000.0).contains(&write.usual_us), "{write:?}");
+    }
+}

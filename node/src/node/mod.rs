@@ -1,0 +1,379 @@
+//! A running node: starts its parts in order, and ends them in order.
+
+mod run;
+
+use std::{
+    net::{SocketAddr, TcpListener as StdListener},
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use cartwheel_protocol::{
+    Config as CoreConfig, Input, KeptTrees,
+    format::Formats,
+    id::{ClusterId, Incarnation},
+    membership::{MemberConfig, Membership, Saved},
+};
+use cartwheel_rpc::service::Status;
+use tokio::{
+    sync::watch,
+    task::{JoinError, JoinSet},
+};
+
+pub use self::run::{ExitReason, run};
+use crate::{
+    config::NodeConfig,
+    control::{
+        self, Control, ControlEvent, ControlInbox, ControlOutlet, Dialler, Parts, Reaping,
+        Schedule, Snapshot, outbound::ShardOutbound, watch_seeds,
+    },
+    error::NodeError,
+    load::{
+        memory::{Memory, Part, watch_cache},
+        space::{Space, WatchedEngine},
+        throttle::Pace,
+    },
+    metrics,
+    server::{
+        NodeHandle, NodeService, Server,
+        http::{self, Routes},
+        isolation,
+    },
+    shard::{
+        Router,
+        pool::{Common, FailStop, Inboxes, Shards},
+    },
+    startup::{
+        Prepared,
+        bootstrap::Founder,
+        claim::{Claimant, StoredRuns},
+        listeners::Doors,
+        prepare,
+    },
+    store::{Store, metadata::write_saved, tree_file::TreeFile},
+    system::clock::WallClock,
+    transport::{Identity, Limits, TcpPeers},
+};
+
+/// Exit code of a process whose store failed, or whose shard or membership panicked.
+pub const EXIT_FAIL_STOP: i32 = 74;
+/// Interval at which a shutdown checks whether requests are still in flight.
+const DRAIN_CHECK: Duration = Duration::from_millis(5);
+
+/// Optional parts that a caller provides.
+#[derive(Default)]
+pub struct Options {
+    /// Socket to listen on in place of the configured address. Tests bind port 0 first, so that the
+    /// cluster file can name the port.
+    pub listener: Option<StdListener>,
+    /// Further routes of the HTTP port.
+    pub routes: Option<Routes>,
+    /// Called when the store fails, or a shard or membership panics. By default the process exits
+    /// with [`EXIT_FAIL_STOP`]. A caller that sets this must see to it that the node is used no
+    /// more.
+    pub on_failure: Option<OnFailure>,
+}
+
+/// Called with the reason for which a node has failed.
+pub type OnFailure = Box<dyn Fn(&str) + Send + Sync>;
+
+/// A running node. Dropped, it ends in its own time as if killed; see [`Node::shutdown`] and
+/// [`Node::kill`].
+pub struct Node {
+    handle: Arc<NodeHandle>,
+    server: Option<Server>,
+    control: Option<std::thread::JoinHandle<()>>,
+    shards: Option<Shards>,
+    store: Option<Store>,
+    tasks: JoinSet<()>,
+    address: SocketAddr,
+    http_address: Option<SocketAddr>,
+    config: NodeConfig,
+}
+
+impl Node {
+    /// Starts a node in the present tokio runtime. It serves when this returns. With a new store
+    /// and no cluster file it waits until it has a cluster to join or to found.
+    ///
+    /// # Errors
+    /// Those of [`NodeError`]. Then nothing is left running.
+    pub async fn start(config: NodeConfig, mut options: Options) -> Result<Self, NodeError> {
+        let _: Option<_> = metrics::recorder();
+        let mut prepared = prepare(config, &mut options.listener).await?;
+        let (doors, founder) = prepared.doors(options.listener, options.routes).await?;
+        let stored = StoredRuns::read(prepared.store.engine.as_ref())?;
+        let advertised = prepared.address(doors.address, stored.listened())?;
+        let (saved, is_on_disk) = prepared.saved(&advertised)?;
+        let member_config = prepared.member_config(&advertised)?;
+        let Prepared { config, cluster, first, store, .. } = prepared;
+        let incarnation = Incarnation(rand::random());
+        let core = Arc::new(core_config(&config, cluster)?);
+        let identity = Identity {
+            cluster,
+            node: store.id.id,
+            address: advertised,
+            formats: Formats::SPOKEN,
+            layout: first,
+            runs: Arc::new(stored.runs(incarnation, config.rules()?)),
+            tls: doors.tls.clone(),
+        };
+        let claimant = Claimant::new(identity, &config, stored.places(saved.as_deref()));
+        let identity = claimant.claim(&store, &doors).await?;
+        let member_config = MemberConfig { run: identity.runs.past().last(), ..member_config };
+        if let Some(saved) = saved.as_deref().filter(|_| !is_on_disk) {
+            write_saved(store.engine.as_ref(), saved)?;
+        }
+        store.begin()?;
+
+        let inboxes = Inboxes::new(&config);
+        let clock = WallClock::with_offset(config.clock_offset_ms);
+        let router = Arc::new(inboxes.router(clock));
+        let pace = inboxes.pace();
+        let (control, outlet) = control::inbox();
+        let events = Arc::new(control.clone());
+        let woken = control.clone();
+        let queued = inboxes.memory().part(Part::Peers).clone();
+        let peers = Arc::new(TcpPeers::new(identity.clone(), limits(&config), events, queued));
+        let space = watch_space(&store, &config, router.clone())?;
+        let common = Common {
+            id: store.id.id,
+            incarnation,
+            core: core.clone(),
+            engine: Arc::new(WatchedEngine { engine: store.engine.clone(), space: space.clone() }),
+            trees: TreeFile::of(&config).take(&store),
+            fail_stop: fail_stop(options.on_failure),
+        };
+        let outbound = |id| ShardOutbound::new(id, peers.clone(), control.clone());
+        let wake = move || woken.notify(ControlEvent::Durable);
+        let shards = inboxes.start(&common, &config, outbound, wake)?;
+
+        let starting = Starting {
+            config,
+            cluster,
+            identity,
+            core,
+            incarnation,
+            store,
+            peers,
+            router,
+            pace,
+            space,
+            shards,
+            fail_stop: common.fail_stop,
+            membership: Membership::new(common.id, member_config),
+            saved,
+            control,
+            outlet,
+            doors,
+            founder,
+        };
+        starting.serve()
+    }
+
+    /// Address on which peers and clients connect.
+    #[must_use]
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// Address on which `/metrics` and `/health` are served.
+    #[must_use]
+    pub fn http_address(&self) -> Option<SocketAddr> {
+        self.http_address
+    }
+
+    /// Status of the node, as clients see it.
+    #[must_use]
+    pub fn status(&self) -> Status {
+        self.handle.status()
+    }
+
+    /// Ends cleanly: refuses new requests, waits a bounded time for those in flight, makes all
+    /// writes durable and marks the store. Returns whether all requests were answered.
+    ///
+    /// # Errors
+    /// When the store cannot be marked; nothing acknowledged is lost.
+    pub async fn shutdown(mut self) -> Result<bool, NodeError> {
+        self.handle.router.drain();
+        let began = Instant::now();
+        let drain = Duration::from_millis(self.config.drain_ms.into());
+        while !self.handle.is_idle() && began.elapsed() < drain {
+            tokio::time::sleep(DRAIN_CHECK).await;
+        }
+        // The last answers may still be on their way to the clients.
+        tokio::time::sleep(DRAIN_CHECK).await;
+        let mut drained = self.handle.is_idle();
+        if let Some(server) = self.server.take() {
+            drained &= server.shutdown(DRAIN_CHECK).await;
+        }
+        let (store, trees) = self.end().await;
+        if let Some(store) = store.filter(|_| drained) {
+            TreeFile::of(&self.config).write(&store, &trees);
+            store.mark_clean(self.handle.incarnation)?;
+        }
+        Ok(drained)
+    }
+
+    /// Ends at once, as if killed to all others. Acknowledged writes are durable, others may be. On
+    /// return the store can be opened again.
+    pub async fn kill(mut self) {
+        drop(self.end().await);
+    }
+
+    /// Disconnects the node and joins its threads.
+    async fn end(&mut self) -> (Option<Store>, KeptTrees) {
+        self.cut_off();
+        if let Some(control) = self.control.take() {
+            // A panic of this thread has stopped the node already. Without the thread nobody is
+            // dialled.
+            let _: Result<_, JoinError> = tokio::task::spawn_blocking(move || control.join()).await;
+        }
+        self.handle.peers.shutdown().await;
+        self.tasks.shutdown().await;
+        let shards = self.shards.take();
+        // A shard's panic has stopped the node already.
+        let joined = tokio::task::spawn_blocking(move || shards.map(Shards::join)).await;
+        (self.store.take(), joined.ok().flatten().unwrap_or_default())
+    }
+
+    fn cut_off(&mut self) {
+        self.server = None;
+        self.handle.control.notify(ControlEvent::Stop);
+        self.handle.peers.set_peers([]);
+        self.tasks.abort_all();
+        self.handle.router.stop();
+    }
+}
+
+/// Begins to watch the disk. A lack of space is in the shards' inboxes before any client's request.
+fn watch_space(
+    store: &Store,
+    config: &NodeConfig,
+    shards: Arc<Router>,
+) -> Result<Arc<Space>, NodeError> {
+    let notify = move |short| shards.broadcast(&Input::Space { short });
+    Ok(Arc::new(Space::new(store.engine.clone(), config.reserve_bytes(), notify)?))
+}
+
+/// A node whose shards run, and that does not listen yet.
+struct Starting {
+    config: NodeConfig,
+    cluster: ClusterId,
+    identity: Identity,
+    core: Arc<CoreConfig>,
+    incarnation: Incarnation,
+    store: Store,
+    peers: Arc<TcpPeers>,
+    router: Arc<Router>,
+    pace: Arc<Pace>,
+    space: Arc<Space>,
+    shards: Shards,
+    fail_stop: FailStop,
+    membership: Membership,
+    saved: Option<Arc<Saved>>,
+    control: ControlInbox,
+    outlet: ControlOutlet,
+    doors: Doors,
+    /// Operator who waits until the node has founded its cluster.
+    founder: Option<Founder>,
+}
+
+impl Starting {
+    /// Starts membership, then the services.
+    fn serve(self) -> Result<Node, NodeError> {
+        let Self { config, cluster, identity, core, incarnation, store, peers, router, .. } = self;
+        let Self { pace, space, mut shards, membership, control, outlet, doors, founder, .. } =
+            self;
+        let Doors { listener, address, http_address, pages, mut tasks, .. } = doors;
+        let (snapshot, snapshot_now) = watch::channel(Snapshot::default());
+        let writer = shards.take_writer().expect("it is taken once");
+        let parts = Parts {
+            me: store.id.id,
+            name: store.id.name.clone(),
+            membership,
+            outlet,
+            writer,
+            router: router.clone(),
+            dialler: Dialler::new(store.id.id, peers.clone()),
+            snapshot,
+            shards: shards.statuses(),
+            reaping: Reaping::new(shards.statuses(), Schedule::from_config(&config)),
+            runs: identity.runs.clone(),
+        };
+        let thread = Control::new(parts, self.saved);
+        let handle = Arc::new(NodeHandle {
+            store: store.id.clone(),
+            cluster,
+            incarnation,
+            engine_kind: store.binding.engine,
+            engine: store.engine.clone(),
+            space: space.clone(),
+            pace: pace.clone(),
+            mutant: core.rules.broken(),
+            router: router.clone(),
+            snapshot: snapshot_now,
+            control: control.clone(),
+            peers: peers.clone(),
+            shards: shards.statuses(),
+        });
+        let limits = limits(&config);
+        let server = Server::start(listener, identity.clone(), limits, handle.clone());
+        let thread = thread.spawn(self.fail_stop)?;
+        if !config.seed.is_empty() {
+            tasks.spawn(watch_seeds(config.seed.clone(), identity.clone(), control));
+        }
+        pages.serve(handle.clone(), server.counter());
+        tasks.spawn(isolation::watch(handle.clone(), server.counter(), identity.address));
+        tasks.spawn(http::upkeep());
+        tasks.spawn(space.watch());
+        tasks.spawn(watch_cache(store.engine.clone(), config.cache_mib()));
+        tasks.spawn(pace.watch(move || router.in_flight()));
+        let view = handle.view_text();
+        tracing::info!(
+            node = %handle.id(), name = handle.name(), %incarnation, %address, %cluster, view,
+            engine = %handle.engine_kind, shards = config.shards, was_clean = store.was_clean,
+            http = http_address.map(tracing::field::display),
+            "the node serves"
+        );
+        if let Some(founder) = founder {
+            founder.welcome(cluster, handle.id(), identity.runs.past().last());
+        }
+        let server = Some(server);
+        let shards = Some(shards);
+        let store = Some(store);
+        let control = Some(thread);
+        Ok(Node { handle, server, control, shards, store, tasks, address, http_address, config })
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        self.cut_off();
+    }
+}
+
+/// Returns the core's configuration. Each shard gets an equal share of the memory for objects.
+fn core_config(config: &NodeConfig, cluster: ClusterId) -> Result<CoreConfig, NodeError> {
+    let max_object_bytes = Memory::from_config(config).waiting_limit() / usize::from(config.shards);
+    Ok(CoreConfig { max_object_bytes, ..config.core(cluster)? })
+}
+
+/// Limits of the transport: the configured ones, and the defaults for the others.
+fn limits(config: &NodeConfig) -> Limits {
+    Limits {
+        queued_bytes: Memory::from_config(config).waiting_limit() / 4,
+        connections: config.connections,
+        request: Duration::from_millis(config.max_timeout_ms.into()),
+        ..Limits::default()
+    }
+}
+
+fn fail_stop(given: Option<OnFailure>) -> FailStop {
+    match given {
+        Some(given) => Arc::from(given),
+        None => Arc::new(|reason| {
+            tracing::error!(reason, "the node stops: nothing more is acknowledged");
+            std::process::exit(EXIT_FAIL_STOP)
+        }),
+    }
+}

@@ -1,0 +1,287 @@
+//! Services of a node: its handle answers clients, peers, operators and the HTTP pages.
+
+use std::{
+    future::Future,
+    sync::{Arc, atomic::Ordering},
+};
+
+use cartwheel_protocol::{
+    Message,
+    id::{AddId, ClusterId, Incarnation, NodeId},
+    membership::{MemberMessage, Sighting},
+    request::Request,
+    rules::{HAS_MUTANTS, Mutant},
+};
+use cartwheel_rpc::{
+    copies::{CopyError, CopyPage, CopyQuery},
+    members::{ChangePreview, Members, NewChange, StageError, Standing},
+    reaping::{Freed, ReapError, ReapSeen},
+    service::{Directory, RequestError, Status},
+};
+use tokio::sync::{oneshot, watch};
+
+use super::{NodeService, Overloaded};
+use crate::{
+    control::{ControlEvent, ControlInbox, Snapshot},
+    engine::{Engine, EngineKind},
+    load::{
+        memory::Part,
+        space::{Measured, Space},
+        throttle::{Foreground, Pace},
+    },
+    shard::{Reply, Router, ShardStatus, pool::pending},
+    store::StoreId,
+    system::process::resident_bytes,
+    transport::TcpPeers,
+};
+
+/// Version of the program; a build with mutants says so.
+pub(crate) const VERSION: &str = if HAS_MUTANTS {
+    concat!(env!("CARGO_PKG_VERSION"), " MUTANT BUILD")
+} else {
+    env!("CARGO_PKG_VERSION")
+};
+/// The bytes of a page after which a backup pauses like a peer that asks for one.
+const FULL_PAGE_BYTES: usize = 64 << 10;
+
+/// Handle of a running node, shared by its services.
+pub(crate) struct NodeHandle {
+    pub(crate) store: StoreId,
+    pub(crate) cluster: ClusterId,
+    pub(crate) incarnation: Incarnation,
+    pub(crate) engine_kind: EngineKind,
+    pub(crate) engine: Arc<dyn Engine>,
+    pub(crate) space: Arc<Space>,
+    pub(crate) pace: Arc<Pace>,
+    pub(crate) mutant: Option<Mutant>,
+    pub(crate) router: Arc<Router>,
+    pub(crate) snapshot: watch::Receiver<Snapshot>,
+    pub(crate) control: ControlInbox,
+    pub(crate) peers: Arc<TcpPeers>,
+    pub(crate) shards: Vec<Arc<ShardStatus>>,
+}
+
+impl NodeHandle {
+    pub(crate) fn id(&self) -> NodeId {
+        self.store.id
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        &self.store.name
+    }
+
+    pub(crate) fn engine(&self) -> &dyn Engine {
+        self.engine.as_ref()
+    }
+
+    pub(crate) fn is_draining(&self) -> bool {
+        self.router.is_draining()
+    }
+
+    /// Standing of the node in the cluster.
+    pub(crate) fn standing(&self) -> Standing {
+        self.snapshot.borrow().standing
+    }
+
+    /// Id of the node's view, with its standing unless it is a member.
+    pub(crate) fn view_text(&self) -> String {
+        let Snapshot { view, standing, .. } = self.snapshot.borrow().clone();
+        match (view, standing) {
+            (None, _) => "none".to_owned(),
+            (Some(view), Standing::Member) => view.id().to_string(),
+            (Some(view), standing) => format!("{} ({standing})", view.id()),
+        }
+    }
+
+    /// Number of partitions whose trees are not complete.
+    pub(crate) fn trees_left(&self) -> u64 {
+        self.shards.iter().map(|shard| shard.exchanges.left()).sum()
+    }
+
+    /// Most entries of a version vector written since the start.
+    pub(crate) fn clock_entries(&self) -> usize {
+        let entries = |shard: &Arc<ShardStatus>| shard.clock_entries.load(Ordering::Relaxed);
+        self.shards.iter().map(entries).max().unwrap_or(0)
+    }
+
+    /// Number of hints that the last whole pass over them handed off.
+    pub(crate) fn hints(&self) -> u64 {
+        self.shards.iter().map(|shard| shard.handed_over.load(Ordering::Relaxed)).sum()
+    }
+
+    /// Number of requests that the shards coordinate.
+    pub(crate) fn pending(&self) -> usize {
+        pending(&self.shards)
+    }
+
+    /// Whether no request is in flight, neither of clients nor forwarded by peers.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.router.in_flight() == 0 && self.pending() == 0
+    }
+
+    fn counts(&self) -> Vec<(String, u64)> {
+        let (waiting_requests, waiting_messages) = self.router.waiting();
+        let sum = |of: fn(&ShardStatus) -> u64| self.shards.iter().map(|shard| of(shard)).sum();
+        let mut counts: Vec<(String, u64)> = vec![
+            ("shards".into(), self.shards.len() as u64),
+            ("pending".into(), self.pending() as u64),
+            ("unsynced".into(), sum(|shard| shard.unsynced.load(Ordering::Relaxed) as u64)),
+            ("steps".into(), sum(|shard| shard.step.load(Ordering::Relaxed))),
+            ("catching-up".into(), sum(|shard| shard.catching_up.load(Ordering::Relaxed) as u64)),
+            ("unmended".into(), sum(|shard| shard.unmended.load(Ordering::Relaxed) as u64)),
+            ("most-clock-entries".into(), self.clock_entries() as u64),
+            ("hints".into(), self.hints()),
+            ("waiting-requests".into(), waiting_requests as u64),
+            ("waiting-messages".into(), waiting_messages as u64),
+        ];
+        if let Ok(bytes) = self.engine().size_bytes() {
+            counts.push((Status::STORE_BYTES.into(), bytes));
+        }
+        let Measured { free_bytes, reserve_bytes, short } = self.space.measured();
+        counts.extend([
+            ("free-bytes".into(), free_bytes),
+            ("free-space-reserve-bytes".into(), reserve_bytes),
+            ("short-of-space".into(), u64::from(short)),
+        ]);
+        let memory = self.router.memory();
+        counts.extend([
+            ("memory-bytes".into(), memory.budget_bytes() as u64),
+            ("memory-cache-bytes".into(), memory.cache_bytes() as u64),
+            ("memory-waiting-limit-bytes".into(), memory.waiting_limit() as u64),
+        ]);
+        counts.extend(resident_bytes().map(|bytes| ("memory-resident-bytes".into(), bytes)));
+        for (part, name) in Part::ALL {
+            let waiting = memory.part(part).within();
+            counts.push((format!("memory-{name}-bytes"), waiting as u64));
+        }
+        let figures = self.pace.figures();
+        counts.extend([
+            ("background-allowance-percent".into(), (figures.allowance * 100.0).round() as u64),
+            ("background-pages".into(), figures.pages),
+            ("background-pages-held".into(), figures.held),
+        ]);
+        for ((_, kind), done) in Foreground::ALL.iter().zip(figures.done) {
+            counts.push((format!("foreground-{kind}-total"), done));
+        }
+        for ((_, kind), latency) in Foreground::ALL.iter().zip(figures.latencies) {
+            counts.push((format!("foreground-{kind}-us"), latency.recent_us as u64));
+            counts.push((format!("foreground-{kind}-usual-us"), latency.usual_us as u64));
+        }
+        let freed = self.shards.iter().map(|shard| shard.freed.sums());
+        let freed = freed.fold(Freed::default(), Freed::and);
+        counts.extend([
+            ("reaped-records".into(), freed.records),
+            ("reaped-cancelled".into(), freed.cancelled),
+            ("reaped-clock-entries".into(), freed.clock_entries),
+            ("reaped-bytes".into(), freed.bytes),
+        ]);
+        for (peer, sent) in self.peers.counts() {
+            counts.push((format!("sent-to-{peer}"), sent.sent));
+            counts.push((format!("dropped-to-{peer}"), sent.full + sent.unconnected));
+        }
+        counts
+    }
+}
+
+impl NodeService for NodeHandle {
+    fn handle(&self, request: Request) -> impl Future<Output = Reply> + Send {
+        self.router.request(request)
+    }
+
+    fn deliver(&self, from: NodeId, messages: Vec<Message>) -> Result<(), Overloaded> {
+        if self.router.deliver(from, messages) { Ok(()) } else { Err(Overloaded) }
+    }
+
+    fn greeted(&self, peer: Sighting) {
+        self.control.notify(ControlEvent::Greeted(peer));
+    }
+
+    fn gossip(&self, from: NodeId, message: MemberMessage) -> Result<(), Overloaded> {
+        if self.control.message(from, message) { Ok(()) } else { Err(Overloaded) }
+    }
+
+    fn refuses(&self) -> Option<RequestError> {
+        match self.standing() {
+            Standing::Draining | Standing::Removed => Some(RequestError::Removed),
+            Standing::NoView | Standing::Joining | Standing::Member => None,
+        }
+    }
+
+    async fn members(&self) -> Members {
+        let (reply, answer) = oneshot::channel();
+        let asked = self.control.request(ControlEvent::Members { reply });
+        let answered = if asked { answer.await.ok() } else { None };
+        let nothing = || Members {
+            node: self.store.id.0,
+            name: self.store.name.clone(),
+            ..Members::default()
+        };
+        answered.unwrap_or_else(nothing)
+    }
+
+    async fn stage(
+        &self,
+        changes: Vec<NewChange>,
+        only_plan: bool,
+    ) -> Result<ChangePreview, StageError> {
+        let (reply, answer) = oneshot::channel();
+        if !self.control.request(ControlEvent::Stage { changes, only_plan, reply }) {
+            return Err(StageError::Busy);
+        }
+        answer.await.unwrap_or(Err(StageError::Busy))
+    }
+
+    async fn reap(&self, up_to: Option<AddId>) -> Result<(), ReapError> {
+        let (reply, answer) = oneshot::channel();
+        if !self.control.request(ControlEvent::Reap { up_to, reply }) {
+            return Err(ReapError::Busy);
+        }
+        answer.await.unwrap_or(Err(ReapError::Busy))
+    }
+
+    async fn reaping(&self) -> ReapSeen {
+        let (reply, answer) = oneshot::channel();
+        let asked = self.control.request(ControlEvent::Reaping { reply });
+        if asked { answer.await.unwrap_or_default() } else { ReapSeen::default() }
+    }
+
+    async fn copies(&self, query: CopyQuery) -> Result<CopyPage, CopyError> {
+        let query = query.to_core()?;
+        let partition = query.partition;
+        let page = CopyPage::new(self.id(), partition, self.router.copies(query).await?);
+        // Like a peer that asks for a page, a backup waits while clients' requests suffer: the
+        // more it has read, the longer.
+        let share = page.bytes().min(FULL_PAGE_BYTES) as f64 / FULL_PAGE_BYTES as f64;
+        tokio::time::sleep(self.pace.page_pause().mul_f64(share)).await;
+        Ok(page)
+    }
+
+    fn directory(&self) -> Option<Directory> {
+        let snapshot = self.snapshot.borrow().clone();
+        let mut directory = Directory::new(self.cluster, snapshot.view?.layout());
+        for seat in &mut directory.members {
+            if let Some(address) = snapshot.addresses.get(&NodeId(seat.node)) {
+                seat.address = address.to_string();
+            }
+        }
+        Some(directory)
+    }
+
+    fn status(&self) -> Status {
+        let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect();
+        Status {
+            node: self.store.id.0,
+            name: self.store.name.clone(),
+            cluster: self.cluster.0,
+            incarnation: self.incarnation.0,
+            version: VERSION.to_owned(),
+            view: self.view_text(),
+            engine: self.engine_kind.to_string(),
+            is_draining: self.is_draining(),
+            mutant: self.mutant.map(|mutant| mutant.name().to_owned()),
+            suspected: ids(&self.snapshot.borrow().suspected),
+            connected: ids(&self.peers.connected()),
+            counts: self.counts(),
+        }
+    }
+}

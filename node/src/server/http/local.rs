@@ -1,0 +1,37 @@
+//! The node as its own gateway reaches it: without a connection.
+
+use std::sync::{Arc, Weak};
+
+use cartwheel_protocol::{id::NodeId, request::Request};
+use cartwheel_rpc::service::{LocalAnswer, LocalNode, RequestError};
+use tokio::sync::OwnedSemaphorePermit;
+
+use super::Pages;
+use crate::{server::NodeService, shard::Router};
+
+/// The node behind these pages. They hold the gateway, so a strong reference would be a cycle.
+#[derive(Debug)]
+pub(crate) struct OwnNode(pub(crate) Weak<Pages>);
+
+impl OwnNode {
+    /// Admits a request as the server does.
+    fn admit(&self) -> Result<(Arc<Router>, OwnedSemaphorePermit), RequestError> {
+        let pages = self.0.upgrade().ok_or(RequestError::ShuttingDown)?;
+        let (node, server) = pages.serving().ok_or(RequestError::ShuttingDown)?;
+        node.refuses().map_or_else(|| Ok((node.router.clone(), server.admit_request()?)), Err)
+    }
+}
+
+impl LocalNode for OwnNode {
+    fn id(&self) -> Option<NodeId> {
+        self.0.upgrade()?.serving().map(|(node, _)| node.id())
+    }
+
+    fn request(&self, request: Request) -> LocalAnswer {
+        let admitted = self.admit();
+        Box::pin(async move {
+            let (router, _permit) = admitted?;
+            Ok(router.request(request).await.response)
+        })
+    }
+}

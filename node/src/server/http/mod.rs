@@ -1,0 +1,277 @@
+//! The HTTP port: `/metrics` and `/health`, for people and their monitoring, and further routes.
+
+mod connections;
+pub(crate) mod local;
+
+use std::{
+    convert::Infallible,
+    net::SocketAddr,
+    sync::{Arc, Mutex, OnceLock, PoisonError, Weak},
+    time::Duration,
+};
+
+use axum::{
+    BoxError, Router,
+    extract::{Request, State},
+    http::StatusCode,
+    response::{IntoResponse, Response},
+    routing::get,
+};
+use cartwheel_rpc::{connect::set_options, members::Standing, service::LocalNode, tls::Tls};
+use hyper::{body::Incoming, server::conn::http1, service::service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use metrics::{counter, gauge};
+use tokio::{
+    net::{TcpListener, TcpStream},
+    time::timeout,
+};
+use tower_service::Service as _;
+
+use self::connections::{Caller, Connections};
+use super::{Counter, NodeHandle, handle::VERSION};
+use crate::{
+    load::{
+        memory::Part,
+        space::{Measured, STALL},
+        throttle::Foreground,
+    },
+    metrics::recorder,
+};
+
+/// Interval at which recorded samples are moved from buffers into histograms, scraped or not.
+const UPKEEP_EVERY: Duration = Duration::from_secs(5);
+
+/// Limit of open HTTP connections.
+const CONNECTIONS: usize = 1_024;
+/// Pause after a connection could not be accepted.
+const PAUSE: Duration = Duration::from_millis(50);
+/// Time within which a request's headers must be there, and a kept connection's next request.
+const HEADERS_WITHIN: Duration = Duration::from_secs(30);
+/// Time within which a request must be there as a whole and answered.
+const ANSWERED_WITHIN: Duration = Duration::from_secs(60);
+/// Limit of a request's headers, in bytes.
+const HEADER_BYTES: usize = 64 << 10;
+
+/// Makes the further routes of a node.
+pub type Routes = Arc<dyn Fn(Site) -> Router + Send + Sync>;
+
+/// What further routes need to know of their node.
+#[derive(Debug)]
+pub struct Site {
+    /// Address at which the node serves clients.
+    pub address: SocketAddr,
+    /// The node itself, for requests that need no connection.
+    pub local: Arc<dyn LocalNode>,
+    /// Certificate with which the routes can be clients of it.
+    pub tls: Option<Tls>,
+    /// Whether the HTTP port is on loopback.
+    pub is_local: bool,
+    /// Whether callers must show an access key.
+    pub needs_keys: bool,
+    /// The node's own pages that are not for everybody. The routes are to serve them.
+    pub pages: Router,
+}
+
+/// State behind the pages: the node once it serves, and before that the reason for which it waits.
+#[derive(Default)]
+pub(crate) struct Pages {
+    serving: OnceLock<(Arc<NodeHandle>, Counter)>,
+    waits_for: Mutex<String>,
+    /// Further routes, once the node serves.
+    routes: OnceLock<Router>,
+}
+
+impl Pages {
+    /// Has the pages tell this reason for which the node does not serve yet.
+    pub(crate) fn wait_for(&self, why: String) {
+        *self.waits_for.lock().unwrap_or_else(PoisonError::into_inner) = why;
+    }
+
+    /// Has these routes answer what is none of the node's own pages.
+    pub(crate) fn add(&self, routes: Router) {
+        let is_first = self.routes.set(routes).is_ok();
+        assert!(is_first, "routes are added once");
+    }
+
+    /// Has the pages tell of a node that serves from now on.
+    pub(crate) fn serve(&self, node: Arc<NodeHandle>, server: Counter) {
+        let is_first = self.serving.set((node, server)).is_ok();
+        assert!(is_first, "a node begins to serve once");
+    }
+
+    /// The node and its server, once it serves.
+    pub(crate) fn serving(&self) -> Option<&(Arc<NodeHandle>, Counter)> {
+        self.serving.get()
+    }
+
+    fn waiting(&self) -> (StatusCode, String) {
+        let why = self.waits_for.lock().unwrap_or_else(PoisonError::into_inner);
+        let why = if why.is_empty() { "the node starts" } else { why.as_str() };
+        (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n"))
+    }
+}
+
+/// Pages that are not for everybody. They become routes of `pages`, so a strong reference would
+/// keep the node, and the lock of its store, for ever.
+pub(crate) fn private(pages: &Arc<Pages>) -> Router {
+    Router::new().route("/metrics", get(metrics_page)).with_state(Arc::downgrade(pages))
+}
+
+/// Serves the pages, within TLS if there is a certificate, until the task is aborted. Whoever
+/// connects is not known yet: their number and their headers are bounded, and they give way.
+pub(crate) async fn serve(listener: TcpListener, tls: Option<Tls>, pages: Arc<Pages>) {
+    let mut connections = Connections::new(CONNECTIONS);
+    loop {
+        let (stream, from) = match listener.accept().await {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                tracing::warn!(%error, "an HTTP connection could not be accepted");
+                tokio::time::sleep(PAUSE).await;
+                continue;
+            }
+        };
+        let tls = tls.clone();
+        let pages = pages.clone();
+        connections.spawn(|caller| async move {
+            if let Err(error) = answer(stream, tls, &pages, &caller).await {
+                tracing::debug!(%from, %error, "an HTTP connection ended");
+            }
+        });
+    }
+}
+
+async fn answer(
+    stream: TcpStream,
+    tls: Option<Tls>,
+    pages: &Pages,
+    caller: &Caller,
+) -> Result<(), BoxError> {
+    set_options(&stream)?;
+    let stream = match tls {
+        Some(tls) => timeout(HEADERS_WITHIN, tls.accept_anonymous(stream)).await??,
+        None => stream.into(),
+    };
+    let mut http = http1::Builder::new();
+    http.timer(TokioTimer::new()).header_read_timeout(HEADERS_WITHIN).max_buf_size(HEADER_BYTES);
+    let service = service_fn(|request| route(pages, caller, request));
+    Ok(http.serve_connection(TokioIo::new(stream), service).await?)
+}
+
+/// Answers a request, or ends one that takes too long: its body may never come.
+async fn route(
+    pages: &Pages,
+    caller: &Caller,
+    request: Request<Incoming>,
+) -> Result<Response, Infallible> {
+    if request.uri().path() == "/health" {
+        return Ok(health_page(pages).into_response());
+    }
+    let Some(routes) = pages.routes.get() else { return Ok(StatusCode::NOT_FOUND.into_response()) };
+    let answered = timeout(ANSWERED_WITHIN, routes.clone().call(request)).await;
+    let answer = answered.unwrap_or_else(|_| Ok(StatusCode::REQUEST_TIMEOUT.into_response()))?;
+    if answer.status().is_success() {
+        caller.mark_known();
+    }
+    Ok(answer)
+}
+
+/// Keeps the recorder's buffers small, until the runtime ends.
+pub(crate) async fn upkeep() {
+    let mut ticks = tokio::time::interval(UPKEEP_EVERY);
+    while let Some(recorder) = recorder() {
+        ticks.tick().await;
+        recorder.run_upkeep();
+    }
+}
+
+async fn metrics_page(State(pages): State<Weak<Pages>>) -> (StatusCode, String) {
+    let Some(pages) = pages.upgrade() else {
+        return (StatusCode::SERVICE_UNAVAILABLE, "the node has ended\n".to_owned());
+    };
+    let Some((node, server)) = pages.serving.get() else { return pages.waiting() };
+    let Some(recorder) = recorder() else {
+        let why = "this process records its metrics elsewhere\n".to_owned();
+        return (StatusCode::NOT_FOUND, why);
+    };
+    gauge!("cartwheel_build_info", "version" => VERSION).set(1.0);
+    gauge!("cartwheel_hints").set(node.hints() as f64);
+    if let Some(view) = node.snapshot.borrow().view.as_deref() {
+        let newest = view.next().unwrap_or(view.layout());
+        gauge!("cartwheel_members").set(newest.members().len() as f64);
+        gauge!("cartwheel_layout").set(newest.number() as f64);
+    }
+    gauge!("cartwheel_pending").set(node.pending() as f64);
+    gauge!("cartwheel_tree_partitions_left").set(node.trees_left() as f64);
+    gauge!("cartwheel_most_clock_entries").set(node.clock_entries() as f64);
+    let seen = server.counts();
+    gauge!("cartwheel_connections").set(seen.connections as f64);
+    counter!("cartwheel_connections_refused_total").absolute(seen.refused_connections);
+    counter!("cartwheel_undecodable_total").absolute(seen.undecodable);
+    counter!("cartwheel_overloaded_requests_total").absolute(seen.overloaded_requests);
+    counter!("cartwheel_overloaded_batches_total").absolute(seen.overloaded_batches);
+    if let Ok(bytes) = node.engine().size_bytes() {
+        gauge!("cartwheel_store_bytes").set(bytes as f64);
+    }
+    let Measured { free_bytes, reserve_bytes, short } = node.space.measured();
+    gauge!("cartwheel_free_bytes").set(free_bytes as f64);
+    gauge!("cartwheel_free_space_reserve_bytes").set(reserve_bytes as f64);
+    gauge!("cartwheel_commit_running_seconds").set(node.space.commit_age().as_secs_f64());
+    gauge!("cartwheel_short_of_space").set(f64::from(u8::from(short)));
+    let memory = node.router.memory();
+    gauge!("cartwheel_memory_budget_bytes").set(memory.budget_bytes() as f64);
+    gauge!("cartwheel_memory_waiting_limit_bytes").set(memory.waiting_limit() as f64);
+    gauge!("cartwheel_memory_bytes", "part" => "cache").set(memory.cache_bytes() as f64);
+    for (part, name) in Part::ALL {
+        let waiting = memory.part(part).within();
+        gauge!("cartwheel_memory_bytes", "part" => name).set(waiting as f64);
+    }
+    let figures = node.pace.figures();
+    gauge!("cartwheel_background_allowance").set(figures.allowance);
+    counter!("cartwheel_background_pages_total").absolute(figures.pages);
+    counter!("cartwheel_background_pages_held_total").absolute(figures.held);
+    for ((_, kind), latency) in Foreground::ALL.iter().zip(figures.latencies) {
+        gauge!("cartwheel_foreground_seconds", "kind" => *kind).set(latency.recent_us / 1e6);
+        gauge!("cartwheel_foreground_usual_seconds", "kind" => *kind).set(latency.usual_us / 1e6);
+    }
+    (StatusCode::OK, recorder.render())
+}
+
+/// 200 while the node takes requests and its disk answers.
+fn health_page(pages: &Pages) -> (StatusCode, String) {
+    let Some((node, _)) = pages.serving.get() else { return pages.waiting() };
+    let name = node.name();
+    let id = node.id();
+    match ailment(node.standing(), node.is_draining(), node.space.commit_age()) {
+        None => (StatusCode::OK, format!("{name} {id} serves\n")),
+        Some(why) => (StatusCode::SERVICE_UNAVAILABLE, format!("{name} {id} {why}\n")),
+    }
+}
+
+/// Reason why the node is unhealthy, if it is.
+fn ailment(standing: Standing, is_draining: bool, commit_age: Duration) -> Option<&'static str> {
+    match standing {
+        _ if is_draining => Some("is shutting down"),
+        Standing::NoView => Some("waits for another node to tell the layout"),
+        Standing::Draining | Standing::Removed => Some("was removed from the cluster"),
+        Standing::Joining | Standing::Member => {
+            (commit_age >= STALL).then_some("waits for its disk: a commit hangs")
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_that_waits_for_its_disk_is_not_healthy() {
+        let member = |age| ailment(Standing::Member, false, age);
+        assert_eq!(member(Duration::ZERO), None);
+        assert_eq!(member(STALL - Duration::from_nanos(1)), None);
+        assert!(member(STALL).is_some_and(|why| why.contains("a commit hangs")));
+        assert!(
+            ailment(Standing::Removed, false, STALL).is_some_and(|why| why.contains("removed"))
+        );
+        assert!(ailment(Standing::Member, true, STALL).is_some_and(|why| why.contains("down")));
+    }
+}

@@ -1,0 +1,118 @@
+//! Isolation: a member that reaches no other one, or that none reaches, says so and names the
+//! likeliest reason.
+//!
+//! It goes on serving, and what it can acknowledge alone it does: nobody else may notice.
+
+use std::{sync::Arc, time::Duration};
+
+use cartwheel_rpc::members::Standing;
+use tokio::time::Instant;
+
+use super::{Counter, NodeHandle};
+
+/// Interval at which the connections are looked at.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// Time for which a node must be isolated before it says so: others may be starting.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// Interval at which it says so again.
+const AGAIN: Duration = Duration::from_secs(300);
+
+/// Connections between this node and the other members.
+#[derive(Debug, Default)]
+struct Connections {
+    /// Number of other members.
+    others: usize,
+    /// Number of nodes that this one is connected to.
+    reached: usize,
+    /// Number of connections of other nodes to this one.
+    heard: u64,
+    /// Address under which this node is to be reached.
+    address: Arc<str>,
+    /// Reasons why there is no connection to some nodes, with their addresses.
+    troubles: Vec<(Arc<str>, String)>,
+}
+
+impl Connections {
+    fn of(node: &NodeHandle, server: &Counter, address: &Arc<str>) -> Self {
+        let snapshot = node.snapshot.borrow().clone();
+        let view = snapshot.view.filter(|_| snapshot.standing == Standing::Member);
+        let members = view.as_deref().map_or(0, |view| view.layout().members().len());
+        Self {
+            others: members.saturating_sub(1),
+            reached: node.peers.connected().len(),
+            heard: server.counts().peers,
+            address: address.clone(),
+            troubles: node.peers.troubles(),
+        }
+    }
+
+    /// Describes the isolation with its likeliest reason; `None` if the node is not isolated.
+    fn isolation(&self) -> Option<String> {
+        let Self { others, reached, heard, address, troubles } = self;
+        if *others == 0 || *reached > 0 && *heard > 0 {
+            return None;
+        }
+        if *reached > 0 {
+            return Some(format!(
+                "this node reaches others, and none of the {others} other members reaches it at \
+                 {address}; set --advertise to an address under which they can"
+            ));
+        }
+        let why = troubles.first().map_or_else(
+            || "it knows no address of theirs".to_owned(),
+            |(address, why)| format!("at {address}: {why}"),
+        );
+        let way_back = if *heard > 0 { "though some reach it" } else { "and none reaches it" };
+        Some(format!(
+            "this node reaches none of the {others} other members, {way_back}; {why}; if they have \
+             moved, start this node with --seed and the address of one"
+        ))
+    }
+}
+
+/// Logs when the node becomes isolated, and when that ends. `address` is the node's own.
+pub(crate) async fn watch(node: Arc<NodeHandle>, server: Counter, address: Arc<str>) {
+    let mut ticks = tokio::time::interval(CHECK_EVERY);
+    let mut since: Option<Instant> = None;
+    let mut logged: Option<Instant> = None;
+    loop {
+        ticks.tick().await;
+        let Some(isolation) = Connections::of(&node, &server, &address).isolation() else {
+            if logged.take().is_some() {
+                tracing::info!("this node is isolated no more");
+            }
+            since = None;
+            continue;
+        };
+        let is_news = logged.is_none_or(|at| at.elapsed() >= AGAIN);
+        if since.get_or_insert_with(Instant::now).elapsed() >= PATIENCE && is_news {
+            tracing::warn!("{isolation}");
+            logged = Some(Instant::now());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_isolated_node_names_the_likeliest_reason() {
+        let said = |others, reached, heard| {
+            let refused = "connection refused".to_owned();
+            let troubles = vec![("10.0.0.2:7400".into(), refused)];
+            let address = "10.0.0.1:7400".into();
+            Connections { others, reached, heard, address, troubles }.isolation()
+        };
+        assert_eq!(said(0, 0, 0), None, "a node alone is not isolated");
+        assert_eq!(said(4, 1, 1), None);
+        let unheard = said(4, 4, 0).expect("nobody reaches it");
+        assert!(unheard.contains("at 10.0.0.1:7400; set --advertise"), "{unheard}");
+        let alone = said(4, 0, 0).expect("it reaches nobody");
+        assert!(alone.contains("at 10.0.0.2:7400: connection refused"), "{alone}");
+        assert!(alone.contains("--seed"), "{alone}");
+        assert!(said(4, 0, 2).is_some_and(|said| said.contains("though some reach it")));
+        let lost = Connections { others: 2, ..Connections::default() }.isolation();
+        assert!(lost.is_some_and(|said| said.contains("knows no address")));
+    }
+}

@@ -1,0 +1,183 @@
+//! Diary of a shard: which entries came into each record and which went, when, and why.
+//!
+//! For whoever asks after a campaign what became of an addition. Each line is one entry; its
+//! fields are separated by tabs:
+//!
+//! ```text
+//! 1767225600123456  carts/cart-3  +  019b76daab937ea285e81eef41b81485   n2: Put carts/cart-3 …
+//! ```
+//!
+//! After the entry's id comes the text of its value, if it has one. Lines are in the file before
+//! the step is over, so a process that is killed leaves them. A full file becomes the one before
+//! it, and the one before that is gone.
+
+use std::{
+    fmt::{self, Write as _},
+    fs::{self, File},
+    io::{self, Write as _},
+    path::{Path, PathBuf},
+    time::SystemTime,
+};
+
+use cartwheel_protocol::{
+    Input,
+    key::RecordKey,
+    object::Entry,
+    record::{Record, Stored},
+    version::Dot,
+};
+
+use crate::committer::ShardId;
+
+/// Size of a full file.
+const MAX_BYTES: u64 = 16 << 20;
+/// Bytes of an input's text that are kept.
+const MAX_CAUSE: usize = 160;
+/// Bytes of a value's text that are kept.
+const MAX_VALUE: usize = 4 << 10;
+
+/// The diary of one shard.
+pub(crate) struct Diary {
+    path: PathBuf,
+    file: File,
+    bytes: u64,
+    /// The input of the present step, in words.
+    cause: String,
+}
+
+/// Text that takes no more than so many bytes: what follows is not even formatted.
+struct Short<'a>(&'a mut String, usize);
+
+impl fmt::Write for Short<'_> {
+    fn write_str(&mut self, text: &str) -> fmt::Result {
+        let Self(short, most) = self;
+        for c in text.chars() {
+            if short.len() >= *most {
+                return Err(fmt::Error);
+            }
+            short.push(if c.is_control() { ' ' } else { c });
+        }
+        Ok(())
+    }
+}
+
+impl Diary {
+    /// Opens the diary of a shard in a folder, which is made if it is not there.
+    pub(crate) fn open(folder: &Path, shard: ShardId) -> io::Result<Self> {
+        fs::create_dir_all(folder)?;
+        let path = folder.join(format!("shard-{}", shard.0));
+        let file = File::options().create(true).append(true).open(&path)?;
+        let bytes = file.metadata()?.len();
+        Ok(Self { path, file, bytes, cause: String::new() })
+    }
+
+    /// Begins a step with this input.
+    pub(crate) fn begin(&mut self, input: &Input) {
+        self.cause.clear();
+        // It ends early where the text is long.
+        let _ = write!(Short(&mut self.cause, MAX_CAUSE), "{input}");
+    }
+
+    /// Notes what a write has changed. Notes that cannot be written are missing, and nothing else.
+    pub(crate) fn wrote(&mut self, key: &RecordKey, before: &Stored, after: Option<&Record>) {
+        let before = match before {
+            Stored::Found(record) => record.object.entries(),
+            Stored::Absent | Stored::Damaged => &[],
+        };
+        let after = after.map_or(&[][..], |record| record.object.entries());
+        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        let mut lines = String::new();
+        let time_us = now.as_micros();
+        let lacks = |entries: &[(Dot, Entry)], dot| entries.iter().all(|(other, _)| *other != dot);
+        let came = after.iter().filter(|(dot, _)| lacks(before, *dot)).map(|entry| ('+', entry));
+        let went = before.iter().filter(|(dot, _)| lacks(after, *dot)).map(|entry| ('-', entry));
+        for (sign, (_, entry)) in came.chain(went) {
+            let (id, text) = match entry {
+                Entry::Addition(addition) => (addition.add_id.0, String::new()),
+                Entry::Value(value) => (value.put_id.0, text_of(&value.bytes)),
+            };
+            // Writing to a string cannot fail.
+            let _ = writeln!(
+                lines,
+                "{time_us}\t{}\t{sign}\t{id:032x}\t{text}\t{}",
+                key.key, self.cause
+            );
+        }
+        if let Err(error) = self.append(&lines) {
+            tracing::warn!(path = %self.path.display(), %error, "the diary lacks a line");
+        }
+    }
+
+    fn append(&mut self, lines: &str) -> io::Result<()> {
+        if lines.is_empty() {
+            return Ok(());
+        }
+        if self.bytes > MAX_BYTES {
+            fs::rename(&self.path, self.path.with_extension("old"))?;
+            self.file = File::options().create(true).append(true).open(&self.path)?;
+            self.bytes = 0;
+        }
+        self.bytes += lines.len() as u64;
+        self.file.write_all(lines.as_bytes())
+    }
+}
+
+fn text_of(value: &[u8]) -> String {
+    let mut text = String::new();
+    // It ends early where the value is long.
+    let _ = Short(&mut text, MAX_VALUE).write_str(str::from_utf8(value).unwrap_or_default());
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use cartwheel_protocol::{
+        bucket::BucketName,
+        id::{AddId, Incarnation},
+        key::{Key, Partition},
+        object::{Addition, Object},
+        version::{Actor, VersionVector},
+    };
+
+    use super::*;
+
+    fn holding(ids: &[u128]) -> Record {
+        let entry = |id: &u128| {
+            let actor = Actor { incarnation: Incarnation(1), n: 1 };
+            let addition = Addition { add_id: AddId(*id), sku: "milk".into(), quantity: 1 };
+            (Dot { actor, counter: *id as u64 }, Entry::Addition(addition))
+        };
+        let entries: Vec<_> = ids.iter().map(entry).collect();
+        let seen = VersionVector::from_dots(entries.iter().map(|(dot, _)| *dot));
+        Record { object: Object::from_parts(seen, entries, vec![]), ..Record::default() }
+    }
+
+    #[test]
+    fn a_line_says_what_came_and_what_went_and_a_full_file_becomes_the_old_one() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let mut diary = Diary::open(folder.path(), ShardId(2)).expect("it opens");
+        let bucket = BucketName::new("carts").expect("a name");
+        let key = RecordKey { partition: Partition(0), key: Key::new(bucket, &b"c"[..]) };
+        diary.begin(&Input::Space { short: true });
+        diary.wrote(&key, &Stored::Found(holding(&[1, 2])), Some(&holding(&[2, 3])));
+        let path = folder.path().join("shard-2");
+        let text = fs::read_to_string(&path).expect("it is there");
+        let fields = |line: &str| line.split('\t').skip(1).map(str::to_owned).collect::<Vec<_>>();
+        let lines: Vec<Vec<String>> = text.lines().map(fields).collect();
+        let cause = Input::Space { short: true }.to_string();
+        let line = |sign: &str, id: &str| {
+            vec![
+                "carts/c".to_owned(),
+                sign.to_owned(),
+                format!("{id:0>32}"),
+                String::new(),
+                cause.clone(),
+            ]
+        };
+        assert_eq!(lines, [line("+", "3"), line("-", "1")]);
+        diary.bytes = MAX_BYTES + 1;
+        diary.wrote(&key, &Stored::Absent, Some(&holding(&[4])));
+        assert_eq!(fs::read_to_string(path.with_extension("old")).expect("the old one"), text);
+        assert_eq!(fs::read_to_string(&path).expect("the new one").lines().count(), 1);
+    }
+}

@@ -1,0 +1,251 @@
+//! Shards of a node and their committer: started together, and stopped in the right order.
+
+use std::{
+    any::Any,
+    panic::{self, AssertUnwindSafe},
+    sync::{Arc, atomic::Ordering},
+    thread::JoinHandle,
+};
+
+use cartwheel_protocol::{
+    Config as CoreConfig, KeptTrees, Replica,
+    id::{Incarnation, NodeId},
+};
+use metrics::counter;
+
+use super::{
+    Inbox, Outbound, Outlet, Parts, Refused, Router, Shard, ShardEvent, ShardStatus, ShardStorage,
+    inbox, key_trace::Diary,
+};
+use crate::{
+    committer::{
+        self, CommitSender, Committer, Overlay, ShardId, Watermarks, durable_commits, durable_step,
+    },
+    config::NodeConfig,
+    engine::Engine,
+    error::NodeError,
+    load::{
+        memory::{Memory, Part},
+        throttle::Pace,
+    },
+    metrics::ShardMetrics,
+    system::clock::WallClock,
+};
+
+/// Maximum number of client requests queued for one shard; more are refused as overloaded.
+const MAX_QUEUED_REQUESTS: usize = 4_096;
+
+/// Stops the node for good, with a reason: the store has failed or a thread has panicked. Writes
+/// that are not acknowledged by then never will be.
+pub(crate) type FailStop = Arc<dyn Fn(&str) + Send + Sync>;
+
+/// State that all shards share.
+pub(crate) struct Common {
+    pub(crate) id: NodeId,
+    pub(crate) incarnation: Incarnation,
+    pub(crate) core: Arc<CoreConfig>,
+    pub(crate) engine: Arc<dyn Engine>,
+    /// Trees of the last run.
+    pub(crate) trees: KeptTrees,
+    pub(crate) fail_stop: FailStop,
+}
+
+/// Inboxes of shards that do not run yet, so that their senders can be made first.
+pub(crate) struct Inboxes {
+    inboxes: Vec<Inbox>,
+    outlets: Vec<Outlet>,
+    pace: Arc<Pace>,
+    memory: Arc<Memory>,
+}
+
+/// Threads of the shards and the committer. Dropped, they end in their own time; see
+/// [`Shards::join`].
+pub(crate) struct Shards {
+    inboxes: Vec<Inbox>,
+    threads: Vec<JoinHandle<KeptTrees>>,
+    /// `None` once it is joined.
+    committer: Option<Committer>,
+    statuses: Vec<Arc<ShardStatus>>,
+    /// Membership's access to the committer, until it is taken.
+    writer: Option<Writer>,
+}
+
+/// Access to the committer for membership, which counts there as one more shard.
+pub(crate) struct Writer {
+    /// Its shard number: the first after the shards'.
+    pub(crate) shard: ShardId,
+    /// Its newest durable step.
+    pub(crate) step: u64,
+    pub(crate) commits: CommitSender,
+    pub(crate) watermarks: Arc<Watermarks>,
+}
+
+impl Inboxes {
+    pub(crate) fn new(config: &NodeConfig) -> Self {
+        let memory = Arc::new(Memory::from_config(config));
+        let end = |_| inbox(MAX_QUEUED_REQUESTS, config.message_queue, &memory);
+        let (inboxes, outlets) = (0..config.shards).map(end).unzip();
+        let pace = Arc::new(Pace::from_config(config));
+        Self { inboxes, outlets, pace, memory }
+    }
+
+    /// Makes the router to the shards.
+    pub(crate) fn router(&self, clock: WallClock) -> Router {
+        let pace = self.pace.clone();
+        let memory = self.memory.clone();
+        Router::new(self.inboxes.clone(), pace, memory, clock)
+    }
+
+    /// Pace of these shards' background work.
+    pub(crate) fn pace(&self) -> Arc<Pace> {
+        self.pace.clone()
+    }
+
+    /// Memory of the node, which these shards share with its connections.
+    pub(crate) fn memory(&self) -> Arc<Memory> {
+        self.memory.clone()
+    }
+
+    /// Starts the committer and the shards. `outbound` makes the outbound side of each shard.
+    pub(crate) fn start<O: Outbound + 'static>(
+        self,
+        common: &Common,
+        config: &NodeConfig,
+        outbound: impl Fn(ShardId) -> O,
+        wake_control: impl Fn() + Send + Sync + 'static,
+    ) -> Result<Shards, NodeError> {
+        let ids: Vec<ShardId> = (0..config.shards).map(ShardId).collect();
+        let control = ShardId(config.shards);
+        let engine = &common.engine;
+        let writers = ids.iter().chain([&control]);
+        let durable: Vec<u64> =
+            writers.map(|id| durable_step(engine.as_ref(), *id)).collect::<Result<_, _>>()?;
+        let inboxes = self.inboxes.clone();
+        let wake = move |shard: ShardId, _| match inboxes.get(usize::from(shard.0)) {
+            None => wake_control(),
+            Some(inbox) => {
+                // A shard that has ended waits for no barrier.
+                let _: Result<(), Refused> = inbox.notify(ShardEvent::Durable);
+            }
+        };
+        let commits = durable_commits(engine.as_ref())?;
+        let watermarks = Watermarks::new(&durable, Box::new(wake)).counting_from(commits);
+        let watermarks = Arc::new(watermarks);
+        let queued_bytes = self.memory.part(Part::Commits).clone();
+        let limits = committer::Config { queued_bytes, ..Default::default() };
+        let fail_stop = common.fail_stop.clone();
+        let failed = Box::new(move |error| fail_stop(&format!("{error}")));
+        let committer = Committer::spawn(engine.clone(), watermarks.clone(), limits, failed)
+            .map_err(|source| NodeError::System { what: "no thread for the committer", source })?;
+        let commits = committer.sender();
+        let own = Writer {
+            shard: control,
+            step: durable[usize::from(control.0)],
+            commits: commits.clone(),
+            watermarks: watermarks.clone(),
+        };
+        let inboxes = self.inboxes;
+        let committer = Some(committer);
+        let threads = Vec::new();
+        let statuses = Vec::new();
+        // If a thread is refused from here on, dropping this stops those that run.
+        let mut shards = Shards { inboxes, threads, committer, statuses, writer: Some(own) };
+        for ((id, outlet), durable) in ids.into_iter().zip(self.outlets).zip(durable) {
+            let overlay = Overlay::new(engine.clone(), id, durable);
+            let damaged = counter!("cartwheel_damaged_records_total");
+            let diary = config.diary.as_ref().map(|dir| Diary::open(dir, id)).transpose();
+            let what = "cannot open the key trace";
+            let diary = diary.map_err(|source| NodeError::System { what, source })?;
+            let status = Arc::new(ShardStatus::default());
+            shards.statuses.push(status.clone());
+            let parts = Parts {
+                id,
+                shards: config.shards,
+                replica: Replica::new(common.id, common.incarnation, common.core.clone())
+                    .of_shard(id.0, config.shards)
+                    .with_trees(&common.trees),
+                storage: ShardStorage::new(overlay, id, config.shards, damaged)
+                    .with_cache((config.record_cache_mib() << 20) / u64::from(config.shards))
+                    .with_diary(diary),
+                outlet,
+                watermarks: watermarks.clone(),
+                commits: commits.clone(),
+                outbound: outbound(id),
+                pace: self.pace.clone(),
+                memory: self.memory.clone(),
+                status,
+                metrics: ShardMetrics::new(),
+            };
+            shards.threads.push(spawn(id, Shard::new(parts), common.fail_stop.clone())?);
+        }
+        Ok(shards)
+    }
+}
+
+impl Shards {
+    /// Status of each shard.
+    pub(crate) fn statuses(&self) -> Vec<Arc<ShardStatus>> {
+        self.statuses.clone()
+    }
+
+    /// Takes membership's access to the committer, which ends only when that is dropped.
+    pub(crate) fn take_writer(&mut self) -> Option<Writer> {
+        self.writer.take()
+    }
+
+    /// Stops the shards, and waits until they have ended and all their writes are durable.
+    /// Returns their trees.
+    pub(crate) fn join(mut self) -> KeptTrees {
+        self.stop();
+        drop(self.writer.take());
+        // A shard's panic was reported when it happened.
+        let trees = self.threads.drain(..).filter_map(|thread| thread.join().ok()).collect();
+        if let Some(committer) = self.committer.take() {
+            committer.join();
+        }
+        trees
+    }
+
+    fn stop(&self) {
+        for inbox in &self.inboxes {
+            // A shard that has ended needs no order.
+            let _: Result<(), Refused> = inbox.notify(ShardEvent::Stop);
+        }
+    }
+}
+
+impl Drop for Shards {
+    fn drop(&mut self) {
+        self.stop();
+    }
+}
+
+/// Number of requests in flight in all shards.
+pub(crate) fn pending(statuses: &[Arc<ShardStatus>]) -> usize {
+    statuses.iter().map(|status| status.pending.load(Ordering::Relaxed)).sum()
+}
+
+fn spawn<O: Outbound + 'static>(
+    id: ShardId,
+    shard: Shard<O>,
+    fail_stop: FailStop,
+) -> Result<JoinHandle<KeptTrees>, NodeError> {
+    std::thread::Builder::new()
+        .name(format!("shard-{}", id.0))
+        .spawn(move || {
+            panic::catch_unwind(AssertUnwindSafe(|| shard.run())).unwrap_or_else(|panic| {
+                fail_stop(&format!("{id} panicked: {}", panic_message(panic.as_ref())));
+                KeptTrees::default()
+            })
+        })
+        .map_err(|source| NodeError::System { what: "no thread for a shard", source })
+}
+
+/// Message of a panic.
+pub(crate) fn panic_message(panic: &(dyn Any + Send)) -> &str {
+    let text = panic.downcast_ref::<String>().map(String::as_str);
+    text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message")
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,254 @@
+use std::{
+    sync::{Mutex, OnceLock},
+    time::{Duration, Instant},
+};
+
+use cartwheel_protocol::{
+    Message,
+    bucket::{Bucket, BucketName},
+    id::{ClusterId, PutId, Zone},
+    key::{Key, Partitions},
+    layout::{Layout, Member},
+    membership::Evidence,
+    request::{Operation, Refusal, Request, Response},
+    view::View,
+};
+use tokio::sync::mpsc;
+
+use super::*;
+use crate::{
+    control::{self, ControlEvent, ControlOutlet, outbound::ShardOutbound},
+    engine::{Batch, DiskSpace, EngineError, Layer, MemoryEngine},
+    transport::{Dropped, PeerTransport},
+};
+
+/// Transport within the process: a message is in its receiver's inbox at once.
+#[derive(Default)]
+struct Wires {
+    me: OnceLock<NodeId>,
+    routers: Mutex<Vec<(NodeId, Arc<Router>)>>,
+}
+
+impl PeerTransport for Wires {
+    fn flush(&self, _: NodeId) {}
+
+    fn queue(&self, to: NodeId, message: &Message) -> Result<(), Dropped> {
+        let routers = self.routers.lock().expect("nobody panicked");
+        let router = routers.iter().find(|(id, _)| *id == to).ok_or(Dropped::NotConnected)?;
+        let me = *self.me.get().expect("set at the start");
+        if router.1.deliver(me, vec![message.clone()]) { Ok(()) } else { Err(Dropped::Full) }
+    }
+}
+
+struct Host {
+    router: Arc<Router>,
+    shards: Shards,
+    wires: Arc<Wires>,
+    control: ControlOutlet,
+}
+
+fn view(nodes: u64) -> Arc<View> {
+    let member = |id: u64| Member {
+        id: NodeId(id),
+        name: format!("n{id}").into(),
+        address: "nowhere:1".into(),
+        zone: Zone("z1".into()),
+        weight: 1,
+    };
+    let partitions = Partitions::new(16).expect("a power of two");
+    let layout = Layout::form((1..=nodes).map(member), partitions, Bucket::built_in());
+    Arc::new(View::new(Arc::new(layout.expect("a layout"))))
+}
+
+fn start(id: u64, view: &Arc<View>, engine: Arc<dyn Engine>) -> Host {
+    start_with(id, view, engine, Arc::new(|reason| panic!("the node stopped: {reason}")))
+}
+
+fn start_with(id: u64, view: &Arc<View>, engine: Arc<dyn Engine>, fail_stop: FailStop) -> Host {
+    let config = NodeConfig { shards: 3, ..NodeConfig::default() };
+    let inboxes = Inboxes::new(&config);
+    let router = Arc::new(inboxes.router(WallClock::with_offset(0)));
+    router.adopt(view);
+    let (sender, control) = control::inbox();
+    let wires = Arc::new(Wires::default());
+    wires.me.set(NodeId(id)).expect("set once");
+    let core = CoreConfig { fallback_after_ms: 5, ..CoreConfig::new(ClusterId(1)) };
+    let common = Common {
+        trees: KeptTrees::default(),
+        id: NodeId(id),
+        incarnation: Incarnation(rand::random()),
+        core: Arc::new(core),
+        engine,
+        fail_stop,
+    };
+    let outbound = |id: ShardId| ShardOutbound::new(id, wires.clone(), sender.clone());
+    let shards = inboxes.start(&common, &config, outbound, || {}).expect("threads");
+    Host { router, shards, wires, control }
+}
+
+fn connect(hosts: &[Host]) {
+    let routers = |host: &Host| (*host.wires.me.get().expect("set"), host.router.clone());
+    let all: Vec<_> = hosts.iter().map(routers).collect();
+    for host in hosts {
+        *host.wires.routers.lock().expect("nobody panicked") = all.clone();
+    }
+}
+
+fn stop(host: Host) {
+    host.wires.routers.lock().expect("nobody panicked").clear();
+    host.router.stop();
+    host.shards.join();
+}
+
+fn request(name: &str, operation: Operation) -> Request {
+    let bucket = BucketName::new("default").expect("a name");
+    let key = Key::new(bucket, name.as_bytes());
+    Request { key, operation, quorum: None, strict: false, timeout_ms: 5_000 }
+}
+
+fn put(name: &str, value: &[u8]) -> Request {
+    let put_id = PutId(rand::random());
+    let operation = Operation::Put { context: None, put_id, time_us: 0, value: value.into() };
+    request(name, operation)
+}
+
+async fn values(host: &Host, name: &str) -> Vec<Vec<u8>> {
+    match host.router.request(request(name, Operation::Get)).await.response {
+        Response::Found { object, .. } => {
+            object.values().iter().map(|value| value.bytes.to_vec()).collect()
+        }
+        other @ (Response::Held { .. } | Response::Written { .. } | Response::Refused(_)) => {
+            panic!("{other}")
+        }
+    }
+}
+
+async fn written(host: &Host, request: Request) {
+    let response = host.router.request(request).await.response;
+    assert!(matches!(response, Response::Written { .. }), "{response}");
+}
+
+#[tokio::test]
+async fn what_is_put_through_one_node_is_got_through_the_others() {
+    let view = view(3);
+    let hosts: Vec<Host> =
+        (1..=3).map(|id| start(id, &view, Arc::new(MemoryEngine::new()))).collect();
+    connect(&hosts);
+    for number in 0..50 {
+        let name = format!("k{number}");
+        let value = format!("v{number}");
+        written(&hosts[number % 3], put(&name, value.as_bytes())).await;
+        for host in &hosts {
+            assert_eq!(values(host, &name).await, [value.as_bytes()]);
+        }
+    }
+    hosts.into_iter().for_each(stop);
+}
+
+#[tokio::test]
+async fn writes_go_on_without_one_of_three_and_its_silence_is_reported() {
+    let view = view(3);
+    let hosts = (1..=3).map(|id| start(id, &view, Arc::new(MemoryEngine::new())));
+    let mut hosts: Vec<Host> = hosts.collect();
+    connect(&hosts);
+    stop(hosts.pop().expect("three"));
+    for number in 0..20 {
+        written(&hosts[number % 2], put(&format!("k{number}"), b"v")).await;
+    }
+    let deadline = Instant::now() + Duration::from_secs(5);
+    loop {
+        let told = hosts[0].control.receive(Some(deadline)).expect("in time");
+        // On a busy machine another node may be silent for a moment.
+        if matches!(told, ControlEvent::Evidence(Evidence::Silent(NodeId(3)))) {
+            break;
+        }
+    }
+    hosts.into_iter().for_each(stop);
+}
+
+#[tokio::test]
+async fn a_restart_finds_what_was_acknowledged_and_goes_on_counting_steps() {
+    let view = view(1);
+    let engine: Arc<dyn Engine> = Arc::new(MemoryEngine::new());
+    let one_copy = |request: Request| Request { quorum: Some(1), ..request };
+    for run in 0..3 {
+        let host = start(1, &view, engine.clone());
+        for before in 0..run {
+            let read = one_copy(request(&format!("k{before}"), Operation::Get));
+            let response = host.router.request(read).await.response;
+            let Response::Found { object, .. } = &response else { panic!("{response}") };
+            assert_eq!(object.values().len(), 1, "k{before} in run {run}");
+        }
+        written(&host, one_copy(put(&format!("k{run}"), b"v"))).await;
+        stop(host);
+    }
+}
+
+#[tokio::test]
+async fn shards_that_are_dropped_stop_and_let_go_of_the_store() {
+    let engine: Arc<dyn Engine> = Arc::new(MemoryEngine::new());
+    let host = start(1, &view(1), engine.clone());
+    assert!(Arc::strong_count(&engine) > 1, "they hold it");
+    drop(host.shards);
+    let began = Instant::now();
+    while Arc::strong_count(&engine) > 1 {
+        assert!(began.elapsed() < Duration::from_secs(20), "shards or committer still run");
+        std::thread::yield_now();
+    }
+}
+
+#[tokio::test]
+async fn a_request_to_shards_that_have_ended_is_refused() {
+    let host = start(1, &view(1), Arc::new(MemoryEngine::new()));
+    let router = host.router.clone();
+    stop(host);
+    let response = router.request(put("k", b"v")).await.response;
+    let definite = |refusal: Refusal| refusal.is_definite();
+    assert!(matches!(response, Response::Refused(refusal) if definite(refusal)), "{response}");
+}
+
+#[tokio::test]
+async fn a_deadline_answers_a_request_that_nobody_else_does() {
+    let host = start(1, &view(3), Arc::new(MemoryEngine::new()));
+    let began = Instant::now();
+    let asked = Request { timeout_ms: 40, ..put("k", b"v") };
+    let response = host.router.request(asked).await.response;
+    assert!(matches!(response, Response::Refused(_)), "{response}");
+    assert!(began.elapsed() >= Duration::from_millis(40));
+    stop(host);
+}
+
+/// A disk that is full from the start.
+struct FullDisk(MemoryEngine);
+
+impl Layer for FullDisk {
+    fn below(&self) -> &dyn Engine {
+        &self.0
+    }
+
+    fn commit(&self, _: Batch) -> Result<(), EngineError> {
+        Err(std::io::Error::from(std::io::ErrorKind::StorageFull).into())
+    }
+
+    fn space(&self) -> Result<DiskSpace, EngineError> {
+        Ok(DiskSpace { free_bytes: 0, total_bytes: 1 << 30 })
+    }
+}
+
+#[tokio::test]
+async fn a_full_disk_stops_the_node_and_nothing_is_acknowledged() {
+    let (stopped, mut reasons) = mpsc::unbounded_channel();
+    let fail_stop: FailStop = Arc::new(move |reason| {
+        // The test needs only the first reason.
+        let _: Result<(), _> = stopped.send(reason.to_owned());
+    });
+    let disk = Arc::new(FullDisk(MemoryEngine::new()));
+    let host = start_with(1, &view(1), disk, fail_stop);
+    let request = Request { quorum: Some(1), timeout_ms: 50, ..put("k", b"v") };
+    let response = host.router.request(request).await.response;
+    let unknown = Response::Refused(Refusal::Unavailable { have: 0, need: 1 });
+    assert_eq!(response, unknown);
+    let reason = reasons.recv().await.expect("the node was stopped");
+    assert!(reason.contains("disk failed"), "{reason}");
+    stop(host);
+}

@@ -1,0 +1,251 @@
+//! Router: sends clients' requests and peers' messages to the shard of their partition.
+//!
+//! The router waits for no shard. With a full inbox a client is refused ("overloaded", nothing was
+//! started) and a peer's messages are dropped, which the protocol takes for loss on the network.
+
+use std::{
+    sync::{Arc, OnceLock},
+    time::Instant,
+};
+
+use cartwheel_protocol::{
+    CopyPage, CopyQuery, Input, Message,
+    id::NodeId,
+    key::{Partition, Partitions},
+    request::{Operation, Refusal, Request, Response},
+    view::View,
+};
+use cartwheel_rpc::copies::CopyError;
+use metrics::{Counter, counter};
+use tokio::sync::oneshot;
+
+use super::{Inbox, Refused, Reply, ShardEvent, shard_of};
+use crate::{
+    load::{
+        memory::Memory,
+        throttle::{Foreground, Pace},
+    },
+    metrics::dropped,
+    sync::Drain,
+    system::clock::WallClock,
+};
+
+/// A read that waits for its reply. Dropped without one, it tells the shard that nobody waits any
+/// more.
+struct Waiting<'a>(Option<&'a Inbox>);
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        if let Some(inbox) = self.0 {
+            // A shard that has ended has no reads.
+            let _: Result<(), Refused> = inbox.notify(ShardEvent::Abandoned);
+        }
+    }
+}
+
+/// Inboxes of all shards of a node.
+pub(crate) struct Router {
+    inboxes: Vec<Inbox>,
+    /// Fixed for the cluster's life, and unknown before the first view.
+    partitions: OnceLock<Partitions>,
+    pace: Arc<Pace>,
+    memory: Arc<Memory>,
+    clock: WallClock,
+    /// Requests in flight.
+    drain: Drain,
+    received: Counter,
+    dropped_requests: Counter,
+    dropped_messages: Counter,
+}
+
+impl Router {
+    pub(crate) fn new(
+        inboxes: Vec<Inbox>,
+        pace: Arc<Pace>,
+        memory: Arc<Memory>,
+        clock: WallClock,
+    ) -> Self {
+        Self {
+            inboxes,
+            pace,
+            memory,
+            partitions: OnceLock::new(),
+            clock,
+            drain: Drain::new(),
+            received: counter!("cartwheel_messages_received_total"),
+            dropped_requests: dropped("requests"),
+            dropped_messages: dropped("messages"),
+        }
+    }
+
+    /// Memory of the node, with all that waits in it.
+    pub(crate) fn memory(&self) -> &Memory {
+        &self.memory
+    }
+
+    /// Has a client's request carried out.
+    pub(crate) async fn request(&self, mut request: Request) -> Reply {
+        let refused = |refusal| Reply::from(Response::Refused(refusal));
+        let Some(_request) = self.drain.enter() else {
+            return refused(Refusal::NotReady);
+        };
+        stamp(&mut request, self.now_us());
+        // Without a view there are no owners.
+        let Some(partitions) = self.partitions.get() else {
+            return refused(Refusal::NotReady);
+        };
+        if !self.memory.has_room() {
+            self.dropped_requests.increment(1);
+            return refused(Refusal::Overloaded);
+        }
+        let partition = partitions.of(&request.key);
+        let began = Instant::now();
+        let is_read = request.operation.is_read();
+        let (reply, answer) = oneshot::channel();
+        match self.inbox(partition).request(request, reply) {
+            Ok(()) => {}
+            Err(Refused::Full) => {
+                self.dropped_requests.increment(1);
+                return refused(Refusal::Overloaded);
+            }
+            Err(Refused::Stopped) => return refused(Refusal::NotReady),
+        }
+        // The outcome is unknown if the shard ends before it answers.
+        let mut waiting = Waiting(is_read.then(|| self.inbox(partition)));
+        let unknown = || refused(Refusal::Unavailable { have: 0, need: 1 });
+        let reply = answer.await.unwrap_or_else(|_| unknown());
+        waiting.0 = None;
+        // A definite refusal is quick whatever the load, and says nothing about latency.
+        if !matches!(&reply.response, Response::Refused(refusal) if refusal.is_definite()) {
+            let kind = if is_read { Foreground::Read } else { Foreground::Write };
+            self.pace.observe(kind, began.elapsed());
+        }
+        reply
+    }
+
+    /// Reads a page of what the partition's shard holds.
+    pub(crate) async fn copies(&self, query: CopyQuery) -> Result<CopyPage, CopyError> {
+        let partitions = self.partitions.get().ok_or(CopyError::NoView)?;
+        if query.partition.0 >= partitions.count() {
+            let most = partitions.count() - 1;
+            let why = format!("there is no partition {}; the last is q{most}", query.partition);
+            return Err(CopyError::Invalid(why));
+        }
+        let (reply, answer) = oneshot::channel();
+        let asked = self.inbox(query.partition).notify(ShardEvent::Copies { query, reply });
+        asked.map_err(|_: Refused| CopyError::Busy)?;
+        answer.await.map_err(|_| CopyError::Busy)?.ok_or(CopyError::NoView)
+    }
+
+    /// Delivers a peer's messages. Returns whether the shards took all of them. The messages of one
+    /// batch for one shard stay in order.
+    pub(crate) fn deliver(&self, from: NodeId, messages: Vec<Message>) -> bool {
+        self.received.increment(messages.len() as u64);
+        if self.inboxes.len() == 1 {
+            return self.deliver_to(0, from, messages);
+        }
+        let mut by_shard: Vec<Vec<Message>> = self.inboxes.iter().map(|_| Vec::new()).collect();
+        for message in messages {
+            by_shard[self.shard(message.partition())].push(message);
+        }
+        let mut took_all = true;
+        for (shard, messages) in by_shard.into_iter().enumerate() {
+            if !messages.is_empty() {
+                took_all &= self.deliver_to(shard, from, messages);
+            }
+        }
+        took_all
+    }
+
+    /// Sends an input to every shard: a suspicion, or a lack of disk space.
+    pub(crate) fn broadcast(&self, input: &Input) {
+        self.notify_all(|| ShardEvent::Input(input.clone()));
+    }
+
+    /// Sends an input to one shard.
+    pub(crate) fn send(&self, shard: u16, input: Input) {
+        if let Some(inbox) = self.inboxes.get(usize::from(shard)) {
+            // A shard that has ended needs no input.
+            let _: Result<(), Refused> = inbox.notify(ShardEvent::Input(input));
+        }
+    }
+
+    /// Gives every shard a new view.
+    pub(crate) fn adopt(&self, view: &Arc<View>) {
+        self.partitions.get_or_init(|| view.partitions());
+        self.notify_all(|| ShardEvent::View(view.clone()));
+    }
+
+    /// Tells every shard to end after what is queued.
+    pub(crate) fn stop(&self) {
+        self.notify_all(|| ShardEvent::Stop);
+    }
+
+    /// Refuses clients from now on, but not peers.
+    pub(crate) fn drain(&self) {
+        self.drain.begin();
+    }
+
+    /// Whether clients are refused.
+    pub(crate) fn is_draining(&self) -> bool {
+        self.drain.has_begun()
+    }
+
+    /// Number of requests in flight.
+    pub(crate) fn in_flight(&self) -> usize {
+        self.drain.in_flight()
+    }
+
+    /// Number of requests and of messages that are queued for the shards.
+    pub(crate) fn waiting(&self) -> (usize, usize) {
+        let sum = |(a, b): (usize, usize), (c, d): (usize, usize)| (a + c, b + d);
+        self.inboxes.iter().map(Inbox::waiting).fold((0, 0), sum)
+    }
+
+    fn deliver_to(&self, shard: usize, from: NodeId, messages: Vec<Message>) -> bool {
+        let count = messages.len() as u64;
+        let took = self.inboxes[shard].messages(from, messages).is_ok();
+        if !took {
+            self.dropped_messages.increment(count);
+        }
+        took
+    }
+
+    fn notify_all(&self, event: impl Fn() -> ShardEvent) {
+        for inbox in &self.inboxes {
+            // A shard that has ended needs no input.
+            let _: Result<(), Refused> = inbox.notify(event());
+        }
+    }
+
+    fn inbox(&self, partition: Partition) -> &Inbox {
+        &self.inboxes[self.shard(partition)]
+    }
+
+    fn shard(&self, partition: Partition) -> usize {
+        usize::from(shard_of(partition, self.inboxes.len() as u16).0)
+    }
+
+    /// The node's wall clock.
+    pub(crate) fn clock(&self) -> WallClock {
+        self.clock
+    }
+
+    /// The wall clock in microseconds since 1970.
+    fn now_us(&self) -> u64 {
+        u64::try_from(self.clock.since_1970().as_micros()).unwrap_or(u64::MAX)
+    }
+}
+
+/// Puts the wall clock into a put: the one place where a clock meets the data.
+fn stamp(request: &mut Request, now_us: u64) {
+    match &mut request.operation {
+        Operation::Put { time_us, .. } => *time_us = now_us,
+        Operation::Get
+        | Operation::GetLocal
+        | Operation::AcceptLoss
+        | Operation::Delete { .. }
+        | Operation::Change { .. }
+        | Operation::Restore { .. } => {}
+    }
+}

@@ -1,0 +1,157 @@
+//! Doors of a node: the socket for peers and clients, and the HTTP pages, which answer as soon as
+//! they are open.
+
+use std::{
+    convert::Infallible,
+    net::{SocketAddr, TcpListener as StdListener},
+    sync::Arc,
+    time::Duration,
+};
+
+use cartwheel_rpc::{
+    handshake::{self, Answer, HandshakeError, Hello},
+    tls::{self, Role, Tls},
+};
+use tokio::{
+    net::{TcpListener, TcpStream},
+    sync::Semaphore,
+    task::JoinSet,
+    time::{sleep, timeout},
+};
+
+use crate::{
+    config::NodeConfig,
+    error::NodeError,
+    server::http::{self, Pages, Routes, Site, local::OwnNode},
+    transport::Limits,
+};
+
+/// Limit of open connections while the node does not serve; one more is closed at once.
+const CONNECTIONS: usize = 256;
+/// Pause after a connection could not be accepted.
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// Open doors. Dropped, they are closed.
+pub(crate) struct Doors {
+    pub(crate) listener: TcpListener,
+    /// Address of the listener.
+    pub(crate) address: SocketAddr,
+    /// Address of the HTTP pages, if there are any.
+    pub(crate) http_address: Option<SocketAddr>,
+    pub(crate) pages: Arc<Pages>,
+    /// Certificate that callers are shown.
+    pub(crate) tls: Option<Tls>,
+    /// Whether callers of the pages must show an access key.
+    needs_keys: bool,
+    /// Serves the pages.
+    pub(crate) tasks: JoinSet<()>,
+}
+
+impl Doors {
+    /// Listens on the given socket, or on the configured address.
+    pub(crate) async fn open(
+        given: Option<StdListener>,
+        config: &NodeConfig,
+    ) -> Result<Self, NodeError> {
+        let tls = config.certificate()?;
+        let (listener, address) = listen(given, config.listen, "listen").await?;
+        let mut tasks = JoinSet::new();
+        let pages = Arc::new(Pages::default());
+        let mut http_address = None;
+        if let Some(address) = config.http {
+            let (socket, address) = listen(None, address, "http").await?;
+            tasks.spawn(http::serve(socket, tls.clone(), pages.clone()));
+            http_address = Some(address);
+        }
+        let needs_keys = config.needs_keys();
+        Ok(Self { listener, address, http_address, pages, tls, needs_keys, tasks })
+    }
+
+    /// Has further routes answer at the HTTP port. Without them nobody asks for access keys, and
+    /// what is not for everybody is shown only where none are needed.
+    pub(crate) fn add(&self, routes: Option<Routes>) {
+        let Self { address, http_address, tls, needs_keys, .. } = self;
+        let pages = http::private(&self.pages);
+        let is_local = http_address.is_some_and(|address| address.ip().is_loopback());
+        let address = *address;
+        let tls = tls.clone();
+        let needs_keys = *needs_keys;
+        let local = Arc::new(OwnNode(Arc::downgrade(&self.pages)));
+        let site = Site { address, local, tls, is_local, needs_keys, pages };
+        match routes {
+            Some(routes) => self.pages.add(routes(site)),
+            None if !needs_keys => self.pages.add(site.pages),
+            None => {}
+        }
+    }
+}
+
+/// Listens on the given socket, or binds a new one to `address`, which `flag` has set.
+async fn listen(
+    given: Option<StdListener>,
+    address: SocketAddr,
+    flag: &'static str,
+) -> Result<(TcpListener, SocketAddr), NodeError> {
+    let failed = |source| NodeError::Listen { flag, address, source };
+    let socket = match given {
+        None => TcpListener::bind(address).await.map_err(failed)?,
+        Some(listener) => {
+            listener.set_nonblocking(true).map_err(failed)?;
+            TcpListener::from_std(listener).map_err(failed)?
+        }
+    };
+    let what = "the listener has no address";
+    let address = socket.local_addr().map_err(|source| NodeError::System { what, source })?;
+    Ok((socket, address))
+}
+
+/// Answers the hello of whoever connects, and closes the connection: the node does not serve yet.
+/// `decide` may take its time, also when nobody is answered any more: this ends by being dropped.
+pub(crate) async fn answer_callers<A: Future<Output = Answer> + Send>(
+    doors: &Doors,
+    decide: impl Fn(Hello) -> A + Clone + Send + 'static,
+) -> Infallible {
+    let room = Arc::new(Semaphore::new(CONNECTIONS));
+    loop {
+        match doors.listener.accept().await {
+            Ok((stream, from)) => {
+                let Ok(permit) = room.clone().try_acquire_owned() else { continue };
+                let tls = doors.tls.clone();
+                let decide = decide.clone();
+                tokio::spawn(async move {
+                    answer(stream, from, tls, decide).await;
+                    drop(permit);
+                });
+            }
+            Err(error) => {
+                tracing::warn!(%error, "a connection could not be accepted");
+                sleep(PAUSE).await;
+            }
+        }
+    }
+}
+
+async fn answer<A: Future<Output = Answer>>(
+    stream: TcpStream,
+    from: SocketAddr,
+    tls: Option<Tls>,
+    decide: impl Fn(Hello) -> A,
+) {
+    let deadline = Limits::default().handshake;
+    let mut stream = match tls::accept(tls.as_ref(), stream, deadline).await {
+        Ok(stream) => stream,
+        Err(error) => return tracing::debug!(%from, %error, "a connection without TLS"),
+    };
+    let greeted = timeout(deadline, handshake::read_hello(&mut stream)).await;
+    let answer = match greeted.unwrap_or(Err(HandshakeError::Timeout(deadline))) {
+        Ok(hello) => match Role::check(tls::role(&stream), &hello) {
+            Ok(()) => decide(hello).await,
+            Err(refused) => Answer::Refused(refused),
+        },
+        Err(error) => return tracing::debug!(%from, %error, "a connection without handshake"),
+    };
+    let answered = timeout(deadline, handshake::answer(&mut stream, &answer)).await;
+    if !matches!(answered, Ok(Ok(()))) {
+        tracing::debug!(%from, "the connection broke before its answer");
+    }
+}

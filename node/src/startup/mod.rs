@@ -1,0 +1,309 @@
+//! Preparation of a node's start: reads the configuration, opens the store, and finds the first
+//! view.
+
+pub(crate) mod bootstrap;
+pub(crate) mod claim;
+pub(crate) mod listeners;
+pub(crate) mod replacement;
+
+use std::{
+    net::{SocketAddr, TcpListener as StdListener},
+    path::Path,
+    sync::Arc,
+};
+
+use cartwheel_protocol::{
+    bucket::Bucket,
+    id::{ClusterId, Zone},
+    key::Partitions,
+    layout::{Command, Layout, LayoutHash, Member},
+    membership::{MemberConfig, Saved},
+    view::View,
+};
+
+use self::{
+    bootstrap::{Founder, Heading, Waiting},
+    listeners::Doors,
+    replacement::{await_successor, may_follow},
+};
+use crate::{
+    config::{ClusterFile, ConfigError, NodeConfig, member_line},
+    engine::EngineKind,
+    error::NodeError,
+    server::http::Routes,
+    store::{
+        Binding, Store, StoreError, StoreId, format_store,
+        identity::read_identity,
+        metadata::read_saved,
+        quarantine::{open_sound, set_aside},
+        store_id,
+    },
+};
+
+/// Everything that is known before the node's threads start.
+pub(crate) struct Prepared {
+    pub(crate) config: NodeConfig,
+    pub(crate) cluster: ClusterId,
+    /// First layout, if a cluster file describes it.
+    pub(crate) first: Option<LayoutHash>,
+    pub(crate) store: Store,
+    pub(crate) origin: ViewOrigin,
+    /// Doors that were opened to wait for a cluster, and what came of that.
+    pub(crate) waited: Option<(Doors, Heading)>,
+}
+
+/// Source of the node's first view.
+pub(crate) enum ViewOrigin {
+    /// An earlier run saved it.
+    Saved(Arc<Saved>),
+    /// The cluster file describes it.
+    File(Arc<View>),
+    /// None: the node founds a new cluster, of itself alone.
+    Found,
+    /// Seeds, or members that dial the node, will tell it.
+    Others,
+}
+
+/// Reads the configuration and opens the store. With a new store and no cluster file, waits for a
+/// cluster first, on the given socket if there is one.
+pub(crate) async fn prepare(
+    config: NodeConfig,
+    given: &mut Option<StdListener>,
+) -> Result<Prepared, NodeError> {
+    let (mut config, file, id, served) = read_disk(move || {
+        config.check()?;
+        if config.data.as_os_str().is_empty() {
+            let what = "the folder of a formatted store";
+            return Err(ConfigError::Missing { name: "data", what }.into());
+        }
+        let id = find_store(&config)?;
+        let file = read_cluster_file(&config.cluster)?;
+        let served = read_identity(&config.data)?.1;
+        Ok((config, file, id, served))
+    })
+    .await?;
+    let (cluster, waited) = match (&file, served) {
+        // If the store belongs to another cluster than the file describes, opening it fails.
+        (Some(file), _) => (file.cluster, None),
+        (None, Some(served)) => (served.cluster, None),
+        (None, None) => {
+            let doors = Doors::open(given.take(), &config).await?;
+            let address = own_address(&config, doors.address)?;
+            let seeds = &config.seed[..];
+            let tls = doors.tls.as_ref();
+            let heading = Waiting { store: &id, address, seeds, tls }.wait(&doors).await;
+            config.seed.extend(heading.nodes.iter().cloned());
+            (heading.cluster, Some((doors, heading)))
+        }
+    };
+    let layout = file.as_ref().map(|file| file.layout().map(|layout| layout.hash())).transpose()?;
+    let engine = config.engine.or(served.map(|served| served.engine)).unwrap_or(EngineKind::Fjall);
+    let binding = Binding { cluster, layout, engine };
+    let store = open_store(&config, binding, &id).await?;
+    read_disk(move || {
+        let founds = waited.as_ref().is_some_and(|(_, heading)| heading.founder.is_some());
+        let origin = match founds {
+            true => ViewOrigin::Found,
+            false => origin(&config, file.as_ref(), &store)?,
+        };
+        Ok(Prepared { config, cluster, first: layout, store, origin, waited })
+    })
+    .await
+}
+
+/// Opens the store. If it cannot serve again, and the others decree that a new node replaces this
+/// one, it is set aside for that.
+async fn open_store(
+    config: &NodeConfig,
+    binding: Binding,
+    id: &StoreId,
+) -> Result<Store, NodeError> {
+    let data = config.data.clone();
+    let cache_mib = config.cache_mib() - config.record_cache_mib();
+    let open = move || Ok(open_sound(&data, binding, cache_mib)?);
+    match read_disk(open.clone()).await {
+        Err(NodeError::Store(StoreError::Unusable { why, .. })) if may_follow(config) => {
+            tracing::warn!(%why, "the store cannot serve again; may a new node take its place?");
+            await_successor(config, binding.cluster, id).await?;
+            let data = config.data.clone();
+            read_disk(move || Ok(set_aside(&data, &why)?)).await?;
+            read_disk(open).await
+        }
+        opened => opened,
+    }
+}
+
+/// Runs a function that reads the disk in a thread of its own.
+async fn read_disk<T: Send + 'static>(
+    read: impl FnOnce() -> Result<T, NodeError> + Send + 'static,
+) -> Result<T, NodeError> {
+    let task = tokio::task::spawn_blocking(read);
+    task.await.map_err(|error| NodeError::System {
+        what: "cannot read the configuration",
+        source: std::io::Error::other(error),
+    })?
+}
+
+/// Reads the identity of the store. If there is none and the configuration names the node, formats
+/// one: after the loss of its disk a node comes back as a new one.
+fn find_store(config: &NodeConfig) -> Result<StoreId, NodeError> {
+    match (store_id(&config.data), &config.name) {
+        (Err(StoreError::NotFormatted { .. }), Some(name)) => {
+            let store = format_store(&config.data, name)?;
+            tracing::info!(node = %store.id, name, "a new store was made");
+            Ok(store)
+        }
+        (found, _) => Ok(found?),
+    }
+}
+
+fn read_cluster_file(path: &Path) -> Result<Option<ClusterFile>, ConfigError> {
+    if path.as_os_str().is_empty() { Ok(None) } else { ClusterFile::read(path).map(Some) }
+}
+
+fn origin(
+    config: &NodeConfig,
+    file: Option<&ClusterFile>,
+    store: &Store,
+) -> Result<ViewOrigin, NodeError> {
+    // A view that was saved by a start that failed before the node served does not count.
+    if store.has_served
+        && let Some(saved) = read_saved(store.engine.as_ref())?
+    {
+        return Ok(ViewOrigin::Saved(Arc::new(saved)));
+    }
+    if let Some(file) = file
+        && (file.member(store.id.id).is_some() || config.seed.is_empty())
+    {
+        check_own_member(config, file, store)?;
+        return Ok(ViewOrigin::File(Arc::new(View::new(Arc::new(file.layout()?)))));
+    }
+    Ok(ViewOrigin::Others)
+}
+
+/// Checks that the cluster file lists this node, under the address that it advertises.
+fn check_own_member(
+    config: &NodeConfig,
+    cluster: &ClusterFile,
+    store: &Store,
+) -> Result<(), NodeError> {
+    let Some(member) = cluster.member(store.id.id) else {
+        let address = config.advertise.clone().unwrap_or_else(|| config.listen.to_string());
+        return Err(NodeError::NotMember {
+            cluster: config.cluster.clone(),
+            name: store.id.name.clone(),
+            id: store.id.id,
+            line: member_line(&own_member(config, &store.id, address.into())),
+        });
+    };
+    match &config.advertise {
+        Some(advertised) if **advertised != *member.address => {
+            let allowed = format!("{}, the address in the cluster file", member.address);
+            Err(ConfigError::not_allowed("advertise", advertised, allowed).into())
+        }
+        Some(_) | None => Ok(()),
+    }
+}
+
+/// Address under which others reach a node that is in no layout and listens on `listens`.
+fn own_address(config: &NodeConfig, listens: SocketAddr) -> Result<Arc<str>, NodeError> {
+    if let Some(address) = &config.advertise {
+        return Ok(address.as_str().into());
+    }
+    if listens.ip().is_unspecified() {
+        let what = "the address under which others reach this node, since it listens on all";
+        return Err(ConfigError::Missing { name: "advertise", what }.into());
+    }
+    Ok(listens.to_string().into())
+}
+
+/// This node as a member to be.
+fn own_member(config: &NodeConfig, store: &StoreId, address: Arc<str>) -> Member {
+    Member {
+        id: store.id,
+        name: store.name.as_str().into(),
+        address,
+        zone: Zone(config.zone.as_str().into()),
+        weight: config.weight,
+    }
+}
+
+impl Prepared {
+    /// The open doors, with further routes at the HTTP port, and the operator who waits at them
+    /// until a cluster is founded.
+    pub(crate) async fn doors(
+        &mut self,
+        given: Option<StdListener>,
+        routes: Option<Routes>,
+    ) -> Result<(Doors, Option<Founder>), NodeError> {
+        let (doors, founder) = match self.waited.take() {
+            Some((doors, heading)) => (doors, heading.founder),
+            None => (Doors::open(given, &self.config).await?, None),
+        };
+        doors.add(routes);
+        Ok((doors, founder))
+    }
+
+    /// Address under which others reach this node, which listens on `listens`, and did on `before`
+    /// in its last run. New evidence beats memory (rule I2): what is remembered counts as long as
+    /// the node listens where it did.
+    pub(crate) fn address(
+        &self,
+        listens: SocketAddr,
+        before: Option<&str>,
+    ) -> Result<Arc<str>, NodeError> {
+        if let Some(address) = &self.config.advertise {
+            return Ok(address.as_str().into());
+        }
+        let view = match &self.origin {
+            ViewOrigin::Saved(saved) => Some(&saved.view),
+            ViewOrigin::File(view) => Some(view),
+            ViewOrigin::Found | ViewOrigin::Others => None,
+        };
+        let has_moved = before.is_some_and(|before| before != listens.to_string());
+        if let Some(member) = view.and_then(|view| view.member(self.store.id.id))
+            && (!has_moved || listens.ip().is_unspecified())
+        {
+            let address = &member.address;
+            if has_moved {
+                let why = "the node listens elsewhere than before, and tells others its old \
+                           address; if that is wrong, say --advertise HOST:PORT";
+                tracing::warn!(%listens, %address, "{why}");
+            }
+            return Ok(address.clone());
+        }
+        own_address(&self.config, listens)
+    }
+
+    /// State with which membership begins, and whether it is on disk already.
+    pub(crate) fn saved(
+        &self,
+        address: &Arc<str>,
+    ) -> Result<(Option<Arc<Saved>>, bool), NodeError> {
+        Ok(match &self.origin {
+            ViewOrigin::Saved(saved) => (Some(saved.clone()), true),
+            ViewOrigin::File(view) => (Some(Arc::new(Saved::new(view.clone()))), false),
+            ViewOrigin::Found => {
+                let me = own_member(&self.config, &self.store.id, address.clone());
+                let layout = Layout::form([me], Partitions::DEFAULT, Bucket::built_in())?;
+                let view = Arc::new(View::new(Arc::new(layout)));
+                (Some(Arc::new(Saved::new(view))), false)
+            }
+            ViewOrigin::Others => (None, true),
+        })
+    }
+
+    /// Configuration of membership.
+    pub(crate) fn member_config(&self, address: &Arc<str>) -> Result<MemberConfig, NodeError> {
+        let config = &self.config;
+        let me = own_member(config, &self.store.id, address.clone());
+        Ok(MemberConfig {
+            shards: config.shards,
+            gossip_every_ms: config.gossip_every_ms,
+            suspect_after: config.suspect_after,
+            joins: config.join.then_some(Command::Join(me)),
+            rules: config.rules()?,
+            ..MemberConfig::new(&self.store.id.name, address)
+        })
+    }
+}

@@ -1,7 +1,0 @@
-//! Atomics and locks of cross-thread structures: the standard library's or, with the cargo feature
-//! `loom`, those whose interleavings loom explores.
-
-#[cfg(feature = "loom")]
-pub(crate) use loom::sync::{Condvar, Mutex, MutexGuard, atomic};
-#[cfg(not(feature = "loom"))]
-pub(crate) use std::sync::{Condvar, Mutex, MutexGuard, atomic};
