@@ -4,7 +4,7 @@
 //! A part begins with [`MAGIC`] and the number of its format. Frames follow: a length (four bytes,
 //! little-endian), the content, and the xxh3 of the content under the frame's number. So a flipped
 //! bit is found, and a frame that is missing or out of its place. A record's frame has the key's
-//! length (two bytes), the key and the record, both in [`v1`]. An empty frame is the last.
+//! length (two bytes), the key and the record, both in [`format`](mod@format). An empty frame is the last.
 
 use std::{
     fs::File,
@@ -12,7 +12,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use cartwheel_protocol::{format::v1, key::RecordKey, object::Object, record::Record};
+use cartwheel_protocol::{format, key::RecordKey, object::Object, record::Record};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64_with_seed};
 
@@ -99,8 +99,8 @@ impl PartWriter {
     /// # Errors
     /// [`BackupError::Io`].
     pub fn push(&mut self, key: &RecordKey, object: Object) -> Result<(), BackupError> {
-        let key = v1::record_key_bytes(key);
-        let record = v1::encode_record(&Record { object, ..Record::default() });
+        let key = format::record_key_bytes(key);
+        let record = format::encode_record(&Record { object, ..Record::default() });
         let mut content = Vec::with_capacity(2 + key.len() + record.len());
         content.extend_from_slice(&(key.len() as u16).to_le_bytes());
         content.extend_from_slice(&key);
@@ -188,8 +188,9 @@ impl PartReader {
             .split_first_chunk::<2>()
             .and_then(|(length, rest)| rest.split_at_checked(u16::from_le_bytes(*length).into()))
             .ok_or_else(|| undecodable("a record without a key".to_owned()))?;
-        let key = v1::parse_record_key(key).map_err(|error| undecodable(error.to_string()))?;
-        let record = v1::decode_record(record).map_err(|error| undecodable(error.to_string()))?;
+        let key = format::parse_record_key(key).map_err(|error| undecodable(error.to_string()))?;
+        let record =
+            format::decode_record(record).map_err(|error| undecodable(error.to_string()))?;
         Ok(Some((key, record.object)))
     }
 

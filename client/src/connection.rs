@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use cartwheel_protocol::{
-    format::{Formats, v1},
+    format::{self, Formats},
     id::{AddId, ClusterId, NodeId},
     limits::{MAX_KEY, MAX_SKU},
     request::{Operation, Refusal, Request, Response},
@@ -127,12 +127,12 @@ impl Connection {
         if !self.is_open() {
             return Attempt::NotSent("the connection is closed".into());
         }
-        let bytes = v1::encode_request(request);
+        let bytes = format::encode_request(request);
         if bytes.len() + 64 > MAX_FRAME {
             return Attempt::Answered(Response::Refused(too_long(request)));
         }
         match call_within(within, |context| self.api.request(context, Bytes(bytes))).await {
-            Ok(Ok(answer)) => match v1::decode_response(&answer.bytes) {
+            Ok(Ok(answer)) => match format::decode_response(&answer.bytes) {
                 Ok(response) => Attempt::Answered(response),
                 Err(error) => Attempt::Silent(format!("the answer cannot be decoded: {error}")),
             },
@@ -268,7 +268,7 @@ fn too_long(request: &Request) -> Refusal {
             bound: cartwheel_protocol::bucket::Bucket::CANCELLED_BOUND as usize,
         },
         // Only a context can be that long: it names more writes than any key has seen.
-        Operation::Restore { .. } => Refusal::ValueTooLong(v1::request_size_hint(request)),
+        Operation::Restore { .. } => Refusal::ValueTooLong(format::request_size_hint(request)),
         Operation::Get | Operation::GetLocal | Operation::AcceptLoss | Operation::Delete { .. } => {
             Refusal::ForeignContext
         }

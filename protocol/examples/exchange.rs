@@ -18,7 +18,7 @@ use std::{
 use cartwheel_protocol::{
     Compared, Config, Effect, Fact, Input, Message, Replica, Timer,
     bucket::{Bucket, BucketName},
-    format::v1,
+    format,
     id::{ClusterId, Incarnation, NodeId, PutId, Zone},
     key::{Key, Partitions, RecordKey},
     layout::{Layout, Member},
@@ -184,7 +184,7 @@ fn exchange(n1: &mut Node, n2: &mut Node, cost: &mut Cost) {
 
 fn count(message: &Message, cost: &mut Cost) {
     cost.messages += 1;
-    cost.bytes += v1::encode_message(message).len() as u64;
+    cost.bytes += format::encode_message(message).len() as u64;
 }
 
 fn main() {

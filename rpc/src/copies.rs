@@ -5,7 +5,7 @@
 use cartwheel_protocol::{
     CopyPage as CorePage, CopyQuery as CoreQuery,
     bucket::BucketName,
-    format::{DecodeError, v1, v2},
+    format::{self, DecodeError},
     id::NodeId,
     key::{Key, Partition, RecordKey},
     object::Object,
@@ -79,7 +79,7 @@ impl CopyQuery {
         let after = match &self.after {
             None => None,
             Some(place) => {
-                let place = v2::parse_record_key(&place.0);
+                let place = format::parse_record_key(&place.0);
                 Some(place.map_err(|error| CopyError::Invalid(error.to_string()))?.key)
             }
         };
@@ -90,8 +90,9 @@ impl CopyQuery {
 impl CopyPage {
     /// Encodes a page that `node` has read.
     pub fn new(node: NodeId, partition: Partition, page: CorePage) -> Self {
-        let place = |key: Key| v2::record_key_bytes(&RecordKey { partition, key }).into();
-        let record = |object: Object| v1::encode_record(&Record { object, ..Record::default() });
+        let place = |key: Key| format::record_key_bytes(&RecordKey { partition, key }).into();
+        let record =
+            |object: Object| format::encode_record(&Record { object, ..Record::default() });
         let copies = page.copies.into_iter();
         Self {
             node: node.0,
@@ -114,6 +115,6 @@ impl CopyPage {
     /// # Errors
     /// The key or the record cannot be decoded.
     pub fn decode(key: &Bytes, record: &Bytes) -> Result<(RecordKey, Object), DecodeError> {
-        Ok((v2::parse_record_key(&key.0)?, v1::decode_record(&record.0)?.object))
+        Ok((format::parse_record_key(&key.0)?, format::decode_record(&record.0)?.object))
     }
 }

@@ -1,8 +1,7 @@
 //! Links: what becomes of messages between two hosts.
 
 use cartwheel_protocol::{
-    Message,
-    format::v1,
+    Message, format,
     id::NodeId,
     membership::{Evidence, MemberMessage},
 };
@@ -163,7 +162,7 @@ impl Parcel {
 
     fn bytes(&self) -> u64 {
         match self {
-            Self::Shard(message) => v1::message_size_hint(message) as u64,
+            Self::Shard(message) => format::message_size_hint(message) as u64,
             Self::Member(_) => 1_000,
         }
     }
@@ -173,12 +172,12 @@ impl Parcel {
         match self {
             Self::Shard(message) => {
                 let received: Result<Message, _> =
-                    v1::decode_message(&v1::encode_message(&message));
+                    format::decode_message(&format::encode_message(&message));
                 Self::Shard(Box::new(received.expect("what is encoded can be decoded")))
             }
             Self::Member(message) => {
-                let bytes = v1::encode_member_message(&message);
-                let received: Result<MemberMessage, _> = v1::decode_member_message(&bytes);
+                let bytes = format::encode_member_message(&message);
+                let received: Result<MemberMessage, _> = format::decode_member_message(&bytes);
                 Self::Member(Box::new(received.expect("what is encoded can be decoded")))
             }
         }

@@ -23,7 +23,7 @@ async fn a_call_that_the_node_takes_nothing_of_ends_in_time() {
     let deaf = tokio::spawn(async move {
         let (mut stream, _) = listener.accept().await.unwrap();
         let welcome =
-            handshake::Welcome { cluster: CLUSTER, node: node_id(0), format: 2, run: Run::UNKNOWN };
+            handshake::Welcome { cluster: CLUSTER, node: node_id(0), format: 1, run: Run::UNKNOWN };
         handshake::receive(&mut stream, Duration::from_secs(5), |_| Answer::Welcome(welcome))
             .await
             .unwrap();

@@ -18,7 +18,7 @@ use cartwheel_client::{
     service::{BucketEntry, ClientApi, Directory, RequestError, Seat, Status},
 };
 use cartwheel_protocol::{
-    format::v1,
+    format,
     id::{ClusterId, NodeId},
     membership::Run,
     request::{Request, Response},
@@ -93,7 +93,7 @@ struct Link(Arc<Node>);
 
 impl ClientApi for Link {
     async fn request(self, _: Context, request: Bytes) -> Result<Answer, RequestError> {
-        let request = v1::decode_request(&request.0).unwrap();
+        let request = format::decode_request(&request.0).unwrap();
         self.0.requests.lock().unwrap().push(request);
         let act = self.0.acts.lock().unwrap().pop_front();
         let response = match act.expect("the test gives a reaction to each request") {
@@ -107,7 +107,7 @@ impl ClientApi for Link {
                 std::future::pending().await
             }
         };
-        Ok(v1::encode_response(&response).into())
+        Ok(format::encode_response(&response).into())
     }
 
     async fn directory(self, _: Context) -> Option<Directory> {
@@ -149,7 +149,7 @@ impl ClientApi for Link {
 }
 
 fn welcome(cluster: ClusterId, node: NodeId) -> Welcome {
-    Welcome { cluster, node, format: 2, run: Run::UNKNOWN }
+    Welcome { cluster, node, format: 1, run: Run::UNKNOWN }
 }
 
 /// Serves connections until it is aborted, which closes them all.

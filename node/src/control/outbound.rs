@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cartwheel_protocol::{Fact, Message, format::v1, id::NodeId};
+use cartwheel_protocol::{Fact, Message, format, id::NodeId};
 use metrics::{Counter, counter};
 use tokio::{runtime::Handle, sync::oneshot};
 
@@ -61,7 +61,7 @@ impl ShardOutbound {
 
 impl Outbound for ShardOutbound {
     fn send(&mut self, to: NodeId, message: Message) {
-        self.bytes += v1::message_size_hint(&message);
+        self.bytes += format::message_size_hint(&message);
         self.waiting.push((to, message));
         if self.bytes >= WAITING_BYTES {
             self.flush();

@@ -8,7 +8,7 @@ use std::{
 };
 
 use cartwheel_protocol::{
-    format::{DecodeError, v1},
+    format::{self, DecodeError},
     id::AddId,
     request::{Operation, Request},
 };
@@ -111,7 +111,7 @@ impl<S: NodeService> ClientLink<S> {
             return Err(why);
         }
         let permit = self.common.admit_request()?;
-        let mut request = v1::decode_request(bytes).map_err(|error| {
+        let mut request = format::decode_request(bytes).map_err(|error| {
             if error == DecodeError::DamagedContext {
                 return RequestError::DamagedContext;
             }
@@ -216,7 +216,7 @@ impl Drop for ToTheEnd {
 
 fn answer(Reply { response, memory }: Reply) -> Answer {
     let keeper = memory.map(|held| Box::new(held) as Keeper);
-    Answer { bytes: v1::encode_response(&response), keeper }
+    Answer { bytes: format::encode_response(&response), keeper }
 }
 
 impl<S> Clone for ClientLink<S> {

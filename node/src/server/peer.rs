@@ -3,8 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError, atomic::Ordering};
 
 use cartwheel_protocol::{
-    Message,
-    format::v1,
+    Message, format,
     id::NodeId,
     membership::{MemberMessage, Run, Sighting},
 };
@@ -67,7 +66,7 @@ impl<S: NodeService> PeerLink<S> {
         let mut messages = Vec::with_capacity(batch.len());
         for piece in batch {
             if let Some(bytes) = assembler.add(piece).map_err(|error| error.to_string())? {
-                messages.push(v1::decode_message(&bytes).map_err(|error| error.to_string())?);
+                messages.push(format::decode_message(&bytes).map_err(|error| error.to_string())?);
             }
         }
         Ok(messages)
@@ -78,7 +77,7 @@ impl<S: NodeService> PeerLink<S> {
         let Some(bytes) = assembler.add(piece).map_err(|error| error.to_string())? else {
             return Ok(None);
         };
-        v1::decode_member_message(&bytes).map(Some).map_err(|error| error.to_string())
+        format::decode_member_message(&bytes).map(Some).map_err(|error| error.to_string())
     }
 
     /// Ends the connection of a peer that sent bytes that cannot be decoded.

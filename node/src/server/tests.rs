@@ -7,7 +7,7 @@ use std::{sync::Arc, time::Duration};
 use cartwheel_client::{Attempt, Closed, Connecting, Connection};
 use cartwheel_protocol::{
     context::{Binding, Context},
-    format::{DisjointFormats, Formats, v1},
+    format::{self, DisjointFormats, Formats},
     id::ClusterId,
     layout::LayoutHash,
     request::{Operation, Request},
@@ -207,7 +207,7 @@ async fn damaged_requests_are_refused_by_the_node_and_never_reach_it() {
     let context = Context::new(binding, VersionVector::default());
     let encoded = context.encode();
     request.operation = Operation::Delete { context: Some(context) };
-    let mut bytes = v1::encode_request(&request);
+    let mut bytes = format::encode_request(&request);
     let at = bytes.windows(encoded.len()).position(|part| part == encoded).unwrap();
     bytes[at + 2] ^= 1;
     let damaged = api.request(context::current(), Bytes(bytes)).await.unwrap();

@@ -15,7 +15,7 @@ use std::{
 };
 
 use cartwheel_protocol::{
-    CopyPage, CopyQuery, Input, Message, format::v1, id::NodeId, request::Request, view::View,
+    CopyPage, CopyQuery, Input, Message, format, id::NodeId, request::Request, view::View,
 };
 use tokio::sync::oneshot;
 
@@ -133,7 +133,7 @@ impl Inbox {
         request: Request,
         reply: oneshot::Sender<Reply>,
     ) -> Result<(), Refused> {
-        let bytes = v1::request_size_hint(&request);
+        let bytes = format::request_size_hint(&request);
         if !self.gates.requests.enter(1, bytes) {
             return Err(Refused::Full);
         }
@@ -142,7 +142,7 @@ impl Inbox {
 
     /// Queues a peer's messages, unless the queue is full.
     pub(crate) fn messages(&self, from: NodeId, messages: Vec<Message>) -> Result<(), Refused> {
-        let bytes = messages.iter().map(v1::message_size_hint).sum();
+        let bytes = messages.iter().map(format::message_size_hint).sum();
         if !self.gates.messages.enter(messages.len(), bytes) {
             return Err(Refused::Full);
         }

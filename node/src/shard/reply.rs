@@ -1,6 +1,6 @@
 //! A reply: a response on its way from a shard to its client, with the memory that it takes.
 
-use cartwheel_protocol::{format::v1, request::Response};
+use cartwheel_protocol::{format, request::Response};
 
 use crate::load::memory::{Held, Memory, Part};
 
@@ -18,7 +18,7 @@ impl Reply {
     /// Counts a response twice if it is large: it is there once more while it is encoded, and while
     /// it is written.
     pub(crate) fn counted(response: Response, memory: &Memory) -> Self {
-        let bytes = v1::response_size_hint(&response);
+        let bytes = format::response_size_hint(&response);
         let memory = (bytes >= COUNTED_FROM).then(|| memory.hold(Part::Answers, 2 * bytes));
         Self { response, memory }
     }

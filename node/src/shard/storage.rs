@@ -11,8 +11,7 @@ use std::{cell::RefCell, collections::BTreeSet};
 
 use bytes::Bytes;
 use cartwheel_protocol::{
-    Input,
-    format::{v1, v2},
+    Input, format,
     key::{Partition, RecordKey},
     record::{Record, Storage, Stored},
 };
@@ -125,7 +124,7 @@ impl ShardStorage {
 
     fn open(&self, key: &[u8], sealed: &[u8]) -> Stored {
         let reason = match checksum::verify(key, sealed) {
-            Ok(record) => match v1::decode_record(record) {
+            Ok(record) => match format::decode_record(record) {
                 Ok(record) => return Stored::Found(record),
                 Err(error) => error.to_string(),
             },
@@ -159,7 +158,7 @@ impl ShardStorage {
         let last = page.last().filter(|_| page.len() >= asked);
         let after = last.map(|(last, _)| Bytes::from([last.as_ref(), &[0]].concat()));
         for (bytes, value) in page {
-            let key = match v2::parse_record_key(&bytes[1..]) {
+            let key = match format::parse_record_key(&bytes[1..]) {
                 Ok(key) => key,
                 Err(error) => {
                     self.note_damage(&bytes, &error.to_string());
@@ -215,7 +214,8 @@ impl Storage for ShardStorage {
         let bytes = engine_key(&key);
         let clock = record.as_ref().map_or(0, |record| record.object.seen().len());
         self.clock_entries = self.clock_entries.max(clock);
-        let sealed = record.map(|record| checksum::seal_owned(&bytes, v1::encode_record(&record)));
+        let sealed =
+            record.map(|record| checksum::seal_owned(&bytes, format::encode_record(&record)));
         if self.wrote.last() != Some(&key.partition) {
             self.wrote.push(key.partition);
         }

@@ -13,7 +13,7 @@ use super::{Binding, StoreError, StoreId};
 use crate::{engine::EngineKind, system::durable};
 
 /// Format of the data directory. A store of any other format is refused.
-pub(crate) const FORMAT: u32 = 2;
+pub(crate) const FORMAT: u32 = 1;
 pub(crate) const IDENTITY: &str = "node.toml";
 
 /// Content of the identity file.

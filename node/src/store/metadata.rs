@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use cartwheel_protocol::{
-    format::{DecodeError, v1},
+    format::{self, DecodeError},
     membership::{Saved, Sighting},
 };
 
@@ -29,7 +29,7 @@ pub(crate) fn read_saved(engine: &dyn Engine) -> Result<Option<Saved>, EngineErr
     let Some(sealed) = engine.read(KEY)? else { return Ok(None) };
     let damaged = |why: String| EngineError::Damaged(format!("the node's view: {why}"));
     let bytes = checksum::open(KEY, &sealed).map_err(|error| damaged(error.to_string()))?;
-    match v1::decode_saved(&bytes) {
+    match format::decode_saved(&bytes) {
         Ok(saved) => Ok(Some(saved)),
         Err(DecodeError::Format(format)) => {
             Err(EngineError::Newer(format!("the node's view has format {format}")))
@@ -51,7 +51,7 @@ pub(crate) fn write_saved(engine: &dyn Engine, saved: &Saved) -> Result<(), Engi
 
 /// The write that saves the state.
 pub(crate) fn write(saved: &Saved) -> (Bytes, Option<Bytes>) {
-    let sealed = checksum::seal(KEY, &v1::encode_saved(saved));
+    let sealed = checksum::seal(KEY, &format::encode_saved(saved));
     (Bytes::from_static(KEY), Some(sealed))
 }
 
@@ -78,14 +78,14 @@ pub(crate) fn read_known_runs(engine: &dyn Engine) -> Result<Vec<Sighting>, Engi
 /// The engine's.
 pub(crate) fn write_own_runs(engine: &dyn Engine, runs: &[Sighting]) -> Result<(), EngineError> {
     let mut batch = Batch::new();
-    let sealed = checksum::seal(OWN_RUNS, &v1::encode_sightings(runs));
+    let sealed = checksum::seal(OWN_RUNS, &format::encode_sightings(runs));
     batch.write(Bytes::from_static(OWN_RUNS), Some(sealed));
     engine.commit(batch)
 }
 
 /// The write that saves the last known runs of other nodes.
 pub(crate) fn write_known_runs(runs: &[Sighting]) -> (Bytes, Option<Bytes>) {
-    let sealed = checksum::seal(KNOWN_RUNS, &v1::encode_sightings(runs));
+    let sealed = checksum::seal(KNOWN_RUNS, &format::encode_sightings(runs));
     (Bytes::from_static(KNOWN_RUNS), Some(sealed))
 }
 
@@ -93,7 +93,7 @@ fn read_runs(engine: &dyn Engine, key: &[u8]) -> Result<Vec<Sighting>, EngineErr
     let Some(sealed) = engine.read(key)? else { return Ok(Vec::new()) };
     let damaged = |why: String| EngineError::Damaged(format!("the list of runs: {why}"));
     let bytes = checksum::open(key, &sealed).map_err(|error| damaged(error.to_string()))?;
-    match v1::decode_sightings(&bytes) {
+    match format::decode_sightings(&bytes) {
         Ok(runs) => Ok(runs),
         Err(DecodeError::Format(format)) => {
             Err(EngineError::Newer(format!("the list of runs has format {format}")))

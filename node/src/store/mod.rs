@@ -28,7 +28,7 @@ use std::{
 
 use bytes::Bytes;
 use cartwheel_protocol::{
-    format::v2,
+    format,
     id::{ClusterId, Incarnation, NodeId},
     key::RecordKey,
     layout::LayoutHash,
@@ -380,7 +380,7 @@ pub(crate) fn check_key_space(data: &Path, engine: &dyn Engine) -> Result<(), St
 
 /// Key of a record in the engine.
 pub(crate) fn engine_key(key: &RecordKey) -> Bytes {
-    let bytes = v2::record_key_bytes(key);
+    let bytes = format::record_key_bytes(key);
     Bytes::from([&[RECORDS], bytes.as_slice()].concat())
 }
 

@@ -6,7 +6,7 @@
 
 use std::{error::Error, fs, io, path::PathBuf};
 
-use cartwheel_protocol::{KeptTrees, format::v1};
+use cartwheel_protocol::{KeptTrees, format};
 
 use super::Store;
 use crate::{
@@ -29,7 +29,7 @@ impl TreeFile {
     /// Writes the trees of shards that have ended, and whose steps are all durable.
     pub(crate) fn write(&self, store: &Store, trees: &KeptTrees) {
         let write = || -> Result<(), Box<dyn Error>> {
-            let sealed = checksum::seal_owned(&self.seal(store)?, v1::encode_trees(trees));
+            let sealed = checksum::seal_owned(&self.seal(store)?, format::encode_trees(trees));
             Ok(fs::write(&self.path, sealed)?)
         };
         if let Err(error) = write() {
@@ -48,7 +48,7 @@ impl TreeFile {
             };
             fs::remove_file(&self.path)?;
             let opened = checksum::open(&self.seal(store)?, &sealed);
-            Ok(v1::decode_trees(&opened.map_err(|_| "they do not fit the store")?)?)
+            Ok(format::decode_trees(&opened.map_err(|_| "they do not fit the store")?)?)
         };
         take().unwrap_or_else(|why| {
             tracing::info!(%why, "the trees of the last run are not used");

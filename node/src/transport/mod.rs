@@ -20,7 +20,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use cartwheel_protocol::{Message, format::v1, id::NodeId, membership::MemberMessage};
+use cartwheel_protocol::{Message, format, id::NodeId, membership::MemberMessage};
 use cartwheel_rpc::{
     codec::Frames,
     connect::{Closed, dial},
@@ -158,7 +158,7 @@ impl TcpPeers {
     /// The message was dropped.
     pub(crate) fn gossip(&self, to: NodeId, message: &MemberMessage) -> Result<(), Dropped> {
         let link = self.routes.borrow().get(&to).cloned().ok_or(Dropped::UnknownPeer)?;
-        link.push_gossip(v1::encode_member_message(message), &self.limits)
+        link.push_gossip(format::encode_member_message(message), &self.limits)
     }
 
     /// The peers that are connected now, sorted.
@@ -223,7 +223,7 @@ impl PeerTransport for TcpPeers {
 
     fn queue(&self, to: NodeId, message: &Message) -> Result<(), Dropped> {
         let link = self.routes.borrow().get(&to).cloned().ok_or(Dropped::UnknownPeer)?;
-        link.push(v1::encode_message(message), &self.limits)
+        link.push(format::encode_message(message), &self.limits)
     }
 }
 

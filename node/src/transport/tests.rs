@@ -10,7 +10,7 @@ use std::{
 use cartwheel_protocol::{
     Message,
     bucket::BucketName,
-    format::{Formats, v1},
+    format::{self, Formats},
     id::{Incarnation, NodeId},
     key::Key,
     membership::{GossipDigest, MemberMessage, Past, Run, Sighting, Sightings},
@@ -41,12 +41,12 @@ pub(crate) const DIALLER: NodeId = NodeId(0xd1);
 
 /// The messages among the golden bytes of format 1.
 fn messages() -> Vec<Message> {
-    let golden = include_str!("../../../protocol/tests/golden_bytes/v1.txt");
+    let golden = include_str!("../../../protocol/tests/golden_bytes/data.txt");
     let lines = golden.lines().filter(|line| !line.starts_with(['#', 'r']));
     let bytes = lines.map(|line| line.split_once(": ").unwrap().1.as_bytes());
     let digit = |byte: u8| char::from(byte).to_digit(16).unwrap() as u8;
     let bytes = bytes.map(|hex| hex.chunks(2).map(|two| digit(two[0]) << 4 | digit(two[1])));
-    bytes.map(|bytes| v1::decode_message(&bytes.collect::<Vec<u8>>()).unwrap()).collect()
+    bytes.map(|bytes| format::decode_message(&bytes.collect::<Vec<u8>>()).unwrap()).collect()
 }
 
 #[derive(Default)]
@@ -250,7 +250,7 @@ async fn a_full_queue_drops_and_counts_and_a_silent_peer_is_given_up() {
             let welcome = handshake::Welcome {
                 cluster: CLUSTER,
                 node: node_id(0),
-                format: 2,
+                format: 1,
                 run: Run::UNKNOWN,
             };
             handshake::receive(&mut stream, Duration::from_secs(5), |_| Answer::Welcome(welcome))
@@ -264,7 +264,7 @@ async fn a_full_queue_drops_and_counts_and_a_silent_peer_is_given_up() {
         queued_messages: 10,
         batches_in_flight: 1,
         // One message fills a batch.
-        batch_bytes: v1::encode_message(&messages()[0]).len(),
+        batch_bytes: format::encode_message(&messages()[0]).len(),
         deliver: Duration::from_millis(200),
         ..quick()
     };
@@ -312,7 +312,7 @@ async fn a_link_that_carries_a_batch_slowly_is_not_given_up() {
     peers.set_peers([(node_id(0), address.as_str().into())]);
     until("it is opened", || !events.heard().is_empty()).await;
     let known = messages();
-    let bytes: usize = known.iter().map(|message| v1::encode_message(message).len()).sum();
+    let bytes: usize = known.iter().map(|message| format::encode_message(message).len()).sum();
     let sent = (256 << 10) / bytes * known.len();
     for message in known.iter().cycle().take(sent) {
         peers.send(node_id(0), message).unwrap();

@@ -16,7 +16,7 @@ use cartwheel_client::{
 use cartwheel_node::{ClusterFile, EngineKind, Node, NodeConfig, NodeError, Options, format_store};
 use cartwheel_protocol::{
     bucket::{Bucket, BucketName},
-    format::{Formats, v1},
+    format::{self, Formats},
     id::{AddId, ClusterId, PutId, Zone},
     key::Key,
     layout::Member,
@@ -264,10 +264,10 @@ impl Client {
         &self,
         request: &Request,
     ) -> Result<Result<Response, RequestError>, RpcError> {
-        let bytes = Bytes(v1::encode_request(request));
+        let bytes = Bytes(format::encode_request(request));
         let answer = self.0.request(in_time(), bytes).await?;
         Ok(answer
-            .map(|answer| v1::decode_response(&answer.bytes).expect("the node's own encoding")))
+            .map(|answer| format::decode_response(&answer.bytes).expect("the node's own encoding")))
     }
 
     /// Begins a run of reap rounds at the node.

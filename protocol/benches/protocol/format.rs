@@ -2,7 +2,7 @@
 
 use std::hint::black_box;
 
-use cartwheel_protocol::{format::v1, object::Object, record::Record};
+use cartwheel_protocol::{format, object::Object, record::Record};
 use criterion::{BenchmarkGroup, BenchmarkId, Criterion, Throughput, measurement::WallTime};
 
 use crate::inputs::{VALUES, cart, dot, register};
@@ -12,13 +12,13 @@ fn record(object: Object) -> Record {
 }
 
 fn both_ways(group: &mut BenchmarkGroup<'_, WallTime>, parameter: u64, record: &Record) {
-    let bytes = v1::encode_record(record);
+    let bytes = format::encode_record(record);
     group.throughput(Throughput::Bytes(bytes.len() as u64));
     group.bench_function(BenchmarkId::new("encode", parameter), |b| {
-        b.iter(|| v1::encode_record(black_box(record)));
+        b.iter(|| format::encode_record(black_box(record)));
     });
     group.bench_function(BenchmarkId::new("decode", parameter), |b| {
-        b.iter(|| v1::decode_record(black_box(&bytes)).expect("it was encoded just now"));
+        b.iter(|| format::decode_record(black_box(&bytes)).expect("it was encoded just now"));
     });
 }
 

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
-    format::v1::{decode_version_vector, encode_version_vector},
+    format::mirror::{decode_version_vector, encode_version_vector},
     versions::context::{Binding, Context, DamagedContext},
 };
 

@@ -1,7 +1,7 @@
 //! Formats: the encodings of records, messages, requests and layouts.
 //!
 //! Every stored record and every frame begins with one byte, the number of its format. Each format
-//! has types of its own ([`v1`]), never the live ones: the encoding is positional, so a field that
+//! has types of its own, never the live ones: the encoding is positional, so a field that
 //! is added to a live type must not move what older builds read. Golden bytes of each format are
 //! committed and decoded by a test.
 //!
@@ -12,19 +12,17 @@
 //! ranges are refused, and the refusal names both.
 
 mod context;
-pub mod v1;
-pub mod v2;
+mod mirror;
+mod record_key;
 
 use core::fmt;
 
 use crate::versions::context::DamagedContext;
 
-/// The oldest format that this build speaks. In format 1 pages are in the order of names: a cursor
-/// that passed between the two orders would skip keys.
-pub const OLDEST: u8 = 2;
-
-/// The newest format that this build speaks.
-pub const NEWEST: u8 = 2;
+pub use self::{
+    mirror::*,
+    record_key::{parse_record_key, record_key_bytes},
+};
 
 /// A range of formats, both ends included.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
@@ -73,13 +71,7 @@ pub enum DecodeError {
 
 impl Formats {
     /// The formats that this build speaks.
-    pub const SPOKEN: Self = Self { oldest: OLDEST, newest: NEWEST };
-
-    /// The formats that this build speaks up to `newest`, for nodes that run next to older builds
-    /// during an upgrade. `None` if this build does not speak `newest`.
-    pub fn up_to(newest: u8) -> Option<Self> {
-        (OLDEST..=NEWEST).contains(&newest).then_some(Self { oldest: OLDEST, newest })
-    }
+    pub const SPOKEN: Self = Self { oldest: VERSION, newest: VERSION };
 
     /// The highest format in both ranges, or an error that names both.
     pub fn highest_common(self, theirs: Self) -> Result<u8, DisjointFormats> {
@@ -112,7 +104,7 @@ impl fmt::Display for DecodeError {
         match self {
             Self::Empty => f.write_str("no bytes, not even the format's number"),
             Self::Format(format) => {
-                write!(f, "format {format}; this build reads {}", v1::VERSION)
+                write!(f, "format {format}; this build reads {}", VERSION)
             }
             Self::Malformed { what, why } => write!(f, "not a {what}: {why}"),
             Self::Trailing { what, bytes } => write!(f, "{bytes} bytes left over after a {what}"),
@@ -145,17 +137,5 @@ mod tests {
         let refused = ours.highest_common(theirs).expect_err("1 to 2 and 3 have nothing in common");
         assert_eq!(refused, DisjointFormats { ours, theirs });
         assert_eq!(refused.to_string(), "no common format: this side speaks 1 to 2, the other 3");
-    }
-
-    #[test]
-    fn a_build_that_pages_in_the_order_of_names_is_refused() {
-        assert!(Formats::SPOKEN.highest_common(Formats { oldest: 1, newest: 1 }).is_err());
-    }
-
-    #[test]
-    fn only_a_spoken_format_can_be_chosen() {
-        assert_eq!(Formats::up_to(NEWEST), Some(Formats::SPOKEN));
-        assert_eq!(Formats::up_to(0), None);
-        assert_eq!(Formats::up_to(NEWEST + 1), None);
     }
 }

@@ -9,7 +9,7 @@
 use std::{collections::VecDeque, sync::Arc};
 
 use cartwheel_protocol::{
-    format::v1,
+    format,
     id::{NodeId, Zone},
     key::Partitions,
     layout::{Command, Layout, Member},
@@ -69,7 +69,7 @@ impl Nodes {
         for effect in effects {
             match effect {
                 MemberEffect::Send { to, message } => {
-                    self.bytes += v1::encode_member_message(&message).len() as u64;
+                    self.bytes += format::encode_member_message(&message).len() as u64;
                     let from = NodeId(at as u64);
                     let input = MemberInput::Message { from, message };
                     self.on_the_way.push_back((to.0 as usize, input));

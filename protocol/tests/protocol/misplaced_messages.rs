@@ -8,8 +8,7 @@ use std::{
 };
 
 use cartwheel_protocol::{
-    Config, Effect, Effects, Input, Message, Replica,
-    format::v1,
+    Config, Effect, Effects, Input, Message, Replica, format,
     id::{ClusterId, Incarnation, NodeId},
     key::RecordKey,
     limits::MAX_KEY,
@@ -110,13 +109,13 @@ fn what_a_peer_says_of_a_key_that_is_too_long_is_ignored() {
         let prefix = [(length & 0x7f | 0x80) as u8, (length >> 7) as u8];
         [&prefix[..], &vec![b'k'; length]].concat()
     };
-    let bytes = v1::encode_message(&flight.message);
+    let bytes = format::encode_message(&flight.message);
     let longest = encoded_name(name.len());
     let at = bytes.windows(longest.len()).position(|window| *window == longest);
     let at = at.expect("the message contains the name");
     let end = at + longest.len();
     let spoilt = [&bytes[..at], &encoded_name(name.len() + 1), &bytes[end..]].concat();
-    let message = v1::decode_message(&spoilt).expect("a message");
+    let message = format::decode_message(&spoilt).expect("a message");
     assert_eq!(message.partition(), flight.message.partition());
 
     assert_eq!(cluster.deliver(Flight { message, ..flight.clone() }), []);

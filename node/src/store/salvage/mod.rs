@@ -17,7 +17,7 @@ use std::{
 
 use bytes::Bytes;
 use cartwheel_protocol::{
-    format::{v1, v2},
+    format,
     id::{ClusterId, NodeId},
     key::{Partition, Partitions, RecordKey},
     object::Object,
@@ -184,8 +184,8 @@ fn partition_of(key: &[u8]) -> Option<u32> {
 /// The record of an entry, unless it is damaged.
 fn open((key, value): Entry) -> Option<(RecordKey, Object)> {
     let sealed = value.ok()?;
-    let record = v1::decode_record(&checksum::open(&key, &sealed).ok()?).ok()?;
-    Some((v2::parse_record_key(&key[1..]).ok()?, record.object))
+    let record = format::decode_record(&checksum::open(&key, &sealed).ok()?).ok()?;
+    Some((format::parse_record_key(&key[1..]).ok()?, record.object))
 }
 
 #[cfg(test)]

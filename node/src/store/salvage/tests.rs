@@ -23,7 +23,7 @@ fn store(data: &Path, kind: EngineKind) {
     let engine = engine::open(kind, &kind.folder(data), &Options::default()).expect("a store");
     for number in 0..KEYS {
         let key = engine_key(&place(number));
-        let sealed = checksum::seal(&key, &v1::encode_record(&Record::default()));
+        let sealed = checksum::seal(&key, &format::encode_record(&Record::default()));
         let value = if number == 7 { Bytes::from_static(b"anything") } else { sealed };
         let mut batch = Batch::new();
         batch.write(key, Some(value));

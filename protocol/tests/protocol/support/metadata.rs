@@ -3,7 +3,7 @@
 use cartwheel_protocol::{
     Config,
     context::Context,
-    format::v1,
+    format,
     id::{AddId, ClusterId, NodeId, PutId},
     key::Key,
     object::Entry,
@@ -126,7 +126,7 @@ impl WrittenKey {
         Cost {
             clock_entries: record.object.seen().len(),
             context_bytes: self.read(NodeId(1)).context.encode().len(),
-            record_bytes: v1::encode_record(&record).len(),
+            record_bytes: format::encode_record(&record).len(),
             content_bytes: entries.iter().map(|(_, entry)| content(entry)).sum(),
             cancelled: record.object.cancelled().len(),
         }

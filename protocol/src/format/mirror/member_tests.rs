@@ -17,7 +17,7 @@ use proptest::prelude::*;
 use super::{member_samples as samples, *};
 use crate::membership::GossipDigest;
 
-const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden_bytes/v1_membership.txt");
+const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden_bytes/membership.txt");
 
 /// One encoded sample, and how it is read and written again.
 struct Sample {

@@ -5,7 +5,7 @@ use alloc::{sync::Arc, vec::Vec};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    format::v1::primitive::Random64,
+    format::mirror::primitive::Random64,
     id::{Incarnation, NodeId},
     membership::{Run as LiveRun, Sighting as LiveSighting},
 };

@@ -4,7 +4,7 @@ use alloc::{sync::Arc, vec, vec::Vec};
 
 use crate::{
     bucket::{Bucket, BucketName, Conflict, Kind, RestoreId, Spread},
-    format::v1::samples,
+    format::mirror::samples,
     id::{AddId, Incarnation, NodeId, Zone},
     key::{Partition, Partitions},
     layout::{

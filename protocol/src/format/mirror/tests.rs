@@ -9,8 +9,8 @@ use proptest::prelude::*;
 
 use super::{samples::*, *};
 use crate::{
-    format::v2,
-    key::{Key, Partition},
+    format::{parse_record_key, record_key_bytes},
+    key::{Key, Partition, RecordKey},
 };
 
 /// A decoder and the encoder that it belongs to.
@@ -105,10 +105,7 @@ proptest! {
             RESPONSE.is_total(&bytes)?;
         }
         if let Ok(key) = parse_record_key(&bytes) {
-            prop_assert_eq!(&record_key_bytes(&key), &bytes);
-        }
-        if let Ok(key) = v2::parse_record_key(&bytes) {
-            prop_assert_eq!(v2::record_key_bytes(&key), bytes);
+            prop_assert_eq!(record_key_bytes(&key), bytes);
         }
     }
 
@@ -129,33 +126,31 @@ proptest! {
 
     #[test]
     fn record_keys_are_ordered_as_their_bytes(a in any_record_key(), b in any_record_key()) {
-        let a_bytes = v2::record_key_bytes(&a);
-        let start = v2::record_key_bytes(&RecordKey::start_of(b.partition));
+        let a_bytes = record_key_bytes(&a);
+        let start = record_key_bytes(&RecordKey::start_of(b.partition));
         prop_assert_eq!(a_bytes < start, a.partition < b.partition);
         let with_key = |key| RecordKey { partition: a.partition, key };
         let neighbour = with_key(Key::new(a.key.bucket.clone(), b.key.name.clone()));
         let leaf = with_key(Key::start_of(a.key.bucket.clone(), b.key.leaf_bits()));
-        prop_assert_eq!(a < leaf, a_bytes < v2::record_key_bytes(&leaf));
+        prop_assert_eq!(a < leaf, a_bytes < record_key_bytes(&leaf));
         for other in [b, neighbour] {
-            prop_assert_eq!(a.cmp(&other), a_bytes.cmp(&v2::record_key_bytes(&other)));
+            prop_assert_eq!(a.cmp(&other), a_bytes.cmp(&record_key_bytes(&other)));
             prop_assert_eq!(a < other, a.clone().successor() <= other);
         }
-        let successor = v2::record_key_bytes(&a.clone().successor());
+        let successor = record_key_bytes(&a.clone().successor());
         prop_assert_eq!(successor, [&a_bytes[..], &[0]].concat());
-        prop_assert_eq!(parse_record_key(&record_key_bytes(&a)), Ok(a.clone()));
-        prop_assert_eq!(v2::parse_record_key(&a_bytes), Ok(a));
+        prop_assert_eq!(parse_record_key(&a_bytes), Ok(a));
     }
 }
 
 #[test]
 fn record_keys_keep_their_bytes_and_fit_their_hashes() {
     let key = RecordKey { partition: Partition(258), key: key("carts", "k") };
-    assert_eq!(record_key_bytes(&key), b"\0\0\x01\x02carts\0k");
-    let mut bytes = v2::record_key_bytes(&key);
+    let mut bytes = record_key_bytes(&key);
     assert_eq!(bytes, b"\0\0\x01\x02carts\0\xc4\x59k");
-    assert!(reason(v2::parse_record_key, bytes[..11].to_vec()).contains("cut short"));
+    assert!(reason(parse_record_key, bytes[..11].to_vec()).contains("cut short"));
     bytes[12] ^= 1;
-    assert!(reason(v2::parse_record_key, bytes).contains("does not fit its hash"));
+    assert!(reason(parse_record_key, bytes).contains("does not fit its hash"));
 }
 
 #[test]

@@ -8,7 +8,7 @@ use crate::{
     bucket::{Kind as LiveKind, RestoreId},
     format::{
         DecodeError,
-        v1::{
+        mirror::{
             decode_record, encode_record, key,
             object::{self, Addition, DecodedObject},
             primitive::{Bytes, Id128},

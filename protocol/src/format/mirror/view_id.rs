@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    format::v1::primitive::Random64,
+    format::mirror::primitive::Random64,
     id::NodeId,
     layout::view::{Raise, ViewId as LiveViewId},
 };

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     format::{
         DecodeError,
-        v1::{
+        mirror::{
             primitive::{Id128, Random64},
             reap::{self, Reaped},
             staged::{self, Staged},

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     format::{
         DecodeError,
-        v1::{
+        mirror::{
             key::{self, Key},
             primitive::{Id128, Random64, ascending},
             view_id::{ViewId, into_view_id, view_id},
@@ -127,7 +127,7 @@ pub(super) fn items_size_hint(items: &[LiveReapable]) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::format::v1::samples;
+    use crate::format::mirror::samples;
 
     #[test]
     fn a_page_that_was_saved_in_the_order_of_names_is_read() {

@@ -6,7 +6,7 @@ use crate::{
     bucket::RestoreId,
     format::{
         DecodeError,
-        v1::{
+        mirror::{
             key,
             layout::{self, Bucket, Member},
             primitive::{Id128, Random64},

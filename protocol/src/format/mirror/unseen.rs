@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     format::{
         DecodeError,
-        v1::{
+        mirror::{
             key::{self, Key},
             message::{RequestId, into_request_id, request_id},
             object::{self, DecodedObject, Dot},

@@ -15,7 +15,7 @@ use std::{env, fs};
 
 use super::{samples, *};
 
-const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden_bytes/v1.txt");
+const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden_bytes/data.txt");
 
 /// One sample: its name, its text, its bytes, and whether given bytes decode to it.
 struct Sample {

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     format::{
         DecodeError,
-        v1::{
+        mirror::{
             primitive::{Bytes, Each, Id128, Random64, ascending},
             view_id::{ViewId, into_view_id, view_id},
         },

@@ -13,7 +13,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     format::DecodeError,
-    key::RecordKey,
     layout::view::View,
     membership::{MemberMessage, Saved, Sighting},
     merkle::KeptTrees,
@@ -24,7 +23,7 @@ use crate::{
 };
 
 mod decree;
-pub(crate) mod key;
+mod key;
 mod layout;
 mod membership;
 mod message;
@@ -141,18 +140,6 @@ pub fn encode_sightings(sightings: &[Sighting]) -> Vec<u8> {
 /// Reads what [`encode_sightings`] wrote.
 pub fn decode_sightings(bytes: &[u8]) -> Result<Vec<Sighting>, DecodeError> {
     Ok(runs::into_sightings(&parse::<Vec<_>>("runs", content(bytes)?)?))
-}
-
-/// Encodes the key of a record in a backup, or in a store of format 1: the partition (four bytes,
-/// big-endian), the bucket, a zero byte, the key's name. Within a bucket these bytes are not
-/// ordered as [`RecordKey`] is; those of [format 2](super::v2) are.
-pub fn record_key_bytes(key: &RecordKey) -> Vec<u8> {
-    key::record_key_bytes(key)
-}
-
-/// Reads what [`record_key_bytes`] wrote, if that is a key that can be stored.
-pub fn parse_record_key(bytes: &[u8]) -> Result<RecordKey, DecodeError> {
-    key::parse_record_key(bytes)
 }
 
 /// The approximate size of a message, encoded or in memory, in bytes.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     format::{
         DecodeError,
-        v1::{
+        mirror::{
             layout::{self, DecodedLayout},
             primitive::{Each, Id128, Random64, ascending},
             reap::{self, Page, Reaped},

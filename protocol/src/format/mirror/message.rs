@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     format::{
         DecodeError,
-        v1::{
+        mirror::{
             key::{self, Key, into_maybe_key},
             object::{self, DecodedObject},
             primitive::{Id128, Random64},

@@ -8,7 +8,7 @@ use crate::{
     bucket::{Bucket as LiveBucket, Conflict, Kind, RestoreId, Spread},
     format::{
         DecodeError,
-        v1::{
+        mirror::{
             key,
             primitive::{Each, Id128, Random64},
         },

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     format::{
         DecodeError,
-        v1::{
+        mirror::{
             decree::{self, Ballot, Decree, Vote, ballot, into_ballot},
             primitive::{Id128, Random64, ascending},
             runs::{Run, into_run, run},
