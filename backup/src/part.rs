@@ -4,7 +4,8 @@
 //! A part begins with [`MAGIC`] and the number of its format. Frames follow: a length (four bytes,
 //! little-endian), the content, and the xxh3 of the content under the frame's number. So a flipped
 //! bit is found, and a frame that is missing or out of its place. A record's frame has the key's
-//! length (two bytes), the key and the record, both in [`format`](mod@format). An empty frame is the last.
+//! length (two bytes), the key and the record, both in the protocol's [format](mod@format). An empty
+//! frame is the last.
 
 use std::{
     fs::File,

@@ -3,12 +3,14 @@
 use alloc::{sync::Arc, vec::Vec};
 use core::{fmt, num::NonZeroU32};
 
+use serde::{Deserialize, Deserializer, Serialize, de::Error};
+
 /// A bucket's name: 1 to 64 bytes of `a-z`, `0-9`, `-` and `_`.
-#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct BucketName(Arc<str>);
 
 /// What the keys of a bucket hold.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub enum Kind {
     /// Opaque bytes: the paper's `get` and `put`.
     Register,
@@ -17,7 +19,7 @@ pub enum Kind {
 }
 
 /// What becomes of concurrent puts to one register.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub enum Conflict {
     /// All are kept and returned; the client resolves them (paper §4.4).
     Siblings,
@@ -26,7 +28,7 @@ pub enum Conflict {
 }
 
 /// Over what the copies of a key are spread, and what a write quorum counts.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub enum Spread {
     /// Distinct nodes.
     Node,
@@ -36,11 +38,11 @@ pub enum Spread {
 
 /// The restore that fills a bucket: a number that it derives from the backup, so that the same one
 /// goes on when it is begun again, and no other.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct RestoreId(pub NonZeroU32);
 
 /// A bucket. All but `r`, `w` and `restore` is fixed when it is created.
-#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Bucket {
     /// Its name.
     pub name: BucketName,
@@ -179,6 +181,13 @@ impl RestoreId {
     /// The id with this number; `None` for zero.
     pub fn new(number: u32) -> Option<Self> {
         NonZeroU32::new(number).map(Self)
+    }
+}
+
+impl<'de> Deserialize<'de> for BucketName {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        Self::new(Deserialize::deserialize(from)?)
+            .ok_or_else(|| Error::custom("a bucket's name has characters that are not allowed"))
     }
 }
 

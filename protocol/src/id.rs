@@ -4,29 +4,33 @@
 use alloc::sync::Arc;
 use core::fmt;
 
+use serde::{Deserialize, Serialize};
+
+use crate::serde_fields::fixed;
+
 /// A node: a store (a disk) and the process that serves it. 64 random bits, drawn when the store is
 /// formatted; a wiped or rebuilt disk is a new node. Printed as `n` and hexadecimal digits.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
-pub struct NodeId(pub u64);
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
+pub struct NodeId(#[serde(with = "fixed")] pub u64);
 
 /// One run of a process: 64 random bits drawn by the driver at every start (the model numbers
 /// them). It is what makes an actor new after every restart without anything being persisted.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
-pub struct Incarnation(pub u64);
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
+pub struct Incarnation(#[serde(with = "fixed")] pub u64);
 
 /// A cluster: 64 random bits, drawn when it is formed. It keeps strangers and their contexts out.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct ClusterId(pub u64);
 
 /// A failure domain: a data centre, a rack, a room. Compared by name only.
-#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Zone(pub Arc<str>);
 
 /// One client request at the node that coordinates it.
 ///
 /// It is made of the caller's number and of two incarnations, so that an answer to a request from
 /// before a restart never counts for one after it (rule Q1), and no counter lives in the core.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct RequestId {
     /// The run of the node that coordinates the request.
     pub coordinator: Incarnation,
@@ -38,13 +42,13 @@ pub struct RequestId {
 
 /// The unique, time-ordered id that a client gives one addition to a cart (a UUIDv7), the same in
 /// every retry. Larger is newer.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
-pub struct AddId(pub u128);
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
+pub struct AddId(#[serde(with = "fixed")] pub u128);
 
 /// The unique id that a client gives one register put, the same in every retry: entries that carry
 /// the same one are one value.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
-pub struct PutId(pub u128);
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
+pub struct PutId(#[serde(with = "fixed")] pub u128);
 
 impl AddId {
     /// The time that a UUIDv7 begins with, in milliseconds since 1970.

@@ -3,17 +3,19 @@
 use alloc::sync::Arc;
 use core::fmt;
 
+use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
-use crate::bucket::BucketName;
+use crate::{bucket::BucketName, serde_fields::bytes};
 
 /// One of the `Q` equal parts of the hash space, counted from zero. `Q` is fixed for a cluster's
 /// life.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Partition(pub u32);
 
 /// How many partitions a cluster has: a power of two from 1 to 65,536.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
+#[serde(try_from = "u32")]
 pub struct Partitions(u32);
 
 /// A key's full name: the bucket is part of it, of its hash and of its contexts.
@@ -21,16 +23,28 @@ pub struct Partitions(u32);
 /// Keys are ordered by bucket, then by the bits of their hash that choose a Merkle leaf, then by
 /// name: a bucket is one range of a partition, and a leaf is one range of a bucket. [`Key::new`]
 /// computes these bits, so another bucket or name needs a new key.
-#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
+#[serde(from = "KeyParts")]
 pub struct Key {
     /// The namespace.
     pub bucket: BucketName,
     /// The first bits of the hash's lower half.
+    #[serde(skip)]
     leaf_bits: u16,
     /// 1 to 1,024 opaque bytes.
+    #[serde(with = "bytes")]
     pub name: Arc<[u8]>,
     /// The first bits of the hash's upper half.
+    #[serde(skip)]
     partition_bits: u16,
+}
+
+/// A key as it is encoded. The hash bits are recomputed, so a peer cannot forge them.
+#[derive(Deserialize)]
+struct KeyParts {
+    bucket: BucketName,
+    #[serde(with = "bytes")]
+    name: Arc<[u8]>,
 }
 
 /// Where a key's record stands in the ordered store: partition first, so that a partition is one
@@ -144,6 +158,20 @@ impl RecordKey {
         name.push(0);
         let key = Key::bound(self.key.bucket, self.key.leaf_bits, name.into());
         Self { partition: self.partition, key }
+    }
+}
+
+impl TryFrom<u32> for Partitions {
+    type Error = &'static str;
+
+    fn try_from(count: u32) -> Result<Self, Self::Error> {
+        Self::new(count).ok_or("the number of partitions is not a power of two")
+    }
+}
+
+impl From<KeyParts> for Key {
+    fn from(KeyParts { bucket, name }: KeyParts) -> Self {
+        Self::new(bucket, name)
     }
 }
 

@@ -217,6 +217,7 @@ pub mod bucket;
 pub mod id;
 pub mod key;
 pub mod rules;
+mod serde_fields;
 
 pub mod versions;
 

@@ -8,9 +8,12 @@
 use alloc::{sync::Arc, vec::Vec};
 use core::{fmt, ops::RangeInclusive};
 
+use serde::{Deserialize, Serialize};
+
 use crate::{
     key::{Key, Partition},
     rules::{Mutant, Rules},
+    serde_fields::fixed,
     versions::object::Object,
 };
 
@@ -20,8 +23,10 @@ pub const MAX_DEPTH: u8 = 3;
 const DIGIT_BITS: u32 = 4;
 
 /// The sum of the digests below a node of a tree; zero where there are no records.
-#[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
-pub struct Sum(pub(crate) u128);
+#[derive(
+    Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd, Deserialize, Serialize,
+)]
+pub struct Sum(#[serde(with = "fixed")] pub(crate) u128);
 
 impl Sum {
     /// The root of a tree that covers these objects, each under its key.
@@ -31,7 +36,8 @@ impl Sum {
 }
 
 /// A node of a tree: all keys of the partition whose hashes go on with these digits.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
+#[serde(try_from = "(u8, u16)")]
 pub(crate) struct Branch {
     pub(crate) depth: u8,
     /// The digits, the first one highest: below 16 to the power of `depth`.
@@ -39,7 +45,7 @@ pub(crate) struct Branch {
 }
 
 /// Names a tree: there is one for each partition and each replication factor in use.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct TreeId {
     /// The partition.
     pub partition: Partition,
@@ -52,7 +58,8 @@ pub struct TreeId {
 pub(crate) type Differing = (Branch, Arc<[(u8, Sum)]>);
 
 /// One tree: the sums of the leaves that are not empty.
-#[derive(Clone, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Default, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
+#[serde(from = "Vec<(u16, Sum)>", into = "Vec<(u16, Sum)>")]
 pub(crate) struct Tree {
     root: Sum,
     /// The digits of the leaves, sorted. Apart from the sums a search reads few cache lines.
@@ -61,7 +68,7 @@ pub(crate) struct Tree {
 }
 
 /// Complete trees of a node that has stopped, for its next run.
-#[derive(Clone, Debug, Default, Eq, PartialEq)]
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct KeptTrees(pub(crate) Vec<(TreeId, Tree)>);
 
 impl FromIterator<Self> for KeptTrees {
@@ -168,6 +175,31 @@ impl Tree {
         }
         let sums = (0..Branch::CHILDREN).map(|digit| (digit, self.sum(branch.child(digit), depth)));
         sums.filter(|(_, sum)| *sum != Sum::default()).collect()
+    }
+}
+
+impl TryFrom<(u8, u16)> for Branch {
+    type Error = &'static str;
+
+    fn try_from((depth, digits): (u8, u16)) -> Result<Self, Self::Error> {
+        Self::new(depth, digits).ok_or("a tree has no such branch")
+    }
+}
+
+/// A tree is encoded as its leaves; the root is recomputed.
+impl From<Tree> for Vec<(u16, Sum)> {
+    fn from(tree: Tree) -> Self {
+        tree.leaves().collect()
+    }
+}
+
+impl From<Vec<(u16, Sum)>> for Tree {
+    fn from(leaves: Vec<(u16, Sum)>) -> Self {
+        let mut tree = Self::default();
+        for (leaf, sum) in leaves {
+            tree.replace(leaf, Sum::default(), sum);
+        }
+        tree
     }
 }
 

@@ -3,15 +3,18 @@
 use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
 use core::fmt;
 
+use serde::{Deserialize, Deserializer, Serialize, de::Error};
+
 use crate::{
     id::NodeId,
     key::{Partition, RecordKey},
     layout::view::ViewId,
+    serde_fields::ascending,
     versions::{object::Object, version::Dot},
 };
 
 /// One record a key, whoever owns it: the object, and what is private to the node.
-#[derive(Clone, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Default, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Record {
     /// The object, which all copies exchange.
     pub object: Object,
@@ -25,11 +28,12 @@ pub struct Record {
 }
 
 /// The owners that lack a record, as counted in one view.
-#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Owed {
     /// In another view than this, all owners of that view are owed.
     pub view: ViewId,
     /// Sorted, never empty.
+    #[serde(deserialize_with = "valid_owners")]
     pub owners: Arc<[NodeId]>,
 }
 
@@ -98,6 +102,15 @@ impl Owed {
         owners.sort_unstable();
         owners.dedup();
         (!owners.is_empty()).then(|| Self { view, owners: owners.into() })
+    }
+}
+
+fn valid_owners<'de, D: Deserializer<'de>>(from: D) -> Result<Arc<[NodeId]>, D::Error> {
+    let owners = ascending(from, "the owners owed")?;
+    if owners.is_empty() {
+        Err(Error::custom("a record owes, and owes nobody"))
+    } else {
+        Ok(owners)
     }
 }
 

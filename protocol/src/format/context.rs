@@ -1,12 +1,13 @@
-//! The encoding of contexts: the bytes that a client keeps between a read and a write, the same in
-//! every format.
+//! The encoding of contexts: the opaque bytes that a client keeps between a read and a write. It
+//! has its own version byte and a checksum.
 
 use alloc::vec::Vec;
 
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
-    format::mirror::{decode_version_vector, encode_version_vector},
+    format::postcard_io,
     versions::context::{Binding, Context, DamagedContext},
 };
 
@@ -15,13 +16,12 @@ const FORMAT: u8 = 1;
 const CHECKSUM_BYTES: usize = 8;
 
 impl Context {
-    /// Encodes the context: format, binding, clock, checksum. The bytes are opaque to clients.
+    /// Encodes the context: format, binding, version vector, checksum. The bytes are opaque to clients.
     pub fn encode(&self) -> Vec<u8> {
-        let clock = encode_version_vector(self.seen());
-        let mut bytes = Vec::with_capacity(1 + 8 + clock.len() + CHECKSUM_BYTES);
+        let mut bytes = Vec::with_capacity(1 + 8 + 1 + 20 * self.seen().len() + CHECKSUM_BYTES);
         bytes.push(FORMAT);
         bytes.extend_from_slice(&self.binding().0.to_le_bytes());
-        bytes.extend_from_slice(&clock);
+        let mut bytes = postcard_io::append(bytes, self.seen());
         let checksum = xxh3_64(&bytes);
         bytes.extend_from_slice(&checksum.to_le_bytes());
         bytes
@@ -38,7 +38,20 @@ impl Context {
         if *format != FORMAT {
             return Err(DamagedContext);
         }
-        let seen = decode_version_vector(clock).map_err(|_| DamagedContext)?;
+        let seen = postcard_io::parse("version vector", clock).map_err(|_| DamagedContext)?;
         Ok(Self::new(Binding(u64::from_le_bytes(*binding)), seen))
+    }
+}
+
+/// Requests and responses carry the same bytes that the client keeps, checksum included.
+impl Serialize for Context {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(&self.encode())
+    }
+}
+
+impl<'de> Deserialize<'de> for Context {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        Self::decode(Deserialize::deserialize(from)?).map_err(Error::custom)
     }
 }

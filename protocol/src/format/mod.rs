@@ -1,46 +1,52 @@
-//! Formats: the encodings of records, messages, requests and layouts.
+//! The wire and storage format of records, messages, requests and views.
 //!
-//! Every stored record and every frame begins with one byte, the number of its format. Each format
-//! has types of its own, never the live ones: the encoding is positional, so a field that
-//! is added to a live type must not move what older builds read. Golden bytes of each format are
-//! committed and decoded by a test.
+//! Every encoded value is one version byte ([`VERSION`]) followed by the postcard encoding of the
+//! type, which derives `Serialize` and `Deserialize`. Random ids and hashes are fixed-width, other
+//! integers are varints. Peers negotiate the version in their handshake
+//! ([`Formats::highest_common`]).
 //!
-//! Decoding is total: any bytes give a value or a [`DecodeError`] that names what is wrong, never a
-//! panic, and what is decoded keeps the invariants of its type (sorted, distinct, valid names).
+//! Decoding never panics: any input yields a value or a [`DecodeError`]. Each type validates its
+//! own invariants (sorted, distinct, valid names, checksums) in `try_from` or `deserialize_with`.
 //!
-//! Two nodes speak the highest format that both know ([`Formats::highest_common`]); only disjoint
-//! ranges are refused, and the refusal names both.
+//! # Changing a type
+//!
+//! Postcard is positional, so adding or reordering a field changes the bytes and fails the golden
+//! test. The test also fails for a new message variant until `tests/samples.rs` has a sample of it.
+//! Regenerate the files with `UPDATE_GOLDENFILES=1 cargo test -p cartwheel-protocol golden`. Before
+//! you change a *released* format, freeze a copy of the old types and raise the version.
+//!
+//! The public functions are not generic, so the serde code is compiled once, in this crate.
 
 mod context;
-mod mirror;
+mod negotiation;
+mod postcard_io;
 mod record_key;
+mod size;
+#[cfg(test)]
+mod tests;
 
+use alloc::{string::String, vec::Vec};
 use core::fmt;
 
-use crate::versions::context::DamagedContext;
+use serde::{Deserialize, Serialize};
 
 pub use self::{
-    mirror::*,
+    negotiation::{DisjointFormats, Formats},
     record_key::{parse_record_key, record_key_bytes},
+    size::{message_size_hint, request_size_hint, response_size_hint},
+};
+use crate::{
+    layout::view::View,
+    membership::{MemberMessage, Saved, Sighting},
+    merkle::KeptTrees,
+    message::Message,
+    record::Record,
+    requests::request::{Request, Response},
+    versions::context::DamagedContext,
 };
 
-/// A range of formats, both ends included.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
-pub struct Formats {
-    /// The number of the oldest format.
-    pub oldest: u8,
-    /// The number of the newest format.
-    pub newest: u8,
-}
-
-/// The error of two sides that know no common format.
-#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
-pub struct DisjointFormats {
-    /// The formats that this side speaks.
-    pub ours: Formats,
-    /// The formats that the other side speaks.
-    pub theirs: Formats,
-}
+/// The format version: the first byte of every encoded value.
+pub const VERSION: u8 = 1;
 
 /// The reason for which bytes could not be decoded.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -66,45 +72,122 @@ pub enum DecodeError {
     /// A context in the value is cut short or changed.
     DamagedContext,
     /// A value was read that breaks this invariant.
-    Invalid(&'static str),
+    Invalid(String),
 }
 
-impl Formats {
-    /// The formats that this build speaks.
-    pub const SPOKEN: Self = Self { oldest: VERSION, newest: VERSION };
+/// Encodes a stored record.
+pub fn encode_record(record: &Record) -> Vec<u8> {
+    encode(record.object.size_hint(), record)
+}
 
-    /// The highest format in both ranges, or an error that names both.
-    pub fn highest_common(self, theirs: Self) -> Result<u8, DisjointFormats> {
-        let newest = self.newest.min(theirs.newest);
-        let oldest = self.oldest.max(theirs.oldest);
-        if oldest <= newest { Ok(newest) } else { Err(DisjointFormats { ours: self, theirs }) }
+/// Decodes the output of [`encode_record`].
+pub fn decode_record(bytes: &[u8]) -> Result<Record, DecodeError> {
+    decode("record", bytes)
+}
+
+/// Encodes a message between replicas.
+pub fn encode_message(message: &Message) -> Vec<u8> {
+    encode(message_size_hint(message), message)
+}
+
+/// Decodes the output of [`encode_message`].
+pub fn decode_message(bytes: &[u8]) -> Result<Message, DecodeError> {
+    decode("message", bytes)
+}
+
+/// Encodes a client request.
+pub fn encode_request(request: &Request) -> Vec<u8> {
+    encode(request_size_hint(request), request)
+}
+
+/// Decodes the output of [`encode_request`].
+pub fn decode_request(bytes: &[u8]) -> Result<Request, DecodeError> {
+    decode("request", bytes)
+}
+
+/// Encodes a response to a client.
+pub fn encode_response(response: &Response) -> Vec<u8> {
+    encode(response_size_hint(response), response)
+}
+
+/// Decodes the output of [`encode_response`].
+pub fn decode_response(bytes: &[u8]) -> Result<Response, DecodeError> {
+    decode("response", bytes)
+}
+
+/// Encodes a membership message.
+pub fn encode_member_message(message: &MemberMessage) -> Vec<u8> {
+    encode(0, message)
+}
+
+/// Decodes the output of [`encode_member_message`].
+pub fn decode_member_message(bytes: &[u8]) -> Result<MemberMessage, DecodeError> {
+    decode("member message", bytes)
+}
+
+/// Encodes a view with its layouts.
+pub fn encode_view(view: &View) -> Vec<u8> {
+    encode(0, view)
+}
+
+/// Decodes the output of [`encode_view`].
+pub fn decode_view(bytes: &[u8]) -> Result<View, DecodeError> {
+    decode("view", bytes)
+}
+
+/// Encodes the durable state of membership.
+pub fn encode_saved(saved: &Saved) -> Vec<u8> {
+    encode(0, saved)
+}
+
+/// Decodes the output of [`encode_saved`].
+pub fn decode_saved(bytes: &[u8]) -> Result<Saved, DecodeError> {
+    decode("saved membership", bytes)
+}
+
+/// Encodes a list of process runs: a store's own, or those it remembers of peers.
+pub fn encode_sightings(sightings: &[Sighting]) -> Vec<u8> {
+    encode(0, sightings)
+}
+
+/// Decodes the output of [`encode_sightings`].
+pub fn decode_sightings(bytes: &[u8]) -> Result<Vec<Sighting>, DecodeError> {
+    decode("runs", bytes)
+}
+
+/// Encodes the Merkle trees that a node saves at a clean shutdown.
+pub fn encode_trees(trees: &KeptTrees) -> Vec<u8> {
+    encode(0, trees)
+}
+
+/// Decodes the output of [`encode_trees`].
+pub fn decode_trees(bytes: &[u8]) -> Result<KeptTrees, DecodeError> {
+    decode("trees", bytes)
+}
+
+fn encode(size_hint: usize, value: &(impl Serialize + ?Sized)) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(1 + size_hint);
+    bytes.push(VERSION);
+    postcard_io::append(bytes, value)
+}
+
+fn decode<'de, T: Deserialize<'de>>(
+    what: &'static str,
+    bytes: &'de [u8],
+) -> Result<T, DecodeError> {
+    match bytes {
+        [] => Err(DecodeError::Empty),
+        [VERSION, content @ ..] => postcard_io::parse(what, content),
+        [other, ..] => Err(DecodeError::Format(*other)),
     }
 }
-
-impl fmt::Display for Formats {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.oldest == self.newest {
-            write!(f, "{}", self.oldest)
-        } else {
-            write!(f, "{} to {}", self.oldest, self.newest)
-        }
-    }
-}
-
-impl fmt::Display for DisjointFormats {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "no common format: this side speaks {}, the other {}", self.ours, self.theirs)
-    }
-}
-
-impl core::error::Error for DisjointFormats {}
 
 impl fmt::Display for DecodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Empty => f.write_str("no bytes, not even the format's number"),
             Self::Format(format) => {
-                write!(f, "format {format}; this build reads {}", VERSION)
+                write!(f, "format {format}; this build reads {VERSION}")
             }
             Self::Malformed { what, why } => write!(f, "not a {what}: {why}"),
             Self::Trailing { what, bytes } => write!(f, "{bytes} bytes left over after a {what}"),
@@ -115,27 +198,3 @@ impl fmt::Display for DecodeError {
 }
 
 impl core::error::Error for DecodeError {}
-
-#[cfg(test)]
-mod tests {
-    use alloc::string::ToString;
-
-    use super::*;
-
-    #[test]
-    fn two_ranges_speak_the_highest_common_format() {
-        let range = |oldest, newest| Formats { oldest, newest };
-        assert_eq!(range(1, 3).highest_common(range(2, 7)), Ok(3));
-        assert_eq!(range(2, 7).highest_common(range(1, 3)), Ok(3));
-        assert_eq!(range(1, 1).highest_common(range(1, 1)), Ok(1));
-    }
-
-    #[test]
-    fn disjoint_ranges_are_refused_and_both_are_named() {
-        let ours = Formats { oldest: 1, newest: 2 };
-        let theirs = Formats { oldest: 3, newest: 3 };
-        let refused = ours.highest_common(theirs).expect_err("1 to 2 and 3 have nothing in common");
-        assert_eq!(refused, DisjointFormats { ours, theirs });
-        assert_eq!(refused.to_string(), "no common format: this side speaks 1 to 2, the other 3");
-    }
-}

@@ -22,7 +22,7 @@ pub fn record_key_bytes(RecordKey { partition, key }: &RecordKey) -> Vec<u8> {
 
 /// Decodes the output of [`record_key_bytes`]. Scan bounds, which are never stored, are rejected.
 pub fn parse_record_key(bytes: &[u8]) -> Result<RecordKey, DecodeError> {
-    let invalid = |why: &'static str| DecodeError::Invalid(why);
+    let invalid = |why: &str| DecodeError::Invalid(why.into());
     let truncated = || invalid("a record's key is cut short");
     let (partition, rest) = bytes.split_first_chunk().ok_or_else(truncated)?;
     let end = rest.iter().position(|byte| *byte == END_OF_BUCKET).ok_or_else(truncated)?;

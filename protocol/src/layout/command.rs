@@ -3,13 +3,15 @@
 use alloc::sync::Arc;
 use core::fmt;
 
+use serde::{Deserialize, Serialize};
+
 use crate::{
     bucket::{Bucket, BucketName, RestoreId},
     id::{NodeId, Zone},
 };
 
 /// A node as a layout lists it.
-#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Member {
     /// The node.
     pub id: NodeId,
@@ -25,7 +27,7 @@ pub struct Member {
 }
 
 /// One change of a layout.
-#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub enum Command {
     /// A new member; it takes slots from the relatively most loaded.
     Join(Member),

@@ -3,17 +3,20 @@
 use alloc::{sync::Arc, vec::Vec};
 use core::fmt;
 
+use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::{
     bucket::{Bucket, BucketName, Conflict, Kind, RestoreId, Spread},
     id::{NodeId, Zone},
     key::{Partition, Partitions},
-    layout::command::Member,
+    layout::{command::Member, parts::LayoutParts},
+    serde_fields::fixed,
 };
 
 /// One numbered state of the cluster: its members, its buckets, and the owners of every partition.
-#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
+#[serde(try_from = "LayoutParts", into = "LayoutParts")]
 pub struct Layout {
     pub(super) number: u64,
     pub(super) hash: LayoutHash,
@@ -32,8 +35,8 @@ pub struct Layout {
 
 /// A layout's fingerprint: xxh3-128 over everything in it. Two nodes that computed layouts with the
 /// same number and different hashes have a bug.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
-pub struct LayoutHash(pub u128);
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
+pub struct LayoutHash(#[serde(with = "fixed")] pub u128);
 
 impl Layout {
     /// The most members of a layout.

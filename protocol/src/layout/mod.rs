@@ -73,7 +73,6 @@ pub use self::{
     command::{Command, Member},
     error::LayoutError,
     layout::{Layout, LayoutHash},
-    parts::LayoutParts,
     plan::{Move, NodeLoad, PartitionCount, Plan, SizePlan, ZoneSpan},
     staged::{Staged, StagedChange},
 };

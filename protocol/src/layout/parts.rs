@@ -1,6 +1,8 @@
-//! Parts of a layout: what is written of it, and what it is put together from when it is read.
+//! The encoded form of a layout, and its validation.
 
 use alloc::vec::Vec;
+
+use serde::{Deserialize, Serialize};
 
 use crate::{
     bucket::{Bucket, BucketError},
@@ -11,47 +13,46 @@ use crate::{
     },
 };
 
-/// Everything that a layout consists of, unchecked: [`Layout::from_parts`] tells whether it is one.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub struct LayoutParts {
+/// The fields of a layout as they are encoded, not yet validated.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub(super) struct LayoutParts {
     /// The layout's number, from 1.
-    pub number: u64,
+    number: u64,
     /// The layout's fingerprint, which must fit the rest.
-    pub hash: LayoutHash,
+    hash: LayoutHash,
     /// The cluster's partitions.
-    pub partitions: Partitions,
+    partitions: Partitions,
     /// Sorted by id.
-    pub members: Vec<Member>,
+    members: Vec<Member>,
     /// Sorted by id. None of them is a member.
-    pub draining: Vec<Member>,
+    draining: Vec<Member>,
     /// Sorted by name.
-    pub buckets: Vec<Bucket>,
+    buckets: Vec<Bucket>,
     /// Indexes into `members`, partition by partition. Each partition has as many distinct ones as
     /// the largest `n` in use, or as there are members if they are fewer.
-    pub owners: Vec<u16>,
+    owners: Vec<u16>,
 }
 
-impl Layout {
-    /// Takes the layout apart.
-    pub fn to_parts(&self) -> LayoutParts {
-        LayoutParts {
-            number: self.number,
-            hash: self.hash,
-            partitions: self.partitions,
-            members: self.members.to_vec(),
-            draining: self.draining.to_vec(),
-            buckets: self.buckets.to_vec(),
-            owners: self.owners.to_vec(),
+impl From<Layout> for LayoutParts {
+    fn from(layout: Layout) -> Self {
+        let Layout { number, hash, partitions, members, draining, buckets, width: _, owners } =
+            layout;
+        Self {
+            number,
+            hash,
+            partitions,
+            members: members.to_vec(),
+            draining: draining.to_vec(),
+            buckets: buckets.to_vec(),
+            owners: owners.to_vec(),
         }
     }
+}
 
-    /// The owners of all partitions in order, as indexes into [`Layout::members`].
-    pub(crate) fn all_owner_indexes(&self) -> &[u16] {
-        &self.owners
-    }
+impl TryFrom<LayoutParts> for Layout {
+    type Error = &'static str;
 
-    /// Puts a layout together, or says what is wrong with the parts.
-    pub fn from_parts(parts: LayoutParts) -> Result<Self, &'static str> {
+    fn try_from(parts: LayoutParts) -> Result<Self, Self::Error> {
         let LayoutParts { number, hash, partitions, members, draining, buckets, owners } = parts;
         if !(1..u64::MAX).contains(&number) {
             return Err("a layout's number is zero or leaves no room for the next");
@@ -140,15 +141,15 @@ mod tests {
 
     #[test]
     fn a_layout_is_put_together_from_its_parts() {
-        assert_eq!(Layout::from_parts(layout().to_parts()), Ok(layout()));
+        assert_eq!(Layout::try_from(LayoutParts::from(layout())), Ok(layout()));
     }
 
     #[test]
     fn parts_that_are_no_layout_are_refused_and_named() {
         let refused = |spoil: fn(&mut LayoutParts)| {
-            let mut parts = layout().to_parts();
+            let mut parts = LayoutParts::from(layout());
             spoil(&mut parts);
-            Layout::from_parts(parts).expect_err("the parts are spoilt")
+            Layout::try_from(parts).expect_err("the parts are spoilt")
         };
         assert!(refused(|parts| parts.number = 0).contains("number"));
         assert!(refused(|parts| parts.number = 9).contains("hash"));

@@ -4,10 +4,13 @@
 use alloc::sync::Arc;
 use core::fmt;
 
+use serde::{Deserialize, Deserializer, Serialize};
+
 use crate::{
     id::AddId,
     key::{Key, Partition},
     layout::view_id::ViewId,
+    serde_fields::{ascending, ascending_by},
     versions::{
         object::{Digest, Object},
         version::Actor,
@@ -15,16 +18,17 @@ use crate::{
 };
 
 /// One page of a reap round: keys of one partition, so that one shard of every node judges it.
-#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct ReapPage {
     /// The partition of all keys.
     pub partition: Partition,
     /// Sorted by key; at least one.
+    #[serde(deserialize_with = "sorted_items")]
     pub items: Arc<[Reapable]>,
 }
 
 /// One key of a page.
-#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Reapable {
     /// The key.
     pub key: Key,
@@ -35,17 +39,19 @@ pub struct Reapable {
 }
 
 /// The part of an object that a reap round drops.
-#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub enum Goes {
     /// The whole object: nothing in it is live, or its bucket is deleted.
     Whole,
     /// The cancelled add_ids at or below the floor, and these actors' entries in `seen`, ascending,
     /// where nothing of theirs is live.
-    Spent(Arc<[Actor]>),
+    Spent(#[serde(deserialize_with = "sorted_actors")] Arc<[Actor]>),
 }
 
 /// The trace that reap rounds leave behind: every later view carries it.
-#[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(
+    Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd, Deserialize, Serialize,
+)]
 pub struct Reaped {
     /// The view of the last round: objects that were sent in a lower view are refused from then on.
     pub fence: Option<ViewId>,
@@ -87,6 +93,16 @@ impl Goes {
             }
         }
     }
+}
+
+pub(crate) fn sorted_items<'de, D: Deserializer<'de>>(
+    from: D,
+) -> Result<Arc<[Reapable]>, D::Error> {
+    ascending_by(from, "the keys of a reap round", |item: &Reapable| &item.key)
+}
+
+fn sorted_actors<'de, D: Deserializer<'de>>(from: D) -> Result<Arc<[Actor]>, D::Error> {
+    ascending(from, "the actors of a reap round")
 }
 
 impl fmt::Display for ReapPage {

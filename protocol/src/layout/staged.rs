@@ -2,13 +2,16 @@
 
 use core::fmt;
 
-use crate::layout::command::Command;
+use serde::{Deserialize, Serialize};
+
+use crate::{layout::command::Command, serde_fields::fixed};
 
 /// A staged change. It spreads by gossip and waits until a decree settles it.
-#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Staged {
     /// Random, or derived from the command where a node stages for itself: the same change staged
     /// twice is one.
+    #[serde(with = "fixed")]
     pub id: u128,
     /// The number of the layout that the stager went by. A change that is [`Staged::TOO_OLD`]
     /// layouts old is dropped where its id may have been settled and forgotten.
@@ -18,7 +21,7 @@ pub struct Staged {
 }
 
 /// A change that an operator asks for, or a node for itself.
-#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub enum StagedChange {
     /// A command for the next layout.
     Change {
@@ -30,7 +33,7 @@ pub enum StagedChange {
     },
     /// The staged change with this id is withdrawn. If the layout change under way carries it out,
     /// that one is amended.
-    Withdraw(u128),
+    Withdraw(#[serde(with = "fixed")] u128),
 }
 
 impl Staged {

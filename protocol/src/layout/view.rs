@@ -4,6 +4,8 @@
 use alloc::{boxed::Box, sync::Arc, vec::Vec};
 
 pub use crate::layout::view_id::{Era, Raise, ViewId};
+use serde::{Deserialize, Deserializer, Serialize};
+
 use crate::{
     bucket::{Bucket, BucketName},
     id::{AddId, NodeId, Zone},
@@ -14,11 +16,13 @@ use crate::{
         reap_page::{ReapPage, Reaped},
         staged::Staged,
     },
+    serde_fields::ascending,
 };
 
 /// The layout that a node goes by, or, while the cluster changes, the present and the next one
 /// together: a joint view (L1).
-#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
+#[serde(try_from = "ViewParts", into = "ViewParts")]
 pub struct View {
     id: ViewId,
     /// The present layout: the older one of a joint view.
@@ -31,29 +35,24 @@ pub struct View {
     page: Option<Arc<ReapPage>>,
 }
 
-/// The parts of a view, as another node described it: [`View::assemble`] tells whether they fit.
-#[derive(Clone, Debug)]
-pub struct ViewParts {
-    /// The view's number.
-    pub id: ViewId,
-    /// The present layout.
-    pub present: Arc<Layout>,
-    /// The newer layout of a joint view.
-    pub next: Option<Arc<Layout>>,
-    /// The change that the view is about.
-    pub change: Change,
-    /// The trace of earlier reap rounds.
-    pub reaped: Reaped,
-    /// The page of the reap round that begins with this view.
-    pub page: Option<Arc<ReapPage>>,
+/// The fields of a view as they are encoded, not yet validated. Preference lists are recomputed.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+struct ViewParts {
+    id: ViewId,
+    present: Arc<Layout>,
+    next: Option<Arc<Layout>>,
+    change: Change,
+    reaped: Reaped,
+    page: Option<Arc<ReapPage>>,
 }
 
 /// The change that a joint view is about, beside its layouts. In a single view only `settled` has
 /// anything in it.
-#[derive(Clone, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Default, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Change {
     /// Dead owners that the operator named as lost: objects that only they hold are given up
     /// (`--accept-loss`, L3). Sorted.
+    #[serde(deserialize_with = "sorted_losses")]
     pub accepted_losses: Arc<[NodeId]>,
     /// The staged changes that the next layout carries out.
     pub commands: Arc<[Staged]>,
@@ -154,19 +153,6 @@ impl View {
     #[must_use]
     pub fn carrying(&self, reaped: Reaped) -> Self {
         Self { reaped, ..self.clone() }
-    }
-
-    /// Puts a view together that another node described; `None` if its number does not fit its
-    /// layouts.
-    pub fn assemble(parts: ViewParts) -> Option<Self> {
-        let ViewParts { id, present, next, change, reaped, page } = parts;
-        let fits = id.layout == present.number()
-            && next.as_ref().is_none_or(|next| next.number() == id.layout + 1)
-            && next.is_some() == (id.decree > 0)
-            && reaped.fence.is_none_or(|fence| fence <= id)
-            && (page.is_none() || reaped.fence == Some(id));
-        let next = next.map(Ranked::new);
-        fits.then(|| Self { id, present: Ranked::new(present), next, change, reaped, page })
     }
 
     /// The view's number.
@@ -353,4 +339,46 @@ impl Ranked {
         let list = self.preference_list(partition, n);
         &list[..list.len().min(usize::from(n))]
     }
+}
+
+impl From<View> for ViewParts {
+    fn from(View { id, present, next, change, reaped, page }: View) -> Self {
+        let next = next.map(|next| next.layout);
+        Self { id, present: present.layout, next, change, reaped, page }
+    }
+}
+
+impl TryFrom<ViewParts> for View {
+    type Error = &'static str;
+
+    fn try_from(parts: ViewParts) -> Result<Self, Self::Error> {
+        let ViewParts { id, present, next, change, reaped, page } = parts;
+        if change.settled.len() > Change::MAX_SETTLED {
+            return Err("a view has settled too many changes");
+        }
+        if let Some(next) = &next {
+            if next.partitions() != present.partitions() {
+                return Err("the layouts of a view differ in their partitions");
+            }
+            if !present.sizes().iter().all(|n| next.sizes().contains(n)) {
+                return Err("the next layout of a view lacks a size that is in use");
+            }
+        } else if !change.accepted_losses.is_empty() || !change.commands.is_empty() {
+            return Err("a view carries out commands and has no next layout");
+        }
+        let fits = id.layout == present.number()
+            && next.as_ref().is_none_or(|next| next.number() == id.layout + 1)
+            && next.is_some() == (id.decree > 0)
+            && reaped.fence.is_none_or(|fence| fence <= id)
+            && (page.is_none() || reaped.fence == Some(id));
+        if !fits {
+            return Err("a view's number does not fit its layouts");
+        }
+        let next = next.map(Ranked::new);
+        Ok(Self { id, present: Ranked::new(present), next, change, reaped, page })
+    }
+}
+
+fn sorted_losses<'de, D: Deserializer<'de>>(from: D) -> Result<Arc<[NodeId]>, D::Error> {
+    ascending(from, "the accepted losses of a view")
 }

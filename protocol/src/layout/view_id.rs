@@ -3,11 +3,13 @@
 
 use core::fmt;
 
+use serde::{Deserialize, Serialize};
+
 use crate::id::NodeId;
 
 /// The number of a view: the layout, the decree within it, and the raise within that, compared in
 /// this order. Every message carries the view of the shard that sent it.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct ViewId {
     /// The layout's number.
     pub layout: u64,
@@ -18,7 +20,7 @@ pub struct ViewId {
 }
 
 /// One raise of a view: it goes on under a higher number, with the same layouts.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Raise {
     /// Counts the raises of one era; zero is before the first.
     pub number: u64,

@@ -4,19 +4,27 @@
 use alloc::sync::Arc;
 use core::fmt;
 
-use crate::layout::{Staged, reap_page::Reaped};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    layout::{Staged, reap_page::Reaped},
+    serde_fields::fixed,
+};
 
 /// The number of a ballot on one decree: rounds are compared first, then proposers.
-#[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(
+    Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd, Deserialize, Serialize,
+)]
 pub struct Ballot {
     /// Counts attempts; zero is before the first.
     pub round: u64,
     /// The proposer's id.
+    #[serde(with = "fixed")]
     pub proposer: u64,
 }
 
 /// A decision of the present layout's members.
-#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub enum Decree {
     /// Go by the present layout and by the one that these commands make of it. A later decree of
     /// this kind amends the change under way; without commands it aborts it.
@@ -34,7 +42,7 @@ pub enum Decree {
 }
 
 /// A vote that a member has given.
-#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Vote {
     /// The ballot in which it was given.
     pub ballot: Ballot,
@@ -43,7 +51,7 @@ pub struct Vote {
 }
 
 /// A decree that is put to the vote.
-#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Proposal {
     /// The decree.
     pub decree: Decree,

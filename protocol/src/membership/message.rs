@@ -3,6 +3,8 @@
 use alloc::sync::Arc;
 use core::fmt;
 
+use serde::{Deserialize, Deserializer, Serialize};
+
 use crate::{
     layout::{
         LayoutHash, Staged,
@@ -12,19 +14,22 @@ use crate::{
         decree::{Ballot, Proposal, Vote},
         roster::{Beat, Row, RowDigest},
     },
+    serde_fields::{ascending, ascending_by},
 };
 
 /// A node's knowledge in digest: the receiver finds out what either of them lacks.
-#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct GossipDigest {
     /// A digest of each row that the node has, ascending by node.
+    #[serde(deserialize_with = "sorted_rows")]
     pub row_digests: Arc<[RowDigest]>,
     /// The ids of the staged changes that it knows, ascending.
+    #[serde(deserialize_with = "sorted_ids")]
     pub staged: Arc<[u128]>,
 }
 
 /// A message from one node's membership to another's. Any may be lost, delayed or duplicated.
-#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub enum MemberMessage {
     /// The sender's knowledge, in digest.
     Gossip {
@@ -64,6 +69,14 @@ pub enum MemberMessage {
     AskClock,
     /// The sender's wall clock, in milliseconds since 1970.
     Clock(u64),
+}
+
+fn sorted_rows<'de, D: Deserializer<'de>>(from: D) -> Result<Arc<[RowDigest]>, D::Error> {
+    ascending_by(from, "the nodes of a gossip digest", |row: &RowDigest| &row.node)
+}
+
+fn sorted_ids<'de, D: Deserializer<'de>>(from: D) -> Result<Arc<[u128]>, D::Error> {
+    ascending(from, "the ids of staged changes")
 }
 
 impl fmt::Display for MemberMessage {

@@ -8,6 +8,7 @@
 use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
 use core::fmt;
 
+use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::{
@@ -15,10 +16,11 @@ use crate::{
     layout::view::ViewId,
     membership::runs::Run,
     rules::{Mutant, Rules},
+    serde_fields::fixed,
 };
 
 /// A node's place in the cluster. Ranks only rise: *removed* is the end, and its id never returns.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub enum Status {
     /// Known, and no member yet.
     Joining,
@@ -31,7 +33,7 @@ pub enum Status {
 }
 
 /// Everything that is known of one node.
-#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Row {
     /// The node.
     pub node: NodeId,
@@ -51,7 +53,7 @@ pub struct Row {
 }
 
 /// A node's name and address. They do not change while it runs.
-#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Label {
     /// The node's name for people.
     pub name: Arc<str>,
@@ -60,7 +62,7 @@ pub struct Label {
 }
 
 /// The numbers of a row that advance all the time.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Beat {
     /// The node.
     pub node: NodeId,
@@ -73,13 +75,14 @@ pub struct Beat {
 }
 
 /// A row in digest: enough to see which of two nodes knows more.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct RowDigest {
     /// The node.
     pub node: NodeId,
     /// Its heartbeat.
     pub heartbeat: u64,
     /// A hash of the other fields.
+    #[serde(with = "fixed")]
     pub rest: u64,
 }
 

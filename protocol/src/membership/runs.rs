@@ -9,13 +9,15 @@
 use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
 use core::fmt;
 
+use serde::{Deserialize, Serialize};
+
 use crate::{
     id::{Incarnation, NodeId},
     rules::{Mutant, Rules},
 };
 
 /// One run of a node's process. A greater one is newer, or is known further.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Run {
     /// The number of the store's starts up to this one; zero where no run is known.
     pub start: u64,
@@ -26,7 +28,7 @@ pub struct Run {
 }
 
 /// A run of a node, and where it was reached.
-#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Sighting {
     /// The node.
     pub node: NodeId,

@@ -6,6 +6,8 @@
 use alloc::{sync::Arc, vec::Vec};
 use core::fmt;
 
+use serde::{Deserialize, Serialize};
+
 use crate::{
     id::NodeId,
     layout::{
@@ -150,7 +152,7 @@ pub enum MemberTimer {
 
 /// The state that must survive a crash: the view, and the promise and the vote on the decree that
 /// follows it.
-#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Saved {
     /// The view that the node goes by.
     pub view: Arc<View>,

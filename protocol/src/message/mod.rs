@@ -7,10 +7,15 @@ mod unseen;
 use alloc::{sync::Arc, vec, vec::Vec};
 use core::fmt;
 
+use serde::{Deserialize, Serialize};
+
 use crate::{
     id::{AddId, Incarnation, NodeId, RequestId},
     key::{Key, Partition},
-    layout::{reap_page::Reapable, view::ViewId},
+    layout::{
+        reap_page::{Reapable, sorted_items},
+        view::ViewId,
+    },
     merkle::{Branch, Differing, Sum},
     requests::request::{Request, Response},
     versions::object::{Digest, Object},
@@ -21,7 +26,7 @@ pub(crate) use self::unseen::Unseen;
 
 /// One message from one replica to another. Any may be lost, delayed or duplicated, but a forwarded
 /// register put, which the transport never duplicates (F1).
-#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Message {
     /// The view of the shard that sent it, when it decided to.
     pub(crate) view: ViewId,
@@ -32,7 +37,7 @@ pub struct Message {
 }
 
 /// The bodies of messages, in pairs of question and answer.
-#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub(crate) enum Body {
     /// Hold this object in the slot of this owner.
     Put { request: RequestId, slot: NodeId, key: Key, object: Object },
@@ -89,7 +94,11 @@ pub(crate) enum Body {
     /// The sender's verdict on the reap round, and its incarnation.
     JudgeOk { fit: bool, incarnation: Incarnation },
     /// Drop this if it is still what you hold: all nodes are fit. There is no answer.
-    Reap { floor: Option<AddId>, items: Arc<[Reapable]> },
+    Reap {
+        floor: Option<AddId>,
+        #[serde(deserialize_with = "sorted_items")]
+        items: Arc<[Reapable]>,
+    },
     /// The sender is in a reap round's view, above the one in which you sent an object: adopt it,
     /// and send again.
     Outdated,
@@ -136,7 +145,7 @@ pub enum Priority {
 }
 
 /// One node's answer to a read.
-#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub(crate) enum Answer {
     /// Nothing here.
     Absent,

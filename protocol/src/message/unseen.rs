@@ -2,6 +2,8 @@
 
 use core::fmt;
 
+use serde::{Deserialize, Serialize};
+
 use super::{Body, Priority};
 use crate::{
     id::{NodeId, RequestId},
@@ -11,7 +13,7 @@ use crate::{
 
 /// The bodies of messages about large objects. Each has a counterpart in [`Body`] that carries the
 /// whole object.
-#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub(crate) enum Unseen {
     /// Send of your copy of this key what this does not cover.
     Get { request: RequestId, key: Key, seen: VersionVector },

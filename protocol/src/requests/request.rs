@@ -3,10 +3,13 @@
 use alloc::sync::Arc;
 use core::fmt;
 
+use serde::{Deserialize, Serialize};
+
 use crate::{
     bucket::{Kind, RestoreId},
     id::{AddId, PutId},
     key::Key,
+    serde_fields::bytes,
     versions::{
         context::Context,
         object::{Addition, Object},
@@ -14,7 +17,7 @@ use crate::{
 };
 
 /// One client operation on one key.
-#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Request {
     /// The key.
     pub key: Key,
@@ -30,7 +33,7 @@ pub struct Request {
 }
 
 /// What to do with a key.
-#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub enum Operation {
     /// Read from a quorum.
     Get,
@@ -46,6 +49,7 @@ pub enum Operation {
         /// The driver's wall clock in microseconds; only last-write-wins buckets look at it.
         time_us: u64,
         /// At most 1 MiB.
+        #[serde(with = "bytes")]
         value: Arc<[u8]>,
     },
     /// Remove what `context` covers.
@@ -77,7 +81,7 @@ pub enum Operation {
 }
 
 /// What a client is told.
-#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub enum Response {
     /// What a read found.
     Found {
@@ -112,7 +116,7 @@ pub enum Response {
 }
 
 /// Why a request was refused, or what became of it.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub enum Refusal {
     /// The key has no bytes.
     KeyEmpty,

@@ -8,17 +8,23 @@
 use alloc::{sync::Arc, vec::Vec};
 use core::fmt;
 
-use crate::versions::{
-    object::Object,
-    version::{Dot, VersionVector},
+use serde::{Deserialize, Deserializer, Serialize};
+
+use crate::{
+    serde_fields::ascending,
+    versions::{
+        object::Object,
+        version::{Dot, VersionVector},
+    },
 };
 
 /// An object whose entries are partly dots alone.
-#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub(crate) struct Delta {
     /// The object without the entries that the receiver has seen.
     pub(crate) object: Object,
     /// The dots of those entries, sorted.
+    #[serde(deserialize_with = "sorted_dots")]
     pub(crate) known: Arc<[Dot]>,
 }
 
@@ -56,6 +62,10 @@ impl Delta {
         entries.sort_unstable_by_key(|(dot, _)| *dot);
         Some(Restored { object: self.object.with_entries(entries), is_behind })
     }
+}
+
+fn sorted_dots<'de, D: Deserializer<'de>>(from: D) -> Result<Arc<[Dot]>, D::Error> {
+    ascending(from, "the dots of a delta")
 }
 
 impl fmt::Display for Delta {

@@ -9,6 +9,7 @@
 use alloc::{sync::Arc, vec::Vec};
 use core::{cmp::Ordering, fmt};
 
+use serde::{Deserialize, Deserializer, Serialize};
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
 use crate::{
@@ -16,19 +17,22 @@ use crate::{
     id::{AddId, PutId},
     key::Key,
     rules::{Mutant, Rules},
+    serde_fields::{ascending, ascending_by, bytes, fixed, text},
     versions::version::{Actor, Dot, VersionVector},
 };
 
 /// What all copies of a key hold and exchange. Immutable; cloning shares.
-#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Object {
     seen: VersionVector,
+    #[serde(deserialize_with = "sorted_entries")]
     entries: Arc<[(Dot, Entry)]>,
+    #[serde(deserialize_with = "sorted_cancelled")]
     cancelled: Arc<[AddId]>,
 }
 
 /// One live write.
-#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub enum Entry {
     /// A register's value.
     Value(Value),
@@ -37,7 +41,7 @@ pub enum Entry {
 }
 
 /// A register's value, opaque to the store.
-#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Value {
     /// The client's id of the put, the same in every retry.
     pub put_id: PutId,
@@ -45,15 +49,17 @@ pub struct Value {
     /// last-write-wins bucket and nothing else.
     pub time_us: u64,
     /// At most 1 MiB.
+    #[serde(with = "bytes")]
     pub bytes: Arc<[u8]>,
 }
 
 /// One addition of an article to a cart.
-#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Addition {
     /// The client's id of the addition, the same in every retry.
     pub add_id: AddId,
     /// The article.
+    #[serde(deserialize_with = "text")]
     pub sku: Arc<str>,
     /// How many of it: 1 to 1,000,000.
     pub quantity: u32,
@@ -72,8 +78,8 @@ const MAX_HASHED_AT_ONCE: usize = 4 << 10;
 
 /// The hash of a key and its object, the same wherever the copies are equal: xxh3-128 over a fixed
 /// little-endian layout. It is a tree's leaf and what the acknowledgement of a hand-off echoes.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
-pub struct Digest(pub u128);
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
+pub struct Digest(#[serde(with = "fixed")] pub u128);
 
 impl Merging {
     /// How objects of `bucket` merge.
@@ -95,7 +101,7 @@ impl Object {
         Self { seen: VersionVector::default(), entries: Arc::from([]), cancelled: Arc::from([]) }
     }
 
-    /// An object from its parts, as decoded: sorts what must be sorted. The entries' dots must be
+    /// An object from its parts: sorts what must be sorted. The entries' dots must be
     /// distinct.
     pub fn from_parts(
         seen: VersionVector,
@@ -453,6 +459,14 @@ fn feed_dot(dot: Dot, add: &mut impl FnMut(&[u8])) {
     add(&dot.actor.incarnation.0.to_le_bytes());
     add(&dot.actor.n.to_le_bytes());
     add(&dot.counter.to_le_bytes());
+}
+
+fn sorted_entries<'de, D: Deserializer<'de>>(from: D) -> Result<Arc<[(Dot, Entry)]>, D::Error> {
+    ascending_by(from, "the entries of an object", |(dot, _)| dot)
+}
+
+fn sorted_cancelled<'de, D: Deserializer<'de>>(from: D) -> Result<Arc<[AddId]>, D::Error> {
+    ascending(from, "the cancelled add_ids")
 }
 
 impl fmt::Display for Entry {

@@ -3,13 +3,15 @@
 use alloc::{sync::Arc, vec::Vec};
 use core::{cmp::Ordering, fmt};
 
-use crate::id::Incarnation;
+use serde::{Deserialize, Deserializer, Serialize, de::Error};
+
+use crate::{id::Incarnation, serde_fields::ascending_by};
 
 /// Who numbers writes to one key: the `n`-th actor that one shard of one run of a process opened.
 ///
 /// Vector clocks of the paper name a node. A node forgets (a hand-off, a reap, a lost tail), so
 /// here an actor is never taken up again once its counter may have been forgotten (rule V1).
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Actor {
     /// The run of the process.
     pub incarnation: Incarnation,
@@ -18,18 +20,19 @@ pub struct Actor {
 }
 
 /// One write: the `counter`-th that `actor` coordinated for the key, from one. Never reused (V1).
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Dot {
     /// Who coordinated the write.
     pub actor: Actor,
     /// Its number among the actor's writes to the key.
+    #[serde(deserialize_with = "nonzero_counter")]
     pub counter: u64,
 }
 
 /// For each actor the number of its writes that were seen. It has no gaps: `counter` covers all
 /// dots of the actor up to it (V2). 24 bytes an actor, sorted, immutable and shared.
-#[derive(Clone, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
-pub struct VersionVector(Arc<[Dot]>);
+#[derive(Clone, Debug, Default, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
+pub struct VersionVector(#[serde(deserialize_with = "sorted_by_actor")] Arc<[Dot]>);
 
 impl VersionVector {
     /// Builds one from pairs of actor and counter, in any order; the highest counter of an actor
@@ -117,6 +120,17 @@ impl VersionVector {
             }
         }
     }
+}
+
+fn nonzero_counter<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
+    match u64::deserialize(from)? {
+        0 => Err(Error::custom("a dot's counter is zero")),
+        counter => Ok(counter),
+    }
+}
+
+fn sorted_by_actor<'de, D: Deserializer<'de>>(from: D) -> Result<Arc<[Dot]>, D::Error> {
+    ascending_by(from, "the actors of a version vector", |dot: &Dot| &dot.actor)
 }
 
 impl fmt::Display for Actor {

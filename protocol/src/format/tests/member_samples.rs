@@ -1,10 +1,10 @@
-//! Views, messages of membership and saved states to encode in tests: one of each kind by hand.
+//! Hand-written samples of views, membership messages and saved membership state.
 
 use alloc::{sync::Arc, vec, vec::Vec};
 
+use super::samples;
 use crate::{
     bucket::{Bucket, BucketName, Conflict, Kind, RestoreId, Spread},
-    format::mirror::samples,
     id::{AddId, Incarnation, NodeId, Zone},
     key::{Partition, Partitions},
     layout::{
@@ -54,7 +54,7 @@ pub(super) fn commands() -> Vec<Command> {
 }
 
 /// A bucket is closed for a restore, and opened.
-fn restores() -> [Command; 2] {
+pub(super) fn restores() -> [Command; 2] {
     let name = BucketName::new("default").expect("a valid name");
     let restore = RestoreId::new(u32::MAX - 1);
     [restore, None].map(|restore| Command::BucketRestore { name: name.clone(), restore })

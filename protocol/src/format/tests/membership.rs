@@ -1,81 +1,30 @@
-//! Tests of what membership sends and saves, with golden bytes of their own.
-//!
-//! `UPDATE_GOLDENFILES=1 cargo test -p cartwheel-protocol member` writes the file anew.
-
-extern crate std;
+//! Corrupt and invalid views and membership messages.
 
 use alloc::{
-    format,
     string::{String, ToString},
-    vec::Vec,
+    sync::Arc,
 };
 use core::fmt::Debug;
-use std::{env, fs};
 
 use proptest::prelude::*;
 
-use super::{member_samples as samples, *};
-use crate::membership::GossipDigest;
-
-const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden_bytes/membership.txt");
-
-/// One encoded sample, and how it is read and written again.
-struct Sample {
-    name: &'static str,
-    bytes: Vec<u8>,
-    /// The bytes of what was read; nothing if it is refused.
-    again: fn(&[u8]) -> Result<Vec<u8>, DecodeError>,
-}
-
-fn all() -> Vec<Sample> {
-    let views = samples::views().into_iter().map(|(name, view)| {
-        let bytes = encode_view(&view);
-        assert_eq!(decode_view(&bytes), Ok(view), "{name}");
-        Sample { name, bytes, again: |bytes| decode_view(bytes).map(|view| encode_view(&view)) }
-    });
-    let messages = samples::messages().into_iter().map(|(name, message)| {
-        let bytes = encode_member_message(&message);
-        assert_eq!(decode_member_message(&bytes), Ok(message), "{name}");
-        let again = |bytes: &[u8]| decode_member_message(bytes).map(|m| encode_member_message(&m));
-        Sample { name, bytes, again }
-    });
-    let saved = samples::saved().into_iter().map(|(name, saved)| {
-        let bytes = encode_saved(&saved);
-        assert_eq!(decode_saved(&bytes), Ok(saved), "{name}");
-        Sample { name, bytes, again: |bytes| decode_saved(bytes).map(|saved| encode_saved(&saved)) }
-    });
-    let runs = samples::sightings().into_iter().map(|(name, runs)| {
-        let bytes = encode_sightings(&runs);
-        assert_eq!(decode_sightings(&bytes), Ok(runs), "{name}");
-        let again = |bytes: &[u8]| decode_sightings(bytes).map(|runs| encode_sightings(&runs));
-        Sample { name, bytes, again }
-    });
-    views.chain(messages).chain(saved).chain(runs).collect()
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-#[test]
-fn golden_member_bytes_are_written_and_read_the_same() {
-    let file: String =
-        all().iter().map(|sample| format!("{}: {}\n", sample.name, hex(&sample.bytes))).collect();
-    if env::var_os("UPDATE_GOLDENFILES").is_some() {
-        fs::write(FILE, &file).expect("the golden file can be written");
-    }
-    let golden = fs::read_to_string(FILE).expect("the golden file is committed");
-    for (is, was) in file.lines().zip(golden.lines()) {
-        assert_eq!(is, was, "a sample is written otherwise now");
-    }
-    assert_eq!(file.lines().count(), golden.lines().count(), "a sample was added or removed");
-}
+use super::{
+    golden::{self, Sample},
+    member_samples as samples,
+};
+use crate::{
+    bucket::Bucket,
+    format::*,
+    key::Partitions,
+    layout::{Layout, reap_page::Reaped, view::Change},
+    membership::GossipDigest,
+};
 
 proptest! {
     #[test]
-    fn damaged_member_bytes_never_panic(at: prop::sample::Index, bit: usize, len: usize) {
-        let all = all();
-        let Sample { name, bytes, again } = at.get(&all);
+    fn corrupt_member_bytes_never_panic(at: prop::sample::Index, bit: usize, len: usize) {
+        let all = golden::membership();
+        let Sample { name, bytes, again, .. } = at.get(&all);
         let mut damaged = bytes.clone();
         let bit = bit % (8 * bytes.len());
         damaged[bit / 8] ^= 1 << (bit % 8);
@@ -92,7 +41,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_read_or_refused(mut bytes in proptest::collection::vec(any::<u8>(), 1..300)) {
+    fn random_bytes_never_panic(mut bytes in proptest::collection::vec(any::<u8>(), 1..300)) {
         bytes[0] = VERSION;
         for again in [
             |bytes: &[u8]| decode_view(bytes).map(|view| encode_view(&view)),
@@ -108,7 +57,7 @@ proptest! {
 }
 
 #[test]
-fn a_bit_of_a_layout_that_changed_is_noticed_wherever_it_is() {
+fn any_flipped_bit_in_a_layout_is_detected() {
     let bytes = encode_view(&samples::single());
     // Behind the format and the view's number stands the layout; behind it nothing but four zero
     // bytes.
@@ -126,7 +75,7 @@ fn reason<T: Debug>(decoded: Result<T, DecodeError>) -> String {
 }
 
 #[test]
-fn a_view_that_cannot_be_is_refused_and_named() {
+fn invalid_view_is_rejected() {
     let mut bytes = encode_view(&samples::single());
     bytes[1] = 2;
     assert!(reason(decode_view(&bytes)).contains("does not fit its layouts"));
@@ -150,7 +99,7 @@ fn a_view_that_cannot_be_is_refused_and_named() {
 }
 
 #[test]
-fn gossip_out_of_order_is_refused_and_named() {
+fn unsorted_gossip_is_rejected() {
     let (_, message) = &samples::messages()[0];
     let MemberMessage::Gossip { digest: GossipDigest { row_digests, staged }, view } =
         message.clone()
@@ -165,10 +114,37 @@ fn gossip_out_of_order_is_refused_and_named() {
     turned.reverse();
     let message = gossip(turned.into(), staged.clone());
     let bytes = encode_member_message(&message);
-    assert!(reason(decode_member_message(&bytes)).contains("the nodes that gossip tells of"));
+    assert!(reason(decode_member_message(&bytes)).contains("nodes of a gossip digest"));
     let mut turned = staged.to_vec();
     turned.reverse();
     let message = gossip(row_digests, turned.into());
     let bytes = encode_member_message(&message);
     assert!(reason(decode_member_message(&bytes)).contains("ids of staged changes"));
+}
+
+#[test]
+fn invalid_joint_view_is_rejected() {
+    let rejected = |next: &Layout, change| {
+        let view = samples::single().joint(1, Arc::new(next.clone()), change, Reaped::default());
+        reason(decode_view(&encode_view(&view)))
+    };
+    let form = |partitions, buckets| {
+        let partitions = Partitions::new(partitions).expect("a power of two");
+        Layout::form((1..=4).map(samples::member), partitions, buckets).expect("it forms")
+    };
+    let joint = samples::joint();
+    let settled = (0..=Change::MAX_SETTLED as u128).collect();
+    let next = joint.next().expect("the view is joint");
+    assert!(rejected(next, Change { settled, ..Change::default() }).contains("too many changes"));
+    let more_partitions = form(8, joint.layout().buckets().to_vec());
+    assert!(rejected(&more_partitions, Change::default()).contains("differ in their partitions"));
+    assert!(rejected(&form(4, Bucket::built_in()), Change::default()).contains("lacks a size"));
+}
+
+#[test]
+fn invalid_partition_count_is_rejected() {
+    let mut bytes = encode_view(&samples::single());
+    // The version and the view id precede the layout's number and hash.
+    bytes[1 + 11 + 1 + 16] = 3;
+    assert!(reason(decode_view(&bytes)).contains("power of two"));
 }

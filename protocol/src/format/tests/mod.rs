@@ -1,3 +1,11 @@
+//! Round trips, corrupt input and invalid values. `golden.rs` pins the exact bytes.
+
+mod golden;
+mod member_samples;
+mod membership;
+mod samples;
+mod strategies;
+
 use alloc::{
     string::{String, ToString},
     vec,
@@ -7,10 +15,15 @@ use core::fmt::Debug;
 
 use proptest::prelude::*;
 
-use super::{samples::*, *};
+use self::{samples::*, strategies::*};
+use super::*;
 use crate::{
-    format::{parse_record_key, record_key_bytes},
+    id::{Incarnation, RequestId},
     key::{Key, Partition, RecordKey},
+    layout::reap_page::{Goes, Reapable},
+    merkle::{Branch, MAX_DEPTH, Sum},
+    message::{Body, Unseen},
+    versions::{delta::Delta, version::VersionVector},
 };
 
 /// A decoder and the encoder that it belongs to.
@@ -47,7 +60,7 @@ impl<T: Debug + PartialEq> Codec<T> {
         Ok(())
     }
 
-    fn survives_damage(&self, value: &T, bit: usize, len: usize) -> Result<(), TestCaseError> {
+    fn survives_corruption(&self, value: &T, bit: usize, len: usize) -> Result<(), TestCaseError> {
         let mut bytes = (self.encode)(value);
         let bit = bit % (8 * bytes.len());
         bytes[bit / 8] ^= 1 << (bit % 8);
@@ -61,6 +74,14 @@ impl<T: Debug + PartialEq> Codec<T> {
         prop_assert!(is_refused, "a byte too many is taken");
         Ok(())
     }
+}
+
+fn encode_version_vector(seen: &VersionVector) -> Vec<u8> {
+    postcard_io::append(Vec::new(), seen)
+}
+
+fn decode_version_vector(bytes: &[u8]) -> Result<VersionVector, DecodeError> {
+    postcard_io::parse("version vector", bytes)
 }
 
 proptest! {
@@ -110,18 +131,18 @@ proptest! {
     }
 
     #[test]
-    fn damaged_records_never_panic(record in any_record(), bit: usize, len: usize) {
-        RECORD.survives_damage(&record, bit, len)?;
+    fn corrupt_records_never_panic(record in any_record(), bit: usize, len: usize) {
+        RECORD.survives_corruption(&record, bit, len)?;
     }
 
     #[test]
-    fn damaged_messages_never_panic(message in any_message(), bit: usize, len: usize) {
-        MESSAGE.survives_damage(&message, bit, len)?;
+    fn corrupt_messages_never_panic(message in any_message(), bit: usize, len: usize) {
+        MESSAGE.survives_corruption(&message, bit, len)?;
     }
 
     #[test]
-    fn damaged_requests_never_panic(request in any_request(), bit: usize, len: usize) {
-        REQUEST.survives_damage(&request, bit, len)?;
+    fn corrupt_requests_never_panic(request in any_request(), bit: usize, len: usize) {
+        REQUEST.survives_corruption(&request, bit, len)?;
     }
 
     #[test]
@@ -154,7 +175,7 @@ fn record_keys_keep_their_bytes_and_fit_their_hashes() {
 }
 
 #[test]
-fn nothing_and_other_formats_are_named() {
+fn empty_input_and_unknown_version_are_rejected() {
     assert_eq!(decode_record(&[]), Err(DecodeError::Empty));
     let mut bytes = encode_record(&Record::default());
     bytes[0] = 9;
@@ -163,13 +184,13 @@ fn nothing_and_other_formats_are_named() {
     assert_eq!(refused.to_string(), "format 9; this build reads 1");
 }
 
-/// Encodes a mirror that breaks one invariant, as only a bug or an attacker would.
+/// Returns the error message for bytes that violate an invariant.
 fn reason<T: Debug>(decode: fn(&[u8]) -> Result<T, DecodeError>, bytes: Vec<u8>) -> String {
     decode(&bytes).expect_err("an invariant is broken").to_string()
 }
 
 #[test]
-fn broken_invariants_are_refused_and_named() {
+fn invalid_record_is_rejected() {
     let dot = |incarnation: u64, counter: u64| {
         let mut bytes = incarnation.to_le_bytes().to_vec();
         bytes.extend([1, counter as u8]);
@@ -202,12 +223,14 @@ fn broken_invariants_are_refused_and_named() {
     let unsorted = record(none(), none(), cancelled, none());
     assert!(reason(decode_record, unsorted).contains("cancelled add_ids"));
     let view = [vec![1, 1, 0], vec![0; 8]].concat();
+    let owners = [vec![1], view.clone(), vec![2], vec![7; 16]].concat();
+    assert!(reason(decode_record, record(none(), none(), none(), owners)).contains("owners owed"));
     let owes_nobody = record(none(), none(), none(), [vec![1], view, none()].concat());
     assert!(reason(decode_record, owes_nobody).contains("owes nobody"));
 }
 
 #[test]
-fn a_bucket_that_cannot_be_is_refused() {
+fn invalid_bucket_name_is_rejected() {
     let mut bytes = encode_request(&requests()[0].1);
     bytes[2] = b'D';
     assert!(reason(decode_request, bytes).contains("characters that are not allowed"));
@@ -221,7 +244,7 @@ fn a_bucket_that_cannot_be_is_refused() {
 }
 
 #[test]
-fn a_damaged_context_is_refused_and_named() {
+fn corrupt_context_is_rejected() {
     let put = &requests()[2].1;
     let bytes = encode_request(put);
     let context = context().encode();
@@ -229,4 +252,47 @@ fn a_damaged_context_is_refused_and_named() {
     let mut damaged = bytes;
     damaged[at + 3] ^= 1;
     assert_eq!(decode_request(&damaged), Err(DecodeError::DamagedContext));
+}
+
+#[test]
+fn invalid_message_is_rejected() {
+    let rejected = |body| {
+        let message = Message { view: view(), partition: Partition(0), body };
+        reason(decode_message, encode_message(&message))
+    };
+    for branch in [Branch { depth: MAX_DEPTH + 1, digits: 0 }, Branch { depth: 1, digits: 16 }] {
+        let sums = [(branch, Sum(1))].into();
+        assert!(rejected(Body::Compare { n: 3, sums }).contains("no such branch"));
+    }
+
+    let items = reapable().iter().rev().cloned().collect();
+    assert!(rejected(Body::Reap { floor: None, items }).contains("keys of a reap round"));
+    let goes = Goes::Spent([dot(1, 1, 1).actor; 2].into());
+    let items = [Reapable { goes, ..reapable()[0].clone() }].into();
+    assert!(rejected(Body::Reap { floor: None, items }).contains("actors of a reap round"));
+
+    let request = RequestId { coordinator: Incarnation(1), caller: Incarnation(1), number: 1 };
+    let delta = Delta { object: cart(), known: [dot(2, 1, 1), dot(1, 1, 1)].into() };
+    assert!(rejected(Unseen::GetOk { request, delta }.into()).contains("dots of a delta"));
+}
+
+#[test]
+fn restore_id_zero_is_rejected() {
+    let (_, restore) = &requests()[5];
+    let mut bytes = encode_request(restore);
+    // The version, the key `default/k` and the operation's tag precede the id of four bytes.
+    bytes.splice(12..16, [0]);
+    assert!(reason(decode_request, bytes).contains("nonzero"));
+}
+
+#[test]
+fn huge_length_is_rejected_without_allocating() {
+    let huge = postcard_io::append(Vec::new(), &(usize::MAX / 2));
+    // The lengths of a record's version vector, entries and cancelled ids.
+    for empty_lists in 0..3 {
+        let bytes = [&[VERSION][..], &vec![0; empty_lists], &huge].concat();
+        assert!(matches!(decode_record(&bytes), Err(DecodeError::Malformed { .. })));
+    }
+    let key_name = [&[VERSION, 1, b'b'][..], &huge].concat();
+    assert!(matches!(decode_request(&key_name), Err(DecodeError::Malformed { .. })));
 }

@@ -1,0 +1,77 @@
+//! Format negotiation: the two sides of a handshake use the highest format that both support.
+
+use core::fmt;
+
+use crate::format::VERSION;
+
+/// A range of formats, both ends included.
+#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+pub struct Formats {
+    /// The number of the oldest format.
+    pub oldest: u8,
+    /// The number of the newest format.
+    pub newest: u8,
+}
+
+/// The error of two sides that know no common format.
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+pub struct DisjointFormats {
+    /// The formats that this side speaks.
+    pub ours: Formats,
+    /// The formats that the other side speaks.
+    pub theirs: Formats,
+}
+
+impl Formats {
+    /// The formats that this build speaks.
+    pub const SPOKEN: Self = Self { oldest: VERSION, newest: VERSION };
+
+    /// The highest format in both ranges, or an error that names both.
+    pub fn highest_common(self, theirs: Self) -> Result<u8, DisjointFormats> {
+        let newest = self.newest.min(theirs.newest);
+        let oldest = self.oldest.max(theirs.oldest);
+        if oldest <= newest { Ok(newest) } else { Err(DisjointFormats { ours: self, theirs }) }
+    }
+}
+
+impl fmt::Display for Formats {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.oldest == self.newest {
+            write!(f, "{}", self.oldest)
+        } else {
+            write!(f, "{} to {}", self.oldest, self.newest)
+        }
+    }
+}
+
+impl fmt::Display for DisjointFormats {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "no common format: this side speaks {}, the other {}", self.ours, self.theirs)
+    }
+}
+
+impl core::error::Error for DisjointFormats {}
+
+#[cfg(test)]
+mod tests {
+    use alloc::string::ToString;
+
+    use super::*;
+
+    #[test]
+    fn two_ranges_speak_the_highest_common_format() {
+        let range = |oldest, newest| Formats { oldest, newest };
+        assert_eq!(range(1, 3).highest_common(range(2, 7)), Ok(3));
+        assert_eq!(range(2, 7).highest_common(range(1, 3)), Ok(3));
+        assert_eq!(range(1, 1).highest_common(range(1, 1)), Ok(1));
+    }
+
+    #[test]
+    fn disjoint_ranges_are_refused_and_both_are_named() {
+        let ours = Formats { oldest: 1, newest: 2 };
+        let theirs = Formats { oldest: 3, newest: 3 };
+        let refused = ours.highest_common(theirs).expect_err("1 to 2 and 3 have nothing in common");
+        assert_eq!(refused, DisjointFormats { ours, theirs });
+        assert_eq!(refused.to_string(), "no common format: this side speaks 1 to 2, the other 3");
+    }
+}

@@ -1,0 +1,136 @@
+//! Golden bytes: the committed encoding of every kind of record and message.
+//!
+//! `UPDATE_GOLDENFILES=1 cargo test -p cartwheel-protocol golden` regenerates the files.
+
+extern crate std;
+
+use alloc::{
+    collections::BTreeSet,
+    format,
+    string::{String, ToString},
+    vec::Vec,
+};
+use core::any::type_name;
+use std::{env, fs};
+
+use serde::{Serialize, de::DeserializeOwned};
+
+use super::{member_samples, samples};
+use crate::{format::*, message::Body, requests::request::Response};
+
+pub(super) struct Sample {
+    pub(super) name: &'static str,
+    /// The value as text, written as a comment above its bytes.
+    comment: Option<String>,
+    pub(super) bytes: Vec<u8>,
+    /// Decodes bytes as the sample's type and encodes the result.
+    pub(super) again: fn(&[u8]) -> Result<Vec<u8>, DecodeError>,
+}
+
+/// Encodes named values as [`Sample`]s, and checks that each decodes to the same value.
+macro_rules! encoded {
+    ($values:expr, $encode:ident, $decode:ident, $comment:expr) => {
+        $values.into_iter().map(|(name, value)| {
+            let bytes = $encode(&value);
+            assert_eq!($decode(&bytes).as_ref(), Ok(&value), "{name}");
+            let again = |bytes: &[u8]| $decode(bytes).map(|value| $encode(&value));
+            Sample { name, comment: $comment(&value), bytes, again }
+        })
+    };
+}
+
+fn as_text(value: &impl ToString) -> Option<String> {
+    Some(value.to_string())
+}
+
+fn no_text<T>(_: &T) -> Option<String> {
+    None
+}
+
+fn data() -> Vec<Sample> {
+    let records = encoded!(samples::records(), encode_record, decode_record, as_text);
+    let messages = encoded!(samples::messages(), encode_message, decode_message, as_text);
+    let requests = encoded!(samples::requests(), encode_request, decode_request, as_text);
+    let responses = encoded!(samples::responses(), encode_response, decode_response, as_text);
+    records.chain(messages).chain(requests).chain(responses).collect()
+}
+
+pub(super) fn membership() -> Vec<Sample> {
+    let views = encoded!(member_samples::views(), encode_view, decode_view, no_text);
+    let messages = member_samples::messages();
+    let messages = encoded!(messages, encode_member_message, decode_member_message, no_text);
+    let saved = encoded!(member_samples::saved(), encode_saved, decode_saved, no_text);
+    let runs = encoded!(member_samples::sightings(), encode_sightings, decode_sightings, no_text);
+    views.chain(messages).chain(saved).chain(runs).collect()
+}
+
+fn trees() -> Vec<Sample> {
+    encoded!([("trees", samples::trees())], encode_trees, decode_trees, no_text).collect()
+}
+
+fn check_file(file: &str, samples: &[Sample]) {
+    let mut text = String::new();
+    for Sample { name, comment, bytes, again } in samples {
+        assert!(again(&bytes[..bytes.len() - 1]).is_err(), "{name} decodes although truncated");
+        let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+        text.extend(comment.iter().map(|comment| format!("# {comment}\n")));
+        text += &format!("{name}: {hex}\n");
+    }
+    let path = format!("{}/tests/golden_bytes/{file}", env!("CARGO_MANIFEST_DIR"));
+    if env::var_os("UPDATE_GOLDENFILES").is_some() {
+        fs::write(&path, &text).expect("the golden file is writable");
+    }
+    let golden = fs::read_to_string(&path).expect("the golden file is committed");
+    for (actual, expected) in text.lines().zip(golden.lines()) {
+        assert_eq!(actual, expected, "an encoding in {file} has changed");
+    }
+    assert_eq!(text.lines().count(), golden.lines().count(), "a sample was added or removed");
+}
+
+#[test]
+fn golden_bytes_are_unchanged() {
+    check_file("data.txt", &data());
+    check_file("membership.txt", &membership());
+    check_file("trees.txt", &trees());
+}
+
+/// Asserts that `values` include every variant of the enum `T`. The first byte of an encoded enum
+/// is its variant index, and serde rejects an unknown index before it reads any field.
+fn assert_all_variants<T: DeserializeOwned + Serialize>(values: impl IntoIterator<Item = T>) {
+    let index = |value: T| postcard_io::append(Vec::new(), &value)[0];
+    let sampled: BTreeSet<u8> = values.into_iter().map(index).collect();
+    let exists = |index: &u8| {
+        !matches!(postcard::from_bytes::<T>(&[*index]), Err(postcard::Error::SerdeDeCustom))
+    };
+    for index in (0..0x80).filter(exists) {
+        assert!(sampled.contains(&index), "variant {index} of {} has no sample", type_name::<T>());
+    }
+}
+
+#[test]
+fn every_variant_has_a_golden_sample() {
+    let bodies = || samples::messages().into_iter().map(|(_, message)| message.body);
+    assert_all_variants(bodies());
+    assert_all_variants(
+        bodies().filter_map(
+            |body| {
+                if let Body::Unseen(unseen) = body { Some(unseen) } else { None }
+            },
+        ),
+    );
+    assert_all_variants(bodies().filter_map(|body| {
+        if let Body::GetOk { answer, .. } = body { Some(answer) } else { None }
+    }));
+    assert_all_variants(samples::requests().into_iter().map(|(_, request)| request.operation));
+    assert_all_variants(samples::responses().into_iter().map(|(_, response)| response));
+    assert_all_variants(samples::refusals());
+    assert_all_variants(member_samples::messages().into_iter().map(|(_, message)| message));
+    assert_all_variants(member_samples::commands().into_iter().chain(member_samples::restores()));
+}
+
+#[test]
+#[should_panic(expected = "variant 3 of")]
+fn missing_variant_is_detected() {
+    let responses = samples::responses().into_iter().map(|(_, response)| response);
+    assert_all_variants(responses.filter(|response| !matches!(response, Response::Refused(_))));
+}
