@@ -93,25 +93,25 @@ impl<T: fmt::Debug> fmt::Debug for Hashed<T> {
 /// A fast hasher for fingerprints: each word is mixed in by one 64 × 64 → 128 bit multiplication,
 /// whose halves are folded together. It gives the same result on every machine and in every run.
 #[derive(Debug)]
-pub struct Folding(u64);
+pub struct FoldHasher(u64);
 
 const MULTIPLIER: u64 = 0x9E37_79B9_7F4A_7C15;
 const START: u64 = 0x2545_F491_4F6C_DD1D;
 
-impl Default for Folding {
+impl Default for FoldHasher {
     fn default() -> Self {
         Self(START)
     }
 }
 
-impl Folding {
+impl FoldHasher {
     fn mix(&mut self, word: u64) {
         let product = u128::from(self.0 ^ word) * u128::from(MULTIPLIER);
         self.0 = (product as u64) ^ ((product >> 64) as u64).rotate_left(23);
     }
 }
 
-impl Hasher for Folding {
+impl Hasher for FoldHasher {
     fn write(&mut self, bytes: &[u8]) {
         let (words, rest) = bytes.as_chunks::<8>();
         words.iter().for_each(|word| self.mix(u64::from_le_bytes(*word)));
@@ -150,9 +150,9 @@ impl Hasher for Folding {
 
 /// A hasher for fingerprints, which are hashes already.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Identity(u64);
+pub(crate) struct IdentityHasher(u64);
 
-impl Hasher for Identity {
+impl Hasher for IdentityHasher {
     fn write(&mut self, _: &[u8]) {
         unreachable!("only fingerprints are hashed");
     }
@@ -168,7 +168,7 @@ impl Hasher for Identity {
 
 /// Returns the fingerprint of any value.
 pub(crate) fn fingerprint(value: &impl Hash) -> u64 {
-    let mut hasher = Folding::default();
+    let mut hasher = FoldHasher::default();
     value.hash(&mut hasher);
     hasher.finish()
 }

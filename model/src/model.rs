@@ -147,7 +147,7 @@ pub trait State: Clone + fmt::Debug + fmt::Display + Eq + Hash + Send + Sync + '
 impl State for World {
     type Action = Action;
 
-    const PROPERTIES: &'static [Property] = &Property::ALL;
+    const PROPERTIES: &'static [Property] = &Property::OF_WORLDS;
 
     fn actions(&self, actions: &mut Vec<Action>) {
         self.list(actions);

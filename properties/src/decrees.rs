@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn two_views_of_one_number_are_noticed() {
+    fn two_views_of_one_number_are_detected() {
         let first = first();
         let mut decrees = Decrees::default();
         decrees.view_installed(N1, &joint(&first, 2), 0);
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_goes_back_is_noticed() {
+    fn a_node_that_goes_back_is_detected() {
         let first = first();
         let mut decrees = Decrees::default();
         decrees.view_installed(N1, &first.raised(N1), 0);
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn less_knowledge_is_noticed() {
+    fn less_knowledge_is_detected() {
         let row = |view| Row { view, ..Row::new(N1, "n1".into(), "host".into()) };
         let of = |row: &Row| known_rows([row].into_iter());
         let less = row(None);
@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn a_view_that_forgets_a_round_is_noticed_if_all_were_fit_for_it() {
+    fn a_view_that_forgets_a_round_is_detected_if_all_were_fit_for_it() {
         let view = first();
         let page = ReapPage { partition: Partition(0), items: [].into() };
         let page = Arc::new(page);
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_that_owners_have_not_seen_is_noticed() {
+    fn a_change_that_owners_have_not_seen_is_detected() {
         let joint = joint(&first(), 2);
         let mut decrees = Decrees::default();
         decrees.view_installed(N1, &joint, 0);

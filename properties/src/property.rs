@@ -38,12 +38,12 @@ pub enum Property {
     /// In a world at rest every hint can be handed off, so that none is left in the end.
     HintsCanEnd,
     /// In a world at rest owners become equal by comparing their trees.
-    OwnersCanMend,
+    OwnersConverge,
     /// Two owners whose trees are complete and equal hold the same objects.
     EqualTreesMeanEqualCopies,
-    /// In a world at rest every damaged record that was found is mended in the end, if enough other
+    /// In a world at rest every damaged record that was found is repaired in the end, if enough other
     /// owners hold an undamaged copy.
-    MendingCanEnd,
+    RepairCanEnd,
     /// No record, reply or table outgrows its limit.
     LimitsHold,
     /// A request with another key's context is refused.
@@ -84,10 +84,10 @@ pub enum Property {
     ChangesAreSeen,
     /// No reap round has a floor that lies beyond the least of all clocks by more than the margin.
     FloorsAreOfThePast,
-    /// An owner that has caught up, or has mended a record, holds every strict write that was
+    /// An owner that has caught up, or has repaired a record, holds every strict write that was
     /// acknowledged before the change began, or before the damage was found.
     CaughtUpHoldsStrictWrites,
-    /// A strict write is acknowledged when a quorum has come to its view, and a record is mended
+    /// A strict write is acknowledged when a quorum has come to its view, and a record is repaired
     /// when no quorum is left in the view of its damage.
     QuorumsShareAView,
     /// A node that says it is fit was so when it first came to the round's view, and that is on
@@ -99,7 +99,7 @@ pub enum Property {
 
 impl Property {
     /// The properties of worlds, in the order in which they are reported.
-    pub const ALL: [Self; 18] = [
+    pub const OF_WORLDS: [Self; 18] = [
         Self::AcknowledgedIsDurable,
         Self::NothingFromNowhere,
         Self::DotNamesOneValue,
@@ -110,9 +110,9 @@ impl Property {
         Self::StrictReadsSeeStrictWrites,
         Self::OwnersAreEqualWhenQuiet,
         Self::HintsCanEnd,
-        Self::OwnersCanMend,
+        Self::OwnersConverge,
         Self::EqualTreesMeanEqualCopies,
-        Self::MendingCanEnd,
+        Self::RepairCanEnd,
         Self::LimitsHold,
         Self::ForeignContextsAreRefused,
         Self::HeldIsAcknowledged,
@@ -159,9 +159,9 @@ impl Property {
             Self::StrictReadsSeeStrictWrites => "strict reads see strict writes",
             Self::OwnersAreEqualWhenQuiet => "when quiet, owners are equal",
             Self::HintsCanEnd => "hints can end",
-            Self::OwnersCanMend => "owners can become equal",
+            Self::OwnersConverge => "owners can become equal",
             Self::EqualTreesMeanEqualCopies => "equal trees mean equal copies",
-            Self::MendingCanEnd => "mending can end",
+            Self::RepairCanEnd => "mending can end",
             Self::LimitsHold => "limits hold",
             Self::ForeignContextsAreRefused => "foreign contexts are refused",
             Self::HeldIsAcknowledged => "held by all is acknowledged",
@@ -204,11 +204,11 @@ impl Property {
             }
             Self::OwnersAreEqualWhenQuiet => "When nothing is left to do, owners hold the same.",
             Self::HintsCanEnd => "Every hint can be handed over in the end (rules H1 to H3).",
-            Self::OwnersCanMend => "Owners become equal by comparing their trees.",
+            Self::OwnersConverge => "Owners become equal by comparing their trees.",
             Self::EqualTreesMeanEqualCopies => {
                 "Owners whose trees are equal hold the same: else they differ for ever (rule V5)."
             }
-            Self::MendingCanEnd => "Every damaged record can be mended in the end (rule W1).",
+            Self::RepairCanEnd => "Every damaged record can be mended in the end (rule W1).",
             Self::LimitsHold => "No record, reply or table outgrows its limit.",
             Self::ForeignContextsAreRefused => "Another key's context is refused (rule V7).",
             Self::HeldIsAcknowledged => "A write that every owner holds is acknowledged.",
@@ -250,7 +250,7 @@ impl Property {
 
     /// The property of that name.
     pub fn named(name: &str) -> Option<Self> {
-        let mut all = Self::ALL.into_iter().chain(Self::OF_DECREES).chain(Self::OF_CLAIMS);
+        let mut all = Self::OF_WORLDS.into_iter().chain(Self::OF_DECREES).chain(Self::OF_CLAIMS);
         all.find(|property| property.name() == name)
     }
 }

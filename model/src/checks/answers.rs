@@ -20,7 +20,7 @@ impl World {
     /// change of the layout, nor while a message is on its way to a living node.
     pub(super) fn quorums_are_found(&self) -> bool {
         let waits = self.clients.iter().any(|client| client.current.is_some());
-        if !waits || !self.waits_for_the_silent() || self.newest().next().is_some() {
+        if !waits || !self.only_timers_are_pending() || self.newest().next().is_some() {
             return true;
         }
         let clients = self.clients.iter().zip(0..);
@@ -35,7 +35,7 @@ impl World {
     }
 
     /// Whether nothing happens any more before a timer fires.
-    fn waits_for_the_silent(&self) -> bool {
+    fn only_timers_are_pending(&self) -> bool {
         let arrives = |to: NodeId| self.hosts[self.setup.index(to)].is_up();
         let newest = Some(self.newest_number());
         self.hosts().all(|host| !host.is_up() || host.view == newest)
@@ -59,7 +59,7 @@ impl World {
             let node = self.setup.nodes[*at];
             let catches_up = host.timers.contains(&Timer::CatchUp);
             let counts = !self.is_strict(op) || (self.setup.owns_in(*at, newest) && !catches_up);
-            host.is_up() && newest.is_member(node) && host.disk.is_whole() && counts
+            host.is_up() && newest.is_member(node) && host.disk.is_intact() && counts
         };
         let living = (0..self.hosts.len()).filter(takes_part);
         let count = if bucket.spread == Spread::Zone && !is_read {

@@ -5,7 +5,7 @@ use cartwheel_protocol::{Input, Timer, id::NodeId, key::RecordKey};
 use crate::world::{World, action::Action, disk::Cell, host::Host};
 
 /// Number of times that each timer fires. It is enough for hints, which go from their holder to an
-/// owner and no further, for an owner to compare its tree with each of two others, and to mend a
+/// owner and no further, for an owner to compare its tree with each of two others, and to repair a
 /// record.
 const ROUNDS: usize = 3;
 
@@ -16,16 +16,16 @@ impl World {
         let may_have_hints = self.has_hints() || self.setup.plan.trees;
         !may_have_hints
             || !self.is_at_rest()
-            || !self.is_whole()
+            || !self.is_intact()
             || !self.after_background().has_hints()
     }
 
     /// Whether the living owners would become equal if only background work went on. Nothing is
     /// required where a node suspects another, since it does not compare trees with it, nor during
     /// a change: a new owner's trees are compared when it is done.
-    pub(super) fn owners_can_mend(&self) -> bool {
+    pub(super) fn owners_converge(&self) -> bool {
         let trusts = |host: &Host| host.suspects == 0;
-        let is_readable = |host: &Host| host.is_lost || host.disk.is_whole();
+        let is_readable = |host: &Host| host.is_lost || host.disk.is_intact();
         let is_required = self.setup.plan.trees
             && self.newest().next().is_none()
             && self.is_at_rest()
@@ -34,7 +34,7 @@ impl World {
     }
 
     /// Whether no disk is lost and every record can be read.
-    fn is_whole(&self) -> bool {
+    fn is_intact(&self) -> bool {
         let is_sound = |host: &Host| {
             !host.is_lost && host.disk.durable().all(|(_, cell)| cell.record().is_some())
         };
@@ -73,19 +73,19 @@ impl World {
         }
     }
 
-    /// Whether every damaged record would be mended of which enough other owners hold an undamaged
-    /// copy, and every node that catches up would finish, if nodes went on to mend, to catch up and
+    /// Whether every damaged record would be repaired of which enough other owners hold an undamaged
+    /// copy, and every node that catches up would finish, if nodes went on to repair, to catch up and
     /// to raise views.
-    pub(super) fn mending_can_end(&self) -> bool {
-        let mendable: Vec<(usize, &RecordKey)> = self.mendable().collect();
-        if mendable.is_empty() || !self.waits_for_background() {
+    pub(super) fn repair_can_end(&self) -> bool {
+        let repairable: Vec<(usize, &RecordKey)> = self.repairable().collect();
+        if repairable.is_empty() || !self.waits_for_background() {
             return true;
         }
-        let after = self.after_mending();
-        let is_mended = |(at, key): &(usize, &RecordKey)| {
-            after.hosts[*at].disk.durable_cell(key).is_none_or(Cell::is_whole)
+        let after = self.after_repair();
+        let is_repaired = |(at, key): &(usize, &RecordKey)| {
+            after.hosts[*at].disk.durable_cell(key).is_none_or(Cell::is_intact)
         };
-        let ends = mendable.iter().all(is_mended) && !after.waits_for_a_living_source();
+        let ends = repairable.iter().all(is_repaired) && !after.waits_for_a_living_source();
         after.lacks_a_view() || ends
     }
 
@@ -95,7 +95,7 @@ impl World {
         let bucket = &self.setup.bucket;
         let serves = |node: &NodeId| {
             let host = &self.hosts[self.setup.index(*node)];
-            !host.is_lost && host.disk.durable().all(|(_, cell)| cell.is_whole())
+            !host.is_lost && host.disk.durable().all(|(_, cell)| cell.is_intact())
         };
         let partition = self.setup.keys[0].partition;
         let mut sources = newest.owners(partition, bucket.n).iter();
@@ -103,11 +103,11 @@ impl World {
             && self.hosts().any(|host| !host.is_lost && host.timers.contains(&Timer::CatchUp))
     }
 
-    /// The records marked as damaged that other owners can mend, each with the number of its node.
-    fn mendable(&self) -> impl Iterator<Item = (usize, &RecordKey)> {
+    /// The records marked as damaged that other owners can repair, each with the number of its node.
+    fn repairable(&self) -> impl Iterator<Item = (usize, &RecordKey)> {
         let newest = self.newest();
         let bucket = &self.setup.bucket;
-        let is_mendable = move |at: usize, key: &RecordKey| {
+        let is_repairable = move |at: usize, key: &RecordKey| {
             let owners = newest.owners(key.partition, bucket.n);
             let counts =
                 |owner: &&NodeId| **owner != self.setup.nodes[at] && !newest.names_lost(**owner);
@@ -116,7 +116,7 @@ impl World {
             let need = (owners.len() + 1).saturating_sub(bucket.strict_w.into()).max(1);
             let is_sound = |other: &&usize| {
                 let host = &self.hosts[**other];
-                !host.is_lost && host.disk.durable_cell(key).is_none_or(Cell::is_whole)
+                !host.is_lost && host.disk.durable_cell(key).is_none_or(Cell::is_intact)
             };
             let sound = others.iter().filter(is_sound).count();
             let owns = self.setup.owns_in(at, newest);
@@ -128,13 +128,13 @@ impl World {
             let marked = host.disk.durable().filter(move |(_, cell)| is_marked(cell));
             marked
                 .map(|(key, _)| key)
-                .filter(move |key| is_mendable(at, key))
+                .filter(move |key| is_repairable(at, key))
                 .map(move |key| (at, key))
         })
     }
 
-    /// The world after mending, catching up and raising views have gone on alone.
-    fn after_mending(&self) -> Self {
+    /// The world after repairing, catching up and raising views have gone on alone.
+    fn after_repair(&self) -> Self {
         let is_adoption = |action: &Action| matches!(action, Action::Adopt { .. });
         let mut world = self.clone();
         for _ in 0..ROUNDS * self.setup.keys.len() {

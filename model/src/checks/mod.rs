@@ -33,7 +33,7 @@ impl World {
     /// The violated property, if there is one: the first that was found violated on the way, or
     /// else one that does not hold in this world.
     pub fn violation(&self) -> Option<Property> {
-        let here = || Property::ALL.into_iter().find(|property| self.breaks(*property));
+        let here = || Property::OF_WORLDS.into_iter().find(|property| self.breaks(*property));
         self.ghost.violated.or_else(here)
     }
 
@@ -48,10 +48,10 @@ impl World {
                 | Property::CancelledStaysCancelled
                 | Property::OneReplyPerRequest => when_quiet(),
                 Property::HintsCanEnd => !self.hints_can_end(),
-                Property::OwnersCanMend => !self.owners_can_mend(),
+                Property::OwnersConverge => !self.owners_converge(),
                 Property::ReapedStaysReaped => !self.is_deleted() && !self.reaped_is_gone(),
                 Property::EqualTreesMeanEqualCopies => !self.equal_trees_mean_equal_copies(),
-                Property::MendingCanEnd => !self.mending_can_end(),
+                Property::RepairCanEnd => !self.repair_can_end(),
                 Property::HeldIsAcknowledged => !self.held_is_acknowledged(),
                 Property::QuorumsAreFound => !self.quorums_are_found(),
                 Property::StrictReadsSeeStrictWrites => self.a_strict_read_may_miss(),
@@ -255,11 +255,11 @@ impl World {
         if written.drops_hint {
             observer.note(Witness::HintDelivered);
         }
-        if written.mends_record {
-            observer.note(Witness::DamageMended);
+        if written.repairs_record {
+            observer.note(Witness::DamageRepaired);
             let view = self.view_of(at);
             if view.is_some_and(|view| !view.change().accepted_losses.is_empty()) {
-                observer.note(Witness::MendedDespiteLoss);
+                observer.note(Witness::RepairedDespiteLoss);
             }
         }
         if written.forgets_cancel {

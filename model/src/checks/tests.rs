@@ -78,7 +78,7 @@ fn write_at(world: &mut World, at: usize, key: RecordKey, record: Record) {
         batch,
         drops_hint: false,
         forgets_cancel: false,
-        mends_record: false,
+        repairs_record: false,
         reaped: Vec::new(),
     };
     world.check_written(at, &written, &mut ());
@@ -114,7 +114,7 @@ fn done(kind: Kind, tasks: &[Task]) -> World {
 }
 
 #[test]
-fn an_acknowledged_write_that_left_a_disk_is_noticed() {
+fn an_acknowledged_write_that_left_a_disk_is_detected() {
     let mut world = done(Kind::Register, &[put()]);
     world.hosts[1].make_mut().wipe();
     assert_eq!(world.violation(), Some(Property::AcknowledgedIsDurable));
@@ -123,7 +123,7 @@ fn an_acknowledged_write_that_left_a_disk_is_noticed() {
 }
 
 #[test]
-fn a_value_that_no_client_wrote_is_noticed() {
+fn a_value_that_no_client_wrote_is_detected() {
     let mut world = requested(Kind::Register, &[put()]);
     assert_eq!(shown(&mut world, 0, &object(vec![(dot(1), value(0))], &[])), None);
     let strange = object(vec![(dot(1), value(3))], &[]);
@@ -134,7 +134,7 @@ fn a_value_that_no_client_wrote_is_noticed() {
 }
 
 #[test]
-fn a_dot_that_names_a_second_value_is_noticed() {
+fn a_dot_that_names_a_second_value_is_detected() {
     let mut world = requested(Kind::Register, &[put(), put()]);
     store(&mut world, object(vec![(dot(1), value(0))], &[]));
     assert_eq!(world.violation(), None);
@@ -143,7 +143,7 @@ fn a_dot_that_names_a_second_value_is_noticed() {
 }
 
 #[test]
-fn an_addition_in_two_forms_is_noticed() {
+fn an_addition_in_two_forms_is_detected() {
     let task = Task::new(TaskKind::Add, &[0]);
     let mut world = requested(Kind::Cart, std::slice::from_ref(&task));
     let twice = |second| object(vec![(dot(1), addition(0, 1)), (dot(2), second)], &[]);
@@ -153,7 +153,7 @@ fn an_addition_in_two_forms_is_noticed() {
 }
 
 #[test]
-fn a_strict_read_that_misses_a_strict_write_is_noticed() {
+fn a_strict_read_that_misses_a_strict_write_is_detected() {
     let world = done(Kind::Register, &[put()]);
     let missed = world.check_strict_read(0, op(0).bit(), &Object::new());
     assert_eq!(missed, Some(Property::StrictReadsSeeStrictWrites));
@@ -162,7 +162,7 @@ fn a_strict_read_that_misses_a_strict_write_is_noticed() {
 }
 
 #[test]
-fn a_replaced_value_that_is_back_on_a_disk_is_noticed() {
+fn a_replaced_value_that_is_back_on_a_disk_is_detected() {
     let mut world = done(Kind::Register, &[put(), put()]);
     let replaced = world.ghost.dots_of(op(0).id()).next().expect("it was written");
     let second = world.ghost.dots_of(op(1).id()).next().expect("it was written");
@@ -180,7 +180,7 @@ fn a_replaced_value_that_is_back_on_a_disk_is_noticed() {
 }
 
 #[test]
-fn a_replaced_value_that_is_back_is_noticed() {
+fn a_replaced_value_that_is_back_is_detected() {
     let mut world = done(Kind::Register, &[put(), put()]);
     let replaced = world.ghost.dots_of(op(0).id()).next().expect("it was written");
     let write = world.ghost.make_mut().write_mut(op(1)).expect("it was invoked");
@@ -191,7 +191,7 @@ fn a_replaced_value_that_is_back_is_noticed() {
 }
 
 #[test]
-fn a_cancelled_addition_that_is_back_is_noticed() {
+fn a_cancelled_addition_that_is_back_is_detected() {
     let cancel = Task::new(TaskKind::Cancel(op(0)), &[0]).strict();
     let world = done(Kind::Cart, &[Task::new(TaskKind::Add, &[0]), cancel]);
     let back = object(vec![(dot(1), addition(0, 1))], &[]);
@@ -201,7 +201,7 @@ fn a_cancelled_addition_that_is_back_is_noticed() {
 }
 
 #[test]
-fn a_hint_that_nobody_takes_is_noticed() {
+fn an_undeliverable_hint_is_detected() {
     let put = Task::new(TaskKind::Put, &[1]).strict();
     let plan = WorldPlan::new(1, 2, Kind::Register).client(Script::new([put])).suspects(1, 0);
     let mut world = World::new(&plan, Rules::sound());
@@ -220,23 +220,23 @@ fn a_hint_that_nobody_takes_is_noticed() {
 }
 
 #[test]
-fn owners_that_differ_and_whose_trees_do_not_are_noticed() {
+fn owners_that_differ_and_whose_trees_do_not_are_detected() {
     let plan = WorldPlan::new(2, 0, Kind::Register).trees();
     let mut world = World::new(&plan, Rules::sound());
     run_to_end(&mut world);
-    assert!(!world.breaks(Property::OwnersCanMend));
+    assert!(!world.breaks(Property::OwnersConverge));
     // The record is written behind the tree's back.
     store(&mut world, object(Vec::new(), &[AddId(1)]));
-    assert!(world.breaks(Property::OwnersCanMend));
+    assert!(world.breaks(Property::OwnersConverge));
     assert!(world.breaks(Property::EqualTreesMeanEqualCopies));
     world.left = world.left.with(Budget::Crash, 1);
     world.apply(Action::Crash { node: 0, keep: 0 }, &mut ());
     run_to_end(&mut world);
-    assert!(!world.breaks(Property::OwnersCanMend), "a tree that is built again has the record");
+    assert!(!world.breaks(Property::OwnersConverge), "a tree that is built again has the record");
 }
 
 #[test]
-fn a_damaged_record_that_is_never_mended_is_noticed() {
+fn a_damaged_record_that_is_never_repaired_is_detected() {
     let plan =
         WorldPlan::new(2, 0, Kind::Register).client(Script::new([put()])).may(Budget::Raise, 1);
     let mut world = World::new(&plan, Rules::sound());
@@ -248,13 +248,13 @@ fn a_damaged_record_that_is_never_mended_is_noticed() {
     world.ghost.make_mut().lose(1);
     assert_eq!(world.violation(), None, "the scan after the start is still to come");
     world.hosts[0].make_mut().timers.clear();
-    assert_eq!(world.violation(), Some(Property::MendingCanEnd));
+    assert_eq!(world.violation(), Some(Property::RepairCanEnd));
     world.hosts[1].make_mut().wipe();
-    assert!(!world.breaks(Property::MendingCanEnd), "there is nothing to mend it from");
+    assert!(!world.breaks(Property::RepairCanEnd), "there is nothing to mend it from");
 }
 
 #[test]
-fn a_write_that_all_owners_hold_and_no_reply_tells_of_is_noticed() {
+fn a_fully_replicated_write_without_a_reply_is_detected() {
     let mut world = requested(Kind::Register, &[put()]);
     world.hosts[0].make_mut().disk.sync();
     let key = world.setup().keys[0].clone();
@@ -266,7 +266,7 @@ fn a_write_that_all_owners_hold_and_no_reply_tells_of_is_noticed() {
 }
 
 #[test]
-fn a_request_that_nobody_goes_on_with_is_noticed() {
+fn a_stalled_request_is_detected() {
     let mut world = requested(Kind::Register, &[put()]);
     while !world.hosts[0].disk.tail().is_empty() {
         world.apply(Action::Sync(0), &mut ());
@@ -280,7 +280,7 @@ fn a_request_that_nobody_goes_on_with_is_noticed() {
 }
 
 #[test]
-fn what_was_reaped_and_is_written_again_is_noticed() {
+fn what_was_reaped_and_is_written_again_is_detected() {
     let deleted = Object::from_parts(VersionVector::from_dots([dot(1)]), Vec::new(), Vec::new());
     let cancelled = Object::from_parts(VersionVector::default(), Vec::new(), vec![op(0).add_id()]);
     for (kind, task, entry, reaped) in [
@@ -297,7 +297,7 @@ fn what_was_reaped_and_is_written_again_is_noticed() {
 #[test]
 fn every_property_has_a_world_that_breaks_it() {
     let tests = include_str!("tests.rs");
-    for property in Property::ALL {
+    for property in Property::OF_WORLDS {
         let checks =
             [format!("Some(Property::{property:?})"), format!("breaks(Property::{property:?})")];
         assert!(checks.iter().any(|check| tests.contains(check)), "{property:?}");
@@ -305,14 +305,14 @@ fn every_property_has_a_world_that_breaks_it() {
 }
 
 #[test]
-fn owners_that_differ_when_quiet_are_noticed() {
+fn owners_that_differ_when_quiet_are_detected() {
     let mut world = done(Kind::Register, &[]);
     store(&mut world, object(Vec::new(), &[AddId(1)]));
     assert_eq!(world.violation(), Some(Property::OwnersAreEqualWhenQuiet));
 }
 
 #[test]
-fn a_cart_that_remembers_too_much_is_noticed() {
+fn too_many_cancelled_ids_are_detected() {
     let plan = WorldPlan::new(2, 0, Kind::Cart).cancelled_bound(1);
     let mut world = World::new(&plan, Rules::sound());
     store(&mut world, object(Vec::new(), &[AddId(1)]));
@@ -322,7 +322,7 @@ fn a_cart_that_remembers_too_much_is_noticed() {
 }
 
 #[test]
-fn a_write_with_a_foreign_context_that_is_acknowledged_is_noticed() {
+fn a_write_with_a_foreign_context_that_is_acknowledged_is_detected() {
     let mut world = requested(Kind::Register, &[put(), Task::new(TaskKind::PutForeign, &[0])]);
     let attempt = Attempt { host: 0, number: 9, step: 0 };
     world.clients.make_mut()[1].attempts.push(attempt);
@@ -332,7 +332,7 @@ fn a_write_with_a_foreign_context_that_is_acknowledged_is_noticed() {
 }
 
 #[test]
-fn a_second_reply_and_a_missing_one_are_noticed() {
+fn a_second_reply_and_a_missing_one_are_detected() {
     let mut world = done(Kind::Register, &[put(), get()]);
     let mut silent = world.clone();
     world.receive_reply(0, 1, &Response::Refused(Refusal::NotReady), &mut ());

@@ -14,7 +14,7 @@ use super::{
     Check, Outcome,
     drawn::{self, Batch},
     mutant_named,
-    pool::{News, explore_all},
+    pool::{RunEvent, explore_all},
     refuse, variants,
 };
 use crate::{
@@ -25,7 +25,7 @@ use crate::{
     explore::{Limits, Report, Verdict},
     mutants::Caught,
     observer::coverage::Coverage,
-    presets::{Complaint, Plan, Preset},
+    presets::{ErrorMessage, Plan, Preset},
     report::{
         self, Table,
         rules::{self, Figures},
@@ -35,11 +35,11 @@ use crate::{
 /// Unique states that `--fast` explores, all presets together.
 const FAST_STATES: u64 = 4_000_000;
 /// Number of states with which no preset has outgrown what its file says.
-const MIN_OUTGROWN: u64 = 200_000;
+const MIN_GROWTH_LIMIT: u64 = 200_000;
 
 impl Check {
     /// The explorations that the arguments ask for, the smallest first.
-    fn scenarios(&self) -> Result<Vec<Scenario>, Complaint> {
+    fn scenarios(&self) -> Result<Vec<Scenario>, ErrorMessage> {
         let mutant = self.mutant.as_deref().map(mutant_named).transpose()?;
         let names: Vec<&str> = match mutant.and_then(Caught::of) {
             _ if !self.presets.is_empty() => self.presets.iter().map(String::as_str).collect(),
@@ -50,7 +50,7 @@ impl Check {
             let preset = Preset::find(name, &self.settings)?;
             Ok(Scenario { preset, mutant })
         };
-        let mut all = names.into_iter().map(find).collect::<Result<Vec<_>, Complaint>>()?;
+        let mut all = names.into_iter().map(find).collect::<Result<Vec<_>, ErrorMessage>>()?;
         if self.presets.is_empty() {
             all.sort_by_key(|scenario| scenario.preset.states.unwrap_or(u64::MAX));
         }
@@ -78,7 +78,7 @@ impl Check {
     /// have their turn.
     pub(super) fn limits_of(&self, scenario: &Scenario) -> Limits {
         let limits = self.limits();
-        let states = outgrown_at(scenario).map_or(limits.states, |most| most.min(limits.states));
+        let states = growth_limit(scenario).map_or(limits.states, |max| max.min(limits.states));
         Limits { states, ..limits }
     }
 
@@ -93,16 +93,16 @@ impl Check {
 
 /// The number of states at which a preset has outgrown what its file says, if it is explored as it
 /// stands.
-fn outgrown_at(scenario: &Scenario) -> Option<u64> {
+fn growth_limit(scenario: &Scenario) -> Option<u64> {
     let as_it_stands = scenario.mutant.is_none() && scenario.preset.settings.is_empty();
-    scenario.preset.states.filter(|_| as_it_stands).map(|states| MIN_OUTGROWN.max(20 * states))
+    scenario.preset.states.filter(|_| as_it_stands).map(|states| MIN_GROWTH_LIMIT.max(20 * states))
 }
 
 /// Explores the presets that are asked for, until one violates a property.
 pub(super) fn check_presets(check: &Check, out: &mut dyn Write) -> io::Result<Outcome> {
     let scenarios = match check.scenarios() {
         Ok(scenarios) => scenarios,
-        Err(complaint) => return refuse(&complaint, out),
+        Err(message) => return refuse(&message, out),
     };
     if HAS_MUTANTS {
         writeln!(out, "MUTANT BUILD")?;
@@ -114,19 +114,19 @@ pub(super) fn check_presets(check: &Check, out: &mut dyn Write) -> io::Result<Ou
     let mut coverage = Coverage::default();
     let table = Table::begin(&scenarios, out)?;
     out.flush()?;
-    explore_all(check, &scenarios, |news| {
-        match news {
-            News::Progress { at, states, elapsed } => {
+    explore_all(check, &scenarios, |event| {
+        match event {
+            RunEvent::Progress { at, states, elapsed } => {
                 let name = &scenarios[at].preset.name;
                 writeln!(out, "  … {name}: {states} states, {elapsed:.0?}")?;
             }
-            News::Done { at, report } => {
+            RunEvent::Done { at, report } => {
                 let scenario = &scenarios[at];
                 explored += 1;
                 coverage.add(&report.coverage);
                 worst = worst.max(report::outcome(scenario, &report));
                 table.row(scenario, &report, out)?;
-                tell(check, scenario, &report, out)?;
+                write_details(check, scenario, &report, out)?;
                 if let Verdict::Violated(found) = report.verdict {
                     violations.push(found.summary(scenario));
                 }
@@ -142,7 +142,7 @@ pub(super) fn check_presets(check: &Check, out: &mut dyn Write) -> io::Result<Ou
         write!(out, "\n{coverage}")?;
         let mut found = variants::explore(check, out)?;
         if found.is_none() {
-            found = drawn::explore(check, Batch::USUAL, None, out)?;
+            found = drawn::explore(check, Batch::DEFAULT, None, out)?;
         }
         if let Some(violation) = found {
             worst = Outcome::Violated;
@@ -165,7 +165,7 @@ pub(super) fn check_presets(check: &Check, out: &mut dyn Write) -> io::Result<Ou
 }
 
 /// Writes what else there is to say of an exploration, and its counterexample.
-pub(super) fn tell(
+pub(super) fn write_details(
     check: &Check,
     scenario: &Scenario,
     report: &Report,
@@ -182,7 +182,7 @@ pub(super) fn tell(
     match &report.verdict {
         Verdict::Complete => Ok(()),
         Verdict::Incomplete(_)
-            if outgrown_at(scenario).is_some_and(|most| report.states >= most) =>
+            if growth_limit(scenario).is_some_and(|max| report.states >= max) =>
         {
             let before = scenario.preset.states.unwrap_or_default();
             writeln!(
@@ -199,7 +199,7 @@ pub(super) fn tell(
             writeln!(out, "{found}\n")?;
             writeln!(out, "In the browser: {}", explore_command(scenario))?;
             writeln!(out, "                http://127.0.0.1:3000{}\n", found.address())?;
-            check.save.as_deref().map_or(Ok(()), |folder| save(folder, scenario, found, out))
+            check.save.as_deref().map_or(Ok(()), |dir| save(dir, scenario, found, out))
         }
     }
 }
@@ -214,17 +214,17 @@ fn explore_command(scenario: &Scenario) -> String {
 
 /// Saves a counterexample as replay, JSON and diagram.
 fn save(
-    folder: &Path,
+    dir: &Path,
     scenario: &Scenario,
     found: &Counterexample,
     out: &mut dyn Write,
 ) -> io::Result<()> {
-    fs::create_dir_all(folder)?;
+    fs::create_dir_all(dir)?;
     let stem = Path::new(&scenario.preset.name).file_stem().unwrap_or_default().to_string_lossy();
     let stem =
         scenario.mutant.map_or_else(|| stem.to_string(), |mutant| format!("{stem}-{mutant}"));
     let mut write = |ending: &str, text: &str| {
-        let file = folder.join(format!("{stem}.{ending}"));
+        let file = dir.join(format!("{stem}.{ending}"));
         fs::write(&file, text)?;
         writeln!(out, "saved {}", file.display())
     };
@@ -262,8 +262,8 @@ pub(super) fn check_mutants(check: &Check, out: &mut dyn Write) -> io::Result<Ou
     let mut worst = Outcome::Holds;
     let mut figures = vec![Figures { states: 0, steps: None }; all.len()];
     let rows = Table::begin(&scenarios, out)?;
-    explore_all(check, &scenarios, |news| {
-        let News::Done { at, report } = news else { return Ok(()) };
+    explore_all(check, &scenarios, |event| {
+        let RunEvent::Done { at, report } = event else { return Ok(()) };
         figures[at] = Figures::of(all[at], &report);
         worst = worst.max(report::outcome(&scenarios[at], &report));
         rows.row(&scenarios[at], &report, out)?;
@@ -278,7 +278,7 @@ pub(super) fn check_mutants(check: &Check, out: &mut dyn Write) -> io::Result<Ou
     Ok(worst)
 }
 
-/// The commit of the working folder, or the version of this build where git does not tell.
+/// The commit of the working directory, or the version of this build where git does not tell.
 fn commit() -> String {
     let output = Command::new("git").args(["rev-parse", "--short", "HEAD"]).output();
     let output = output.ok().filter(|output| output.status.success());

@@ -14,7 +14,7 @@ use std::{
 
 use cartwheel_protocol::rules::{Mutant, Rules};
 
-use super::{Check, Outcome, check::tell, mutant_named, refuse};
+use super::{Check, Outcome, check::write_details, mutant_named, refuse};
 use crate::{
     counterexample::replay::Scenario,
     explore::{Limits, Report, Verdict, random_walks, shortest},
@@ -41,7 +41,7 @@ pub(super) struct Batch {
 impl Batch {
     /// The batch that is part of `check`: the same each time, and about fifteen seconds of one
     /// processor.
-    pub(super) const USUAL: Self = Self { seed: 1, count: 3_000 };
+    pub(super) const DEFAULT: Self = Self { seed: 1, count: 3_000 };
 
     /// The batch that the arguments ask for.
     pub(super) fn of(check: &Check) -> Option<Self> {
@@ -61,7 +61,7 @@ impl Check {
 pub(super) fn check_drawn(check: &Check, batch: Batch, out: &mut dyn Write) -> io::Result<Outcome> {
     let mutant = match check.mutant.as_deref().map(mutant_named).transpose() {
         Ok(mutant) => mutant,
-        Err(complaint) => return refuse(&complaint, out),
+        Err(message) => return refuse(&message, out),
     };
     if let Err(no_mutants) = Rules::with_mutant(mutant) {
         return refuse(&no_mutants.to_string(), out);
@@ -101,7 +101,7 @@ pub(super) fn explore(
     let (preset, report) = shrunk(check, found, rules);
     write!(out, "{preset}")?;
     let scenario = Scenario { preset: save(check, &preset, out)?, mutant };
-    tell(check, &scenario, &report, out)?;
+    write_details(check, &scenario, &report, out)?;
     Ok(match &report.verdict {
         Verdict::Violated(found) => Some(found.summary(&scenario)),
         Verdict::Complete | Verdict::Incomplete(_) => None,
@@ -158,12 +158,12 @@ fn shrunk(check: &Check, preset: Preset, rules: Rules) -> (Preset, Report) {
     (preset, report)
 }
 
-/// Saves a preset where the arguments say, or else in the folder of temporary files, and reads it
+/// Saves a preset where the arguments say, or else in the directory of temporary files, and reads it
 /// from there, so that all that is said of it names the file.
 fn save(check: &Check, preset: &Preset, out: &mut dyn Write) -> io::Result<Preset> {
-    let folder = check.save.clone().unwrap_or_else(env::temp_dir);
-    fs::create_dir_all(&folder)?;
-    let file = folder.join(format!("{}.preset", preset.name));
+    let dir = check.save.clone().unwrap_or_else(env::temp_dir);
+    fs::create_dir_all(&dir)?;
+    let file = dir.join(format!("{}.preset", preset.name));
     fs::write(&file, preset.to_string())?;
     writeln!(out, "\nsaved {}", file.display())?;
     Preset::find(&file.to_string_lossy(), &[]).map_err(io::Error::other)

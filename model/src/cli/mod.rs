@@ -20,7 +20,7 @@ pub use crate::report::Outcome;
 use crate::{
     counterexample::replay::{Replay, Scenario},
     explore::browser,
-    presets::{Complaint, Preset},
+    presets::{ErrorMessage, Preset},
     report::rules,
 };
 
@@ -154,7 +154,7 @@ fn list(out: &mut dyn Write) -> io::Result<Outcome> {
     Ok(Outcome::Holds)
 }
 
-fn mutant_named(name: &str) -> Result<Mutant, Complaint> {
+fn mutant_named(name: &str) -> Result<Mutant, ErrorMessage> {
     let names = || Mutant::ALL.iter().map(|mutant| mutant.name()).collect::<Vec<_>>().join(", ");
     Mutant::named(name).ok_or_else(|| format!("there is no mutant `{name}`; there are {}", names()))
 }
@@ -188,7 +188,7 @@ fn replay(args: &ReplayArgs, out: &mut dyn Write) -> io::Result<Outcome> {
 }
 
 /// The scenario to serve, and the path in the Explorer that it begins with.
-fn browsed(args: &Explore) -> Result<(Scenario, String), Complaint> {
+fn browsed(args: &Explore) -> Result<(Scenario, String), ErrorMessage> {
     let text = fs::read_to_string(&args.preset).unwrap_or_default();
     if !text.starts_with("cartwheel model replay") {
         let mutant = args.mutant.as_deref().map(mutant_named).transpose()?;
@@ -204,7 +204,7 @@ fn browsed(args: &Explore) -> Result<(Scenario, String), Complaint> {
 fn serve(args: &Explore, out: &mut dyn Write) -> io::Result<Outcome> {
     let (scenario, path) = match browsed(args) {
         Ok(browsed) => browsed,
-        Err(complaint) => return refuse(&complaint, out),
+        Err(message) => return refuse(&message, out),
     };
     let rules = match scenario.rules() {
         Ok(rules) => rules,
@@ -221,7 +221,7 @@ fn serve(args: &Explore, out: &mut dyn Write) -> io::Result<Outcome> {
     Ok(Outcome::Holds)
 }
 
-fn refuse(complaint: &str, out: &mut dyn Write) -> io::Result<Outcome> {
-    writeln!(out, "{complaint}")?;
+fn refuse(message: &str, out: &mut dyn Write) -> io::Result<Outcome> {
+    writeln!(out, "{message}")?;
     Ok(Outcome::BadArguments)
 }

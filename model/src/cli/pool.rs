@@ -14,11 +14,11 @@ use super::Check;
 use crate::{
     counterexample::replay::Scenario,
     explore::{Report, Verdict, exhaust, random_walks, shortest},
-    report::PROGRESS_EVERY,
+    report::PROGRESS_INTERVAL,
 };
 
 /// A message from an exploration, by the number of its scenario.
-pub(super) enum News {
+pub(super) enum RunEvent {
     /// It goes on.
     Progress {
         /// The scenario.
@@ -40,16 +40,16 @@ pub(super) enum News {
 /// Explores the scenarios in their order, as many at a time as the arguments say, and passes on
 /// what happens. The first violation cancels the others, except with `--mutants`.
 ///
-/// Errors: those of `hear`.
+/// Errors: those of `on_event`.
 pub(super) fn explore_all(
     check: &Check,
     scenarios: &[Scenario],
-    mut hear: impl FnMut(News) -> io::Result<()>,
+    mut on_event: impl FnMut(RunEvent) -> io::Result<()>,
 ) -> io::Result<()> {
     let next = AtomicUsize::new(0);
     let is_over = AtomicBool::new(false);
     thread::scope(|scope| {
-        let (sender, news) = channel();
+        let (sender, events) = channel();
         for _ in 0..check.jobs.clamp(1, scenarios.len().max(1)) {
             let sender = sender.clone();
             let next = &next;
@@ -64,14 +64,14 @@ pub(super) fn explore_all(
                         is_over.store(true, Ordering::Relaxed);
                     }
                     // Nobody listens any more once the output has failed.
-                    drop(sender.send(News::Done { at, report: Box::new(report) }));
+                    drop(sender.send(RunEvent::Done { at, report: Box::new(report) }));
                 }
             });
         }
         drop(sender);
-        let heard = news.iter().try_for_each(&mut hear);
+        let result = events.iter().try_for_each(&mut on_event);
         is_over.store(true, Ordering::Relaxed);
-        heard
+        result
     })
 }
 
@@ -81,14 +81,14 @@ fn explore(
     scenario: &Scenario,
     at: usize,
     is_over: &AtomicBool,
-    news: &Sender<News>,
+    events: &Sender<RunEvent>,
 ) -> Report {
     let rules = scenario.rules().expect("the arguments were checked");
-    let mut told = Duration::ZERO;
-    let mut goes_on = |states, elapsed| {
-        if elapsed >= told + PROGRESS_EVERY {
-            told = elapsed;
-            drop(news.send(News::Progress { at, states, elapsed }));
+    let mut reported_at = Duration::ZERO;
+    let mut on_progress = |states, elapsed| {
+        if elapsed >= reported_at + PROGRESS_INTERVAL {
+            reported_at = elapsed;
+            drop(events.send(RunEvent::Progress { at, states, elapsed }));
         }
         !is_over.load(Ordering::Relaxed)
     };
@@ -100,7 +100,7 @@ fn explore(
     if scenario.mutant.is_some() {
         return shortest(plan, rules, limits);
     }
-    let mut report = exhaust(plan, rules, limits, check.threads, &mut goes_on);
+    let mut report = exhaust(plan, rules, limits, check.threads, &mut on_progress);
     if matches!(report.verdict, Verdict::Violated(_)) {
         // A depth-first trace is long, so that a shorter one is worth a second search.
         let nearest = shortest(plan, rules, limits);

@@ -10,20 +10,20 @@ use std::{
 
 use super::{
     Check,
-    check::tell,
-    pool::{News, explore_all},
+    check::write_details,
+    pool::{RunEvent, explore_all},
 };
 use crate::{counterexample::replay::Scenario, explore::Verdict, presets::Preset};
 
 /// The largest number of states of presets that are varied.
-const SMALL: u64 = 5_000;
+const MAX_VARIED_STATES: u64 = 5_000;
 /// The same for `--fast`.
-const TINY: u64 = 1_000;
+const MAX_VARIED_STATES_FAST: u64 = 1_000;
 /// The number of states after which a variant is given up: it has grown too much.
 const MAX_STATES: u64 = 60_000;
 
 /// What may happen once more than the preset says.
-const ONCE_MORE: [&str; 14] = [
+const INCREMENTED_BUDGETS: [&str; 14] = [
     "crash",
     "wipe",
     "drop",
@@ -50,11 +50,11 @@ const SETTINGS: [&str; 6] = [
 ];
 
 /// All variants of small presets that can be explored.
-fn variants(most_states: u64) -> Vec<Scenario> {
-    let small = |preset: &&Preset| preset.states.is_some_and(|states| states <= most_states);
+fn variants(max_states: u64) -> Vec<Scenario> {
+    let small = |preset: &&Preset| preset.states.is_some_and(|states| states <= max_states);
     let mut all = Vec::new();
     for preset in Preset::all().iter().filter(small) {
-        let more = ONCE_MORE.iter().map(|name| {
+        let more = INCREMENTED_BUDGETS.iter().map(|name| {
             let times = preset.line(name).and_then(|times| times.parse().ok()).unwrap_or(0_u32);
             format!("{name}={}", times + 1)
         });
@@ -77,21 +77,21 @@ fn variants(most_states: u64) -> Vec<Scenario> {
 /// Explores the variants until one violates a property. A sentence says which.
 pub(super) fn explore(check: &Check, out: &mut dyn Write) -> io::Result<Option<String>> {
     let begun = Instant::now();
-    let scenarios = variants(if check.fast { TINY } else { SMALL });
+    let scenarios = variants(if check.fast { MAX_VARIED_STATES_FAST } else { MAX_VARIED_STATES });
     writeln!(out, "\nVariants of small presets, each with one line changed: {}", scenarios.len())?;
     out.flush()?;
     let limited = Check { max_states: MAX_STATES, ..check.clone() };
     let mut states = 0;
     let mut cut = 0;
     let mut violation = None;
-    explore_all(&limited, &scenarios, |news| {
-        let News::Done { at, report } = news else { return Ok(()) };
+    explore_all(&limited, &scenarios, |event| {
+        let RunEvent::Done { at, report } = event else { return Ok(()) };
         states += report.states;
         match &report.verdict {
             Verdict::Complete => {}
             Verdict::Incomplete(_) => cut += 1,
             Verdict::Violated(found) => {
-                tell(check, &scenarios[at], &report, out)?;
+                write_details(check, &scenarios[at], &report, out)?;
                 violation.get_or_insert_with(|| found.summary(&scenarios[at]));
             }
         }

@@ -8,7 +8,7 @@ use cartwheel_protocol::rules::{Mutant, NoMutants, Rules};
 use crate::{
     counterexample::Counterexample,
     observer::Lines,
-    presets::{Complaint, Plan, Preset},
+    presets::{ErrorMessage, Plan, Preset},
     property::Property,
     world::{World, action::Action},
 };
@@ -43,7 +43,7 @@ pub enum ReplayError {
         /// The number of the line.
         line: usize,
         /// The reason.
-        why: Complaint,
+        why: ErrorMessage,
     },
     /// A line names no enabled action.
     NotEnabled {
@@ -154,17 +154,17 @@ impl Replay {
         Ok(path)
     }
 
-    /// Applies the actions one by one. `tell` receives each action, then its inputs and effects.
-    pub fn run(&self, tell: &mut dyn FnMut(&str)) -> Result<World, ReplayError> {
+    /// Applies the actions one by one. `on_line` receives each action, then its inputs and effects.
+    pub fn run(&self, on_line: &mut dyn FnMut(&str)) -> Result<World, ReplayError> {
         let mut found = None;
         let world = self.follow(&mut |world, action| {
             let line = world.line(action);
             let mut lines = Lines::default();
             found = found.or_else(|| world.violation());
             world.apply(action, &mut lines);
-            tell(&line);
+            on_line(&line);
             let lines = lines.into_vec();
-            lines.iter().for_each(|line| tell(&format!("  {}", world.setup().renamed(line))));
+            lines.iter().for_each(|line| on_line(&format!("  {}", world.setup().renamed(line))));
         })?;
         let found = found.or_else(|| world.violation());
         if found != self.expected {
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_is_not_enabled_fails_and_tells_what_is() {
+    fn a_disabled_action_fails_and_lists_the_enabled_ones() {
         let replay = with("# a comment\nc9 asks n1: nonsense\n").expect("a valid file");
         match replay.run(&mut |_| {}).map(drop) {
             Err(ReplayError::NotEnabled { line: 6, action, enabled }) => {

@@ -37,12 +37,12 @@ impl Cluster {
         self.ghost.violated() == Some(property)
             || (property == VotesCanEnd && !self.votes_can_end())
             || (property == SettledStaysSettled && !self.settled_stays_settled())
-            || (property == ChangesWaitForShards && !self.tells_what_shards_told())
+            || (property == ChangesWaitForShards && !self.gossips_only_reported_progress())
             || (needs_gossip && self.violated_after_gossip() == Some(property))
     }
 
     /// Whether no member says of itself what one of its shards has still to report.
-    fn tells_what_shards_told(&self) -> bool {
+    fn gossips_only_reported_progress(&self) -> bool {
         self.hosts().zip(&self.setup().nodes).all(|(host, node)| {
             let mut rows = host.membership.iter().flat_map(|membership| membership.rows());
             let told = rows.find(|row| row.node == *node);

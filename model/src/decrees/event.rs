@@ -3,7 +3,7 @@
 use std::hash::{Hash, Hasher};
 
 use super::Cluster;
-use crate::{budget::Budget, hashed::Folding};
+use crate::{budget::Budget, hashed::FoldHasher};
 
 /// One step of a cluster. Nodes are numbered from zero, messages by their position in
 /// [`Cluster::packets`].
@@ -87,7 +87,7 @@ impl Cluster {
     /// Returns an id for an event that, unlike a message's position, is the same in every cluster in
     /// which the event is enabled.
     pub fn event_id(&self, event: Event) -> u64 {
-        let mut hasher = Folding::default();
+        let mut hasher = FoldHasher::default();
         match event {
             Event::Deliver(index) => {
                 (0_u8, self.packets()[usize::from(index)].fingerprint()).hash(&mut hasher);

@@ -9,7 +9,7 @@ use super::{Report, Verdict};
 use crate::{
     counterexample::{Counterexample, Describe},
     decrees::Cluster,
-    hashed::{Identity, fingerprint},
+    hashed::{IdentityHasher, fingerprint},
     observer::monitor::Tally,
     presets::Plan,
     world::World,
@@ -36,7 +36,7 @@ fn walk<S: Describe>(start: &S, seed: u64, steps: u64) -> Report {
     let begun = Instant::now();
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
     let mut tally = Tally::default();
-    let mut seen: HashSet<u64, BuildHasherDefault<Identity>> = HashSet::default();
+    let mut seen: HashSet<u64, BuildHasherDefault<IdentityHasher>> = HashSet::default();
     let mut generated = 0;
     let mut depth = 0;
     let mut verdict = Verdict::Incomplete("the limit of steps");

@@ -33,10 +33,10 @@ pub enum Witness {
     Damaged,
     /// A view was raised.
     Raised,
-    /// A damaged record was mended.
-    DamageMended,
-    /// A damaged record was mended without an owner that is named as lost.
-    MendedDespiteLoss,
+    /// A damaged record was repaired.
+    DamageRepaired,
+    /// A damaged record was repaired without an owner that is named as lost.
+    RepairedDespiteLoss,
     /// The loss of a record was accepted.
     LossAccepted,
     /// A message was delivered twice.
@@ -70,9 +70,9 @@ pub enum Witness {
     /// A write was acknowledged when all of its slots were filled.
     SlotsAll,
     /// Every owner answered a read after something was lost.
-    Mended,
+    ReadRepaired,
     /// Owners compared their trees and repaired a difference.
-    TreesMended,
+    TreesRepaired,
     /// A new owner caught up.
     CaughtUp,
     /// A change of the layout was finished.
@@ -124,8 +124,8 @@ impl Witness {
         Self::RolledBack,
         Self::Damaged,
         Self::Raised,
-        Self::DamageMended,
-        Self::MendedDespiteLoss,
+        Self::DamageRepaired,
+        Self::RepairedDespiteLoss,
         Self::LossAccepted,
         Self::Duplicated,
         Self::Dropped,
@@ -142,8 +142,8 @@ impl Witness {
         Self::DiskFull,
         Self::Unavailable,
         Self::SlotsAll,
-        Self::Mended,
-        Self::TreesMended,
+        Self::ReadRepaired,
+        Self::TreesRepaired,
         Self::CaughtUp,
         Self::Changed,
         Self::Amended,
@@ -179,8 +179,8 @@ impl Witness {
             Self::RolledBack => "a disk is put back to an earlier state",
             Self::Damaged => "a record is damaged",
             Self::Raised => "a view is raised",
-            Self::DamageMended => "a damaged record is mended",
-            Self::MendedDespiteLoss => {
+            Self::DamageRepaired => "a damaged record is mended",
+            Self::RepairedDespiteLoss => {
                 "a damaged record is mended without an owner that is named as lost"
             }
             Self::LossAccepted => "the loss of a record is accepted",
@@ -199,8 +199,8 @@ impl Witness {
             Self::DiskFull => "a full disk refuses a write",
             Self::Unavailable => "an outcome is unknown",
             Self::SlotsAll => "all slots are filled at the reply",
-            Self::Mended => "a read of every owner follows a loss",
-            Self::TreesMended => "owners compare trees and mend a difference",
+            Self::ReadRepaired => "a read of every owner follows a loss",
+            Self::TreesRepaired => "owners compare trees and mend a difference",
             Self::CaughtUp => "a new owner has caught up",
             Self::Changed => "a change is finished",
             Self::Amended => "a change is amended",

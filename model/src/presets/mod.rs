@@ -55,7 +55,7 @@ pub enum Plan {
 }
 
 /// The reason why a preset cannot be read, as a sentence.
-pub type Complaint = String;
+pub type ErrorMessage = String;
 
 macro_rules! files {
     ($($name:literal)*) => {
@@ -234,13 +234,13 @@ const FILES: &[(&str, &str)] = files![
 
 static ALL: LazyLock<Vec<Preset>> = LazyLock::new(|| {
     let read = |(name, text): &(&str, &str)| {
-        Preset::read(name, text, &[]).unwrap_or_else(|complaint| panic!("{name}: {complaint}"))
+        Preset::read(name, text, &[]).unwrap_or_else(|message| panic!("{name}: {message}"))
     };
     FILES.iter().map(read).collect()
 });
 
 /// The largest number of states of presets that every test run explores.
-const QUICK: u64 = 45_000;
+const MAX_QUICK_STATES: u64 = 45_000;
 
 impl Preset {
     /// All presets of this crate.
@@ -254,7 +254,7 @@ impl Preset {
     }
 
     /// The preset of that name, or in the file at that path, with further lines such as `crash=2`.
-    pub fn find(name: &str, settings: &[String]) -> Result<Self, Complaint> {
+    pub fn find(name: &str, settings: &[String]) -> Result<Self, ErrorMessage> {
         let text = match Self::named(name) {
             Some(known) => known.text.clone(),
             None => fs::read_to_string(name).map_err(|error| {
@@ -264,11 +264,15 @@ impl Preset {
             })?,
         };
         let preset = Self::checked(name, &text, settings);
-        preset.map_err(|complaint| format!("{name}: {complaint}"))
+        preset.map_err(|message| format!("{name}: {message}"))
     }
 
     /// Reads a text and checks that it can be explored.
-    pub(crate) fn checked(name: &str, text: &str, settings: &[String]) -> Result<Self, Complaint> {
+    pub(crate) fn checked(
+        name: &str,
+        text: &str,
+        settings: &[String],
+    ) -> Result<Self, ErrorMessage> {
         let preset = Self::read(name, text, settings)?;
         match &preset.plan {
             Plan::World(plan) => Setup::check(plan).and_then(|()| warmup::check(plan))?,
@@ -285,7 +289,7 @@ impl Preset {
 
     /// Whether it is small enough for every test run.
     pub fn is_quick(&self) -> bool {
-        self.states.is_some_and(|states| states <= QUICK)
+        self.states.is_some_and(|states| states <= MAX_QUICK_STATES)
     }
 
     /// Its plan.
@@ -308,9 +312,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_file_is_part_of_the_program() {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("presets");
-        let files = fs::read_dir(folder).expect("the folder is there");
+    fn every_preset_file_is_compiled_in() {
+        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("presets");
+        let files = fs::read_dir(dir).expect("the directory is there");
         let files = files.map(|file| file.expect("it can be listed").path());
         let stem = |file: &Path| file.file_stem().map(|stem| stem.to_string_lossy().into_owned());
         let presets = files.filter(|file| file.extension().is_some_and(|end| end == "preset"));
@@ -320,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_reads_the_same() {
+    fn presets_round_trip_through_text() {
         for preset in Preset::all() {
             let text = preset.to_string();
             let again = Preset::read(&preset.name, &text, &[]).expect("it was written so");

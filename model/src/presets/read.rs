@@ -7,7 +7,7 @@ use cartwheel_protocol::{
 };
 
 use super::{
-    Complaint, Plan, Preset,
+    ErrorMessage, Plan, Preset,
     tasks::{Words, decree, task},
 };
 use crate::{
@@ -30,11 +30,11 @@ struct Line<'a> {
 }
 
 impl Line<'_> {
-    fn number(&self) -> Result<u8, Complaint> {
+    fn number(&self) -> Result<u8, ErrorMessage> {
         self.value.parse().map_err(|_| format!("`{}` is not a number from 0 to 255", self.value))
     }
 
-    fn flag(&self) -> Result<bool, Complaint> {
+    fn flag(&self) -> Result<bool, ErrorMessage> {
         match self.value {
             "yes" => Ok(true),
             "no" => Ok(false),
@@ -42,7 +42,7 @@ impl Line<'_> {
         }
     }
 
-    fn nodes(&self) -> Result<Vec<u8>, Complaint> {
+    fn nodes(&self) -> Result<Vec<u8>, ErrorMessage> {
         let mut words = Words::of(self.value);
         let nodes = words.nodes();
         let rest = words.next();
@@ -50,7 +50,7 @@ impl Line<'_> {
     }
 
     /// What is wrong, and where.
-    fn wrong(&self, why: &str) -> Complaint {
+    fn wrong(&self, why: &str) -> ErrorMessage {
         match self.number {
             Some(number) => format!("line {number}: {}: {why}", self.key),
             None => format!("--set {}: {why}", self.key),
@@ -61,7 +61,7 @@ impl Line<'_> {
 impl Preset {
     /// Reads a file. `settings` are further lines, with `=` in place of the colon, that come after
     /// those of the file.
-    pub fn read(name: &str, text: &str, settings: &[String]) -> Result<Self, Complaint> {
+    pub fn read(name: &str, text: &str, settings: &[String]) -> Result<Self, ErrorMessage> {
         let mut lines = Vec::new();
         for (at, line) in text.lines().enumerate() {
             if line.trim().is_empty() || line.starts_with('#') {
@@ -114,7 +114,7 @@ impl Preset {
 }
 
 /// Reads the plan of a world. The numbers of nodes come first, since majorities follow from them.
-fn world_plan(lines: &[Line<'_>]) -> Result<WorldPlan, Complaint> {
+fn world_plan(lines: &[Line<'_>]) -> Result<WorldPlan, ErrorMessage> {
     let count = |key: &str, default: u8| {
         let line = lines.iter().rev().find(|line| line.key == key);
         line.map_or(Ok(default), |line| line.number().map_err(|why| line.wrong(&why)))
@@ -137,7 +137,7 @@ const WORLD_KEYS: &str = "owners, fallbacks, outsiders, members, zones, spread, 
                           lossy, crashing, losing, deeper-trees, reaper, why, shows, states, \
                           limits such as reap-page";
 
-fn unknown(keys: &str) -> Complaint {
+fn unknown(keys: &str) -> ErrorMessage {
     format!(
         "there is nothing of that name; there are {keys}, {}",
         Budget::ALL.map(Budget::name).join(", ")
@@ -145,7 +145,7 @@ fn unknown(keys: &str) -> Complaint {
 }
 
 /// Applies one line; `false` if its key means nothing.
-fn set_world(plan: &mut WorldPlan, line: &Line<'_>) -> Result<bool, Complaint> {
+fn set_world(plan: &mut WorldPlan, line: &Line<'_>) -> Result<bool, ErrorMessage> {
     match line.key {
         "owners" | "fallbacks" => {}
         "outsiders" => plan.outsiders = line.number()?,
@@ -213,14 +213,14 @@ fn set_world(plan: &mut WorldPlan, line: &Line<'_>) -> Result<bool, Complaint> {
     Ok(true)
 }
 
-fn suspicion(line: &Line<'_>) -> Result<Suspicion, Complaint> {
+fn suspicion(line: &Line<'_>) -> Result<Suspicion, ErrorMessage> {
     match line.nodes()?[..] {
         [node, other] => Ok(Suspicion { node, other }),
         _ => Err(format!("`{}` is not two nodes: n1 n2", line.value)),
     }
 }
 
-fn kind(name: &str) -> Result<Kind, Complaint> {
+fn kind(name: &str) -> Result<Kind, ErrorMessage> {
     match name {
         "register" => Ok(Kind::Register),
         "cart" => Ok(Kind::Cart),
@@ -228,7 +228,7 @@ fn kind(name: &str) -> Result<Kind, Complaint> {
     }
 }
 
-fn conflict(name: &str) -> Result<Conflict, Complaint> {
+fn conflict(name: &str) -> Result<Conflict, ErrorMessage> {
     match name {
         "siblings" => Ok(Conflict::Siblings),
         "last-write-wins" => Ok(Conflict::LastWriteWins),
@@ -236,7 +236,7 @@ fn conflict(name: &str) -> Result<Conflict, Complaint> {
     }
 }
 
-fn spread(name: &str) -> Result<Spread, Complaint> {
+fn spread(name: &str) -> Result<Spread, ErrorMessage> {
     match name {
         "node" => Ok(Spread::Node),
         "zone" => Ok(Spread::Zone),
@@ -248,7 +248,7 @@ const DECREE_KEYS: &str = "voters, owners, change, reports, shards, gossip, prop
                            raising, reaper, floor-ms, why, shows, states";
 
 /// Reads the plan of members that vote.
-fn decree_plan(lines: &[Line<'_>]) -> Result<DecreePlan, Complaint> {
+fn decree_plan(lines: &[Line<'_>]) -> Result<DecreePlan, ErrorMessage> {
     let mut plan = DecreePlan::new(0);
     for line in lines {
         match set_decrees(&mut plan, line) {
@@ -260,7 +260,7 @@ fn decree_plan(lines: &[Line<'_>]) -> Result<DecreePlan, Complaint> {
     Ok(plan)
 }
 
-fn set_decrees(plan: &mut DecreePlan, line: &Line<'_>) -> Result<bool, Complaint> {
+fn set_decrees(plan: &mut DecreePlan, line: &Line<'_>) -> Result<bool, ErrorMessage> {
     match line.key {
         "voters" => (plan.members, plan.owners) = (line.number()?, line.number()?),
         "change" => plan.changes.extend(line.nodes()?),

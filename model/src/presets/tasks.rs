@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::Complaint;
+use super::ErrorMessage;
 use crate::world::{
     client::{Op, Task, TaskKind},
     plan::decrees::{PlannedCommand, PlannedDecree},
@@ -34,18 +34,18 @@ impl<'a> Words<'a> {
     }
 
     /// The next word, which must be there.
-    fn expect(&mut self, what: &str) -> Result<&'a str, Complaint> {
+    fn expect(&mut self, what: &str) -> Result<&'a str, ErrorMessage> {
         self.next().ok_or_else(|| format!("{what} is missing at the end"))
     }
 
     /// A number.
-    fn number(&mut self) -> Result<u8, Complaint> {
+    fn number(&mut self) -> Result<u8, ErrorMessage> {
         let word = self.expect("a number")?;
         word.parse().map_err(|_| format!("`{word}` is not a number from 0 to 255"))
     }
 
     /// A node such as `n1`, as its number from zero.
-    pub(super) fn node(&mut self) -> Result<u8, Complaint> {
+    pub(super) fn node(&mut self) -> Result<u8, ErrorMessage> {
         let word = self.expect("a node")?;
         node(word).ok_or_else(|| format!("`{word}` is not a node such as n1"))
     }
@@ -61,7 +61,7 @@ impl<'a> Words<'a> {
     }
 
     /// A task such as `c1.2`: the first client's second one.
-    pub(super) fn op(&mut self) -> Result<Op, Complaint> {
+    pub(super) fn op(&mut self) -> Result<Op, ErrorMessage> {
         let word = self.expect("a task")?;
         let parts = word.strip_prefix('c').and_then(|rest| rest.split_once('.'));
         let number = |text: &str| text.parse::<u8>().ok()?.checked_sub(1);
@@ -76,7 +76,7 @@ fn node(word: &str) -> Option<u8> {
 }
 
 /// Reads one task of a client.
-pub(super) fn task(text: &str) -> Result<Task, Complaint> {
+pub(super) fn task(text: &str) -> Result<Task, ErrorMessage> {
     let mut words = Words::of(text);
     let kind = words.expect("a task")?;
     let kind = match KINDS.iter().find(|(name, _)| *name == kind) {
@@ -110,7 +110,7 @@ pub(super) fn task(text: &str) -> Result<Task, Complaint> {
 }
 
 /// Reads a decree: commands, then the owners that it leads to, and the task that comes before it.
-pub(super) fn decree(text: &str) -> Result<PlannedDecree, Complaint> {
+pub(super) fn decree(text: &str) -> Result<PlannedDecree, ErrorMessage> {
     let mut commands = Vec::new();
     let mut owners = Vec::new();
     let mut after = None;

@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// Time between two lines of progress.
-pub(crate) const PROGRESS_EVERY: Duration = Duration::from_secs(5);
+pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The outcome of a command, worst last.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]

@@ -75,7 +75,7 @@ impl Figures {
 }
 
 /// The largest number of characters to which a column is padded.
-const WIDEST: usize = 48;
+const MAX_WIDTH: usize = 48;
 
 /// The columns: rule, mutant, preset, property, states, steps.
 type Row = [String; 6];
@@ -88,7 +88,8 @@ pub fn write(figures: Option<&[Figures]>, out: &mut dyn Write) -> io::Result<()>
     let rows = rows(figures);
     // A reason is a sentence, and would make its column that wide in every row.
     let cells = |column: usize| rows.iter().map(move |row| row[column].chars().count());
-    let width = |column| cells(column).filter(|chars| *chars <= WIDEST).max().unwrap_or_default();
+    let width =
+        |column| cells(column).filter(|chars| *chars <= MAX_WIDTH).max().unwrap_or_default();
     let widths: [usize; 6] = std::array::from_fn(width);
     for row in &rows {
         write!(out, "|")?;

@@ -7,7 +7,7 @@ use cartwheel_protocol::Timer;
 
 use crate::{
     budget::Budget,
-    hashed::Folding,
+    hashed::FoldHasher,
     world::{World, plan::Suspicion},
 };
 
@@ -154,7 +154,7 @@ impl World {
     /// which the action is enabled.
     pub fn action_id(&self, action: Action) -> u64 {
         let packet = |index: u16| self.network.packets()[usize::from(index)].fingerprint();
-        let mut hasher = Folding::default();
+        let mut hasher = FoldHasher::default();
         match action {
             Action::Deliver(index) => (0_u8, packet(index)).hash(&mut hasher),
             Action::Duplicate(index) => (1_u8, packet(index)).hash(&mut hasher),

@@ -184,7 +184,7 @@ impl World {
             }
             Fact::Drained(_) => observer.note(Witness::Drained),
             Fact::Compared { outcome: Compared::Differed(keys), .. } if *keys > 0 => {
-                observer.note(Witness::TreesMended);
+                observer.note(Witness::TreesRepaired);
             }
             Fact::Judged { fit: false } => observer.note(Witness::Unfit),
             Fact::Reaped(_) => {

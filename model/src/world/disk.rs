@@ -73,7 +73,7 @@ impl Cell {
     }
 
     /// Whether the record can be read and has no mark of earlier damage.
-    pub fn is_whole(&self) -> bool {
+    pub fn is_intact(&self) -> bool {
         self.record().is_some_and(|record| record.damaged.is_none())
     }
 
@@ -124,16 +124,16 @@ impl Disk {
         self.durable.is_empty() && self.tail.iter().all(|batch| batch.is_empty())
     }
 
-    /// Whether a record is damaged, or marked as damaged and not mended yet.
+    /// Whether a record is damaged, or marked as damaged and not repaired yet.
     pub(crate) fn has_damage(&self) -> bool {
         let unsynced = self.tail.iter().flat_map(|batch| batch.writes.iter()).map(|(key, _)| key);
         let mut keys = self.durable.iter().map(|(key, _)| key).chain(unsynced);
-        keys.any(|key| self.cell(key).is_some_and(|cell| !cell.is_whole()))
+        keys.any(|key| self.cell(key).is_some_and(|cell| !cell.is_intact()))
     }
 
     /// Whether every durable record is whole.
-    pub(crate) fn is_whole(&self) -> bool {
-        self.durable.iter().all(|(_, cell)| cell.is_whole())
+    pub(crate) fn is_intact(&self) -> bool {
+        self.durable.iter().all(|(_, cell)| cell.is_intact())
     }
 
     /// The objects that the step in progress replaces.
@@ -146,12 +146,12 @@ impl Disk {
         })
     }
 
-    /// Whether the step in progress mends a damaged record.
-    pub(crate) fn mends_record(&self) -> bool {
+    /// Whether the step in progress repairs a damaged record.
+    pub(crate) fn repairs_record(&self) -> bool {
         self.open.iter().any(|(key, cell)| {
             let before = self.cell_before(key).and_then(Cell::record);
             let was_marked = before.is_some_and(|record| record.damaged.is_some());
-            was_marked && cell.as_ref().is_some_and(|cell| cell.is_whole())
+            was_marked && cell.as_ref().is_some_and(|cell| cell.is_intact())
         })
     }
 

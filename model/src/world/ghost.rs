@@ -111,7 +111,7 @@ impl Ghost {
 
     /// Notes that a property is violated, unless another was before.
     pub(crate) fn violate(&mut self, property: Property) {
-        assert!(Property::ALL.contains(&property), "no checker would report `{property}`");
+        assert!(Property::OF_WORLDS.contains(&property), "no checker would report `{property}`");
         self.violated.get_or_insert(property);
     }
 

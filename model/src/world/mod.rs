@@ -103,7 +103,7 @@ impl World {
             }
         }
         if let Some(op) = plan.begins_after {
-            world.hurry_to(op);
+            world.warm_up_to(op);
         }
         world
     }
@@ -372,13 +372,13 @@ impl World {
         self.hosts[at] = turn.host.clone();
         for act in &turn.acts {
             match act {
-                Act::Took(input) => {
+                Act::Input(input) => {
                     let view = view.map(|view| self.view(view));
                     let overtaken = view.and_then(|view| Overtaken::of(input, view));
                     overtaken.into_iter().for_each(|overtaken| observer.overtakes(overtaken));
                     observer.input(id, input);
                 }
-                Act::Gave(effect) => {
+                Act::Effect(effect) => {
                     observer.effect(id, effect);
                     match effect {
                         Effect::Reply { number, response } => {
@@ -391,7 +391,7 @@ impl World {
                         Effect::Sync(_) | Effect::SetTimer { .. } | Effect::CancelTimer(_) => {}
                     }
                 }
-                Act::Wrote(written) => self.check_written(at, written, observer),
+                Act::Write(written) => self.check_written(at, written, observer),
             }
         }
     }

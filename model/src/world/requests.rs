@@ -294,7 +294,7 @@ impl World {
         state.shown = additions.iter().filter(|_| used).map(|addition| addition.add_id).collect();
         if self.ghost.dirty && current.clean && owners == n && self.setup.keys.len() == 1 {
             self.ghost.make_mut().dirty = false;
-            observer.note(Witness::Mended);
+            observer.note(Witness::ReadRepaired);
         }
     }
 

@@ -31,7 +31,7 @@ impl World {
     /// Whether the world is at rest, no hints are left, and all owners should be equal: their trees
     /// are. Without trees, all owners have answered a read since something was last lost.
     pub fn is_quiet(&self) -> bool {
-        let is_whole = |host: &Host| host.is_lost || host.disk.is_whole();
+        let is_intact = |host: &Host| host.is_lost || host.disk.is_intact();
         let newest = self.newest();
         let are_equal = if self.setup.plan.trees {
             self.trees_agree()
@@ -42,7 +42,7 @@ impl World {
             && newest.next().is_none()
             && newest.layout().draining().is_empty()
             && self.is_at_rest()
-            && self.hosts().all(is_whole)
+            && self.hosts().all(is_intact)
             && !self.has_hints()
     }
 
@@ -97,7 +97,7 @@ impl World {
         let hosts = self.hosts().enumerate().filter(|(at, _)| self.setup.owns_in(*at, newest));
         let complete = hosts.filter_map(|(_, host)| {
             let replica = host.replica.as_ref().filter(|replica| replica.trees_left() == 0)?;
-            host.disk.is_whole().then(|| (replica.trees().collect::<Vec<_>>(), host))
+            host.disk.is_intact().then(|| (replica.trees().collect::<Vec<_>>(), host))
         });
         let owners: Vec<_> = complete.collect();
         owners.windows(2).all(|pair| {

@@ -8,7 +8,7 @@ use std::{cell::RefCell, collections::HashMap, hash::BuildHasherDefault, rc::Rc}
 use cartwheel_protocol::{Effect, Fact, Input, Ticket};
 
 use crate::{
-    hashed::{Hashed, Identity, fingerprint},
+    hashed::{Hashed, IdentityHasher, fingerprint},
     world::{
         disk::{Batch, Replacement},
         host::Host,
@@ -40,11 +40,11 @@ pub(crate) struct Turn {
 #[derive(Debug)]
 pub(crate) enum Act {
     /// The process took this input.
-    Took(Input),
+    Input(Input),
     /// The process gave this effect.
-    Gave(Effect),
+    Effect(Effect),
     /// The process wrote to its disk.
-    Wrote(Written),
+    Write(Written),
 }
 
 /// The writes of one step.
@@ -53,7 +53,7 @@ pub(crate) struct Written {
     pub(crate) batch: Hashed<Batch>,
     pub(crate) drops_hint: bool,
     pub(crate) forgets_cancel: bool,
-    pub(crate) mends_record: bool,
+    pub(crate) repairs_record: bool,
     /// The objects that a reap round replaced.
     pub(crate) reaped: Vec<Replacement>,
 }
@@ -63,7 +63,7 @@ pub(crate) struct Written {
 struct Memo {
     /// The fingerprint of the setup that the turns belong to.
     setup: u64,
-    turns: HashMap<u64, Rc<Turn>, BuildHasherDefault<Identity>>,
+    turns: HashMap<u64, Rc<Turn>, BuildHasherDefault<IdentityHasher>>,
 }
 
 thread_local!(static MEMO: RefCell<Memo> = RefCell::default());
@@ -123,7 +123,7 @@ impl Host {
     fn take(&mut self, setup: &Setup, input: Input, acts: &mut Vec<Act>) {
         self.note_input(setup, &input);
         let Some(replica) = &mut self.replica else { return };
-        acts.push(Act::Took(input.clone()));
+        acts.push(Act::Input(input.clone()));
         let mut effects = Vec::new();
         replica.step(&mut self.disk, input, &mut effects);
         let mut tickets: Vec<Ticket> = Vec::new();
@@ -141,15 +141,15 @@ impl Host {
                 Effect::Report(fact) => self.note_fact(setup, fact),
                 Effect::Reply { .. } | Effect::Send { .. } => {}
             }
-            acts.push(Act::Gave(effect));
+            acts.push(Act::Effect(effect));
         }
         let drops_hint = self.disk.drops_hint();
-        let mends_record = self.disk.mends_record();
+        let repairs_record = self.disk.repairs_record();
         let forgets_cancel = self.disk.forgets_cancel();
         let reaped = self.disk.replacements().filter(|_| reaps).collect();
         if let Some(batch) = self.disk.end_step(tickets) {
-            let written = Written { batch, drops_hint, forgets_cancel, mends_record, reaped };
-            acts.push(Act::Wrote(written));
+            let written = Written { batch, drops_hint, forgets_cancel, repairs_record, reaped };
+            acts.push(Act::Write(written));
         }
     }
 

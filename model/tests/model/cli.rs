@@ -31,7 +31,7 @@ fn limits_of_time_and_memory_stop_a_large_preset() {
 }
 
 #[test]
-fn an_exploration_that_shows_nothing_is_no_success() {
+fn a_vacuous_exploration_fails() {
     let (outcome, said) = run_model(&["check", "restart", "--set", "crash=0"]);
     assert_eq!(outcome, Outcome::Violated, "{said}");
     assert!(said.contains("never seen: a node restarts"), "{said}");
@@ -58,9 +58,9 @@ fn bad_arguments_are_refused_and_named() {
 }
 
 #[test]
-fn a_preset_of_ones_own_is_a_file() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let file = folder.path().join("mine.preset");
+fn a_preset_can_be_read_from_a_file() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("mine.preset");
     let path = file.to_str().expect("a path of letters");
     fs::write(&file, "why: Two owners and a write.\nowners: 2\nclient: put at n1\n")
         .expect("written");
@@ -74,7 +74,7 @@ fn a_preset_of_ones_own_is_a_file() {
 }
 
 #[test]
-fn a_build_without_mutants_tells_how_to_make_one_with_them() {
+fn a_build_without_mutants_explains_how_to_enable_them() {
     if HAS_MUTANTS {
         return;
     }
@@ -102,15 +102,15 @@ fn a_violation_is_explained_and_saved() {
     if !HAS_MUTANTS {
         return;
     }
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().to_str().expect("a path of letters");
+    let dir = tempfile::tempdir().expect("a directory");
+    let path = dir.path().to_str().expect("a path of letters");
     let words = ["check", "cart-hint", "--mutant", "hint-without-cancelled", "--save", path];
     let (outcome, said) = run_model(&words);
     assert_eq!(outcome, Outcome::Holds, "{said}");
     let why =
         "was promised on 2 disks at step 6, and n1 alone holds it durably. Step 9 took the copy";
     assert!(said.contains(why), "{said}");
-    let stem = folder.path().join("cart-hint-hint-without-cancelled");
+    let stem = dir.path().join("cart-hint-hint-without-cancelled");
     let json = fs::read_to_string(stem.with_extension("json")).expect("it was saved");
     assert!(json.contains("\"property\": \"acknowledged is durable\""), "{json}");
     let diagram = fs::read_to_string(stem.with_extension("svg")).expect("it was saved");

@@ -30,13 +30,13 @@ fn the_sound_core_passes_drawn_presets() {
 #[cfg(feature = "mutants")]
 #[test]
 fn a_drawn_preset_that_fails_is_shrunk_and_still_fails() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().to_str().expect("a path of letters");
+    let dir = tempfile::tempdir().expect("a directory");
+    let path = dir.path().to_str().expect("a path of letters");
     let mutant = ["--mutant", "hint-without-cancelled"];
     let drawn = ["check", "--drawn", "300", "--seed", "1", "--jobs", "1", "--save", path];
     let (outcome, said) = run_model(&[&drawn[..], &mutant].concat());
     assert_eq!(outcome, Outcome::Holds, "{said}");
-    let files = std::fs::read_dir(folder.path()).expect("it is there");
+    let files = std::fs::read_dir(dir.path()).expect("it is there");
     let mut files = files.map(|file| file.expect("it can be listed").path());
     let file = files.find(|file| file.extension().is_some_and(|end| end == "preset"));
     let file = file.expect("the shrunk preset was saved");

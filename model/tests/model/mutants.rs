@@ -28,14 +28,14 @@ fn nearest(plan: &Plan, rules: Rules) -> Report {
 fn regenerate(entry: &Caught, report: &Report) {
     let preset = entry.preset().clone();
     if let (Verdict::Violated(found), Plan::World(_)) = (&report.verdict, &preset.plan) {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/replays");
+        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/replays");
         // A mutant that several presets catch has a file for each of them.
         let is_first = Caught::of(entry.mutant).is_some_and(|first| first.preset == entry.preset);
         let suffix = if is_first { String::new() } else { format!("-in-{}", entry.preset) };
-        let file = folder.join(format!("{}{suffix}.replay", entry.mutant));
+        let file = dir.join(format!("{}{suffix}.replay", entry.mutant));
         let scenario = Scenario { preset, mutant: Some(entry.mutant) };
         let text = replay::write(&scenario, found, env!("CARGO_PKG_VERSION"));
-        fs::write(file, text).expect("the folder can be written to");
+        fs::write(file, text).expect("the directory can be written to");
     }
 }
 

@@ -70,7 +70,7 @@ fn no_combination_of_object_way_and_event_is_lost() {
 }
 
 #[test]
-fn presets_know_about_how_many_states_they_have() {
+fn declared_state_counts_are_about_right() {
     for preset in Preset::all().iter().filter(|preset| preset.is_quick()) {
         let (_, said) = run_model(&["check", &preset.name]);
         let row = said.lines().find(|line| line.ends_with("| to the end |")).expect("a row");
@@ -102,7 +102,10 @@ fn every_property_is_a_named_always() {
         properties.filter(|p| p.expectation == Expectation::Always).map(|p| p.name).collect()
     }
     let world = Preset::named("restart").expect("a preset").world();
-    assert_eq!(names(&WorldModel::new(world, Rules::sound())), Property::ALL.map(Property::name));
+    assert_eq!(
+        names(&WorldModel::new(world, Rules::sound())),
+        Property::OF_WORLDS.map(Property::name)
+    );
     let Plan::Decrees(plan) = &Preset::named("gossip").expect("a preset").plan else {
         panic!("gossip is a preset of decrees")
     };
@@ -133,9 +136,9 @@ fn the_documented_table_of_rules_is_the_printed_one() {
 
 #[test]
 fn saved_replays_end_as_their_headers_say() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/replays");
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/replays");
     let mut ran = 0;
-    for file in fs::read_dir(folder).expect("the folder is there") {
+    for file in fs::read_dir(dir).expect("the directory is there") {
         let path = file.expect("it can be listed").path();
         let replay = Replay::read(&fs::read_to_string(&path).expect("it is text"));
         let replay = replay.unwrap_or_else(|error| panic!("{}: {error}", path.display()));

@@ -1,4 +1,4 @@
-//! Strict writes at one owner: who has caught up or mended holds all that were acknowledged before
+//! Strict writes at one owner: who has caught up or repaired holds all that were acknowledged before
 //! (rules L3 and W1). That is checked at the claim, long before a read would miss one.
 
 use std::collections::BTreeMap;

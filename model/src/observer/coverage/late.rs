@@ -6,7 +6,7 @@ use cartwheel_protocol::{Input, MESSAGE_KINDS, Ticket, view::View};
 use super::Cell;
 
 /// What may overtake a message or a barrier.
-const OVERTAKERS: [&str; 3] = ["a raise", "a change of the layout", "a reap round"];
+const VIEW_CHANGES: [&str; 3] = ["a raise", "a change of the layout", "a reap round"];
 
 /// The barriers that say something of a view.
 const BARRIERS: [&str; 5] = [
@@ -78,7 +78,7 @@ impl Late {
     pub(super) fn cells(self) -> impl Iterator<Item = (Cell, bool)> {
         let names = MESSAGE_KINDS.into_iter().chain(BARRIERS);
         names.zip(self.0).flat_map(|(name, seen)| {
-            let by = OVERTAKERS.into_iter().enumerate();
+            let by = VIEW_CHANGES.into_iter().enumerate();
             by.map(move |(at, by)| (Cell(name, by), seen >> at & 1 == 1))
         })
     }

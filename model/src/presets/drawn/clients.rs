@@ -86,7 +86,7 @@ fn places(draft: &mut Draft<'_>, kind: &str) -> String {
         if draft.outsiders > 0 && draft.rng.random_ratio(if kind == "get" { 35 } else { 15 }, 100) {
             draft.members()
         } else if draft.fallbacks > 0
-            && draft.rng.random_ratio(if draft.has(Theme::Strangers) { 60 } else { 8 }, 100)
+            && draft.rng.random_ratio(if draft.has(Theme::NonOwners) { 60 } else { 8 }, 100)
         {
             draft.owners + draft.rng.random_range(0..draft.fallbacks)
         } else {

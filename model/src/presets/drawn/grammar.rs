@@ -22,29 +22,29 @@ pub(super) enum Theme {
     Reap,
     Retry,
     Silence,
-    Strangers,
+    NonOwners,
     Trees,
     Wipe,
     Zones,
 }
 
 use Theme::{
-    Change, Crash, Damage, Deadline, Drop, Duplicate, Fill, Hints, Limits, OldCopy, Pages, Quorums,
-    Reap, Retry, Silence, Strangers, Trees, Wipe, Zones,
+    Change, Crash, Damage, Deadline, Drop, Duplicate, Fill, Hints, Limits, NonOwners, OldCopy,
+    Pages, Quorums, Reap, Retry, Silence, Trees, Wipe, Zones,
 };
 
 /// The main themes, each with its weight and those that touch the same records: up to two of them
 /// come in addition.
 const THEMES: [(usize, Theme, &[Theme]); 11] = [
     (17, Change, &[Crash, Crash, Pages, Quorums, Hints, Retry, Damage, Reap, Wipe, Trees]),
-    (13, Reap, &[Retry, Retry, Hints, Crash, Duplicate, Pages, Damage, Change, Strangers]),
+    (13, Reap, &[Retry, Retry, Hints, Crash, Duplicate, Pages, Damage, Change, NonOwners]),
     (12, Hints, &[Crash, Wipe, Retry, Silence, Change, Reap, Trees, Quorums, Zones, Duplicate]),
     (10, Damage, &[Crash, Change, Hints, Quorums, Pages, Drop, Retry, Reap, Wipe]),
     (10, Trees, &[Wipe, Drop, Crash, Retry, Damage, Pages, Change, Hints, Quorums]),
-    (10, Strangers, &[Duplicate, Duplicate, Silence, Change, Retry, Fill, Limits, Crash]),
+    (10, NonOwners, &[Duplicate, Duplicate, Silence, Change, Retry, Fill, Limits, Crash]),
     (9, Retry, &[Crash, Drop, Hints, Trees, Change, Reap, Duplicate, Deadline, Limits, Damage]),
     (8, Crash, &[Hints, Retry, Change, Quorums, Trees, Reap, Duplicate, Limits, OldCopy]),
-    (5, Silence, &[Hints, Crash, Retry, Duplicate, Strangers, Zones, Quorums, Change]),
+    (5, Silence, &[Hints, Crash, Retry, Duplicate, NonOwners, Zones, Quorums, Change]),
     (4, Pages, &[Change, Trees, Reap, Damage]),
     (4, Quorums, &[Wipe, Drop, Deadline, Crash, Zones, Limits]),
 ];
@@ -100,7 +100,7 @@ impl<'a> Draft<'a> {
         }
         let has = |theme| themes.contains(&theme);
         let owners = 1 + rng.weighted(&[15, 55, if has(Trees) { 50 } else { 25 }]);
-        let needs_fallback = has(Hints) || has(Silence) || has(Strangers);
+        let needs_fallback = has(Hints) || has(Silence) || has(NonOwners);
         Self {
             is_cart: rng.random_ratio(if has(Retry) { 75 } else { 45 }, 100),
             owners,
@@ -215,7 +215,7 @@ impl<'a> Draft<'a> {
             }
         }
         let moves = self.has(Change) && self.rng.random_ratio(40, 100);
-        if self.has(Hints) || self.has(Silence) || self.has(Strangers) || moves {
+        if self.has(Hints) || self.has(Silence) || self.has(NonOwners) || moves {
             let count = 1 + self.rng.random_range(0..2);
             self.line("handoff", count);
         }

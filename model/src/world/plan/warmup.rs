@@ -14,7 +14,7 @@ pub(crate) fn check(plan: &WorldPlan) -> Result<(), String> {
 
 impl World {
     /// Lets the client of this task do it and all before it, while every message arrives at once.
-    pub(crate) fn hurry_to(&mut self, op: Op) {
+    pub(crate) fn warm_up_to(&mut self, op: Op) {
         let is_theirs = |action: &Action| {
             let theirs = op.client;
             matches!(action, Action::Invoke { client, .. } if *client == theirs)
@@ -23,14 +23,14 @@ impl World {
             && let Some(invoke) = self.enabled().into_iter().find(is_theirs)
         {
             self.apply(invoke, &mut ());
-            self.hurry();
+            self.deliver_and_sync_all();
         }
     }
 
     /// Delivers all messages but those to nodes that are away, and syncs all disks.
-    fn hurry(&mut self) {
+    fn deliver_and_sync_all(&mut self) {
         let away = self.setup.plan.away.clone();
-        let goes_on = |action: &Action| {
+        let may_run = |action: &Action| {
             matches!(action, Action::Deliver(_) | Action::Sync(_) | Action::Fire(_, Timer::Trees))
         };
         loop {
@@ -41,7 +41,7 @@ impl World {
                     self.mark_dirty();
                 }
             }
-            let Some(action) = self.enabled().into_iter().find(goes_on) else { return };
+            let Some(action) = self.enabled().into_iter().find(may_run) else { return };
             self.apply(action, &mut ());
         }
     }
