@@ -1,4 +1,5 @@
-//! Budgets: how often each kind of fault or background task may happen in an exploration.
+//! Budgets: how often each kind of fault or background task may occur on one path. They keep the
+//! state space finite.
 
 /// A kind of event that happens a limited number of times.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]

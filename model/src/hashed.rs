@@ -1,4 +1,5 @@
-//! Shared values that remember their fingerprint, which makes worlds cheap to copy and to compare.
+//! Structure sharing: values behind an `Arc` with a cached fingerprint, which make states cheap to
+//! clone and to hash.
 
 use std::{
     fmt,

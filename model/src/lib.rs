@@ -1,39 +1,54 @@
-//! The model: a whole cluster as one value, explored through every order of events.
+//! Model checking of the Cartwheel protocol with [stateright].
 //!
-//! The core is a pure state machine, so replicas, disks, the network and clients together are a
-//! value: a [`world::World`]. From each world a number of [`action::Action`]s lead on: a message
-//! arrives, a batch becomes durable, a timer fires, a process crashes. A [`preset::Preset`] is a
-//! small cluster with few clients and few faults. Stateright visits all worlds that it can reach,
-//! and each of them is checked against the [`property::Property`]s. Every rule of the core has
-//! mutants that break it; [`mutants::CAUGHT`] says which property catches each of them in which
-//! preset. A mutant that survives means that the model is too weak.
+//! The protocol core is a pure state machine, so its replicas, their disks, the network and the
+//! clients together form one value, a [`world::World`]. An [`Action`](world::action::Action) leads
+//! to the next world: a message arrives, a batch becomes durable, a timer fires, a process crashes.
+//! **Start reading at [`model`]**, which implements [`stateright::Model`] and turns each
+//! [`Property`](property::Property) into a named `always`.
 //!
-//! | to find | read |
+//! A [`Preset`](presets::Preset) describes a cluster that is small enough to check exhaustively:
+//!
+//! ```
+//! use cartwheel_model::{model::WorldModel, presets::Preset};
+//! use cartwheel_protocol::rules::Rules;
+//! use stateright::{Checker, Model};
+//!
+//! let preset = Preset::named("owners-crash").expect("a built-in preset");
+//! let model = WorldModel::new(preset.world(), Rules::sound());
+//! model.checker().spawn_dfs().join().assert_properties();
+//! ```
+//!
+//! `model check` runs the same checker through [`explore`], which adds limits, progress reports and
+//! a test for vacuous runs. A *mutant* switches off one rule of the protocol; [`mutants`] lists the
+//! property and the preset that catch each one. A mutant that survives shows a gap in the model.
+//!
+//! | module | contents |
 //! | --- | --- |
-//! | what can happen, and what it does | `action`, `enabled`, `world` |
-//! | the parts of a world | `host`, `disk`, `network`, `client`, `ghost` |
-//! | what must hold, and where it is checked | `property`, `checks` |
-//! | which clusters are explored | `presets`, made of a `plan` and its `budget`s |
-//! | members that vote on layouts | `decrees` |
-//! | clusters that nobody thought of | `drawn` |
-//! | exploring, traces and the command line | `explore`, `replay`, `cli` |
+//! | [`model`] | the `impl Model` |
+//! | [`world`], `checks` | the data model: state and actions, and the evaluation of properties |
+//! | [`decrees`] | the membership model: members vote on layout changes |
+//! | [`presets`], [`budget`] | the clusters that are checked, and their fault budgets |
+//! | [`observer`] | witnesses and coverage, which are counted outside the state |
+//! | [`explore`] | checker runs, random walks and the Explorer |
+//! | [`counterexample`] | traces as text, JSON, diagrams and replay files |
+//! | [`report`], [`cli`] | result tables and the command line |
 //!
-//! # What is left out, and why nothing is missed
+//! # Abstractions
 //!
-//! * A message is lost only within the budget `drop` (`--set drop=N`). For safety a message that is
-//!   never delivered is as good as lost, and properties are checked in the worlds on the way; what
-//!   must hold once nothing is in flight needs a real loss.
-//! * Two identical messages in flight are one.
-//! * Time does not pass: any timer that is set may fire next, within a budget.
-//! * Failure detection is an action: a node suspects another within a budget, rightly or not.
-//! * A disk with nothing to write answers its barrier at once. When no crash can happen any more
-//!   every disk does: nothing can be lost, and a late acknowledgement is a late message.
-//! * Members do not vote on decrees in a world: a plan lists them, and each may be made whenever
-//!   the core allows it ([`change`]). [`decrees`] explores the votes. A node adopts a decreed view
-//!   at any later moment, and restarts with the view that it has saved.
-//! * The view of a reap round is raised like any other. Later decrees carry the round, as the core
-//!   ensures.
-//! * Client k begins after client k − 1, which breaks the symmetry between them.
+//! * Messages are dropped only within the `drop` budget (`--set drop=N`). For safety properties an
+//!   undelivered message is equivalent to a lost one; only the properties that apply when nothing
+//!   is in flight need real drops.
+//! * The network is a set: two identical messages in flight are one.
+//! * There is no time. Any timer that is set may fire next, within a budget.
+//! * Failure detection is an action: a node may suspect another, rightly or not, within a budget.
+//! * A sync with nothing to write completes at once, and so does every sync when no crash is left
+//!   in the budget: nothing can be lost, and a late acknowledgement is just a late message.
+//! * In the data model members do not vote. The preset lists the layout changes (*decrees*), and
+//!   each takes effect at any moment that the core allows. A node adopts the new view at any later
+//!   moment, and restarts with the view that it saved.
+//! * The view of a reap (garbage collection) round is raised like any other, and later decrees
+//!   carry the round, as the core ensures.
+//! * Client k starts after client k − 1, which breaks the symmetry between clients.
 
 pub mod budget;
 mod checks;

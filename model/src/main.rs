@@ -1,5 +1,5 @@
-//! The command line of the model alone, which needs two small crates only: quick to build after a
-//! change of a rule.
+//! The standalone binary of the model. It does not depend on the node, so it builds quickly after a
+//! change of the protocol.
 
 use std::{
     io::{self, Write as _},

@@ -1,5 +1,5 @@
-//! Decrees and what they have led to, as nobody in the cluster knows it: with this their properties
-//! are checked, whenever a node's shards are given a view and whenever a member saves.
+//! Ghost state for membership: the history of views and votes that no single node knows. It is
+//! checked whenever a node installs a view in its shards or a member saves its state.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,8 +1,9 @@
-//! Properties: what must hold of any cluster, in the model and in the simulator.
+//! The safety and liveness properties of a cluster, shared by the model and the simulator.
 //!
-//! [`Property`] names them. The model checks them in every state of a small cluster. In a large one
-//! that lives for hours that would take too long, so a [`Ledger`] keeps what clients were promised
-//! and checks what a step has touched. [`Decrees`] does the same for the views that members decide.
+//! [`Property`] names them. The model evaluates them in every state of a small cluster. That would
+//! be too slow for the simulator's large, long-running clusters, so a [`Ledger`] records the
+//! acknowledged writes and checks only the keys that a step touched. [`Decrees`] checks the views
+//! that members agree on in the same incremental way.
 
 mod decrees;
 mod ledger;

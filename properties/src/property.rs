@@ -1,5 +1,4 @@
-//! Properties: everything that must hold in every world, and for decrees in every cluster of
-//! members.
+//! The list of properties, with their names and one-sentence descriptions.
 
 use std::fmt;
 
@@ -41,8 +40,8 @@ pub enum Property {
     OwnersConverge,
     /// Two owners whose trees are complete and equal hold the same objects.
     EqualTreesMeanEqualCopies,
-    /// In a world at rest every damaged record that was found is repaired in the end, if enough other
-    /// owners hold an undamaged copy.
+    /// In a world at rest every damaged record that was found is repaired in the end, if enough
+    /// other owners hold an undamaged copy.
     RepairCanEnd,
     /// No record, reply or table outgrows its limit.
     LimitsHold,

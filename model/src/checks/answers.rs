@@ -1,4 +1,4 @@
-//! Answers: whether a request that waits would be answered if the silent nodes stayed silent.
+//! Liveness of requests: a pending request is answered even if the unresponsive nodes never reply.
 
 use cartwheel_protocol::{
     Input, Timer,

@@ -1,4 +1,5 @@
-//! Background work in the long run: from a world at rest it goes on alone, and must reach its end.
+//! Liveness of background work: from a world at rest, hinted handoff, anti-entropy and the repair
+//! of corrupt records run to completion.
 
 use cartwheel_protocol::{Input, Timer, id::NodeId, key::RecordKey};
 
@@ -73,9 +74,9 @@ impl World {
         }
     }
 
-    /// Whether every damaged record would be repaired of which enough other owners hold an undamaged
-    /// copy, and every node that catches up would finish, if nodes went on to repair, to catch up and
-    /// to raise views.
+    /// Whether every damaged record would be repaired of which enough other owners hold an
+    /// undamaged copy, and every node that catches up would finish, if nodes went on to repair, to
+    /// catch up and to raise views.
     pub(super) fn repair_can_end(&self) -> bool {
         let repairable: Vec<(usize, &RecordKey)> = self.repairable().collect();
         if repairable.is_empty() || !self.waits_for_background() {
@@ -103,7 +104,8 @@ impl World {
             && self.hosts().any(|host| !host.is_lost && host.timers.contains(&Timer::CatchUp))
     }
 
-    /// The records marked as damaged that other owners can repair, each with the number of its node.
+    /// The records marked as damaged that other owners can repair, each with the number of its
+    /// node.
     fn repairable(&self) -> impl Iterator<Item = (usize, &RecordKey)> {
         let newest = self.newest();
         let bucket = &self.setup.bucket;

@@ -1,5 +1,9 @@
-//! Checks of the properties: when a step writes records, when a client hears a reply, and in every
-//! world.
+//! Evaluation of the data model's properties.
+//!
+//! Properties of records and replies are checked during the step that writes the record or delivers
+//! the reply, and a violation is recorded in the ghost state. The others are predicates on a world.
+//! Liveness is stated as safety, because stateright's `eventually` is unsound on cycles: a copy of
+//! the world runs on without further faults and must reach the goal.
 
 mod answers;
 mod background;

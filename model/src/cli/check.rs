@@ -1,4 +1,4 @@
-//! The command `check`: which presets are explored, with which limits, and what is said of them.
+//! The `check` command: selects presets, sets their limits and prints the results.
 
 use std::{
     fs,
@@ -34,7 +34,7 @@ use crate::{
 
 /// Unique states that `--fast` explores, all presets together.
 const FAST_STATES: u64 = 4_000_000;
-/// Number of states with which no preset has outgrown what its file says.
+/// The lowest value of [`growth_limit`].
 const MIN_GROWTH_LIMIT: u64 = 200_000;
 
 impl Check {
@@ -73,9 +73,8 @@ impl Check {
         self.presets.is_empty() && !changes
     }
 
-    /// The limits of one exploration. A preset as it stands has about as many states as its file
-    /// says. If they have become endless, as by a counter, that is soon told, and the other presets
-    /// have their turn.
+    /// Returns the limits of one run. The [`growth_limit`] quickly stops a preset whose state space
+    /// has become infinite, for example through a new counter.
     pub(super) fn limits_of(&self, scenario: &Scenario) -> Limits {
         let limits = self.limits();
         let states = growth_limit(scenario).map_or(limits.states, |max| max.min(limits.states));
@@ -91,8 +90,7 @@ impl Check {
     }
 }
 
-/// The number of states at which a preset has outgrown what its file says, if it is explored as it
-/// stands.
+/// Returns the number of states at which an unmodified preset has far more than its file declares.
 fn growth_limit(scenario: &Scenario) -> Option<u64> {
     let as_it_stands = scenario.mutant.is_none() && scenario.preset.settings.is_empty();
     scenario.preset.states.filter(|_| as_it_stands).map(|states| MIN_GROWTH_LIMIT.max(20 * states))
@@ -164,7 +162,7 @@ pub(super) fn check_presets(check: &Check, out: &mut dyn Write) -> io::Result<Ou
     Ok(worst)
 }
 
-/// Writes what else there is to say of an exploration, and its counterexample.
+/// Writes what the table row leaves out: witnesses, the limit reached, or the counterexample.
 pub(super) fn write_details(
     check: &Check,
     scenario: &Scenario,

@@ -1,4 +1,4 @@
-//! Drawn presets on the command line: a batch of them, and what one says that fails.
+//! `check --drawn`: walks through a batch of drawn presets, and shrinks the first that fails.
 
 use std::{
     env, fs,
@@ -158,8 +158,8 @@ fn shrunk(check: &Check, preset: Preset, rules: Rules) -> (Preset, Report) {
     (preset, report)
 }
 
-/// Saves a preset where the arguments say, or else in the directory of temporary files, and reads it
-/// from there, so that all that is said of it names the file.
+/// Saves a preset where the arguments say, or else in the directory of temporary files, and reads
+/// it from there, so that all that is said of it names the file.
 fn save(check: &Check, preset: &Preset, out: &mut dyn Write) -> io::Result<Preset> {
     let dir = check.save.clone().unwrap_or_else(env::temp_dir);
     fs::create_dir_all(&dir)?;

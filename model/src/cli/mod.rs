@@ -1,5 +1,5 @@
-//! The command line of the model: `list`, `check`, `replay` and `explore`. The root command and the
-//! binary of this crate call the same [`run`].
+//! The model's command line: `list`, `check`, `replay` and `explore`. `cartwheel model` and this
+//! crate's binary call the same [`run`].
 
 mod check;
 mod drawn;

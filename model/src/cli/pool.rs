@@ -1,4 +1,5 @@
-//! Explorations side by side: one thread for each, since a single one gains little from more.
+//! The pool that checks `--jobs` presets in parallel. This scales better than several threads on
+//! one preset (`--threads`).
 
 use std::{
     io,
@@ -17,9 +18,9 @@ use crate::{
     report::PROGRESS_INTERVAL,
 };
 
-/// A message from an exploration, by the number of its scenario.
+/// A message from a run, which names its scenario by index.
 pub(super) enum RunEvent {
-    /// It goes on.
+    /// The run is still in progress.
     Progress {
         /// The scenario.
         at: usize,
@@ -28,7 +29,7 @@ pub(super) enum RunEvent {
         /// Time so far.
         elapsed: Duration,
     },
-    /// It has ended.
+    /// The run has ended.
     Done {
         /// The scenario.
         at: usize,
@@ -37,8 +38,8 @@ pub(super) enum RunEvent {
     },
 }
 
-/// Explores the scenarios in their order, as many at a time as the arguments say, and passes on
-/// what happens. The first violation cancels the others, except with `--mutants`.
+/// Checks the scenarios in order, `--jobs` at a time, and passes their events to `on_event`. The
+/// first violation cancels the other runs, except with `--mutants`.
 ///
 /// Errors: those of `on_event`.
 pub(super) fn explore_all(
@@ -63,7 +64,7 @@ pub(super) fn explore_all(
                     if found && !check.mutants {
                         is_over.store(true, Ordering::Relaxed);
                     }
-                    // Nobody listens any more once the output has failed.
+                    // The receiver is gone if writing the output has failed.
                     drop(sender.send(RunEvent::Done { at, report: Box::new(report) }));
                 }
             });
@@ -102,7 +103,7 @@ fn explore(
     }
     let mut report = exhaust(plan, rules, limits, check.threads, &mut on_progress);
     if matches!(report.verdict, Verdict::Violated(_)) {
-        // A depth-first trace is long, so that a shorter one is worth a second search.
+        // A depth-first trace is long, so a shorter one is worth a second search.
         let nearest = shortest(plan, rules, limits);
         if matches!(nearest.verdict, Verdict::Violated(_)) {
             report.verdict = nearest.verdict;

@@ -1,7 +1,5 @@
-//! Variants of presets: the small ones again, each with one thing more that may go wrong, or with
-//! one limit that is met.
-//!
-//! A preset shows what its author thought of. A variant shows what lies one step beside that.
+//! Variants of the small presets, each with one more fault or one tighter limit. They find bugs
+//! that lie just outside what a preset's author had in mind.
 
 use std::{
     io::{self, Write},

@@ -1,4 +1,5 @@
-//! Counterexamples: the steps that lead to a violation, told as text, as JSON and as a diagram.
+//! Counterexamples: the steps that lead to a violation, as text, JSON, a sequence diagram or a
+//! [`replay`] file.
 
 mod chart;
 mod explain;

@@ -1,4 +1,5 @@
-//! Checks of the properties of decrees, in every cluster and whenever a member saves or sends.
+//! Evaluation of the membership model's properties, in every state and whenever a member saves or
+//! sends.
 
 use std::cell::Cell;
 

@@ -1,5 +1,5 @@
-//! The cluster of members: memberships, disks, messages and facts as one value that is cheap to
-//! copy.
+//! The state of the membership model: members, disks, messages and ghost state as one value that is
+//! cheap to clone.
 
 use std::{fmt, sync::Arc};
 

@@ -1,4 +1,4 @@
-//! Events: everything that can happen next in a cluster of members, each with a line of text.
+//! Events: the transitions of the membership model, their text, and which of them are enabled.
 
 use std::hash::{Hash, Hasher};
 
@@ -84,8 +84,8 @@ impl Cluster {
         }
     }
 
-    /// Returns an id for an event that, unlike a message's position, is the same in every cluster in
-    /// which the event is enabled.
+    /// Returns an id for an event that, unlike a message's position, is the same in every cluster
+    /// in which the event is enabled.
     pub fn event_id(&self, event: Event) -> u64 {
         let mut hasher = FoldHasher::default();
         match event {

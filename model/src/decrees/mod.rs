@@ -1,21 +1,21 @@
-//! Decrees: members that vote on layouts, their disks and their messages as one value, explored
-//! through every order of events.
+//! The membership model: members that vote on layout changes, their disks and their messages.
 //!
-//! In a [`crate::world::World`] a plan lists the decrees. Here members vote on them: two or three
-//! of a node's own [`cartwheel_protocol::membership::Membership`]s propose, vote, crash, raise the
-//! view and finish a change. Their shards are stubs that only report on their views.
+//! A *decree* is the outcome of one Paxos round on the next layout. In the data model a plan lists
+//! the decrees. Here two or three production
+//! [`Membership`](cartwheel_protocol::membership::Membership) state machines propose, vote, crash,
+//! raise the view and finish a change. Their shards are stubs that only report progress.
 //!
-//! # What is left out, and why nothing is missed
+//! # Abstractions
 //!
-//! * A message is never lost on purpose: one that is never delivered is as good as lost. Two
-//!   identical messages in flight are one, and a message that its receiver could only ignore is
-//!   dropped.
-//! * Time does not pass: a proposal may follow any other event, within a budget, whatever pause was
-//!   chosen.
-//! * The timer of gossip does not fire, so that heartbeats stand still and nobody is suspected.
-//!   Members tell each other directly what gossip must bring for a decree: views and progress.
-//! * A node that cannot crash any more saves at once: nothing can be lost, and a late promise, vote
-//!   or view is a late message.
+//! * Messages are never dropped explicitly, because an undelivered message is equivalent to a lost
+//!   one. Two identical messages in flight are one, and a message that its receiver could only
+//!   ignore is removed.
+//! * There is no time. A proposal may follow any other event, within a budget, whatever its
+//!   backoff.
+//! * The gossip timer does not fire, so heartbeats stand still and no node is suspected. Members
+//!   send each other directly what a decree needs from gossip: views and progress.
+//! * A node that can no longer crash saves at once: nothing can be lost, and a late promise, vote
+//!   or view is just a late message.
 
 mod checks;
 mod cluster;

@@ -1,4 +1,4 @@
-//! The plan of an exploration of decrees, and the cluster at its start.
+//! Plans of the membership model, and the constants derived from them.
 
 use std::sync::Arc;
 

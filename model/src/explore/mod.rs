@@ -1,4 +1,12 @@
-//! Exploration: of all states that a model can reach, or breadth-first to the nearest violation.
+//! Ways to explore a model.
+//!
+//! * [`exhaust`] checks every reachable state with stateright's depth-first checker.
+//! * [`shortest`] finds the shortest counterexample with its breadth-first checker.
+//! * [`random_walks`] samples models that are too large for either.
+//! * [`browser`] serves stateright's Explorer.
+//!
+//! The first three return a [`Report`]. A run that reaches one of its [`Limits`] is
+//! [`Verdict::Incomplete`], never a success.
 
 pub mod browser;
 mod checker;
@@ -84,7 +92,7 @@ impl Report {
     }
 }
 
-/// The resident memory of this process, where `/proc` tells.
+/// Returns the resident memory of this process, if `/proc` is available.
 fn resident_bytes() -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;

@@ -1,4 +1,6 @@
-//! Random paths: what happens in models that are too large to be explored to the end.
+//! Random walks, for models that are too large to check exhaustively.
+//!
+//! stateright's simulation checker is not used, because in 0.31 it reconstructs wrong paths.
 
 use std::{collections::HashSet, hash::BuildHasherDefault, time::Instant};
 
@@ -18,13 +20,12 @@ use crate::{
 /// The percentage of steps that are chosen uniformly and not by priority.
 const UNIFORM_PERCENT: u32 = 10;
 
-/// Follows random paths from the start for this number of steps, or until one violates a property.
-/// That nothing is found proves nothing.
+/// Follows random paths from the initial state for `steps` steps, or up to a violation. Finding
+/// none proves nothing.
 ///
-/// On each path every action has a random priority, so that some messages and faults come at once
-/// and others after everything else (Burckhardt et al., *A Randomized Scheduler with Probabilistic
-/// Guarantees of Finding Bugs*, 2010). Where each step is chosen evenly, hardly any message is late
-/// by much.
+/// On each path every action has a random priority, so some messages and faults come at once and
+/// others after everything else (Burckhardt et al., *A Randomized Scheduler with Probabilistic
+/// Guarantees of Finding Bugs*, 2010). Uniform choices would rarely delay a message for long.
 pub fn random_walks(plan: &Plan, rules: Rules, seed: u64, steps: u64) -> Report {
     match plan {
         Plan::World(plan) => walk(&World::new(plan, rules), seed, steps),

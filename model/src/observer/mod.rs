@@ -1,4 +1,5 @@
-//! Traces: the inputs and effects of a step as lines of text.
+//! Observers: what is recorded about steps outside the state, so that it does not enlarge the state
+//! space. Observers count [`Witness`]es, record [`coverage`], or write traces ([`Lines`]).
 
 pub mod coverage;
 pub(crate) mod monitor;
@@ -27,10 +28,10 @@ pub trait Observer {
     /// A witness was seen.
     fn note(&mut self, _witness: Witness) {}
 
-    /// An object went a way, by its number in [`coverage::WAYS`].
+    /// An object reached a replica; `way` is an index into [`coverage::WAYS`].
     fn covers(&mut self, _way: usize, _kind: usize, _events: u8) {}
 
-    /// A node has come to a newer view before this reached it.
+    /// A message or sync completion arrived after its receiver had adopted a newer view.
     fn overtakes(&mut self, _overtaken: Overtaken) {}
 }
 

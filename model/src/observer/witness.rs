@@ -1,4 +1,4 @@
-//! Witnesses: events that a preset must show at least once, so that no exploration is vacuous.
+//! Witnesses: events that must occur at least once in a preset, or its check is vacuous.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! Presets: small clusters with few faults, each a short text file and explored to the end.
+//! Presets: short text files that each describe a cluster small enough to check exhaustively.
 //!
 //! ```text
 //! why: An owner answers late, after its fallback: together they count as one copy.
@@ -11,8 +11,8 @@
 //! shows: w is met by a fallback
 //! ```
 //!
-//! `model/presets/README.md` lists what a file may say. Those of this crate are part of the
-//! program; `check` takes the path of any other.
+//! `model/presets/README.md` documents the format. The files in that directory are compiled into
+//! the binary; `check` also accepts the path of any other, and [`drawn`] generates more.
 
 pub mod drawn;
 mod read;

@@ -1,4 +1,4 @@
-//! Reading of preset files.
+//! The parser of preset files.
 
 use cartwheel_protocol::{
     Config,

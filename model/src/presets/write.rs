@@ -1,4 +1,4 @@
-//! Writing of presets, as files that read the same.
+//! The printer of preset files, which is the inverse of the parser.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! Reports of explorations: a row of the table for each, and what a violation says.
+//! Reports: the outcome of a run, the table of results per preset, and the table of [`rules`].
 
 pub mod rules;
 

@@ -1,5 +1,5 @@
-//! Actions: everything that can happen next in a world, each with the line of text that names it in
-//! traces and replay files.
+//! Actions: the transitions of a world, their text in traces and replay files, and which of them
+//! are enabled.
 
 use std::hash::{Hash, Hasher};
 

@@ -1,4 +1,4 @@
-//! Simulated clients: the script of each, and how far it has come.
+//! Clients: the script of each and its progress.
 
 use std::{fmt, sync::Arc};
 

@@ -1,4 +1,4 @@
-//! Ghost state: facts that no node knows, with which the properties are checked.
+//! Ghost state: history that no node knows and that exists only to evaluate properties.
 
 use std::sync::Arc;
 

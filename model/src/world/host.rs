@@ -1,4 +1,4 @@
-//! A node of a world: its process, its disk, and what is known of it.
+//! Hosts: a node's process, its disk, and the progress that it has reported.
 
 use std::{collections::BTreeSet, sync::Arc};
 

@@ -1,4 +1,9 @@
-//! The world: replicas, disks, the network, clients and facts as one value that is cheap to copy.
+//! The state of the data model: replicas, disks, the network, clients and ghost state as one value
+//! that is cheap to clone.
+//!
+//! A [`plan`] describes the cluster and yields the initial [`World`]. [`action`] lists what can
+//! happen next, and [`World::apply`] carries it out. The replicas are the production code of
+//! `cartwheel-protocol`; only their environment ([`disk`], [`network`], [`client`]) is modelled.
 
 pub mod action;
 mod change;

@@ -1,4 +1,4 @@
-//! The network: a set of messages in flight, so that to send the same message again changes
+//! The network: a set of messages in flight. Sending a message that is already in flight changes
 //! nothing.
 
 use std::fmt;

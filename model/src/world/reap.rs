@@ -1,4 +1,4 @@
-//! Reap rounds in a world: the views that they make, and the entries that they take away.
+//! Reap (garbage collection) rounds: the views that they create and the entries that they remove.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Client requests: which a client may send next, and how it takes the replies.
+//! Client requests: which requests a client may send next, and how it handles the replies.
 
 use std::{collections::BTreeSet, sync::Arc};
 

@@ -1,5 +1,5 @@
-//! Rest: whether anything is still in progress in a world, and whether all copies have been made
-//! equal.
+//! Quiescence: whether anything is still in progress in a world, and whether the replicas should
+//! have converged.
 
 use cartwheel_protocol::{
     Timer,

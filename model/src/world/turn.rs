@@ -1,7 +1,7 @@
-//! Turns: everything that one node does with one input, which depends on nothing but that node.
+//! Turns: everything that one node does in response to one input.
 //!
-//! Worlds that differ elsewhere share the nodes that they have in common. So an exploration
-//! remembers the turns that it has seen, and the core runs once for each.
+//! A turn depends on that node alone, and many worlds contain the same node state. Each thread
+//! therefore memoizes turns, so that the protocol core runs once for each.
 
 use std::{cell::RefCell, collections::HashMap, hash::BuildHasherDefault, rc::Rc};
 

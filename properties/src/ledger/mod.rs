@@ -1,14 +1,14 @@
-//! The ledger: what clients were promised, checked by what each step has touched.
+//! The ledger: incremental checks of the guarantees given to clients.
 //!
-//! An acknowledged write is on as many disks as it was acknowledged for, less those lost since it
-//! was invoked (rules D1, Q1, H1). That can break in two steps only: in the one that acknowledges
-//! the write, and in one that drops a copy. Whoever wants a write gone releases the promise as soon
-//! as that is asked for.
+//! **Durability.** An acknowledged write stays on as many disks as its quorum required, less the
+//! disks lost since its invocation (rules D1, Q1, H1). Only two kinds of step can violate this: the
+//! one that acknowledges the write, and one that drops a copy. The guarantee ends as soon as a
+//! client requests the write's removal.
 //!
-//! A strict write is in every strict read that begins after its acknowledgement (rules L2, L3, W1).
-//! No client has to make that read: it is enough that owners who lack the write could answer it.
-//! That can come about in the same steps, where a damaged record is readable again, and where
-//! owners come to another view.
+//! **Strict reads.** A strict read returns every strict write that was acknowledged before it began
+//! (rules L2, L3, W1). No client has to issue that read: it is a violation if a read quorum of
+//! owners that lack the write exists. This is checked in the same steps, when a corrupt record
+//! becomes readable again, and when an owner adopts another view.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},

@@ -1,5 +1,6 @@
-//! Strict writes at one owner: who has caught up or repaired holds all that were acknowledged before
-//! (rules L3 and W1). That is checked at the claim, long before a read would miss one.
+//! Strict writes at one owner: a replica that has caught up or repaired a record holds all strict
+//! writes acknowledged before (rules L3 and W1). This is checked when the replica reports it, long
+//! before a read could miss a write.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Messages and barriers that were overtaken: while one is under way the receiver comes to a newer
-//! view. What was safe in the old view may not be in the new one.
+//! Coverage of late messages and sync barriers: the receiver adopts a newer view while they are in
+//! flight. What was safe in the old view may be unsafe in the new one.
 
 use cartwheel_protocol::{Input, MESSAGE_KINDS, Ticket, view::View};
 

@@ -1,8 +1,8 @@
-//! Coverage: which kinds of objects took which way to a node, and what had happened meanwhile.
+//! Coverage: which kinds of objects reached a replica by which mechanism, and after which events.
 //!
-//! A protocol change that breaks one combination passes every preset that lacks it. So the
-//! combinations are counted while presets are explored, and the test of the quick presets fails
-//! when one is lost.
+//! A protocol change that breaks one combination passes every preset that lacks that combination.
+//! Combinations are therefore recorded while presets are checked, and a test fails when the quick
+//! presets lose one.
 
 use std::fmt::{self, Write as _};
 

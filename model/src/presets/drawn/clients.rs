@@ -1,4 +1,4 @@
-//! The clients of drawn presets: what they do, where, and how strictly.
+//! The clients of drawn presets: their operations, coordinators and quorums.
 
 use std::fmt::Write as _;
 

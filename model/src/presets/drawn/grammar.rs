@@ -1,4 +1,4 @@
-//! The grammar: what a drawn preset says of its nodes, changes, faults and limits.
+//! The grammar of drawn presets: nodes, layout changes, faults and limits.
 
 use rand::RngExt;
 

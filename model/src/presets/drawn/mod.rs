@@ -1,9 +1,9 @@
-//! Drawn presets: small clusters from a grammar over what a preset file can say.
+//! Drawn presets: small clusters generated from a seed and a grammar of preset files.
 //!
-//! People think of few combinations. A seed thinks of thousands: each drawn preset is an ordinary
-//! file, explored by random paths ([`crate::explore::random_walks`]) and never to the end. All of them
-//! stay within what is promised, so that a violation is a bug. It is shrunk to the lines that it
-//! needs.
+//! They cover combinations of faults that no handwritten preset has. Each is an ordinary preset,
+//! checked by [random walks](crate::explore::random_walks) and not exhaustively. All of them stay
+//! within the guarantees, so every violation is a bug; the preset is then shrunk to the lines that
+//! the violation needs.
 
 mod clients;
 mod grammar;

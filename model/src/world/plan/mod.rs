@@ -1,4 +1,7 @@
-//! The plan of an exploration: the cluster, what its clients do, and which faults may happen.
+//! Plans: the cluster to check, the scripts of its clients, and the faults that may occur.
+//!
+//! A plan is the parsed form of a preset. [`decrees`] describes its layout changes, and [`setup`]
+//! derives the node ids, keys and views that all states share.
 
 pub mod decrees;
 pub mod setup;

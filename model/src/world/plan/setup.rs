@@ -1,4 +1,4 @@
-//! The setup of a world: what a plan leads to, shared by all worlds of an exploration.
+//! Setup: the constants derived from a plan, shared by all states of a model.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! The prelude: what is over before an exploration begins. Where it matters only that something
-//! was written or deleted, and not how, that saves most of the states.
+//! Warm-up: client tasks that run to completion, in one fixed order, before the initial state.
+//! This saves most of the states when it matters only that something was written or deleted.
 
 use cartwheel_protocol::{Timer, rules::Rules};
 
