@@ -231,9 +231,6 @@ pub(crate) struct FormatArgs {
     /// The address that the member line carries
     #[arg(long, default_value = "127.0.0.1:7400")]
     address: String,
-    /// The zone that the member line carries
-    #[arg(long, default_value = "z1")]
-    zone: String,
     /// Print the store's id as JSON
     #[arg(long)]
     json: bool,
@@ -246,7 +243,7 @@ pub(crate) fn format(args: &FormatArgs) -> Result<Exit, Failure> {
         id: store.id,
         name: args.name.as_str().into(),
         address: args.address.as_str().into(),
-        zone: Zone(args.zone.as_str().into()),
+        zone: Zone("z1".into()),
         weight: 1,
     };
     if args.json {

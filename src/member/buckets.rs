@@ -55,9 +55,6 @@ enum BucketCommand {
         /// The least w of a strict write [default: a majority]
         #[arg(long)]
         strict_w: Option<u8>,
-        /// How many cancelled additions a cart remembers
-        #[arg(long, default_value_t = 2_048)]
-        cancelled_bound: u32,
         /// How many nodes must answer a read [default: a majority]
         #[arg(short = 'r')]
         r: Option<u8>,
@@ -105,7 +102,6 @@ pub(crate) fn bucket(args: &BucketArgs) -> Result<Exit, Failure> {
                 n,
                 strict_r,
                 strict_w,
-                cancelled_bound,
                 r,
                 w,
                 how,
@@ -119,7 +115,7 @@ pub(crate) fn bucket(args: &BucketArgs) -> Result<Exit, Failure> {
                     is_spread_over_zones: spread == "zone",
                     strict_r: strict_r.unwrap_or(majority),
                     strict_w: strict_w.unwrap_or(majority),
-                    cancelled_bound: *cancelled_bound,
+                    cancelled_bound: Bucket::CANCELLED_BOUND,
                     r: r.unwrap_or(majority),
                     w: w.unwrap_or(majority),
                 };

@@ -56,9 +56,6 @@ enum MemberCommand {
         /// Its zone
         #[arg(long, default_value = "z1")]
         zone: String,
-        /// Its weight
-        #[arg(long, default_value_t = 1)]
-        weight: u32,
         #[command(flatten)]
         how: How,
     },
@@ -130,9 +127,6 @@ struct How {
     /// Show what would happen, and change nothing
     #[arg(long)]
     plan: bool,
-    /// Stage it and do not wait
-    #[arg(long)]
-    no_wait: bool,
     /// Give up what only dead owners hold, and accept fewer zones
     #[arg(long)]
     accept_loss: bool,
@@ -164,8 +158,8 @@ impl MemberCommand {
     fn change(&self, all: &Members) -> Result<Option<StagedChange>, Failure> {
         Ok(Some(match self {
             Self::List { .. } => return Ok(None),
-            Self::Join { member, zone, weight, .. } => {
-                StagedChange::Join(seat(find(all, member)?, zone, *weight))
+            Self::Join { member, zone, .. } => {
+                StagedChange::Join(seat(find(all, member)?, zone, 1))
             }
             Self::Leave { member, .. } => StagedChange::Leave(find(all, member)?.node),
             Self::Remove { member, .. } => StagedChange::Remove(find(all, member)?.node),
@@ -298,7 +292,7 @@ async fn carry_out(
     };
     show_plan(members, &preview, &stores, how.target.json)?;
     let is_moot = preview.change(id).is_some_and(|change| change.disposition == Disposition::Done);
-    if how.plan || how.no_wait {
+    if how.plan {
         return Ok(Exit::Done);
     }
     let says_done = is_moot && preview.from == preview.to && preview.changes.len() == 1;
