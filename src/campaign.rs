@@ -1,4 +1,5 @@
-//! `cartwheel campaign`: a live cluster of this program, disturbed on a seeded schedule and judged.
+//! `cartwheel campaign`: runs a workload against a live cluster under a seeded fault schedule, and
+//! checks the history.
 
 use cartwheel_harness::campaign::{self, CampaignArgs};
 

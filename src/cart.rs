@@ -29,7 +29,7 @@ enum Command {
     #[command(after_help = "Example:\n  cartwheel cart add ann milk 2")]
     Add {
         #[command(flatten)]
-        at: At,
+        at: CartFlags,
         /// The article
         sku: String,
         /// How many
@@ -43,7 +43,7 @@ enum Command {
     #[command(after_help = "Example:\n  cartwheel cart remove ann milk")]
     Remove {
         #[command(flatten)]
-        at: At,
+        at: CartFlags,
         /// The article
         sku: String,
     },
@@ -51,7 +51,7 @@ enum Command {
     #[command(after_help = "Example:\n  cartwheel cart change ann --cancel 0198… --add tea")]
     Change {
         #[command(flatten)]
-        at: At,
+        at: CartFlags,
         /// The add_id of an addition to cancel; may be repeated
         #[arg(long, value_name = "ADD_ID")]
         cancel: Vec<String>,
@@ -69,13 +69,13 @@ enum Command {
     #[command(after_help = "Example:\n  cartwheel cart show ann --strict --json")]
     Show {
         #[command(flatten)]
-        at: At,
+        at: CartFlags,
     },
 }
 
 /// Flags of all cart operations.
 #[derive(clap::Args)]
-struct At {
+struct CartFlags {
     /// The cart: its key
     cart: String,
     #[command(flatten)]
@@ -89,7 +89,7 @@ struct At {
     target: Target,
 }
 
-impl At {
+impl CartFlags {
     async fn open(&self) -> Result<Cart, Failure> {
         let key = self.format.bytes(&self.cart)?;
         let client = self.target.connect().await?;
@@ -126,7 +126,7 @@ fn parsed(text: &str) -> Result<AddId, Failure> {
     parse_add_id(text).ok_or_else(wrong)
 }
 
-async fn remove(at: &At, sku: &str) -> Result<Exit, Failure> {
+async fn remove(at: &CartFlags, sku: &str) -> Result<Exit, Failure> {
     let removed = at.open().await?.remove(sku).await.map_err(failure)?;
     let ids: Vec<String> = removed.cancelled.iter().map(|id| add_id_text(*id)).collect();
     match removed.written {
@@ -156,7 +156,7 @@ fn print_json(result: &serde_json::Value, written_to: &Written) -> Result<Exit, 
     Ok(Exit::Done)
 }
 
-async fn change(at: &At, cancel: &[String], add: Option<Addition>) -> Result<Exit, Failure> {
+async fn change(at: &CartFlags, cancel: &[String], add: Option<Addition>) -> Result<Exit, Failure> {
     let cancel: Vec<AddId> = cancel.iter().map(|id| parsed(id)).collect::<Result<_, _>>()?;
     let id = add.as_ref().map(|add| add_id_text(add.add_id));
     let changed = at.open().await?.change(&cancel, add).await;
@@ -180,7 +180,7 @@ async fn change(at: &At, cancel: &[String], add: Option<Addition>) -> Result<Exi
     }
 }
 
-async fn show(at: &At) -> Result<Exit, Failure> {
+async fn show(at: &CartFlags) -> Result<Exit, Failure> {
     let shown = at.open().await?.show().await.map_err(failure)?;
     if at.target.json {
         output::json(&json!({ "items": items(&shown), "owners": shown.owners,

@@ -1,4 +1,4 @@
-//! `cartwheel cert`: certificates for clusters whose operators have no authority of their own.
+//! `cartwheel cert`: a minimal certificate authority, for operators who do not have one.
 
 use std::{
     fs,
@@ -75,7 +75,7 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
         let allowed = "allowed are letters, digits, -, _ and ., which is not first";
         return Err(Failure::arguments(format!("the name is {name:?}; {allowed}")));
     }
-    make_folder(dir)?;
+    create_dir(dir)?;
     let authority = authority(dir)?;
     let mut names = vec![role.role().name().to_owned(), "localhost".to_owned()];
     names.push("127.0.0.1".to_owned());
@@ -89,14 +89,14 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
         vec![ExtendedKeyUsagePurpose::ClientAuth, ExtendedKeyUsagePurpose::ServerAuth];
     let key = KeyPair::generate().map_err(Failure::crashed)?;
     let certificate = params.signed_by(&key, &authority).map_err(Failure::crashed)?;
-    let folder = dir.join(name);
-    make_folder(&folder)?;
+    let holder_dir = dir.join(name);
+    create_dir(&holder_dir)?;
     // A reader that finds new and old files together waits until they fit.
-    write(&folder.join("tls.key"), &key.serialize_pem(), 0o600)?;
-    write(&folder.join("tls.crt"), &certificate.pem(), 0o644)?;
+    write(&holder_dir.join("tls.key"), &key.serialize_pem(), 0o600)?;
+    write(&holder_dir.join("tls.crt"), &certificate.pem(), 0o644)?;
     let root = fs::read_to_string(dir.join(ROOT)).map_err(Failure::crashed)?;
-    write(&folder.join(ROOT), &root, 0o644)?;
-    output::line(format_args!("{} has a certificate for {days} days", folder.display()));
+    write(&holder_dir.join(ROOT), &root, 0o644)?;
+    output::line(format_args!("{} has a certificate for {days} days", holder_dir.display()));
     Ok(Exit::Done)
 }
 
@@ -132,7 +132,7 @@ fn describe(params: &mut CertificateParams, name: &str, valid_for: Duration) {
     (params.not_before, params.not_after) = (now - Duration::hours(1), now + valid_for);
 }
 
-fn make_folder(path: &Path) -> Result<(), Failure> {
+fn create_dir(path: &Path) -> Result<(), Failure> {
     let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(path);
     made.map_err(|error| Failure::arguments(format!("{}: {error}", path.display())))
 }

@@ -1,4 +1,4 @@
-//! `cartwheel init`: founds a cluster at a node that waits for one.
+//! `cartwheel init`: bootstraps a new cluster on a node with an empty store.
 
 use std::time::Duration;
 
@@ -41,16 +41,16 @@ pub(crate) struct Args {
     json: bool,
 }
 
-/// Founds a cluster.
+/// Bootstraps a cluster.
 pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
     let Args { node: address, despite_silence, certificate, timeout, json: as_json } = args;
     let within = Duration::from_millis(*timeout);
     let tls = certificate.read()?;
-    let founded = block_on(async {
-        let founded = bootstrap_cluster(address, *despite_silence, tls.as_ref(), within).await;
-        founded.map_err(|why| failure(address, &why))
+    let result = block_on(async {
+        let result = bootstrap_cluster(address, *despite_silence, tls.as_ref(), within).await;
+        result.map_err(|why| failure(address, &why))
     });
-    let Welcome { cluster, node, .. } = founded?;
+    let Welcome { cluster, node, .. } = result?;
     if *as_json {
         output::json(&json!({ "cluster": cluster.to_string(), "node": node.to_string() }))?;
     } else {

@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// The number of partitions that are listed at once.
-const AT_ONCE: usize = 16;
+const MAX_CONCURRENCY: usize = 16;
 
 /// Arguments of `cartwheel list`.
 #[derive(clap::Args)]
@@ -69,7 +69,8 @@ async fn page(args: &Args) -> Result<Vec<Vec<u8>>, Failure> {
     }
     let first = after.as_ref().and_then(|key| client.partition_of(bucket, key)).unwrap_or(0);
     let list = |partition| client.keys_in(bucket, partition, args.target.within());
-    let mut partitions = stream::iter(first..client.partitions()).map(list).buffered(AT_ONCE);
+    let mut partitions =
+        stream::iter(first..client.partitions()).map(list).buffered(MAX_CONCURRENCY);
     let mut keys = Vec::new();
     let mut after = after;
     while keys.len() <= args.limit as usize

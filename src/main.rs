@@ -1,7 +1,8 @@
-//! The `cartwheel` command: one file a subcommand, no protocol logic.
+//! The `cartwheel` binary. Each subcommand has its own module, which parses arguments, calls a
+//! library crate and prints the result; there is no protocol logic here.
 //!
-//! Exit codes are Jepsen's: 0 valid or done, 1 invalid or refused, 2 unknown, 254 bad arguments,
-//! 255 crashed. `serve` ends with 74 when its store fails.
+//! Exit codes follow Jepsen's: 0 valid or done, 1 invalid or refused, 2 unknown, 254 bad arguments,
+//! 255 crashed. `serve` exits with 74 when its store fails.
 
 mod backup;
 mod bench;
@@ -182,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_arguments_of_all_commands_fit_together() {
+    fn command_line_definition_is_consistent() {
         Cli::command().debug_assert();
     }
 }

@@ -1,5 +1,5 @@
-//! Progress of what takes long: a bar on a terminal, a line every few seconds elsewhere. It goes to
-//! standard error, so that the result stays alone on standard output.
+//! Progress reporting for long operations: a bar on a terminal, otherwise a line every few seconds.
+//! It is written to standard error, so that standard output holds only the result.
 
 use std::{
     io::{IsTerminal, Write, stderr},

@@ -1,4 +1,4 @@
-//! `cartwheel quiet`: waits until nothing is under way in the cluster.
+//! `cartwheel quiet`: waits until the cluster has converged.
 
 use std::time::Duration;
 
@@ -27,12 +27,12 @@ pub(crate) fn run(args: &QuietArgs) -> Result<Exit, Failure> {
     let as_json = args.target.json;
     block_on(async {
         let client = args.target.connect().await?;
-        let tell = |waits_for: &[String]| {
+        let report = |waits_for: &[String]| {
             if !as_json {
                 output::line(format!("waits: {}", waits_for.join("; ")));
             }
         };
-        let ended = client.quiet(within, tell).await;
+        let ended = client.quiet(within, report).await;
         let waits_for = ended.as_ref().err().map(|not| not.waits_for.clone()).unwrap_or_default();
         if as_json {
             output::json(&json!({ "quiet": ended.is_ok(), "waits_for": waits_for }))?;

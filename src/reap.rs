@@ -1,4 +1,4 @@
-//! `cartwheel reap`: reap rounds at one node after the other, and what they freed.
+//! `cartwheel reap`: garbage-collects tombstones, one node at a time, and reports the space freed.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -80,7 +80,7 @@ pub(crate) fn run(args: &ReapArgs) -> Result<Exit, Failure> {
         let deadline = Instant::now() + Duration::from_secs(args.wait);
         let mut runs = Vec::new();
         for row in rows {
-            let seen = reaper.carry_through(row, deadline).await?;
+            let seen = reaper.run_to_completion(row, deadline).await?;
             let is_done = seen.end == Some(ReapEnd::Done);
             runs.push((row, seen));
             if !is_done {
@@ -130,7 +130,11 @@ impl Reaper<'_> {
     }
 
     /// Has one node carry through all its rounds.
-    async fn carry_through(&self, row: &RowSeen, deadline: Instant) -> Result<ReapSeen, Failure> {
+    async fn run_to_completion(
+        &self,
+        row: &RowSeen,
+        deadline: Instant,
+    ) -> Result<ReapSeen, Failure> {
         let within = self.args.target.within();
         let name = &row.name;
         let older_than = Duration::from_secs(self.args.older_than);
@@ -160,7 +164,7 @@ impl Reaper<'_> {
             };
             silent_since = None;
             let Some(permille) = seen.permille else {
-                self.say(|| format!("{name}: {}", self.summary(&seen)));
+                self.print(|| format!("{name}: {}", self.summary(&seen)));
                 return Ok(seen);
             };
             if Instant::now() >= deadline {
@@ -172,13 +176,13 @@ impl Reaper<'_> {
             }
             if said.elapsed() >= PRINT_EVERY {
                 said = Instant::now();
-                self.say(|| format!("{name}: {} % of the partitions", permille / 10));
+                self.print(|| format!("{name}: {} % of the partitions", permille / 10));
             }
             tokio::time::sleep(POLL_EVERY).await;
         }
     }
 
-    fn say(&self, line: impl Fn() -> String) {
+    fn print(&self, line: impl Fn() -> String) {
         if !self.args.target.json {
             output::line(line());
         }
@@ -207,7 +211,7 @@ impl Reaper<'_> {
             output::json(&nodes.iter().map(line).collect::<Vec<_>>())?;
         }
         for NodeProgress { row, seen } in nodes {
-            self.say(|| match seen {
+            self.print(|| match seen {
                 None => format!("{}: does not answer", row.name),
                 Some(seen) => {
                     let how = seen.permille.map_or_else(

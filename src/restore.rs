@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use cartwheel_backup::{Folder, restore};
+use cartwheel_backup::{BackupDir, restore};
 use serde_json::json;
 
 use crate::{
@@ -27,7 +27,7 @@ name beside it, and take from there what is missing.
 Exit codes: 0 done, 1 refused or damaged, 255 the cluster did not answer.")]
 pub(crate) struct Args {
     /// The backup's folder
-    folder: PathBuf,
+    dir: PathBuf,
     /// Only this bucket
     #[arg(long)]
     bucket: Option<String>,
@@ -41,14 +41,14 @@ pub(crate) struct Args {
 /// Runs `cartwheel restore`.
 pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
     block_on(async {
-        let folder = Folder::open(&args.folder).map_err(failure)?;
+        let dir = BackupDir::open(&args.dir).map_err(failure)?;
         let client = args.target.connect().await?;
         let mut shown = Progress::new("partitions");
         let only = args.bucket.as_deref();
         let as_name = args.as_name.as_deref();
         let within = args.target.within();
-        let tell = |at| show(&mut shown, at);
-        let restored = restore(&client, &folder, only, as_name, within, tell).await;
+        let on_progress = |at| show(&mut shown, at);
+        let restored = restore(&client, &dir, only, as_name, within, on_progress).await;
         drop(shown);
         let restored = restored.map_err(failure)?;
         if args.target.json {

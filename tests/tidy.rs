@@ -117,7 +117,7 @@ fn check_drivers_name_no_message(source: &Source) -> Vec<Complaint> {
         "rpc/src/",
         "src/",
     ];
-    if !driver.iter().any(|folder| source.path.starts_with(folder)) {
+    if !driver.iter().any(|dir| source.path.starts_with(dir)) {
         return Vec::new();
     }
     let names = |line: &str, word: &str| {
@@ -158,14 +158,14 @@ fn check_reached(sources: &[Source]) -> Vec<Complaint> {
     let text_of = |path: &str| sources.iter().find(|s| s.path == path).map(|s| s.text.as_str());
     let mut complaints = Vec::new();
     for path in paths.iter().filter(|path| path.contains("src/")) {
-        let (folder, file) = path.rsplit_once('/').expect("a path with src/ has a folder");
-        let is_root = folder.ends_with("src") && (file == "lib.rs" || file == "main.rs");
-        if is_root || folder.ends_with("/bin") {
+        let (dir, file) = path.rsplit_once('/').expect("a path with src/ has a folder");
+        let is_root = dir.ends_with("src") && (file == "lib.rs" || file == "main.rs");
+        if is_root || dir.ends_with("/bin") {
             continue;
         }
         let (name, parent) = match file {
-            "mod.rs" => folder.rsplit_once('/').map(|(up, name)| (name, up)).expect("a folder"),
-            _ => (file.trim_end_matches(".rs"), folder),
+            "mod.rs" => dir.rsplit_once('/').map(|(up, name)| (name, up)).expect("a directory"),
+            _ => (file.trim_end_matches(".rs"), dir),
         };
         let parents =
             [format!("{parent}/lib.rs"), format!("{parent}/main.rs"), format!("{parent}/mod.rs")];
@@ -206,9 +206,9 @@ fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
 }
 
-fn collect(folder: &Path, sources: &mut Vec<Source>) {
+fn collect(dir: &Path, sources: &mut Vec<Source>) {
     let mut entries: Vec<_> =
-        fs::read_dir(folder).expect("a folder of the tree").map(|e| e.expect("an entry")).collect();
+        fs::read_dir(dir).expect("a folder of the tree").map(|e| e.expect("an entry")).collect();
     entries.sort_by_key(|entry| entry.path());
     for entry in entries {
         let path = entry.path();

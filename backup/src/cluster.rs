@@ -1,4 +1,4 @@
-//! Backup of a live cluster: some partitions at a time, from every node that answers.
+//! Backup of a live cluster: reads a few partitions at a time from every reachable node.
 
 use std::{path::Path, sync::Arc, time::Duration};
 
@@ -11,9 +11,9 @@ use cartwheel_protocol::{id::NodeId, key::Key};
 use futures::future::{join_all, try_join_all};
 
 use crate::{
-    collect::{Collector, NodeSeen, Nodes, Patience, Range},
+    collect::{Collector, NodeInfo, Nodes, Range, Timeouts},
+    dir::BackupDir,
     error::BackupError,
-    folder::Folder,
     manifest::{Away, Origin},
     merge::Merger,
     part::PartWriter,
@@ -22,7 +22,7 @@ use crate::{
 
 /// The number of partitions that are read at the same time. Memory holds a page of each node for
 /// each of them.
-const AT_A_TIME: usize = 4;
+const CONCURRENT_PARTITIONS: usize = 4;
 
 /// The live cluster, as a collector reads it.
 #[derive(Clone)]
@@ -32,19 +32,18 @@ struct Cluster {
     within: Duration,
 }
 
-/// Backs up a cluster, or one bucket of it, into a folder; goes on with a backup that was
-/// interrupted. `within` is how long one answer is waited for. `tell` is called with each
-/// partition.
+/// Backs up a cluster, or the bucket `only`, into `path`, resuming an interrupted backup there.
+/// `within` is the timeout of each request. `on_progress` is called after each partition.
 ///
 /// # Errors
-/// [`BackupError`]. What was finished before stays, and the next call goes on from there.
+/// [`BackupError`]. Completed parts are kept, and the next call resumes after them.
 pub async fn back_up(
     client: &Client,
     path: &Path,
     only: Option<&str>,
     within: Duration,
-    mut tell: impl FnMut(Progress),
-) -> Result<Folder, BackupError> {
+    mut on_progress: impl FnMut(Progress),
+) -> Result<BackupDir, BackupError> {
     let unreachable = |error| BackupError::Cluster(format!("{error}"));
     let directory = client.refresh().await.map_err(unreachable)?;
     let is_asked = |name: &str| only.is_none_or(|only| only == name);
@@ -60,11 +59,11 @@ pub async fn back_up(
         partitions: directory.partitions,
         only: only.map(str::to_owned),
     };
-    let folder = Folder::begin(path, origin, buckets)?;
-    let merger = Merger::new(&folder.manifest().buckets)?;
+    let dir = BackupDir::begin(path, origin, buckets)?;
+    let merger = Merger::new(&dir.manifest().buckets)?;
     let cluster = Cluster { client: client.clone(), directory: directory.clone(), within };
     let mut collectors = cluster.collectors();
-    let mut walk = Walk::new(folder);
+    let mut walk = Walk::new(dir);
     while !walk.left().is_empty() {
         // Most partitions have one range. What is left of a large one is read as it is written.
         let begins = collectors.iter_mut().zip(walk.left()).map(|(collector, partition)| {
@@ -77,7 +76,7 @@ pub async fn back_up(
         });
         for (collector, query, first) in join_all(begins).await {
             copy(collector, &merger, query, first?, walk.writer()?).await?;
-            tell(walk.end()?);
+            on_progress(walk.end()?);
         }
     }
     walk.complete()
@@ -167,20 +166,20 @@ async fn copy<N: Nodes>(
 impl Cluster {
     /// Collectors for the partitions that are read at the same time.
     fn collectors(&self) -> Vec<Collector<Self>> {
-        let collector = |_| Collector::new(self.clone(), Patience::default());
-        (0..AT_A_TIME).map(collector).collect()
+        let collector = |_| Collector::new(self.clone(), Timeouts::default());
+        (0..CONCURRENT_PARTITIONS).map(collector).collect()
     }
 }
 
 impl Nodes for Cluster {
-    async fn listed(&self) -> Result<Vec<NodeSeen>, String> {
+    async fn listed(&self) -> Result<Vec<NodeInfo>, String> {
         let members = self.client.members(self.within).await.map_err(|error| error.to_string())?;
         let draining = members.view.map(|view| view.draining).unwrap_or_default();
         let rows = members.rows.into_iter();
         let listed = rows.filter(|row| row.is_member() || draining.contains(&row.node));
         let seen = listed.map(|row| {
             let name = format!("{} ({})", row.name, NodeId(row.node));
-            NodeSeen { id: row.node, name, address: row.address }
+            NodeInfo { id: row.node, name, address: row.address }
         });
         Ok(seen.collect())
     }
@@ -197,7 +196,7 @@ impl Nodes for Cluster {
         sizes.iter().filter(|n| place < usize::from(**n)).count() as u8
     }
 
-    async fn copies(&self, node: &NodeSeen, query: CopyQuery) -> Result<CopyPage, String> {
+    async fn copies(&self, node: &NodeInfo, query: CopyQuery) -> Result<CopyPage, String> {
         let answer = self.client.copies_at(&node.address, query, self.within).await;
         let page = answer.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
         // An address proves nothing (I1).

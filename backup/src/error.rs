@@ -1,4 +1,4 @@
-//! Errors of backups: each names the file and what to do.
+//! Backup and restore errors.
 
 use std::{io, path::PathBuf};
 
@@ -8,7 +8,7 @@ pub enum BackupError {
     /// The file system refuses.
     #[error("{}: {source}", path.display())]
     Io {
-        /// The file or folder.
+        /// The file or directory.
         path: PathBuf,
         /// The reason.
         source: io::Error,
@@ -21,10 +21,10 @@ pub enum BackupError {
         /// What is wrong with it.
         fault: Fault,
     },
-    /// The folder cannot take the backup, or holds another one.
+    /// The directory cannot take the backup, or holds another one.
     #[error("{}: {why}", path.display())]
-    Folder {
-        /// The folder.
+    Directory {
+        /// The directory.
         path: PathBuf,
         /// The reason, and what to do instead.
         why: String,
@@ -42,13 +42,13 @@ pub enum BackupError {
 pub enum Fault {
     /// The file begins with other bytes.
     #[error("no file of a backup")]
-    Foreign,
+    NotABackup,
     /// The file was written by a newer program.
     #[error("format {0} of backups; this build reads {reads}", reads = crate::part::FORMAT)]
     Format(u32),
     /// The file ends too early.
     #[error("cut short after {0} bytes")]
-    Cut(u64),
+    Truncated(u64),
     /// A checksum does not fit.
     #[error("damaged at byte {0}")]
     Damaged(u64),

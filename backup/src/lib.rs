@@ -1,18 +1,19 @@
-//! Backups: a merge of what the nodes of a cluster hold, in checksummed files (rule I5).
+//! Backup and restore (rule I5). A backup is the merge of all replicas, stored in checksummed
+//! files.
 //!
-//! A backup is a folder. `backup.json` names the cluster, the definitions of the buckets and the
-//! *parts*, files of records in the order of their partitions. It is written anew with each part,
-//! so a backup that was interrupted goes on where it was.
+//! A backup is a directory. Its manifest, `backup.json`, records the cluster, the bucket
+//! definitions and the *parts*: files of records in partition order. The manifest is rewritten
+//! after each part, so an interrupted backup can be resumed.
 //!
-//! * [`cluster`] reads a live cluster: every node, hints included, one partition after the other.
-//! * [`stores`] reads stores that no node serves.
-//! * [`restore()`] writes a backup into new buckets.
-//! * [`folder`] has the folder, [`part`] one of its files.
+//! * [`cluster`] backs up a live cluster by reading every node, hints included.
+//! * [`stores`] backs up the stores of stopped nodes.
+//! * [`restore()`] writes a backup into new or empty buckets.
+//! * [`dir`] and [`part`] implement the directory and the file format.
 
 pub mod cluster;
 mod collect;
+pub mod dir;
 mod error;
-pub mod folder;
 mod manifest;
 mod merge;
 pub mod part;
@@ -23,8 +24,8 @@ mod samples;
 pub mod stores;
 mod walk;
 
+pub use dir::BackupDir;
 pub use error::{BackupError, Fault};
-pub use folder::Folder;
 pub use manifest::{Away, Manifest, Origin};
 pub use restore::{Restored, restore};
 pub use walk::Progress;

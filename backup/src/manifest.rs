@@ -1,4 +1,4 @@
-//! `backup.json`: what a backup is of, and the parts that are finished.
+//! The manifest, `backup.json`: the source of a backup and its completed parts.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -56,14 +56,14 @@ pub struct Manifest {
 }
 
 #[derive(Deserialize, Serialize)]
-struct Sealed<M> {
+struct Checksummed<M> {
     checksum: String,
     backup: M,
 }
 
 /// The part of any `backup.json` that tells its format.
 #[derive(Deserialize)]
-struct Numbered {
+struct FormatHeader {
     format: u32,
 }
 
@@ -125,18 +125,19 @@ impl Manifest {
     }
 
     pub(crate) fn encode(&self) -> String {
-        let sealed = Sealed { checksum: self.checksum(), backup: self };
+        let sealed = Checksummed { checksum: self.checksum(), backup: self };
         let text = serde_json::to_string_pretty(&sealed);
         text.expect("texts, numbers and lists are JSON") + "\n"
     }
 
     pub(crate) fn decode(text: &str) -> Result<Self, Fault> {
         let undecodable = |error: serde_json::Error| Fault::Undecodable(error.to_string());
-        let numbered: Sealed<Numbered> = serde_json::from_str(text).map_err(undecodable)?;
+        let numbered: Checksummed<FormatHeader> =
+            serde_json::from_str(text).map_err(undecodable)?;
         if numbered.backup.format != FORMAT {
             return Err(Fault::Format(numbered.backup.format));
         }
-        let sealed: Sealed<Self> = serde_json::from_str(text).map_err(undecodable)?;
+        let sealed: Checksummed<Self> = serde_json::from_str(text).map_err(undecodable)?;
         let is_sound = sealed.checksum == sealed.backup.checksum();
         if is_sound { Ok(sealed.backup) } else { Err(Fault::Edited) }
     }

@@ -1,4 +1,4 @@
-//! Merging the copies that several nodes hold of a key, by the rule of the core (V5).
+//! Merging of a key's replicas with the protocol's own merge function (rule V5).
 
 use std::collections::BTreeMap;
 

@@ -18,8 +18,8 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64_with_seed};
 
 use crate::{
+    dir::{io_error, sync_dir},
     error::{BackupError, Fault},
-    folder::{io_error, sync_folder},
     manifest::Away,
 };
 
@@ -32,7 +32,7 @@ pub const FORMAT: u32 = 1;
 /// A finished part, as `backup.json` lists it.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Part {
-    /// The file's name in the folder.
+    /// The file's name in the directory.
     pub file: String,
     /// The first partition.
     pub first: u32,
@@ -81,10 +81,10 @@ impl PartWriter {
     ///
     /// # Errors
     /// [`BackupError::Io`].
-    pub fn create(folder: &Path, first: u32) -> Result<Self, BackupError> {
+    pub fn create(dir: &Path, first: u32) -> Result<Self, BackupError> {
         let name = format!("records-{first:05}.cwb");
-        let path = folder.join(&name);
-        let partial = folder.join(format!("{name}.partial"));
+        let path = dir.join(&name);
+        let partial = dir.join(format!("{name}.partial"));
         let file = File::create(&partial).map_err(io_error(&partial))?;
         let part = Part { file: name, first, ..Part::default() };
         let file = BufWriter::new(file);
@@ -129,7 +129,7 @@ impl PartWriter {
         let synced = self.file.flush().and_then(|()| self.file.get_ref().sync_all());
         synced.map_err(io_error(&self.partial))?;
         std::fs::rename(&self.partial, &self.path).map_err(io_error(&self.path))?;
-        sync_folder(&self.path)?;
+        sync_dir(&self.path)?;
         let digest = format!("{:032x}", self.digest.digest128());
         Ok(Part { last, digest, ..self.part })
     }
@@ -150,13 +150,13 @@ impl PartWriter {
 }
 
 impl PartReader {
-    /// Opens a part of the backup in this folder.
+    /// Opens a part of the backup in this directory.
     ///
     /// # Errors
     /// [`BackupError::Io`], or [`BackupError::Bad`] if the file is of no format that this build
     /// reads.
-    pub fn open(folder: &Path, part: &Part) -> Result<Self, BackupError> {
-        let path = folder.join(&part.file);
+    pub fn open(dir: &Path, part: &Part) -> Result<Self, BackupError> {
+        let path = dir.join(&part.file);
         let file = File::open(&path).map_err(io_error(&path))?;
         let file = BufReader::new(file);
         let digest = Xxh3::new();
@@ -164,7 +164,7 @@ impl PartReader {
         let mut reader = Self { path, file, digest, frames: 0, bytes: 0, expected, ended: false };
         let magic = reader.read::<16>()?;
         if magic != *MAGIC {
-            return Err(reader.bad(Fault::Foreign));
+            return Err(reader.bad(Fault::NotABackup));
         }
         match u32::from_le_bytes(reader.read()?) {
             FORMAT => Ok(reader),
@@ -204,7 +204,7 @@ impl PartReader {
 
     fn read<const N: usize>(&mut self) -> Result<[u8; N], BackupError> {
         let bytes = self.read_content(N as u64)?;
-        bytes.try_into().map_err(|_| self.bad(Fault::Cut(self.bytes)))
+        bytes.try_into().map_err(|_| self.bad(Fault::Truncated(self.bytes)))
     }
 
     /// Reads this number of bytes. Memory grows with what is there, whatever the length says.
@@ -214,7 +214,7 @@ impl PartReader {
         self.bytes += read.map_err(io_error(&self.path))? as u64;
         self.digest.update(&content);
         let is_whole = content.len() as u64 == length;
-        if is_whole { Ok(content) } else { Err(self.bad(Fault::Cut(self.bytes))) }
+        if is_whole { Ok(content) } else { Err(self.bad(Fault::Truncated(self.bytes))) }
     }
 
     fn bad(&self, fault: Fault) -> BackupError {

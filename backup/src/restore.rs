@@ -1,9 +1,8 @@
-//! Restore of a backup into buckets that nobody has written to (rule I5).
+//! Restore of a backup into new or empty buckets (rule I5).
 //!
-//! A bucket is closed first: the layout says which restore fills it, and nodes refuse everybody
-//! else. Then every record is merged into it through the core, like a strict write. At the end the
-//! bucket is opened. A restore that was interrupted is begun again from the start: what is there
-//! already merges with itself.
+//! Each bucket is first closed: the layout records which restore is filling it, and nodes refuse
+//! all other requests. Every record is then merged in as a strict write, and finally the bucket is
+//! opened. Restoring is idempotent, so an interrupted restore simply starts over.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,8 +20,8 @@ use futures::{StreamExt, stream::FuturesUnordered};
 
 use crate::{
     cluster::first_key,
+    dir::BackupDir,
     error::BackupError,
-    folder::Folder,
     rename::{Name, size},
     walk::Progress,
 };
@@ -32,11 +31,11 @@ const IN_FLIGHT: usize = 64;
 /// The bytes of records that are written at the same time, about; one is always taken.
 const IN_FLIGHT_BYTES: usize = 16 << 20;
 /// One record is tried for this long, at one node after the other.
-const PATIENCE: Duration = Duration::from_secs(300);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(300);
 /// A change of the layout is waited for this long.
-const CHANGE_PATIENCE: Duration = Duration::from_secs(600);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(600);
 /// Nodes adopt a new layout within this time.
-const LAG: Duration = Duration::from_secs(5);
+const MAX_LAYOUT_LAG: Duration = Duration::from_secs(5);
 /// The pause between two looks at the layout.
 const POLL_EVERY: Duration = Duration::from_millis(50);
 
@@ -56,24 +55,24 @@ struct Target {
     name: Name,
 }
 
-/// Restores a backup, or one bucket of it, under another name if `as_name` gives one. `within` is
-/// how long one answer of a node is waited for. `tell` is called with each partition.
+/// Restores a backup, or its bucket `only`, optionally under the name `as_name`. `within` is the
+/// timeout of each request. `on_progress` is called for each partition.
 ///
 /// # Errors
-/// [`BackupError::Refused`] if a bucket of that name holds anything, or another restore fills it;
-/// nothing was changed then. After any other error the same call goes on.
+/// [`BackupError::Refused`] if a target bucket is not empty or another restore is filling it;
+/// nothing has changed. After any other error the call can be repeated.
 pub async fn restore(
     client: &Client,
-    folder: &Folder,
+    dir: &BackupDir,
     only: Option<&str>,
     as_name: Option<&str>,
     within: Duration,
-    mut tell: impl FnMut(Progress),
+    mut on_progress: impl FnMut(Progress),
 ) -> Result<Restored, BackupError> {
-    folder.check_complete()?;
-    let manifest = folder.manifest();
+    dir.check_complete()?;
+    let manifest = dir.manifest();
     let directory = client.refresh().await.map_err(unreachable)?;
-    let targets = targets(folder, &directory, only, as_name)?;
+    let targets = targets(dir, &directory, only, as_name)?;
     for target in targets.values() {
         check_size(&directory, &target.bucket)?;
     }
@@ -83,11 +82,11 @@ pub async fn restore(
     let mut writing = FuturesUnordered::new();
     let mut bytes_in_flight = 0;
     for part in &manifest.parts {
-        for record in folder.read(part)? {
+        for record in dir.read(part)? {
             let (place, object) = record?;
             if place.partition.0 != at.partitions {
                 at.partitions = place.partition.0;
-                tell(at);
+                on_progress(at);
             }
             let Some(target) = targets.get(place.key.bucket.as_str()) else { continue };
             let pieces = target.name.pieces(&object);
@@ -103,7 +102,7 @@ pub async fn restore(
                 bytes_in_flight += bytes;
                 let key = place.key.name.clone();
                 writing.push(async move {
-                    write(client, target, key, piece, PATIENCE).await.map(|()| bytes)
+                    write(client, target, key, piece, WRITE_TIMEOUT).await.map(|()| bytes)
                 });
             }
         }
@@ -119,12 +118,12 @@ pub async fn restore(
 
 /// The buckets to restore, by their names in the backup.
 fn targets(
-    folder: &Folder,
+    dir: &BackupDir,
     directory: &Directory,
     only: Option<&str>,
     as_name: Option<&str>,
 ) -> Result<BTreeMap<String, Target>, BackupError> {
-    let manifest = folder.manifest();
+    let manifest = dir.manifest();
     let asked =
         manifest.buckets.iter().filter(|bucket| only.is_none_or(|only| only == bucket.name));
     let target = |bucket: &BucketEntry| {
@@ -198,7 +197,7 @@ async fn close(
 
 /// Refuses a bucket that another restore fills: it refuses a write that changes nothing.
 async fn check_own(client: &Client, target: &Target) -> Result<(), BackupError> {
-    write(client, target, (*b"-").into(), Object::new(), LAG).await
+    write(client, target, (*b"-").into(), Object::new(), MAX_LAYOUT_LAG).await
 }
 
 const ANOTHER_NAME: &str = "restore it under another name: --bucket BUCKET --as NAME";
@@ -247,7 +246,7 @@ async fn change(
                 return wait_for_all(client, directory.layout, within).await;
             }
         }
-        if began.elapsed() >= CHANGE_PATIENCE {
+        if began.elapsed() >= CHANGE_TIMEOUT {
             let why = "the layout does not change; `cartwheel member list` says what it waits for";
             return Err(BackupError::Cluster(why.to_owned()));
         }
@@ -258,7 +257,7 @@ async fn change(
 /// Waits until every node that answers goes by this layout, or a later one.
 async fn wait_for_all(client: &Client, layout: u64, within: Duration) -> Result<(), BackupError> {
     let began = Instant::now();
-    while began.elapsed() < LAG {
+    while began.elapsed() < MAX_LAYOUT_LAG {
         let reports = client.survey(within).await.map_err(unreachable)?;
         let mut views =
             reports.iter().filter_map(|report| report.members.as_ref().ok()?.view.as_ref());
@@ -284,7 +283,7 @@ async fn write(
         match client.restore(&key, name.restore, piece.clone(), &options).await {
             Ok(_) => return Ok(()),
             // A node that has not heard of the bucket yet.
-            Err(Error::Refused(Refusal::UnknownBucket)) if began.elapsed() < LAG => {
+            Err(Error::Refused(Refusal::UnknownBucket)) if began.elapsed() < MAX_LAYOUT_LAG => {
                 tokio::time::sleep(POLL_EVERY).await;
             }
             Err(Error::Refused(why @ Refusal::OtherRestore)) => {

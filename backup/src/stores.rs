@@ -1,6 +1,6 @@
-//! Backup of stores that no node serves, for the day on which nothing else is left (rule I5).
+//! Offline backup of the stores of stopped nodes, for disaster recovery (rule I5).
 //!
-//! Nothing moves between them, so their records are merged in one walk in the order of the keys.
+//! No records move between such stores, so they are merged in a single pass in key order.
 
 use std::{iter::Peekable, path::Path};
 
@@ -11,8 +11,8 @@ use cartwheel_protocol::{
 };
 
 use crate::{
+    dir::BackupDir,
     error::BackupError,
-    folder::Folder,
     manifest::{Away, Origin},
     merge::{Merged, Merger},
     walk::{Progress, Walk},
@@ -27,8 +27,8 @@ pub trait Store {
     fn damaged(&self) -> u64;
 }
 
-/// Backs up stores into a folder; goes on with a backup that was interrupted. `missing` names the
-/// nodes whose stores are not among them. `tell` is called with each partition.
+/// Backs up stores into a directory; goes on with a backup that was interrupted. `missing` names the
+/// nodes whose stores are not among them. `on_progress` is called with each partition.
 ///
 /// # Errors
 /// [`BackupError`]. What was finished before stays, and the next call goes on from there.
@@ -38,14 +38,14 @@ pub fn back_up_stores<S: Store>(
     path: &Path,
     origin: Origin,
     buckets: Vec<BucketEntry>,
-    mut tell: impl FnMut(Progress),
-) -> Result<Folder, BackupError> {
-    let folder = Folder::begin(path, origin, buckets)?;
-    let merger = Merger::new(&folder.manifest().buckets)?;
-    let from = Partition(folder.manifest().next_partition());
+    mut on_progress: impl FnMut(Progress),
+) -> Result<BackupDir, BackupError> {
+    let dir = BackupDir::begin(path, origin, buckets)?;
+    let merger = Merger::new(&dir.manifest().buckets)?;
+    let from = Partition(dir.manifest().next_partition());
     let mut records: Vec<_> = stores.iter().map(|store| store.records(from).peekable()).collect();
     let damaged = || stores.iter().map(Store::damaged).sum::<u64>();
-    let mut walk = Walk::new(folder);
+    let mut walk = Walk::new(dir);
     for partition in walk.left() {
         let writer = walk.writer()?;
         let before = damaged();
@@ -57,7 +57,7 @@ pub fn back_up_stores<S: Store>(
         part.most_away = missing.len() as u32;
         let partitions = partition + 1 - part.first;
         part.away = missing.iter().map(|node| Away { node: node.clone(), partitions }).collect();
-        tell(walk.end()?);
+        on_progress(walk.end()?);
     }
     walk.complete()
 }

@@ -1,12 +1,12 @@
-//! Walk over the partitions of a backup, from the first that no finished part has: parts are begun
-//! and finished on the way.
+//! Iteration over the partitions that a backup still lacks, starting a new part file by size or
+//! time.
 
 use std::{
     ops::Range,
     time::{Duration, Instant},
 };
 
-use crate::{error::BackupError, folder::Folder, part::PartWriter};
+use crate::{dir::BackupDir, error::BackupError, part::PartWriter};
 
 /// A part ends with the partition in which it reaches this length.
 const PART_BYTES: u64 = 64 << 20;
@@ -29,43 +29,44 @@ pub struct Progress {
 
 /// The backup that is written.
 pub(crate) struct Walk {
-    folder: Folder,
+    dir: BackupDir,
     partition: u32,
     part: Option<(PartWriter, Instant)>,
 }
 
 impl Walk {
-    pub(crate) fn new(folder: Folder) -> Self {
-        Self { partition: folder.manifest().next_partition(), folder, part: None }
+    pub(crate) fn new(dir: BackupDir) -> Self {
+        Self { partition: dir.manifest().next_partition(), dir, part: None }
     }
 
     /// The partitions that are not written yet.
     pub(crate) fn left(&self) -> Range<u32> {
-        self.partition..self.folder.manifest().origin.partitions
+        self.partition..self.dir.manifest().origin.partitions
     }
 
     /// Where the records of the next partition are written.
     pub(crate) fn writer(&mut self) -> Result<&mut PartWriter, BackupError> {
         let (writer, _) = match &mut self.part {
             Some(part) => part,
-            none => none
-                .insert((PartWriter::create(self.folder.path(), self.partition)?, Instant::now())),
+            none => {
+                none.insert((PartWriter::create(self.dir.path(), self.partition)?, Instant::now()))
+            }
         };
         Ok(writer)
     }
 
     /// Ends the partition for which [`Walk::writer`] was asked.
     pub(crate) fn end(&mut self) -> Result<Progress, BackupError> {
-        let of = self.folder.manifest().origin.partitions;
+        let of = self.dir.manifest().origin.partitions;
         let is_last = self.partition + 1 == of;
         let is_full = |(writer, began): &mut (PartWriter, Instant)| {
             is_last || writer.part().bytes >= PART_BYTES || began.elapsed() >= PART_TIME
         };
         if let Some((writer, _)) = self.part.take_if(is_full) {
-            self.folder.add(writer.finish(self.partition)?)?;
+            self.dir.add(writer.finish(self.partition)?)?;
         }
         self.partition += 1;
-        let manifest = self.folder.manifest();
+        let manifest = self.dir.manifest();
         let open = self.part.as_ref().map(|(writer, _)| writer.part());
         Ok(Progress {
             partitions: self.partition,
@@ -76,8 +77,8 @@ impl Walk {
     }
 
     /// Ends the backup, of which all partitions are written.
-    pub(crate) fn complete(mut self) -> Result<Folder, BackupError> {
-        self.folder.complete()?;
-        Ok(self.folder)
+    pub(crate) fn complete(mut self) -> Result<BackupDir, BackupError> {
+        self.dir.complete()?;
+        Ok(self.dir)
     }
 }

@@ -1,4 +1,5 @@
-//! Operators' calls: survey the nodes, stage changes and follow them, reap.
+//! Administrative operations: cluster state, layout changes, garbage collection, backup and
+//! restore.
 
 use std::time::{Duration, Instant};
 
@@ -22,21 +23,21 @@ use crate::{
 /// The time limit of one node while there are others to try.
 const ONE_NODE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// One node's answer to a survey.
+/// One node's response to [`Client::survey`].
 #[derive(Clone, Debug)]
 pub struct NodeReport {
-    /// The node, as the others know it.
+    /// The node, as listed in the cluster's membership.
     pub row: RowSeen,
-    /// Its own knowledge of the cluster; or why it did not answer.
+    /// The cluster state as that node sees it, or the reason why it did not respond.
     pub members: Result<Members, String>,
 }
 
 impl Client {
-    /// Returns the cluster's state as the first node that answers knows it. A node that was removed
-    /// or knows nothing yet counts only if no other answers.
+    /// Returns the cluster state as seen by the first member that responds. The response of a
+    /// removed or joining node is used only if no member responds.
     ///
     /// # Errors
-    /// [`Error::Unreachable`] if none answers.
+    /// Returns [`Error::Unreachable`] if no node responds before the timeout `within`.
     pub async fn members(&self, within: Duration) -> Result<Members, Error> {
         let deadline = Instant::now() + within;
         let mut fallback = Err(Error::Unreachable("no node is known".into()));
@@ -50,10 +51,10 @@ impl Client {
         fallback
     }
 
-    /// Returns the cluster's state as the node at this address knows it.
+    /// Returns the cluster state as seen by the node at `address`.
     ///
     /// # Errors
-    /// [`Error::Unreachable`].
+    /// Returns [`Error::Unreachable`] if the node does not respond before the timeout `within`.
     pub async fn members_at(&self, address: &str, within: Duration) -> Result<Members, Error> {
         self.call_at(address, within, async |connection| connection.members(within).await).await
     }
@@ -78,10 +79,11 @@ impl Client {
         answered.map_err(|why| Error::Unreachable(format!("{address}: {why}")))
     }
 
-    /// Asks every node that the layouts list, and those that drain, for the cluster's state.
+    /// Queries all members and draining nodes concurrently for their view of the cluster. A node
+    /// that does not respond is reported in its [`NodeReport`].
     ///
     /// # Errors
-    /// [`Error::Unreachable`] if no node lists the others.
+    /// Returns [`Error::Unreachable`] if the list of members cannot be fetched.
     pub async fn survey(&self, within: Duration) -> Result<Vec<NodeReport>, Error> {
         let deadline = Instant::now() + within;
         let members = self.members(within).await?;
@@ -101,12 +103,16 @@ impl Client {
         Ok(futures::future::join_all(asking).await)
     }
 
-    /// Stages changes through the first node that accepts them: all or none. Returns what they do
-    /// to the layout, together with those that are staged already. With `only_plan` nothing is
-    /// staged. The inner error says why they were refused.
+    /// Stages layout changes, all or none, through the first node that accepts them. With
+    /// `only_plan` this is a dry run.
+    ///
+    /// Returns a preview of their effect together with the changes already staged, or a
+    /// [`StageError`] if they were rejected. The cluster applies staged changes asynchronously;
+    /// poll [`Client::progress`]. With TLS this requires an admin certificate.
     ///
     /// # Errors
-    /// [`Error::Unreachable`] if no node answers: then they may be staged.
+    /// Returns [`Error::Unreachable`] if no node responds, in which case the changes may have been
+    /// staged. Staging the same [`NewChange`]s again is idempotent.
     pub async fn stage(
         &self,
         changes: Vec<NewChange>,
@@ -126,10 +132,10 @@ impl Client {
         last
     }
 
-    /// Stages changes through the node at this address.
+    /// Like [`Client::stage`], but only through the node at `address`.
     ///
     /// # Errors
-    /// As [`Client::stage`].
+    /// See [`Client::stage`].
     pub async fn stage_at(
         &self,
         address: &str,
@@ -142,10 +148,10 @@ impl Client {
         self.call_at(address, within, stage).await
     }
 
-    /// Returns the progress of a change as the first node that answers knows it.
+    /// Returns the progress of a staged change, as seen by the first member that responds.
     ///
     /// # Errors
-    /// [`Error::Unreachable`] if none answers.
+    /// Returns [`Error::Unreachable`] if no node responds.
     pub async fn progress(&self, change: &NewChange, within: Duration) -> Result<Progress, Error> {
         let members = self.members(within).await?;
         let progress = members.progress(change, &[]);
@@ -160,10 +166,11 @@ impl Client {
         Ok(if is_older { settled } else { members.progress(change, &directory.buckets) })
     }
 
-    /// Whether the layout shows a change, as the first node that answers knows it.
+    /// Returns whether the current layout reflects `change`, as seen by the first member that
+    /// responds.
     ///
     /// # Errors
-    /// [`Error::Unreachable`] if none answers.
+    /// Returns [`Error::Unreachable`] if no node responds.
     pub async fn fulfils(&self, change: &NewChange, within: Duration) -> Result<bool, Error> {
         let members = self.members(within).await?;
         if !change.change.is_of_a_bucket() {
@@ -172,12 +179,16 @@ impl Client {
         Ok(members.fulfils(change, &self.refresh().await?.buckets))
     }
 
-    /// Begins a run of reap rounds at the node at this address, over all partitions of which it is
-    /// the first owner. Cancelled add_ids up to `up_to` may go. The inner error says why it began
-    /// none.
+    /// Starts *reaping* (garbage collection of tombstones) on the node at `address`, for the
+    /// partitions of which it is the first owner. Cancelled add_ids up to `up_to` are collected
+    /// too.
+    ///
+    /// Returns once the run has started, or with a [`ReapError`] if it did not; poll
+    /// [`Client::reaping_at`]. With TLS this requires an admin certificate.
     ///
     /// # Errors
-    /// [`Error::Unreachable`] if the node does not answer: then the run may have begun.
+    /// Returns [`Error::Unreachable`] if the node does not respond, in which case the run may have
+    /// started. A retry during the run gets [`ReapError::UnderWay`].
     pub async fn reap_at(
         &self,
         address: &str,
@@ -188,19 +199,21 @@ impl Client {
         self.call_at(address, within, reap).await
     }
 
-    /// Returns how far the runs of reap rounds of the node at this address are.
+    /// Returns the progress of reaping on the node at `address`.
     ///
     /// # Errors
-    /// [`Error::Unreachable`].
+    /// Returns [`Error::Unreachable`] if the node does not respond.
     pub async fn reaping_at(&self, address: &str, within: Duration) -> Result<ReapSeen, Error> {
         self.call_at(address, within, async |connection| connection.reaping(within).await).await
     }
 
-    /// Merges what a backup holds of a key into a bucket that is closed for this restore. It counts
-    /// owners only, and may be repeated.
+    /// Merges an object from a backup into a bucket that is closed for the restore with the id
+    /// `restore`. The write always uses a strict quorum.
     ///
     /// # Errors
-    /// See [`Error`]; [`Error::Refused`] if the bucket is open, or another restore fills it.
+    /// Returns [`Error::Refused`] if the bucket is open or closed for another restore, and
+    /// [`Error::Unknown`] if the write was not acknowledged. It is idempotent, so it is safe to
+    /// retry.
     pub async fn restore(
         &self,
         key: &[u8],
@@ -211,11 +224,12 @@ impl Client {
         self.write(key, Operation::Restore { restore, object }, &options.clone().strict()).await
     }
 
-    /// Returns a page of what the node at this address itself holds of a partition, for a backup.
-    /// The inner error says why it sent none.
+    /// Returns one page of the records that the node at `address` stores for a partition, hints
+    /// included, or a [`CopyError`] if the node rejects the query. With TLS this requires an admin
+    /// certificate.
     ///
     /// # Errors
-    /// [`Error::Unreachable`].
+    /// Returns [`Error::Unreachable`] if the node does not respond. It is safe to retry.
     pub async fn copies_at(
         &self,
         address: &str,

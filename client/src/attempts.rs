@@ -1,10 +1,10 @@
-//! Attempts: one operation, carried out at one node after the other, and beside each other.
+//! Retries and hedged requests: runs one operation against the candidate nodes in turn.
 //!
-//! A read or a cart operation may be carried out twice, so a node that is slow is not given up: the
-//! next one is asked beside it, and the first answer counts. What is still under way then is
-//! dropped, which cancels it at its node. As long as a node is sending its answer nobody else is
-//! asked: two large answers on one link take twice as long as one. A register put is at one node at
-//! a time, and goes on only where it is certain that nothing was started (F1).
+//! Reads and cart operations are idempotent, so they are hedged: when a node is slow, the request
+//! is also sent to the next one, and the first response wins. The remaining attempts are dropped,
+//! which cancels them. No hedge is sent while a response is arriving, because two large responses
+//! would share the link. A register write is sent to one node at a time, and fails over only if it
+//! definitely was not started (rule F1).
 
 use std::{
     future::{Future, poll_fn},
@@ -30,17 +30,17 @@ use crate::{
 };
 
 /// The result of an operation.
-pub(crate) type End = Result<Response, Error>;
+pub(crate) type OperationResult = Result<Response, Error>;
 
 /// One attempt under way.
-type Asking<'a> = Pin<Box<dyn Future<Output = (String, Attempt)> + Send + 'a>>;
+type AttemptFuture<'a> = Pin<Box<dyn Future<Output = (String, Attempt)> + Send + 'a>>;
 
 /// The attempts under way; each ends with its address.
 ///
 /// `FuturesUnordered` wakes itself after it has polled all its futures. An application's
 /// `join_all` takes that as a wish to yield, and then each request leaves in a write of its own.
 #[derive(Default)]
-struct Running<'a>(Vec<Asking<'a>>);
+struct Running<'a>(Vec<AttemptFuture<'a>>);
 
 impl Running<'_> {
     /// Waits for the next attempt to end; `None` if none is under way.
@@ -64,8 +64,8 @@ pub(crate) struct Attempts<'a> {
     request: Request,
     target: Target,
     deadline: Instant,
-    /// The time for which a node may be silent before the next one is asked.
-    patience: Duration,
+    /// How long to wait for a node before also trying the next one.
+    hedge_delay: Duration,
     running: Running<'a>,
     /// The addresses of the running attempts.
     asked: Vec<String>,
@@ -78,7 +78,7 @@ impl<'a> Attempts<'a> {
             client,
             target: options.target,
             deadline: Instant::now() + options.timeout,
-            patience: client.config.patience,
+            hedge_delay: client.config.hedge_delay,
             running: Running::default(),
             asked: Vec::new(),
             outcome: Outcome::new(&request, matches!(options.target, Target::Only(_))),
@@ -87,10 +87,10 @@ impl<'a> Attempts<'a> {
     }
 
     /// Asks nodes until one answers or the time is over.
-    pub(crate) async fn carry_out(mut self, longest_patience: Duration) -> End {
+    pub(crate) async fn execute(mut self, max_hedge_delay: Duration) -> OperationResult {
         let mut pause = Duration::from_millis(5);
         loop {
-            if let Some(end) = self.ask_all().await {
+            if let Some(end) = self.try_candidates().await {
                 return end;
             }
             if matches!(self.target, Target::Only(_)) || self.left().is_zero() {
@@ -100,7 +100,7 @@ impl<'a> Attempts<'a> {
                 return end;
             }
             pause = (pause * 2).min(Duration::from_millis(200));
-            self.patience = self.patience.saturating_mul(2).min(longest_patience);
+            self.hedge_delay = self.hedge_delay.saturating_mul(2).min(max_hedge_delay);
             if self.routes().may_refresh()
                 && let Some(end) = self.refresh().await
             {
@@ -110,7 +110,7 @@ impl<'a> Attempts<'a> {
     }
 
     /// Fetches the directory again while the attempts go on. If that fails the known one stays.
-    async fn refresh(&mut self) -> Option<End> {
+    async fn refresh(&mut self) -> Option<OperationResult> {
         let mut fetching = Box::pin(timeout(self.left(), self.routes().refresh(self.left())));
         loop {
             tokio::select! {
@@ -126,7 +126,7 @@ impl<'a> Attempts<'a> {
 
     /// Asks one node after the other. A read that a node has not answered goes on there; a cart
     /// operation is begun again, for its copies may have been lost on the way.
-    async fn ask_all(&mut self) -> Option<End> {
+    async fn try_candidates(&mut self) -> Option<OperationResult> {
         for address in self.routes().candidates(&self.request.key, self.target) {
             if self.outcome.is_read() && self.asked.contains(&address) {
                 continue;
@@ -147,7 +147,7 @@ impl<'a> Attempts<'a> {
         let timeout_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX).max(1);
         let request = Request { timeout_ms, ..self.request.clone() };
         let client = self.client;
-        let connect_timeout = self.patience.min(left);
+        let connect_timeout = self.hedge_delay.min(left);
         let within = left + client.config.grace;
         self.asked.push(address.clone());
         self.running.0.push(Box::pin(async move {
@@ -157,12 +157,12 @@ impl<'a> Attempts<'a> {
         }));
     }
 
-    /// Waits until an attempt has ended. If it may be made twice, no longer than patience with a
-    /// node that sends nothing.
-    async fn wait(&mut self) -> Option<End> {
+    /// Waits for an attempt to finish. An idempotent operation waits at most the hedge delay,
+    /// unless a response is arriving.
+    async fn wait(&mut self) -> Option<OperationResult> {
         let mut received: usize = 0;
         while self.outcome.may_repeat() {
-            match timeout(self.patience, self.running.next()).await {
+            match timeout(self.hedge_delay, self.running.next()).await {
                 Ok(ended) => return self.record(ended),
                 Err(_) => {
                     let sums = self.asked.iter().map(|address| self.routes().received(address));
@@ -179,7 +179,7 @@ impl<'a> Attempts<'a> {
     }
 
     /// Waits between two rounds: for the attempts that are under way, or a while.
-    async fn pause(&mut self, pause: Duration) -> Option<End> {
+    async fn pause(&mut self, pause: Duration) -> Option<OperationResult> {
         if self.running.0.is_empty() {
             sleep(pause).await;
             return None;
@@ -190,7 +190,7 @@ impl<'a> Attempts<'a> {
 
     /// Waits for the attempts that are under way: nodes answer *unavailable* just when the time is
     /// over.
-    async fn give_up(mut self) -> End {
+    async fn give_up(mut self) -> OperationResult {
         while let Some(ended) = self.running.next().await {
             if let Some(end) = self.record(Some(ended)) {
                 return end;
@@ -199,7 +199,7 @@ impl<'a> Attempts<'a> {
         Err(Error::of_failure(self.outcome.give_up()))
     }
 
-    fn record(&mut self, ended: Option<(String, Attempt)>) -> Option<End> {
+    fn record(&mut self, ended: Option<(String, Attempt)>) -> Option<OperationResult> {
         let (address, attempt) = ended?;
         if let Some(at) = self.asked.iter().position(|asked| *asked == address) {
             self.asked.swap_remove(at);
@@ -220,7 +220,7 @@ impl<'a> Attempts<'a> {
 
     /// Notes that no node has answered in time. Whatever others say, a write may take effect there.
     fn note_silence(&mut self) {
-        let why = format!("not within {:?}", self.patience);
+        let why = format!("not within {:?}", self.hedge_delay);
         for address in &self.asked {
             self.routes().mark_failed(address, &why);
         }
@@ -258,7 +258,7 @@ async fn attempt(
     within: Duration,
 ) -> Attempt {
     let attempt = match routes.local_at(address) {
-        Some(local) => tracked(routes, address, pin!(ask_local(local, request, within))).await,
+        Some(local) => tracked(routes, address, pin!(request_local(local, request, within))).await,
         None => match timeout(connect_timeout, routes.member_connection(address)).await {
             Ok(Ok(connection)) => {
                 tracked(routes, address, pin!(connection.request(request, within))).await
@@ -273,7 +273,7 @@ async fn attempt(
             | Attempt::Answered(Response::Refused(Refusal::NotReady))
     );
     if refuses_all {
-        routes.keep_fresh(true);
+        routes.maybe_refresh(true);
     }
     match &attempt {
         Attempt::Answered(Response::Refused(why @ Refusal::NotReady)) => {
@@ -307,7 +307,7 @@ async fn tracked(
     attempt
 }
 
-async fn ask_local(local: &dyn LocalNode, request: &Request, within: Duration) -> Attempt {
+async fn request_local(local: &dyn LocalNode, request: &Request, within: Duration) -> Attempt {
     match timeout(within, local.request(request.clone())).await {
         Ok(Ok(response)) => Attempt::Answered(response),
         Ok(Err(rejected)) => Attempt::Rejected(rejected),
@@ -324,17 +324,17 @@ mod tests {
 
     use super::*;
 
-    struct Unwanted;
+    struct PanickingWaker;
 
-    impl Wake for Unwanted {
+    impl Wake for PanickingWaker {
         fn wake(self: Arc<Self>) {
             panic!("nothing has happened");
         }
     }
 
     #[test]
-    fn attempts_that_wait_wake_nobody_and_one_that_ends_is_returned_once() {
-        let waker = Waker::from(Arc::new(Unwanted));
+    fn pending_attempts_do_not_wake_and_a_finished_one_is_returned_once() {
+        let waker = Waker::from(Arc::new(PanickingWaker));
         let mut running = Running::default();
         let poll =
             |running: &mut Running| pin!(running.next()).poll(&mut Context::from_waker(&waker));

@@ -1,4 +1,4 @@
-//! Founding a cluster: an operator's call to a node that waits for one.
+//! Bootstrapping of a new cluster.
 
 use std::time::Duration;
 
@@ -11,13 +11,17 @@ use cartwheel_rpc::{
 
 use crate::connection::{Closed, Connecting};
 
-/// Has the node at `address` (`host:port`), whose store is new, found a cluster of which it is the
-/// first member. Returns when that serves. The node asks its seeds first; with `despite_silence` it
-/// does not matter that some do not answer. Within TLS that takes an operator's certificate.
+/// Bootstraps a new cluster with the node at `address` (`host:port`) as its first member, and
+/// returns the ids of the cluster and the node once it is serving.
+///
+/// The node's store must be new. The node first checks that none of its seeds belongs to a cluster;
+/// with `despite_silence` it proceeds even if some do not respond. With TLS this requires an admin
+/// certificate.
 ///
 /// # Errors
-/// [`Closed`]: nobody listens there; the node refuses, and nothing was founded; or no answer came
-/// within `within`, and the node may have founded one.
+/// Returns [`Closed`] if the node is unreachable or refuses. If the timeout `within` expires, the
+/// cluster may have been created. It is safe to retry at the same node, which refuses to bootstrap
+/// twice.
 pub async fn bootstrap_cluster(
     address: &str,
     despite_silence: bool,

@@ -1,4 +1,4 @@
-//! Shopping carts: additions that are never lost, and removals of what was shown.
+//! Shopping carts: replicated sets of additions that merge without conflicts.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -16,9 +16,11 @@ use crate::{
     values::{Context, Held, Options, Written},
 };
 
-/// One cart. An addition carries an id that is the same in every retry, so it counts once however
-/// often it is sent. A removal names the additions that were shown, so it never touches one that
-/// the caller has not seen.
+/// A handle to one shopping cart, created by [`Client::cart`].
+///
+/// A cart is an observed-remove set. Each addition has a unique id (its *add_id*) that retries
+/// reuse, so it counts once. A removal cancels specific add_ids, so it never affects a concurrent
+/// addition. No causal context is needed, and there are no siblings.
 #[derive(Clone)]
 pub struct Cart {
     client: Client,
@@ -26,67 +28,69 @@ pub struct Cart {
     options: Options,
 }
 
-/// The content of a cart.
+/// The contents of a cart, returned by [`Cart::show`].
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Shown {
-    /// The items, sorted by article.
+    /// The items, sorted by SKU.
     pub items: Vec<Item>,
-    /// The cancelled add_ids that the cart remembers, oldest first (rule C1).
+    /// The cancelled add_ids that the cart still remembers, oldest first.
     pub cancelled: Vec<AddId>,
-    /// The read's context. Cart operations need none.
+    /// The causal context of the read. Cart operations do not need it.
     pub context: Context,
-    /// The number of owners that answered.
+    /// The number of owners (primary replicas) that responded.
     pub owners: u8,
-    /// The number of fallbacks that answered.
+    /// The number of fallback replicas that responded.
     pub fallbacks: u8,
 }
 
-/// An article in a cart.
+/// All additions of one SKU in a cart.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Item {
-    /// The article's name.
+    /// The product identifier.
     pub sku: String,
-    /// The quantity: the sum of its additions.
+    /// The total quantity over all additions.
     pub quantity: u64,
-    /// Its additions, oldest first.
+    /// The individual additions, oldest first.
     pub additions: Vec<Addition>,
 }
 
-/// An acknowledged addition.
+/// The result of [`Cart::add`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Added {
-    /// The addition's id, for [`Cart::cancel`].
+    /// The id of the addition, which [`Cart::cancel`] takes.
     pub add_id: AddId,
-    /// The nodes and slots that hold it.
+    /// How widely the addition was replicated when it was acknowledged.
     pub written: Written,
 }
 
-/// An acknowledged removal.
+/// The result of [`Cart::remove`].
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Removed {
-    /// The additions that were shown, and are cancelled now.
+    /// The ids of the additions that were cancelled.
     pub cancelled: Vec<AddId>,
-    /// The nodes and slots that hold the cancellation; `None` if nothing was shown.
+    /// How widely the cancellation was replicated, or `None` if there was nothing to cancel.
     pub written: Option<Written>,
 }
 
 impl Client {
-    /// The cart with this name in the bucket `carts`.
+    /// Returns a handle to the cart `name` in the built-in bucket `carts`. No request is made; a
+    /// cart that was never written is empty.
     pub fn cart(&self, name: impl Into<Vec<u8>>) -> Cart {
         self.cart_with(name, Options::bucket("carts"))
     }
 
-    /// The cart with this name, and options for all its operations.
+    /// Returns a handle to the cart `name` that uses `options` for every operation. The bucket must
+    /// be a cart bucket.
     pub fn cart_with(&self, name: impl Into<Vec<u8>>, options: Options) -> Cart {
         Cart { client: self.clone(), name: name.into(), options }
     }
 }
 
 impl Cart {
-    /// Reads the cart.
+    /// Reads the cart from R replicas and returns the merged contents.
     ///
     /// # Errors
-    /// See [`Error`]; the outcome of a read is never unknown.
+    /// Fails like [`Client::get`]. It is always safe to retry.
     pub async fn show(&self) -> Result<Shown, Error> {
         let read = self.client.read(&self.name, Operation::Get, &self.options).await?;
         let owners = read.owners;
@@ -96,23 +100,26 @@ impl Cart {
         Ok(Shown { items, cancelled, context: read.context, owners, fallbacks })
     }
 
-    /// Reads the own copy of the node that the options name, merged with no other.
+    /// Reads one node's replica of the cart, without a quorum or read repair. Select the node with
+    /// [`Target::Only`](crate::Target::Only) in the cart's options.
     ///
     /// # Errors
-    /// See [`Error`]; the outcome of a read is never unknown.
+    /// Fails like [`Client::get_local`]. It is always safe to retry.
     pub async fn show_local(&self) -> Result<Held<Vec<Item>>, Error> {
         self.client.held(&self.name, Operation::GetLocal, &self.options, items).await
     }
 
-    /// Adds an article. A caller that wants to repeat an addition of unknown outcome uses
-    /// [`Cart::change`] with an id of its own.
+    /// Adds `quantity` (1 to 1,000,000) of `sku` under a new add_id, and returns once W replicas
+    /// have made the addition durable.
     ///
-    /// If the id is refused as too old, because this machine's clock is behind and additions of
-    /// that time were reaped (T1), the addition is made under a newer one. That refusal is only
-    /// given where no earlier attempt may have taken effect.
+    /// If this machine's clock is so far behind that the id is refused as too old (see
+    /// [`Error::floor`]), the addition is retried under a newer id.
     ///
     /// # Errors
-    /// [`Error::Unknown`] if no node acknowledged it in time.
+    /// Returns [`Error::Unknown`] if the addition was sent but not acknowledged in time. Calling
+    /// `add` again generates another id and may add the item twice; to retry safely, use
+    /// [`Cart::change`] with an id from [`new_add_id`]. Returns [`Error::Refused`] if the cart is
+    /// full or an argument is out of range.
     pub async fn add(&self, sku: &str, quantity: u32) -> Result<Added, Error> {
         let mut add_id = new_add_id();
         loop {
@@ -127,27 +134,32 @@ impl Cart {
         }
     }
 
-    /// Cancels these additions, for good, on all copies.
+    /// Cancels the additions with the given ids, including any that have not reached the
+    /// coordinator yet.
     ///
     /// # Errors
-    /// [`Error::Unknown`] if no node acknowledged it in time.
+    /// Returns [`Error::Unknown`] if the cancellation was sent but not acknowledged in time. It is
+    /// idempotent, so it is safe to retry.
     pub async fn cancel(&self, add_ids: &[AddId]) -> Result<Written, Error> {
         self.change(add_ids, None).await
     }
 
-    /// Cancels additions and makes one, both or neither. It may be repeated.
+    /// Atomically cancels the additions `cancel` and makes the addition `add`.
     ///
     /// # Errors
-    /// [`Error::Unknown`] if no node acknowledged it in time.
+    /// Returns [`Error::Unknown`] if the change was sent but not acknowledged in time. It is
+    /// idempotent, so it is safe to retry with the same ids.
     pub async fn change(&self, cancel: &[AddId], add: Option<Addition>) -> Result<Written, Error> {
         let operation = Operation::Change { cancel: Arc::from(cancel), add, context: None };
         self.client.write(&self.name, operation, &self.options).await
     }
 
-    /// Removes an article: reads the cart and cancels the additions of the article that it shows.
+    /// Removes `sku` by reading the cart and cancelling the additions of it that the read returned.
+    /// Concurrent additions survive.
     ///
     /// # Errors
-    /// [`Error::Unknown`] if no node acknowledged the cancellation in time.
+    /// Returns the errors of [`Cart::show`] and [`Cart::cancel`]. A retry reads the cart again, so
+    /// it also cancels additions made in the meantime.
     pub async fn remove(&self, sku: &str) -> Result<Removed, Error> {
         let shown = self.show().await?;
         let items = shown.items.iter().filter(|item| item.sku == sku);

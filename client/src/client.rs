@@ -1,4 +1,4 @@
-//! The client: operations on keys. Success is an acknowledgement of a node, and nothing else.
+//! The client, its configuration, and operations on registers.
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,7 +14,7 @@ use cartwheel_rpc::ids::new_put_id;
 use futures::{FutureExt, future::BoxFuture};
 
 use crate::{
-    attempts::{Attempts, End},
+    attempts::{Attempts, OperationResult},
     connection::Connecting,
     error::Error,
     route::Routes,
@@ -22,28 +22,32 @@ use crate::{
     values::{Context, Found, Held, Options, Written},
 };
 
-/// A client's configuration.
+/// Configuration for [`Client::connect_with`].
 #[derive(Clone, Debug)]
 pub struct ClientConfig {
-    /// The cluster, and the time limits of connecting.
+    /// The expected cluster, TLS and connection timeouts.
     pub connecting: Connecting,
-    /// The time for which a node may be silent before the next one is asked beside it, in a read or
-    /// a cart operation. It doubles with every round.
-    pub patience: Duration,
-    /// The time beyond an operation's own for which its answer is waited for: a node answers
-    /// *unavailable* just when the operation's time is over.
+    /// How long a read or cart operation waits for a node before it is also sent to the next one.
+    /// It doubles after each round over all nodes. Defaults to 100 ms.
+    pub hedge_delay: Duration,
+    /// How long to wait for a response beyond [`Options::timeout`]. A node reports a missed quorum
+    /// only when that timeout expires, and the report needs time to arrive. Defaults to 250 ms.
     pub grace: Duration,
-    /// A node in this process. It is the first of a key's owners to be asked.
+    /// A node in the same process. It is called without a connection, and preferred for the keys
+    /// that it owns.
     pub local: Option<Arc<dyn LocalNode>>,
 }
 
 impl Default for ClientConfig {
     fn default() -> Self {
-        Self { connecting: Connecting::default(), patience: PATIENCE, grace: GRACE, local: None }
+        Self { connecting: Connecting::default(), hedge_delay: PATIENCE, grace: GRACE, local: None }
     }
 }
 
-/// A client of a cluster. Cheap to clone; clones share connections.
+/// A handle to a Cartwheel cluster.
+///
+/// The client keeps one multiplexed connection per node and reconnects on demand. Cloning is cheap,
+/// and clones share the connections and the cached layout.
 #[derive(Clone)]
 pub struct Client {
     routes: Arc<Routes>,
@@ -59,21 +63,23 @@ pub(crate) struct Read {
 }
 
 impl Client {
-    /// Connects to a cluster and fetches its layout from the nodes at these addresses
-    /// (`host:port`).
+    /// Connects to a cluster with the default configuration.
+    ///
+    /// `addresses` are seed nodes, as `host:port`. The client fetches the layout from the first one
+    /// that responds and discovers the other nodes from it.
     ///
     /// # Errors
-    /// [`Error::Unreachable`] if none of them answers.
+    /// Returns [`Error::Unreachable`] if no seed returns a layout.
     pub async fn connect(
         addresses: impl IntoIterator<Item = impl Into<String>>,
     ) -> Result<Self, Error> {
         Self::connect_with(addresses, ClientConfig::default()).await
     }
 
-    /// Connects with a configuration.
+    /// Connects to a cluster like [`Client::connect`], with the given configuration.
     ///
     /// # Errors
-    /// [`Error::Unreachable`] if none of them answers.
+    /// Returns [`Error::Unreachable`] if no seed returns a layout.
     pub async fn connect_with(
         addresses: impl IntoIterator<Item = impl Into<String>>,
         config: ClientConfig,
@@ -87,32 +93,40 @@ impl Client {
         Ok(Self { routes, config })
     }
 
-    /// Returns the layout as this client knows it.
+    /// Returns the cached layout, which may be out of date. Requests refresh it in the background
+    /// every few seconds.
     pub fn directory(&self) -> Option<Arc<Directory>> {
         self.routes.directory()
     }
 
-    /// Fetches the layout again.
+    /// Fetches the layout from the cluster, updates the cache and returns it.
     ///
     /// # Errors
-    /// [`Error::Unreachable`] if no node answers.
+    /// Returns [`Error::Unreachable`] if no node returns a layout.
     pub async fn refresh(&self) -> Result<Arc<Directory>, Error> {
         let within = self.config.connecting.connect * 2;
         self.routes.refresh(within).await.map_err(Error::Unreachable)
     }
 
-    /// Reads a register.
+    /// Reads a register and returns its values with their causal context.
+    ///
+    /// A missing or deleted key has no values. Concurrent writes are returned as siblings; see
+    /// [`Client::resolve`] for merging them.
     ///
     /// # Errors
-    /// See [`Error`]; the outcome of a read is never unknown.
+    /// Returns [`Error::Unavailable`] if fewer than R replicas respond in time,
+    /// [`Error::Unreachable`] if no node responds, and [`Error::Refused`] for an invalid request.
+    /// Reads are always safe to retry.
     pub async fn get(&self, key: &[u8], options: &Options) -> Result<Found, Error> {
         found(self.read(key, Operation::Get, options).await?)
     }
 
-    /// Reads the own copy of the node that `options.target` names, merged with no other.
+    /// Reads one node's replica of a register, without a quorum or read repair. Select the node
+    /// with [`Target::Only`](crate::Target::Only).
     ///
     /// # Errors
-    /// See [`Error`]; the outcome of a read is never unknown.
+    /// Returns [`Error::Unreachable`] if the node does not respond, and [`Error::Refused`] if the
+    /// request is invalid or the replica is corrupt. It is safe to retry.
     pub async fn get_local(
         &self,
         key: &[u8],
@@ -121,24 +135,30 @@ impl Client {
         self.held(key, Operation::GetLocal, options, values).await
     }
 
-    /// Accepts the loss of what only damaged copies of a record held, at the owner that
-    /// `options.target` names: its copy counts as whole again with what all other owners hold, and
-    /// the others mend theirs from it. Returns the number of values or additions that are left.
+    /// Accepts the loss of the data that only corrupt replicas of a key held.
+    ///
+    /// The owner selected by [`Options::target`] rebuilds its replica from what the other owners
+    /// still have, and they repair theirs from it. The result's `content` is the number of values
+    /// or additions that remain. With TLS this requires an admin certificate.
     ///
     /// # Errors
-    /// [`Error::Refused`] if that node's copy is not damaged or can be mended after all, or if
-    /// another owner has not reported its copy in time. See [`Error`]; where no answer came,
-    /// repeating it does no harm.
+    /// Returns [`Error::Refused`] if the replica is not corrupt, can still be repaired without
+    /// loss, or another owner does not respond in time. It is safe to retry.
     pub async fn accept_loss(&self, key: &[u8], options: &Options) -> Result<Held<usize>, Error> {
         let left = |object: &Object| Ok(object.entries().len());
         self.held(key, Operation::AcceptLoss, options, left).await
     }
 
-    /// Replaces the values that `context` covers by one value. Without a context nothing is
-    /// replaced, and the value becomes a sibling.
+    /// Writes a value to a register, and returns once W replicas have made it durable.
+    ///
+    /// The value replaces the values that `context` covers, so pass the context of the preceding
+    /// read. Without a context nothing is replaced, and the value becomes a sibling of any existing
+    /// ones. Keys are limited to 1 KiB and values to 1 MiB.
     ///
     /// # Errors
-    /// [`Error::Unknown`] if the write was sent and not acknowledged; it is not repeated then.
+    /// Returns [`Error::Unknown`] if the write was sent but not acknowledged. The client does not
+    /// retry it, because that could create a duplicate sibling; read the key to find out. After any
+    /// other error nothing was written.
     pub async fn put(
         &self,
         key: &[u8],
@@ -156,10 +176,12 @@ impl Client {
         self.write(key, operation, options).await
     }
 
-    /// Removes the values that `context` covers.
+    /// Deletes the values of a register that `context` covers, and returns once W replicas have
+    /// made the deletion durable. Values written concurrently survive.
     ///
     /// # Errors
-    /// [`Error::Unknown`] if the write was sent and not acknowledged; it is not repeated then.
+    /// Returns [`Error::Unknown`] if the deletion was sent but not acknowledged; the client does
+    /// not retry it. After any other error nothing was deleted.
     pub async fn delete(
         &self,
         key: &[u8],
@@ -186,7 +208,7 @@ impl Client {
         options: &Options,
     ) -> Result<Read, Error> {
         let request = request(key, operation, options.r, options)?;
-        match self.carry_out(request, options).await? {
+        match self.execute(request, options).await? {
             Response::Found { object, context, owners, fallbacks } => {
                 Ok(Read { object, context: Context(context), owners, fallbacks })
             }
@@ -206,7 +228,7 @@ impl Client {
     ) -> Result<Held<T>, Error> {
         let request = request(key, operation, None, options)?;
         let key = request.key.clone();
-        match self.carry_out(request, options).await? {
+        match self.execute(request, options).await? {
             Response::Held { object, owes } => {
                 let digest = object.digest(&key).0;
                 let is_stored = owes > 0 || !object.is_new();
@@ -231,7 +253,7 @@ impl Client {
         options: &Options,
     ) -> Result<Written, Error> {
         let request = request(key, operation, options.w, options)?;
-        match self.carry_out(request, options).await? {
+        match self.execute(request, options).await? {
             Response::Written { slots, nodes, zones } => Ok(Written { slots, nodes, zones }),
             other @ (Response::Found { .. } | Response::Held { .. } | Response::Refused(_)) => {
                 Err(Error::Unknown(Ambiguity::Silence(format!("the node answered {other}"))))
@@ -241,9 +263,9 @@ impl Client {
 
     /// Carries a request out at one node after the other until one answers it or the time is over.
     /// Boxed: else every caller's future holds it, and every caller's crate compiles it.
-    fn carry_out(&self, request: Request, options: &Options) -> BoxFuture<'_, End> {
-        self.routes.keep_fresh(false);
-        Attempts::new(self, request, options).carry_out(options.timeout).boxed()
+    fn execute(&self, request: Request, options: &Options) -> BoxFuture<'_, OperationResult> {
+        self.routes.maybe_refresh(false);
+        Attempts::new(self, request, options).execute(options.timeout).boxed()
     }
 }
 

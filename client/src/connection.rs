@@ -1,4 +1,4 @@
-//! One client's connection to one node, with a method for each call.
+//! A connection to a single node, with one method per RPC.
 
 use std::time::{Duration, Instant};
 
@@ -29,18 +29,19 @@ use crate::{
     service::{Directory, RequestError, Status},
 };
 
-/// How a client connects to nodes.
+/// Options for opening connections to nodes.
 #[derive(Clone, Debug)]
 pub struct Connecting {
-    /// The cluster; nodes of another refuse. `None` takes any.
+    /// The expected cluster id; nodes of any other cluster refuse the connection. `None` accepts
+    /// any cluster, and a [`Client`](crate::Client) then stays with the first that it reaches.
     pub cluster: Option<ClusterId>,
-    /// The formats that the client speaks.
+    /// The range of wire format versions that the client supports.
     pub formats: Formats,
-    /// The time limit of connecting.
+    /// The timeout for establishing a connection. Defaults to one second.
     pub connect: Duration,
-    /// The time limit of the handshake.
+    /// The timeout for the handshake. Defaults to one second.
     pub handshake: Duration,
-    /// The client's certificate, and the authority that it believes; `None` without TLS.
+    /// The client certificate and trusted CA, or `None` for plain TCP.
     pub tls: Option<Tls>,
 }
 
@@ -56,7 +57,10 @@ impl Default for Connecting {
     }
 }
 
-/// A connection to one node, which concurrent requests share. It is not reopened when it is lost.
+/// A multiplexed connection to a single node.
+///
+/// It does not route, retry or reconnect; most applications should use [`Client`](crate::Client).
+/// Each method's `within` is the timeout of the call. Dropping the connection closes it.
 #[derive(Debug)]
 pub struct Connection {
     api: ClientApiClient,
@@ -68,21 +72,22 @@ pub struct Connection {
 /// The result of sending one request to one node.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Attempt {
-    /// The node answered.
+    /// The node responded, possibly with a refusal.
     Answered(Response),
-    /// The node did not admit the request: nothing was started.
+    /// The node rejected the request before processing it, so it had no effect.
     Rejected(RequestError),
-    /// The request never left this process: nothing was started.
+    /// The request was not sent, so it had no effect.
     NotSent(String),
-    /// The request may have left, and no answer came: a write's outcome is not known.
+    /// The request may have been sent, but no valid response arrived. The outcome of a write is
+    /// unknown.
     Silent(String),
 }
 
 impl Connection {
-    /// Connects to `address` (`host:port`).
+    /// Connects to `address` (`host:port`) and performs the handshake.
     ///
     /// # Errors
-    /// Nobody listens, no handshake in time, a refusal.
+    /// Returns [`Closed`] if the node is unreachable, or TLS or the handshake fails or times out.
     pub async fn open(address: &str, how: &Connecting) -> Result<Self, Closed> {
         let hello =
             Hello { kind: Kind::Client, cluster: how.cluster, formats: how.formats, layout: None };
@@ -101,12 +106,12 @@ impl Connection {
         Ok(Self { api: client, welcome, received, dispatching })
     }
 
-    /// The node at the other end.
+    /// Returns the id of the connected node.
     pub fn node(&self) -> NodeId {
         self.welcome.node
     }
 
-    /// The cluster at the other end.
+    /// Returns the id of the connected node's cluster.
     pub fn cluster(&self) -> ClusterId {
         self.welcome.cluster
     }
@@ -116,13 +121,13 @@ impl Connection {
         self.received.bytes()
     }
 
-    /// Whether requests can still be made.
+    /// Returns `false` once the connection has been lost.
     pub fn is_open(&self) -> bool {
         !self.dispatching.is_finished()
     }
 
-    /// Sends a request and waits for the answer, at most `within`. A caller that gives up sooner
-    /// leaves a write's outcome unknown.
+    /// Sends a request and waits up to `within` for the response. Dropping the future leaves the
+    /// outcome of a write unknown.
     pub async fn request(&self, request: &Request, within: Duration) -> Attempt {
         if !self.is_open() {
             return Attempt::NotSent("the connection is closed".into());
@@ -145,39 +150,38 @@ impl Connection {
         }
     }
 
-    /// Returns the layout as this node knows it; `None` before it has a view.
+    /// Returns the node's current layout, or `None` if it does not have one yet.
     ///
     /// # Errors
-    /// The connection is lost, or no answer came in time.
+    /// Returns [`Closed`] if the connection is lost or the call times out.
     pub async fn directory(&self, within: Duration) -> Result<Option<Directory>, Closed> {
         let answered = call_within(within, |context| self.api.directory(context)).await;
         answered.map_err(|error| closed(&error, within))
     }
 
-    /// Returns the node's state and counters.
+    /// Returns the node's status and counters.
     ///
     /// # Errors
-    /// The connection is lost, or no answer came in time.
+    /// Returns [`Closed`] if the connection is lost or the call times out.
     pub async fn status(&self, within: Duration) -> Result<Status, Closed> {
         let answered = call_within(within, |context| self.api.status(context)).await;
         answered.map_err(|error| closed(&error, within))
     }
 
-    /// Returns the cluster's state as this node knows it.
+    /// Returns the cluster state as this node sees it.
     ///
     /// # Errors
-    /// The connection is lost, or no answer came in time.
+    /// Returns [`Closed`] if the connection is lost or the call times out.
     pub async fn members(&self, within: Duration) -> Result<Members, Closed> {
         let answered = call_within(within, |context| self.api.members(context)).await;
         answered.map_err(|error| closed(&error, within))
     }
 
-    /// Stages changes, all or none of them, and returns a preview of what they do. With `only_plan`
-    /// nothing is staged. The inner error says why the node refused them.
+    /// Stages layout changes through this node; see [`Client::stage`](crate::Client::stage).
     ///
     /// # Errors
-    /// The connection is lost, or no answer came in time: then the changes may be staged, and
-    /// staging them again, with the same ids, does no harm.
+    /// Returns [`Closed`] if the connection is lost or the call times out. The changes may have
+    /// been staged; staging them again is idempotent.
     pub async fn stage(
         &self,
         changes: Vec<NewChange>,
@@ -189,10 +193,11 @@ impl Connection {
         answered.map_err(|error| closed(&error, within))
     }
 
-    /// Begins a run of reap rounds. The inner error says why the node began none.
+    /// Starts reaping on this node; see [`Client::reap_at`](crate::Client::reap_at).
     ///
     /// # Errors
-    /// The connection is lost, or no answer came in time: then the run may have begun.
+    /// Returns [`Closed`] if the connection is lost or the call times out. The run may have
+    /// started.
     pub async fn reap(
         &self,
         up_to: Option<AddId>,
@@ -203,19 +208,20 @@ impl Connection {
         answered.map_err(|error| closed(&error, within))
     }
 
-    /// Returns how far the node's runs of reap rounds are.
+    /// Returns the progress of reaping on this node.
     ///
     /// # Errors
-    /// The connection is lost, or no answer came in time.
+    /// Returns [`Closed`] if the connection is lost or the call times out.
     pub async fn reaping(&self, within: Duration) -> Result<ReapSeen, Closed> {
         let answered = call_within(within, |context| self.api.reaping(context)).await;
         answered.map_err(|error| closed(&error, within))
     }
 
-    /// Returns a page of what the node itself holds. The inner error says why it sent none.
+    /// Returns one page of this node's records; see
+    /// [`Client::copies_at`](crate::Client::copies_at).
     ///
     /// # Errors
-    /// The connection is lost, or no answer came in time.
+    /// Returns [`Closed`] if the connection is lost or the call times out.
     pub async fn copies(
         &self,
         query: CopyQuery,

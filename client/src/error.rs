@@ -1,4 +1,4 @@
-//! Errors of operations, and whether a failed write may have taken effect.
+//! Client errors, which distinguish definite failures from unknown outcomes.
 
 use cartwheel_protocol::{
     id::AddId,
@@ -6,40 +6,46 @@ use cartwheel_protocol::{
     requests::retry::{Ambiguity, Failure},
 };
 
-/// Why an operation did not succeed, or is not known to have succeeded.
+/// The error of a client operation.
+///
+/// Only [`Error::Unknown`] means that a write to a key may have taken effect; see
+/// [`Error::is_definite`].
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum Error {
-    /// The operation was refused: nothing has changed and nothing will.
+    /// A node rejected the request, and nothing has changed. A retry helps only if the [`Refusal`]
+    /// is transient, such as overload.
     #[error("refused: {0}")]
     Refused(Refusal),
-    /// Too few nodes answered a read in time.
+    /// A read did not reach its quorum in time. It is safe to retry.
     #[error("unavailable: {have} of {need} answered in time")]
     Unavailable {
-        /// The number of answers.
+        /// The number of replicas that responded.
         have: u8,
-        /// The quorum.
+        /// The number of responses required.
         need: u8,
     },
-    /// A write that may have taken effect, or still may, or not. A cart operation can be repeated
-    /// with the same ids; a register must be read again.
+    /// The outcome of a write is unknown: it may have taken effect, or may do so later. Retry a
+    /// cart operation with the same ids; read a register again before writing it.
     #[error("outcome unknown: {0}")]
     Unknown(Ambiguity),
-    /// No node could be reached, or none answered a read; nothing has changed.
+    /// No node could be reached, or none responded to a read. No key has changed, and it is safe to
+    /// retry. Administrative methods also return this when a call timed out; see their
+    /// documentation.
     #[error("no node could be reached: {0}")]
     Unreachable(String),
-    /// The context is damaged or was never one.
+    /// The causal context is corrupt. Read the key again to get a valid one.
     #[error("the context is damaged; read the key again and use the context of that read")]
     DamagedContext,
-    /// The client's certificate does not allow the operation; nothing has changed.
+    /// The client's certificate does not authorize the operation. Nothing has changed.
     #[error("forbidden: that needs a certificate for admin.cartwheel.internal")]
     Forbidden,
-    /// The bucket's name is invalid.
+    /// The bucket name is invalid: it must be 1 to 64 characters of `a-z`, `0-9`, `-` and `_`.
     #[error("{0:?} is no bucket's name: 1 to 64 characters of a-z, 0-9, - and _")]
     BucketName(String),
-    /// The node's answer does not fit the request.
+    /// The node could not decode the request, or its response does not match the request.
     #[error("unexpected answer: {0}")]
     Unexpected(String),
-    /// The resolver cannot decode a stored value.
+    /// A [`Resolver`](crate::Resolver) failed to decode a stored value.
     #[error("a value cannot be decoded: {0}")]
     BadValue(String),
 }
@@ -54,8 +60,12 @@ impl Error {
         }
     }
 
-    /// The newest add_id that is refused, if the addition's is too old (T1): nothing has changed,
-    /// and the addition may be made anew with a newer id, as [`Cart::add`](crate::Cart::add) does.
+    /// If an addition was refused because its id is too old, returns the newest id that the cluster
+    /// refuses.
+    ///
+    /// The cluster refuses ids from a period whose cancellations it may have garbage-collected.
+    /// Nothing has changed, so the addition can be retried under a newer id, as
+    /// [`Cart::add`](crate::Cart::add) does.
     pub fn floor(&self) -> Option<AddId> {
         match self {
             Self::Refused(Refusal::TooOld(floor)) => Some(*floor),
@@ -71,7 +81,8 @@ impl Error {
         }
     }
 
-    /// Whether it is certain that nothing has changed and nothing will.
+    /// Returns `true` if the operation definitely had no effect, which holds for every variant
+    /// except [`Error::Unknown`].
     pub fn is_definite(&self) -> bool {
         match self {
             Self::Unknown(_) => false,

@@ -1,15 +1,67 @@
-//! The client library: operations on keys and carts, and what operators ask of a cluster.
+//! The Rust client for Cartwheel, a Dynamo-style key-value store.
 //!
-//! An application uses [`Client`]: it goes straight to an owner of the key, retries what may be
-//! retried, and never reports success without an acknowledgement. `examples/` shows a cart, a
-//! session and a catalogue.
+//! A [`Client`] caches the cluster layout and sends each request directly to an *owner* (a primary
+//! replica) of its key. It fails over to other nodes, retries where that is safe, and reports
+//! success only after a quorum has made the write durable. It requires a tokio runtime.
 //!
-//! The client knows the layout, so a request needs no hop of its own to find an owner. What goes
-//! over the wire is in `cartwheel-rpc`; the parts of it that callers need are here under the same
-//! names.
+//! # Example
 //!
-//! tarpc writes a tracing span for every call; run with the filter `tarpc=warn`
-//! ([`TARPC_LOG_FILTER`]), for its spans cost about as much as the calls.
+//! ```no_run
+//! use cartwheel_client::{Client, Options};
+//!
+//! # async fn example() -> Result<(), cartwheel_client::Error> {
+//! let client = Client::connect(["127.0.0.1:7400", "127.0.0.1:7401"]).await?;
+//!
+//! // A cart merges concurrent changes by itself.
+//! let cart = client.cart("ann");
+//! cart.add("milk", 2).await?;
+//! for item in cart.show().await?.items {
+//!     println!("{} × {}", item.quantity, item.sku);
+//! }
+//!
+//! // A register returns concurrent values as siblings. A put with the read's context
+//! // replaces them.
+//! let options = Options::default();
+//! let found = client.get(b"colour", &options).await?;
+//! client.put(b"colour", Some(&found.context), b"red", &options).await?;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! The repository's `examples/` directory has complete programs, one of which merges siblings with
+//! a [`Resolver`].
+//!
+//! # Consistency
+//!
+//! Requests use a *sloppy quorum* by default: a *fallback* replica stands in for an unreachable
+//! owner. Writes then stay available during failures, and reads are eventually consistent. With
+//! [`Options::strict`] only owners count, and a strict read sees every strict write that was
+//! acknowledged before it began.
+//!
+//! # Errors and retries
+//!
+//! The client retries until [`Options::timeout`] expires. A write that fails with
+//! [`Error::Unknown`] may still take effect; after any other error nothing has changed.
+//!
+//! | operation | retried by the client | after [`Error::Unknown`] |
+//! | --- | --- | --- |
+//! | reads | yes | does not occur |
+//! | [`Cart::change`], [`Cart::cancel`] | yes | retry with the same ids |
+//! | [`Cart::add`] | yes | a second call may add the item twice |
+//! | [`Client::put`], [`Client::delete`] | only if definitely not applied | read the key again |
+//!
+//! Dropping the future of a write also leaves its outcome unknown.
+//!
+//! # Administration
+//!
+//! [`Client`] also reports the cluster's state ([`Client::members`]), changes its layout
+//! ([`Client::stage`]) and waits for convergence ([`Client::quiet`]). The wire types that these
+//! methods use are re-exported from `cartwheel-rpc`.
+//!
+//! # Logging
+//!
+//! tarpc creates a tracing span for every call, which costs about as much as the call itself. Add
+//! [`TARPC_LOG_FILTER`] to the log filter to disable them.
 
 mod admin;
 mod attempts;
@@ -28,7 +80,7 @@ pub mod verdict;
 pub use admin::NodeReport;
 pub use bootstrap::bootstrap_cluster;
 pub use cart::{Added, Cart, Item, Removed, Shown};
-/// The core's types that this crate's functions take and return.
+/// Protocol types that appear in this crate's API.
 pub use cartwheel_protocol::{
     id::{AddId, NodeId},
     limits::MAX_SKU,

@@ -1,4 +1,4 @@
-//! Listing: the keys of a bucket, partition by partition.
+//! Listing of a bucket's keys, one partition at a time.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,24 +23,28 @@ struct Versions {
 }
 
 impl Client {
-    /// The number of partitions of the cluster: their numbers begin with zero.
+    /// Returns the number of partitions in the cluster. Partitions are numbered from 0.
     pub fn partitions(&self) -> u32 {
         self.directory().map_or(0, |directory| directory.partitions)
     }
 
-    /// The partition of a key in a bucket; `None` for a name that no bucket has.
+    /// Returns the partition of `key` in `bucket`, or `None` if the bucket name is invalid. No
+    /// request is made.
     pub fn partition_of(&self, bucket: &str, key: &[u8]) -> Option<u32> {
         let key = Key::new(BucketName::new(bucket)?, key);
         self.directory()?.partition(&key).map(|partition| partition.0)
     }
 
-    /// The keys of a bucket in one partition, sorted. So many owners are asked that every
-    /// acknowledged write is at one of them; what fallbacks still hold for all of these is missing.
-    /// Deleted registers and emptied carts are left out. It needs the rights of an operator.
+    /// Returns the keys of `bucket` in one partition, excluding deleted registers and empty carts.
+    ///
+    /// The listing merges N − W + 1 owners, so it overlaps every write that W owners acknowledged.
+    /// It can miss a write that is still held as hints, and it is not a snapshot. With TLS this
+    /// requires an admin certificate.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] if too few owners answer, and [`Error::BucketName`] if there is no
-    /// such bucket.
+    /// Returns [`Error::Unavailable`] if too few owners respond before the timeout `within`,
+    /// [`Error::BucketName`] if the bucket does not exist, [`Error::Refused`] while it is being
+    /// restored, and [`Error::Forbidden`] without an admin certificate. It is safe to retry.
     pub async fn keys_in(
         &self,
         bucket: &str,

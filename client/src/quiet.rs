@@ -1,4 +1,4 @@
-//! A quiet cluster: nothing is in flight, nothing is owed, and all copies are equal.
+//! Waiting for convergence: no requests in flight, no pending hints, and identical replicas.
 
 use std::{
     collections::BTreeMap,
@@ -19,26 +19,30 @@ const SURVEY_EVERY: Duration = Duration::from_millis(100);
 /// without a hint: the first of them may have begun before.
 const QUIET_PASSES: u64 = 2;
 
-/// The cluster did not become quiet in time.
+/// The error of [`Client::quiet`]: the cluster did not converge in time.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("not quiet within {within:?}: {}", waits_for.join("; "))]
 pub struct NotQuiet {
-    /// The time limit.
+    /// The timeout that expired.
     pub within: Duration,
-    /// A sentence for each thing that is not quiet.
+    /// A description of each activity that was still pending.
     pub waits_for: Vec<String>,
 }
 
 impl Client {
-    /// Waits until the cluster is quiet: one layout everywhere, nothing staged, no node draining,
-    /// catching up or reaping, no request in flight, no step that is not durable, no hint owed, no
-    /// damaged record to mend, and no tree that differs: since it last wrote, each shard has found
-    /// every other owner's tree equal (where anti-entropy is on).
+    /// Waits until the cluster is *quiet*, that is, has converged:
     ///
-    /// Calls `report` with what is waited for whenever that changes.
+    /// - All nodes have the same layout, and no change is staged or in progress.
+    /// - No node is draining, catching up or reaping.
+    /// - No request is in flight, and every write is durable.
+    /// - No hint is pending, and no corrupt record awaits repair.
+    /// - If anti-entropy is enabled, all owners have compared their Merkle trees since their last
+    ///   write and found them equal.
+    ///
+    /// `report` is called with the pending activities whenever they change.
     ///
     /// # Errors
-    /// [`NotQuiet`] when the time is over.
+    /// Returns [`NotQuiet`] if the timeout `within` expires first.
     pub async fn quiet(
         &self,
         within: Duration,
@@ -248,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn each_thing_that_is_not_quiet_is_named_and_begins_the_passes_again() {
+    fn each_pending_activity_is_named_and_restarts_the_passes() {
         type Break = fn(&mut NodeReport);
         let cases: [(Break, &str); 11] = [
             (|report| report.members = Err("gone".into()), "n1 does not answer (gone)"),

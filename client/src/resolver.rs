@@ -1,4 +1,5 @@
-//! Resolvers: siblings merged into one value by the application (paper §4.4).
+//! Application-defined conflict resolution (*semantic reconciliation*, section 4.4 of the Dynamo
+//! paper).
 
 use crate::{
     client::Client,
@@ -6,48 +7,51 @@ use crate::{
     values::{Context, Options, Written},
 };
 
-/// An application's encoding of its values, and its merge of siblings.
+/// Defines how an application's values are encoded and how siblings are merged.
 ///
-/// The order of siblings means nothing, so `merge` should give the same result in any order:
-/// commutative and associative.
+/// Siblings arrive in no particular order, so [`Resolver::merge`] should be commutative and
+/// associative.
 pub trait Resolver {
-    /// The application's value.
+    /// The application's value type.
     type Value;
 
-    /// Decodes the bytes that [`Resolver::encode`] returns.
+    /// Decodes bytes produced by [`Resolver::encode`].
     ///
     /// # Errors
-    /// A sentence that says what is wrong with the bytes.
+    /// Returns a description of the problem, which callers receive as [`Error::BadValue`].
     fn decode(&self, bytes: &[u8]) -> Result<Self::Value, String>;
 
     /// Encodes a value for storage.
     fn encode(&self, value: &Self::Value) -> Vec<u8>;
 
-    /// Merges two values that were written without knowledge of each other.
+    /// Merges two concurrently written values into one.
     fn merge(&self, left: Self::Value, right: Self::Value) -> Self::Value;
 
-    /// Called before siblings are merged, with their number: to count or log conflicts.
+    /// Called with the number of siblings before they are merged, for metrics or logging. The
+    /// default logs at debug level.
     fn on_conflict(&self, key: &[u8], siblings: usize) {
         tracing::debug!(key = %key.escape_ascii(), siblings, "siblings are merged");
     }
 }
 
-/// A register read through a resolver.
+/// The result of [`Client::resolve`].
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Resolved<V> {
-    /// The value, merged from its siblings; `None` if there is none.
+    /// The merged value, or `None` if the key is missing or deleted.
     pub value: Option<V>,
-    /// The number of siblings.
+    /// The number of values that were read; more than 1 means that there was a conflict.
     pub siblings: usize,
-    /// The context that covers all siblings: a put with it replaces them.
+    /// The causal context. A put with it replaces all the siblings that were read.
     pub context: Context,
 }
 
 impl Client {
-    /// Reads a register and merges its siblings.
+    /// Reads a register and merges its siblings with `resolver`. The merged value is not written
+    /// back.
     ///
     /// # Errors
-    /// Those of [`Client::get`], and [`Error::BadValue`].
+    /// Returns the errors of [`Client::get`], or [`Error::BadValue`] if a sibling cannot be
+    /// decoded.
     pub async fn resolve<R: Resolver>(
         &self,
         key: &[u8],
@@ -70,11 +74,15 @@ impl Client {
         Ok(Resolved { value, siblings, context: found.context })
     }
 
-    /// Reads a register, merges its siblings, changes the value and puts it back in their place.
-    /// Concurrent puts remain as siblings for the next update to merge.
+    /// Reads a register, merges its siblings, applies `change`, and writes the result back. Returns
+    /// the new value and the acknowledgement.
+    ///
+    /// This is not atomic: a concurrent write becomes a sibling, which the next read merges.
+    /// [`Options::timeout`] applies to the read and the write separately.
     ///
     /// # Errors
-    /// Those of [`Client::put`] and [`Client::resolve`].
+    /// Returns the errors of [`Client::resolve`] and [`Client::put`]. After [`Error::Unknown`], a
+    /// retry may apply `change` twice.
     pub async fn update<R: Resolver>(
         &self,
         key: &[u8],

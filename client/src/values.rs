@@ -1,4 +1,4 @@
-//! Contexts, options, and the results of reads and writes.
+//! Causal contexts, request options, and the results of reads and writes.
 
 use std::{fmt, str::FromStr, time::Duration};
 
@@ -6,90 +6,98 @@ use cartwheel_protocol::{context::Context as CoreContext, id::NodeId};
 
 use crate::error::Error;
 
-/// The causal context of a read: the write that follows from the read takes it. Callers keep it as
-/// opaque bytes or as their hexadecimal text.
+/// The causal context of a read: an opaque vector clock that identifies the values it returned.
+///
+/// Pass it to the next write of the same key to replace those values. A context is valid only for
+/// its cluster, bucket and key. It can be stored as bytes ([`Context::to_bytes`]) or as hexadecimal
+/// text (`Display` and `FromStr`).
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Context(pub(crate) CoreContext);
 
-/// Options of an operation. `Options::default()` is the bucket `default` with its own quorums,
-/// sloppy, within five seconds.
+/// Per-request options.
+///
+/// The default is the bucket `default` with its default R and W, a sloppy quorum, and a timeout of
+/// five seconds.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Options {
-    /// The bucket.
+    /// The name of the bucket.
     pub bucket: String,
-    /// The read quorum; `None` is the bucket's default.
+    /// The read quorum R, from 1 to the bucket's N. `None` uses the bucket's default.
     pub r: Option<u8>,
-    /// The write quorum; `None` is the bucket's default.
+    /// The write quorum W, from 1 to the bucket's N. `None` uses the bucket's default.
     pub w: Option<u8>,
-    /// Whether only owners count (strict), not their fallbacks too (sloppy).
+    /// Whether only owners count towards the quorum (strict), or fallback replicas too (sloppy).
     pub strict: bool,
-    /// The time for the whole operation, retries included.
+    /// The timeout for the whole operation, including retries.
     pub timeout: Duration,
-    /// The node that coordinates the operation.
+    /// Which node coordinates the request.
     pub target: Target,
 }
 
-/// The node that coordinates the operation.
+/// Selects the node that coordinates a request.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum Target {
-    /// An owner of the key, or another node if that one fails.
+    /// Prefer the key's owners, and fail over to other nodes.
     #[default]
     Owners,
-    /// This node first, then the others.
+    /// Try this node first, then fail over as usual.
     First(NodeId),
-    /// This node, once, and no other.
+    /// Make a single attempt at this node, without failover or retries.
     Only(NodeId),
 }
 
 /// The result of reading a register.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Found {
-    /// No value, one, or siblings.
+    /// The current values: none if the key is missing or deleted, and several (siblings) after
+    /// concurrent writes.
     pub values: Vec<Vec<u8>>,
-    /// The context for the write that follows.
+    /// The causal context to pass to the next write of this key.
     pub context: Context,
-    /// The number of owners that answered.
+    /// The number of owners (primary replicas) that responded.
     pub owners: u8,
-    /// The number of fallbacks that answered.
+    /// The number of fallback replicas that responded.
     pub fallbacks: u8,
 }
 
-/// One node's own copy of a key.
+/// One node's replica of a key, for diagnostics.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Held<T> {
-    /// What the copy shows: values, or a cart's items.
+    /// The replica's visible content: a register's values or a cart's items.
     pub content: T,
-    /// The hash of all that nodes exchange of the copy, including what it does not show:
-    /// cancellations and the version vector. Two copies are equal if their digests are.
+    /// A hash of the replicated state, including cancellations and the version vector. Replicas
+    /// with equal digests are identical.
     pub digest: u128,
-    /// Its version vector: each coordinator of the key, with the number of its writes that are
-    /// seen.
+    /// The version vector, as pairs of actor and counter.
     pub clock: Vec<(String, u64)>,
-    /// Whether the node stores a record of the key at all.
+    /// Whether the node stores a record for the key, which may be a tombstone.
     pub is_stored: bool,
-    /// The number of owners that lack it as far as the node knows: it keeps a hint for each of
-    /// them.
+    /// The number of owners for which the node holds this record as a hint.
     pub owes: u8,
 }
 
-/// A write that is durable on a quorum of slots.
+/// The acknowledgement of a write: where it was durable when the quorum was reached.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Written {
-    /// The number of the key's slots that hold it.
+    /// The number of the key's N replica slots that stored it. A slot is filled by its owner or by
+    /// a fallback.
     pub slots: u8,
-    /// The number of distinct nodes that hold it.
+    /// The number of distinct nodes that stored it.
     pub nodes: u8,
-    /// The number of distinct zones of those nodes.
+    /// The number of distinct zones that those nodes are in.
     pub zones: u8,
 }
 
 impl Context {
-    /// Encodes the context.
+    /// Serializes the context, with a checksum.
     pub fn to_bytes(&self) -> Vec<u8> {
         self.0.encode()
     }
 
-    /// Decodes a context and checks it for damage.
+    /// Deserializes a context produced by [`Context::to_bytes`].
+    ///
+    /// # Errors
+    /// Returns [`Error::DamagedContext`] if the bytes are malformed or the checksum does not match.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Error> {
         CoreContext::decode(bytes).map(Self).map_err(|_| Error::DamagedContext)
     }
@@ -122,7 +130,7 @@ impl Default for Options {
 }
 
 impl Options {
-    /// Options for a bucket: its own quorums, sloppy, within five seconds.
+    /// Returns the default options for the bucket `name`.
     pub fn bucket(name: impl Into<String>) -> Self {
         Self {
             bucket: name.into(),
@@ -134,25 +142,25 @@ impl Options {
         }
     }
 
-    /// Sets the quorums.
+    /// Sets R and W. `None` uses the bucket's default.
     #[must_use]
     pub fn with_quorums(self, r: Option<u8>, w: Option<u8>) -> Self {
         Self { r, w, ..self }
     }
 
-    /// Counts owners only.
+    /// Requires a strict quorum, in which only owners count.
     #[must_use]
     pub fn strict(self) -> Self {
         Self { strict: true, ..self }
     }
 
-    /// Sets the time for the whole operation.
+    /// Sets the timeout for the whole operation, including retries.
     #[must_use]
     pub fn within(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
     }
 
-    /// Sets the node that coordinates the operation.
+    /// Sets which node coordinates the request.
     #[must_use]
     pub fn at(self, target: Target) -> Self {
         Self { target, ..self }
@@ -180,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_context_survives_as_text_and_damage_is_noticed() {
+    fn context_round_trips_as_text_and_corruption_is_detected() {
         let text = context().to_string();
         assert_eq!(text.parse(), Ok(context()));
         for at in 0..text.len() {

@@ -1,5 +1,5 @@
-//! Verdict on a cluster in one line, with which `cartwheel status` begins, and the answers of all
-//! nodes that it rests on.
+//! Cluster health: the status of every node, and the one-line summary that `cartwheel status`
+//! prints.
 
 use std::time::Duration;
 
@@ -15,18 +15,18 @@ use crate::{
     error::Error,
 };
 
-/// One node's answer, or why there is none.
+/// One node's status and view of the cluster, or the reason why it did not respond.
 pub type Answer = Result<(Status, Members), String>;
 
 /// The number of nodes that a reason names.
-const NAMED: usize = 3;
+const MAX_NAMED: usize = 3;
 
 impl Client {
-    /// The cluster as one node knows it, and what each of its nodes says of itself within this
-    /// time.
+    /// Returns the cluster's membership, and the [`Answer`] of every node that has not been
+    /// removed. The timeout `within` applies to each of the two steps.
     ///
     /// # Errors
-    /// [`Error::Unreachable`] if no node answers at all.
+    /// Returns [`Error::Unreachable`] if no node responds.
     pub async fn states(
         &self,
         within: Duration,
@@ -42,10 +42,11 @@ impl Client {
     }
 }
 
-/// Asks one node for its state and for what it knows of the members, within this time.
+/// Fetches one node's status and view of the cluster over a new connection.
 ///
 /// # Errors
-/// Why there is no answer, in words.
+/// Returns a message if the node does not respond before the timeout `within`, or if a different
+/// node is at its address.
 pub async fn state_of(row: &RowSeen, how: &Connecting, within: Duration) -> Answer {
     let asking = async {
         let open = Connection::open(&row.address, how).await;
@@ -60,8 +61,8 @@ pub async fn state_of(row: &RowSeen, how: &Connecting, within: Duration) -> Answ
     timeout(within, asking).await.unwrap_or_else(|_| Err("no answer in time".to_owned()))
 }
 
-/// Tells whether a cluster is healthy, and if not, everything that needs somebody's attention.
-/// `members` is the cluster as one node knows it, `answers` are those of all nodes.
+/// Summarizes the result of [`Client::states`] in one line, which starts with `healthy` or with
+/// `not healthy` and the problems found.
 pub fn verdict(members: &Members, answers: &[(RowSeen, Answer)]) -> String {
     let Some(view) = &members.view else {
         return format!("not healthy: {} knows no layout yet", members.name);
@@ -115,10 +116,12 @@ fn sum(members: &Members, of: fn(&ShardSeen) -> u64) -> u64 {
 
 /// The nodes' names, or how many they are beyond the first; `None` if there are none.
 fn names(rows: &[&RowSeen]) -> Option<String> {
-    let first: Vec<&str> = rows.iter().take(NAMED).map(|row| row.name.as_str()).collect();
+    let first: Vec<&str> = rows.iter().take(MAX_NAMED).map(|row| row.name.as_str()).collect();
     match rows.len() {
         0 => None,
-        count if count > NAMED => Some(format!("{} and {} more", first.join(", "), count - NAMED)),
+        count if count > MAX_NAMED => {
+            Some(format!("{} and {} more", first.join(", "), count - MAX_NAMED))
+        }
         _ => Some(first.join(", ")),
     }
 }
@@ -157,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_line_tells_whether_somebody_must_look() {
+    fn summary_names_what_needs_attention() {
         assert_eq!(judged(|_, _| {}), "healthy: all 5 nodes answer; layout 2");
         let said = judged(|node, answer| {
             if let (1, Ok((_, members))) = (node, answer) {

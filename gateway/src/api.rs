@@ -1,4 +1,4 @@
-//! HTTP: which operation a request wants, and its answer.
+//! The DynamoDB endpoint: dispatches a request to its operation by the `X-Amz-Target` header.
 
 use std::sync::Arc;
 
@@ -40,7 +40,7 @@ const TRANSACTIONS: &str =
 /// Answers one request.
 pub(crate) async fn dynamodb(
     State(gateway): State<Arc<Gateway>>,
-    Extension(caller): access::From,
+    Extension(caller): access::Authenticated,
     headers: HeaderMap,
     body: Bytes,
 ) -> Response {

@@ -1,4 +1,4 @@
-//! Batches: several gets, or several puts and deletions, each by itself.
+//! `BatchGetItem` and `BatchWriteItem`. The items of a batch are processed independently.
 
 use std::collections::{BTreeMap, BTreeSet};
 

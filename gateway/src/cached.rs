@@ -1,4 +1,5 @@
-//! Registers that the gateway would read again for every request, kept for a moment.
+//! A short-lived cache for the registers that every request needs: the table catalogue and the
+//! access keys.
 
 use std::{
     sync::Arc,
@@ -9,17 +10,17 @@ use cartwheel_client::{Client, Error, Options, Resolver};
 use tokio::sync::Mutex;
 
 /// The time for which a value is used after it was read.
-pub(crate) const KEPT_FOR: Duration = Duration::from_secs(1);
+pub(crate) const CACHE_TTL: Duration = Duration::from_secs(1);
 
 /// The time for which callers wait for a newer value, if there is an old one.
-const PATIENCE: Duration = Duration::from_millis(250);
+const REFRESH_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// A register whose merge only grows, as it was at most [`KEPT_FOR`] ago.
+/// A register whose merge only grows, as it was at most [`CACHE_TTL`] ago.
 #[derive(Debug, Default)]
-pub(crate) struct Cached<T>(Mutex<Kept<T>>);
+pub(crate) struct Cached<T>(Mutex<CacheEntry<T>>);
 
 #[derive(Debug, Default)]
-struct Kept<T> {
+struct CacheEntry<T> {
     value: Arc<T>,
     /// The time of the last read.
     read: Option<Instant>,
@@ -37,8 +38,8 @@ impl<T: Clone> Cached<T> {
     ) -> Result<Arc<T>, Error> {
         let mut kept = self.0.lock().await;
         let options = match kept.read {
-            Some(read) if read.elapsed() < KEPT_FOR => return Ok(kept.value.clone()),
-            Some(_) => Options::default().within(PATIENCE),
+            Some(read) if read.elapsed() < CACHE_TTL => return Ok(kept.value.clone()),
+            Some(_) => Options::default().within(REFRESH_TIMEOUT),
             None => Options::default(),
         };
         match Box::pin(client.resolve(key, resolver, &options)).await {
@@ -58,7 +59,7 @@ impl<T: Clone> Cached<T> {
     }
 }
 
-impl<T: Clone> Kept<T> {
+impl<T: Clone> CacheEntry<T> {
     fn merge(&mut self, newer: Option<T>, resolver: &impl Resolver<Value = T>) {
         if let Some(newer) = newer {
             self.value = Arc::new(resolver.merge(T::clone(&self.value), newer));

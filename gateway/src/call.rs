@@ -1,4 +1,4 @@
-//! One call of DynamoDB's API: the id that its retries repeat, and the capacity that it consumes.
+//! The context of one DynamoDB request: its idempotency id and its consumed capacity.
 
 use std::{
     collections::BTreeMap,

@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// The time within which a node answers, or is shown as silent.
-const WITHIN: Duration = Duration::from_secs(2);
+const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The page runs its own script and asks its own node, and nothing else.
 const POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; \
                       connect-src 'self'; base-uri 'none'; form-action 'none'";
@@ -36,7 +36,7 @@ pub(crate) async fn page() -> impl IntoResponse {
 pub(crate) async fn status(State(gateway): State<Arc<Gateway>>) -> Result<Answer, Failure> {
     let client = gateway.client().await?;
     let ring = client.refresh().await?;
-    let (members, answers) = client.states(WITHIN).await?;
+    let (members, answers) = client.states(NODE_TIMEOUT).await?;
     let mut nodes: Vec<_> = answers.iter().collect();
     nodes.sort_by(|(one, _), (other, _)| one.name.cmp(&other.name));
     let node = |(row, answer): &(RowSeen, verdict::Answer)| {
@@ -75,7 +75,7 @@ pub(crate) async fn status(State(gateway): State<Arc<Gateway>>) -> Result<Answer
 /// What each owner of a key holds by itself.
 pub(crate) async fn copies(
     State(gateway): State<Arc<Gateway>>,
-    Extension(caller): access::From,
+    Extension(caller): access::Authenticated,
     Path((bucket, key)): Path<(String, String)>,
 ) -> Result<Answer, Failure> {
     caller.check_key(Right::Read, &bucket, &key)?;
@@ -84,7 +84,7 @@ pub(crate) async fn copies(
     let owners = ring.owners_of(&bucket, key.as_bytes()).unwrap_or_default();
     let is_cart = ring.bucket(&bucket).is_some_and(|bucket| bucket.is_cart);
     let copies = owners.into_iter().map(async |owner| {
-        let options = Options::bucket(bucket.as_str()).within(WITHIN);
+        let options = Options::bucket(bucket.as_str()).within(NODE_TIMEOUT);
         let options = options.at(Target::Only(NodeId(owner.node)));
         let mut copy = held(client, &key, is_cart, options).await;
         copy["name"] = owner.name.as_str().into();

@@ -1,5 +1,5 @@
-//! Errors as DynamoDB's clients know them: a type, a text, and a status that says whether to repeat
-//! the request.
+//! DynamoDB errors: an exception type, a message, and an HTTP status that tells SDKs whether to
+//! retry.
 
 use std::borrow::Cow;
 
@@ -53,7 +53,7 @@ pub(crate) enum Kind {
 
 impl Kind {
     /// Whether the request does not say who sent it.
-    pub(crate) fn is_of_callers(self) -> bool {
+    pub(crate) fn is_client_error(self) -> bool {
         matches!(self, Self::NoToken | Self::UnknownKey | Self::WrongSignature)
     }
 }

@@ -1,21 +1,21 @@
-//! The gateway: DynamoDB's JSON API, for applications in any language.
+//! The HTTP gateway: DynamoDB's JSON API, plain routes for carts and registers, and the web
+//! console.
 //!
-//! It is a client of the cluster like any other, so every node answers for every key. It keeps
-//! nothing of its own but a connection.
+//! The gateway is an ordinary client of the cluster, so every node serves every key. It has no
+//! persistent state of its own: tables and access keys are stored in the cluster and cached for a
+//! second. [`routes`] returns the axum router that a node serves.
 //!
-//! | DynamoDB | here |
+//! | DynamoDB | Cartwheel |
 //! | --- | --- |
-//! | a table | a line in one register, the catalogue |
-//! | an item | a register; its siblings are merged attribute by attribute |
-//! | the items of a partition key, with a sort key | a cart; each write is an addition |
-//! | `UpdateItem` and `PutItem` | a read, and a put with the context of that read |
-//! | `ADD` of a number | an entry under an id that a retry repeats: each counts once |
-//! | `ConsistentRead` | a strict read |
+//! | a table | an entry in one register, the catalogue |
+//! | an item | a register whose siblings are merged attribute by attribute |
+//! | the items of a partition key, in a table with a sort key | a cart; each write is an addition |
+//! | `UpdateItem` and `PutItem` | a read, then a put with that read's causal context |
+//! | `ADD` of a number | an entry under an id that retries reuse, so it is idempotent |
+//! | `ConsistentRead` | a strict quorum read |
 //!
-//! Beside it there are plain routes to carts and registers.
-//!
-//! Nothing here needs agreement, and what would need it is refused by name: conditions,
-//! transactions, indexes and streams (`docs/dynamodb.md`).
+//! Features that need consensus are rejected with an error that names them: conditional writes,
+//! transactions, indexes and streams (see `docs/dynamodb.md`).
 
 mod access;
 mod api;
@@ -53,26 +53,26 @@ pub use self::access::{AccessKey, Right, create_key, list_keys, revoke_key};
 pub use self::sweep::{Swept, sweep_partition};
 use self::{access::Keys, cached::Cached, tables::Catalogue};
 
-/// The longest request, in bytes: DynamoDB's own limit for a batch.
+/// The maximum size of a request body in bytes, which is DynamoDB's limit for a batch.
 const MAX_BYTES: usize = 16 << 20;
 
-/// The memory for requests' bodies, in bytes: one more waits.
-const BODIES: usize = 64 << 20;
+/// The memory budget for request bodies in flight. Further requests wait.
+const BODY_BUDGET_BYTES: usize = 64 << 20;
 
-/// Where a gateway finds its cluster, and whom it serves.
+/// The configuration of a gateway: how it reaches the cluster, and whom it serves.
 #[derive(Debug)]
 pub struct Site {
-    /// The address of its node.
+    /// The address of the node that it connects to first.
     pub node: SocketAddr,
-    /// The node itself, if it is in this process.
+    /// That node, if it runs in this process.
     pub local: Option<Arc<dyn LocalNode>>,
-    /// The certificate that it shows there.
+    /// The certificate with which it connects to nodes.
     pub tls: Option<Tls>,
-    /// Whether only programs on this machine can reach it.
+    /// Whether the HTTP port listens on loopback only.
     pub is_local: bool,
-    /// Whether callers must show an access key.
+    /// Whether requests must carry an access key.
     pub needs_keys: bool,
-    /// Further pages, for known callers.
+    /// Additional routes, served behind the same authentication.
     pub pages: Router,
 }
 
@@ -89,7 +89,8 @@ struct Gateway {
     bodies: Arc<Semaphore>,
 }
 
-/// The routes of a gateway. It sweeps in a task of the present runtime as long as they exist.
+/// Returns the gateway's router. A task on the current tokio runtime sweeps expired items until the
+/// router is dropped.
 pub fn routes(site: Site) -> Router {
     let Site { node, local, tls, is_local, needs_keys, pages } = site;
     let gateway = Arc::new(Gateway {
@@ -101,9 +102,9 @@ pub fn routes(site: Site) -> Router {
         client: OnceCell::new(),
         keys: Cached::default(),
         catalogue: Cached::default(),
-        bodies: Arc::new(Semaphore::new(BODIES)),
+        bodies: Arc::new(Semaphore::new(BODY_BUDGET_BYTES)),
     });
-    tokio::spawn(sweep::keep_sweeping(Arc::downgrade(&gateway)));
+    tokio::spawn(sweep::sweep_periodically(Arc::downgrade(&gateway)));
     let limit = DefaultBodyLimit::max(MAX_BYTES);
     let keys = get(plain::get_key).put(plain::put_key).delete(plain::delete_key);
     Router::new()
@@ -120,7 +121,7 @@ pub fn routes(site: Site) -> Router {
         .layer((from_fn_with_state(gateway, admit), limit))
 }
 
-/// Lets a request of a known caller in.
+/// Middleware that checks the `Host` header and authenticates the caller.
 async fn admit(State(gateway): State<Arc<Gateway>>, request: Request, next: Next) -> Response {
     match check_host(&gateway, &request) {
         Ok(()) => access::identify(&gateway, request, next).await,
@@ -128,9 +129,8 @@ async fn admit(State(gateway): State<Arc<Gateway>>, request: Request, next: Next
     }
 }
 
-/// Refuses requests for another host: a page of any site can have its name lead to this machine,
-/// and would read and write here with its visitor's browser. Where access keys are needed
-/// it has none, and beyond loopback nodes have names of their own.
+/// Rejects requests for another host name, to prevent DNS rebinding attacks on an unauthenticated
+/// loopback port. Other gateways need no check: they require access keys.
 fn check_host(gateway: &Gateway, request: &Request) -> Result<(), String> {
     if gateway.needs_keys || !gateway.is_local {
         return Ok(());

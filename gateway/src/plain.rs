@@ -1,6 +1,8 @@
-//! Plain routes, for curl, browsers and whoever wants to see siblings.
+//! Plain HTTP routes for carts and registers. Unlike the DynamoDB API, they expose siblings and
+//! causal contexts.
 //!
-//! A value is what the body of a `PUT` was. Texts are shown as texts, and other bytes in Base64.
+//! A register's value is the body of a `PUT`. It is returned as text if it is UTF-8, and in Base64
+//! otherwise.
 
 use std::{str::FromStr, sync::Arc};
 
@@ -34,7 +36,7 @@ pub(crate) struct Answer(pub(crate) Json);
 
 type Result<T> = std::result::Result<T, Failure>;
 type Shared = State<Arc<Gateway>>;
-type Known = Extension<Caller>;
+type Authenticated = Extension<Caller>;
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -62,7 +64,7 @@ pub(crate) async fn description() -> impl IntoResponse {
 
 pub(crate) async fn show_cart(
     State(gateway): Shared,
-    Extension(caller): Known,
+    Extension(caller): Authenticated,
     Path(cart): Path<String>,
 ) -> Result<Answer> {
     caller.check_key(Right::Read, CARTS, &cart)?;
@@ -76,7 +78,7 @@ pub(crate) async fn show_cart(
 
 pub(crate) async fn add_item(
     State(gateway): Shared,
-    Extension(caller): Known,
+    Extension(caller): Authenticated,
     Path(cart): Path<String>,
     headers: HeaderMap,
     body: Bytes,
@@ -85,10 +87,10 @@ pub(crate) async fn add_item(
     // A form of another site can send a body, but not with this type.
     let kind = headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
     if !kind.starts_with("application/json") {
-        return Err(wrong("content-type: allowed is application/json"));
+        return Err(bad_request("content-type: allowed is application/json"));
     }
     let NewItem { sku, quantity, add_id } =
-        serde_json::from_slice(&body).map_err(|error| wrong(&error.to_string()))?;
+        serde_json::from_slice(&body).map_err(|error| bad_request(&error.to_string()))?;
     let cart = gateway.client().await?.cart(cart);
     let Some(text) = add_id else {
         let added = cart.add(&sku, quantity).await?;
@@ -97,7 +99,7 @@ pub(crate) async fn add_item(
         ));
     };
     let example = add_id_text(new_add_id());
-    let why = || wrong(&format!("add_id: {text:?} is no UUID such as {example}"));
+    let why = || bad_request(&format!("add_id: {text:?} is no UUID such as {example}"));
     let add_id = parse_add_id(&text).ok_or_else(why)?;
     let addition = Addition { add_id, sku: sku.into(), quantity };
     let held = cart.change(&[], Some(addition)).await?;
@@ -106,7 +108,7 @@ pub(crate) async fn add_item(
 
 pub(crate) async fn remove_item(
     State(gateway): Shared,
-    Extension(caller): Known,
+    Extension(caller): Authenticated,
     Path((cart, sku)): Path<(String, String)>,
 ) -> Result<Answer> {
     caller.check_key(Right::Write, CARTS, &cart)?;
@@ -117,7 +119,7 @@ pub(crate) async fn remove_item(
 
 pub(crate) async fn get_key(
     State(gateway): Shared,
-    Extension(caller): Known,
+    Extension(caller): Authenticated,
     Path((bucket, key)): Path<(String, String)>,
 ) -> Result<Answer> {
     caller.check_key(Right::Read, &bucket, &key)?;
@@ -133,7 +135,7 @@ pub(crate) async fn get_key(
 
 pub(crate) async fn put_key(
     State(gateway): Shared,
-    Extension(caller): Known,
+    Extension(caller): Authenticated,
     Path((bucket, key)): Path<(String, String)>,
     RawQuery(query): RawQuery,
     body: Bytes,
@@ -148,7 +150,7 @@ pub(crate) async fn put_key(
 
 pub(crate) async fn delete_key(
     State(gateway): Shared,
-    Extension(caller): Known,
+    Extension(caller): Authenticated,
     Path((bucket, key)): Path<(String, String)>,
     RawQuery(query): RawQuery,
 ) -> Result<Answer> {
@@ -164,7 +166,8 @@ pub(crate) async fn delete_key(
 fn context(query: Option<&str>) -> Result<Option<Context>> {
     let Some(query) = query.filter(|query| !query.is_empty()) else { return Ok(None) };
     let text = query.strip_prefix("context=");
-    let text = text.ok_or_else(|| wrong("the query: allowed is context=…, as a GET shows it"))?;
+    let text =
+        text.ok_or_else(|| bad_request("the query: allowed is context=…, as a GET shows it"))?;
     Ok(Some(Context::from_str(text)?))
 }
 
@@ -172,7 +175,7 @@ fn written(Written { slots, nodes, zones }: Written) -> Json {
     json!({ "slots": slots, "nodes": nodes, "zones": zones })
 }
 
-fn wrong(why: &str) -> Failure {
+fn bad_request(why: &str) -> Failure {
     Failure(StatusCode::BAD_REQUEST, why.to_owned())
 }
 

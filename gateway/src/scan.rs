@@ -1,5 +1,5 @@
-//! Scans: all items of a table in pages, in the order of their partitions; and queries, which find
-//! the items of a partition key.
+//! `Scan`, which pages through a table in partition order, and `Query`, which reads the items of
+//! one partition key.
 
 use std::{cmp::Ordering, collections::BTreeMap};
 
@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// The most partitions that are listed at once, and the most records that are read at once.
-const AT_ONCE: usize = 32;
+const MAX_CONCURRENCY: usize = 32;
 /// The most bytes of a page's items.
 const MAX_BYTES: usize = 1 << 20;
 
@@ -54,7 +54,7 @@ struct Scan {
 }
 
 /// What a request wants of each item.
-struct Wanted {
+struct Selection {
     filter: Option<Condition>,
     paths: Option<Vec<Path>>,
     counts_only: bool,
@@ -79,7 +79,7 @@ fn one() -> u32 {
 
 impl Call<'_> {
     pub(crate) async fn query(&self, request: Json) -> Result<Json> {
-        let (request, wanted, key) = read(parse(request)?)?;
+        let (request, selection, key) = read(parse(request)?)?;
         let key = key.ok_or(ApiError::invalid("A query needs a KeyConditionExpression"))?;
         let table = self.gateway.table(&request.table_name).await?;
         let record = table.record(&key.partition_key(&table)?)?;
@@ -97,27 +97,32 @@ impl Call<'_> {
         for item in items {
             let is_next = |after: &Place| table.sort_key(&item).cmp(&after.sort) == onwards;
             if page.last.is_none() && after.as_ref().is_none_or(is_next) && key.holds(&item)? {
-                page.add(item, &table, &wanted)?;
+                page.add(item, &table, &selection)?;
             }
         }
         self.count_read(&table, page.bytes, request.consistent_read);
-        Ok(page.answer(&wanted))
+        Ok(page.answer(&selection))
     }
 
     pub(crate) async fn scan(&self, request: Json) -> Result<Json> {
-        let (request, wanted, key) = read(parse(request)?)?;
+        let (request, selection, key) = read(parse(request)?)?;
         if key.is_some() || request.segment >= request.total_segments {
             return Err(ApiError::invalid(
                 "Scan has no KeyConditionExpression, and Segment is less than TotalSegments",
             ));
         }
         let table = self.gateway.table(&request.table_name).await?;
-        let page = self.scan_page(&table, &request, &wanted).await?;
+        let page = self.scan_page(&table, &request, &selection).await?;
         self.count_read(&table, page.bytes, request.consistent_read);
-        Ok(page.answer(&wanted))
+        Ok(page.answer(&selection))
     }
 
-    async fn scan_page(&self, table: &Table, request: &Scan, wanted: &Wanted) -> Result<Page> {
+    async fn scan_page(
+        &self,
+        table: &Table,
+        request: &Scan,
+        selection: &Selection,
+    ) -> Result<Page> {
         let client = self.client;
         let bucket = table.bucket();
         let prefix = table.prefix();
@@ -136,13 +141,13 @@ impl Call<'_> {
                 let keys = keys.into_iter().filter(|key| key.starts_with(&prefix));
                 records.extend(keys.filter(|key| (*partition, key) >= (first, &from)));
             }
-            for records in records.chunks(AT_ONCE) {
+            for records in records.chunks(MAX_CONCURRENCY) {
                 let storage = self.storage(table);
                 let read = records.iter().map(|key| storage.items(key, request.consistent_read));
                 for (record, mut items) in records.iter().zip(try_join_all(read).await?) {
                     items.retain(|item| *record != from || table.sort_key(item) > from_sort);
                     for item in items {
-                        page.add(item, table, wanted)?;
+                        page.add(item, table, selection)?;
                         if page.last.is_some() {
                             return Ok(page);
                         }
@@ -164,14 +169,14 @@ impl Scan {
 /// Splits partitions into those that are listed at once: one, then twice as many each time. One
 /// partition of a large table fills a page.
 fn growing_chunks(mut partitions: &[u32]) -> impl Iterator<Item = &[u32]> {
-    let sizes = std::iter::successors(Some(1), |size| Some(AT_ONCE.min(2 * size)));
+    let sizes = std::iter::successors(Some(1), |size| Some(MAX_CONCURRENCY.min(2 * size)));
     sizes.map_while(move |size| {
         partitions.split_off(..size.min(partitions.len())).filter(|chunk| !chunk.is_empty())
     })
 }
 
 /// Reads the expressions of a request: what it wants, and its condition on the key.
-fn read(request: Scan) -> Result<(Scan, Wanted, Option<Condition>)> {
+fn read(request: Scan) -> Result<(Scan, Selection, Option<Condition>)> {
     let names = request.expression_attribute_names.clone();
     let mut scope = Scope::new(names, request.expression_attribute_values.clone());
     let mut parse =
@@ -197,23 +202,23 @@ fn read(request: Scan) -> Result<(Scan, Wanted, Option<Condition>)> {
     };
     let limit = usize::try_from(request.limit.unwrap_or(i64::MAX)).ok().filter(|limit| *limit > 0);
     let limit = limit.ok_or(ApiError::invalid("Limit must be greater than or equal to 1"))?;
-    let wanted = Wanted { filter, paths, counts_only, limit };
-    Ok((request, wanted, key))
+    let selection = Selection { filter, paths, counts_only, limit };
+    Ok((request, selection, key))
 }
 
 impl Page {
-    fn add(&mut self, item: Attributes, table: &Table, wanted: &Wanted) -> Result<()> {
+    fn add(&mut self, item: Attributes, table: &Table, selection: &Selection) -> Result<()> {
         self.scanned += 1;
         self.bytes += bytes_of(&item);
-        if self.scanned >= wanted.limit || self.bytes >= MAX_BYTES {
+        if self.scanned >= selection.limit || self.bytes >= MAX_BYTES {
             self.last = Some(table.key_of(&item));
         }
-        if !wanted.filter.as_ref().map_or(Ok(true), |filter| filter.holds(&item))? {
+        if !selection.filter.as_ref().map_or(Ok(true), |filter| filter.holds(&item))? {
             return Ok(());
         }
         self.count += 1;
-        if !wanted.counts_only {
-            self.items.push(match &wanted.paths {
+        if !selection.counts_only {
+            self.items.push(match &selection.paths {
                 Some(paths) => project(&item, paths),
                 None => item,
             });
@@ -221,9 +226,9 @@ impl Page {
         Ok(())
     }
 
-    fn answer(self, wanted: &Wanted) -> Json {
+    fn answer(self, selection: &Selection) -> Json {
         let mut answer = json!({ "Count": self.count, "ScannedCount": self.scanned });
-        if !wanted.counts_only {
+        if !selection.counts_only {
             answer["Items"] = json!(self.items);
         }
         if let Some(last) = self.last {

@@ -1,7 +1,8 @@
-//! Sweeping: expired items and the items of deleted tables are deleted, as any client would.
+//! Sweeping: deletes expired items and the items of deleted tables, through ordinary client
+//! requests.
 //!
-//! Reads hide both at once, so a sweep only frees space. What it leaves are tombstones, which reap
-//! rounds remove (rule T1).
+//! Reads already hide both, so a sweep only frees space. It leaves tombstones, which reap rounds
+//! garbage-collect (rule T1).
 
 use std::{sync::Weak, time::Duration};
 
@@ -13,18 +14,18 @@ use crate::{
     Gateway,
     error::Result,
     storage::{CARTS, REGISTERS, Storage},
-    tables::{Catalogue, Fate},
+    tables::{Catalogue, SweepAction},
 };
 
 /// The time for which an expired item is left alone, in seconds. A write that extends its life may
 /// still be on its way, and the sweeper's clock may be ahead.
 const GRACE_S: u64 = 3_600;
 /// The time in which each gateway goes through all partitions.
-const ROUND: Duration = Duration::from_secs(24 * 3_600);
+const SWEEP_PERIOD: Duration = Duration::from_secs(24 * 3_600);
 /// The pause before a gateway first sweeps.
-const FIRST_PAUSE: Duration = Duration::from_secs(60);
+const INITIAL_DELAY: Duration = Duration::from_secs(60);
 /// The number of add_ids that one change cancels.
-const CANCELLED_AT_ONCE: usize = 1_000;
+const CANCEL_BATCH_SIZE: usize = 1_000;
 
 /// The deletions of a sweep.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -56,13 +57,13 @@ async fn sweep(client: &Client, partition: u32, swept: &mut Swept) -> Result<()>
     let mut first_error = Ok(());
     for bucket in [REGISTERS, CARTS] {
         for record in client.keys_in(bucket, partition, Options::default().timeout).await? {
-            first_error = first_error.and(match catalogue.fate(bucket, &record) {
-                Fate::Stays => Ok(()),
-                Fate::Checked(table) => {
+            first_error = first_error.and(match catalogue.sweep_action(bucket, &record) {
+                SweepAction::Stays => Ok(()),
+                SweepAction::Checked(table) => {
                     let deleted = Storage { client, table }.delete_expired(&record, GRACE_S).await;
                     deleted.map(|count| swept.expired += count)
                 }
-                Fate::Deleted => {
+                SweepAction::Deleted => {
                     empty(client, bucket, &record).await.map(|()| swept.of_deleted_tables += 1)
                 }
             });
@@ -81,23 +82,23 @@ async fn empty(client: &Client, bucket: &str, record: &[u8]) -> Result<()> {
     let cart = client.cart_with(record, options);
     let additions = cart.show().await?.items.into_iter().flat_map(|item| item.additions);
     let add_ids: Vec<_> = additions.map(|addition| addition.add_id).collect();
-    for some in add_ids.chunks(CANCELLED_AT_ONCE) {
+    for some in add_ids.chunks(CANCEL_BATCH_SIZE) {
         cart.cancel(some).await?;
     }
     Ok(())
 }
 
 /// Sweeps one partition after the other, from a random one on, as long as the gateway exists.
-pub(crate) async fn keep_sweeping(gateway: Weak<Gateway>) {
+pub(crate) async fn sweep_periodically(gateway: Weak<Gateway>) {
     let mut turn = Uuid::new_v4().as_fields().0;
-    let mut pause = FIRST_PAUSE;
+    let mut pause = INITIAL_DELAY;
     loop {
         sleep(pause).await;
         let Some(gateway) = gateway.upgrade() else { return };
         let swept = async {
             let client = gateway.client().await?;
             let partitions = client.partitions().max(1);
-            pause = ROUND / partitions;
+            pause = SWEEP_PERIOD / partitions;
             sweep(client, turn % partitions, &mut Swept::default()).await
         };
         if let Err(error) = swept.await {

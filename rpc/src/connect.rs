@@ -1,5 +1,4 @@
-//! Outgoing connections: dialling with a handshake, the options of TCP streams, and why a
-//! connection ended.
+//! Outgoing connections: TCP options, TLS and the handshake.
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,51 +13,50 @@ use crate::{
     tls::Tls,
 };
 
-/// The system probes a connection that was idle for this long.
-const PROBE_AFTER: Duration = Duration::from_secs(60);
-/// The pause between two probes.
-const PROBE_EVERY: Duration = Duration::from_secs(10);
+/// The idle time after which TCP keepalive probes start.
+const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
+/// The interval between keepalive probes.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// The system closes a connection after this number of unanswered probes.
-const PROBES: u32 = 6;
+const KEEPALIVE_PROBES: u32 = 6;
 
-/// Why there is no connection to a node.
+/// The reason why a connection could not be opened, or a call on it failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Closed {
-    /// Connecting failed.
+    /// The TCP connection could not be established.
     #[error("cannot connect to {address}: {why}")]
     Unreachable {
         /// The address that was dialled.
         address: Arc<str>,
-        /// The system's error.
+        /// The underlying error.
         why: std::io::Error,
     },
-    /// The node is there, and the two did not agree on TLS.
+    /// The TLS handshake failed.
     #[error("no TLS with {address}: {why}")]
     Insecure {
         /// The address that was dialled.
         address: Arc<str>,
-        /// Why, as far as this side knows.
+        /// The underlying error.
         why: std::io::Error,
     },
-    /// The handshake failed.
+    /// The Cartwheel handshake failed.
     #[error(transparent)]
     Handshake(#[from] HandshakeError),
-    /// The connection ended.
+    /// The connection was lost. A call in flight may have been executed.
     #[error("the connection ended")]
     Ended,
-    /// The node did not answer in time.
+    /// The call timed out after this duration. It may have been executed.
     #[error("no answer within {0:?}")]
     Silent(Duration),
-    /// The other side could not decode what it was sent.
+    /// The other side could not decode a message.
     #[error("the peer cannot decode what it was sent: {0}")]
     Undecodable(String),
 }
 
-/// Connects to `address` (`host:port`), within TLS if there are certificates, and exchanges the
-/// handshake.
+/// Connects to `address` (`host:port`), with TLS if `tls` is given, and performs the handshake.
 ///
 /// # Errors
-/// Nobody listens, no handshake in time, a refusal.
+/// Returns [`Closed`] if the node is unreachable, refuses, or does not respond in time.
 pub async fn dial(
     address: &str,
     hello: &Hello,
@@ -112,9 +110,9 @@ async fn open_stream(address: &str, deadline: Duration) -> std::io::Result<TcpSt
 pub fn set_options(stream: &TcpStream) -> std::io::Result<()> {
     stream.set_nodelay(true)?;
     sockopt::set_socket_keepalive(stream, true)?;
-    sockopt::set_tcp_keepidle(stream, PROBE_AFTER)?;
-    sockopt::set_tcp_keepintvl(stream, PROBE_EVERY)?;
-    sockopt::set_tcp_keepcnt(stream, PROBES)?;
+    sockopt::set_tcp_keepidle(stream, KEEPALIVE_IDLE)?;
+    sockopt::set_tcp_keepintvl(stream, KEEPALIVE_INTERVAL)?;
+    sockopt::set_tcp_keepcnt(stream, KEEPALIVE_PROBES)?;
     Ok(())
 }
 
@@ -125,18 +123,18 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn both_ends_probe_whether_the_other_is_there() {
+    async fn both_ends_enable_tcp_keepalive() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("it is bound").to_string();
-        let dialled = open_stream(&address, PROBE_EVERY).await.expect("it is listened to");
+        let dialled = open_stream(&address, KEEPALIVE_INTERVAL).await.expect("it is listened to");
         let (accepted, _) = listener.accept().await.expect("a connection");
         set_options(&accepted).expect("the system takes it");
         for stream in [dialled, accepted] {
             assert!(stream.nodelay().expect("it says"));
             assert!(sockopt::socket_keepalive(&stream).expect("it says"));
-            assert_eq!(sockopt::tcp_keepidle(&stream).expect("it says"), PROBE_AFTER);
-            assert_eq!(sockopt::tcp_keepintvl(&stream).expect("it says"), PROBE_EVERY);
-            assert_eq!(sockopt::tcp_keepcnt(&stream).expect("it says"), PROBES);
+            assert_eq!(sockopt::tcp_keepidle(&stream).expect("it says"), KEEPALIVE_IDLE);
+            assert_eq!(sockopt::tcp_keepintvl(&stream).expect("it says"), KEEPALIVE_INTERVAL);
+            assert_eq!(sockopt::tcp_keepcnt(&stream).expect("it says"), KEEPALIVE_PROBES);
         }
     }
 }

@@ -1,6 +1,6 @@
-//! Copies on the wire: the pages of a node's own records that a backup reads (rule I5).
+//! Paged access to the records that one node stores, for backups and key listings.
 //!
-//! The values are encoded by position, like those in [`crate::service`].
+//! The types are encoded by position, like those in [`crate::service`].
 
 use cartwheel_protocol::{
     CopyPage as CorePage, CopyQuery as CoreQuery,
@@ -15,59 +15,59 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec::Bytes;
 
-/// The records that a page asks for.
+/// A request for one page of a node's records.
 #[derive(Clone, Debug, Eq, PartialEq, Deserialize, Serialize)]
 pub struct CopyQuery {
-    /// The partition.
+    /// The partition to read.
     pub partition: u32,
-    /// The only bucket, or all of them.
+    /// The bucket to read, or `None` for all buckets.
     pub bucket: Option<String>,
-    /// The place after which the page begins, as a store's key; `None` for the first page.
+    /// The cursor from the previous page's [`CopyPage::next`], or `None` for the first page.
     pub after: Option<Bytes>,
 }
 
-/// A page of a node's own copies, in the order of their keys.
+/// One page of a node's records, in key order.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Deserialize, Serialize)]
 pub struct CopyPage {
     /// The node's id.
     pub node: u64,
-    /// The view in which they were read, as text.
+    /// The view in which the page was read, as text.
     pub view: String,
-    /// The ids of the nodes that this view lists, ascending.
+    /// The ids of the nodes in that view, sorted.
     pub listed: Vec<u64>,
-    /// For how many sizes of bucket the node owns the partition. Of two nodes the one with fewer
-    /// is asked first.
+    /// The number of distinct replication factors for which the node owns the partition. A backup
+    /// reads nodes in ascending order of this, so that it cannot miss a hint in transit.
     pub owned_sizes: u8,
-    /// For each copy the key and the record as a store keeps them, without what is the node's own.
+    /// The encoded keys and records, without node-local metadata; see [`CopyPage::decode`].
     pub copies: Vec<(Bytes, Bytes)>,
-    /// The number of damaged records among them.
+    /// The number of corrupt records in the range of this page.
     pub damaged: u32,
-    /// The place after which the next page begins; `None` if this was the last.
+    /// The cursor for the next page, or `None` if this is the last.
     pub next: Option<Bytes>,
 }
 
-/// Why a node sent no page.
+/// The reason why a node rejected a [`CopyQuery`].
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize, thiserror::Error)]
 pub enum CopyError {
-    /// The node has no view yet.
+    /// The node has not received a layout yet.
     #[error("the node has no view yet: it waits for its seeds")]
     NoView,
-    /// The query names no partition, bucket or place that can exist.
+    /// The partition, bucket name or cursor is invalid.
     #[error("{0}")]
     Invalid(String),
     /// The node is shutting down.
     #[error("the node does not answer now; ask again")]
     Busy,
-    /// The client's certificate is not an operator's.
+    /// The call requires an admin certificate.
     #[error("that needs a certificate for admin.cartwheel.internal")]
     Forbidden,
 }
 
 impl CopyQuery {
-    /// Converts the query to the core's type.
+    /// Converts the query to the protocol's type.
     ///
     /// # Errors
-    /// [`CopyError::Invalid`] names the field.
+    /// Returns [`CopyError::Invalid`] if the bucket name or the cursor is malformed.
     pub fn to_core(&self) -> Result<CoreQuery, CopyError> {
         let bucket = match &self.bucket {
             None => None,
@@ -105,15 +105,15 @@ impl CopyPage {
         }
     }
 
-    /// The number of bytes of all copies.
+    /// Returns the total size of the keys and records, in bytes.
     pub fn bytes(&self) -> usize {
         self.copies.iter().map(|(key, record)| key.0.len() + record.0.len()).sum()
     }
 
-    /// Decodes one of the copies.
+    /// Decodes one entry of [`CopyPage::copies`].
     ///
     /// # Errors
-    /// The key or the record cannot be decoded.
+    /// Returns an error if the key or the record is malformed.
     pub fn decode(key: &Bytes, record: &Bytes) -> Result<(RecordKey, Object), DecodeError> {
         Ok((format::parse_record_key(&key.0)?, format::decode_record(&record.0)?.object))
     }

@@ -1,15 +1,16 @@
-//! Ids that callers choose, and ids as text.
+//! Generation, formatting and parsing of ids.
 
 use cartwheel_protocol::id::{AddId, NodeId, PutId};
 use uuid::Uuid;
 
-/// A new id for an addition: unique, and newer than all that this process made before (a UUIDv7).
+/// Generates an id for a cart addition: a UUIDv7 greater than all that this function returned
+/// before in this process.
 pub fn new_add_id() -> AddId {
     AddId(Uuid::now_v7().as_u128())
 }
 
-/// A new id for an addition that was refused as too old (T1): of the first millisecond after
-/// `floor`, as its time says, with random bits of its own. It serves clients whose clock is behind.
+/// Generates a UUIDv7 whose timestamp is one millisecond after that of `floor`. A client whose
+/// clock is behind uses it to retry an addition that was refused as too old.
 pub fn new_add_id_above(floor: AddId) -> AddId {
     const TIME_SHIFT: u32 = 80;
     let after_ms = (floor.0 >> TIME_SHIFT) as u64 + 1;
@@ -19,30 +20,30 @@ pub fn new_add_id_above(floor: AddId) -> AddId {
     AddId(id.as_u128())
 }
 
-/// A new id for a change of the layout. Such ids are ordered by time: of two changes of one layout
-/// the older is carried out first.
+/// Generates an id for a layout change. Ids are time-ordered, and older changes are applied first.
 pub fn new_change_id() -> u128 {
     Uuid::now_v7().as_u128()
 }
 
-/// A new id for a put.
+/// Generates an id for a put. Entries with the same put id count as one value.
 pub fn new_put_id() -> PutId {
     PutId(Uuid::now_v7().as_u128())
 }
 
-/// Parses a node's id as people see it: `n` and hexadecimal digits.
+/// Parses a node id of the form `n` followed by hexadecimal digits. Returns `None` for any other
+/// text.
 pub fn parse_node_id(text: &str) -> Option<NodeId> {
     let digits = text.strip_prefix('n')?;
     let is_hexadecimal = digits.bytes().all(|digit| digit.is_ascii_hexdigit());
     is_hexadecimal.then(|| u64::from_str_radix(digits, 16).ok())?.map(NodeId)
 }
 
-/// An add_id as people see it: a UUID.
+/// Formats an add_id as a hyphenated UUID.
 pub fn add_id_text(add_id: AddId) -> String {
     Uuid::from_u128(add_id.0).hyphenated().encode_lower(&mut Uuid::encode_buffer()).to_owned()
 }
 
-/// Parses the text that [`add_id_text`] gives.
+/// Parses an add_id from a UUID. Returns `None` for any other text.
 pub fn parse_add_id(text: &str) -> Option<AddId> {
     Uuid::parse_str(text).ok().map(|uuid| AddId(uuid.as_u128()))
 }

@@ -1,13 +1,13 @@
-//! The wire between clients and nodes, and between nodes: handshake, frames, services, values.
+//! The wire protocol between clients and nodes, and between nodes.
 //!
-//! A node has one address. Whoever connects says first what it is ([`handshake`]): a *peer*, which
-//! then sends batches of messages one way, or a *client*, which then makes requests and gets
-//! responses ([`service`]). Frames are bounded, begin with the number of their format and carry
-//! postcard ([`codec`]). All of it may lie
-//! within TLS, and then certificates say who may do what ([`tls`]).
+//! A node listens on one address. Each connection starts with a [`handshake`] that identifies the
+//! dialler as a *peer*, which sends one-way batches of protocol messages, or as a *client*, which
+//! makes request/response calls. Both use the tarpc services in [`service`], over length-prefixed,
+//! versioned postcard frames ([`codec`]). With mutual TLS, the certificate determines what the
+//! dialler may do ([`tls`]).
 //!
-//! This crate has neither a client nor a server: the client library is `cartwheel-client`, and the
-//! server and the transport between peers belong to `cartwheel-node`.
+//! This crate contains only what both sides share. The client is `cartwheel-client`; the server and
+//! the peer transport are in `cartwheel-node`.
 
 pub mod codec;
 pub mod connect;
@@ -20,6 +20,6 @@ pub mod service;
 pub mod stream;
 pub mod tls;
 
-/// The directive for a log filter that turns tarpc's spans off: they cost about as much as the
+/// A log filter directive that disables tarpc's per-call spans, which cost about as much as the
 /// calls.
 pub const TARPC_LOG_FILTER: &str = "tarpc=warn";

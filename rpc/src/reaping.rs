@@ -1,7 +1,8 @@
-//! Reap rounds (rules T1 and V6) as an operator sees them: one node carries out a run of rounds,
-//! and reports how far it is.
+//! Control and progress of *reaping*: garbage collection of tombstones, cancelled add_ids and old
+//! vector clock entries (rules T1 and V6).
 //!
-//! The values are encoded by position, like those in [`crate::service`].
+//! A node reaps in a *run* of rounds, each of which covers one page of keys. The types are encoded
+//! by position, like those in [`crate::service`].
 
 use std::{
     fmt,
@@ -14,69 +15,69 @@ use cartwheel_protocol::{
 };
 use serde::{Deserialize, Serialize};
 
-/// Why a node began no run.
+/// The reason why a node did not start a run.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize, thiserror::Error)]
 pub enum ReapError {
-    /// The node is no member, so it is no partition's first owner.
+    /// The node is not a member, so it owns no partitions.
     #[error("the node is no member of the cluster: there is nothing for it to reap")]
     NoMember,
-    /// The node has a run under way already.
+    /// A run is already in progress on the node.
     #[error("the node has a run of reap rounds under way already")]
     UnderWay,
-    /// The node is shutting down, or does not answer just now.
+    /// The node is shutting down or temporarily unresponsive. It is safe to retry.
     #[error("the node does not take it now; ask again")]
     Busy,
-    /// The client's certificate is not an operator's.
+    /// The call requires an admin certificate.
     #[error("that needs a certificate for admin.cartwheel.internal")]
     Forbidden,
 }
 
-/// The state of a node's runs of reap rounds.
+/// The progress of reaping on one node.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct ReapSeen {
-    /// The number of runs begun since the node started.
+    /// The number of runs started since the node started.
     pub runs: u64,
-    /// The present run's progress from 0 to 1,000; `None` without a run.
+    /// The progress of the current run, from 0 to 1,000, or `None` if there is none.
     pub permille: Option<u32>,
-    /// The rounds of the present or last run that were completed.
+    /// The number of completed rounds in the current or last run.
     pub rounds: u64,
-    /// The pages of that run that were given up: again and again a node was not fit or silent, or
-    /// the view changed.
+    /// The number of pages that this run skipped, because a replica repeatedly differed or did not
+    /// respond, or the view changed.
     pub given_up: u64,
-    /// The reason why the last run ended.
+    /// Why the last run ended.
     pub end: Option<ReapEnd>,
-    /// What rounds have freed at this node since it started, whichever node carried them out.
+    /// The total freed on this node since it started, by the runs of any node.
     pub freed: Freed,
 }
 
 /// Why a run ended.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub enum ReapEnd {
-    /// The run went through every partition of which the node is the first owner.
+    /// The run covered every partition of which the node is the first owner.
     Done,
-    /// This node did not answer.
+    /// The node with this id did not respond.
     Away(u64),
-    /// The layout is changing.
+    /// A layout change is in progress.
     Changing,
-    /// The view was not raised.
+    /// The node could not advance the view, which each round requires.
     NotRaised,
 }
 
-/// The amounts that rounds have freed.
+/// The amount of garbage collected.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Freed {
-    /// Records removed entirely.
+    /// The number of records removed.
     pub records: u64,
-    /// Cancelled add_ids, those of the records included.
+    /// The number of cancelled add_ids removed, including those in removed records.
     pub cancelled: u64,
-    /// Entries of version vectors, those of the records included.
+    /// The number of vector clock entries removed, including those in removed records.
     pub clock_entries: u64,
-    /// The approximate number of bytes.
+    /// The approximate number of bytes freed.
     pub bytes: u64,
 }
 
-/// The newest add_id that a client with a right clock can have made `ago` before `now`: add_ids
-/// begin with their time in milliseconds (UUIDv7).
+/// Returns the smallest add_id with the timestamp `now - ago`, in milliseconds. All ids generated
+/// earlier are smaller.
 pub fn made_before(now: SystemTime, ago: Duration) -> AddId {
     const TIME_AT_BIT: u32 = 80;
     let then = now.duration_since(UNIX_EPOCH).unwrap_or_default().saturating_sub(ago);
@@ -102,7 +103,7 @@ impl From<CoreFreed> for Freed {
 }
 
 impl Freed {
-    /// The sum of both.
+    /// Returns the sum of the two amounts.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         Self {
@@ -113,7 +114,7 @@ impl Freed {
         }
     }
 
-    /// The difference to an earlier amount.
+    /// Returns the increase since `before`, saturating at zero.
     #[must_use]
     pub fn since(self, before: Self) -> Self {
         Self {
@@ -153,7 +154,7 @@ mod tests {
     use crate::ids::new_add_id;
 
     #[test]
-    fn an_id_that_was_made_before_is_lower_and_one_made_now_is_not() {
+    fn made_before_separates_older_ids_from_newer_ones() {
         let now = SystemTime::now();
         let fresh = new_add_id();
         assert!(fresh > made_before(now, Duration::from_millis(1)));

@@ -1,8 +1,8 @@
-//! The two tarpc services that a node offers on its one address, and their values.
+//! The two tarpc services of a node, and the types that they exchange.
 //!
-//! Messages, requests and responses travel as the bytes that [`cartwheel_protocol::format`] makes
-//! of them: what tarpc sees of them never changes. Methods and values are encoded by position:
-//! those of a format stay as they are and in their order; new methods are added at the end.
+//! Protocol messages, requests and responses are opaque bytes here, encoded by
+//! [`cartwheel_protocol::format`]. Methods, fields and variants are encoded by position, so their
+//! order is part of the wire format; add new methods at the end.
 
 use std::{fmt, pin::Pin};
 
@@ -22,77 +22,76 @@ use crate::{
     reaping::{ReapError, ReapSeen},
 };
 
-/// The service for peers. A call returns when the batch is queued, not when it is handled: messages
-/// between replicas go one way, and their answers are messages too.
+/// The service that nodes call on each other. Messages are one-way: a call returns once its batch
+/// is queued, and replies arrive as separate messages.
 #[tarpc::service]
 pub trait Peer {
-    /// Queues a batch of messages, in order. The handshake told who sends them.
+    /// Queues a batch of messages, in order. The sender is known from the handshake.
     async fn deliver(batch: Vec<Piece>) -> Result<(), DeliverError>;
-    /// Queues the next piece of gossip between memberships. It has an order of its own, so that
-    /// gossip does not wait behind data.
+    /// Queues a piece of a gossip message. Gossip has its own queue, so that it is not delayed by
+    /// data.
     async fn gossip(piece: Piece) -> Result<(), DeliverError>;
 }
 
-/// The service for clients.
+/// The service that clients call.
 #[tarpc::service]
 pub trait ClientApi {
-    /// Carries out one encoded [`cartwheel_protocol::request::Request`] and returns an encoded
-    /// [`cartwheel_protocol::request::Response`].
+    /// Executes an encoded [`Request`] and returns an encoded [`Response`].
     async fn request(request: Bytes) -> Result<Answer, RequestError>;
-    /// Returns the layout: which nodes own which partitions.
+    /// Returns the node's current layout, or `None` if it does not have one yet.
     async fn directory() -> Option<Directory>;
-    /// Returns the node's state and counters.
+    /// Returns the node's status and counters.
     async fn status() -> Status;
-    /// Returns the cluster's state as the node knows it.
+    /// Returns the cluster state as the node sees it.
     async fn members() -> Members;
-    /// Stages changes, all or none of them, and returns what they do to the layout together with
-    /// those that are staged already. With `only_plan` nothing is staged.
+    /// Stages layout changes, all or none, and previews their effect together with the changes
+    /// already staged. With `only_plan` this is a dry run.
     async fn stage(changes: Vec<NewChange>, only_plan: bool) -> Result<ChangePreview, StageError>;
-    /// Begins a run of reap rounds over all partitions of which the node is the first owner.
-    /// Cancelled add_ids up to `up_to` may go; without it none.
+    /// Starts reaping (garbage collection of tombstones) in the partitions of which the node is the
+    /// first owner. Cancelled add_ids up to `up_to`, if given, are collected too.
     async fn reap(up_to: Option<u128>) -> Result<(), ReapError>;
-    /// Returns how far the node's runs of reap rounds are.
+    /// Returns the progress of reaping on the node.
     async fn reaping() -> ReapSeen;
-    /// Returns a page of what the node itself holds of a partition, hints included.
+    /// Returns one page of the records that the node stores for a partition, hints included.
     async fn copies(query: CopyQuery) -> Result<CopyPage, CopyError>;
 }
 
-/// The result of a request to a [`LocalNode`].
+/// The future returned by [`LocalNode::request`].
 pub type LocalAnswer = Pin<Box<dyn Future<Output = Result<Response, RequestError>> + Send>>;
 
-/// A node in its client's own process: it takes requests without a connection, and with all rights.
+/// A node in the same process as its client. Requests bypass the network and authorization.
 pub trait LocalNode: fmt::Debug + Send + Sync {
-    /// The node's id, while it serves.
+    /// Returns the node's id, or `None` while it is not serving.
     fn id(&self) -> Option<NodeId>;
 
-    /// Carries out one request. A write goes on when the future is dropped.
+    /// Executes one request. Dropping the future does not cancel a write.
     fn request(&self, request: Request) -> LocalAnswer;
 }
 
-/// A message, or a part of one that is too long for a batch. The parts of one message follow each
-/// other on one connection, with no part of another message in between.
+/// A message, or a fragment of one that is too large for a batch. The fragments of a message are
+/// sent consecutively on one connection.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub enum Piece {
-    /// A whole message.
+    /// An unfragmented message.
     Whole(Bytes),
-    /// A part that others follow.
+    /// A fragment other than the last.
     Part {
-        /// The part's number, from zero.
+        /// The fragment's index, from 0.
         number: u32,
-        /// The part's bytes.
+        /// The fragment's payload.
         bytes: Bytes,
     },
-    /// The last part: the message is put together and handled whole.
+    /// The last fragment, which completes the message.
     Last {
-        /// The part's number, from zero.
+        /// The fragment's index, from 0.
         number: u32,
-        /// The part's bytes.
+        /// The fragment's payload.
         bytes: Bytes,
     },
 }
 
 impl Piece {
-    /// The number of message bytes in this piece.
+    /// Returns the size of the payload in bytes.
     pub fn bytes(&self) -> usize {
         match self {
             Self::Whole(bytes) | Self::Part { bytes, .. } | Self::Last { bytes, .. } => {
@@ -102,150 +101,152 @@ impl Piece {
     }
 }
 
-/// The beginning of keys that only operators and nodes read and write: access keys are there.
+/// The prefix of system keys, such as the gateway's access keys. With TLS, only admin and node
+/// certificates may read or write them.
 pub const RESERVED: &[u8] = b"\0cartwheel/";
 
-/// Why a batch was dropped.
+/// The reason why a node dropped a batch of peer messages.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize, thiserror::Error)]
 pub enum DeliverError {
     /// The node's queue is full.
     #[error("overloaded: the batch is dropped")]
     Overloaded,
-    /// The bytes decode to no message; the connection is closed.
+    /// A message could not be decoded. The connection is closed.
     #[error("undecodable: {0}")]
     Undecodable(String),
 }
 
-/// Why a request never reached the replica: nothing was started.
+/// The reason why a node rejected a request before processing it. The request had no effect.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize, thiserror::Error)]
 pub enum RequestError {
-    /// The node has as many requests in flight as it admits.
+    /// The node's limit of requests in flight is reached. Retry later or at another node.
     #[error("overloaded: nothing was started; try again later")]
     Overloaded,
-    /// The node is shutting down and admits no more requests.
+    /// The node is shutting down. Retry at another node.
     #[error("the node is shutting down: nothing was started")]
     ShuttingDown,
-    /// The context in the request is damaged.
+    /// The request's causal context is corrupt.
     #[error("the context is damaged; read the key again and use the context of that read")]
     DamagedContext,
-    /// The bytes decode to no request.
+    /// The request could not be decoded.
     #[error("undecodable request: {0}")]
     Undecodable(String),
-    /// The node was removed from the cluster.
+    /// The node has been removed from the cluster. Retry at another node.
     #[error("the node was removed from the cluster: nothing was started")]
     Removed,
-    /// The client's certificate does not allow the operation, or does not allow it on that key.
+    /// The client's certificate does not authorize this operation or this key.
     #[error("that needs a certificate for admin.cartwheel.internal: nothing was started")]
     Forbidden,
 }
 
-/// A layout as clients need it: enough to find a key's owners.
+/// The client's view of a layout: members, buckets, and the owners (primary replicas) of each
+/// partition.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Directory {
     /// The cluster's id.
     pub cluster: u64,
-    /// The layout's number.
+    /// The layout's version number, which increases with every change.
     pub layout: u64,
     /// The layout's hash.
     pub hash: u128,
     /// The number of partitions.
     pub partitions: u32,
-    /// The members, by id.
+    /// The members, sorted by id.
     pub members: Vec<Seat>,
-    /// The buckets, by name.
+    /// The buckets, sorted by name.
     pub buckets: Vec<BucketEntry>,
-    /// The number of owners listed for each partition.
+    /// The number of owners listed per partition. A bucket uses the first N of them.
     pub width: u8,
-    /// For each partition in order, `width` indexes into `members`.
+    /// The owners of all partitions in partition order, as `width` indexes into `members` each.
     pub owners: Vec<u16>,
 }
 
-/// A member of a [`Directory`].
+/// A member of the cluster, as listed in a [`Directory`].
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Seat {
     /// The node's id.
     pub node: u64,
-    /// The name.
+    /// The node's name, a label that need not be unique over time.
     pub name: String,
-    /// The address under which it is reached.
+    /// The node's advertised address, as `host:port`.
     pub address: String,
-    /// The zone.
+    /// The node's zone (its failure domain).
     pub zone: String,
-    /// The weight.
+    /// The node's weight. Its share of the partitions is proportional to it.
     pub weight: u32,
 }
 
-/// A bucket of a [`Directory`].
+/// The definition of a bucket: a namespace of keys with its own replication settings.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct BucketEntry {
-    /// The name.
+    /// The bucket's name.
     pub name: String,
-    /// The number of owners of each key.
+    /// The replication factor N.
     pub n: u8,
     /// Whether its keys hold carts, not registers.
     pub is_cart: bool,
-    /// Whether the last of concurrent puts wins.
+    /// Whether concurrent puts are resolved by timestamp instead of being kept as siblings.
     pub is_last_write_wins: bool,
-    /// Whether copies are spread over zones.
+    /// Whether the write quorum counts distinct zones instead of nodes.
     pub is_spread_over_zones: bool,
-    /// The least `r` of a strict request.
+    /// The minimum R of a strict read.
     pub strict_r: u8,
-    /// The least `w` of a strict request.
+    /// The minimum W of a strict write.
     pub strict_w: u8,
-    /// The number of cancelled add_ids that a cart remembers.
+    /// The maximum number of cancelled add_ids that a cart remembers.
     pub cancelled_bound: u32,
-    /// The default of `r`; 0 while the bucket is closed, because a restore fills it.
+    /// The default read quorum R, or 0 while the bucket is closed for a restore.
     pub r: u8,
-    /// The default of `w`; 0 while the bucket is closed.
+    /// The default write quorum W, or 0 while the bucket is closed for a restore.
     pub w: u8,
 }
 
-/// The state and counters of one node.
+/// The status and counters of one node.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Status {
     /// The node's id.
     pub node: u64,
-    /// The name.
+    /// The node's name.
     pub name: String,
-    /// Its cluster's id.
+    /// The id of the node's cluster.
     pub cluster: u64,
-    /// The incarnation: this run of the process.
+    /// A random id that changes with every start of the process.
     pub incarnation: u64,
-    /// The program's version; a build with mutants says so in it.
+    /// The version of the binary, which also marks a build with mutants.
     pub version: String,
-    /// The node's view, as text.
+    /// The node's current view, formatted like [`ViewSeen::id`](crate::members::ViewSeen::id).
     pub view: String,
-    /// The storage engine.
+    /// The name of the storage engine.
     pub engine: String,
-    /// Whether the node admits no more requests because it is shutting down.
+    /// Whether the node is shutting down and rejects new requests.
     pub is_draining: bool,
-    /// The active mutant, in a build that has them.
+    /// The active mutant (a deliberately broken protocol rule), in test builds that have them.
     pub mutant: Option<String>,
-    /// The peers that it suspects, sorted.
+    /// The ids of the peers that the failure detector suspects, sorted.
     pub suspected: Vec<u64>,
-    /// The peers that it is connected to, sorted.
+    /// The ids of the connected peers, sorted.
     pub connected: Vec<u64>,
-    /// Counters by name. New ones may be added.
+    /// Counters by name. Later versions may add more.
     pub counts: Vec<(String, u64)>,
 }
 
 impl Status {
-    /// The name of the counter of the store's bytes on disk.
+    /// The name of the counter that holds the store's size on disk, in bytes.
     pub const STORE_BYTES: &str = "store-bytes";
 
-    /// The value of a counter, if the node has it.
+    /// Returns the counter `name`, or `None` if the node does not report it.
     pub fn count(&self, name: &str) -> Option<u64> {
         self.counts.iter().find(|(known, _)| known == name).map(|(_, count)| *count)
     }
 }
 
-/// An inconsistent [`Directory`], with the reason.
+/// The error of [`Directory::check`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("the layout that the node sent is inconsistent: {0}")]
 pub struct BadDirectory(&'static str);
 
 impl Directory {
-    /// Describes `layout` for the clients of `cluster`.
+    /// Builds the directory for a layout. Deleted buckets are omitted.
     pub fn new(cluster: ClusterId, layout: &Layout) -> Self {
         let members = layout.members().iter().map(|member| Seat {
             node: member.id.0,
@@ -274,8 +275,10 @@ impl Directory {
         }
     }
 
-    /// Checks that the fields are consistent. A client does so once, when it receives the
-    /// directory.
+    /// Validates a directory received from a node.
+    ///
+    /// # Errors
+    /// Returns [`BadDirectory`] if the partition count or the table of owners is inconsistent.
     pub fn check(&self) -> Result<(), BadDirectory> {
         if Partitions::new(self.partitions).is_none() {
             return Err(BadDirectory("the number of partitions is no power of two"));
@@ -289,34 +292,35 @@ impl Directory {
         Ok(())
     }
 
-    /// The bucket with this name.
+    /// Returns the bucket `name`, if it exists.
     pub fn bucket(&self, name: &str) -> Option<&BucketEntry> {
         self.buckets.iter().find(|bucket| bucket.name == name)
     }
 
-    /// The member with this id.
+    /// Returns the member with the id `node`, if there is one.
     pub fn member(&self, node: NodeId) -> Option<&Seat> {
         self.members.iter().find(|seat| seat.node == node.0)
     }
 
-    /// The partition of a key; `None` only where [`Directory::check`] failed.
+    /// Returns the partition of a key. It is `None` only if [`Directory::check`] fails.
     pub fn partition(&self, key: &Key) -> Option<Partition> {
         Partitions::new(self.partitions).map(|partitions| partitions.of(key))
     }
 
-    /// The owners of the key with this name in this bucket; `None` if there is no such bucket.
+    /// Returns the owners of `key` in `bucket`, or `None` if the bucket does not exist.
     pub fn owners_of(&self, bucket: &str, key: &[u8]) -> Option<Vec<&Seat>> {
         let bucket = self.bucket(bucket)?.bucket_name()?;
         Some(self.owners(&Key::new(bucket, key)))
     }
 
-    /// The owners of a key: the first `n` of its bucket, in order. Empty for an unknown bucket.
+    /// Returns the N owners of a key in preference order, or none if its bucket does not exist.
     pub fn owners(&self, key: &Key) -> Vec<&Seat> {
         let partition = self.partition(key);
         partition.map_or_else(Vec::new, |partition| self.owners_in(key.bucket.as_str(), partition))
     }
 
-    /// The owners of a bucket's keys in a partition, in order. Empty for an unknown bucket.
+    /// Returns the N owners of a bucket's partition in preference order, or none if the bucket does
+    /// not exist.
     pub fn owners_in(&self, bucket: &str, partition: Partition) -> Vec<&Seat> {
         let Some(bucket) = self.bucket(bucket) else { return Vec::new() };
         let width = usize::from(self.width);
@@ -343,12 +347,12 @@ impl BucketEntry {
         }
     }
 
-    /// Whether the bucket takes no requests, because a restore fills it.
+    /// Returns whether the bucket is being restored, and therefore refuses other requests.
     pub fn is_closed(&self) -> bool {
         self.r == 0
     }
 
-    /// The name, if it is valid.
+    /// Returns the parsed name, or `None` if it is invalid.
     pub fn bucket_name(&self) -> Option<BucketName> {
         BucketName::new(&self.name)
     }

@@ -1,4 +1,4 @@
-//! The bytes of a connection: over TCP alone, or within TLS.
+//! A connection's byte stream: plain TCP or TLS.
 
 use std::{
     io,

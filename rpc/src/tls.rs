@@ -1,9 +1,9 @@
-//! TLS between nodes, clients and operators: both sides show a certificate of one authority.
+//! Mutual TLS between nodes, clients and operators, with certificates from one CA.
 //!
-//! A folder has what one side needs, under the names that Kubernetes gives them: `tls.crt`,
-//! `tls.key` and `ca.crt`. What its holder may do stands in the certificate, as a DNS name that
-//! nobody looks up ([`Role`]). Addresses do not matter: a node that moves keeps its certificate.
-//! Files that were replaced are read again without a restart.
+//! A certificate directory contains `tls.crt`, `tls.key` and `ca.crt`, as a Kubernetes TLS secret
+//! does. The holder's [`Role`] is a DNS name among the certificate's subject alternative names.
+//! Host names are not verified, so a node keeps its certificate when its address changes. Replaced
+//! files are reloaded without a restart.
 
 use std::{
     io,
@@ -30,27 +30,27 @@ use crate::{
     stream::Stream,
 };
 
-/// How often the files are looked at, at most.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
+/// The minimum time between checks for replaced files.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 /// The first byte of a TLS connection. That of ours is 0.
 const TLS_HANDSHAKE: u8 = 22;
 
-/// What the holder of a certificate may do.
+/// The permissions that a certificate grants. Each role includes the ones before it.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Role {
-    /// Reads and writes keys.
+    /// May read and write keys.
     Client,
-    /// Also changes members and buckets, begins reap rounds, and reads what nodes hold.
+    /// May also change the layout, start reaping, and read the records that nodes store.
     Admin,
-    /// Also speaks as a node.
+    /// May also connect as a peer.
     Node,
 }
 
 impl Role {
-    /// All roles, the highest first.
+    /// All roles, most privileged first.
     pub const ALL: [Self; 3] = [Self::Node, Self::Admin, Self::Client];
 
-    /// The DNS name that a certificate of this role has among its subject's alternative names.
+    /// Returns the DNS name that marks this role in a certificate's subject alternative names.
     pub fn name(self) -> &'static str {
         match self {
             Self::Node => "node.cartwheel.internal",
@@ -59,10 +59,10 @@ impl Role {
         }
     }
 
-    /// Checks that the role is enough for what a hello announces.
+    /// Checks that `role` permits the kind of connection that `hello` requests.
     ///
     /// # Errors
-    /// [`Refused::Forbidden`] names what the certificate lacks.
+    /// Returns [`Refused::Forbidden`] with the name of the required role.
     pub fn check(role: Option<Self>, hello: &Hello) -> Result<(), Refused> {
         let needed = match hello.kind {
             Kind::Peer { .. } | Kind::Inquiry { .. } => Self::Node,
@@ -85,7 +85,7 @@ impl Role {
     }
 }
 
-/// A folder of certificates that cannot be used.
+/// The error of loading a certificate directory. It names the file at fault.
 #[derive(Debug, thiserror::Error)]
 #[error("{}: {why}", path.display())]
 pub struct TlsError {
@@ -95,20 +95,22 @@ pub struct TlsError {
     why: String,
 }
 
-/// One side's certificate, and the authority that it believes. Clones share them.
+/// A certificate, its private key and the trusted CA. Cloning is cheap.
+///
+/// New connections pick up replaced files within ten seconds.
 #[derive(Clone, Debug)]
 pub struct Tls(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
-    folder: PathBuf,
+    dir: PathBuf,
     read: Mutex<Read>,
 }
 
 /// The files as they were read last.
 #[derive(Debug)]
 struct Read {
-    looked: Instant,
+    checked_at: Instant,
     changed: [Option<SystemTime>; 3],
     configs: Configs,
 }
@@ -117,20 +119,20 @@ struct Read {
 struct Configs {
     dialler: Arc<ClientConfig>,
     acceptor: Arc<ServerConfig>,
-    /// For whoever has no certificate: browsers and SDKs.
-    pages: Arc<ServerConfig>,
+    /// For HTTPS, where clients present no certificate.
+    https: Arc<ServerConfig>,
 }
 
 impl Tls {
-    /// Reads `tls.crt`, `tls.key` and `ca.crt` in a folder.
+    /// Loads `tls.crt`, `tls.key` and `ca.crt` from `dir`.
     ///
     /// # Errors
-    /// [`TlsError`] names the file.
-    pub fn read(folder: &Path) -> Result<Self, TlsError> {
-        let changed = changed(folder);
-        let configs = Configs::read(folder)?;
-        let read = Mutex::new(Read { looked: Instant::now(), changed, configs });
-        Ok(Self(Arc::new(Shared { folder: folder.to_owned(), read })))
+    /// Returns [`TlsError`] if a file is missing or invalid, or the certificate has no [`Role`].
+    pub fn read(dir: &Path) -> Result<Self, TlsError> {
+        let changed = changed(dir);
+        let configs = Configs::read(dir)?;
+        let read = Mutex::new(Read { checked_at: Instant::now(), changed, configs });
+        Ok(Self(Arc::new(Shared { dir: dir.to_owned(), read })))
     }
 
     /// Secures a connection to a node.
@@ -154,24 +156,25 @@ impl Tls {
         Ok(Stream::Tls(Box::new(stream.into())))
     }
 
-    /// Secures a connection of a browser or an SDK, which shows no certificate.
+    /// Performs the server side of a TLS handshake without requiring a client certificate, for
+    /// HTTPS.
     ///
     /// # Errors
-    /// The connection broke, or it is none of TLS.
+    /// Returns an error if the connection is lost or the handshake fails.
     pub async fn accept_anonymous(&self, stream: TcpStream) -> io::Result<Stream> {
-        let stream = TlsAcceptor::from(self.configs().pages).accept(stream).await?;
+        let stream = TlsAcceptor::from(self.configs().https).accept(stream).await?;
         Ok(Stream::Tls(Box::new(stream.into())))
     }
 
     fn configs(&self) -> Configs {
-        let Shared { folder, read } = &*self.0;
+        let Shared { dir, read } = &*self.0;
         let mut read = read.lock().unwrap_or_else(PoisonError::into_inner);
-        if read.looked.elapsed() >= LOOK_EVERY {
-            read.looked = Instant::now();
-            let changed = changed(folder);
+        if read.checked_at.elapsed() >= RELOAD_INTERVAL {
+            read.checked_at = Instant::now();
+            let changed = changed(dir);
             // Half of the files may be new: those that do not fit together are read again.
             if changed != read.changed
-                && let Ok(configs) = Configs::read(folder)
+                && let Ok(configs) = Configs::read(dir)
             {
                 (read.changed, read.configs) = (changed, configs);
             }
@@ -202,8 +205,8 @@ pub fn role(stream: &Stream) -> Option<Role> {
 
 const FILES: [&str; 3] = ["tls.crt", "tls.key", "ca.crt"];
 
-fn changed(folder: &Path) -> [Option<SystemTime>; 3] {
-    FILES.map(|file| std::fs::metadata(folder.join(file)).and_then(|found| found.modified()).ok())
+fn changed(dir: &Path) -> [Option<SystemTime>; 3] {
+    FILES.map(|file| std::fs::metadata(dir.join(file)).and_then(|found| found.modified()).ok())
 }
 
 /// The curves and ciphers. ring needs no long build in C; what it lacks, and is marked deprecated
@@ -214,8 +217,8 @@ fn crypto() -> Arc<CryptoProvider> {
 }
 
 impl Configs {
-    fn read(folder: &Path) -> Result<Self, TlsError> {
-        let [certificate, key, authority] = FILES.map(|file| folder.join(file));
+    fn read(dir: &Path) -> Result<Self, TlsError> {
+        let [certificate, key, authority] = FILES.map(|file| dir.join(file));
         let wrong = |path: &Path, why: String| TlsError { path: path.to_owned(), why };
         let chain = certificates(&certificate)?;
         if chain.first().and_then(Role::of).is_none() {
@@ -249,13 +252,13 @@ impl Configs {
             ServerConfig::builder_with_provider(crypto.clone()).with_protocol_versions(&[&TLS13])
         };
         let known = acceptor()?.with_client_cert_verifier(callers);
-        let mut pages =
+        let mut https =
             acceptor()?.with_no_client_auth().with_single_cert(chain.clone(), key.clone_key())?;
-        pages.alpn_protocols = vec![b"http/1.1".to_vec()];
+        https.alpn_protocols = vec![b"http/1.1".to_vec()];
         Ok(Self {
             dialler: Arc::new(dialler),
             acceptor: Arc::new(known.with_single_cert(chain, key.clone_key())?),
-            pages: Arc::new(pages),
+            https: Arc::new(https),
         })
     }
 }

@@ -4,7 +4,7 @@ mod stores;
 
 use std::path::{Path, PathBuf};
 
-use cartwheel_backup::{BackupError, Folder, Manifest, Progress as Done, cluster::back_up};
+use cartwheel_backup::{BackupDir, BackupError, Manifest, Progress as Done, cluster::back_up};
 use serde_json::json;
 
 use crate::{
@@ -57,7 +57,7 @@ enum Command {
     /// Read a backup to its end, and compare every checksum
     Verify {
         /// The backup's folder
-        folder: PathBuf,
+        dir: PathBuf,
         /// Print JSON
         #[arg(long)]
         json: bool,
@@ -67,7 +67,7 @@ enum Command {
 /// Runs `cartwheel backup`.
 pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
     match (&args.command, &args.to) {
-        (Some(Command::Verify { folder, json }), _) => verify(folder.clone(), *json),
+        (Some(Command::Verify { dir, json }), _) => verify(dir.clone(), *json),
         (None, Some(to)) if !args.from_stores.is_empty() => stores::run(args, to),
         (None, Some(to)) => back_up_cluster(args, to),
         (None, None) => Err(Failure::arguments("name a folder: --to DIR")),
@@ -80,10 +80,10 @@ fn back_up_cluster(args: &Args, to: &Path) -> Result<Exit, Failure> {
         let mut shown = Progress::new("partitions");
         let only = args.bucket.as_deref();
         let within = args.target.within();
-        let folder = back_up(&client, to, only, within, |at| show(&mut shown, at)).await;
-        let folder = folder.map_err(failure)?;
+        let dir = back_up(&client, to, only, within, |at| show(&mut shown, at)).await;
+        let dir = dir.map_err(failure)?;
         drop(shown);
-        report(&folder, args.target.json)
+        report(&dir, args.target.json)
     })
 }
 
@@ -94,27 +94,27 @@ pub(crate) fn show(shown: &mut Progress, at: Done) {
 }
 
 fn verify(path: PathBuf, as_json: bool) -> Result<Exit, Failure> {
-    let folder = Folder::open(&path).map_err(failure)?;
+    let dir = BackupDir::open(&path).map_err(failure)?;
     let mut shown = Progress::new("files");
     let mut done = 0;
-    let of = folder.manifest().parts.len() as u64;
-    let tell = |part: &cartwheel_backup::part::Part| {
+    let of = dir.manifest().parts.len() as u64;
+    let on_progress = |part: &cartwheel_backup::part::Part| {
         done += 1;
         shown.at(done, of, || part.file.clone());
     };
-    folder.verify(tell).map_err(failure)?;
+    dir.verify(on_progress).map_err(failure)?;
     drop(shown);
-    report(&folder, as_json)
+    report(&dir, as_json)
 }
 
 /// Prints what a backup holds, and who was away.
-fn report(folder: &Folder, as_json: bool) -> Result<Exit, Failure> {
-    let manifest = folder.manifest();
+fn report(dir: &BackupDir, as_json: bool) -> Result<Exit, Failure> {
+    let manifest = dir.manifest();
     let away = manifest.away();
     let may_miss = may_miss_writes(manifest);
     if as_json {
         output::json(&json!({
-            "folder": folder.path(), "id": manifest.id, "cluster": manifest.origin.cluster,
+            "folder": dir.path(), "id": manifest.id, "cluster": manifest.origin.cluster,
             "began_unix_s": manifest.began_unix_s, "ended_unix_s": manifest.ended_unix_s,
             "buckets": manifest.buckets.iter().map(|bucket| &bucket.name).collect::<Vec<_>>(),
             "records": manifest.records(), "bytes": manifest.bytes(), "away": away,
@@ -126,7 +126,7 @@ fn report(folder: &Folder, as_json: bool) -> Result<Exit, Failure> {
     let buckets: Vec<&str> = manifest.buckets.iter().map(|bucket| bucket.name.as_str()).collect();
     output::line(format!(
         "{}: {} records, {}, of {}",
-        folder.path().display(),
+        dir.path().display(),
         manifest.records(),
         megabytes(manifest.bytes()),
         buckets.join(", ")
@@ -161,7 +161,7 @@ fn megabytes(bytes: u64) -> String {
 /// The failure for an error of a backup.
 pub(crate) fn failure(error: BackupError) -> Failure {
     let exit = match &error {
-        BackupError::Folder { .. } | BackupError::Bad { .. } | BackupError::Refused(_) => {
+        BackupError::Directory { .. } | BackupError::Bad { .. } | BackupError::Refused(_) => {
             Exit::Failed
         }
         BackupError::Io { .. } | BackupError::Cluster(_) => Exit::Crashed,

@@ -1,4 +1,4 @@
-//! `cartwheel backup --from-stores`: reads stores that no node serves.
+//! `cartwheel backup --from-stores`: offline backup of the stores of stopped nodes.
 
 use std::{
     ffi::OsString,
@@ -76,18 +76,18 @@ fn back_up(args: &Args, to: &Path, copies: &Path) -> Result<Exit, Failure> {
     };
     let missing = missing(view, &stores);
     let mut shown = Progress::new("partitions");
-    let folder = back_up_stores(&stores, &missing, to, origin, buckets, |at| show(&mut shown, at));
+    let dir = back_up_stores(&stores, &missing, to, origin, buckets, |at| show(&mut shown, at));
     drop(shown);
-    report(&folder.map_err(failure)?, args.target.json)
+    report(&dir.map_err(failure)?, args.target.json)
 }
 
 /// Opens a copy of each store. Those that cannot be read are named.
-fn open_all(folders: &[PathBuf], copies: &Path) -> Result<Vec<Source>, Failure> {
+fn open_all(dirs: &[PathBuf], copies: &Path) -> Result<Vec<Source>, Failure> {
     let mut stores = Vec::new();
-    for (number, folder) in folders.iter().enumerate() {
-        match Salvage::open(folder, &copies.join(format!("{number}"))) {
+    for (number, dir) in dirs.iter().enumerate() {
+        match Salvage::open(dir, &copies.join(format!("{number}"))) {
             Ok(store) => stores.push(Source(store)),
-            Err(error) => output::warning(format!("{} is left out: {error}", folder.display())),
+            Err(error) => output::warning(format!("{} is left out: {error}", dir.display())),
         }
     }
     let why = "none of the stores can be read";

@@ -1,4 +1,5 @@
-//! `cartwheel bucket`: buckets are part of the layout, and change as members do.
+//! `cartwheel bucket`: bucket definitions are part of the layout, so they are staged like
+//! membership changes.
 
 use cartwheel_client::{
     members::StagedChange,
@@ -6,7 +7,7 @@ use cartwheel_client::{
 };
 use cartwheel_protocol::bucket::Bucket;
 
-use super::{How, carry_out};
+use super::{ChangeFlags, apply};
 use crate::{
     connect::{Target, block_on, failure},
     exit::{Exit, Failure},
@@ -62,7 +63,7 @@ enum BucketCommand {
         #[arg(short = 'w')]
         w: Option<u8>,
         #[command(flatten)]
-        how: How,
+        flags: ChangeFlags,
     },
     /// Delete a bucket for good: reaping frees its space, and its name cannot be used again
     Delete {
@@ -72,7 +73,7 @@ enum BucketCommand {
         #[arg(long, required_unless_present = "plan")]
         with_all_keys: bool,
         #[command(flatten)]
-        how: How,
+        flags: ChangeFlags,
     },
     /// Change the defaults of r and w
     Set {
@@ -85,14 +86,14 @@ enum BucketCommand {
         #[arg(short = 'w')]
         w: Option<u8>,
         #[command(flatten)]
-        how: How,
+        flags: ChangeFlags,
     },
 }
 
 /// Runs `cartwheel bucket`.
 pub(crate) fn bucket(args: &BucketArgs) -> Result<Exit, Failure> {
     block_on(async {
-        let (how, change) = match &args.command {
+        let (flags, change) = match &args.command {
             BucketCommand::List { target } => return buckets(target).await,
             BucketCommand::Create {
                 name,
@@ -104,7 +105,7 @@ pub(crate) fn bucket(args: &BucketArgs) -> Result<Exit, Failure> {
                 strict_w,
                 r,
                 w,
-                how,
+                flags,
             } => {
                 let majority = n / 2 + 1;
                 let entry = BucketEntry {
@@ -119,27 +120,27 @@ pub(crate) fn bucket(args: &BucketArgs) -> Result<Exit, Failure> {
                     r: r.unwrap_or(majority),
                     w: w.unwrap_or(majority),
                 };
-                (how, StagedChange::BucketCreate(entry))
+                (flags, StagedChange::BucketCreate(entry))
             }
-            BucketCommand::Delete { name, how, .. } => {
+            BucketCommand::Delete { name, flags, .. } => {
                 if Bucket::built_in().iter().any(|bucket| bucket.name.as_str() == name) {
                     return Err(Failure::arguments(format!("{name} is built in, and stays")));
                 }
-                let directory = how.target.directory().await?;
+                let directory = flags.target.directory().await?;
                 directory.bucket(name).ok_or_else(|| no_bucket(&directory, name))?;
-                (how, StagedChange::bucket_delete(name))
+                (flags, StagedChange::bucket_delete(name))
             }
-            BucketCommand::Set { name, r, w, how } => {
-                let directory = how.target.directory().await?;
+            BucketCommand::Set { name, r, w, flags } => {
+                let directory = flags.target.directory().await?;
                 let known = directory.bucket(name).ok_or_else(|| no_bucket(&directory, name))?;
                 let r = r.unwrap_or(known.r);
                 let w = w.unwrap_or(known.w);
-                (how, StagedChange::BucketSet { name: name.clone(), r, w })
+                (flags, StagedChange::BucketSet { name: name.clone(), r, w })
             }
         };
-        let client = how.target.connect().await?;
-        let members = client.members(how.target.within()).await.map_err(failure)?;
-        carry_out(&client, &members, change, how).await
+        let client = flags.target.connect().await?;
+        let members = client.members(flags.target.within()).await.map_err(failure)?;
+        apply(&client, &members, change, flags).await
     })
 }
 

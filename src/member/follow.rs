@@ -1,11 +1,11 @@
-//! A change of the layout, followed until its outcome is known.
+//! Polls a layout change and prints its progress until the outcome is known.
 
 use std::time::{Duration, Instant};
 
 use cartwheel_client::{Client, Progress, members::NewChange};
 use serde_json::json;
 
-use super::How;
+use super::ChangeFlags;
 use crate::{
     connect::failure,
     exit::{Exit, Failure},
@@ -16,32 +16,32 @@ use crate::{
 const POLL_EVERY: Duration = Duration::from_millis(100);
 /// How long a change that the node does not know is waited for. After that the layout shows whether
 /// it was carried out.
-const UNKNOWN_FOR: Duration = Duration::from_secs(5);
+const UNKNOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Prints the progress of a change until it is done.
 pub(super) async fn follow(
     client: &Client,
     change: &NewChange,
-    how: &How,
+    flags: &ChangeFlags,
 ) -> Result<Exit, Failure> {
     let began = Instant::now();
     let mut unknown_since = None;
     let mut shown = String::new();
     loop {
-        let progress = match client.progress(change, how.target.within()).await {
+        let progress = match client.progress(change, flags.target.within()).await {
             Ok(progress) => progress,
             Err(error) => Progress::Staged(error.to_string()),
         };
         if progress == Progress::Unknown {
             let since = *unknown_since.get_or_insert_with(Instant::now);
-            if since.elapsed() >= UNKNOWN_FOR {
-                return unknown(client, change, how).await;
+            if since.elapsed() >= UNKNOWN_TIMEOUT {
+                return unknown(client, change, flags).await;
             }
         } else {
             unknown_since = None;
             let line = progress.to_string();
             if line != shown {
-                if how.target.json {
+                if flags.target.json {
                     output::line(json!({ "progress": line }));
                 } else {
                     output::line(&line);
@@ -58,7 +58,7 @@ pub(super) async fn follow(
             | Progress::Settled { .. }
             | Progress::Draining => {}
         }
-        if began.elapsed() >= Duration::from_secs(how.wait) {
+        if began.elapsed() >= Duration::from_secs(flags.wait) {
             let why = "it goes on by itself; `cartwheel member list` shows how far it is";
             return Err(Failure::new(Exit::Unknown, format!("not done in time: {shown}; {why}")));
         }
@@ -68,8 +68,12 @@ pub(super) async fn follow(
 
 /// The outcome of a change that the asked node does not know any more: as the layout shows it, or
 /// unknown.
-async fn unknown(client: &Client, change: &NewChange, how: &How) -> Result<Exit, Failure> {
-    if client.fulfils(change, how.target.within()).await.map_err(failure)? {
+async fn unknown(
+    client: &Client,
+    change: &NewChange,
+    flags: &ChangeFlags,
+) -> Result<Exit, Failure> {
+    if client.fulfils(change, flags.target.within()).await.map_err(failure)? {
         output::line("nothing is left to do");
         return Ok(Exit::Done);
     }

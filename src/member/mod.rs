@@ -1,5 +1,7 @@
-//! `cartwheel member` and `cartwheel bucket`: changes of the layout, their plans and their
-//! progress.
+//! `cartwheel member` and `cartwheel bucket`: changes to the cluster layout.
+//!
+//! Each command stages a change, prints its plan (which partitions move), and polls until the
+//! change has been applied.
 
 mod buckets;
 mod follow;
@@ -57,7 +59,7 @@ enum MemberCommand {
         #[arg(long, default_value = "z1")]
         zone: String,
         #[command(flatten)]
-        how: How,
+        flags: ChangeFlags,
     },
     /// Let a living member go: it hands everything off
     Leave {
@@ -65,7 +67,7 @@ enum MemberCommand {
         #[arg(value_name = "NODE")]
         member: String,
         #[command(flatten)]
-        how: How,
+        flags: ChangeFlags,
     },
     /// Take out a dead member
     Remove {
@@ -73,7 +75,7 @@ enum MemberCommand {
         #[arg(value_name = "NODE")]
         member: String,
         #[command(flatten)]
-        how: How,
+        flags: ChangeFlags,
     },
     /// Let a new node of the same zone take a member's place
     Replace {
@@ -82,7 +84,7 @@ enum MemberCommand {
         /// The node that takes its place
         new: String,
         #[command(flatten)]
-        how: How,
+        flags: ChangeFlags,
     },
     /// Change a member's weight: its share is in proportion
     Weight {
@@ -92,7 +94,7 @@ enum MemberCommand {
         /// Its weight
         weight: u32,
         #[command(flatten)]
-        how: How,
+        flags: ChangeFlags,
     },
     /// Change a member's zone
     Zone {
@@ -102,7 +104,7 @@ enum MemberCommand {
         /// Its zone
         zone: String,
         #[command(flatten)]
-        how: How,
+        flags: ChangeFlags,
     },
     /// Give up a former member that drains: its disk is lost, what it holds is refused from now on
     Forget {
@@ -110,20 +112,20 @@ enum MemberCommand {
         #[arg(value_name = "NODE")]
         member: String,
         #[command(flatten)]
-        how: How,
+        flags: ChangeFlags,
     },
     /// Take a staged change back, also one under way
     Withdraw {
         /// The change's id as `member list` shows it
         id: String,
         #[command(flatten)]
-        how: How,
+        flags: ChangeFlags,
     },
 }
 
 /// Flags of every change.
 #[derive(clap::Args)]
-struct How {
+struct ChangeFlags {
     /// Show what would happen, and change nothing
     #[arg(long)]
     plan: bool,
@@ -140,17 +142,17 @@ struct How {
 
 impl MemberCommand {
     /// The flags of a change; for a command that changes nothing, its target.
-    fn how(&self) -> Result<&How, &Target> {
+    fn flags(&self) -> Result<&ChangeFlags, &Target> {
         match self {
             Self::List { target } => Err(target),
-            Self::Join { how, .. }
-            | Self::Leave { how, .. }
-            | Self::Remove { how, .. }
-            | Self::Replace { how, .. }
-            | Self::Weight { how, .. }
-            | Self::Zone { how, .. }
-            | Self::Forget { how, .. }
-            | Self::Withdraw { how, .. } => Ok(how),
+            Self::Join { flags, .. }
+            | Self::Leave { flags, .. }
+            | Self::Remove { flags, .. }
+            | Self::Replace { flags, .. }
+            | Self::Weight { flags, .. }
+            | Self::Zone { flags, .. }
+            | Self::Forget { flags, .. }
+            | Self::Withdraw { flags, .. } => Ok(flags),
         }
     }
 
@@ -183,14 +185,14 @@ impl MemberCommand {
 /// Runs `cartwheel member`.
 pub(crate) fn member(args: &MemberArgs) -> Result<Exit, Failure> {
     block_on(async {
-        let how = match args.command.how() {
-            Ok(how) => how,
+        let flags = match args.command.flags() {
+            Ok(flags) => flags,
             Err(target) => return list(target).await,
         };
-        let client = how.target.connect().await?;
-        let members = client.members(how.target.within()).await.map_err(failure)?;
+        let client = flags.target.connect().await?;
+        let members = client.members(flags.target.within()).await.map_err(failure)?;
         match args.command.change(&members)? {
-            Some(change) => carry_out(&client, &members, change, how).await,
+            Some(change) => apply(&client, &members, change, flags).await,
             None => Ok(Exit::Done),
         }
     })
@@ -245,11 +247,11 @@ fn change_id(all: &Members, text: &str) -> Result<u128, Failure> {
 /// The sizes of the stores of nodes that are not suspected and answer: by id, in bytes.
 async fn stores(members: &Members, target: &Target) -> BTreeMap<u64, u64> {
     let mut stores = BTreeMap::new();
-    let Ok(how) = target.connecting() else { return stores };
+    let Ok(connecting) = target.connecting() else { return stores };
     let answers = |row: &&RowSeen| row.status != "removed" && !row.is_suspected;
     for row in members.rows.iter().filter(answers) {
         // The plan is shown without the nodes that do not answer.
-        let asked = state_of(row, &how, target.within()).await;
+        let asked = state_of(row, &connecting, target.within()).await;
         let status = asked.ok().map(|(status, _)| status);
         stores.extend(status.and_then(|s| Some((row.node, s.count(Status::STORE_BYTES)?))));
     }
@@ -257,28 +259,28 @@ async fn stores(members: &Members, target: &Target) -> BTreeMap<u64, u64> {
 }
 
 /// Shows the plan, stages the change, and follows it.
-async fn carry_out(
+async fn apply(
     client: &Client,
     members: &Members,
     change: StagedChange,
-    how: &How,
+    flags: &ChangeFlags,
 ) -> Result<Exit, Failure> {
-    let new = NewChange::new(change, how.accept_loss);
+    let new = NewChange::new(change, flags.accept_loss);
     let id = new.id;
     let followed = new.clone();
-    let within = how.target.within();
-    let staged = client.stage(vec![new], how.plan, within).await.map_err(|error| {
-        if how.plan || !matches!(error, Error::Unreachable(_)) {
+    let within = flags.target.within();
+    let staged = client.stage(vec![new], flags.plan, within).await.map_err(|error| {
+        if flags.plan || !matches!(error, Error::Unreachable(_)) {
             return failure(error);
         }
         let hint = "it may be staged all the same: see `cartwheel member list`";
         Failure::new(Exit::Unknown, format!("{error}; {hint} for {id:032x}"))
     })?;
-    let stores = stores(members, &how.target).await;
+    let stores = stores(members, &flags.target).await;
     let preview = match staged {
         Ok(preview) => preview,
         Err(StageError::Refused { why, preview }) => {
-            show_plan(members, &preview, &stores, how.target.json)?;
+            show_plan(members, &preview, &stores, flags.target.json)?;
             return Err(Failure::new(Exit::Failed, why));
         }
         Err(StageError::Invalid(why)) => return Err(Failure::arguments(why)),
@@ -290,18 +292,18 @@ async fn carry_out(
             | StageError::Forbidden),
         ) => return Err(Failure::new(Exit::Failed, why)),
     };
-    show_plan(members, &preview, &stores, how.target.json)?;
-    let is_moot = preview.change(id).is_some_and(|change| change.disposition == Disposition::Done);
-    if how.plan {
+    show_plan(members, &preview, &stores, flags.target.json)?;
+    let is_no_op = preview.change(id).is_some_and(|change| change.disposition == Disposition::Done);
+    if flags.plan {
         return Ok(Exit::Done);
     }
-    let says_done = is_moot && preview.from == preview.to && preview.changes.len() == 1;
+    let says_done = is_no_op && preview.from == preview.to && preview.changes.len() == 1;
     // The withdrawal of a change that is under way makes no layout of its own.
     if says_done && !matches!(followed.change, StagedChange::Withdraw(_)) {
         output::line("there is nothing to do");
         return Ok(Exit::Done);
     }
-    follow(client, &followed, how).await
+    follow(client, &followed, flags).await
 }
 
 async fn list(target: &Target) -> Result<Exit, Failure> {

@@ -164,7 +164,7 @@ mod tests {
     use super::{moved_bytes, ranges};
 
     #[test]
-    fn partitions_are_listed_in_ranges_and_not_without_end() {
+    fn partitions_are_listed_as_a_bounded_number_of_ranges() {
         assert_eq!(ranges(&[]), "");
         assert_eq!(ranges(&[0, 1, 2, 7, 9, 10]), ": 0 to 2, 7, 9 to 10");
         let scattered: Vec<u32> = (0..9).map(|at| at * 2).collect();
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn what_moves_is_weighed_by_the_stores_of_those_that_answer_and_own_something() {
+    fn moved_bytes_are_estimated_from_reachable_owners() {
         let load = |node, before| LoadChange { node, before, ..LoadChange::default() };
         let loads = vec![load(1, 100), load(2, 60), load(3, 0)];
         let size = SizeChange { n: 3, moves: 40, loads, ..SizeChange::default() };

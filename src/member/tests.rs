@@ -32,7 +32,7 @@ fn members() -> Members {
 }
 
 #[test]
-fn names_mean_members_first_and_ids_mean_anybody() {
+fn names_prefer_members_and_ids_match_any_node() {
     let all = members();
     assert_eq!(find(&all, "n2").map(|row| row.node).ok(), Some(2));
     assert_eq!(find(&all, "nb").map(|row| row.node).ok(), Some(0xb));
@@ -42,7 +42,7 @@ fn names_mean_members_first_and_ids_mean_anybody() {
 }
 
 #[test]
-fn to_forget_a_name_means_the_node_that_drains() {
+fn forget_resolves_a_name_to_the_draining_node() {
     let mut all = members();
     let drains = |node| RowSeen { node, is_suspected: node == 8, ..all.rows[2].clone() };
     let former = [drains(7), drains(8)];
@@ -61,14 +61,14 @@ fn to_forget_a_name_means_the_node_that_drains() {
 }
 
 #[test]
-fn a_new_node_of_the_old_ones_name_takes_its_zone_and_weight() {
+fn replacement_with_the_same_name_inherits_zone_and_weight() {
     let change = replace(&members(), "n2", "n2").expect("both are there");
     let StagedChange::Replace { old: 2, new } = change else { panic!("{change:?}") };
     assert_eq!((new.node, new.zone.as_str(), new.weight), (3, "b", 2));
 }
 
 #[test]
-fn a_change_is_meant_by_the_beginning_of_its_id() {
+fn change_is_selected_by_an_id_prefix() {
     let all = members();
     assert_eq!(change_id(&all, "1f").ok(), Some(0x1f << 120));
     assert_eq!(change_id(&all, "#1e").ok(), Some(0x1e << 120));

@@ -1,5 +1,4 @@
-//! Access at every port: callers with no access key or certificate, with another's, and with too
-//! few rights.
+//! Authentication and authorization on every port: missing, foreign and insufficient credentials.
 
 use std::{path::Path, sync::Arc, time::Duration};
 
@@ -19,10 +18,10 @@ use tokio_rustls::{
 };
 
 use crate::{
+    bootstrap::{reserve, until},
     cluster::TestCluster,
     command::cartwheel,
     dynamodb::{exchange, http, post, schema},
-    founding::{reserve, until},
     running::Running,
 };
 
@@ -128,36 +127,36 @@ async fn tables_are_shown_read_and_written_as_the_access_key_allows() {
 
 /// Nodes remember keys for a second.
 fn until_refused(ask: impl Fn() -> u16) {
-    let deadline = std::time::Instant::now() + crate::running::PATIENCE;
+    let deadline = std::time::Instant::now() + crate::running::MAX_WAIT;
     while ask() != 401 {
         assert!(std::time::Instant::now() < deadline, "a revoked key is still taken");
         std::thread::sleep(Duration::from_millis(50));
     }
 }
 
-/// Makes a certificate in `folder/certs`, and returns its folder.
-fn certificate(folder: &Path, role: &str, name: &str) -> String {
-    let certs = folder.join("certs").display().to_string();
+/// Makes a certificate in `directory/certs`, and returns its directory.
+fn certificate(dir: &Path, role: &str, name: &str) -> String {
+    let certs = dir.join("certs").display().to_string();
     let (code, said) = cartwheel(&["cert", role, name, "--dir", &certs]);
     assert_eq!(code, 0, "{said}");
     format!("{certs}/{name}")
 }
 
 #[test]
-fn a_node_with_a_certificate_speaks_to_those_of_its_authority_as_their_roles_allow() {
-    let folder = tempfile::tempdir();
+fn tls_node_authorizes_certificates_of_its_ca_by_role() {
+    let dir = tempfile::tempdir();
     let elsewhere = tempfile::tempdir();
-    let folder = folder.expect("a folder");
-    let elsewhere = elsewhere.expect("a folder");
-    let made = |role| certificate(folder.path(), role, role);
+    let dir = dir.expect("a directory");
+    let elsewhere = elsewhere.expect("a directory");
+    let made = |role| certificate(dir.path(), role, role);
     let [node, admin, client] = ["node", "admin", "client"].map(made);
     let stranger = certificate(elsewhere.path(), "admin", "stranger");
     let (address, _reserved) = reserve();
     let (web, _too) = reserve();
-    let data = folder.path().join("n1").display().to_string();
+    let data = dir.path().join("n1").display().to_string();
     let serve = ["serve", "--data", &data, "--name", "n1", "--tls", &node, "--join"];
     let places = ["--listen", &address, "--http", &web, "--free-space-reserve-mib", "0"];
-    let _node = Running::start(&[&serve[..], &places].concat(), folder.path());
+    let _node = Running::start(&[&serve[..], &places].concat(), dir.path());
 
     until(&["init", &address], "takes connections with TLS alone");
     let as_who = |tls: &str, arguments: &[&str]| {
@@ -180,7 +179,7 @@ fn a_node_with_a_certificate_speaks_to_those_of_its_authority_as_their_roles_all
     let (code, said) = as_who(&client, &["key", "list", "--node", &address]);
     assert!(code == 1 && said.contains("forbidden"), "{code}: {said}");
 
-    let authority = folder.path().join("certs/ca.crt");
+    let authority = dir.path().join("certs/ca.crt");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let answer = runtime.expect("a runtime").block_on(ask_with_tls(&web, &authority));
     assert!(answer.starts_with("HTTP/1.1 401"), "{answer}");
@@ -188,21 +187,21 @@ fn a_node_with_a_certificate_speaks_to_those_of_its_authority_as_their_roles_all
 
 #[test]
 fn nodes_replicate_within_tls_and_take_new_certificates_without_a_restart() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let folder = folder.path();
+    let dir = tempfile::tempdir().expect("a directory");
+    let dir = dir.path();
     let places = [reserve(), reserve()];
     let first = &places[0].0;
     let second = &places[1].0;
     let serve = |name: &str, address: &str| {
-        let tls = certificate(folder, "node", name);
-        let data = folder.join(name);
+        let tls = certificate(dir, "node", name);
+        let data = dir.join(name);
         let data = data.display().to_string();
         let node = ["serve", "--data", &data, "--name", name, "--tls", &tls, "--join"];
         let places = ["--listen", address, "--seed", first, "--free-space-reserve-mib", "0"];
-        Running::start(&[&node[..], &places].concat(), folder)
+        Running::start(&[&node[..], &places].concat(), dir)
     };
     let _nodes = [serve("n1", first), serve("n2", second)];
-    let admin = certificate(folder, "admin", "ann");
+    let admin = certificate(dir, "admin", "ann");
     until(&["init", first, "--tls", &admin], "is founded");
     for node in [first, second] {
         until(&["status", "--node", node, "--tls", &admin], "all 2 nodes answer; layout 2");
@@ -211,9 +210,9 @@ fn nodes_replicate_within_tls_and_take_new_certificates_without_a_restart() {
     assert_eq!(code, 0, "both hold it: {said}");
 
     // A whole new authority: only a node that has read its files again knows the operator.
-    std::fs::remove_file(folder.join("certs/ca.key")).expect("the authority has a key");
+    std::fs::remove_file(dir.join("certs/ca.key")).expect("the authority has a key");
     let [_, _, admin] = [("node", "n1"), ("node", "n2"), ("admin", "bob")]
-        .map(|(role, name)| certificate(folder, role, name));
+        .map(|(role, name)| certificate(dir, role, name));
     for node in [first, second] {
         assert_eq!(until(&["get", "colour", "--node", node, "--tls", &admin], "context"), 0);
     }
@@ -239,8 +238,8 @@ async fn ask_with_tls(address: &str, authority: &Path) -> String {
 
 #[test]
 fn without_a_certificate_a_node_listens_on_loopback_alone() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let data = folder.path().join("x").display().to_string();
+    let dir = tempfile::tempdir().expect("a directory");
+    let data = dir.path().join("x").display().to_string();
     for place in ["--listen", "--http"] {
         let exposed = ["serve", "--data", &data, "--name", "x", place, "0.0.0.0:0"];
         let (code, said) = cartwheel(&exposed);
@@ -248,5 +247,5 @@ fn without_a_certificate_a_node_listens_on_loopback_alone() {
     }
     let (code, said) = cartwheel(&["serve", "--data", &data, "--name", "x", "--tls", "nowhere"]);
     assert!(code == 254 && said.contains("nowhere/tls.crt"), "{code}: {said}");
-    assert!(!folder.path().join("x").exists(), "no store is made for a wrong command");
+    assert!(!dir.path().join("x").exists(), "no store is made for a wrong command");
 }

@@ -1,4 +1,4 @@
-//! Writes with dead nodes: they go on as long as enough nodes are left for the quorum.
+//! Availability: writes succeed while enough nodes are alive for a sloppy quorum.
 
 use crate::cluster::{TestCluster, add_id, run};
 

@@ -1,4 +1,4 @@
-//! Backups: taken under load, restored into another cluster and beside what is there.
+//! Backups taken under load, restored into another cluster and under another bucket name.
 
 use std::{collections::BTreeMap, time::Instant};
 
@@ -8,7 +8,7 @@ use futures::future::join_all;
 use crate::{
     cluster::{TestCluster, run},
     command::cartwheel,
-    running::{PATIENCE, Running},
+    running::{MAX_WAIT, Running},
 };
 
 const CARTS: usize = 60;
@@ -21,7 +21,7 @@ type Additions = BTreeMap<String, Vec<AddId>>;
 async fn add_to_all(client: &Client, bucket: &str, sku: &str) -> Additions {
     let adding = (0..CARTS).map(|number| async move {
         let name = format!("cart-{number}");
-        let options = Options::bucket(bucket).within(PATIENCE);
+        let options = Options::bucket(bucket).within(MAX_WAIT);
         let added = client.cart_with(name.as_str(), options).add(sku, 1).await;
         (name, vec![added.expect("it is acknowledged").add_id])
     });
@@ -31,7 +31,7 @@ async fn add_to_all(client: &Client, bucket: &str, sku: &str) -> Additions {
 /// Checks that each cart shows these additions to a strict read.
 async fn check_all(client: &Client, bucket: &str, expected: &Additions, when: &str) {
     let reading = expected.iter().map(|(name, add_ids)| async move {
-        let options = Options::bucket(bucket).strict().within(PATIENCE);
+        let options = Options::bucket(bucket).strict().within(MAX_WAIT);
         let shown = client.cart_with(name.as_str(), options).show().await.expect("it is shown");
         let additions = shown.items.iter().flat_map(|item| &item.additions);
         let shown: Vec<AddId> = additions.map(|addition| addition.add_id).collect();
@@ -76,24 +76,24 @@ async fn back_up_under_load(client: &Client, node: &str, to: &str) -> Additions 
 }
 
 /// Begins a restore, and kills it as soon as a bucket is closed.
-async fn begin_to_restore(client: &Client, from: &str, node: &str, folder: &std::path::Path) {
-    let restoring = Running::start(&["restore", from, "--node", node], folder);
+async fn begin_to_restore(client: &Client, from: &str, node: &str, dir: &std::path::Path) {
+    let restoring = Running::start(&["restore", from, "--node", node], dir);
     let began = Instant::now();
     loop {
         let directory = client.refresh().await.expect("a node answers");
         if directory.bucket("carts").expect("every cluster has it").is_closed() {
             break;
         }
-        assert!(began.elapsed() < PATIENCE, "the restore does not close the bucket");
+        assert!(began.elapsed() < MAX_WAIT, "the restore does not close the bucket");
     }
     drop(restoring);
 }
 
 #[test]
-fn a_backup_under_load_is_restored_into_another_cluster_and_beside_what_is_there() {
+fn backup_under_load_restores_into_another_cluster_and_under_a_new_name() {
     run(async {
-        let folder = tempfile::tempdir().expect("a folder");
-        let monday = folder.path().join("monday");
+        let dir = tempfile::tempdir().expect("a directory");
+        let monday = dir.path().join("monday");
         let monday = monday.to_str().expect("UTF-8");
         let old = TestCluster::start_with_few_partitions(3).await;
         let new = TestCluster::start_with_few_partitions(3).await;
@@ -107,11 +107,11 @@ fn a_backup_under_load_is_restored_into_another_cluster_and_beside_what_is_there
         let (code, said) = cartwheel(&["backup", "verify", monday]);
         assert_eq!(code, 0, "{said}");
 
-        begin_to_restore(&new_client, monday, &into, folder.path()).await;
+        begin_to_restore(&new_client, monday, &into, dir.path()).await;
         let began = Instant::now();
         // A node that has not heard of the new layout still takes it.
         while cartwheel(&["cart", "add", "ann", "milk", "--node", &into]).0 == 0 {
-            assert!(began.elapsed() < PATIENCE, "clients are not refused");
+            assert!(began.elapsed() < MAX_WAIT, "clients are not refused");
         }
         let (code, said) = cartwheel(&["cart", "add", "ann", "milk", "--node", &into]);
         assert!(code == 1 && said.contains("closed until a restore"), "{code}: {said}");
@@ -138,7 +138,7 @@ fn a_backup_under_load_is_restored_into_another_cluster_and_beside_what_is_there
         old.nodes.stop().await;
 
         // From what the stopped nodes left, one of them missing.
-        let rest = folder.path().join("rest");
+        let rest = dir.path().join("rest");
         let rest = rest.to_str().expect("UTF-8");
         let stores = [old.store(0), old.store(2)].map(|store| store.display().to_string());
         let [first, third] = &stores;

@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use crate::command::cartwheel;
 
-/// Runs a benchmark in a folder of its own, and returns its report.
+/// Runs a benchmark in a directory of its own, and returns its report.
 fn bench(arguments: &[&str]) -> Value {
     let folder = tempfile::tempdir().expect("a folder");
     let output = Command::new(env!("CARGO_BIN_EXE_cartwheel"))

@@ -11,10 +11,10 @@ use crate::{command::cartwheel, running::Running};
 /// makes it invalid, so clients wait longer than the machine may stand still. Too few additions
 /// make it unknown, so the schedule waits for them. At this rate several campaigns fit on two
 /// processors.
-pub(crate) const UNHURRIED: [&str; 6] =
+pub(crate) const RELAXED_TIMEOUTS: [&str; 6] =
     ["--rate", "100", "--timeout-ms", "10000", "--wait-for-additions", "200"];
 
-/// Runs a campaign in a folder of its own. Returns its exit code, its results and its output.
+/// Runs a campaign in a directory of its own. Returns its exit code, its results and its output.
 pub(crate) fn campaign(store: &Path, arguments: &[&str]) -> (i32, Value, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_cartwheel"));
     let command = command.arg("campaign").args(arguments).arg("--store").arg(store);
@@ -33,11 +33,12 @@ pub(crate) fn campaign(store: &Path, arguments: &[&str]) -> (i32, Value, String)
 }
 
 #[test]
-fn a_short_campaign_with_faults_is_valid_and_leaves_everything() {
-    let store = tempfile::tempdir().expect("a folder");
+fn short_campaign_with_faults_is_valid_and_writes_all_its_files() {
+    let store = tempfile::tempdir().expect("a directory");
     let arguments =
         ["--time-limit", "12", "--nodes", "5", "--seed", "11", "--fault-every-ms", "1000"];
-    let (code, results, said) = campaign(store.path(), &[&arguments[..], &UNHURRIED].concat());
+    let (code, results, said) =
+        campaign(store.path(), &[&arguments[..], &RELAXED_TIMEOUTS].concat());
     assert_eq!((code, &results["valid?"]), (0, &Value::Bool(true)), "{said}");
     assert_eq!(results["seed"], 11);
     let acknowledged = results["acknowledged-count"].as_u64().expect("a count");
@@ -66,16 +67,17 @@ fn a_short_campaign_with_faults_is_valid_and_leaves_everything() {
 
 #[test]
 fn a_campaign_in_which_nothing_happened_proves_nothing() {
-    let store = tempfile::tempdir().expect("a folder");
+    let store = tempfile::tempdir().expect("a directory");
     let arguments = ["--nemesis", "kill", "--time-limit", "1", "--seed", "1"];
-    let (code, results, said) = campaign(store.path(), &[&arguments[..], &UNHURRIED].concat());
+    let (code, results, said) =
+        campaign(store.path(), &[&arguments[..], &RELAXED_TIMEOUTS].concat());
     assert_eq!((code, &results["valid?"]), (2, &Value::String("unknown".into())), "{said}");
     assert!(said.contains("kill was asked for and never acted"), "{said}");
 }
 
 #[test]
 fn the_control_that_must_fail_fails_without_any_fault() {
-    let store = tempfile::tempdir().expect("a folder");
+    let store = tempfile::tempdir().expect("a directory");
     let arguments =
         ["--workload", "lww-cart", "--nemesis", "none", "--time-limit", "5", "--seed", "3"];
     let enough = ["--wait-for-additions", "500"];
@@ -88,7 +90,7 @@ fn the_control_that_must_fail_fails_without_any_fault() {
 /// invalid.
 #[test]
 fn the_papers_cart_loses_no_addition_and_at_most_brings_removed_ones_back() {
-    let store = tempfile::tempdir().expect("a folder");
+    let store = tempfile::tempdir().expect("a directory");
     let arguments = ["--workload", "paper-cart", "--nemesis", "kill,pause", "--time-limit", "8"];
     let more = ["--seed", "5", "--fault-every-ms", "1500", "--wait-for-additions", "100"];
     let (code, results, said) = campaign(store.path(), &[&arguments[..], &more].concat());
@@ -109,8 +111,8 @@ fn the_papers_cart_loses_no_addition_and_at_most_brings_removed_ones_back() {
 }
 
 #[test]
-fn ctrl_c_ends_a_campaign_which_then_knows_nothing_and_leaves_what_it_has() {
-    let store = tempfile::tempdir().expect("a folder");
+fn ctrl_c_ends_a_campaign_with_verdict_unknown_and_keeps_its_files() {
+    let store = tempfile::tempdir().expect("a directory");
     let at = store.path().to_str().expect("a name of letters");
     let arguments = ["campaign", "--time-limit", "600", "--seed", "9", "--store", at];
     let campaign = Running::start(&arguments, store.path());
@@ -130,9 +132,9 @@ fn ctrl_c_ends_a_campaign_which_then_knows_nothing_and_leaves_what_it_has() {
     let data = fs::read_dir(store.path().join("latest/data")).expect("data folders are kept");
     for node in data {
         // A node that still runs holds the lock of its store.
-        let folder = node.expect("an entry").path();
-        let lock = fs::File::open(folder.join("lock")).expect("a store");
-        assert!(lock.try_lock().is_ok(), "{} is still open", folder.display());
+        let dir = node.expect("an entry").path();
+        let lock = fs::File::open(dir.join("lock")).expect("a store");
+        assert!(lock.try_lock().is_ok(), "{} is still open", dir.display());
     }
 }
 

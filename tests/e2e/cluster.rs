@@ -18,10 +18,10 @@ use tempfile::TempDir;
 /// Timeout of one operation.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Nodes that end with the test, in a folder that goes with it.
+/// Nodes that end with the test, in a directory that goes with it.
 pub(crate) struct TestCluster {
     pub(crate) nodes: ProcessCluster,
-    folder: TempDir,
+    dir: TempDir,
 }
 
 impl TestCluster {
@@ -60,31 +60,31 @@ impl TestCluster {
         options: &[(&str, &str)],
         change: impl FnOnce(&mut ClusterSpec),
     ) -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
-        // The disk of temporary folders may be small.
+        let dir = tempfile::tempdir().expect("a directory");
+        // The disk of temporary directories may be small.
         let no_reserve = ("free-space-reserve-mib", "0");
         let sets_its_own = options.iter().any(|(name, _)| *name == no_reserve.0);
         let default = (!sets_its_own).then_some(&no_reserve);
         let options = default.into_iter().chain(options);
-        let program = Path::new(env!("CARGO_BIN_EXE_cartwheel"));
+        let binary = Path::new(env!("CARGO_BIN_EXE_cartwheel"));
         let mut spec = ClusterSpec {
             options: options.map(|(n, v)| ((*n).to_owned(), (*v).to_owned())).collect(),
-            ..ClusterSpec::in_folder(program, nodes, folder.path())
+            ..ClusterSpec::in_folder(binary, nodes, dir.path())
         };
         change(&mut spec);
         let nodes = ProcessCluster::start(&spec).await;
         let nodes = nodes.expect("the cluster starts");
-        Self { nodes, folder }
+        Self { nodes, dir }
     }
 
-    /// The folder of a node's store.
+    /// The directory of a node's store.
     pub(crate) fn store(&self, node: usize) -> PathBuf {
-        self.folder.path().join("data").join(NodeNumber(node).to_string())
+        self.dir.path().join("data").join(NodeNumber(node).to_string())
     }
 
     /// The log of a node.
     pub(crate) fn log(&self, node: usize) -> PathBuf {
-        self.folder.path().join("nodes").join(format!("{}.log", NodeNumber(node)))
+        self.dir.path().join("nodes").join(format!("{}.log", NodeNumber(node)))
     }
 
     /// Kills a node with SIGKILL.

@@ -84,8 +84,8 @@ fn a_build_without_mutants_says_how_to_get_them() {
 
 #[test]
 fn a_store_is_formatted_once_and_never_over_something_else() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let data = folder.path().join("n1");
+    let dir = tempfile::tempdir().expect("a directory");
+    let data = dir.path().join("n1");
     let data = data.to_str().expect("a path in UTF-8");
     let (code, said) = cartwheel(&["format", "--data", data, "--name", "n1"]);
     assert!(code == 0 && said.contains("name = \"n1\""), "{said}");
@@ -97,12 +97,12 @@ fn a_store_is_formatted_once_and_never_over_something_else() {
 
 #[test]
 fn a_store_that_was_never_formatted_is_not_served() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let cluster = folder.path().join("cluster.toml");
+    let dir = tempfile::tempdir().expect("a directory");
+    let cluster = dir.path().join("cluster.toml");
     let member = r#"{ id = "n1", name = "n1", address = "127.0.0.1:1", zone = "z1", weight = 1 }"#;
     let text = format!("cluster = \"00000000000000aa\"\npartitions = 4\nmembers = [{member}]\n");
     std::fs::write(&cluster, text).expect("a file");
-    let data = folder.path().join("empty");
+    let data = dir.path().join("empty");
     let data = data.to_str().expect("a path");
     let cluster = cluster.to_str().expect("a path");
     let (code, said) = cartwheel(&["serve", "--data", data, "--cluster", cluster]);
@@ -111,12 +111,12 @@ fn a_store_that_was_never_formatted_is_not_served() {
 
 #[test]
 fn a_bucket_spread_over_more_zones_than_there_are_is_refused() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let data = folder.path().join("n1");
+    let dir = tempfile::tempdir().expect("a directory");
+    let data = dir.path().join("n1");
     let data = data.to_str().expect("a path in UTF-8");
     let (code, member) = cartwheel(&["format", "--data", data, "--name", "n1"]);
     assert_eq!(code, 0, "{member}");
-    let cluster = folder.path().join("cluster.toml");
+    let cluster = dir.path().join("cluster.toml");
     let bucket = "[[buckets]]\nname = \"spread\"\nkind = \"register\"\nspread = \"zone\"";
     let text = format!("cluster = \"00000000000000aa\"\nmembers = [{member}]\n{bucket}\n");
     std::fs::write(&cluster, text).expect("a file");
@@ -131,13 +131,13 @@ fn a_bucket_spread_over_more_zones_than_there_are_is_refused() {
 fn a_taken_port_is_named_with_the_flag_to_use_instead() {
     let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = taken.local_addr().expect("an address").to_string();
-    let folder = tempfile::tempdir().expect("a folder");
-    let data = folder.path().join("n1");
+    let dir = tempfile::tempdir().expect("a directory");
+    let data = dir.path().join("n1");
     let data = data.to_str().expect("a path in UTF-8");
     let format = ["format", "--data", data, "--name", "n1", "--address", &address];
     let (code, member) = cartwheel(&format);
     assert_eq!(code, 0, "{member}");
-    let cluster = folder.path().join("cluster.toml");
+    let cluster = dir.path().join("cluster.toml");
     let text = format!("cluster = \"00000000000000aa\"\npartitions = 4\nmembers = [{member}]\n");
     std::fs::write(&cluster, text).expect("a file");
     let cluster = cluster.to_str().expect("a path in UTF-8");
@@ -174,8 +174,8 @@ fn serve_shows_what_an_operator_sets_and_lists_the_rest() {
 
 #[test]
 fn a_bad_field_of_a_configuration_file_is_named_with_its_value_and_what_is_allowed() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let file = folder.path().join("node.toml");
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("node.toml");
     let config = file.to_str().expect("a path in UTF-8");
     for (text, flags, words) in [
         ("shards = 0", &[][..], &["shards is 0; allowed is 1 to 64"][..]),
@@ -205,8 +205,8 @@ fn a_bad_field_of_a_configuration_file_is_named_with_its_value_and_what_is_allow
 
 #[test]
 fn a_damaged_history_is_unknown_and_its_line_is_named() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let history = folder.path().join("history.jsonl");
+    let dir = tempfile::tempdir().expect("a directory");
+    let history = dir.path().join("history.jsonl");
     let good = r#"{"index":0,"time":1,"process":0,"type":"invoke","f":"read","value":["c",null]}"#;
     std::fs::write(&history, format!("{good}\n{}\n", &good[..40])).expect("a file");
     let (code, said) = cartwheel(&["check", history.to_str().expect("a path in UTF-8")]);

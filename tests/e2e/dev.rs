@@ -6,18 +6,18 @@ use std::path::{Path, PathBuf};
 use crate::{
     command::cartwheel,
     refusals::json,
-    running::{PATIENCE, Running},
+    running::{MAX_WAIT, Running},
 };
 
 /// Runs an example against a node and returns its output. Cargo builds examples together with the
 /// tests.
 fn example(name: &str, node: &str) -> String {
     let tests = std::env::current_exe().expect("a test knows where it is");
-    let folder = tests.ancestors().nth(2).expect("target/debug/deps/…").join("examples");
-    let program: PathBuf = folder.join(name);
-    let path = program.display();
-    assert!(program.exists(), "{path} is not built; run all tests, or cargo build --examples");
-    let output = assert_cmd::Command::new(&program).arg(node).timeout(PATIENCE).output();
+    let dir = tests.ancestors().nth(2).expect("target/debug/deps/…").join("examples");
+    let binary: PathBuf = dir.join(name);
+    let path = binary.display();
+    assert!(binary.exists(), "{path} is not built; run all tests, or cargo build --examples");
+    let output = assert_cmd::Command::new(&binary).arg(node).timeout(MAX_WAIT).output();
     let output = output.expect("it runs");
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     let complained = String::from_utf8_lossy(&output.stderr);
@@ -43,8 +43,8 @@ fn change_again(node: &str, other: &str) {
 }
 
 /// A value that is no text is stored and shown byte for byte.
-fn bytes_come_back(folder: &Path, node: &str) {
-    let path = folder.join("photo");
+fn bytes_come_back(dir: &Path, node: &str) {
+    let path = dir.join("photo");
     let bytes = [0xff, 0, 0x80, b'\n'];
     std::fs::write(&path, bytes).expect("a file");
     json(node, &["put", "photo", "--file", path.to_str().expect("a name")]);
@@ -52,7 +52,7 @@ fn bytes_come_back(folder: &Path, node: &str) {
     assert_eq!(json(node, &["get", "photo"])["values"], serde_json::json!([{ "hex": "ff00800a" }]));
     let raw = ["get", "photo", "--raw", "--node", node];
     let mut command = assert_cmd::Command::new(env!("CARGO_BIN_EXE_cartwheel"));
-    command.args(raw).timeout(PATIENCE).assert().success().stdout(bytes.to_vec());
+    command.args(raw).timeout(MAX_WAIT).assert().success().stdout(bytes.to_vec());
     json(node, &["put", "photo", "of another"]);
     let (code, said) = cartwheel(&raw);
     assert!(code == 1 && said.contains("there are 2 values"), "{code}: {said}");
@@ -60,8 +60,8 @@ fn bytes_come_back(folder: &Path, node: &str) {
 
 #[test]
 fn a_local_cluster_serves_commands_and_examples_and_ends_at_ctrl_c() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let dev = Running::start(&["dev", "--port", "0"], folder.path());
+    let dir = tempfile::tempdir().expect("a directory");
+    let dev = Running::start(&["dev", "--port", "0"], dir.path());
     let serves = dev.until(" nodes serve on ").pop().expect("a line");
     let nodes: Vec<&str> =
         serves.rsplit(" nodes serve on ").next().expect("addresses").split(", ").collect();
@@ -82,7 +82,7 @@ fn a_local_cluster_serves_commands_and_examples_and_ends_at_ctrl_c() {
         "an addition that is made again counts once"
     );
     change_again(nodes[0], nodes[1]);
-    bytes_come_back(folder.path(), nodes[2]);
+    bytes_come_back(dir.path(), nodes[2]);
     let status = json(nodes[0], &["status"]);
     assert_eq!(status.as_array().map(Vec::len), Some(3), "{status}");
 
@@ -97,7 +97,7 @@ fn a_local_cluster_serves_commands_and_examples_and_ends_at_ctrl_c() {
     assert!(session.contains("alice has seen 3 pages"), "{session}");
     assert!(session.contains("logged out: 0 values"), "{session}");
 
-    let left = || std::fs::read_dir(folder.path()).expect("a folder").count();
+    let left = || std::fs::read_dir(dir.path()).expect("a directory").count();
     assert_eq!(left(), 1, "stores and logs are in a folder of their own");
     let (said, code) = dev.interrupt();
     assert_eq!(code, Some(0), "{said}");

@@ -121,7 +121,7 @@ async fn items_are_written_through_one_node_and_read_through_another_while_a_thi
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_cannot_be_honoured_is_refused_by_name() {
+async fn unsupported_features_are_refused_by_name() {
     let cluster = TestCluster::start_with(3, &[("http", "127.0.0.1:0")]).await;
     let node = http(&cluster, 0);
     create(node);
@@ -256,7 +256,7 @@ async fn a_table_is_scanned_in_pages_and_shows_nothing_that_has_expired() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_table_is_created_on_the_word_of_fallbacks() {
+async fn creating_a_table_needs_a_strict_quorum() {
     let cluster = TestCluster::start_with(5, &[("http", "127.0.0.1:0")]).await;
     let owners = cluster.nodes.owners("default", "\0cartwheel/tables").await;
     let owners = owners.expect("they are known");

@@ -16,7 +16,7 @@ use crate::{
     access::key,
     cluster::TestCluster,
     dynamodb::{create, http},
-    running::PATIENCE,
+    running::MAX_WAIT,
     sort_keys::create_lines,
 };
 
@@ -86,7 +86,7 @@ fn mutated(text: &str, rng: &mut Rng) -> Vec<u8> {
 /// connection at the first that is no HTTP.
 fn statuses(to: SocketAddr, requests: &[u8]) -> Vec<u16> {
     let stream = TcpStream::connect(to).expect("the node listens");
-    stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+    stream.set_read_timeout(Some(MAX_WAIT)).expect("a timeout");
     thread::scope(|scope| {
         scope.spawn(|| (&stream).write_all(requests).is_ok());
         let mut answers = BufReader::new(&stream);
@@ -135,7 +135,7 @@ fn fuzz(
 
 #[tokio::test(flavor = "multi_thread")]
 #[expect(clippy::print_stdout, reason = "the figures of a long run")]
-async fn fuzzed_requests_of_strangers_are_refused_and_leave_nothing_behind() {
+async fn fuzzed_unauthenticated_requests_are_refused_and_leak_nothing() {
     let cluster =
         TestCluster::start_with(2, &[("http", "127.0.0.1:0"), ("require-keys", "true")]).await;
     let (id, _) = key(&cluster.nodes.addresses()[0].to_string(), &[]);
@@ -169,7 +169,7 @@ async fn fuzzed_requests_of_strangers_are_refused_and_leave_nothing_behind() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[expect(clippy::print_stdout, reason = "the figures of a long run")]
-async fn fuzzed_operations_are_carried_out_or_refused() {
+async fn fuzzed_operations_succeed_or_are_refused() {
     let cluster = TestCluster::start_with_gateways().await;
     let mut rng = Rng::new(SEED);
     create(http(&cluster, 0));

@@ -24,7 +24,7 @@ const KEYS: usize = 10;
 const APART: usize = 20;
 const VALUE_BYTES: usize = 1 << 20;
 /// Time limit of each operation, and of each phase.
-const PATIENCE: Duration = Duration::from_secs(300);
+const MAX_WAIT: Duration = Duration::from_secs(300);
 
 /// Most resident memory that a process has had, in MiB.
 fn peak_mib(pid: u32) -> u64 {
@@ -68,7 +68,7 @@ impl Stage {
     }
 
     async fn quiet(&self) {
-        self.client.quiet(PATIENCE, |_| {}).await.expect("the copies become equal");
+        self.client.quiet(MAX_WAIT, |_| {}).await.expect("the copies become equal");
     }
 
     /// Writes siblings of every key at every node, while no node hears another.
@@ -120,7 +120,7 @@ fn key(number: usize) -> Vec<u8> {
 }
 
 fn options() -> Options {
-    Options::default().within(PATIENCE)
+    Options::default().within(MAX_WAIT)
 }
 
 #[test]

@@ -1,17 +1,17 @@
-//! End-to-end tests of the command: real processes on loopback, in folders of their own.
+//! End-to-end tests of the `cartwheel` binary, with real processes on loopback and temporary data
+//! directories.
 
 mod access;
 mod availability;
 mod backups;
 mod bench;
+mod bootstrap;
 mod campaigns;
-mod changing;
 mod cluster;
 mod command;
 mod dev;
 mod durability;
 mod dynamodb;
-mod founding;
 mod fuzz;
 mod large_objects;
 mod layouts;
@@ -19,5 +19,6 @@ mod members;
 mod reaping;
 mod refusals;
 mod running;
+mod schedules;
 mod slots;
 mod sort_keys;

@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// Timeout of whatever a test waits for.
-const PATIENCE: Duration = Duration::from_secs(60);
+const MAX_WAIT: Duration = Duration::from_secs(60);
 
 /// Runs a command that must succeed, and returns its output.
 fn done(node: &str, arguments: &[&str]) -> String {
@@ -44,13 +44,13 @@ async fn until(
         if is_expected(&value) {
             return value;
         }
-        assert!(began.elapsed() < PATIENCE, "not within {PATIENCE:?}: {what}; {value}");
+        assert!(began.elapsed() < MAX_WAIT, "not within {MAX_WAIT:?}: {what}; {value}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
 
 #[test]
-fn members_are_listed_planned_for_weighed_and_let_go() {
+fn member_list_plan_weight_and_leave() {
     run(async {
         let cluster = TestCluster::start(4).await;
         let node = cluster.nodes.addresses()[0].to_string();
@@ -106,7 +106,7 @@ async fn newcomer(cluster: &TestCluster, number: usize) {
     let client = Client::connect([node]).await.expect("the first node answers");
     let began = Instant::now();
     loop {
-        let reports = client.survey(PATIENCE).await.expect("a node lists the others");
+        let reports = client.survey(MAX_WAIT).await.expect("a node lists the others");
         let knows = |report: &NodeReport| {
             let members = report.members.as_ref();
             members.is_ok_and(|members| members.rows.iter().any(|row| row.name == name))
@@ -114,7 +114,7 @@ async fn newcomer(cluster: &TestCluster, number: usize) {
         if reports.iter().all(knows) {
             return;
         }
-        assert!(began.elapsed() < PATIENCE, "{name} is not known to all: {reports:?}");
+        assert!(began.elapsed() < MAX_WAIT, "{name} is not known to all: {reports:?}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
@@ -183,7 +183,7 @@ async fn first_addition(node: &str, bucket: &str) {
             return;
         }
         assert!(code == 1 && said.contains("no bucket"), "{code}: {said}");
-        assert!(began.elapsed() < PATIENCE, "{bucket} stays unknown: {said}");
+        assert!(began.elapsed() < MAX_WAIT, "{bucket} stays unknown: {said}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
@@ -220,7 +220,7 @@ fn buckets_are_created_listed_and_set() {
 }
 
 #[test]
-fn a_change_that_is_taken_back_under_way_is_not_reported_as_done() {
+fn change_withdrawn_in_progress_is_not_reported_as_done() {
     run(async {
         let cluster = TestCluster::start(4).await;
         let node = cluster.nodes.addresses()[0].to_string();
@@ -237,7 +237,7 @@ fn a_change_that_is_taken_back_under_way_is_not_reported_as_done() {
             if let Some(id) = list["view"]["under_way"][0].as_str() {
                 break id.to_owned();
             }
-            assert!(began.elapsed() < PATIENCE, "the change is not under way: {list}");
+            assert!(began.elapsed() < MAX_WAIT, "the change is not under way: {list}");
             assert!(!weigh.is_finished(), "it ended by itself: {:?}", weigh.join());
             tokio::time::sleep(Duration::from_millis(50)).await;
         };

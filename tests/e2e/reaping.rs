@@ -1,4 +1,4 @@
-//! `cartwheel reap`: what is deleted everywhere is freed, and a node that is away is named.
+//! `cartwheel reap`: tombstones are garbage-collected, and an unreachable node is reported.
 
 use std::time::Instant;
 
@@ -8,7 +8,7 @@ use crate::{
     cluster::{TestCluster, run},
     command::cartwheel,
     refusals::{Row, check},
-    running::PATIENCE,
+    running::MAX_WAIT,
 };
 
 fn records(said: &Value) -> u64 {
@@ -31,12 +31,12 @@ fn reaped(node: &str, arguments: &[&str]) -> u64 {
             return freed;
         }
         assert!(code == 1 && said.contains("is away"), "{code}: {said}");
-        assert!(began.elapsed() < PATIENCE, "no run comes through:\n{said}");
+        assert!(began.elapsed() < MAX_WAIT, "no run comes through:\n{said}");
     }
 }
 
 #[test]
-fn what_is_deleted_everywhere_is_freed_unless_a_node_is_away() {
+fn tombstones_are_reaped_unless_a_node_is_down() {
     run(async {
         let cluster = TestCluster::start(3).await;
         let node = cluster.nodes.addresses()[0].to_string();

@@ -41,7 +41,7 @@ pub(crate) fn json(node: &str, arguments: &[&str]) -> Value {
 }
 
 #[test]
-fn what_is_out_of_bounds_is_refused_and_stores_nothing() {
+fn out_of_bounds_input_is_refused_and_stores_nothing() {
     run(async {
         let cluster = TestCluster::start(3).await;
         let node = cluster.nodes.addresses()[0].to_string();

@@ -1,4 +1,4 @@
-//! A running command: its lines as they come, and its end at ctrl-c.
+//! A child process whose output is read line by line, and which can be interrupted.
 
 use std::{
     io::{BufRead, BufReader},
@@ -11,7 +11,7 @@ use std::{
 use rustix::process::{Pid, Signal, kill_process};
 
 /// Timeout for a line of output, and for the end.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const MAX_WAIT: Duration = Duration::from_secs(60);
 
 /// `cartwheel` while it runs. It ends with the test, and its nodes with it.
 pub(crate) struct Running {
@@ -20,11 +20,11 @@ pub(crate) struct Running {
 }
 
 impl Running {
-    /// Starts it, with `folder` as the system's temporary folder.
-    pub(crate) fn start(arguments: &[&str], folder: &Path) -> Self {
+    /// Starts it, with `dir` as the system's temporary directory.
+    pub(crate) fn start(arguments: &[&str], dir: &Path) -> Self {
         let mut child = Command::new(env!("CARGO_BIN_EXE_cartwheel"))
             .args(arguments)
-            .env("TMPDIR", folder)
+            .env("TMPDIR", dir)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             // If this were a terminal it would draw a bar there, and print no lines.
@@ -42,7 +42,7 @@ impl Running {
 
     /// Waits for a line with a word. Returns all lines up to that one.
     pub(crate) fn until(&self, word: &str) -> Vec<String> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + MAX_WAIT;
         let mut heard: Vec<String> = Vec::new();
         while !heard.last().is_some_and(|line| line.contains(word)) {
             let left = deadline.saturating_duration_since(Instant::now());
@@ -62,7 +62,7 @@ impl Running {
         // The output ends with the process, so there is nothing to poll.
         let mut said = String::new();
         loop {
-            match self.lines.recv_timeout(PATIENCE) {
+            match self.lines.recv_timeout(MAX_WAIT) {
                 Ok(line) => said = said + &line + "\n",
                 Err(RecvTimeoutError::Disconnected) => break,
                 Err(RecvTimeoutError::Timeout) => panic!("it does not end; it said:\n{said}"),

@@ -1,4 +1,4 @@
-//! The harness knows which node is in each of its slots, whatever has become of their stores.
+//! The harness tracks which node is in each of its slots, even after a store was rolled back.
 
 use std::time::{Duration, Instant};
 
@@ -11,13 +11,13 @@ use cartwheel_harness::{
 use crate::cluster::{TestCluster, run};
 
 /// Timeout of whatever the test waits for.
-const PATIENCE: Duration = Duration::from_secs(60);
+const MAX_WAIT: Duration = Duration::from_secs(60);
 /// The slot whose store is put back.
 const N3: NodeNumber = NodeNumber(2);
 
 /// Puts an older copy of a store back while its node is cut off from all others, so that it serves
 /// as if nothing had happened.
-async fn put_back_unnoticed(cluster: &TestCluster) {
+async fn roll_back_unnoticed(cluster: &TestCluster) {
     let nodes = &cluster.nodes;
     let begin = async |id, fault: Fault| {
         assert!(nodes.begin(id, &fault).await.expect("it begins"), "{fault} changed nothing");
@@ -35,7 +35,7 @@ async fn put_back_unnoticed(cluster: &TestCluster) {
     let address = nodes.addresses()[N3.0].to_string();
     let began = Instant::now();
     while let Err(why) = Connection::open(&address, &Connecting::default()).await {
-        assert!(began.elapsed() < PATIENCE, "{N3} does not serve: {why}");
+        assert!(began.elapsed() < MAX_WAIT, "{N3} does not serve: {why}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     nodes.poll().await.expect("a poll");
@@ -51,18 +51,18 @@ async fn settle(cluster: &TestCluster) {
         if waits.is_empty() {
             return;
         }
-        assert!(began.elapsed() < PATIENCE, "not settled within {PATIENCE:?}: {waits:?}");
+        assert!(began.elapsed() < MAX_WAIT, "not settled within {MAX_WAIT:?}: {waits:?}");
     }
 }
 
 /// Seed 1008 of the campaigns of 2026-12-22 was *unknown*: the node was thought to have kept its
 /// store, and came up as another one at its next start.
 #[test]
-fn a_node_that_becomes_another_one_long_after_its_store_was_put_back_is_known() {
+fn harness_tracks_a_node_whose_id_changes_long_after_a_rollback() {
     run(async {
         let cluster = TestCluster::start_linked(3, &[("gossip-every-ms", "200")]).await;
         for is_restarted in [true, false] {
-            put_back_unnoticed(&cluster).await;
+            roll_back_unnoticed(&cluster).await;
             if is_restarted {
                 cluster.kill(N3.0).await;
                 cluster.restart(N3.0).await;

@@ -1,13 +1,13 @@
-//! Collecting the copies of a range of keys from all nodes, in an order that lets none slip
-//! through.
+//! Collection of a key range from all nodes, in an order that cannot miss a record in transit.
 //!
-//! Records move while they are read: a node that owns no copy hands its own over to the owners, and
-//! drops it when they have it. So a node that owns less of a partition is asked before those that
-//! own more: what it has dropped by then, they have. A range counts only if all nodes that the view
-//! lists were asked in that order and answered in one view; else it is read again.
+//! Hinted handoff moves records during a backup: a fallback replica sends its copy to the owners
+//! and then drops it. Nodes that own less of a partition are therefore read before those that own
+//! more, so whatever the former have dropped, the latter have. A range is accepted only if all
+//! nodes were read in that order and in the same view; otherwise it is read again.
 //!
-//! Pages end where their sizes say so, at each node with another key. The range ends with the first
-//! of these keys, and what came beyond it is asked for again: else it would be in the wrong order.
+//! Pages are limited by size, so each node's page ends at a different key. The range ends at the
+//! smallest of these keys. Records beyond it are discarded and read again with the next range, to
+//! preserve the order.
 
 use std::{
     collections::BTreeSet,
@@ -24,7 +24,7 @@ use crate::{
 
 /// A node of the cluster that is read.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) struct NodeSeen {
+pub(crate) struct NodeInfo {
     pub(crate) id: u64,
     /// Its name and id, for people.
     pub(crate) name: String,
@@ -34,18 +34,18 @@ pub(crate) struct NodeSeen {
 /// The cluster that is read.
 pub(crate) trait Nodes {
     /// The members, and the nodes that drain.
-    async fn listed(&self) -> Result<Vec<NodeSeen>, String>;
+    async fn listed(&self) -> Result<Vec<NodeInfo>, String>;
 
     /// For how many sizes of bucket the node probably owns the partition.
     fn owned_sizes(&self, node: u64, partition: u32) -> u8;
 
     /// Asks a node for a page.
-    async fn copies(&self, node: &NodeSeen, query: CopyQuery) -> Result<CopyPage, String>;
+    async fn copies(&self, node: &NodeInfo, query: CopyQuery) -> Result<CopyPage, String>;
 }
 
 /// How long things are waited for.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Patience {
+pub(crate) struct Timeouts {
     /// A node that has been silent for this long is taken for away.
     pub(crate) silence: Duration,
     /// One that is away is asked again after this time.
@@ -54,7 +54,7 @@ pub(crate) struct Patience {
     pub(crate) views: Duration,
 }
 
-impl Default for Patience {
+impl Default for Timeouts {
     fn default() -> Self {
         let s = Duration::from_secs;
         Self { silence: s(10), away: s(15), views: s(10) }
@@ -64,7 +64,7 @@ impl Default for Patience {
 /// Reads a cluster, range by range.
 pub(crate) struct Collector<N> {
     nodes: N,
-    patience: Patience,
+    timeouts: Timeouts,
     table: Vec<Row>,
     /// Since when views differ.
     unsettled: Option<Instant>,
@@ -72,7 +72,7 @@ pub(crate) struct Collector<N> {
 
 /// What is known of one node.
 struct Row {
-    node: NodeSeen,
+    node: NodeInfo,
     /// Its place in the order for the present partition.
     owned_sizes: u8,
     silence: Option<Silence>,
@@ -99,7 +99,7 @@ pub(crate) struct Range {
 
 /// What is wrong with the answers for a range.
 #[derive(Debug, Eq, PartialEq)]
-enum Unsound {
+enum RetryReason {
     /// A node is silent, and may only be slow.
     Silent,
     /// A node was asked at the wrong place in the order.
@@ -109,8 +109,8 @@ enum Unsound {
 }
 
 impl<N: Nodes> Collector<N> {
-    pub(crate) fn new(nodes: N, patience: Patience) -> Self {
-        Self { nodes, patience, table: Vec::new(), unsettled: None }
+    pub(crate) fn new(nodes: N, timeouts: Timeouts) -> Self {
+        Self { nodes, timeouts, table: Vec::new(), unsettled: None }
     }
 
     /// Begins a partition.
@@ -131,13 +131,13 @@ impl<N: Nodes> Collector<N> {
             if self.table.is_empty() {
                 self.refresh(query.partition).await?;
             }
-            let pages = self.ask_all(query).await;
+            let pages = self.query_all(query).await;
             let is_unsettled = match self.check(&pages) {
                 Ok(()) => false,
-                Err(Unsound::Order) => continue,
-                Err(Unsound::Views) if self.views_differ_for() >= self.patience.views => true,
-                Err(why @ (Unsound::Views | Unsound::Silent)) => {
-                    if why == Unsound::Views {
+                Err(RetryReason::Order) => continue,
+                Err(RetryReason::Views) if self.views_differ_for() >= self.timeouts.views => true,
+                Err(why @ (RetryReason::Views | RetryReason::Silent)) => {
+                    if why == RetryReason::Views {
                         self.refresh(query.partition).await?;
                     }
                     tokio::time::sleep(pause).await;
@@ -183,13 +183,13 @@ impl<N: Nodes> Collector<N> {
     }
 
     /// Asks all nodes, those that own less first, and records who was silent.
-    async fn ask_all(&mut self, query: &CopyQuery) -> Vec<CopyPage> {
+    async fn query_all(&mut self, query: &CopyQuery) -> Vec<CopyPage> {
         let orders: BTreeSet<u8> = self.table.iter().map(|row| row.owned_sizes).collect();
         let mut pages = Vec::new();
         for order in orders {
             let nodes = &self.nodes;
-            let patience = &self.patience;
-            let is_due = |row: &Row| row.silence.is_none_or(|silence| silence.is_due(patience));
+            let timeouts = &self.timeouts;
+            let is_due = |row: &Row| row.silence.is_none_or(|silence| silence.is_due(timeouts));
             let group = self.table.iter_mut().filter(|row| row.owned_sizes == order);
             let asking = group.filter(|row| is_due(row)).map(|row| async move {
                 let answer = nodes.copies(&row.node, query.clone()).await;
@@ -204,17 +204,17 @@ impl<N: Nodes> Collector<N> {
     }
 
     /// Checks that nothing can have slipped through, and learns the right order.
-    fn check(&mut self, pages: &[CopyPage]) -> Result<(), Unsound> {
-        let may_be_slow = |silence: Silence| !silence.is_away(&self.patience);
+    fn check(&mut self, pages: &[CopyPage]) -> Result<(), RetryReason> {
+        let may_be_slow = |silence: Silence| !silence.is_away(&self.timeouts);
         if self.table.iter().any(|row| row.silence.is_some_and(may_be_slow)) {
-            return Err(Unsound::Silent);
+            return Err(RetryReason::Silent);
         }
         let first = pages.first();
         let is_known = |node: &u64| self.table.iter().any(|row| row.node.id == *node);
         if pages.iter().any(|page| Some(&page.view) != first.map(|first| &first.view))
             || !pages.iter().flat_map(|page| &page.listed).all(is_known)
         {
-            return Err(Unsound::Views);
+            return Err(RetryReason::Views);
         }
         let mut in_order = true;
         for row in &mut self.table {
@@ -223,18 +223,18 @@ impl<N: Nodes> Collector<N> {
                 row.owned_sizes = page.owned_sizes;
             }
         }
-        if in_order { Ok(()) } else { Err(Unsound::Order) }
+        if in_order { Ok(()) } else { Err(RetryReason::Order) }
     }
 }
 
 impl Silence {
-    fn is_away(self, patience: &Patience) -> bool {
-        self.since.elapsed() >= patience.silence
+    fn is_away(self, timeouts: &Timeouts) -> bool {
+        self.since.elapsed() >= timeouts.silence
     }
 
     /// Whether the node is asked again: always until it is taken for away.
-    fn is_due(self, patience: &Patience) -> bool {
-        !self.is_away(patience) || self.asked.elapsed() >= patience.away
+    fn is_due(self, timeouts: &Timeouts) -> bool {
+        !self.is_away(timeouts) || self.asked.elapsed() >= timeouts.away
     }
 }
 

@@ -1,4 +1,4 @@
-//! Nodes whose records move between two questions: none slips through.
+//! Tests that no record is missed when records move between nodes during collection.
 
 use std::{cell::RefCell, collections::BTreeMap};
 
@@ -41,8 +41,8 @@ impl State {
 }
 
 impl Nodes for Fake {
-    async fn listed(&self) -> Result<Vec<NodeSeen>, String> {
-        let seen = |id: u64| NodeSeen { id, name: format!("n{id}"), address: String::new() };
+    async fn listed(&self) -> Result<Vec<NodeInfo>, String> {
+        let seen = |id: u64| NodeInfo { id, name: format!("n{id}"), address: String::new() };
         Ok(vec![seen(1), seen(2)])
     }
 
@@ -50,7 +50,7 @@ impl Nodes for Fake {
         self.guessed[node as usize - 1]
     }
 
-    async fn copies(&self, node: &NodeSeen, query: CopyQuery) -> Result<CopyPage, String> {
+    async fn copies(&self, node: &NodeInfo, query: CopyQuery) -> Result<CopyPage, String> {
         let mut state = self.state.borrow_mut();
         state.asked.push(node.id);
         if state.silent == Some(node.id) {
@@ -83,8 +83,8 @@ impl Nodes for Fake {
 fn collector(guessed: [u8; 2], state: State) -> Collector<Fake> {
     let state = State { page: state.page.max(1), ..state };
     let ms = Duration::from_millis;
-    let patience = Patience { silence: ms(5), away: ms(1), views: ms(5) };
-    Collector::new(Fake { state: RefCell::new(state), guessed }, patience)
+    let timeouts = Timeouts { silence: ms(5), away: ms(1), views: ms(5) };
+    Collector::new(Fake { state: RefCell::new(state), guessed }, timeouts)
 }
 
 /// Reads the whole partition.
@@ -112,7 +112,7 @@ fn value(of: u64) -> Object {
 }
 
 #[test]
-fn a_hint_that_is_handed_over_meanwhile_is_found_whatever_the_order_was_thought_to_be() {
+fn hint_handed_off_during_the_read_is_found_from_any_initial_order() {
     for guessed in [[1, 0], [0, 1], [0, 0]] {
         let mut state = State { then: Some(State::hand_over), page: 9, ..State::default() };
         state.stores[1].insert(key(0, "default", "k"), value(2));
@@ -125,7 +125,7 @@ fn a_hint_that_is_handed_over_meanwhile_is_found_whatever_the_order_was_thought_
 }
 
 #[test]
-fn pages_that_end_apart_are_merged_key_by_key() {
+fn pages_with_different_ends_are_merged_by_key() {
     for page in 1..8 {
         let mut state = State { page, ..State::default() };
         for number in 0..7 {

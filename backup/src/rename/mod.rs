@@ -1,17 +1,17 @@
-//! Names for restored writes: no dot of the backup comes back as it was (rule I5).
+//! Fresh dots for restored writes: no version vector entry of a backup is restored as it was (rule
+//! I5).
 //!
-//! A dot is (actor, counter), and an actor is a run of a node and a number that one of its shards
-//! has counted. Shards count side by side: that is sound because a key never changes its shard
-//! while a run goes on. But in a bucket of another name the same key lies in another partition, and
-//! so at another shard. Were (i1, 1) restored as it was, that shard could open its own (i1, 1) for
-//! the next write to the key, which the restored object covers: acknowledged, and gone with the
-//! next merge.
+//! A dot is (actor, counter), and an actor is a node's incarnation plus a number counted per shard.
+//! Shards can count independently because a key never changes its shard during an incarnation. In a
+//! bucket of another name, however, the same key hashes to another partition and shard. That shard
+//! could reuse a restored actor for the next write to the key. The restored version vector would
+//! already cover the new dot, and the next merge would drop an acknowledged write.
 //!
-//! So each live entry gets an actor of its own, of a run that no node ever had: the number of the
-//! restore. It is derived from the backup and the bucket, so a restore that is begun again brings
-//! the same writes, which merge with those of the first attempt. Nothing else was ever written to
-//! the new bucket, so nothing that was replaced in the old one has to be covered. For the same
-//! reason an object can be taken apart into pieces that fit a request.
+//! Each live entry therefore gets its own actor, with an incarnation that no node ever had: the
+//! restore's id. The id is derived from the backup and the bucket, so a restarted restore produces
+//! the same dots and is idempotent. The target bucket was empty, so the version vector need not
+//! cover older writes. For the same reason, a large object can be split into pieces that each fit
+//! into a request.
 
 use cartwheel_protocol::{
     bucket::RestoreId,

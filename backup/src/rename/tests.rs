@@ -1,4 +1,4 @@
-//! Restored writes and the writes that follow them: with the old names some would be lost.
+//! Tests that writes made after a restore are not lost, as they could be with the original dots.
 
 use cartwheel_protocol::{
     bucket::{Bucket, BucketName, Kind},
@@ -42,7 +42,7 @@ fn a_write_of_another_shard_is_covered_by_the_old_names_and_not_by_the_new_ones(
 }
 
 #[test]
-fn a_restore_that_is_begun_again_brings_the_same_writes() {
+fn restarted_restore_is_idempotent() {
     let merging = merging(Kind::Register);
     let [first] = &name().pieces(&colours())[..] else { panic!("one piece") };
     let [again] = &name().pieces(&colours())[..] else { panic!("one piece") };
@@ -55,7 +55,7 @@ fn a_restore_that_is_begun_again_brings_the_same_writes() {
 }
 
 #[test]
-fn large_objects_come_in_pieces_that_are_the_whole_in_any_order() {
+fn pieces_of_a_large_object_merge_in_any_order() {
     let value = "v".repeat(1 << 20);
     let dots: Vec<Dot> = (1..=10).map(|counter| dot(1, counter)).collect();
     let values: Vec<(Dot, &str)> = dots.iter().map(|dot| (*dot, value.as_str())).collect();
@@ -70,7 +70,7 @@ fn large_objects_come_in_pieces_that_are_the_whole_in_any_order() {
 }
 
 #[test]
-fn cancellations_come_along_and_tombstones_of_registers_do_not() {
+fn cancellations_are_restored_and_register_tombstones_are_not() {
     let merging = merging(Kind::Cart);
     let added = cart(dot(1, 1), 5);
     let removed = added.change(merging, &[AddId(5)], None);

@@ -11,7 +11,7 @@ use proptest::prelude::*;
 
 /// Writes a file and reads it as a history.
 fn read(name: &str, contents: &[u8]) -> Result<Vec<Event>, String> {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let path: PathBuf = dir.path().join(name);
     std::fs::write(&path, contents).expect("written");
     read_history(&path).map_err(|error| error.to_string())

@@ -94,7 +94,7 @@ fn kept(history: &[Event], pick: prop::sample::Index) -> Option<String> {
 }
 
 fn from_file(history: &[Event], name: &str) -> Results {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().join(name);
     let mut file = Vec::new();
     if name.ends_with("edn") {
@@ -201,7 +201,7 @@ proptest! {
             lines.pop();
         }
         let line = 1 + lines.iter().filter(|byte| **byte == b'\n').count();
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("history.jsonl");
         std::fs::write(&path, &lines).expect("written");
         let results = cart::check_file(&path);
@@ -221,7 +221,7 @@ fn streamed_file_matches_in_memory_check_and_errors_name_their_line() {
     assert!(lines.len() > 4 << 20, "{} bytes", lines.len());
     let events: Vec<Event> =
         JsonLines::new(lines.as_slice()).collect::<Result<_, _>>().expect("events");
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().join("history.jsonl");
     std::fs::write(&path, &lines).expect("written");
     let results = cart::check_file(&path);

@@ -64,7 +64,7 @@ fn duplicates_that_jepsen_misses_are_reported() {
 #[test]
 fn one_vector_of_maps_is_read_as_lines_are() {
     let text = std::fs::read_to_string(data("set-0160.edn")).expect("the history");
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("vector.edn");
     std::fs::write(&file, format!("; Knossos writes this\n[{text}]\n")).expect("written");
     assert_eq!(results(&file), results(&data("set-0160.edn")));
@@ -79,7 +79,7 @@ fn without_index_and_time_lines_are_counted() {
         {:process 1, :type :ok, :f :read, :value #{1}}
         {:process 2, :type :invoke, :f :read, :value nil}
         {:process 2, :type :ok, :f :read, :value #jepsen/seen (1 1)}";
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("history");
     std::fs::write(&file, text).expect("written");
     let history = read_history(&file).expect("the history");

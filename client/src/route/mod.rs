@@ -1,5 +1,9 @@
-//! Routing: the layout as last heard, one connection to each node, and the order in which nodes are
+//! Request routing: the cached layout, one connection per node, and the order in which nodes are
 //! tried.
+//!
+//! A key's owners are tried first, then the other members. An owner with overdue responses moves
+//! behind the other owners, and a node that failed recently moves to the end. A node at which a
+//! request was abandoned stays there until it answers a background probe.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -25,7 +29,7 @@ use crate::{
 };
 
 /// A node that failed is tried last for this long.
-const FAILURE_COUNTS_FOR: Duration = Duration::from_secs(1);
+const FAILURE_PENALTY: Duration = Duration::from_secs(1);
 /// An owner that has answered none of its requests for this long is tried after the other owners.
 /// Short, because what it is sent meanwhile waits with the rest, and a put that was sent is not
 /// repeated elsewhere. An owner that is only slow loses nothing but its turn, and if all are slow
@@ -34,8 +38,8 @@ const SILENT_AFTER: Duration = Duration::from_millis(10);
 /// An owner with so many unanswered requests is silent as soon as another node has answered one
 /// that was sent after its last answer. In a fast cluster all callers would be waiting at it before
 /// [`SILENT_AFTER`] is over.
-const OVERTAKEN_FROM: usize = 8;
-/// The pause between two questions to a node that is doubted.
+const OVERTAKEN_THRESHOLD: usize = 8;
+/// The interval between probes of a suspected node.
 const PROBE_EVERY: Duration = Duration::from_millis(100);
 /// The directory is fetched again after this time: layouts change, and no answer says so.
 const DIRECTORY_MAX_AGE: Duration = Duration::from_secs(3);
@@ -60,7 +64,7 @@ pub(crate) struct Routes {
 #[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
 struct Rank {
     is_avoided: bool,
-    is_no_owner: bool,
+    is_non_owner: bool,
     is_silent: bool,
     is_remote: bool,
 }
@@ -71,9 +75,9 @@ type Dial = BoxFuture<'static, Result<Arc<Connection>, String>>;
 /// One address: its connection, its last failure, its requests in flight.
 #[derive(Default)]
 struct Endpoint {
-    /// Whether a request was given up there. It is asked last, until it has answered a question of
-    /// our own: no application's put is to find out whether it is back.
-    is_doubted: AtomicBool,
+    /// Whether a request to this node was abandoned. The node is tried last until it answers a
+    /// probe, so that no application write is risked on it.
+    is_suspected: AtomicBool,
     connection: Mutex<Option<Arc<Connection>>>,
     /// The dial under way. Whoever waits for it moves it on: behind a lock all would wait for a
     /// request that its application does not poll.
@@ -150,7 +154,7 @@ impl Routes {
             let endpoint = endpoints.get(address);
             Rank {
                 is_avoided: endpoint.is_some_and(|endpoint| endpoint.is_avoided(now)),
-                is_no_owner: owner.is_none(),
+                is_non_owner: owner.is_none(),
                 is_silent: owner.and(endpoint).is_some_and(is_silent),
                 is_remote: owner != local,
             }
@@ -245,12 +249,12 @@ impl Routes {
         InFlight { routes, address, endpoint, sent, has_ended: false }
     }
 
-    /// Has a node asked last, and asks it in the background until it answers.
-    fn doubt(self: &Arc<Self>, address: &str) {
+    /// Moves a node to the end of the order, and probes it in the background until it responds.
+    fn suspect(self: &Arc<Self>, address: &str) {
         let endpoint = self.endpoint(address);
         let Ok(runtime) = Handle::try_current() else { return };
-        if !endpoint.is_doubted.swap(true, Ordering::Relaxed) {
-            runtime.spawn(ask_until_answered(Arc::downgrade(self), address.to_owned()));
+        if !endpoint.is_suspected.swap(true, Ordering::Relaxed) {
+            runtime.spawn(probe_until_reachable(Arc::downgrade(self), address.to_owned()));
         }
     }
 
@@ -267,7 +271,7 @@ impl Routes {
     pub(crate) fn mark_ok(&self, address: &str) {
         let endpoint = self.endpoint(address);
         *lock(&endpoint.failed) = None;
-        endpoint.is_doubted.store(false, Ordering::Relaxed);
+        endpoint.is_suspected.store(false, Ordering::Relaxed);
         lock(&endpoint.unanswered).since = Some(Instant::now());
     }
 
@@ -281,7 +285,7 @@ impl Routes {
         }
         let now = Instant::now();
         *lock(&self.refreshed) = Some(now);
-        addresses.sort_by_key(|address| self.has_failed_lately(address, now));
+        addresses.sort_by_key(|address| self.has_failed_recently(address, now));
         addresses.dedup();
         let mut why = "no address is known".to_owned();
         for address in addresses {
@@ -311,7 +315,7 @@ impl Routes {
         let directory = self.directory();
         let seats = directory.iter().flat_map(|directory| &directory.members);
         let mut addresses: Vec<String> = seats.map(|seat| seat.address.clone()).collect();
-        addresses.sort_by_key(|address| self.has_failed_lately(address, now));
+        addresses.sort_by_key(|address| self.has_failed_recently(address, now));
         addresses.extend_from_slice(&self.seeds);
         let mut listed = HashSet::new();
         addresses.retain(|address| listed.insert(address.clone()));
@@ -319,7 +323,7 @@ impl Routes {
     }
 
     /// Fetches the directory again in the background if it is old; earlier if `is_outdated`.
-    pub(crate) fn keep_fresh(self: &Arc<Self>, is_outdated: bool) {
+    pub(crate) fn maybe_refresh(self: &Arc<Self>, is_outdated: bool) {
         let age = if is_outdated { DIRECTORY_MIN_AGE } else { DIRECTORY_MAX_AGE };
         let mut refreshed = lock(&self.refreshed);
         if refreshed.is_some_and(|at| at.elapsed() < age) {
@@ -337,7 +341,7 @@ impl Routes {
 
     /// Whether the last fetch of the directory is long enough ago for another.
     pub(crate) fn may_refresh(&self) -> bool {
-        lock(&self.refreshed).is_none_or(|at| at.elapsed() >= FAILURE_COUNTS_FOR)
+        lock(&self.refreshed).is_none_or(|at| at.elapsed() >= FAILURE_PENALTY)
     }
 
     async fn directory_of(&self, address: &str, within: Duration) -> Result<Directory, String> {
@@ -352,8 +356,8 @@ impl Routes {
         Ok(directory)
     }
 
-    fn has_failed_lately(&self, address: &str, now: Instant) -> bool {
-        lock(&self.endpoints).get(address).is_some_and(|endpoint| endpoint.has_failed_lately(now))
+    fn has_failed_recently(&self, address: &str, now: Instant) -> bool {
+        lock(&self.endpoints).get(address).is_some_and(|endpoint| endpoint.has_failed_recently(now))
     }
 
     fn endpoint(&self, address: &str) -> Arc<Endpoint> {
@@ -395,12 +399,12 @@ impl Endpoint {
     }
 
     fn is_avoided(&self, now: Instant) -> bool {
-        self.has_failed_lately(now) || self.is_doubted.load(Ordering::Relaxed)
+        self.has_failed_recently(now) || self.is_suspected.load(Ordering::Relaxed)
     }
 
-    fn has_failed_lately(&self, now: Instant) -> bool {
+    fn has_failed_recently(&self, now: Instant) -> bool {
         let failed = lock(&self.failed).as_ref().map(|(at, _)| *at);
-        failed.is_some_and(|at| now.saturating_duration_since(at) < FAILURE_COUNTS_FOR)
+        failed.is_some_and(|at| now.saturating_duration_since(at) < FAILURE_PENALTY)
     }
 
     fn is_silent(&self, now: Instant, newest_ended: Option<Instant>) -> bool {
@@ -408,7 +412,7 @@ impl Endpoint {
         let silent_since = unanswered.since.filter(|_| unanswered.count > 0);
         silent_since.is_some_and(|at| {
             now.saturating_duration_since(at) >= SILENT_AFTER
-                || (unanswered.count >= OVERTAKEN_FROM && newest_ended > Some(at))
+                || (unanswered.count >= OVERTAKEN_THRESHOLD && newest_ended > Some(at))
         })
     }
 
@@ -418,11 +422,11 @@ impl Endpoint {
 }
 
 /// Asks a node for its layout until it answers, or the client is gone.
-async fn ask_until_answered(routes: Weak<Routes>, address: String) {
+async fn probe_until_reachable(routes: Weak<Routes>, address: String) {
     while let Some(routes) = routes.upgrade() {
-        if routes.directory_of(&address, FAILURE_COUNTS_FOR).await.is_ok() {
+        if routes.directory_of(&address, FAILURE_PENALTY).await.is_ok() {
             // A failure counts on for its time: a node whose shards hang still tells its layout.
-            return routes.endpoint(&address).is_doubted.store(false, Ordering::Relaxed);
+            return routes.endpoint(&address).is_suspected.store(false, Ordering::Relaxed);
         }
         drop(routes);
         sleep(PROBE_EVERY).await;
@@ -447,7 +451,7 @@ impl Drop for InFlight {
         unanswered.count -= 1;
         drop(unanswered);
         if let (false, true, Some(routes)) = (self.has_ended, was_silent, self.routes.upgrade()) {
-            routes.doubt(&self.address);
+            routes.suspect(&self.address);
         }
     }
 }

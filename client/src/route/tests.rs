@@ -72,12 +72,12 @@ fn an_answer_ends_the_silence_and_a_failure_is_worse_than_it() {
 }
 
 #[tokio::test]
-async fn who_let_an_application_wait_until_it_gave_up_is_tried_last_until_it_answers() {
+async fn node_with_an_abandoned_request_is_tried_last_until_it_answers() {
     let routes = routes();
     let given_up = routes.track("n1");
     lock(&given_up.endpoint.unanswered).since = Some(Instant::now() - SILENT_AFTER);
     drop(given_up);
-    let much_later = Instant::now() + 10 * FAILURE_COUNTS_FOR;
+    let much_later = Instant::now() + 10 * FAILURE_PENALTY;
     assert_eq!(candidates_at(&routes, much_later), ["n2", "n3", "n4", "n1"]);
     routes.mark_ok("n1");
     assert_eq!(candidates_at(&routes, much_later), ["n1", "n2", "n3", "n4"]);
@@ -102,7 +102,7 @@ fn an_owner_with_many_requests_is_silent_as_soon_as_a_later_one_is_answered_else
     let routes = routes();
     let began = Instant::now();
     let earlier = routes.track("n2");
-    let mut waiting: Vec<_> = (0..OVERTAKEN_FROM).map(|_| routes.track("n1")).collect();
+    let mut waiting: Vec<_> = (0..OVERTAKEN_THRESHOLD).map(|_| routes.track("n1")).collect();
     earlier.end();
     assert_eq!(candidates_at(&routes, began), ["n1", "n2", "n3", "n4"], "it was sent before");
     let mut later = routes.track("n2");

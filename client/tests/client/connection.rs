@@ -17,7 +17,7 @@ use crate::support::{CLUSTER, node_id};
 /// tarpc watches the deadline of a call from when it is written: a node that reads nothing held
 /// calls for ever.
 #[tokio::test]
-async fn a_call_that_the_node_takes_nothing_of_ends_in_time() {
+async fn call_times_out_when_the_node_does_not_read() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let deaf = tokio::spawn(async move {

@@ -1,4 +1,4 @@
-//! Identity: an address proves nothing about the node that answers there (I1).
+//! Node identity: requests are not sent to an unexpected node at a member's address (rule I1).
 
 use std::time::Duration;
 
@@ -14,15 +14,15 @@ use crate::support::{Act, CLUSTER, Cluster, WRITTEN, node_id};
 /// address.
 #[tokio::test]
 async fn a_node_of_another_cluster_at_a_members_address_gets_no_requests() {
-    stranger_gets_no_requests(ClusterId(0xbad), node_id(0)).await;
+    wrong_node_gets_no_requests(ClusterId(0xbad), node_id(0)).await;
 }
 
 #[tokio::test]
 async fn another_node_of_the_cluster_at_a_members_address_gets_no_requests() {
-    stranger_gets_no_requests(CLUSTER, NodeId(77)).await;
+    wrong_node_gets_no_requests(CLUSTER, NodeId(77)).await;
 }
 
-async fn stranger_gets_no_requests(of: ClusterId, id: NodeId) {
+async fn wrong_node_gets_no_requests(of: ClusterId, id: NodeId) {
     let mut cluster = Cluster::start().await;
     let client = Client::connect(cluster.addresses.clone()).await.unwrap();
     let stranger = cluster.replace(0, of, id).await;

@@ -2,8 +2,8 @@
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-mod beside;
 mod connection;
+mod hedging;
 mod identity;
 mod retry;
 mod support;

@@ -36,7 +36,7 @@ async fn client_of(cluster: &Cluster) -> Client {
     let config = ClientConfig {
         local: None,
         connecting: Connecting { cluster: Some(CLUSTER), ..Connecting::default() },
-        patience: Duration::from_millis(500),
+        hedge_delay: Duration::from_millis(500),
         grace: Duration::from_millis(500),
     };
     Client::connect_with(cluster.addresses.clone(), config).await.unwrap()
@@ -83,7 +83,7 @@ async fn a_cart_operation_is_repeated_with_the_same_ids_at_the_next_owner() {
 }
 
 #[tokio::test]
-async fn a_register_put_that_met_silence_is_not_sent_again() {
+async fn unanswered_register_put_is_not_retried() {
     let (cluster, client) = cluster().await;
     cluster.nodes[0].will([Act::Silence]);
     let put = client.put(b"k", None, b"v", &registers(1_000)).await;
@@ -106,7 +106,7 @@ async fn a_register_delete_and_a_partial_put_are_not_sent_again_either() {
 }
 
 #[tokio::test]
-async fn a_register_put_goes_on_after_a_definite_refusal_with_the_same_id() {
+async fn refused_register_put_is_retried_with_the_same_id() {
     let (cluster, client) = cluster().await;
     cluster.nodes[0].will([refused(Refusal::Overloaded)]);
     cluster.nodes[1].will([refused(Refusal::DiskFull)]);
@@ -119,7 +119,7 @@ async fn a_register_put_goes_on_after_a_definite_refusal_with_the_same_id() {
 }
 
 #[tokio::test]
-async fn a_node_that_is_not_ready_or_short_of_space_is_not_the_only_one() {
+async fn request_fails_over_from_a_node_that_is_not_ready_or_full() {
     for refusal in [Refusal::NotReady, Refusal::Damaged, Refusal::DiskFull] {
         let (cluster, client) = cluster().await;
         cluster.nodes[0].will([refused(refusal)]);
@@ -144,12 +144,12 @@ async fn where_every_disk_is_short_of_space_the_put_is_refused_for_certain() {
 /// The patience with one node doubled without a bound: an outage of a quarter of a minute ended in
 /// a panic.
 #[tokio::test]
-async fn however_long_an_outage_lasts_patience_with_one_node_ends_with_the_request() {
+async fn hedge_delay_is_capped_by_the_request_timeout() {
     let mut cluster = Cluster::start().await;
     let config = ClientConfig {
         local: None,
         connecting: Connecting { cluster: Some(CLUSTER), ..Connecting::default() },
-        patience: Duration::MAX,
+        hedge_delay: Duration::MAX,
         grace: Duration::from_millis(500),
     };
     let client = Client::connect_with(cluster.addresses.clone(), config).await.unwrap();
@@ -172,7 +172,7 @@ async fn a_connection_that_is_refused_counts_as_nothing_sent() {
 }
 
 #[tokio::test]
-async fn a_connection_lost_under_way_leaves_a_put_unknown_and_a_cart_operation_goes_on() {
+async fn lost_connection_leaves_a_put_unknown_and_retries_a_cart_operation() {
     let (mut cluster, client) = cluster().await;
     let node = cluster.nodes[0].clone();
     cluster.nodes[0].will([Act::Silence, Act::Silence]);
@@ -257,7 +257,7 @@ async fn a_node_that_failed_is_asked_last_for_a_while() {
 }
 
 #[tokio::test]
-async fn one_node_is_asked_once_if_only_it_is_to_be_asked() {
+async fn target_only_makes_a_single_attempt() {
     let (cluster, client) = cluster().await;
     cluster.nodes[2].will([unavailable(), Act::Answer(WRITTEN)]);
     let only = carts(5_000).at(Target::Only(node_id(2)));

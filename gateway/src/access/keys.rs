@@ -1,7 +1,7 @@
-//! Access keys: one register of the cluster has them all, so every node knows them.
+//! Access keys. They are stored in one register, so every node can read them.
 //!
-//! Signatures need the secret itself on both sides, so it is stored as it is. The register's key is
-//! reserved: within TLS it takes an operator's certificate to read it.
+//! Verifying a signature requires the secret, so secrets are stored unhashed. The register's key is
+//! reserved: with TLS, reading it requires an admin certificate.
 
 use std::{
     collections::BTreeMap,
@@ -57,9 +57,9 @@ impl AccessKey {
 pub(crate) struct Keys(pub(super) BTreeMap<String, AccessKey>);
 
 /// Merges what two operators did at once.
-pub(super) struct AllKeys;
+pub(super) struct KeysResolver;
 
-impl Resolver for AllKeys {
+impl Resolver for KeysResolver {
     type Value = Keys;
 
     fn decode(&self, bytes: &[u8]) -> Result<Keys, String> {
@@ -106,7 +106,7 @@ pub async fn create_key(
 /// # Errors
 /// The cluster does not answer.
 pub async fn list_keys(client: &Client) -> Result<BTreeMap<String, AccessKey>, Error> {
-    let found = client.resolve(KEYS, &AllKeys, &Options::default()).await?;
+    let found = client.resolve(KEYS, &KeysResolver, &Options::default()).await?;
     Ok(found.value.unwrap_or_default().0)
 }
 
@@ -122,8 +122,8 @@ pub async fn revoke_key(client: &Client, id: &str) -> Result<bool, Error> {
 }
 
 async fn change(client: &Client, new: Keys) -> Result<(), Error> {
-    let change = |known: Option<Keys>| AllKeys.merge(known.unwrap_or_default(), new);
-    client.update(KEYS, &AllKeys, &Options::default(), change).await.map(drop)
+    let change = |known: Option<Keys>| KeysResolver.merge(known.unwrap_or_default(), new);
+    client.update(KEYS, &KeysResolver, &Options::default(), change).await.map(drop)
 }
 
 /// The seconds since 1970.
@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_revoked_key_stays_revoked_whatever_other_copies_say() {
+    fn revocation_wins_every_merge() {
         let key = |secret: Option<&str>| {
             let secret = secret.map(str::to_owned);
             let key =
@@ -165,7 +165,7 @@ mod tests {
         };
         let valid = key(Some("s"));
         let revoked = key(None);
-        assert_eq!(AllKeys.merge(valid.clone(), revoked.clone()), revoked);
-        assert_eq!(AllKeys.merge(revoked.clone(), valid), revoked);
+        assert_eq!(KeysResolver.merge(valid.clone(), revoked.clone()), revoked);
+        assert_eq!(KeysResolver.merge(revoked.clone(), valid), revoked);
     }
 }

@@ -1,7 +1,7 @@
-//! Access: the key behind each request, and what it allows.
+//! Authentication and authorization of HTTP requests by access key.
 //!
-//! SDKs sign their requests; people and scripts send the key as a name and a password, or as a
-//! token. Until a request's key is found, nothing of it is read but its headers.
+//! AWS SDKs sign their requests (Signature Version 4); other clients use Basic or Bearer
+//! authentication. The body of a request is not read until its access key has been found.
 
 mod keys;
 mod signature;
@@ -26,7 +26,7 @@ use tokio::sync::OwnedSemaphorePermit;
 pub(crate) use self::keys::Keys;
 pub use self::keys::{AccessKey, Right, create_key, list_keys, revoke_key};
 use self::{
-    keys::{AllKeys, KEYS, now_s},
+    keys::{KEYS, KeysResolver, now_s},
     signature::{Signature, Signed},
 };
 use crate::{
@@ -43,15 +43,15 @@ pub(crate) struct Caller {
     prefix: Arc<str>,
 }
 
-/// Memory that a request's body takes.
-type Room = Option<OwnedSemaphorePermit>;
+/// A request's share of the memory budget for bodies.
+type BodyPermit = Option<OwnedSemaphorePermit>;
 
-/// Bodies of up to so many bytes wait for no room, so that large ones which never come cannot keep
-/// them out. The limit of connections bounds them.
+/// Bodies up to this size bypass the memory budget, so that stalled large uploads cannot block
+/// them. The connection limit bounds their total.
 const SMALL_BYTES: usize = 64 << 10;
 
-/// The caller of a request, in a handler's arguments.
-pub(crate) type From = Extension<Caller>;
+/// The extractor for the authenticated caller of a request.
+pub(crate) type Authenticated = Extension<Caller>;
 
 impl Caller {
     /// Checks a right to a table or a bucket.
@@ -89,16 +89,16 @@ impl Caller {
     }
 }
 
-/// Finds the caller of a request, or answers it.
+/// Authenticates a request and passes it on, or responds with an error.
 pub(crate) async fn identify(gateway: &Gateway, request: Request, next: Next) -> Response {
     let is_sdk = request.headers().contains_key("x-amz-target");
     match gateway.check(request).await {
-        Ok((caller, _room, mut request)) => {
+        Ok((caller, _permit, mut request)) => {
             request.extensions_mut().insert(caller);
             next.run(request).await
         }
         Err(error) if is_sdk => error.into_response(),
-        Err(error) if !error.kind.is_of_callers() => plain::Failure::from(error).into_response(),
+        Err(error) if !error.kind.is_client_error() => plain::Failure::from(error).into_response(),
         Err(error) => {
             let asks = [(WWW_AUTHENTICATE, "Basic realm=\"cartwheel\"")];
             (StatusCode::UNAUTHORIZED, asks, format!("{}\n", error.message)).into_response()
@@ -107,12 +107,12 @@ pub(crate) async fn identify(gateway: &Gateway, request: Request, next: Next) ->
 }
 
 impl Gateway {
-    /// Finds the caller, and takes room for the request's body until it is answered.
-    async fn check(&self, request: Request) -> Result<(Caller, Room, Request), ApiError> {
+    /// Authenticates the caller and reserves memory for the request's body.
+    async fn check(&self, request: Request) -> Result<(Caller, BodyPermit, Request), ApiError> {
         if !self.needs_keys {
             let anybody = Caller { right: Right::Admin, prefix: "".into() };
-            let room = self.room(request.headers()).await?;
-            return Ok((anybody, room, request));
+            let permit = self.reserve_body(request.headers()).await?;
+            return Ok((anybody, permit, request));
         }
         let header = authorization(request.headers()).to_owned();
         if header.is_empty() {
@@ -129,19 +129,19 @@ impl Gateway {
                 return Err(ApiError::new(Kind::NoToken, why));
             }
         };
-        let keys = self.keys.get(self.client().await?, KEYS, &AllKeys).await?;
+        let keys = self.keys.get(self.client().await?, KEYS, &KeysResolver).await?;
         let unknown = || ApiError::new(Kind::UnknownKey, "the access key is not valid");
         let key = keys.0.get(id).filter(|key| key.is_valid(now_s())).ok_or_else(unknown)?;
         let secret = key.secret.as_deref().ok_or_else(unknown)?;
         let caller = Caller { right: key.right, prefix: key.prefix.as_str().into() };
         let Some(signature) = signature else {
-            let is_right = password.is_some_and(|(_, shown)| is_same(&shown, secret));
+            let is_right = password.is_some_and(|(_, shown)| constant_time_eq(&shown, secret));
             if !is_right {
                 return Err(unknown());
             }
-            return Ok((caller, self.room(request.headers()).await?, request));
+            return Ok((caller, self.reserve_body(request.headers()).await?, request));
         };
-        let room = self.room(request.headers()).await?;
+        let permit = self.reserve_body(request.headers()).await?;
         let (parts, body) = request.into_parts();
         let body = to_bytes(body, MAX_BYTES).await;
         let body = body.map_err(|error| ApiError::invalid(error.to_string()))?;
@@ -149,11 +149,11 @@ impl Gateway {
             Signed { method: &parts.method, uri: &parts.uri, headers: &parts.headers, body: &body };
         let wrong = |why| ApiError::new(Kind::WrongSignature, why);
         signature.check(secret, &signed, now_s()).map_err(wrong)?;
-        Ok((caller, room, Request::from_parts(parts, Body::from(body))))
+        Ok((caller, permit, Request::from_parts(parts, Body::from(body))))
     }
 
     /// Waits until there is memory for a request's body.
-    async fn room(&self, headers: &HeaderMap) -> Result<Room, ApiError> {
+    async fn reserve_body(&self, headers: &HeaderMap) -> Result<BodyPermit, ApiError> {
         let length = headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok());
         let is_chunked = headers.contains_key(TRANSFER_ENCODING);
         let length = length.and_then(|length| length.parse().ok());
@@ -164,8 +164,8 @@ impl Gateway {
         if bytes <= SMALL_BYTES {
             return Ok(None);
         }
-        let room = self.bodies.clone().acquire_many_owned(bytes as u32).await;
-        room.map(Some).map_err(|_| ApiError::new(Kind::Internal, "the gateway has ended"))
+        let permit = self.bodies.clone().acquire_many_owned(bytes as u32).await;
+        permit.map(Some).map_err(|_| ApiError::new(Kind::Internal, "the gateway has ended"))
     }
 }
 
@@ -187,7 +187,7 @@ fn password(header: &str) -> Option<(String, String)> {
 }
 
 /// Compares secrets in a time that does not depend on where they differ.
-fn is_same(shown: &str, secret: &str) -> bool {
+fn constant_time_eq(shown: &str, secret: &str) -> bool {
     let [shown, secret] =
         [shown, secret].map(|text| hmac::Key::new(hmac::HMAC_SHA256, text.as_bytes()));
     hmac::verify(&secret, b"", hmac::sign(&shown, b"").as_ref()).is_ok()

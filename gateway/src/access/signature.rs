@@ -1,8 +1,7 @@
-//! AWS Signature Version 4, as the side that checks it.
+//! Verification of AWS Signature Version 4.
 //!
-//! The steps and their names are those of AWS's guide "Create a signed AWS API request". Headers
-//! that are not signed may have been changed on the way, so the host, the date and what names the
-//! operation must be.
+//! The steps and their names follow AWS's guide "Create a signed AWS API request". Unsigned headers
+//! can be tampered with, so the signature must cover the host, the date and the operation name.
 
 use std::time::Duration;
 
@@ -13,9 +12,9 @@ use time::{PrimitiveDateTime, format_description};
 /// The only algorithm.
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 /// How far a request's date may be from the time here: a later replay is refused.
-const FRESH_FOR: Duration = Duration::from_secs(15 * 60);
+const MAX_CLOCK_SKEW: Duration = Duration::from_secs(15 * 60);
 /// Headers that a signature must cover where a request has them.
-const COVERED: [&str; 3] = ["host", "x-amz-date", "x-amz-target"];
+const REQUIRED_HEADERS: [&str; 3] = ["host", "x-amz-date", "x-amz-target"];
 
 /// The signature of a request, as its `Authorization` header has it.
 #[derive(Debug, Eq, PartialEq)]
@@ -65,13 +64,14 @@ impl<'a> Signature<'a> {
         if !names.is_sorted_by(|a, b| a < b) || self.headers.contains(char::is_uppercase) {
             return Err("SignedHeaders: allowed are distinct names in lower case, sorted".into());
         }
-        let open = COVERED.iter().find(|name| text(name).is_some() && !names.contains(name));
+        let open =
+            REQUIRED_HEADERS.iter().find(|name| text(name).is_some() && !names.contains(name));
         if let Some(name) = open {
             return Err(format!("{name} is not among the signed headers"));
         }
         let date = text("x-amz-date").ok_or("there is no X-Amz-Date")?;
         let sent_s = seconds(date).ok_or("X-Amz-Date is no date such as 20260131T235959Z")?;
-        if sent_s.abs_diff(now_s) > FRESH_FOR.as_secs() {
+        if sent_s.abs_diff(now_s) > MAX_CLOCK_SKEW.as_secs() {
             return Err(format!("Signature expired: {date} is more than 15 minutes from now"));
         }
         let mut scope = self.scope.split('/');
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_request_wants_must_be_signed() {
+    fn operation_header_must_be_signed() {
         let signature = Signature::read(AUTHORIZATION).expect("it is one");
         let mut headers = headers();
         let uri = Uri::from_static("/?Param2=value2&Param1=value1");

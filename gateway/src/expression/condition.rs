@@ -1,4 +1,4 @@
-//! Conditions: which items a filter lets through.
+//! Evaluation of conditions against an item.
 
 use std::cmp::Ordering;
 

@@ -2,39 +2,39 @@
 
 use super::{
     Comparison, Condition, Operand,
-    parser::{DEEPEST, Parser},
+    parser::{MAX_DEPTH, Parser},
     token::{Token, unexpected},
 };
 use crate::error::{ApiError, Result};
 
 impl Parser<'_> {
     /// Conditions with `OR` between them, which binds least.
-    pub(super) fn either(&mut self, depth: usize) -> Result<Condition> {
-        if depth > DEEPEST {
+    pub(super) fn disjunction(&mut self, depth: usize) -> Result<Condition> {
+        if depth > MAX_DEPTH {
             return Err(ApiError::invalid("The expression is nested too deeply"));
         }
-        let mut left = self.both(depth)?;
-        while self.takes_word("OR") {
-            left = Condition::Or(Box::new(left), Box::new(self.both(depth)?));
+        let mut left = self.conjunction(depth)?;
+        while self.eat_word("OR") {
+            left = Condition::Or(Box::new(left), Box::new(self.conjunction(depth)?));
         }
         Ok(left)
     }
 
-    fn both(&mut self, depth: usize) -> Result<Condition> {
+    fn conjunction(&mut self, depth: usize) -> Result<Condition> {
         let mut left = self.single(depth)?;
-        while self.takes_word("AND") {
+        while self.eat_word("AND") {
             left = Condition::And(Box::new(left), Box::new(self.single(depth)?));
         }
         Ok(left)
     }
 
     fn single(&mut self, depth: usize) -> Result<Condition> {
-        if self.takes_word("NOT") {
+        if self.eat_word("NOT") {
             return Ok(Condition::Not(Box::new(self.nested(depth)?)));
         }
-        if self.takes('(') {
-            let condition = self.either(depth + 1)?;
-            self.mark(')')?;
+        if self.eat('(') {
+            let condition = self.disjunction(depth + 1)?;
+            self.expect(')')?;
             return Ok(condition);
         }
         match self.function(depth)? {
@@ -44,7 +44,7 @@ impl Parser<'_> {
     }
 
     fn nested(&mut self, depth: usize) -> Result<Condition> {
-        if depth > DEEPEST {
+        if depth > MAX_DEPTH {
             return Err(ApiError::invalid("The expression is nested too deeply"));
         }
         self.single(depth + 1)
@@ -64,13 +64,13 @@ impl Parser<'_> {
             return Ok(None);
         }
         self.next()?;
-        self.mark('(')?;
+        self.expect('(')?;
         let path = self.path()?;
         let condition = match name.as_str() {
             "attribute_exists" => Condition::Exists(path),
             "attribute_not_exists" => Condition::Not(Box::new(Condition::Exists(path))),
             _ => {
-                self.mark(',')?;
+                self.expect(',')?;
                 let operand = self.operand(depth)?;
                 match name.as_str() {
                     "attribute_type" => Condition::HasType(path, operand),
@@ -79,34 +79,34 @@ impl Parser<'_> {
                 }
             }
         };
-        self.mark(')')?;
+        self.expect(')')?;
         Ok(Some(condition))
     }
 
     fn comparison(&mut self, depth: usize) -> Result<Condition> {
         let left = self.operand(depth)?;
-        if self.takes_word("BETWEEN") {
+        if self.eat_word("BETWEEN") {
             let least = self.operand(depth)?;
-            if !self.takes_word("AND") {
+            if !self.eat_word("AND") {
                 return Err(unexpected("BETWEEN without AND"));
             }
             let above = Condition::Compare(left.clone(), Comparison::GreaterOrEqual, least);
             let below = Condition::Compare(left, Comparison::LessOrEqual, self.operand(depth)?);
             return Ok(Condition::And(Box::new(above), Box::new(below)));
         }
-        if self.takes_word("IN") {
-            self.mark('(')?;
+        if self.eat_word("IN") {
+            self.expect('(')?;
             let among: Vec<Operand> = self.list(|parser| parser.operand(depth))?;
-            self.mark(')')?;
+            self.expect(')')?;
             return Ok(Condition::In(left, among));
         }
         let token = self.next()?;
         let comparison = match &token {
             Token::Mark('=') => Comparison::Equal,
-            Token::Mark('<') if self.takes('>') => Comparison::NotEqual,
-            Token::Mark('<') if self.takes('=') => Comparison::LessOrEqual,
+            Token::Mark('<') if self.eat('>') => Comparison::NotEqual,
+            Token::Mark('<') if self.eat('=') => Comparison::LessOrEqual,
             Token::Mark('<') => Comparison::Less,
-            Token::Mark('>') if self.takes('=') => Comparison::GreaterOrEqual,
+            Token::Mark('>') if self.eat('=') => Comparison::GreaterOrEqual,
             Token::Mark('>') => Comparison::Greater,
             Token::Word(_)
             | Token::Name(_)
@@ -117,7 +117,7 @@ impl Parser<'_> {
         Ok(Condition::Compare(left, comparison, self.operand(depth)?))
     }
 
-    fn takes_word(&mut self, word: &str) -> bool {
+    fn eat_word(&mut self, word: &str) -> bool {
         let is_it =
             |token: &Token| matches!(token, Token::Word(other) if other.eq_ignore_ascii_case(word));
         self.tokens.next_if(is_it).is_some()

@@ -1,5 +1,5 @@
-//! Conditions as they were before expressions: `KeyConditions`, `QueryFilter` and `ScanFilter`.
-//! Session stores and AWS's own tutorials still send them.
+//! Legacy condition parameters: `KeyConditions`, `QueryFilter` and `ScanFilter`. Session stores and
+//! AWS's own tutorials still send them.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,9 @@
-//! Expressions: paths to attributes, and what an update does to them.
+//! DynamoDB expressions: parsing and evaluation of update, projection, filter and key condition
+//! expressions.
+//!
+//! `token` and `parser` turn the text into [`Path`]s, [`Change`]s and [`Condition`]s, substituting
+//! the `#name` and `:value` placeholders from a [`Scope`]. `legacy` translates the older condition
+//! parameters into the same types.
 
 mod condition;
 mod conditions;

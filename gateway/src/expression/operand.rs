@@ -1,4 +1,4 @@
-//! Operands: what `SET` gives to a path.
+//! Operands: the right-hand sides of `SET` actions.
 
 use super::Path;
 use crate::{

@@ -15,7 +15,7 @@ pub(super) struct Parser<'a> {
 }
 
 /// The deepest operand: each level is a call of the parser.
-pub(super) const DEEPEST: usize = 32;
+pub(super) const MAX_DEPTH: usize = 32;
 
 /// Parses a `ProjectionExpression`.
 pub(crate) fn projection(expression: &str, scope: &mut Scope) -> Result<Vec<Path>> {
@@ -28,7 +28,7 @@ pub(crate) fn projection(expression: &str, scope: &mut Scope) -> Result<Vec<Path
 /// Parses a condition.
 pub(crate) fn condition(expression: &str, scope: &mut Scope) -> Result<Condition> {
     let mut parser = Parser { tokens: tokens(expression)?.into_iter().peekable(), scope };
-    let condition = parser.either(0)?;
+    let condition = parser.disjunction(0)?;
     parser.end()?;
     Ok(condition)
 }
@@ -75,13 +75,13 @@ impl Parser<'_> {
         self.tokens.next().map_or(Ok(()), |token| Err(unexpected(token)))
     }
 
-    pub(super) fn mark(&mut self, mark: char) -> Result<()> {
+    pub(super) fn expect(&mut self, expect: char) -> Result<()> {
         let token = self.next()?;
-        if token == Token::Mark(mark) { Ok(()) } else { Err(unexpected(token)) }
+        if token == Token::Mark(expect) { Ok(()) } else { Err(unexpected(token)) }
     }
 
-    pub(super) fn takes(&mut self, mark: char) -> bool {
-        self.tokens.next_if_eq(&Token::Mark(mark)).is_some()
+    pub(super) fn eat(&mut self, expect: char) -> bool {
+        self.tokens.next_if_eq(&Token::Mark(expect)).is_some()
     }
 
     /// One or more, with commas between them.
@@ -90,7 +90,7 @@ impl Parser<'_> {
         mut one: impl FnMut(&mut Self) -> Result<T>,
     ) -> Result<Vec<T>> {
         let mut all = vec![one(self)?];
-        while self.takes(',') {
+        while self.eat(',') {
             all.push(one(self)?);
         }
         Ok(all)
@@ -112,13 +112,13 @@ impl Parser<'_> {
     fn path_from(&mut self, attribute: String) -> Result<Path> {
         let mut steps = Vec::new();
         loop {
-            if self.takes('.') {
+            if self.eat('.') {
                 steps.push(Step::Key(self.name()?));
-            } else if self.takes('[') {
+            } else if self.eat('[') {
                 let token = self.next()?;
                 let Token::Index(index) = token else { return Err(unexpected(token)) };
                 steps.push(Step::Index(index));
-                self.mark(']')?;
+                self.expect(']')?;
             } else {
                 return Ok(Path { attribute, steps });
             }
@@ -136,11 +136,11 @@ impl Parser<'_> {
 
     fn set(&mut self) -> Result<Change> {
         let path = self.path()?;
-        self.mark('=')?;
+        self.expect('=')?;
         let first = self.operand(0)?;
-        let operand = if self.takes('+') {
+        let operand = if self.eat('+') {
             Operand::Sum(Box::new(first), Box::new(self.operand(0)?))
-        } else if self.takes('-') {
+        } else if self.eat('-') {
             Operand::Difference(Box::new(first), Box::new(self.operand(0)?))
         } else {
             first
@@ -149,7 +149,7 @@ impl Parser<'_> {
     }
 
     pub(super) fn operand(&mut self, depth: usize) -> Result<Operand> {
-        if depth > DEEPEST {
+        if depth > MAX_DEPTH {
             return Err(ApiError::invalid("The expression has too many nested functions"));
         }
         if let Some(Token::Value(_)) = self.tokens.peek() {
@@ -165,18 +165,18 @@ impl Parser<'_> {
                 return Err(unexpected(other));
             }
         };
-        if !self.takes('(') {
+        if !self.eat('(') {
             return Ok(Operand::Path(self.path_from(name)?));
         }
         let function = match name.as_str() {
             "if_not_exists" => {
                 let path = self.path()?;
-                self.mark(',')?;
+                self.expect(',')?;
                 Operand::IfNotExists(path, Box::new(self.operand(depth + 1)?))
             }
             "list_append" => {
                 let first = Box::new(self.operand(depth + 1)?);
-                self.mark(',')?;
+                self.expect(',')?;
                 Operand::ListAppend(first, Box::new(self.operand(depth + 1)?))
             }
             "size" => Operand::Size(self.path()?),
@@ -185,7 +185,7 @@ impl Parser<'_> {
                 return Err(ApiError::invalid(why));
             }
         };
-        self.mark(')')?;
+        self.expect(')')?;
         Ok(function)
     }
 }

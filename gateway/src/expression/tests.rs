@@ -35,7 +35,7 @@ fn json(attributes: &Attributes, name: &str) -> String {
 }
 
 #[test]
-fn what_is_set_is_computed_from_the_item_before() {
+fn set_operands_read_the_item_before_the_update() {
     for (expression, name, expected) in [
         ("SET Price = Price - :n", "Price", r#"{"N":"50"}"#),
         ("set Price = if_not_exists(Price, :n)", "Price", r#"{"N":"52"}"#),
@@ -53,7 +53,7 @@ fn what_is_set_is_computed_from_the_item_before() {
 }
 
 #[test]
-fn what_is_wrong_is_named() {
+fn invalid_expressions_are_explained() {
     for (expression, why) in [
         ("SET Price :n", ":n"),
         ("SET Price = ", "<EOF>"),

@@ -1,7 +1,7 @@
-//! Storage of items: a register each, or, with a sort key, a cart for each partition key.
+//! Item storage: one register per item or, in tables with a sort key, one cart per partition key.
 //!
-//! Every write is a read, a change and a write. The files below are pure; this one talks to the
-//! cluster.
+//! Every write is a read-modify-write. This module makes the requests to the cluster; its
+//! submodules do no I/O.
 
 mod collection;
 mod item;

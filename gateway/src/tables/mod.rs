@@ -1,8 +1,9 @@
-//! Tables: one register, the catalogue, says which there are and what their keys are.
+//! Table metadata. One register, the *catalogue*, lists all tables and their key schemas.
 //!
-//! Items lie under their table's name and the number of tables of that name before it. So two
-//! clients that create one table at once create the same, and a table that is created again does
-//! not show what an earlier one held. If their keys differ the table that was there first stays.
+//! The key of an item starts with its table's name and generation (the number of earlier tables of
+//! that name). Concurrent `CreateTable` calls therefore create the same table, and a re-created
+//! table does not show its predecessor's items. If concurrent creations differ in their key schema,
+//! the earlier one wins.
 
 mod billing;
 mod operations;
@@ -60,7 +61,7 @@ pub(crate) struct Table {
 }
 
 /// The fate of a record in a sweep.
-pub(crate) enum Fate<'a> {
+pub(crate) enum SweepAction<'a> {
     /// It is of no table, or of one in which there is nothing to delete.
     Stays,
     /// Its items may have expired, or have late attempts of writes.
@@ -69,9 +70,9 @@ pub(crate) enum Fate<'a> {
     Deleted,
 }
 
-struct Catalogues;
+struct CatalogueResolver;
 
-impl Resolver for Catalogues {
+impl Resolver for CatalogueResolver {
     type Value = Catalogue;
 
     fn decode(&self, bytes: &[u8]) -> std::result::Result<Catalogue, String> {
@@ -97,7 +98,7 @@ impl Resolver for Catalogues {
 
 impl Catalogue {
     pub(crate) async fn read(client: &Client, options: &Options) -> Result<Self> {
-        Ok(client.resolve(CATALOGUE, &Catalogues, options).await?.value.unwrap_or_default())
+        Ok(client.resolve(CATALOGUE, &CatalogueResolver, options).await?.value.unwrap_or_default())
     }
 
     /// Whether some table was deleted, or may hold something to delete.
@@ -106,17 +107,17 @@ impl Catalogue {
     }
 
     /// The fate of a record. One of a table that is newer than this catalogue stays.
-    pub(crate) fn fate(&self, bucket: &str, record: &[u8]) -> Fate<'_> {
+    pub(crate) fn sweep_action(&self, bucket: &str, record: &[u8]) -> SweepAction<'_> {
         let known = table_of(record).and_then(|(name, number)| Some((self.0.get(name)?, number)));
         match known {
-            Some((table, number)) if number > table.number => Fate::Stays,
+            Some((table, number)) if number > table.number => SweepAction::Stays,
             Some((table, number)) if number < table.number || table.created_s.is_none() => {
-                Fate::Deleted
+                SweepAction::Deleted
             }
             Some((table, _)) if table.is_swept() && table.bucket() == bucket => {
-                Fate::Checked(table)
+                SweepAction::Checked(table)
             }
-            Some(_) | None => Fate::Stays,
+            Some(_) | None => SweepAction::Stays,
         }
     }
 }
@@ -185,7 +186,7 @@ impl Gateway {
     /// The catalogue as it is now.
     async fn catalogue(&self, options: &Options) -> Result<Catalogue> {
         let read = Catalogue::read(self.client().await?, options).await?;
-        Ok(Catalogue::clone(&*self.catalogue.learn(read, &Catalogues).await))
+        Ok(Catalogue::clone(&*self.catalogue.learn(read, &CatalogueResolver).await))
     }
 
     /// The table of a name, as it was at most a moment ago. One that is not known is looked for
@@ -195,7 +196,7 @@ impl Gateway {
     /// There is none, or the cluster does not answer.
     pub(crate) async fn table(&self, name: &str) -> Result<Table> {
         let find = |of: &Catalogue| of.0.get(name).filter(|of| of.created_s.is_some()).cloned();
-        let kept = self.catalogue.get(self.client().await?, CATALOGUE, &Catalogues).await?;
+        let kept = self.catalogue.get(self.client().await?, CATALOGUE, &CatalogueResolver).await?;
         match find(&kept) {
             Some(table) => Ok(table),
             None => {
@@ -218,7 +219,7 @@ mod tests {
     fn catalogue(number: u32, changed: u64, created_s: Option<u64>, key: &str) -> Catalogue {
         let table = json!({ "number": number, "changed": [changed, 0], "created_s": created_s,
             "key": key, "key_type": "S" });
-        Catalogues.decode(json!({ "T": table }).to_string().as_bytes()).expect("a catalogue")
+        CatalogueResolver.decode(json!({ "T": table }).to_string().as_bytes()).expect("a catalogue")
     }
 
     #[test]
@@ -231,8 +232,8 @@ mod tests {
         for (loses, wins) in
             [(&first, &changed), (&changed, &deleted), (&deleted, &anew), (&other, &first)]
         {
-            assert_eq!(&Catalogues.merge(loses.clone(), wins.clone()), wins);
-            assert_eq!(&Catalogues.merge(wins.clone(), loses.clone()), wins);
+            assert_eq!(&CatalogueResolver.merge(loses.clone(), wins.clone()), wins);
+            assert_eq!(&CatalogueResolver.merge(wins.clone(), loses.clone()), wins);
         }
     }
 }

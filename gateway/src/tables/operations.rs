@@ -5,12 +5,12 @@ use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use tokio::time::sleep;
 
-use super::{Billing, CATALOGUE, Catalogue, Catalogues, Table, not_found, schema::Schema};
+use super::{Billing, CATALOGUE, Catalogue, CatalogueResolver, Table, not_found, schema::Schema};
 use crate::{
     Gateway,
     access::Caller,
     api::parse,
-    cached::KEPT_FOR,
+    cached::CACHE_TTL,
     error::{ApiError, Kind, Result},
     storage::Moment,
 };
@@ -74,7 +74,7 @@ impl Gateway {
         let mut catalogue = self.catalogue(&strictly()).await?;
         if catalogue.0.get(&name).is_some_and(|table| table.created_s.is_none()) {
             // Other gateways may still write to the one that was deleted. They must have noticed.
-            sleep(2 * KEPT_FOR).await;
+            sleep(2 * CACHE_TTL).await;
             catalogue = self.catalogue(&strictly()).await?;
         }
         let before = catalogue.0.get(&name);
@@ -166,11 +166,13 @@ impl Gateway {
 
     async fn keep(&self, catalogue: Catalogue) -> Result<()> {
         // What another client has changed meanwhile is merged again.
-        let change =
-            |known: Option<Catalogue>| Catalogues.merge(known.unwrap_or_default(), catalogue);
+        let change = |known: Option<Catalogue>| {
+            CatalogueResolver.merge(known.unwrap_or_default(), catalogue)
+        };
         let client = self.client().await?;
-        let (written, _) = client.update(CATALOGUE, &Catalogues, &strictly(), change).await?;
-        self.catalogue.learn(written, &Catalogues).await;
+        let (written, _) =
+            client.update(CATALOGUE, &CatalogueResolver, &strictly(), change).await?;
+        self.catalogue.learn(written, &CatalogueResolver).await;
         Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! Key schemas: the attributes that name an item, and the record in which it lies.
+//! Key schemas: an item's primary key attributes, and the record key derived from them.
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};

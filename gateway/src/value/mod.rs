@@ -1,4 +1,5 @@
-//! Attribute values, in the JSON that DynamoDB has for them: `{"S": "milk"}`, `{"N": "3"}`.
+//! DynamoDB attribute values and their JSON encoding (`{"S": "milk"}`, `{"N": "3"}`), with decimal
+//! arithmetic and item size limits.
 
 mod size;
 

@@ -6,7 +6,7 @@ use crate::error::{ApiError, INVALID, Result};
 /// The largest item, in bytes.
 const MAX_BYTES: usize = 400 << 10;
 /// The most maps and lists within each other.
-const DEEPEST: usize = 32;
+const MAX_DEPTH: usize = 32;
 
 /// The size of an item, in bytes.
 pub(crate) fn bytes_of(item: &Attributes) -> usize {
@@ -47,7 +47,7 @@ impl Value {
     fn check(&self, depth: usize) -> Result<()> {
         let invalid = |why: &str| ApiError::invalid(format!("{INVALID} {why}"));
         match self {
-            _ if depth > DEEPEST => Err(invalid("Nesting Levels have exceeded supported limits")),
+            _ if depth > MAX_DEPTH => Err(invalid("Nesting Levels have exceeded supported limits")),
             Self::Null(false) => Err(invalid("Null attribute value types must be true")),
             // Additions that were made at once may have a sum that is too large.
             Self::N(number) => {

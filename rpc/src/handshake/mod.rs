@@ -1,27 +1,28 @@
-//! The handshake: the first frame in each direction of a connection.
+//! The connection handshake, which identifies both sides and negotiates the wire format version.
 //!
-//! The dialler sends a [`Hello`], the other side an [`Answer`]; then tarpc begins. Both are frames
-//! of their own: a length of four bytes, big-endian, and that many bytes, at most [`MAX_FRAME`].
-//! The layout is fixed by hand and does not change with the formats of records and messages, for it
-//! is what chooses them:
+//! The dialler sends a [`Hello`] and the node replies with an [`Answer`]; tarpc then takes over the
+//! connection. Each is a frame with a four-byte big-endian length and at most [`MAX_FRAME`] bytes.
+//! The encoding is written by hand and is independent of the format version, because it selects
+//! that version:
 //!
 //! | hello | bytes |
 //! | --- | --- |
 //! | magic | 4: `CWHL` |
-//! | kind | 1: 1 peer, 2 client, 3 founder, 4 inquiry |
+//! | kind | 1: 1 peer, 2 client, 3 bootstrap, 4 inquiry |
 //! | cluster | 8, big-endian; 0 from a client that does not know it |
-//! | node | 8, big-endian: the dialling node; 0 from a client; of a founder see below |
+//! | node | 8, big-endian: the dialling node; 0 from a client |
 //! | oldest and newest format | 1 and 1 |
 //! | address | 2 (length, big-endian) and UTF-8: the dialler's own address; empty from a client |
 //! | layout | 16, big-endian: the hash of the cluster file's first layout; 0 if none |
 //! | runs | 1 (their number) and 24 each: [`Past`], oldest first |
 //!
-//! A run is its start, incarnation and commits, eight bytes each and big-endian. In place of a node
-//! a founder sends 1 if silent seeds do not matter, else 0.
+//! A *run* is one execution of a node on its store, encoded as its start, incarnation and commit
+//! count (eight bytes each, big-endian). Peers compare runs to detect a store that was rolled back
+//! or cloned. In a bootstrap request, the node field is 1 if unresponsive seeds are to be ignored,
+//! and 0 otherwise.
 //!
-//! Bytes that follow are ignored, so that a later build can add fields. A proxy between nodes reads
-//! the hello with [`first_frame`] and [`Hello::decode`], learns who dials, and passes on what it
-//! read.
+//! Trailing bytes are ignored, so that later versions can add fields. A proxy can identify the
+//! dialler with [`first_frame`] and [`Hello::decode`].
 
 mod encoding;
 
@@ -38,23 +39,23 @@ use tokio::{
     time::timeout,
 };
 
-/// The first bytes of a hello.
+/// The magic bytes at the start of a hello.
 pub const MAGIC: [u8; 4] = *b"CWHL";
-/// The bytes of the length before each frame.
+/// The size of a frame's length prefix, in bytes.
 pub const LENGTH_BYTES: usize = 4;
-/// The longest frame of a handshake, without its length.
+/// The maximum size of a handshake frame in bytes, excluding the length prefix.
 pub const MAX_FRAME: usize = 1_024;
 
-/// The dialler's frame: who it is and which formats it speaks.
+/// The dialler's first frame: its identity and the format versions that it supports.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Hello {
-    /// Whether it is a peer or a client.
+    /// The purpose of the connection.
     pub kind: Kind,
     /// The dialler's cluster; `None` from a client that does not know it.
     pub cluster: Option<ClusterId>,
-    /// The formats that the dialler speaks.
+    /// The range of format versions that the dialler supports.
     pub formats: Formats,
-    /// The first layout, as the dialler's cluster file describes it; `None` from clients, and from
+    /// The hash of the initial layout in the dialler's cluster file; `None` from clients and from
     /// nodes without such a file.
     pub layout: Option<LayoutHash>,
 }
@@ -62,115 +63,116 @@ pub struct Hello {
 /// The purpose of a connection.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Kind {
-    /// A node that sends messages.
+    /// A node that will send protocol messages.
     Peer {
         /// The node's id.
         node: NodeId,
-        /// The address under which others reach it.
+        /// The node's advertised address.
         address: String,
-        /// The runs of its store, this one included.
+        /// The recent runs of its store, including the current one.
         past: Past,
     },
-    /// A node that is about to run, and asks what is known of it. The connection ends with the
-    /// answer.
+    /// A starting node that asks what its peer knows about its earlier runs. The connection is
+    /// closed after the answer.
     Inquiry {
         /// The node's id.
         node: NodeId,
-        /// The address under which others will reach it.
+        /// The address that the node will advertise.
         address: String,
-        /// The runs of its store, and the one that is to begin.
+        /// The recent runs of its store, including the one about to start.
         past: Past,
     },
-    /// A client that makes requests.
+    /// A client that will make requests.
     Client,
-    /// An operator who has a node without a cluster found one.
+    /// An operator's request to bootstrap a new cluster on this node.
     Bootstrap {
-        /// Whether the node does so although some of its seeds do not answer.
+        /// Whether to proceed even if some of the node's seeds do not respond.
         despite_silence: bool,
     },
 }
 
-/// The answer to a hello.
+/// A node's reply to a [`Hello`].
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Answer {
-    /// The connection may be used.
+    /// The connection is accepted.
     Welcome(Welcome),
-    /// The connection is closed.
+    /// The connection is refused and will be closed.
     Refused(Refused),
-    /// The answer to an inquiry, from a node of this cluster. The connection is closed. The address
-    /// where the node was asked is for the asker to fill in.
+    /// The reply to an inquiry: what this node knows about the dialler's runs. The dialler fills in
+    /// the address that it contacted.
     Testimony(ClusterId, Testimony),
 }
 
-/// An accepted hello.
+/// The identity of a node that accepted a connection, and the negotiated format.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Welcome {
-    /// The cluster of the node that answers.
+    /// The id of the node's cluster.
     pub cluster: ClusterId,
-    /// The node that answers.
+    /// The node's id.
     pub node: NodeId,
-    /// The format of all frames that follow.
+    /// The format version of all following frames.
     pub format: u8,
-    /// The run of the node that answers.
+    /// The node's current run.
     pub run: Run,
 }
 
-/// Why a connection was refused. It is closed after that.
+/// The reason why a node refused a connection.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum Refused {
     /// The dialler belongs to another cluster.
     #[error("this node is of cluster {ours}, the dialler of {theirs}")]
     WrongCluster {
-        /// The cluster of the node that answers.
+        /// The cluster of the refusing node.
         ours: ClusterId,
-        /// The one in the hello.
+        /// The cluster in the hello.
         theirs: ClusterId,
     },
-    /// The dialler's cluster file describes another first layout: one of the two was edited.
+    /// The two nodes' cluster files describe different initial layouts.
     #[error(
         "this node's first layout is {ours}, the dialler's {}: their cluster files differ",
         theirs.map_or_else(|| "none".to_owned(), |layout| layout.to_string())
     )]
     OtherLayout {
-        /// The first layout of the node that answers.
+        /// The initial layout of the refusing node.
         ours: LayoutHash,
-        /// The one in the hello.
+        /// The initial layout in the hello.
         theirs: Option<LayoutHash>,
     },
-    /// The two sides have no format in common.
+    /// The two sides have no format version in common.
     #[error(transparent)]
     Formats(#[from] DisjointFormats),
-    /// The node has as many connections as it takes.
+    /// The node's connection limit is reached.
     #[error("the node has as many connections as it takes: {0}")]
     TooManyConnections(u32),
-    /// The node belongs to no cluster yet.
+    /// The node does not belong to a cluster yet.
     #[error("{why}")]
     NoCluster {
-        /// The node that answers.
+        /// The refusing node.
         node: NodeId,
-        /// Whether it is about to found a cluster.
+        /// Whether it is about to bootstrap a cluster.
         is_bootstrapping: bool,
-        /// For what it waits, or why it founds none.
+        /// What it is waiting for, or why it will not bootstrap.
         why: String,
     },
-    /// The node belongs to a cluster, so it founds none.
+    /// The node cannot bootstrap a cluster, because it already belongs to one.
     #[error("node {node} is of cluster {cluster} already; nothing was founded")]
     HasCluster {
         /// Its cluster.
         cluster: ClusterId,
-        /// The node that answers.
+        /// The refusing node.
         node: NodeId,
     },
-    /// The dialling node's store lacks what another run of that node had made durable (I3).
+    /// The dialler's store was rolled back or cloned: it lacks writes that another run of that node
+    /// made durable (rule I3).
     #[error("the store is behind what is known of it: {0}")]
     Behind(Sighting),
-    /// The node that answers is about to run, and serves nobody yet.
+    /// The node is starting and does not serve yet.
     #[error("node {0} does not serve yet")]
     NotServing(NodeId),
-    /// The node takes TLS alone, and the dialler has begun without.
+    /// The node requires TLS, and the dialler connected without it.
     #[error("the node takes connections with TLS alone: name a folder with certificates")]
     NeedsTls,
-    /// The dialler's certificate does not allow what it wants.
+    /// The dialler's certificate lacks the named role.
     #[error("that needs a certificate for {0}")]
     Forbidden(String),
 }
@@ -178,22 +180,23 @@ pub enum Refused {
 /// Why a handshake failed.
 #[derive(Debug, thiserror::Error)]
 pub enum HandshakeError {
-    /// The connection broke.
+    /// An I/O error occurred.
     #[error("the connection broke in the handshake: {0}")]
     Io(#[from] io::Error),
-    /// The other side sent no frame in time.
+    /// The other side did not send its frame in time.
     #[error("no handshake within {0:?}")]
     Timeout(Duration),
-    /// The bytes are no handshake.
+    /// The other side sent an invalid frame.
     #[error("not a handshake of ours: {0}")]
     Malformed(&'static str),
-    /// The other side refused.
+    /// The other side refused the connection.
     #[error("refused: {0}")]
     Refused(#[from] Refused),
-    /// An older run of the node answers than the last that is known.
+    /// The node that answered is in an older run than the latest one known, so it may be a stale
+    /// clone.
     #[error("an older run of {0} answers there")]
     OlderRun(NodeId),
-    /// Another node answers at that address than the layout lists there.
+    /// The node at the address is not the one that the layout lists there.
     #[error("node {found} answers where {expected} should be")]
     WrongNode {
         /// The node that was dialled.
@@ -203,13 +206,15 @@ pub enum HandshakeError {
     },
 }
 
-/// Bytes that are no valid frame, with the reason.
+/// The error of decoding an invalid handshake frame.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("{0}")]
 pub struct Malformed(pub &'static str);
 
-/// Returns the frame at the start of `bytes`, without its length; `None` if more bytes are needed.
-/// What follows the frame is tarpc's.
+/// Returns the payload of the frame at the start of `bytes`, or `None` if the frame is incomplete.
+///
+/// # Errors
+/// Returns [`Malformed`] if the length prefix is invalid.
 pub fn first_frame(bytes: &[u8]) -> Result<Option<&[u8]>, Malformed> {
     let Some((length, rest)) = bytes.split_first_chunk::<LENGTH_BYTES>() else {
         return Ok(None);
@@ -218,7 +223,11 @@ pub fn first_frame(bytes: &[u8]) -> Result<Option<&[u8]>, Malformed> {
     Ok(rest.get(..length))
 }
 
-/// Sends a hello and waits for the answer. The deadline covers both.
+/// Sends a hello and waits for the node to accept it. The timeout `deadline` covers both.
+///
+/// # Errors
+/// Returns [`HandshakeError`] if the exchange fails, or the node refuses or belongs to another
+/// cluster.
 pub async fn greet<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     hello: &Hello,
@@ -242,8 +251,11 @@ pub async fn greet<S: AsyncRead + AsyncWrite + Unpin>(
     }
 }
 
-/// Asks what a node knows of the one that sends this [inquiry](Kind::Inquiry). The deadline covers
-/// question and answer.
+/// Sends an [inquiry](Kind::Inquiry) and returns what the node knows about the sender's runs. The
+/// timeout `deadline` covers both.
+///
+/// # Errors
+/// Fails like [`greet`].
 pub async fn inquire<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     inquiry: &Hello,
@@ -273,8 +285,8 @@ async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
     timeout(deadline, exchange).await.map_err(|_| HandshakeError::Timeout(deadline))?
 }
 
-/// Waits for a hello and answers as `admit` decides: with a testimony and nothing more where that
-/// is asked for. The dialler has been told of a refusal when this returns it.
+/// Waits for a hello and replies as `admit` decides. If this returns a refusal, it has already been
+/// sent to the dialler.
 pub async fn receive<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     deadline: Duration,
@@ -293,7 +305,7 @@ pub async fn receive<S: AsyncRead + AsyncWrite + Unpin>(
     timeout(deadline, exchange).await.map_err(|_| HandshakeError::Timeout(deadline))?
 }
 
-/// Waits for a hello, without a deadline of its own; see [`receive`].
+/// Reads a hello, without a timeout; see [`receive`].
 pub async fn read_hello<S: AsyncRead + Unpin>(stream: &mut S) -> Result<Hello, HandshakeError> {
     let frame = read_frame(stream).await?;
     Hello::decode(&frame).map_err(|Malformed(why)| HandshakeError::Malformed(why))

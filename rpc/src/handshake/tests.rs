@@ -103,7 +103,7 @@ fn a_proxy_reads_the_first_frame_and_keeps_the_rest() {
 }
 
 #[test]
-fn strangers_are_named() {
+fn foreign_protocols_are_reported() {
     let mut bytes = hellos()[0].encode();
     bytes[4] = 9;
     assert_eq!(Hello::decode(&bytes), Err(Malformed("it is neither of a peer nor of a client")));
@@ -113,7 +113,7 @@ fn strangers_are_named() {
 }
 
 #[tokio::test]
-async fn a_silent_side_is_given_up_at_the_deadline() {
+async fn silent_peer_times_out() {
     let (mut one, _other) = tokio::io::duplex(64);
     let deadline = Duration::from_millis(10);
     let refused = greet(&mut one, &hellos()[1], deadline).await;

@@ -1,7 +1,11 @@
-//! Membership on the wire: staged changes, previews of what they do, and one node's knowledge of
-//! all others.
+//! Cluster membership on the wire: a node's view of the cluster, and staged layout changes with
+//! their previews and progress.
 //!
-//! The values are encoded by position, like those in [`crate::service`]: new fields need a new
+//! A *layout* assigns partitions to members. A node's *view* is its current layout or, during a
+//! change, the old and the new one together. The members agree on each step of a change by
+//! single-decree Paxos; the outcome is called a *decree*.
+//!
+//! The types are encoded by position, like those in [`crate::service`], so a new field needs a new
 //! method.
 
 mod preview;
@@ -20,156 +24,156 @@ pub use self::{
 };
 use crate::ids::parse_node_id;
 
-/// A node's place in the cluster, as it knows it itself.
+/// A node's membership state, as it sees it.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub enum Standing {
-    /// The node has no view yet.
+    /// The node has not received a layout yet.
     #[default]
     NoView,
-    /// The node knows the cluster and is no member yet.
+    /// The node knows the cluster but is not a member yet.
     Joining,
     /// The node is a member.
     Member,
-    /// The node was a member, and hands off its records.
+    /// The node is no longer a member and is handing off its records.
     Draining,
-    /// The node was a member, and the cluster no longer waits for it.
+    /// The node is no longer a member, and the cluster does not wait for its records.
     Removed,
 }
 
-/// The cluster's state as one node knows it.
+/// The cluster state as one node sees it.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct Members {
-    /// The node's id.
+    /// The id of the reporting node.
     pub node: u64,
-    /// The node's name.
+    /// The name of the reporting node.
     pub name: String,
-    /// The node's place in the cluster.
+    /// Its membership state.
     pub standing: Standing,
-    /// The node's view; `None` before it has one.
+    /// Its view, or `None` if it has not received a layout yet.
     pub view: Option<ViewSeen>,
-    /// A row for every node that it knows, itself included.
+    /// Every node that it knows of, including itself.
     pub rows: Vec<RowSeen>,
-    /// The changes that no decree has settled yet.
+    /// The changes that are staged but not yet decided.
     pub staged: Vec<StagedSeen>,
-    /// The node's shards.
+    /// The state of each of its shards.
     pub shards: Vec<ShardSeen>,
-    /// The node's hash trees, by ranges of partitions in order.
+    /// Its anti-entropy statistics, by partition range in ascending order.
     pub trees: Vec<TreeRange>,
-    /// Whether the node carries out a run of reap rounds.
+    /// Whether it is reaping.
     pub reaps: bool,
 }
 
-/// Results of a node's tree exchanges in a range of partitions, since it started.
+/// A node's anti-entropy statistics for a range of partitions, since it started.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct TreeRange {
     /// The first partition.
     pub first: u32,
-    /// The last partition, included.
+    /// The last partition, inclusive.
     pub last: u32,
-    /// The number of trees: one for each partition that the node owns and each size of bucket.
+    /// The number of Merkle trees: one per owned partition and replication factor.
     pub trees: u32,
-    /// The number of trees that had a full exchange with another owner.
+    /// The number of trees that have completed an exchange with another owner.
     pub compared: u32,
-    /// The age in milliseconds of the oldest among these trees' last full exchanges.
+    /// The longest time since any of those trees last completed an exchange, in milliseconds.
     pub oldest_ms: u64,
     /// The number of keys that differed and were repaired.
     pub repaired: u64,
 }
 
-/// The view of a node.
+/// A node's view: its current layout, and the next one during a change.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct ViewSeen {
-    /// The view's number as text: `v3`, or `v3.1` while the cluster changes from layout 3 to 4.
+    /// The view's version as text: `v3`, or `v3.1` during the change from layout 3 to 4.
     pub id: String,
-    /// The number of the older layout.
+    /// The version of the current layout (the older one during a change).
     pub layout: u64,
-    /// The older layout's hash.
+    /// The hash of that layout.
     pub hash: u128,
-    /// The number of the newer layout, while the cluster changes.
+    /// The version of the next layout, during a change.
     pub next: Option<u64>,
-    /// The ids of the changes that the newer layout carries out.
+    /// The ids of the changes that the next layout applies.
     pub under_way: Vec<u128>,
-    /// The ids of the changes settled of late: carried out, under way or given up.
+    /// The ids of recently decided changes, whether applied, in progress or abandoned.
     pub settled: Vec<u128>,
-    /// Former members that are still draining.
+    /// The ids of former members that are still handing off records.
     pub draining: Vec<u64>,
-    /// The spread over zones, by ranges of partitions in order.
+    /// The number of zones that partitions span, by partition range.
     pub zones: Vec<ZoneRange>,
 }
 
-/// The number of zones that hold each partition of a range.
+/// A range of partitions whose owners span the same number of zones.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct ZoneRange {
-    /// The size of bucket: the number of owners of each key.
+    /// The replication factor that this applies to.
     pub n: u8,
     /// The first partition.
     pub first: u32,
-    /// The last partition, included.
+    /// The last partition, inclusive.
     pub last: u32,
-    /// The number of distinct zones of a partition's owners.
+    /// The number of distinct zones among each partition's owners.
     pub zones: u8,
 }
 
-/// A node's knowledge of one node.
+/// One node in the membership list.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct RowSeen {
     /// The node's id.
     pub node: u64,
     /// The node's name.
     pub name: String,
-    /// The address under which it is reached.
+    /// The node's advertised address, as `host:port`.
     pub address: String,
-    /// The zone, if a layout lists the node.
+    /// The node's zone, or `None` if no layout in the view lists it.
     pub zone: Option<String>,
-    /// The weight, if a layout lists the node.
+    /// The node's weight, or `None` if no layout in the view lists it.
     pub weight: Option<u32>,
     /// `joining`, `up`, `leaving` or `removed`.
     pub status: String,
-    /// The node's view, as text.
+    /// The node's view as last gossiped, formatted like [`ViewSeen::id`].
     pub view: Option<String>,
-    /// Whether the node has to catch up before the change under way may finish.
+    /// Whether the node must fetch its new partitions before the current change can finish.
     pub must_catch_up: bool,
-    /// Whether the node has caught up.
+    /// Whether the node has fetched its new partitions.
     pub has_caught_up: bool,
-    /// Whether the node is suspected.
+    /// Whether the reporting node's failure detector suspects this node.
     pub is_suspected: bool,
 }
 
-/// The state of one shard.
+/// The pending work of one shard of a node.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct ShardSeen {
-    /// Requests in flight.
+    /// The number of requests in flight.
     pub pending: u64,
-    /// Steps that are not durable yet.
+    /// The number of protocol steps whose writes are not durable yet.
     pub unsynced: u64,
-    /// Partitions that still have to catch up, counted for each size of bucket.
+    /// The number of partitions still to be fetched, counted once per replication factor.
     pub catching_up: u64,
-    /// The number of completed hand-off passes over the records held for others.
+    /// The number of completed hinted handoff passes.
     pub passes: u64,
-    /// The number of hints handed off in the last pass: 0 if the shard holds none.
+    /// The number of hints sent in the last pass; 0 if the shard holds none.
     pub handed_over: u64,
-    /// Partitions still to be scanned before all trees are complete.
+    /// The number of partitions to scan before all Merkle trees are built.
     pub trees_left: u64,
-    /// The number of tree exchanges in a rotation: 0 where anti-entropy is off.
+    /// The number of exchanges in one full anti-entropy rotation; 0 if anti-entropy is disabled.
     pub exchanges: u64,
-    /// The number of trees found equal to another owner's, where the shard has not written to the
-    /// partition since: at most a rotation.
+    /// The number of exchanges that found equal trees, with no write to the partition since. It is
+    /// at most `exchanges`.
     pub equal: u64,
-    /// Damaged records that are not mended yet.
+    /// The number of corrupt records that have not been repaired yet.
     pub unmended: u64,
-    /// Whether the scan for damage since the last start is not complete: more records may be
-    /// damaged.
+    /// Whether the scan for corruption after the last start is still running, so that `unmended`
+    /// may be too low.
     pub looks_for_damage: bool,
 }
 
 impl Members {
-    /// Returns a node's name, or its id where the name is not known.
+    /// Returns the name of a node, or its formatted id if the node is unknown.
     pub fn name_of(&self, node: u64) -> String {
         let row = self.rows.iter().find(|row| row.node == node);
         row.map_or_else(|| NodeId(node).to_string(), |row| row.name.clone())
     }
 
-    /// Finds a node by name or id, members first.
+    /// Finds a node by name or id. If several have the name, a current member is preferred.
     pub fn node(&self, text: &str) -> Option<&RowSeen> {
         let named = |row: &&RowSeen| row.name == text && row.status != "removed";
         let by_name = self.rows.iter().filter(named).find(|row| self.lists(row.node));
@@ -179,16 +183,15 @@ impl Members {
         })
     }
 
-    /// Finds a former member that drains, by name or id: of several that had the name, one that is
-    /// suspected first. A member that has the name now is another node.
+    /// Finds a draining former member by name. If several have the name, a suspected one is
+    /// preferred.
     pub fn draining_node(&self, text: &str) -> Option<&RowSeen> {
         let named = |row: &&RowSeen| row.name == text && self.drains(row.node);
         let away = self.rows.iter().filter(named).find(|row| row.is_suspected);
         away.or_else(|| self.rows.iter().find(named))
     }
 
-    /// Says in one line why a former member still drains, and what an operator can do if it is
-    /// away.
+    /// Describes a draining node in one line, with advice for the operator if it is unreachable.
     pub fn draining_text(&self, node: u64) -> String {
         let name = self.name_of(node);
         let Some(row) = self.row(node).filter(|row| row.is_suspected) else {
@@ -211,31 +214,32 @@ impl Members {
         )
     }
 
-    /// Returns the row of a node.
+    /// Returns the node with the given id, if it is known.
     pub fn row(&self, node: u64) -> Option<&RowSeen> {
         self.rows.iter().find(|row| row.node == node)
     }
 
-    /// Whether a layout of the view lists this node as a member.
+    /// Returns whether the node is a member in any layout of the view, and not draining.
     pub fn lists(&self, node: u64) -> bool {
         self.row(node).is_some_and(|row| row.weight.is_some()) && !self.drains(node)
     }
 
-    /// Whether the node was a member and is still draining.
+    /// Returns whether the node is a former member that is still handing off records.
     pub fn drains(&self, node: u64) -> bool {
         self.view.as_ref().is_some_and(|view| view.draining.contains(&node))
     }
 }
 
 impl RowSeen {
-    /// Whether a layout lists the node.
+    /// Returns whether a layout in the view lists the node.
     pub fn is_member(&self) -> bool {
         self.zone.is_some()
     }
 }
 
 impl ZoneRange {
-    /// Groups the partitions, for each size of bucket, into ranges of equal spread.
+    /// Groups a layout's partitions, for each replication factor, into ranges that span the same
+    /// number of zones.
     pub fn of(layout: &Layout) -> Vec<Self> {
         let mut ranges: Vec<Self> = Vec::new();
         for n in layout.sizes() {

@@ -1,4 +1,4 @@
-//! Previews: what staged changes would do to the layout.
+//! Previews of the effect of staged changes on the layout.
 
 use cartwheel_protocol::{layout::PartitionCount, membership};
 use serde::{Deserialize, Serialize};
@@ -6,79 +6,80 @@ use serde::{Deserialize, Serialize};
 /// The effect of staged changes on the layout.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct ChangePreview {
-    /// The present layout's number.
+    /// The version of the current layout.
     pub from: u64,
-    /// The next layout's number.
+    /// The version of the resulting layout.
     pub to: u64,
     /// The number of partitions.
     pub partitions: u32,
     /// The changes, in the order in which they are tried.
     pub changes: Vec<StagedSeen>,
-    /// The moves for each size of bucket in use.
+    /// The data movement for each replication factor in use.
     pub sizes: Vec<SizeChange>,
 }
 
-/// The moves for buckets of one size.
+/// The data movement for the buckets with one replication factor.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct SizeChange {
-    /// The size: the number of owners of each key.
+    /// The replication factor.
     pub n: u8,
-    /// The number of slots that get another owner.
+    /// The number of partition replicas that change owner.
     pub moves: u32,
-    /// The loads of the nodes of either layout.
+    /// The load of each node in either layout.
     pub loads: Vec<LoadChange>,
-    /// The partitions that would span too few zones, each with the number it would span.
+    /// The partitions that would span too few zones, each with the number of zones that it would
+    /// span.
     pub zones_short: Vec<(u32, u8)>,
-    /// The number of partitions that would keep no owner thought to be alive.
+    /// The number of partitions that would have no owner believed to be alive.
     pub orphaned: u32,
-    /// The number of partitions with too few owners thought to be alive for their owners to change.
+    /// The number of partitions with too few live owners to be transferred safely.
     pub thin: u32,
 }
 
-/// One node's number of slots before and after.
+/// The number of partition replicas that one node owns before and after a change.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct LoadChange {
     /// The node's id.
     pub node: u64,
-    /// Slots before.
+    /// The number in the current layout.
     pub before: u32,
-    /// Slots after.
+    /// The number in the resulting layout.
     pub after: u32,
-    /// The partitions that are new to the node, in order: they are copied to it.
+    /// The partitions that will be copied to the node, sorted.
     pub gets: Vec<u32>,
 }
 
-/// A staged change and its disposition.
+/// A staged change and what will happen to it.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct StagedSeen {
     /// The change's id.
     pub id: u128,
-    /// The change, as text.
+    /// A description of the change.
     pub text: String,
-    /// Its disposition.
+    /// What will happen to the change.
     pub disposition: Disposition,
-    /// The disposition, as a sentence.
+    /// A human-readable explanation of the disposition.
     pub why: String,
 }
 
-/// The disposition of a staged change.
+/// What will happen to a staged change.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub enum Disposition {
-    /// The next layout carries it out.
+    /// The next layout applies the change.
     #[default]
     Next,
-    /// The next layout takes no more changes: the one after it carries this out.
+    /// The change is deferred to the layout after the next.
     Later,
-    /// A dead owner blocks the change.
+    /// The state of a node blocks the change, for example a dead owner.
     Blocked,
-    /// The layout refuses the change for now.
+    /// The change is not valid for the current layout.
     Refused,
-    /// Nothing is left to do for the change.
+    /// The layout already reflects the change.
     Done,
 }
 
 impl ChangePreview {
-    /// Converts the core's value for the wire.
+    /// Converts the protocol's preview to its wire form.
     pub fn new(preview: &membership::ChangePreview) -> Self {
         let plan = &preview.plan;
         let count = |counts: &[PartitionCount], n: u8| {
@@ -123,7 +124,7 @@ impl ChangePreview {
 }
 
 impl StagedSeen {
-    /// Converts the core's value for the wire.
+    /// Converts the protocol's staged change to its wire form.
     pub fn new((staged, disposition): &(membership::Staged, membership::Disposition)) -> Self {
         let why = disposition.to_string();
         let disposition = match disposition {

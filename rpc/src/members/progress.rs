@@ -1,8 +1,7 @@
-//! The progress of a staged change, as one node of the cluster knows it.
+//! The progress of a staged change, derived from one node's view of the cluster.
 //!
-//! That a decree has *settled* a change says only that nobody will carry it out any more: it was
-//! carried out, or withdrawn, or an amendment of the layout change that held it gave it up. The
-//! layout shows which of them.
+//! A change is *settled* once a decree has dealt with it: it was applied, withdrawn, or dropped by
+//! an amendment. Only the resulting layout shows which.
 
 use std::fmt;
 
@@ -11,54 +10,53 @@ use crate::{
     service::BucketEntry,
 };
 
-/// How far a staged change is.
+/// The progress of a staged layout change.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Progress {
-    /// The node does not know the change: it has not heard of it yet, or nothing is left to do for
-    /// it.
+    /// The node does not know the change: gossip has not delivered it yet, or it needed no action.
     Unknown,
-    /// The change is staged, with the reason why it waits.
+    /// The change is staged and waiting, for the given reason.
     Staged(String),
-    /// The cluster changes to the layout that carries it out.
+    /// The cluster is moving to the layout that applies the change.
     UnderWay {
-        /// The next layout's number.
+        /// The version of that layout.
         next: u64,
-        /// The number of nodes that have caught up.
+        /// The number of nodes that have fetched their new partitions.
         caught_up: usize,
-        /// The number of nodes that have to catch up.
+        /// The number of nodes that must do so.
         must: usize,
     },
-    /// The change is settled. Until the cluster has its next layout nobody can say whether it was
-    /// carried out.
+    /// The change is decided, but whether it was applied is not known until the next layout takes
+    /// effect.
     Settled {
-        /// The next layout's number.
+        /// The version of the next layout.
         next: u64,
     },
-    /// The layout is in force, and the node that leaves hands off its records.
+    /// The new layout is in effect, and the leaving node is handing off its records.
     Draining,
-    /// The change was carried out.
+    /// The change has been applied.
     Done {
-        /// The present layout's number.
+        /// The version of the current layout.
         layout: u64,
     },
-    /// The change is settled, and the layout does not show it.
+    /// The change was withdrawn, dropped, or undone by a later change.
     GivenUp {
-        /// The present layout's number.
+        /// The version of the current layout.
         layout: u64,
     },
 }
 
 impl StagedChange {
-    /// Whether the change creates or alters a bucket.
+    /// Returns whether the change creates, alters or deletes a bucket.
     pub fn is_of_a_bucket(&self) -> bool {
         matches!(self, Self::BucketCreate(_) | Self::BucketSet { .. } | Self::BucketRestore { .. })
     }
 }
 
 impl Members {
-    /// Returns the progress of a change. A member that leaves is done when it has drained; a dead
-    /// one that is removed has nothing to drain. `buckets` are those of the layout, or of a later
-    /// one.
+    /// Returns the progress of `change`. A leave is done only when the node has drained.
+    ///
+    /// For a bucket change, `buckets` must come from this layout or a later one.
     pub fn progress(&self, change: &NewChange, buckets: &[BucketEntry]) -> Progress {
         let id = change.id;
         let Some(view) = &self.view else { return Progress::Unknown };
@@ -89,8 +87,8 @@ impl Members {
         }
     }
 
-    /// Whether the layout shows the change: never while the cluster changes. A node that was a
-    /// member and has left counts as joined: one change may follow another before anybody asks.
+    /// Returns whether the layout reflects `change`. Except for withdrawals, this is `false` during
+    /// any layout change. A node that joined and has since left counts as joined.
     pub fn fulfils(&self, change: &NewChange, buckets: &[BucketEntry]) -> bool {
         let Some(view) = self.view.as_ref() else { return false };
         if view.next.is_some() && withdraws(&change.change).is_none() {

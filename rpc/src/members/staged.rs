@@ -1,5 +1,4 @@
-//! Staged changes: an operator's changes of the layout, why one is refused, and the checks of
-//! names, addresses and numbers on their way into the core.
+//! Layout changes as operators request them, and their validation.
 
 use std::sync::Arc;
 
@@ -17,96 +16,98 @@ use crate::{
     service::{BucketEntry, Seat},
 };
 
-/// A change of the layout.
+/// A change to the cluster layout. Nodes are identified by their ids.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub enum StagedChange {
-    /// A new member.
+    /// Adds a member.
     Join(Seat),
-    /// A living member leaves; done when it has drained.
+    /// Decommissions a live member, which hands off its records first.
     Leave(u64),
-    /// A dead member is removed.
+    /// Removes a dead member.
     Remove(u64),
-    /// A new node of the same zone takes a member's seats.
+    /// Replaces a member with a new node in the same zone, which inherits its partitions.
     Replace {
-        /// The member that leaves.
+        /// The member to replace.
         old: u64,
-        /// The node that takes its seats.
+        /// The replacement.
         new: Seat,
     },
-    /// The cluster no longer waits for a former member that is draining.
+    /// Stops waiting for a draining former member. Records that only it holds are lost.
     Forget(u64),
-    /// A member's weight.
+    /// Sets a member's weight.
     Weight(u64, u32),
-    /// A member's zone.
+    /// Sets a member's zone.
     Zone(u64, String),
-    /// A member's address.
+    /// Sets a member's advertised address.
     Address(u64, String),
-    /// A new bucket.
+    /// Creates a bucket.
     BucketCreate(BucketEntry),
-    /// The changeable defaults of a bucket.
+    /// Sets a bucket's default quorums.
     BucketSet {
-        /// The bucket.
+        /// The bucket's name.
         name: String,
-        /// The read quorum of requests that name none.
+        /// The default read quorum R.
         r: u8,
-        /// The write quorum of requests that name none.
+        /// The default write quorum W.
         w: u8,
     },
-    /// The staged change with this id is withdrawn.
+    /// Withdraws the change with this id.
     Withdraw(u128),
-    /// A bucket is closed and filled by a restore, or opened again.
+    /// Closes a bucket for a restore, or reopens it.
     BucketRestore {
-        /// The bucket.
+        /// The bucket's name.
         name: String,
-        /// The restore's number; 0 opens the bucket.
+        /// The id of the restore, or 0 to reopen the bucket.
         restore: u32,
     },
 }
 
-/// A change under an id. The same change staged again, through whichever node, is one change.
+/// A layout change with a unique id, which makes staging it idempotent across nodes.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub struct NewChange {
-    /// The id: unique, and ordered by time.
+    /// The unique, time-ordered id.
     pub id: u128,
-    /// The change.
+    /// The change to apply.
     pub change: StagedChange,
-    /// Whether records that only dead owners hold may be lost, and fewer zones are accepted.
+    /// Whether to proceed even if records held only by dead owners are lost, or partitions span
+    /// fewer zones.
     pub accept_loss: bool,
 }
 
-/// Why nothing was staged.
+/// The reason why a node rejected changes. None of them was staged.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize, thiserror::Error)]
 pub enum StageError {
-    /// The node has no view yet, so it does not know what it would change.
+    /// The node has not received a layout yet. Retry at another node.
     #[error("the node has no view yet: it waits for its seeds")]
     NoView,
-    /// The node was removed from the cluster.
+    /// The node has been removed from the cluster. Retry at another node.
     #[error("the node was removed from the cluster: ask another")]
     Removed,
-    /// The change is invalid.
+    /// A change has an invalid field.
     #[error("{0}")]
     Invalid(String),
-    /// The layout refuses it now, or a dead owner blocks it.
+    /// A change is not valid for the current layout, or a dead owner blocks it.
     #[error("{why}")]
     Refused {
-        /// The reason, as a sentence.
+        /// A human-readable reason.
         why: String,
         /// The preview of the refused changes.
         preview: Box<ChangePreview>,
     },
-    /// The limit of staged changes is reached.
+    /// The limit of staged changes is reached; the value is their number.
     #[error("{0} changes are staged already, and no more are taken")]
     Full(u32),
-    /// The node is shutting down, or does not answer just now.
+    /// The node is shutting down or temporarily unresponsive. Retry later or at another node.
     #[error("the node does not take it now; ask again or ask another")]
     Busy,
-    /// The client's certificate is not an operator's.
+    /// The call requires an admin certificate.
     #[error("that needs a certificate for admin.cartwheel.internal")]
     Forbidden,
 }
 
 impl StageError {
-    /// Whether another node may accept what this one refused.
+    /// Returns whether the error is specific to the node, so that another node may accept the
+    /// changes.
     pub fn may_retry_elsewhere(&self) -> bool {
         match self {
             Self::NoView | Self::Removed | Self::Busy => true,
@@ -116,23 +117,23 @@ impl StageError {
 }
 
 impl NewChange {
-    /// Puts a change under a new id.
+    /// Wraps `change` with a newly generated id.
     pub fn new(change: StagedChange, accept_loss: bool) -> Self {
         Self { id: new_change_id(), change, accept_loss }
     }
 }
 
 impl StagedChange {
-    /// The change that deletes a bucket for good. Reap rounds drop its records, and its name is
-    /// never used again.
+    /// Returns the change that permanently deletes a bucket. Reaping frees its records, and its
+    /// name cannot be reused.
     pub fn bucket_delete(name: &str) -> Self {
         Self::BucketRestore { name: name.to_owned(), restore: RestoreId::NEVER.0.get() }
     }
 
-    /// Converts the change to the core's type.
+    /// Converts the change to the protocol's type.
     ///
     /// # Errors
-    /// A sentence that names the invalid field and what is allowed.
+    /// Returns a message that names the invalid field and the allowed values.
     pub fn to_core(&self, accept_loss: bool) -> Result<membership::StagedChange, String> {
         let command = match self {
             Self::Withdraw(id) => return Ok(membership::StagedChange::Withdraw(*id)),
@@ -196,10 +197,10 @@ fn bucket_name(name: &str) -> Result<BucketName, String> {
 }
 
 impl BucketEntry {
-    /// Converts the definition to the core's type.
+    /// Converts the definition to the protocol's type.
     ///
     /// # Errors
-    /// A sentence that names the invalid field and what is allowed.
+    /// Returns a message that names the invalid field and the allowed values.
     pub fn to_core(&self) -> Result<Bucket, String> {
         let lasts = self.is_last_write_wins;
         let bucket = Bucket {

@@ -1,13 +1,13 @@
-//! Item collections: all items of one partition key, in one cart.
+//! Item collections: all items of one partition key, stored in one cart.
 //!
-//! Each write is one addition to the cart, a *line*. It carries the item's attributes as the writer
-//! left them, and the numbers that this write adds. An item is the merge of its lines, and a write
-//! cancels the lines that it replaces. So a write replaces only what it has read, whatever the
-//! clocks say, and a line that survives a deletion is a whole item.
+//! Each write is one cart addition, called a *line*. It carries the item's attributes after the
+//! write and the numbers that the write adds. An item is the merge of its lines, and a write
+//! cancels the lines that it replaces. A write therefore replaces only what it has read, regardless
+//! of wall clocks, and a line that survives a deletion is a complete item.
 //!
-//! An add_id begins with a time, and an SDK's invocation id has none. So the add_id is the
-//! gateway's time followed by 80 bits of the write's id, its *tag*. Lines with one tag are attempts
-//! of one write: they count once, and not at all if one of them is cancelled.
+//! An add_id must start with a timestamp, which an SDK's invocation id lacks. The add_id is
+//! therefore the gateway's time followed by 80 bits of the write's id, the *tag*. Lines with the
+//! same tag are retries of one write: they count once, and not at all if any of them is cancelled.
 
 use std::{
     borrow::Cow,

@@ -1,4 +1,4 @@
-//! Requests that need their time: a slow node is not given up, and another is asked beside it.
+//! Hedged requests: a slow node's request stays open while the next node is tried.
 
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -19,11 +19,11 @@ use tokio::{sync::Notify, time::timeout};
 
 use crate::support::{Act, CLUSTER, Cluster, WRITTEN, node_id, until};
 
-const PATIENCE: Duration = Duration::from_millis(300);
+const HEDGE_DELAY: Duration = Duration::from_millis(300);
 
-async fn client_of(cluster: &Cluster, patience: Duration) -> Client {
+async fn client_of(cluster: &Cluster, hedge_delay: Duration) -> Client {
     let connecting = Connecting { cluster: Some(CLUSTER), ..Connecting::default() };
-    let config = ClientConfig { connecting, patience, ..ClientConfig::default() };
+    let config = ClientConfig { connecting, hedge_delay, ..ClientConfig::default() };
     Client::connect_with(cluster.addresses.clone(), config).await.unwrap()
 }
 
@@ -44,11 +44,11 @@ fn within_a_minute() -> Options {
 
 /// A read of a MiB over a link of a MiB a second began again and again, and never ended.
 #[tokio::test]
-async fn nobody_else_is_asked_while_a_node_is_sending_its_answer() {
+async fn no_hedging_while_a_response_is_arriving() {
     let cluster = Cluster::start().await;
     cluster.nodes[0].is_slow.store(true, Ordering::Relaxed);
     cluster.nodes[0].will([Act::Answer(found(1 << 20))]);
-    let client = client_of(&cluster, PATIENCE).await;
+    let client = client_of(&cluster, HEDGE_DELAY).await;
     let found = client.get(b"k", &within_a_minute()).await.unwrap();
     assert_eq!(found.values[0].len(), 1 << 20);
     let asked: Vec<usize> = cluster.nodes.iter().map(|node| node.requests().len()).collect();
@@ -58,7 +58,7 @@ async fn nobody_else_is_asked_while_a_node_is_sending_its_answer() {
 #[tokio::test]
 async fn the_first_answer_counts_and_the_others_are_cancelled() {
     let cluster = Cluster::start().await;
-    let client = client_of(&cluster, PATIENCE).await;
+    let client = client_of(&cluster, HEDGE_DELAY).await;
     let told = Arc::new(Notify::new());
     cluster.nodes[0].will([Act::When(told.clone(), found(3))]);
     cluster.nodes[1].will([Act::Silence]);
@@ -73,11 +73,11 @@ async fn the_first_answer_counts_and_the_others_are_cancelled() {
 }
 
 #[tokio::test]
-async fn a_register_put_is_at_one_node_however_slow_that_is() {
+async fn register_put_is_never_hedged() {
     let cluster = Cluster::start().await;
     let client = client_of(&cluster, Duration::from_millis(10)).await;
     cluster.nodes[0].will([Act::When(Arc::new(Notify::new()), WRITTEN)]);
-    let slow = client.put(b"k", None, b"v", &Options::default().within(PATIENCE)).await;
+    let slow = client.put(b"k", None, b"v", &Options::default().within(HEDGE_DELAY)).await;
     assert!(matches!(slow, Err(Error::Unknown(Ambiguity::Silence(_)))), "{slow:?}");
     let asked: Vec<usize> = cluster.nodes.iter().map(|node| node.requests().len()).collect();
     assert_eq!(asked, [1, 0, 0]);
@@ -86,7 +86,7 @@ async fn a_register_put_is_at_one_node_however_slow_that_is() {
 /// An attempt held the right to dial while its own request fetched the layout, which waited for
 /// that right for ever.
 #[tokio::test]
-async fn a_dial_that_nobody_polls_holds_up_no_other_call() {
+async fn unpolled_dial_does_not_block_other_calls() {
     let mut cluster = Cluster::start().await;
     let client = client_of(&cluster, Duration::from_secs(60)).await;
     let second = Options { target: Target::Only(node_id(1)), ..within_a_minute() };

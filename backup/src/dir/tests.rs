@@ -1,5 +1,5 @@
-//! Backups that are damaged, cut short, of another format or unfinished: each is refused, and the
-//! error names the file.
+//! Tests that corrupt, truncated, incompatible and incomplete backups are refused with an error
+//! that names the file.
 
 use cartwheel_protocol::{key::RecordKey, object::Object};
 use tempfile::TempDir;
@@ -25,29 +25,29 @@ fn records() -> Vec<(RecordKey, Object)> {
     ]
 }
 
-fn write_part(folder: &mut Folder, first: u32, last: u32) {
-    let mut writer = PartWriter::create(folder.path(), first).expect("a file");
+fn write_part(dir: &mut BackupDir, first: u32, last: u32) {
+    let mut writer = PartWriter::create(dir.path(), first).expect("a file");
     for (key, object) in records() {
         if (first..=last).contains(&key.partition.0) {
             writer.push(&key, object).expect("room");
         }
     }
-    folder.add(writer.finish(last).expect("it is written")).expect("it is listed");
+    dir.add(writer.finish(last).expect("it is written")).expect("it is listed");
 }
 
 /// A complete backup in two parts.
 fn backup() -> (TempDir, PathBuf) {
-    let temporary = tempfile::tempdir().expect("a folder");
+    let temporary = tempfile::tempdir().expect("a directory");
     let path = temporary.path().join("monday");
-    let mut folder = Folder::begin(&path, origin(), buckets()).expect("it begins");
-    write_part(&mut folder, 0, 1);
-    write_part(&mut folder, 2, 3);
-    folder.complete().expect("it is complete");
+    let mut dir = BackupDir::begin(&path, origin(), buckets()).expect("it begins");
+    write_part(&mut dir, 0, 1);
+    write_part(&mut dir, 2, 3);
+    dir.complete().expect("it is complete");
     (temporary, path)
 }
 
 fn verify(path: &Path) -> Result<(), BackupError> {
-    Folder::open(path)?.verify(|_| {})
+    BackupDir::open(path)?.verify(|_| {})
 }
 
 fn fault(path: &Path) -> Fault {
@@ -60,24 +60,24 @@ fn fault(path: &Path) -> Fault {
 #[test]
 fn what_was_written_is_read_back() {
     let (_temporary, path) = backup();
-    let folder = Folder::open(&path).expect("it opens");
-    let parts = folder.manifest().parts.iter();
-    let read = parts.flat_map(|part| folder.read(part).expect("it opens"));
+    let dir = BackupDir::open(&path).expect("it opens");
+    let parts = dir.manifest().parts.iter();
+    let read = parts.flat_map(|part| dir.read(part).expect("it opens"));
     let read: Vec<_> = read.collect::<Result<_, _>>().expect("it is sound");
     assert_eq!(read, records());
-    assert_eq!(folder.manifest().records(), 3);
+    assert_eq!(dir.manifest().records(), 3);
     verify(&path).expect("it is sound");
 }
 
 #[test]
-fn flipped_bits_and_cuts_are_found_wherever_they_are_and_the_file_is_named() {
+fn bit_flips_and_truncation_are_detected_and_name_the_file() {
     let (_temporary, path) = backup();
     for name in ["records-00000.cwb", "records-00002.cwb", MANIFEST] {
         let file = path.join(name);
         let sound = fs::read(&file).expect("it is there");
         // The parts need not be read to find what is wrong with backup.json.
         let check = |path: &Path| match name {
-            MANIFEST => Folder::open(path).map(drop),
+            MANIFEST => BackupDir::open(path).map(drop),
             _ => verify(path),
         };
         let step = if name == MANIFEST { 5 } else { 1 };
@@ -104,7 +104,7 @@ fn flipped_bits_and_cuts_are_found_wherever_they_are_and_the_file_is_named() {
 }
 
 #[test]
-fn other_formats_and_other_files_are_told_apart_from_damage() {
+fn unknown_formats_and_foreign_files_are_distinguished_from_corruption() {
     let (_temporary, path) = backup();
     let file = path.join("records-00000.cwb");
     let sound = fs::read(&file).expect("it is there");
@@ -113,11 +113,11 @@ fn other_formats_and_other_files_are_told_apart_from_damage() {
     fs::write(&file, newer).expect("room");
     assert_eq!(fault(&path), Fault::Format(FORMAT + 1));
     fs::write(&file, b"anything else, but long enough").expect("room");
-    assert_eq!(fault(&path), Fault::Foreign);
+    assert_eq!(fault(&path), Fault::NotABackup);
     fs::copy(path.join("records-00002.cwb"), &file).expect("room");
     assert_eq!(fault(&path), Fault::Other);
     fs::write(&file, &sound[..sound.len() - 1]).expect("room");
-    assert_eq!(fault(&path), Fault::Cut(sound.len() as u64 - 1));
+    assert_eq!(fault(&path), Fault::Truncated(sound.len() as u64 - 1));
     fs::remove_file(&file).expect("it is there");
     assert!(matches!(verify(&path), Err(BackupError::Io { .. })));
     fs::write(&file, &sound).expect("room");
@@ -131,37 +131,37 @@ fn other_formats_and_other_files_are_told_apart_from_damage() {
 }
 
 #[test]
-fn an_interrupted_backup_goes_on_and_is_refused_until_it_is_complete() {
-    let temporary = tempfile::tempdir().expect("a folder");
+fn interrupted_backup_resumes_and_is_refused_until_complete() {
+    let temporary = tempfile::tempdir().expect("a directory");
     let path = temporary.path();
-    let mut folder = Folder::begin(path, origin(), buckets()).expect("it begins");
-    write_part(&mut folder, 0, 1);
+    let mut dir = BackupDir::begin(path, origin(), buckets()).expect("it begins");
+    write_part(&mut dir, 0, 1);
     PartWriter::create(path, 2).expect("a file that is never finished");
-    let busy = Folder::begin(path, origin(), buckets()).expect_err("one writes");
+    let busy = BackupDir::begin(path, origin(), buckets()).expect_err("one writes");
     assert!(busy.to_string().contains("another process"), "{busy}");
-    drop(folder);
+    drop(dir);
     let why = verify(path).expect_err("it is half done").to_string();
     assert!(why.contains("2 of 4 partitions"), "{why}");
 
     let other = Origin { cluster: "c2".into(), ..origin() };
-    let why = Folder::begin(path, other, buckets()).expect_err("of another cluster").to_string();
+    let why = BackupDir::begin(path, other, buckets()).expect_err("of another cluster").to_string();
     assert!(why.contains("another cluster"), "{why}");
-    let mut folder = Folder::begin(path, origin(), buckets()).expect("it goes on");
-    assert_eq!(folder.manifest().next_partition(), 2);
-    write_part(&mut folder, 2, 3);
-    folder.complete().expect("it is complete");
-    drop(folder);
+    let mut dir = BackupDir::begin(path, origin(), buckets()).expect("it goes on");
+    assert_eq!(dir.manifest().next_partition(), 2);
+    write_part(&mut dir, 2, 3);
+    dir.complete().expect("it is complete");
+    drop(dir);
     verify(path).expect("it is whole");
-    let why = Folder::begin(path, origin(), buckets()).expect_err("it is complete").to_string();
+    let why = BackupDir::begin(path, origin(), buckets()).expect_err("it is complete").to_string();
     assert!(why.contains("a complete backup"), "{why}");
 }
 
 #[test]
-fn a_folder_with_anything_else_in_it_is_refused() {
-    let temporary = tempfile::tempdir().expect("a folder");
+fn directory_with_other_files_is_refused() {
+    let temporary = tempfile::tempdir().expect("a directory");
     fs::write(temporary.path().join("letters"), b"dear").expect("room");
-    let why = Folder::begin(temporary.path(), origin(), buckets()).expect_err("not empty");
+    let why = BackupDir::begin(temporary.path(), origin(), buckets()).expect_err("not empty");
     assert!(why.to_string().contains("holds letters"), "{why}");
-    let why = Folder::open(temporary.path()).expect_err("no backup");
+    let why = BackupDir::open(temporary.path()).expect_err("no backup");
     assert!(why.to_string().contains("no backup.json"), "{why}");
 }

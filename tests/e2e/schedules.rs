@@ -1,10 +1,10 @@
-//! Campaigns with given schedules: members that change, lost and damaged disks, and reap rounds.
+//! Campaigns with fixed schedules: membership changes, lost and corrupt disks, and reap rounds.
 
 use std::{fs, io::Write, path::Path};
 
 use serde_json::{Value, json};
 
-use super::campaigns::{UNHURRIED, campaign};
+use super::campaigns::{RELAXED_TIMEOUTS, campaign};
 
 /// A schedule to be written.
 struct GivenSchedule<'a> {
@@ -22,8 +22,8 @@ impl<'a> GivenSchedule<'a> {
         Self { nodes: 5, zones: 1, time_limit_s: 20, faults, quiet_at_ms: &[] }
     }
 
-    /// Writes the schedule into a folder and returns the file's path.
-    fn write(&self, folder: &Path) -> String {
+    /// Writes the schedule into a directory and returns the file's path.
+    fn write(&self, dir: &Path) -> String {
         let planned = |(at_ms, for_ms, fault): &(u64, u64, Value)| {
             let at_ms = *at_ms;
             let for_ms = *for_ms;
@@ -35,7 +35,7 @@ impl<'a> GivenSchedule<'a> {
             "time_limit_ms": self.time_limit_s * 1_000, "faults": faults,
             "quiet_at_ms": self.quiet_at_ms,
         });
-        let path = folder.join("schedule.json");
+        let path = dir.join("schedule.json");
         fs::write(&path, schedule.to_string()).expect("a file");
         path.to_str().expect("a path in UTF-8").to_owned()
     }
@@ -43,7 +43,7 @@ impl<'a> GivenSchedule<'a> {
 
 #[test]
 fn members_come_and_go_and_a_wiped_disk_costs_nothing() {
-    let store = tempfile::tempdir().expect("a folder");
+    let store = tempfile::tempdir().expect("a directory");
     let wipe = json!({ "kind": "wipe", "node": "n1", "way": "replace" });
     let faults = [
         (500, 2_000, json!({ "kind": "join", "node": "n6", "zone": "z1" })),
@@ -56,7 +56,8 @@ fn members_come_and_go_and_a_wiped_disk_costs_nothing() {
     let schedule =
         GivenSchedule { quiet_at_ms: &[11_000], ..GivenSchedule::new(&faults) }.write(store.path());
     let arguments = ["--time-limit", "20", "--nodes", "5", "--schedule", &schedule];
-    let (code, results, said) = campaign(store.path(), &[&arguments[..], &UNHURRIED].concat());
+    let (code, results, said) =
+        campaign(store.path(), &[&arguments[..], &RELAXED_TIMEOUTS].concat());
     assert_eq!((code, &results["valid?"]), (0, &Value::Bool(true)), "{said}");
     assert_eq!(results["quiet-points"], 1, "{said}");
     let faults = &results["faults"];
@@ -76,7 +77,7 @@ fn members_come_and_go_and_a_wiped_disk_costs_nothing() {
 
 #[test]
 fn a_destroyed_zone_loses_nothing_where_copies_are_spread_over_zones() {
-    let store = tempfile::tempdir().expect("a folder");
+    let store = tempfile::tempdir().expect("a directory");
     let destroy = json!({ "kind": "zone-destroy", "zone": "z2", "nodes": ["n2", "n5"] });
     let kill = json!({ "kind": "zone-kill", "zone": "z1", "nodes": ["n1", "n4"] });
     let faults = [(2_000, 3_000, destroy), (15_000, 2_000, kill)];
@@ -84,7 +85,8 @@ fn a_destroyed_zone_loses_nothing_where_copies_are_spread_over_zones() {
         GivenSchedule { nodes: 6, zones: 3, quiet_at_ms: &[14_000], ..GivenSchedule::new(&faults) };
     let schedule = plan.write(store.path());
     let arguments = ["--time-limit", "20", "--nodes", "6", "--zones", "3", "--schedule", &schedule];
-    let (code, results, said) = campaign(store.path(), &[&arguments[..], &UNHURRIED].concat());
+    let (code, results, said) =
+        campaign(store.path(), &[&arguments[..], &RELAXED_TIMEOUTS].concat());
     assert_eq!((code, &results["valid?"]), (0, &Value::Bool(true)), "{said}");
     let faults = &results["faults"];
     assert_eq!((&faults["zone-destroy"], &faults["zone"]), (&json!(1), &json!(1)), "{said}");
@@ -93,7 +95,7 @@ fn a_destroyed_zone_loses_nothing_where_copies_are_spread_over_zones() {
 
 #[test]
 fn a_node_whose_disk_is_full_refuses_until_there_is_space_and_nothing_is_lost() {
-    let store = tempfile::tempdir().expect("a folder");
+    let store = tempfile::tempdir().expect("a directory");
     let faults = [
         (500, 7_000, json!({ "kind": "disk-full", "node": "n5" })),
         (3_000, 1_500, json!({ "kind": "kill", "node": "n5" })),
@@ -102,7 +104,7 @@ fn a_node_whose_disk_is_full_refuses_until_there_is_space_and_nothing_is_lost() 
     let schedule = GivenSchedule::new(&faults).write(store.path());
     let output = assert_cmd::Command::new(env!("CARGO_BIN_EXE_cartwheel"))
         .args(["campaign", "--time-limit", "20", "--schedule", &schedule, "--keep-data"])
-        .args(UNHURRIED)
+        .args(RELAXED_TIMEOUTS)
         .arg("--store")
         .arg(store.path())
         .timeout(std::time::Duration::from_secs(300))
@@ -133,8 +135,8 @@ fn a_node_whose_disk_is_full_refuses_until_there_is_space_and_nothing_is_lost() 
 }
 
 #[test]
-fn files_that_are_damaged_lose_nothing() {
-    let store = tempfile::tempdir().expect("a folder");
+fn corrupt_files_lose_nothing() {
+    let store = tempfile::tempdir().expect("a directory");
     let corrupt = |node, damage| json!({ "kind": "corrupt", "node": node, "damage": damage });
     let flips = |at_ppm: &[u32]| json!({ "how": "flip", "at_ppm": at_ppm, "bit": 3 });
     let cut = json!({ "how": "truncate", "at_ppm": 500_000 });
@@ -148,7 +150,8 @@ fn files_that_are_damaged_lose_nothing() {
     let schedule = plan.write(store.path());
     // A node can go on with damage in sled's files. In fjall's it costs the store, as a wipe does.
     let arguments = ["--time-limit", "12", "--schedule", &schedule, "--node-option", "engine=sled"];
-    let (code, results, said) = campaign(store.path(), &[&arguments[..], &UNHURRIED].concat());
+    let (code, results, said) =
+        campaign(store.path(), &[&arguments[..], &RELAXED_TIMEOUTS].concat());
     assert_eq!((code, &results["valid?"]), (0, &Value::Bool(true)), "{said}");
     assert_eq!(results["quiet-points"], 1, "{said}");
     let faults = &results["faults"];
@@ -164,7 +167,7 @@ fn files_that_are_damaged_lose_nothing() {
 
 #[test]
 fn reap_rounds_among_other_faults_lose_nothing() {
-    let store = tempfile::tempdir().expect("a folder");
+    let store = tempfile::tempdir().expect("a directory");
     // A run ends at once where a node is suspected at that moment, so each node has several.
     let nodes = ["n3", "n1", "n4", "n2", "n5"].repeat(6);
     let reap = json!({ "kind": "reap", "nodes": nodes, "older_than_s": 2 });
@@ -177,7 +180,7 @@ fn reap_rounds_among_other_faults_lose_nothing() {
     // would be suspected.
     let patient = ["--node-option", "background-least-percent=100"];
     let patient = [&patient[..], &["--node-option", "fallback-after-ms=1000"]].concat();
-    let arguments = [&arguments[..], &UNHURRIED, &patient].concat();
+    let arguments = [&arguments[..], &RELAXED_TIMEOUTS, &patient].concat();
     let (code, results, said) = campaign(store.path(), &arguments);
     assert_eq!((code, &results["valid?"]), (0, &Value::Bool(true)), "{said}");
     let faults = &results["faults"];
@@ -187,14 +190,15 @@ fn reap_rounds_among_other_faults_lose_nothing() {
 
 #[test]
 fn an_impostor_and_wrong_clocks_cost_nothing() {
-    let store = tempfile::tempdir().expect("a folder");
+    let store = tempfile::tempdir().expect("a directory");
     const DAY_S: i64 = 86_400;
     let clock = json!({ "kind": "clock", "node": "n3", "node_s": 3 * DAY_S,
         "clients_s": -2 * DAY_S, "operator_s": 9 * DAY_S });
     let faults = [(500, 3_000, json!({ "kind": "impostor", "node": "n2" })), (4_000, 4_000, clock)];
     let schedule = GivenSchedule::new(&faults).write(store.path());
     let arguments = ["--time-limit", "20", "--nodes", "5", "--schedule", &schedule];
-    let (code, results, said) = campaign(store.path(), &[&arguments[..], &UNHURRIED].concat());
+    let (code, results, said) =
+        campaign(store.path(), &[&arguments[..], &RELAXED_TIMEOUTS].concat());
     assert_eq!((code, &results["valid?"]), (0, &Value::Bool(true)), "{said}");
     let faults = &results["faults"];
     assert_eq!((&faults["impostor"], &faults["clock"]), (&json!(1), &json!(1)), "{said}");
@@ -202,7 +206,7 @@ fn an_impostor_and_wrong_clocks_cost_nothing() {
 
 #[test]
 fn a_schedule_that_loses_more_than_is_promised_is_refused() {
-    let store = tempfile::tempdir().expect("a folder");
+    let store = tempfile::tempdir().expect("a directory");
     let wipe = |node| json!({ "kind": "wipe", "node": node, "way": "join" });
     let faults = [(500, 2_000, wipe("n1")), (4_000, 2_000, wipe("n2"))];
     let schedule = GivenSchedule::new(&faults).write(store.path());

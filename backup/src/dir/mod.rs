@@ -1,4 +1,4 @@
-//! Folder of a backup: begun, gone on with, completed, verified.
+//! A backup directory: creating, resuming, completing and verifying it.
 
 use std::{
     fs::{self, File, TryLockError},
@@ -18,14 +18,14 @@ const MANIFEST: &str = "backup.json";
 
 /// A backup on disk.
 #[derive(Debug)]
-pub struct Folder {
+pub struct BackupDir {
     path: PathBuf,
     manifest: Manifest,
     /// Held by who writes, so that there is one.
     _lock: Option<File>,
 }
 
-impl Folder {
+impl BackupDir {
     /// Opens a backup to read it, complete or not.
     ///
     /// # Errors
@@ -37,10 +37,10 @@ impl Folder {
         }
     }
 
-    /// Begins a backup of `origin` in an empty folder, or goes on with one that was interrupted.
+    /// Begins a backup of `origin` in an empty directory, or goes on with one that was interrupted.
     ///
     /// # Errors
-    /// [`BackupError::Folder`] if the folder holds anything else.
+    /// [`BackupError::Directory`] if the directory holds anything else.
     pub fn begin(
         path: &Path,
         origin: Origin,
@@ -64,12 +64,12 @@ impl Folder {
             }
             Some(manifest) => manifest,
         };
-        let folder = Self { path: path.to_owned(), manifest, _lock: Some(lock) };
-        folder.save()?;
-        Ok(folder)
+        let dir = Self { path: path.to_owned(), manifest, _lock: Some(lock) };
+        dir.save()?;
+        Ok(dir)
     }
 
-    /// The folder's path.
+    /// The directory's path.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -100,7 +100,7 @@ impl Folder {
     /// Refuses a backup that was interrupted.
     ///
     /// # Errors
-    /// [`BackupError::Folder`], which says how to go on.
+    /// [`BackupError::Directory`], which says how to go on.
     pub fn check_complete(&self) -> Result<(), BackupError> {
         if self.manifest.is_complete() {
             return Ok(());
@@ -122,12 +122,12 @@ impl Folder {
         PartReader::open(&self.path, part)
     }
 
-    /// Reads every part to its end, and compares what is there with what is listed. `tell` is
+    /// Reads every part to its end, and compares what is there with what is listed. `on_progress` is
     /// called with each sound part.
     ///
     /// # Errors
     /// The first file that is missing, cut short, damaged or another one.
-    pub fn verify(&self, mut tell: impl FnMut(&Part)) -> Result<(), BackupError> {
+    pub fn verify(&self, mut on_progress: impl FnMut(&Part)) -> Result<(), BackupError> {
         let mut next = 0;
         for part in &self.manifest.parts {
             let bad = |fault| BackupError::Bad { path: self.path.join(&part.file), fault };
@@ -143,7 +143,7 @@ impl Folder {
                 return Err(bad(Fault::Other));
             }
             next = part.last + 1;
-            tell(part);
+            on_progress(part);
         }
         self.check_complete()
     }
@@ -159,7 +159,7 @@ impl Folder {
             fs::rename(&new, &path)
         };
         write().map_err(io_error(&path))?;
-        sync_folder(&path)
+        sync_dir(&path)
     }
 }
 
@@ -199,7 +199,7 @@ fn check_empty(path: &Path) -> Result<(), BackupError> {
 }
 
 fn refused(path: &Path, why: &str) -> BackupError {
-    BackupError::Folder { path: path.to_owned(), why: why.to_owned() }
+    BackupError::Directory { path: path.to_owned(), why: why.to_owned() }
 }
 
 pub(crate) fn io_error(path: &Path) -> impl FnOnce(io::Error) -> BackupError {
@@ -207,10 +207,10 @@ pub(crate) fn io_error(path: &Path) -> impl FnOnce(io::Error) -> BackupError {
     move |source| BackupError::Io { path, source }
 }
 
-/// Makes a new name in the file's folder durable.
-pub(crate) fn sync_folder(file: &Path) -> Result<(), BackupError> {
-    let folder = file.parent().unwrap_or(Path::new("."));
-    File::open(folder).and_then(|folder| folder.sync_all()).map_err(io_error(folder))
+/// Makes a new name in the file's directory durable.
+pub(crate) fn sync_dir(file: &Path) -> Result<(), BackupError> {
+    let dir = file.parent().unwrap_or(Path::new("."));
+    File::open(dir).and_then(|dir| dir.sync_all()).map_err(io_error(dir))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! `cartwheel init`: a node waits until it is told to found a cluster, and is told so once.
+//! `cartwheel init`: a node with an empty store waits for it, and bootstraps a cluster only once.
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +7,7 @@ use tokio::net::TcpSocket;
 use crate::{
     command::cartwheel,
     refusals::json,
-    running::{PATIENCE, Running},
+    running::{MAX_WAIT, Running},
 };
 
 /// A loopback port that nobody else is given as long as the socket lives.
@@ -26,22 +26,22 @@ pub(crate) fn until(arguments: &[&str], word: &str) -> i32 {
         if said.contains(word) {
             return code;
         }
-        assert!(began.elapsed() < PATIENCE, "{arguments:?} never said {word}: {code}: {said}");
+        assert!(began.elapsed() < MAX_WAIT, "{arguments:?} never said {word}: {code}: {said}");
         std::thread::sleep(Duration::from_millis(20));
     }
 }
 
 #[test]
-fn a_node_waits_until_it_is_told_to_found_a_cluster_and_founds_no_second_one() {
-    let folder = tempfile::tempdir().expect("a folder");
+fn node_waits_for_init_and_bootstraps_only_once() {
+    let dir = tempfile::tempdir().expect("a directory");
     let (address, _reserved) = reserve();
     let (code, said) = cartwheel(&["init", &address]);
     assert_eq!(code, 255, "nobody listens: {said}");
 
-    let data = folder.path().join("n1").display().to_string();
+    let data = dir.path().join("n1").display().to_string();
     let serve = ["serve", "--data", &data, "--name", "n1", "--listen", &address, "--join"];
     let no_reserve = ["--free-space-reserve-mib", "0"];
-    let _node = Running::start(&[&serve[..], &no_reserve].concat(), folder.path());
+    let _node = Running::start(&[&serve[..], &no_reserve].concat(), dir.path());
     let ask = ["get", "colour", "--node", &address];
     assert_eq!(until(&ask, &format!("cartwheel init {address}")), 255, "clients are told");
     let (code, said) = cartwheel(&["init", &address]);
