@@ -25,7 +25,7 @@ use criterion::{
 use futures::future::join_all;
 use tokio::runtime::Runtime;
 
-use crate::cluster::{Cluster, PATIENCE};
+use crate::cluster::{Cluster, TIMEOUT};
 
 /// The number of nodes, which is also the replication factor N.
 const NODES: usize = 3;
@@ -54,7 +54,7 @@ impl Quorum {
     }
 
     fn options(self, bucket: &str) -> Options {
-        Options { r: Some(self.r), w: Some(self.w), timeout: PATIENCE, ..Options::bucket(bucket) }
+        Options { r: Some(self.r), w: Some(self.w), timeout: TIMEOUT, ..Options::bucket(bucket) }
     }
 }
 

@@ -58,7 +58,7 @@ pub enum NodeError {
          process ends: {why}. Start the other nodes first; if their stores cannot serve either, \
          keep all of them: together they may still hold what was acknowledged"
     )]
-    NoSuccession {
+    NoReplacement {
         /// Id of the node.
         node: NodeId,
         /// Last reason that was heard.
@@ -99,7 +99,7 @@ impl NodeError {
                 source.kind(),
                 ErrorKind::AddrInUse | ErrorKind::AddrNotAvailable | ErrorKind::PermissionDenied
             ),
-            Self::Behind { .. } | Self::NoSuccession { .. } | Self::System { .. } => false,
+            Self::Behind { .. } | Self::NoReplacement { .. } | Self::System { .. } => false,
         }
     }
 }

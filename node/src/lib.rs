@@ -7,7 +7,7 @@
 //! * [`committer`] makes the writes of all shards durable, through an [`engine`];
 //! * `shard/` returns the tickets of durable steps to the core, which then replies.
 //!
-//! Beside the shards, `control/` runs membership, `pace.rs` slows background work down while
+//! Beside the shards, `control/` runs membership, `throttle.rs` slows background work down while
 //! requests are slow, `space.rs` watches the disk, and `memory.rs` counts the bytes that wait.
 //! [`config`] has all options.
 

@@ -57,7 +57,7 @@ mod tests {
     const DEADLINE: Duration = Duration::from_secs(10);
 
     #[test]
-    fn a_step_waits_for_room_and_for_none_once_the_committer_has_ended() {
+    fn full_backlog_blocks_until_there_is_room_or_it_closes() {
         let backlog = Arc::new(Backlog::new(Arc::new(Gate::new(10))));
         backlog.enter(25);
         let (entered, entries) = channel();

@@ -5,7 +5,7 @@
 //! which prefix of its steps survived), and commits. Only then does it advance the shards'
 //! [watermarks](Watermarks) and wake them. With 64 puts in flight this is five times the rate of a
 //! commit for each step. After a round of more than one step the committer [rests](Config::rest),
-//! so that the next round holds more: much of a round's processor time does not depend on its
+//! so that the next round holds more: much of a round's CPU time does not depend on its
 //! number of steps.
 //!
 //! **Invariant:** only the way from a shard to the committer may block. The committer waits for
@@ -44,10 +44,10 @@ use crate::{
 pub const STEP_PREFIX: u8 = 0;
 
 /// Key of the number of commits that the store has taken. Every commit writes it, so that a store
-/// which is put back to an earlier state tells (rule I3).
+/// which is rolled back tells (rule I3).
 const COMMITS: &[u8] = &[STEP_PREFIX];
 
-/// Number of times that the committer yields after a rest. On an idle processor they take no time.
+/// Number of times that the committer yields after a rest. On an idle CPU they take no time.
 const MAX_YIELDS: usize = 16;
 /// Time after a rest from which the committer yields no more.
 const YIELDS_WITHIN: Duration = Duration::from_millis(3);
@@ -97,15 +97,15 @@ pub struct Config {
     /// Longest rest after a round of more than one step. The rest is twice the time of the round
     /// where that is less. So a quick disk is not held up, a slow one gathers steps by itself, and
     /// a lone writer never waits.
-    pub rest: Duration,
+    pub linger: Duration,
 }
 
 impl Config {
     /// Rest after a round of this many steps and bytes, which took this long.
-    fn rest_after(&self, steps: usize, bytes: usize, took: Duration) -> Duration {
+    fn linger_after(&self, steps: usize, bytes: usize, took: Duration) -> Duration {
         // After a full round there is enough queued for the next one.
-        let rests = steps > 1 && bytes < self.round_bytes;
-        if rests { (2 * took).min(self.rest) } else { Duration::ZERO }
+        let lingers = steps > 1 && bytes < self.round_bytes;
+        if lingers { (2 * took).min(self.linger) } else { Duration::ZERO }
     }
 }
 
@@ -115,7 +115,7 @@ impl Default for Config {
             queue: 4096,
             queued_bytes: Arc::new(Gate::new(64 * 1024 * 1024)),
             round_bytes: 8 * 1024 * 1024,
-            rest: Duration::from_micros(100),
+            linger: Duration::from_micros(100),
         }
     }
 }
@@ -307,9 +307,9 @@ fn run(
     backlog: &Backlog,
     config: &Config,
 ) -> Result<(), EngineError> {
-    let mut rested = None;
+    let mut linger_until = None;
     while let Ok(first) = receiver.recv() {
-        if let Some(until) = rested {
+        if let Some(until) = linger_until {
             gather(until);
         }
         let began = Instant::now();
@@ -324,18 +324,18 @@ fn run(
         commit_round(engine, watermarks, commits)?;
         backlog.leave(bytes);
         let ended = Instant::now();
-        let rest = config.rest_after(steps, bytes, ended - began);
-        rested = (!rest.is_zero()).then(|| ended + rest);
+        let linger = config.linger_after(steps, bytes, ended - began);
+        linger_until = (!linger.is_zero()).then(|| ended + linger);
     }
     Ok(())
 }
 
-/// Lets steps gather: until the rest is over, and then while other threads want this processor. A
+/// Lets steps gather: until the rest is over, and then while other threads want this CPU. A
 /// longer rest would leave it idle once all clients wait for this round.
-fn gather(rested: Instant) {
+fn gather(linger_until: Instant) {
     // A sleep, not a wait on the queue: that would wake this thread with each step.
-    std::thread::sleep(rested.saturating_duration_since(Instant::now()));
-    for _ in (0..MAX_YIELDS).take_while(|_| rested.elapsed() < YIELDS_WITHIN) {
+    std::thread::sleep(linger_until.saturating_duration_since(Instant::now()));
+    for _ in (0..MAX_YIELDS).take_while(|_| linger_until.elapsed() < YIELDS_WITHIN) {
         std::thread::yield_now();
     }
 }
@@ -352,13 +352,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_writes_alone_and_who_fills_a_round_never_waits_and_nobody_for_long() {
+    fn linger_is_bounded_and_skipped_after_single_steps_and_full_rounds() {
         let config =
-            Config { round_bytes: 100, rest: Duration::from_millis(4), ..Config::default() };
+            Config { round_bytes: 100, linger: Duration::from_millis(4), ..Config::default() };
         let ms = Duration::from_millis;
-        assert_eq!(config.rest_after(1, 10, ms(1)), ms(0));
-        assert_eq!(config.rest_after(2, 10, ms(1)), ms(2));
-        assert_eq!(config.rest_after(9, 99, ms(3)), ms(4), "at most");
-        assert_eq!(config.rest_after(9, 100, ms(1)), ms(0), "full");
+        assert_eq!(config.linger_after(1, 10, ms(1)), ms(0));
+        assert_eq!(config.linger_after(2, 10, ms(1)), ms(2));
+        assert_eq!(config.linger_after(9, 99, ms(3)), ms(4), "at most");
+        assert_eq!(config.linger_after(9, 100, ms(1)), ms(0), "full");
     }
 }

@@ -1,9 +1,9 @@
 //! Watermarks: the newest durable step of each shard, published by the committer to the shards.
 //!
-//! Each shard has a mark, a *poked* flag and at most one poke in its inbox. The committer advances
-//! the mark and pokes the shard, unless a poke is in the inbox already. The shard, when it receives
-//! the poke, clears the flag **and then** reads the mark. In this order a mark that advances
-//! meanwhile is either read or followed by another poke. So a poke needs one place in the inbox,
+//! Each shard has a mark, a *notified* flag and at most one notification in its inbox. The committer advances
+//! the mark and notifies the shard, unless a notification is in the inbox already. The shard, when it receives
+//! the notification, clears the flag **and then** reads the mark. In this order a mark that advances
+//! meanwhile is either read or followed by another notification. So a notification needs one place in the inbox,
 //! and sending it never blocks.
 //!
 //! Both sides change the flag by a read-modify-write with acquire and release: whoever finds it set
@@ -27,7 +27,7 @@ pub struct Watermarks {
 
 struct Mark {
     durable: AtomicU64,
-    poked: AtomicBool,
+    notified: AtomicBool,
 }
 
 impl Watermarks {
@@ -35,7 +35,7 @@ impl Watermarks {
     #[must_use]
     pub fn new(durable: &[u64], wake: Wake) -> Self {
         let mark =
-            |step: &u64| Mark { durable: AtomicU64::new(*step), poked: AtomicBool::new(false) };
+            |step: &u64| Mark { durable: AtomicU64::new(*step), notified: AtomicBool::new(false) };
         let marks = durable.iter().map(mark).collect();
         Self { marks, commits: AtomicU64::new(0), wake }
     }
@@ -67,7 +67,7 @@ impl Watermarks {
         let before = mark.durable.load(Ordering::Relaxed);
         assert!(before < step, "{shard} sent step {step} after step {before}");
         mark.durable.store(step, Ordering::Release);
-        if !mark.poked.swap(true, Ordering::AcqRel) {
+        if !mark.notified.swap(true, Ordering::AcqRel) {
             (self.wake)(shard, step);
         }
     }
@@ -79,7 +79,7 @@ impl Watermarks {
     #[must_use]
     pub fn take(&self, shard: ShardId) -> u64 {
         let mark = self.mark(shard);
-        mark.poked.swap(false, Ordering::AcqRel);
+        mark.notified.swap(false, Ordering::AcqRel);
         mark.durable.load(Ordering::Acquire)
     }
 

@@ -36,11 +36,11 @@ impl Allowed {
         let number = value.as_integer();
         let text = value.as_str();
         match self {
-            Self::Number(least, most) => number.is_some_and(|n| (*least..=*most).contains(&n)),
+            Self::Number(min, max) => number.is_some_and(|n| (*min..=*max).contains(&n)),
             Self::AnyNumber => number.is_some(),
             Self::Switch => value.is_bool(),
             Self::Text => text.is_some(),
-            Self::TextOfUpTo(most) => text.is_some_and(|text| (1..=*most).contains(&text.len())),
+            Self::TextOfUpTo(max) => text.is_some_and(|text| (1..=*max).contains(&text.len())),
             Self::Address => text.is_some_and(is_address),
             Self::Addresses => {
                 let list = value.as_array();
@@ -76,12 +76,12 @@ impl Allowed {
 impl fmt::Display for Allowed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Number(least, most) if least == most => write!(f, "{least}"),
-            Self::Number(least, most) => write!(f, "{least} to {most}"),
+            Self::Number(min, max) if min == max => write!(f, "{min}"),
+            Self::Number(min, max) => write!(f, "{min} to {max}"),
             Self::AnyNumber => f.write_str("a whole number"),
             Self::Switch => f.write_str("true or false"),
             Self::Text => f.write_str("text"),
-            Self::TextOfUpTo(most) => write!(f, "text of 1 to {most} bytes"),
+            Self::TextOfUpTo(max) => write!(f, "text of 1 to {max} bytes"),
             Self::Address => f.write_str(
                 "HOST:PORT that others can dial, such as 10.0.0.1:7400, so neither 0.0.0.0 nor \
                  [::] nor port 0",

@@ -35,7 +35,7 @@ use crate::system::durable;
 /// A cluster as its operator describes it.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct ClusterFile {
-    /// Id of the cluster, which keeps strangers out.
+    /// Id of the cluster, which keeps unauthenticated clients out.
     pub cluster: ClusterId,
     /// Number of partitions, for the cluster's life.
     pub partitions: Partitions,
@@ -72,7 +72,7 @@ impl ClusterFile {
             ConfigError::not_allowed(
                 format!("line {line}"),
                 "not as expected",
-                super::read::said(&error),
+                super::read::one_line_message(&error),
             )
         })?;
         let cluster = u64::from_str_radix(&raw.cluster, 16).map_err(|_| {
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_back() {
+    fn cluster_file_round_trips() {
         let file = sample();
         assert_eq!(ClusterFile::parse(&file.to_toml()).expect("own text"), file);
     }
@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bucket_of_the_file_stands_for_the_built_in_one_of_its_name() {
+    fn configured_bucket_overrides_the_built_in_one() {
         let name = BucketName::new("default").expect("a name");
         let file =
             ClusterFile { buckets: vec![Bucket::new(name.clone(), Kind::Register, 1)], ..sample() };
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_fields_are_named_with_their_value_and_what_is_allowed() {
+    fn invalid_field_error_names_value_and_allowed_values() {
         let cases = [
             (("00ff000000000001", "xyz"), "cluster is xyz; allowed is 16 hexadecimal digits"),
             (("1024", "1000"), "partitions is 1000; allowed is a power of two"),
@@ -370,8 +370,8 @@ mod tests {
             (("\"nffffffffffffffff\"", "\"na\""), "na is a member already"),
         ];
         for (change, expected) in cases {
-            let said = refused(change);
-            assert!(said.contains(expected), "{change:?} gave: {said}");
+            let message = refused(change);
+            assert!(message.contains(expected), "{change:?} gave: {message}");
         }
     }
 }

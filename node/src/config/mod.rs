@@ -109,7 +109,7 @@ impl NodeConfig {
     /// Certificate of the node, if it has one.
     ///
     /// # Errors
-    /// When the folder has none that can be used.
+    /// When the directory has none that can be used.
     pub(crate) fn certificate(&self) -> Result<Option<Tls>, ConfigError> {
         if self.tls.as_os_str().is_empty() {
             return Ok(None);

@@ -28,7 +28,7 @@ impl NodeConfig {
     pub fn from_table(table: Table) -> Result<Self, ConfigError> {
         check_values(&table)?;
         let config: Self = table.try_into().map_err(|error| {
-            ConfigError::not_allowed("the configuration", "invalid", said(&error))
+            ConfigError::not_allowed("the configuration", "invalid", one_line_message(&error))
         })?;
         config.check_together()?;
         Ok(config)
@@ -144,6 +144,6 @@ fn read_table(path: &Path) -> Result<Table, ConfigError> {
 }
 
 /// A message of the TOML library, in one line.
-pub(super) fn said(error: &toml::de::Error) -> String {
+pub(super) fn one_line_message(error: &toml::de::Error) -> String {
     error.message().replace('\n', " ")
 }

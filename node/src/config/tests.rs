@@ -14,8 +14,8 @@ fn refused(text: &str) -> String {
 }
 
 #[test]
-fn a_value_that_is_not_allowed_is_named_with_its_option_and_what_is_allowed() {
-    for (text, said) in [
+fn invalid_value_error_names_option_and_allowed_values() {
+    for (text, message) in [
         ("shards = 0", "shards is 0; allowed is 1 to 64"),
         ("shards = 70000", "shards is 70000; allowed is 1 to 64"),
         ("shards = \"many\"", "shards is \"many\"; allowed is 1 to 64"),
@@ -33,14 +33,14 @@ fn a_value_that_is_not_allowed_is_named_with_its_option_and_what_is_allowed() {
             "listen is \"nowhere\"; allowed is an IP address and a port, such as 127.0.0.1:7400",
         ),
     ] {
-        assert_eq!(refused(text), said);
+        assert_eq!(refused(text), message);
     }
 }
 
 #[test]
 fn an_unknown_option_is_named_with_its_value_and_the_known_ones() {
-    let said = refused("sharts = 3");
-    assert!(said.starts_with("there is no option sharts (its value is 3); allowed are data, "));
+    let message = refused("sharts = 3");
+    assert!(message.starts_with("there is no option sharts (its value is 3); allowed are data, "));
 }
 
 #[test]
@@ -77,8 +77,8 @@ fn every_value_is_written_and_read_back() {
 
 #[test]
 fn flags_replace_the_options_of_the_file() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let file = folder.path().join("node.toml");
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("node.toml");
     std::fs::write(&file, "shards = 3\ndrain_ms = 7\n").expect("a file");
     let mut flags = Flags::default();
     flags.add("shards", "5").expect("it is allowed");
@@ -103,13 +103,13 @@ fn flags_are_read_by_the_kind_of_their_option() {
     assert_eq!((config.name.as_deref(), config.clock_offset_ms), (Some("12"), -5));
     assert!(config.join && !config.fallbacks);
     assert_eq!(config.seed, ["a:1", "b:2"]);
-    for (name, text, said) in [
+    for (name, text, message) in [
         ("name", "n1", "name is given twice, the second time as n1; allowed is once"),
         ("shards", "many", "shards is \"many\"; allowed is 1 to 64"),
         ("sharts", "3", "there is no option sharts (its value is 3); allowed are data, "),
     ] {
         let error = flags.add(name, text).expect_err("it is refused").to_string();
-        assert!(error.starts_with(said), "{error}");
+        assert!(error.starts_with(message), "{error}");
     }
 }
 

@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// Connections to other nodes.
-pub(crate) struct Dialler {
+pub(crate) struct Dialer {
     pub(super) contacts: Contacts,
     transport: Arc<TcpPeers>,
     /// Runtime of the transport's tasks.
@@ -25,7 +25,7 @@ pub(crate) struct Dialler {
     unconnected: Counter,
 }
 
-impl Dialler {
+impl Dialer {
     /// Must be called within the tokio runtime that will run the connections.
     pub(crate) fn new(me: NodeId, transport: Arc<TcpPeers>) -> Self {
         Self {

@@ -87,13 +87,13 @@ struct Gates {
 }
 
 /// Receiving end of the inbox.
-pub(crate) struct ControlOutlet {
+pub(crate) struct ControlReceiver {
     receiver: Receiver<ControlEvent>,
     gates: Arc<Gates>,
 }
 
 /// Makes an inbox.
-pub(crate) fn inbox() -> (ControlInbox, ControlOutlet) {
+pub(crate) fn inbox() -> (ControlInbox, ControlReceiver) {
     let (sender, receiver) = mpsc::channel();
     let gates = Arc::new(Gates {
         evidence: Gate::new(EVIDENCE),
@@ -102,7 +102,7 @@ pub(crate) fn inbox() -> (ControlInbox, ControlOutlet) {
         newer: Newer::default(),
     });
     let dropped = [dropped("evidence"), dropped("gossip")];
-    (ControlInbox { sender, gates: gates.clone(), dropped }, ControlOutlet { receiver, gates })
+    (ControlInbox { sender, gates: gates.clone(), dropped }, ControlReceiver { receiver, gates })
 }
 
 impl ControlInbox {
@@ -184,7 +184,7 @@ impl PeerEvents for ControlInbox {
     }
 }
 
-impl ControlOutlet {
+impl ControlReceiver {
     /// Takes the next event, or waits for it until `until`; `None` if none comes.
     pub(crate) fn receive(&self, until: Option<Instant>) -> Option<ControlEvent> {
         let got = match until {
@@ -232,35 +232,35 @@ mod tests {
 
     use super::*;
 
-    fn waiting(outlet: &ControlOutlet) -> usize {
-        std::iter::from_fn(|| outlet.receive(Some(Instant::now()))).count()
+    fn waiting(receiver: &ControlReceiver) -> usize {
+        std::iter::from_fn(|| receiver.receive(Some(Instant::now()))).count()
     }
 
     #[test]
-    fn evidence_and_gossip_are_bounded_and_what_a_shard_says_of_itself_is_never_lost() {
-        let (inbox, outlet) = inbox();
+    fn evidence_and_gossip_are_bounded_but_shard_facts_are_never_dropped() {
+        let (inbox, receiver) = inbox();
         for _ in 0..2 * EVIDENCE {
             inbox.report(0, Fact::Silent(NodeId(2)));
         }
-        assert_eq!(waiting(&outlet), EVIDENCE);
+        assert_eq!(waiting(&receiver), EVIDENCE);
         let took = (0..2 * MESSAGES).filter(|_| inbox.message(NodeId(2), MemberMessage::AskView));
         assert_eq!(took.count(), MESSAGES);
-        assert_eq!(waiting(&outlet), MESSAGES);
+        assert_eq!(waiting(&receiver), MESSAGES);
         for layout in 0..3_000 {
             inbox.report(1, Fact::Adopted(ViewId::of_layout(layout)));
         }
-        assert_eq!(waiting(&outlet), 3_000);
+        assert_eq!(waiting(&receiver), 3_000);
     }
 
     #[test]
-    fn a_node_with_a_newer_view_is_named_once_until_it_is_taken() {
-        let (inbox, outlet) = inbox();
+    fn newer_view_reports_are_deduplicated() {
+        let (inbox, receiver) = inbox();
         for number in [3, 2, 3, 3, 2] {
             inbox.report(0, Fact::Newer(NodeId(number)));
         }
-        assert_eq!(outlet.newer(), BTreeSet::from([NodeId(2), NodeId(3)]));
+        assert_eq!(receiver.newer(), BTreeSet::from([NodeId(2), NodeId(3)]));
         inbox.report(0, Fact::Newer(NodeId(3)));
-        assert_eq!(outlet.newer(), BTreeSet::from([NodeId(3)]));
-        assert_eq!(waiting(&outlet), 3, "a poke for each");
+        assert_eq!(receiver.newer(), BTreeSet::from([NodeId(3)]));
+        assert_eq!(waiting(&receiver), 3, "a poke for each");
     }
 }

@@ -43,8 +43,8 @@ use metrics::counter;
 use tokio::sync::watch;
 
 pub(crate) use self::{
-    dialer::Dialler,
-    inbox::{ControlEvent, ControlInbox, ControlOutlet, inbox},
+    dialer::Dialer,
+    inbox::{ControlEvent, ControlInbox, ControlReceiver, inbox},
     reaping::{Reaping, Schedule},
     seeds::{identify, watch_seeds},
     snapshot::Snapshot,
@@ -70,11 +70,11 @@ pub(crate) struct Parts {
     pub(crate) me: NodeId,
     pub(crate) name: String,
     pub(crate) membership: Membership,
-    pub(crate) outlet: ControlOutlet,
+    pub(crate) receiver: ControlReceiver,
     /// Sends membership's steps to the committer.
     pub(crate) writer: Writer,
     pub(crate) router: Arc<Router>,
-    pub(crate) dialler: Dialler,
+    pub(crate) dialer: Dialer,
     pub(crate) snapshot: watch::Sender<Snapshot>,
     pub(crate) shards: Vec<Arc<ShardStatus>>,
     pub(crate) reaping: Reaping,
@@ -146,7 +146,7 @@ impl Control {
     fn run(mut self) -> Option<Sighting> {
         while !self.has_stopped && self.displaced.is_none() {
             let until = self.timers.values().copied().chain(self.parts.reaping.next()).min();
-            match self.parts.outlet.receive(until) {
+            match self.parts.receiver.receive(until) {
                 Some(ControlEvent::Stop) => return None,
                 Some(event) => self.handle(event),
                 None => {}
@@ -163,13 +163,13 @@ impl Control {
                 self.suspicions.connection(evidence);
                 self.step(MemberInput::Evidence(evidence));
                 if let Evidence::Closed(node) = evidence
-                    && self.parts.dialler.contacts.closed(node)
+                    && self.parts.dialer.contacts.closed(node)
                 {
                     self.dial();
                 }
             }
             ControlEvent::Message { from, message } => {
-                if self.parts.dialler.contacts.heard_from(from) {
+                if self.parts.dialer.contacts.heard_from(from) {
                     self.dial();
                 }
                 self.step(MemberInput::Message { from, message });
@@ -184,7 +184,7 @@ impl Control {
                 self.publish();
             }
             ControlEvent::Newer => {
-                for node in self.parts.outlet.newer() {
+                for node in self.parts.receiver.newer() {
                     let fact = Fact::Newer(node);
                     self.step(MemberInput::Report { shard: 0, fact });
                 }
@@ -192,7 +192,7 @@ impl Control {
             ControlEvent::Greeted(peer) => self.greeted(peer),
             ControlEvent::Seed(seed) => {
                 self.step(MemberInput::Met(seed.clone()));
-                if self.parts.dialler.contacts.seed(seed.node, seed.address) {
+                if self.parts.dialer.contacts.seed(seed.node, seed.address) {
                     self.dial();
                 }
                 self.step(MemberInput::Seed(seed.node));
@@ -225,7 +225,7 @@ impl Control {
     fn greeted(&mut self, peer: Sighting) {
         self.step(MemberInput::Met(peer.clone()));
         let Sighting { node, address, .. } = peer;
-        if self.parts.dialler.contacts.greeted(node, address) {
+        if self.parts.dialer.contacts.greeted(node, address) {
             self.dial();
         }
         if self.parts.membership.view().is_none() {
@@ -289,7 +289,7 @@ impl Control {
             let mut effects = std::mem::take(&mut self.effects);
             self.parts.membership.step(input, &mut effects);
             for effect in effects.drain(..) {
-                if let Some(input) = self.carry_out(effect) {
+                if let Some(input) = self.apply_effect(effect) {
                     inputs.push_back(input);
                 }
             }
@@ -298,9 +298,9 @@ impl Control {
     }
 
     /// Carries out an effect. Returns an input that follows from it.
-    fn carry_out(&mut self, effect: MemberEffect) -> Option<MemberInput> {
+    fn apply_effect(&mut self, effect: MemberEffect) -> Option<MemberInput> {
         match effect {
-            MemberEffect::Send { to, message } => self.parts.dialler.send(to, &message),
+            MemberEffect::Send { to, message } => self.parts.dialer.send(to, &message),
             MemberEffect::Save { saved, ticket } => self.save(&saved, ticket),
             MemberEffect::View(view) => self.adopt(&view),
             MemberEffect::Suspect { node, suspected } => self.set_suspected(node, suspected),
@@ -386,7 +386,7 @@ impl Control {
 
     fn dial(&mut self) {
         let addresses = self.parts.membership.addresses();
-        self.parts.dialler.dial(addresses);
+        self.parts.dialer.dial(addresses);
         self.publish();
     }
 

@@ -89,7 +89,7 @@ impl Outbound for ShardOutbound {
                 Err(Dropped::NotConnected | Dropped::UnknownPeer) => self.unconnected.increment(1),
             }
         }
-        // The network's thread is woken once. Woken for each, it would take this one's processor,
+        // The network's thread is woken once. Woken for each, it would take this one's CPU,
         // and write each to its socket alone.
         let transport = self.transport.clone();
         let replies = std::mem::take(&mut self.replies);

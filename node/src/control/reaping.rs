@@ -17,10 +17,10 @@ use crate::{config::NodeConfig, shard::ShardStatus};
 
 /// Time without a change of the view before a scheduled run begins: another node's rounds may be
 /// running.
-const CALM: Duration = Duration::from_secs(2);
+const VIEW_STABLE_FOR: Duration = Duration::from_secs(2);
 /// Pause before a scheduled run that failed is tried again, because a node was away or the layout
 /// changed.
-const AGAIN: Duration = Duration::from_secs(60);
+const RETRY_AFTER: Duration = Duration::from_secs(60);
 
 /// Schedule of the node's own runs.
 #[derive(Clone, Copy, Debug)]
@@ -126,11 +126,11 @@ impl Reaping {
     ) -> Option<ReapOrder> {
         let schedule = self.schedule.filter(|_| self.next.is_some_and(|at| at <= now))?;
         if self.run.is_some() || !is_member {
-            self.next = Some(now + AGAIN.min(schedule.every));
+            self.next = Some(now + RETRY_AFTER.min(schedule.every));
             return None;
         }
-        if now.duration_since(view_changed) < CALM {
-            self.next = Some(view_changed + CALM.mul_f64(rand::random_range(1.0..3.0)));
+        if now.duration_since(view_changed) < VIEW_STABLE_FOR {
+            self.next = Some(view_changed + VIEW_STABLE_FOR.mul_f64(rand::random_range(1.0..3.0)));
             return None;
         }
         self.next = Some(now + schedule.every);
@@ -151,15 +151,15 @@ impl Reaping {
         let run = self.run.as_mut().filter(|run| run.shard == shard)?;
         self.rounds += u64::from(rounds);
         self.given_up += u64::from(given_up);
-        let [all, came_to_nothing] = &self.counters;
+        let [all, abandoned] = &self.counters;
         all.increment(rounds.into());
-        came_to_nothing.increment(given_up.into());
+        abandoned.increment(given_up.into());
         if end == ReapEnd::Done && usize::from(shard) + 1 < self.shards.len() {
             run.shard += 1;
             return Some(ReapOrder { shard: run.shard, up_to: run.up_to });
         }
         if let Some(schedule) = self.schedule.filter(|_| run.is_scheduled && end != ReapEnd::Done) {
-            self.next = Some(Instant::now() + AGAIN.min(schedule.every));
+            self.next = Some(Instant::now() + RETRY_AFTER.min(schedule.every));
         }
         (self.run, self.end) = (None, Some(end));
         let rounds = self.rounds;
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_is_away_ends_it_and_a_new_run_begins_from_nothing() {
+    fn unavailable_node_ends_the_run_and_the_next_starts_fresh() {
         let mut reaping = reaping(2, None);
         assert!(reaping.begin(None).is_ok());
         assert_eq!(reaping.shard_ended(&ended(0, ReapEnd::Away(3), 4, 0)), None);
@@ -230,14 +230,18 @@ mod tests {
     }
 
     #[test]
-    fn a_schedule_waits_for_calm_and_comes_again() {
+    fn scheduled_run_waits_for_a_stable_view_and_retries() {
         let older_than = Duration::from_secs(60);
         let mut reaping = reaping(1, Some(Schedule { every: EVERY, older_than }));
         let now = Instant::now();
         let clock = SystemTime::now();
         let due = reaping.next().expect("there is a schedule");
         assert!(due >= now + EVERY / 2 && due <= now + EVERY);
-        assert_eq!(reaping.begin_scheduled(due - CALM, clock, now, true), None, "it is not time");
+        assert_eq!(
+            reaping.begin_scheduled(due - VIEW_STABLE_FOR, clock, now, true),
+            None,
+            "it is not time"
+        );
         assert_eq!(
             reaping.begin_scheduled(due, clock, due, true),
             None,

@@ -30,7 +30,7 @@ pub(crate) async fn watch_seeds(seeds: Vec<String>, identity: Identity, control:
     let mut silent: BTreeSet<String> = BTreeSet::new();
     let mut all_again = Instant::now() + RETRY_ALL;
     loop {
-        let mut in_vain = Vec::new();
+        let mut unanswered = Vec::new();
         for seed in asked {
             match identify(&seed, Some(cluster), identity.tls.as_ref()).await {
                 Ok(Welcome { node, run, .. }) => {
@@ -46,13 +46,13 @@ pub(crate) async fn watch_seeds(seeds: Vec<String>, identity: Identity, control:
                     if silent.insert(seed.clone()) {
                         tracing::info!(seed, why, "a seed does not answer");
                     }
-                    in_vain.push(seed);
+                    unanswered.push(seed);
                 }
             }
         }
-        if !in_vain.is_empty() && Instant::now() + pause < all_again {
+        if !unanswered.is_empty() && Instant::now() + pause < all_again {
             tokio::time::sleep(pause).await;
-            (asked, pause) = (in_vain, MAX_PAUSE.min(pause * 2));
+            (asked, pause) = (unanswered, MAX_PAUSE.min(pause * 2));
         } else {
             tokio::time::sleep_until(all_again).await;
             (asked, pause) = (seeds.clone(), PAUSE);

@@ -154,7 +154,7 @@ fn shard_seen(shard: &ShardStatus) -> ShardSeen {
         trees_left: shard.exchanges.left(),
         exchanges,
         equal,
-        unmended: shard.unmended.load(Ordering::Relaxed) as u64,
+        unmended: shard.unrepaired.load(Ordering::Relaxed) as u64,
         looks_for_damage: shard.looks_for_damage.load(Ordering::Relaxed),
     }
 }
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn who_had_caught_up_when_a_view_was_raised_still_has() {
+    fn caught_up_node_stays_caught_up_in_a_raised_view() {
         let partitions = Partitions::new(8).expect("a power of two");
         let layout = Layout::form((1..=3).map(member), partitions, Bucket::built_in());
         let view = View::new(Arc::new(layout.expect("a layout")));

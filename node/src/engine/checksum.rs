@@ -58,14 +58,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_sealed_opens() {
+    fn sealed_value_round_trips() {
         for value in [&b""[..], b"milk", &[7; 100_000]] {
             assert_eq!(open(b"k", &seal(b"k", value)).as_deref(), Ok(value));
         }
     }
 
     #[test]
-    fn any_flipped_bit_is_damage() {
+    fn flipped_bit_is_detected() {
         let sealed = seal(b"k", b"milk");
         for bit in 0..sealed.len() * 8 {
             let mut bytes = sealed.to_vec();
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_value_is_damage() {
+    fn truncated_value_is_detected() {
         let sealed = seal(b"k", b"milk");
         for len in 0..sealed.len() {
             assert_eq!(open(b"k", &sealed.slice(..len)), Err(Damaged), "{len} bytes");
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn another_keys_value_is_damage() {
+    fn value_under_another_key_is_detected() {
         assert_eq!(open(b"l", &seal(b"k", b"milk")), Err(Damaged));
     }
 }

@@ -1,4 +1,4 @@
-//! The folder of an engine: its creation, which no crash leaves half done, its copies, and the note
+//! The directory of an engine: its creation, which no crash leaves half done, its copies, and the note
 //! that it is damaged.
 
 use std::{
@@ -16,7 +16,7 @@ use super::{
 use crate::system::durable;
 
 /// File that marks a store as found damaged while it was in use.
-const SPOILT_FILE: &str = "damaged";
+const CORRUPT_FILE: &str = "damaged";
 
 /// Has `create` make a store beside `path`, and renames it when it is complete and durable. A crash
 /// at any moment leaves either no store or a good one.
@@ -34,39 +34,39 @@ pub(super) fn create_if_absent(
         fs::remove_dir_all(&beside)?;
     }
     let parent = durable::parent(path);
-    durable::create_folder(parent)?;
+    durable::create_dir(parent)?;
     create(&beside)?;
     Ledger::create(&beside)?;
     sync_all_below(&beside)?;
     fs::rename(&beside, path)?;
-    Ok(durable::sync_folder(parent)?)
+    Ok(durable::sync_dir(parent)?)
 }
 
 /// Opens a store, and turns the engine's panics into errors.
 pub(super) fn caught<T>(path: &Path, open: impl FnOnce() -> T) -> Result<T, EngineError> {
     panic::catch_unwind(AssertUnwindSafe(open)).map_err(|panic| {
-        let said = panic
+        let message = panic
             .downcast_ref::<String>()
             .map(String::as_str)
             .or_else(|| panic.downcast_ref::<&str>().copied())
             .unwrap_or("no message");
-        let reason = format!("the engine panicked: {said}");
+        let reason = format!("the engine panicked: {message}");
         EngineError::CannotOpen { path: path.to_owned(), reason }
     })
 }
 
-/// Space of the file system that holds a folder.
+/// Space of the file system that holds a directory.
 pub(super) fn space(path: &Path) -> Result<DiskSpace, EngineError> {
     let stat = rustix::fs::statvfs(path).map_err(io::Error::from)?;
     let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
     Ok(DiskSpace { free_bytes: bytes(stat.f_bavail), total_bytes: bytes(stat.f_blocks) })
 }
 
-/// Copies a store that nobody uses to a new folder, without what was noted of it: its copy opens
+/// Copies a store that nobody uses to a new directory, without what was noted of it: its copy opens
 /// whatever is left of it.
 pub(crate) fn copy_store(from: &Path, to: &Path) -> io::Result<()> {
     copy_files(from, to)?;
-    for name in [SPOILT_FILE, ledger::FILE] {
+    for name in [CORRUPT_FILE, ledger::FILE] {
         match fs::remove_file(to.join(name)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             Ok(()) | Err(_) => {}
@@ -99,7 +99,7 @@ pub(super) fn list<T>(
     // Read twice: if the second read succeeds, the page on the disk is sound.
     let page = page().or_else(|_| page());
     if let Err(EngineError::Damaged(what)) = &page
-        && let Err(error) = durable::write(&path.join(SPOILT_FILE), &format!("{what}\n"))
+        && let Err(error) = durable::write(&path.join(CORRUPT_FILE), &format!("{what}\n"))
     {
         tracing::error!(%error, what, "that the store is damaged could not be noted");
     }
@@ -109,11 +109,11 @@ pub(super) fn list<T>(
 /// Refuses a store that is marked as damaged or lacks a file. Without it the engine would silently
 /// begin a new one, and so forget all data.
 pub(super) fn check_files(path: &Path, needed: &[&str]) -> Result<(), EngineError> {
-    let spoilt = path.join(SPOILT_FILE);
-    match fs::read(&spoilt) {
+    let marker = path.join(CORRUPT_FILE);
+    match fs::read(&marker) {
         Ok(what) => {
             let what = String::from_utf8_lossy(&what);
-            let file = spoilt.display();
+            let file = marker.display();
             let what = what.trim_end();
             let reason =
                 format!("it was found damaged while it was in use: {what} (noted in {file})");
@@ -139,9 +139,9 @@ fn is_absent_or_empty(path: &Path) -> io::Result<bool> {
     }
 }
 
-/// Fsyncs every file and folder in `folder`, then `folder`.
-pub(super) fn sync_all_below(folder: &Path) -> io::Result<()> {
-    for entry in fs::read_dir(folder)? {
+/// Fsyncs every file and directory in `dir`, then `dir`.
+pub(super) fn sync_all_below(dir: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(dir)? {
         let entry = entry?;
         if entry.file_type()?.is_dir() {
             sync_all_below(&entry.path())?;
@@ -149,5 +149,5 @@ pub(super) fn sync_all_below(folder: &Path) -> io::Result<()> {
             File::open(entry.path())?.sync_all()?;
         }
     }
-    File::open(folder)?.sync_all()
+    File::open(dir)?.sync_all()
 }

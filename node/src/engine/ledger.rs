@@ -17,7 +17,7 @@ use std::{fs::File, io, os::unix::fs::FileExt, path::Path};
 
 use super::{EngineError, checksum};
 
-/// Name of the file in the engine's folder.
+/// Name of the file in the engine's directory.
 pub(super) const FILE: &str = "commits";
 /// Seed of the file's checksum.
 const NAME: &[u8] = FILE.as_bytes();
@@ -27,9 +27,9 @@ const NAME: &[u8] = FILE.as_bytes();
 pub(super) struct Ledger(File);
 
 impl Ledger {
-    /// Creates the ledger in the folder of a new store. The caller fsyncs file and folder.
-    pub(super) fn create(folder: &Path) -> io::Result<()> {
-        let file = File::options().write(true).create_new(true).open(folder.join(FILE))?;
+    /// Creates the ledger in the directory of a new store. The caller fsyncs file and directory.
+    pub(super) fn create(dir: &Path) -> io::Result<()> {
+        let file = File::options().write(true).create_new(true).open(dir.join(FILE))?;
         Self(file).note(0)
     }
 
@@ -55,13 +55,13 @@ impl Ledger {
     }
 
     /// Reads the number of a store's last durable commit; `None` if nobody can tell.
-    pub(super) fn noted_in(folder: &Path) -> io::Result<Option<u64>> {
-        Self::open(folder)?.map_or(Ok(None), |ledger| ledger.noted())
+    pub(super) fn noted_in(dir: &Path) -> io::Result<Option<u64>> {
+        Self::open(dir)?.map_or(Ok(None), |ledger| ledger.noted())
     }
 
-    /// Opens the ledger in the engine's folder; `None` if it is missing.
-    fn open(folder: &Path) -> io::Result<Option<Self>> {
-        match File::options().read(true).write(true).open(folder.join(FILE)) {
+    /// Opens the ledger in the engine's directory; `None` if it is missing.
+    fn open(dir: &Path) -> io::Result<Option<Self>> {
+        match File::options().read(true).write(true).open(dir.join(FILE)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             opened => opened.map(|file| Some(Self(file))),
         }
@@ -90,11 +90,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_noted_last_is_read_and_a_spoilt_file_or_none_says_so() {
-        let folder = tempfile::tempdir().expect("a folder");
-        assert!(Ledger::open(folder.path()).expect("it can be looked for").is_none());
-        Ledger::create(folder.path()).expect("a file");
-        let open = || Ledger::open(folder.path()).expect("it can be looked for").expect("the file");
+    fn ledger_round_trips_and_detects_a_missing_or_corrupt_file() {
+        let dir = tempfile::tempdir().expect("a directory");
+        assert!(Ledger::open(dir.path()).expect("it can be looked for").is_none());
+        Ledger::create(dir.path()).expect("a file");
+        let open = || Ledger::open(dir.path()).expect("it can be looked for").expect("the file");
         let ledger = open();
         assert_eq!(ledger.noted().expect("it can be read"), Some(0));
         for number in [1, 300, 299] {

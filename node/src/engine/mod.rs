@@ -4,8 +4,8 @@
 //! writes that are not on disk yet), the committer (which merges the steps of all shards into one
 //! batch) and the typed records. Another engine has to implement five methods and nothing else.
 //!
-//! `fjall_engine` has `journal`, `memtables` and `trickle` to itself, and `sled_engine` has
-//! `sled_folder`. They share `folder`, `ledger`, `values` and `pieces`.
+//! `fjall_engine` has `journal`, `memtables` and `incremental_sync` to itself, and `sled_engine` has
+//! `sled_folder`. They share `dir`, `ledger`, `values` and `pieces`.
 //!
 //! **Invariant:** no engine has to detect damaged values. Values are [sealed](checksum::seal) above
 //! the engine, so that a damaged value reads as damaged in every engine.
@@ -30,7 +30,7 @@ use std::{
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::{dir::copy_store, fjall::cut_damaged_journals};
+pub(crate) use self::{dir::copy_store, fjall::truncate_corrupt_journals};
 pub use self::{fjall::FjallEngine, layer::Layer, memory::MemoryEngine, sled::SledEngine};
 
 /// An ordered map of bytes on a disk.
@@ -97,8 +97,8 @@ impl EngineKind {
     /// The engines that keep their records on a disk.
     pub const ON_DISK: [Self; 2] = [Self::Sled, Self::Fjall];
 
-    /// The engine's folder within a node's.
-    pub fn folder(self, data: &Path) -> PathBuf {
+    /// The engine's directory within a node's.
+    pub fn dir(self, data: &Path) -> PathBuf {
         data.join(self.to_string())
     }
 }
@@ -131,7 +131,7 @@ impl Default for Options {
     }
 }
 
-/// Opens the store of an engine in the folder `path`, and creates it if there is none.
+/// Opens the store of an engine in the directory `path`, and creates it if there is none.
 ///
 /// # Errors
 /// [`EngineError::InUse`], [`EngineError::CannotOpen`], or an error of the disk.
@@ -226,14 +226,14 @@ pub enum EngineError {
     /// Another process (or another engine in this one) holds the store.
     #[error("the store in {} is in use by another process", path.display())]
     InUse {
-        /// Folder of the store.
+        /// Directory of the store.
         path: PathBuf,
     },
     /// The store exists and cannot be opened. Its log may have been cut where it cannot be read.
     /// The caller decides what becomes of the node.
     #[error("the store in {} cannot be opened: {reason}", path.display())]
     CannotOpen {
-        /// Folder of the store.
+        /// Directory of the store.
         path: PathBuf,
         /// Message of the engine.
         reason: String,

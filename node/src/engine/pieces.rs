@@ -94,8 +94,8 @@ impl Head {
             let (length, sides) = rest.split_first_chunk().ok_or_else(damaged)?;
             let length = usize::try_from(u64::from_be_bytes(*length)).map_err(|_| damaged())?;
             let cut = Cut { tags, length, sides: sides.to_vec() };
-            let is_sound = sides.len() == length.div_ceil(PIECE_BYTES).div_ceil(8);
-            return if is_sound { Ok(Self::Cut(cut)) } else { Err(damaged()) };
+            let is_valid = sides.len() == length.div_ceil(PIECE_BYTES).div_ceil(8);
+            return if is_valid { Ok(Self::Cut(cut)) } else { Err(damaged()) };
         }
         if !entry.starts_with(tags.whole) {
             return Err(damaged());

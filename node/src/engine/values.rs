@@ -179,7 +179,7 @@ fn stored_cut<T: Tree>(tree: &T, key: &[u8]) -> Result<Option<Cut>, EngineError>
 }
 
 /// Reads which pieces a write of a key replaces. A head that two reads find damaged names none, so
-/// that its record can be mended.
+/// that its record can be repaired.
 fn replaced_cut(tree: &impl Tree, key: &[u8]) -> Result<Option<Cut>, EngineError> {
     match stored_cut(tree, key).or_else(|_| stored_cut(tree, key)) {
         Err(EngineError::Damaged(_)) => Ok(None),

@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn all_that_waits_counts_together_until_it_is_gone() {
+    fn all_parts_count_against_one_limit_until_released() {
         let memory = Memory::new(500 * MIB, 100 * MIB);
         let answer = memory.hold(Part::Answers, 60 * MIB);
         assert!(memory.part(Part::Messages).enter(40 * MIB));

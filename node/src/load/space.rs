@@ -1,7 +1,7 @@
 //! Disk space (H2): below a reserve of free space the shards refuse clients' writes, long before a
 //! commit could fail.
 //!
-//! The reserve is for what must not be refused: copies, hints and hand-off from peers, views, and
+//! The reserve is for what must not be refused: copies, hints and handoff from peers, views, and
 //! what the engine rewrites by itself. Space is measured once a second, and by the committer before
 //! each round: an engine may write several times what is committed, so counting committed bytes
 //! would not do, and a measurement costs nothing beside a sync. The reserve guarantees nothing: if
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn only_changes_are_told_and_there_must_be_more_than_the_reserve_again() {
+    fn low_space_is_reported_on_change_with_hysteresis() {
         let (disk, watched, heard) = watched(1_000, Some(800));
         for (free, expected) in [
             (800, &[][..]),
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_is_short_at_the_start_is_told_at_once_and_no_reserve_refuses_nothing() {
+    fn low_space_is_reported_at_startup_unless_the_reserve_is_zero() {
         assert_eq!(told(&watched(799, Some(800)).2), [true]);
         assert!(told(&watched(0, Some(0)).2).is_empty());
     }
@@ -331,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn how_long_a_commit_hangs_is_told_until_it_ends() {
+    fn commit_age_is_reported_while_a_commit_hangs() {
         let (disk, watched, _) = watched(8_000, Some(2_000));
         let age = || watched.space.commit_age();
         std::thread::scope(|scope| {
@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_about_to_be_written_is_counted_as_gone() {
+    fn pending_commit_counts_as_used_space() {
         let (_, watched, heard) = watched(3_999, Some(2_000));
         commit(&watched, 2_000);
         assert_eq!(told(&heard), [true]);

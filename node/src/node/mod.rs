@@ -24,14 +24,14 @@ pub use self::run::{ExitReason, run};
 use crate::{
     config::NodeConfig,
     control::{
-        self, Control, ControlEvent, ControlInbox, ControlOutlet, Dialler, Parts, Reaping,
+        self, Control, ControlEvent, ControlInbox, ControlReceiver, Dialer, Parts, Reaping,
         Schedule, Snapshot, outbound::ShardOutbound, watch_seeds,
     },
     error::NodeError,
     load::{
         memory::{Memory, Part, watch_cache},
         space::{Space, WatchedEngine},
-        throttle::Pace,
+        throttle::Throttle,
     },
     metrics,
     server::{
@@ -45,9 +45,9 @@ use crate::{
     },
     startup::{
         Prepared,
-        bootstrap::Founder,
+        bootstrap::BootstrapRequest,
         claim::{Claimant, StoredRuns},
-        listeners::Doors,
+        listeners::Listeners,
         prepare,
     },
     store::{Store, metadata::write_saved, tree_file::TreeFile},
@@ -93,16 +93,16 @@ pub struct Node {
 
 impl Node {
     /// Starts a node in the present tokio runtime. It serves when this returns. With a new store
-    /// and no cluster file it waits until it has a cluster to join or to found.
+    /// and no cluster file it waits until it has a cluster to join or to bootstrap.
     ///
     /// # Errors
     /// Those of [`NodeError`]. Then nothing is left running.
     pub async fn start(config: NodeConfig, mut options: Options) -> Result<Self, NodeError> {
         let _: Option<_> = metrics::recorder();
         let mut prepared = prepare(config, &mut options.listener).await?;
-        let (doors, founder) = prepared.doors(options.listener, options.routes).await?;
+        let (listeners, bootstrap) = prepared.listeners(options.listener, options.routes).await?;
         let stored = StoredRuns::read(prepared.store.engine.as_ref())?;
-        let advertised = prepared.address(doors.address, stored.listened())?;
+        let advertised = prepared.address(listeners.address, stored.listened())?;
         let (saved, is_on_disk) = prepared.saved(&advertised)?;
         let member_config = prepared.member_config(&advertised)?;
         let Prepared { config, cluster, first, store, .. } = prepared;
@@ -115,10 +115,10 @@ impl Node {
             formats: Formats::SPOKEN,
             layout: first,
             runs: Arc::new(stored.runs(incarnation, config.rules()?)),
-            tls: doors.tls.clone(),
+            tls: listeners.tls.clone(),
         };
-        let claimant = Claimant::new(identity, &config, stored.places(saved.as_deref()));
-        let identity = claimant.claim(&store, &doors).await?;
+        let claimant = Claimant::new(identity, &config, stored.addresses(saved.as_deref()));
+        let identity = claimant.claim(&store, &listeners).await?;
         let member_config = MemberConfig { run: identity.runs.past().last(), ..member_config };
         if let Some(saved) = saved.as_deref().filter(|_| !is_on_disk) {
             write_saved(store.engine.as_ref(), saved)?;
@@ -128,8 +128,8 @@ impl Node {
         let inboxes = Inboxes::new(&config);
         let clock = WallClock::with_offset(config.clock_offset_ms);
         let router = Arc::new(inboxes.router(clock));
-        let pace = inboxes.pace();
-        let (control, outlet) = control::inbox();
+        let throttle = inboxes.throttle();
+        let (control, receiver) = control::inbox();
         let events = Arc::new(control.clone());
         let woken = control.clone();
         let queued = inboxes.memory().part(Part::Peers).clone();
@@ -156,16 +156,16 @@ impl Node {
             store,
             peers,
             router,
-            pace,
+            throttle,
             space,
             shards,
             fail_stop: common.fail_stop,
             membership: Membership::new(common.id, member_config),
             saved,
             control,
-            outlet,
-            doors,
-            founder,
+            receiver,
+            listeners,
+            bootstrap,
         };
         starting.serve()
     }
@@ -265,36 +265,45 @@ struct Starting {
     store: Store,
     peers: Arc<TcpPeers>,
     router: Arc<Router>,
-    pace: Arc<Pace>,
+    throttle: Arc<Throttle>,
     space: Arc<Space>,
     shards: Shards,
     fail_stop: FailStop,
     membership: Membership,
     saved: Option<Arc<Saved>>,
     control: ControlInbox,
-    outlet: ControlOutlet,
-    doors: Doors,
-    /// Operator who waits until the node has founded its cluster.
-    founder: Option<Founder>,
+    receiver: ControlReceiver,
+    listeners: Listeners,
+    /// Operator who waits until the node has bootstrapped its cluster.
+    bootstrap: Option<BootstrapRequest>,
 }
 
 impl Starting {
     /// Starts membership, then the services.
     fn serve(self) -> Result<Node, NodeError> {
         let Self { config, cluster, identity, core, incarnation, store, peers, router, .. } = self;
-        let Self { pace, space, mut shards, membership, control, outlet, doors, founder, .. } =
-            self;
-        let Doors { listener, address, http_address, pages, mut tasks, .. } = doors;
+        let Self {
+            throttle,
+            space,
+            mut shards,
+            membership,
+            control,
+            receiver,
+            listeners,
+            bootstrap,
+            ..
+        } = self;
+        let Listeners { listener, address, http_address, pages, mut tasks, .. } = listeners;
         let (snapshot, snapshot_now) = watch::channel(Snapshot::default());
         let writer = shards.take_writer().expect("it is taken once");
         let parts = Parts {
             me: store.id.id,
             name: store.id.name.clone(),
             membership,
-            outlet,
+            receiver,
             writer,
             router: router.clone(),
-            dialler: Dialler::new(store.id.id, peers.clone()),
+            dialer: Dialer::new(store.id.id, peers.clone()),
             snapshot,
             shards: shards.statuses(),
             reaping: Reaping::new(shards.statuses(), Schedule::from_config(&config)),
@@ -308,7 +317,7 @@ impl Starting {
             engine_kind: store.binding.engine,
             engine: store.engine.clone(),
             space: space.clone(),
-            pace: pace.clone(),
+            throttle: throttle.clone(),
             mutant: core.rules.broken(),
             router: router.clone(),
             snapshot: snapshot_now,
@@ -327,7 +336,7 @@ impl Starting {
         tasks.spawn(http::upkeep());
         tasks.spawn(space.watch());
         tasks.spawn(watch_cache(store.engine.clone(), config.cache_mib()));
-        tasks.spawn(pace.watch(move || router.in_flight()));
+        tasks.spawn(throttle.watch(move || router.in_flight()));
         let view = handle.view_text();
         tracing::info!(
             node = %handle.id(), name = handle.name(), %incarnation, %address, %cluster, view,
@@ -335,8 +344,8 @@ impl Starting {
             http = http_address.map(tracing::field::display),
             "the node serves"
         );
-        if let Some(founder) = founder {
-            founder.welcome(cluster, handle.id(), identity.runs.past().last());
+        if let Some(bootstrap) = bootstrap {
+            bootstrap.welcome(cluster, handle.id(), identity.runs.past().last());
         }
         let server = Some(server);
         let shards = Some(shards);

@@ -9,7 +9,7 @@ use crate::{
     config::NodeConfig,
     error::NodeError,
     server::http::Routes,
-    startup::replacement::{await_successor, may_follow},
+    startup::replacement::{await_successor, can_auto_replace},
     store::{quarantine::set_aside, served_cluster, store_id},
     system::process,
 };
@@ -92,7 +92,7 @@ pub fn run(config: NodeConfig, routes: Option<Routes>) -> Result<ExitReason, Nod
 async fn start(config: NodeConfig, routes: Option<Routes>) -> Result<Node, NodeError> {
     let options = || Options { routes: routes.clone(), ..Options::default() };
     match Node::start(config.clone(), options()).await {
-        Err(behind @ NodeError::Behind { .. }) if may_follow(&config) => {
+        Err(behind @ NodeError::Behind { .. }) if can_auto_replace(&config) => {
             let old = store_id(&config.data)?;
             tracing::warn!(%behind, "may a new node take the place of this one?");
             let Some(cluster) = served_cluster(&config.data)? else { return Err(behind) };

@@ -27,7 +27,7 @@ const HELD_FOR: Duration = Duration::from_millis(20);
 type Frames = Transport<ClientMessage<PeerRequest>, Response<PeerResponse>>;
 
 /// The transport of one peer's connection.
-pub(super) struct Receipts {
+pub(super) struct Acks {
     frames: Frames,
     /// Number of answers in the write buffer.
     held: usize,
@@ -38,13 +38,13 @@ pub(super) struct Receipts {
     due: Pin<Box<Sleep>>,
 }
 
-impl Receipts {
+impl Acks {
     pub(super) fn over(frames: Frames) -> Self {
         Self { frames, held: 0, bytes: 0, is_urgent: false, due: Box::pin(sleep(HELD_FOR)) }
     }
 }
 
-impl Stream for Receipts {
+impl Stream for Acks {
     type Item = Result<ClientMessage<PeerRequest>, FrameError>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
@@ -58,7 +58,7 @@ impl Stream for Receipts {
     }
 }
 
-impl Sink<Response<PeerResponse>> for Receipts {
+impl Sink<Response<PeerResponse>> for Acks {
     type Error = FrameError;
 
     fn poll_ready(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<(), FrameError>> {

@@ -35,7 +35,7 @@ use tokio::{
     sync::{OwnedSemaphorePermit, watch},
 };
 
-use super::{Common, NodeService, Stage, clamped, refusals::Sender, responses::Answers};
+use super::{Common, NodeService, Stage, clamped, refusals::Sender, responses::Responses};
 use crate::shard::Reply;
 
 /// Serves a client until its connection ends.
@@ -47,7 +47,7 @@ pub(super) async fn serve<S: NodeService>(
     stages: watch::Receiver<Stage>,
     service: Arc<S>,
 ) {
-    let transport = Answers::over(Frames::of_acceptor(welcome.format).over(stream));
+    let transport = Responses::over(Frames::of_acceptor(welcome.format).over(stream));
     let channel = BaseChannel::with_defaults(transport.map_ok(clamped(MAX_WAIT)));
     let from = caller.from;
     let link = ClientLink { caller, common, stages, service };
@@ -121,8 +121,8 @@ impl<S: NodeService> ClientLink<S> {
         if !self.caller.may(&request) {
             return Err(RequestError::Forbidden);
         }
-        let most_ms = u32::try_from(self.common.limits.request.as_millis()).unwrap_or(u32::MAX);
-        request.timeout_ms = request.timeout_ms.min(most_ms);
+        let max_ms = u32::try_from(self.common.limits.request.as_millis()).unwrap_or(u32::MAX);
+        request.timeout_ms = request.timeout_ms.min(max_ms);
         Ok((request, permit))
     }
 }
@@ -142,7 +142,7 @@ impl<S: NodeService> ClientApi for ClientLink<S> {
             drop(permit);
             reply
         };
-        Ok(answer(ToTheEnd(Some(work.boxed())).await))
+        Ok(answer(DetachOnDrop(Some(work.boxed())).await))
     }
 
     async fn directory(self, _: Context) -> Option<Directory> {
@@ -191,9 +191,9 @@ impl<S: NodeService> ClientApi for ClientLink<S> {
 
 /// A write that goes on in a task of its own if its client gives up: it counts against the limits,
 /// and a shutdown waits for it, until it has ended.
-struct ToTheEnd(Option<BoxFuture<'static, Reply>>);
+struct DetachOnDrop(Option<BoxFuture<'static, Reply>>);
 
-impl Future for ToTheEnd {
+impl Future for DetachOnDrop {
     type Output = Reply;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut task::Context<'_>) -> Poll<Reply> {
@@ -204,7 +204,7 @@ impl Future for ToTheEnd {
     }
 }
 
-impl Drop for ToTheEnd {
+impl Drop for DetachOnDrop {
     fn drop(&mut self) {
         if let Some(work) = self.0.take()
             && let Ok(runtime) = Handle::try_current()

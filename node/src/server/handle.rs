@@ -27,7 +27,7 @@ use crate::{
     load::{
         memory::Part,
         space::{Measured, Space},
-        throttle::{Foreground, Pace},
+        throttle::{Foreground, Throttle},
     },
     shard::{Reply, Router, ShardStatus, pool::pending},
     store::StoreId,
@@ -35,7 +35,7 @@ use crate::{
     transport::TcpPeers,
 };
 
-/// Version of the program; a build with mutants says so.
+/// Version of the binary; a build with mutants says so.
 pub(crate) const VERSION: &str = if HAS_MUTANTS {
     concat!(env!("CARGO_PKG_VERSION"), " MUTANT BUILD")
 } else {
@@ -52,7 +52,7 @@ pub(crate) struct NodeHandle {
     pub(crate) engine_kind: EngineKind,
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) space: Arc<Space>,
-    pub(crate) pace: Arc<Pace>,
+    pub(crate) throttle: Arc<Throttle>,
     pub(crate) mutant: Option<Mutant>,
     pub(crate) router: Arc<Router>,
     pub(crate) snapshot: watch::Receiver<Snapshot>,
@@ -128,7 +128,7 @@ impl NodeHandle {
             ("unsynced".into(), sum(|shard| shard.unsynced.load(Ordering::Relaxed) as u64)),
             ("steps".into(), sum(|shard| shard.step.load(Ordering::Relaxed))),
             ("catching-up".into(), sum(|shard| shard.catching_up.load(Ordering::Relaxed) as u64)),
-            ("unmended".into(), sum(|shard| shard.unmended.load(Ordering::Relaxed) as u64)),
+            ("unmended".into(), sum(|shard| shard.unrepaired.load(Ordering::Relaxed) as u64)),
             ("most-clock-entries".into(), self.clock_entries() as u64),
             ("hints".into(), self.hints()),
             ("waiting-requests".into(), waiting_requests as u64),
@@ -154,16 +154,16 @@ impl NodeHandle {
             let waiting = memory.part(part).within();
             counts.push((format!("memory-{name}-bytes"), waiting as u64));
         }
-        let figures = self.pace.figures();
+        let stats = self.throttle.stats();
         counts.extend([
-            ("background-allowance-percent".into(), (figures.allowance * 100.0).round() as u64),
-            ("background-pages".into(), figures.pages),
-            ("background-pages-held".into(), figures.held),
+            ("background-allowance-percent".into(), (stats.allowance * 100.0).round() as u64),
+            ("background-pages".into(), stats.pages),
+            ("background-pages-held".into(), stats.held),
         ]);
-        for ((_, kind), done) in Foreground::ALL.iter().zip(figures.done) {
+        for ((_, kind), done) in Foreground::ALL.iter().zip(stats.done) {
             counts.push((format!("foreground-{kind}-total"), done));
         }
-        for ((_, kind), latency) in Foreground::ALL.iter().zip(figures.latencies) {
+        for ((_, kind), latency) in Foreground::ALL.iter().zip(stats.latencies) {
             counts.push((format!("foreground-{kind}-us"), latency.recent_us as u64));
             counts.push((format!("foreground-{kind}-usual-us"), latency.usual_us as u64));
         }
@@ -252,7 +252,7 @@ impl NodeService for NodeHandle {
         // Like a peer that asks for a page, a backup waits while clients' requests suffer: the
         // more it has read, the longer.
         let share = page.bytes().min(FULL_PAGE_BYTES) as f64 / FULL_PAGE_BYTES as f64;
-        tokio::time::sleep(self.pace.page_pause().mul_f64(share)).await;
+        tokio::time::sleep(self.throttle.page_pause().mul_f64(share)).await;
         Ok(page)
     }
 

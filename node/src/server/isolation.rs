@@ -13,9 +13,9 @@ use super::{Counter, NodeHandle};
 /// Interval at which the connections are looked at.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Time for which a node must be isolated before it says so: others may be starting.
-const PATIENCE: Duration = Duration::from_secs(10);
+const LOG_AFTER: Duration = Duration::from_secs(10);
 /// Interval at which it says so again.
-const AGAIN: Duration = Duration::from_secs(300);
+const LOG_EVERY: Duration = Duration::from_secs(300);
 
 /// Connections between this node and the other members.
 #[derive(Debug, Default)]
@@ -29,7 +29,7 @@ struct Connections {
     /// Address under which this node is to be reached.
     address: Arc<str>,
     /// Reasons why there is no connection to some nodes, with their addresses.
-    troubles: Vec<(Arc<str>, String)>,
+    connect_errors: Vec<(Arc<str>, String)>,
 }
 
 impl Connections {
@@ -42,13 +42,13 @@ impl Connections {
             reached: node.peers.connected().len(),
             heard: server.counts().peers,
             address: address.clone(),
-            troubles: node.peers.troubles(),
+            connect_errors: node.peers.connect_errors(),
         }
     }
 
     /// Describes the isolation with its likeliest reason; `None` if the node is not isolated.
     fn isolation(&self) -> Option<String> {
-        let Self { others, reached, heard, address, troubles } = self;
+        let Self { others, reached, heard, address, connect_errors } = self;
         if *others == 0 || *reached > 0 && *heard > 0 {
             return None;
         }
@@ -58,7 +58,7 @@ impl Connections {
                  {address}; set --advertise to an address under which they can"
             ));
         }
-        let why = troubles.first().map_or_else(
+        let why = connect_errors.first().map_or_else(
             || "it knows no address of theirs".to_owned(),
             |(address, why)| format!("at {address}: {why}"),
         );
@@ -84,8 +84,8 @@ pub(crate) async fn watch(node: Arc<NodeHandle>, server: Counter, address: Arc<s
             since = None;
             continue;
         };
-        let is_news = logged.is_none_or(|at| at.elapsed() >= AGAIN);
-        if since.get_or_insert_with(Instant::now).elapsed() >= PATIENCE && is_news {
+        let is_due = logged.is_none_or(|at| at.elapsed() >= LOG_EVERY);
+        if since.get_or_insert_with(Instant::now).elapsed() >= LOG_AFTER && is_due {
             tracing::warn!("{isolation}");
             logged = Some(Instant::now());
         }
@@ -98,21 +98,21 @@ mod tests {
 
     #[test]
     fn an_isolated_node_names_the_likeliest_reason() {
-        let said = |others, reached, heard| {
+        let message = |others, reached, heard| {
             let refused = "connection refused".to_owned();
-            let troubles = vec![("10.0.0.2:7400".into(), refused)];
+            let connect_errors = vec![("10.0.0.2:7400".into(), refused)];
             let address = "10.0.0.1:7400".into();
-            Connections { others, reached, heard, address, troubles }.isolation()
+            Connections { others, reached, heard, address, connect_errors }.isolation()
         };
-        assert_eq!(said(0, 0, 0), None, "a node alone is not isolated");
-        assert_eq!(said(4, 1, 1), None);
-        let unheard = said(4, 4, 0).expect("nobody reaches it");
+        assert_eq!(message(0, 0, 0), None, "a node alone is not isolated");
+        assert_eq!(message(4, 1, 1), None);
+        let unheard = message(4, 4, 0).expect("nobody reaches it");
         assert!(unheard.contains("at 10.0.0.1:7400; set --advertise"), "{unheard}");
-        let alone = said(4, 0, 0).expect("it reaches nobody");
+        let alone = message(4, 0, 0).expect("it reaches nobody");
         assert!(alone.contains("at 10.0.0.2:7400: connection refused"), "{alone}");
         assert!(alone.contains("--seed"), "{alone}");
-        assert!(said(4, 0, 2).is_some_and(|said| said.contains("though some reach it")));
+        assert!(message(4, 0, 2).is_some_and(|message| message.contains("though some reach it")));
         let lost = Connections { others: 2, ..Connections::default() }.isolation();
-        assert!(lost.is_some_and(|said| said.contains("knows no address")));
+        assert!(lost.is_some_and(|message| message.contains("knows no address")));
     }
 }

@@ -1,6 +1,6 @@
 //! The server: one listener for peers and clients.
 //!
-//! Each connection is a task of its own, so that whatever a stranger sends ends that connection
+//! Each connection is a task of its own, so that whatever an unauthenticated client sends ends that connection
 //! alone. tarpc drops a handler at the deadline and when the client disconnects; a write that was
 //! begun then goes on in a task of its own.
 
@@ -336,7 +336,7 @@ impl Common {
             (Err(refused), _) => Answer::Refused(refused),
             (Ok(_), Kind::Inquiry { node, address, past }) => {
                 if *node == self.identity.node {
-                    self.refusals.note_double(address, past.last());
+                    self.refusals.note_duplicate(address, past.last());
                 }
                 self.identity.testify(*node, false)
             }
@@ -368,8 +368,8 @@ impl Common {
         }
         let kept = if is_peer { KEPT_FOR_PEERS } else { 0 };
         if open > self.limits.connections + kept {
-            let most = u32::try_from(self.limits.connections).unwrap_or(u32::MAX);
-            return Err(Refused::TooManyConnections(most));
+            let max = u32::try_from(self.limits.connections).unwrap_or(u32::MAX);
+            return Err(Refused::TooManyConnections(max));
         }
         let format = formats.highest_common(hello.formats)?;
         let runs = &self.identity.runs;
@@ -402,11 +402,11 @@ impl Common {
 
 /// Limits a caller's deadline to the longest that a call may take: tarpc's timers do not accept
 /// arbitrary ones.
-fn clamped<T>(most: Duration) -> impl Fn(ClientMessage<T>) -> ClientMessage<T> {
+fn clamped<T>(max: Duration) -> impl Fn(ClientMessage<T>) -> ClientMessage<T> {
     move |mut message| {
         if let ClientMessage::Request(request) = &mut message {
             let context = &mut request.context;
-            context.deadline = context.deadline.min(Instant::now() + most);
+            context.deadline = context.deadline.min(Instant::now() + max);
         }
         message
     }

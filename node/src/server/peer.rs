@@ -20,7 +20,7 @@ use tarpc::{
 };
 use tokio::sync::Notify;
 
-use super::{Common, NodeService, Overloaded, acks::Receipts, clamped, refusals::Sender};
+use super::{Common, NodeService, Overloaded, acks::Acks, clamped, refusals::Sender};
 use crate::transport::Assembler;
 
 /// Serves a peer until its connection ends, or it sends bytes that cannot be decoded.
@@ -33,7 +33,7 @@ pub(super) async fn serve<S: NodeService>(
 ) {
     let broken = Arc::new(Notify::new());
     let assemblers = Arc::default();
-    let transport = Receipts::over(Frames::of_acceptor(welcome.format).over(stream));
+    let transport = Acks::over(Frames::of_acceptor(welcome.format).over(stream));
     let channel = BaseChannel::with_defaults(transport.map_ok(clamped(common.limits.request)));
     let Sighting { node: from, run, .. } = peer;
     let link = PeerLink { from, run, common, service, assemblers, broken: broken.clone() };

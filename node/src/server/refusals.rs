@@ -92,7 +92,7 @@ impl Refusals {
     }
 
     /// Logs, once for each run, that another process wants to run as this very node.
-    pub(crate) fn note_double(&self, address: &str, run: Run) {
+    pub(crate) fn note_duplicate(&self, address: &str, run: Run) {
         let node = format!("{} at {address}", run.incarnation);
         if self.is_new(Sender::At(IpAddr::from([0, 0, 0, 0])), node) {
             tracing::warn!(

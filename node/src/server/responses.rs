@@ -17,7 +17,7 @@ use tarpc::{ClientMessage, Response};
 type Frames = Transport<ClientMessage<ClientApiRequest>, Response<ClientApiResponse>>;
 
 /// The transport of one client's connection.
-pub(super) struct Answers {
+pub(super) struct Responses {
     frames: Frames,
     /// The guards of the answers in the write buffer.
     unwritten: Vec<Keeper>,
@@ -25,7 +25,7 @@ pub(super) struct Answers {
     has_grown: bool,
 }
 
-impl Answers {
+impl Responses {
     pub(super) fn over(frames: Frames) -> Self {
         Self { frames, unwritten: Vec::new(), has_grown: false }
     }
@@ -40,7 +40,7 @@ impl Answers {
     }
 }
 
-impl Stream for Answers {
+impl Stream for Responses {
     type Item = Result<ClientMessage<ClientApiRequest>, FrameError>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
@@ -48,7 +48,7 @@ impl Stream for Answers {
     }
 }
 
-impl Sink<Response<ClientApiResponse>> for Answers {
+impl Sink<Response<ClientApiResponse>> for Responses {
     type Error = FrameError;
 
     fn poll_ready(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<(), FrameError>> {
@@ -95,36 +95,39 @@ mod tests {
     use super::*;
 
     /// A connection that takes small answers for as long as its listener is there.
-    async fn connect() -> (Answers, TcpListener) {
+    async fn connect() -> (Responses, TcpListener) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let stream = TcpStream::connect(listener.local_addr().expect("its address")).await;
         let frames = cartwheel_rpc::codec::Frames::of_acceptor(2);
-        (Answers::over(frames.over(stream.expect("a connection"))), listener)
+        (Responses::over(frames.over(stream.expect("a connection"))), listener)
     }
 
     #[tokio::test]
-    async fn an_answer_counts_until_it_is_written() {
-        let (mut answers, _listener) = connect().await;
+    async fn response_counts_against_memory_until_written() {
+        let (mut responses, _listener) = connect().await;
         let counted = Arc::new(());
         let answer = || Ok(Answer { bytes: vec![7], keeper: Some(Box::new(counted.clone())) });
         for request_id in 0..3 {
             let message = ClientApiResponse::Request(answer());
-            answers.feed(Response { request_id, message: Ok(message) }).await.expect("it is taken");
+            responses
+                .feed(Response { request_id, message: Ok(message) })
+                .await
+                .expect("it is taken");
         }
         assert_eq!(Arc::strong_count(&counted) - 1, 3);
-        answers.flush().await.expect("they are written");
+        responses.flush().await.expect("they are written");
         assert_eq!(Arc::strong_count(&counted) - 1, 0);
     }
 
     #[tokio::test]
-    async fn answers_are_written_when_no_further_one_has_come() {
-        let (mut answers, _listener) = connect().await;
+    async fn responses_are_flushed_when_no_more_arrive() {
+        let (mut responses, _listener) = connect().await;
         for request_id in 0..3 {
             let message = Ok(ClientApiResponse::Directory(None));
-            answers.feed(Response { request_id, message }).await.expect("it is taken");
-            assert!(poll!(answers.flush()).is_pending());
+            responses.feed(Response { request_id, message }).await.expect("it is taken");
+            assert!(poll!(responses.flush()).is_pending());
         }
-        answers.flush().await.expect("they are written");
-        assert!(answers.frames.write_buffer().is_empty());
+        responses.flush().await.expect("they are written");
+        assert!(responses.frames.write_buffer().is_empty());
     }
 }

@@ -1,4 +1,4 @@
-//! The server against strangers, undecodable bytes, and more requests than it admits.
+//! The server against unauthenticated clients, undecodable bytes, and more requests than it admits.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -33,7 +33,7 @@ use crate::{
     sync::Gate,
     transport::{
         Identity, Limits, TcpPeers,
-        tests::{DIALLER, Events, get, greet, peer, quick},
+        tests::{DIALER, Events, get, greet, peer, quick},
     },
 };
 
@@ -44,7 +44,7 @@ async fn ends(stream: &mut TcpStream) {
 }
 
 #[tokio::test]
-async fn strangers_are_refused_and_both_sides_are_named() {
+async fn wrong_cluster_or_format_is_refused_and_both_sides_are_named() {
     let cluster = Cluster::start(&Limits::default()).await;
     let address = &cluster.addresses[0];
     let theirs = ClusterId(0xbad);
@@ -107,7 +107,7 @@ async fn peers_with_another_cluster_file_are_refused_and_those_without_one_are_n
     handshake::greet(&mut stream, &joiner, Duration::from_secs(5)).await.unwrap();
 
     let events = Arc::new(Events::default());
-    let edited = Identity { layout: other, ..identity(DIALLER, "127.0.0.1:1") };
+    let edited = Identity { layout: other, ..identity(DIALER, "127.0.0.1:1") };
     let peers = TcpPeers::new(edited, quick(), events.clone(), Arc::new(Gate::new(1)));
     peers.set_peers([(node_id(0), address.as_str().into())]);
     until("it was refused more than once", || counts().refused_connections > 4).await;
@@ -117,7 +117,7 @@ async fn peers_with_another_cluster_file_are_refused_and_those_without_one_are_n
 }
 
 #[tokio::test]
-async fn bytes_that_are_no_frames_end_their_connection_and_nothing_else() {
+async fn invalid_frame_closes_only_its_connection() {
     let cluster = Cluster::start(&Limits::default()).await;
     let address = &cluster.addresses[0];
     let counts = || cluster.servers[0].as_ref().unwrap().counter().counts();
@@ -142,7 +142,7 @@ async fn bytes_that_are_no_frames_end_their_connection_and_nothing_else() {
 }
 
 #[tokio::test]
-async fn an_answer_that_comes_late_is_given_as_long_as_its_client_waits() {
+async fn late_response_is_sent_while_the_client_waits() {
     let limits = Limits { request: Duration::from_millis(10), ..Limits::default() };
     let cluster = Cluster::start(&limits).await;
     let told = Arc::new(Notify::new());
@@ -161,7 +161,7 @@ async fn an_answer_that_comes_late_is_given_as_long_as_its_client_waits() {
 }
 
 #[tokio::test]
-async fn peers_are_taken_where_clients_hold_all_connections() {
+async fn peers_are_accepted_at_the_client_connection_limit() {
     let cluster = Cluster::start(&Limits { connections: 1, ..Limits::default() }).await;
     let _client = greet(&cluster.addresses[0], Kind::Client).await;
     let mut stream = TcpStream::connect(&cluster.addresses[0]).await.unwrap();
@@ -218,7 +218,7 @@ async fn damaged_requests_are_refused_by_the_node_and_never_reach_it() {
 }
 
 #[tokio::test]
-async fn more_requests_than_are_admitted_are_told_overloaded() {
+async fn requests_above_the_limit_are_refused_as_overloaded() {
     let limits = Limits { requests_in_flight: 1, connections: 1, ..Limits::default() };
     let cluster = Cluster::start(&limits).await;
     let node = cluster.nodes[0].clone();
@@ -245,7 +245,7 @@ async fn more_requests_than_are_admitted_are_told_overloaded() {
 }
 
 #[tokio::test]
-async fn a_request_runs_to_its_end_though_its_client_has_gone() {
+async fn write_completes_after_its_client_disconnects() {
     let mut cluster = Cluster::start(&Limits::default()).await;
     let node = cluster.nodes[0].clone();
     let answers = Arc::new(Notify::new());
@@ -269,7 +269,7 @@ async fn a_request_runs_to_its_end_though_its_client_has_gone() {
 }
 
 #[tokio::test]
-async fn a_read_ends_when_nobody_waits_for_it_any_more() {
+async fn abandoned_read_is_cancelled() {
     let cluster = Cluster::start(&Limits::default()).await;
     let node = cluster.nodes[0].clone();
     node.will([Act::Silence]);
@@ -287,7 +287,7 @@ async fn a_read_ends_when_nobody_waits_for_it_any_more() {
 }
 
 #[tokio::test]
-async fn a_server_that_drains_ends_what_it_began_and_refuses_the_rest() {
+async fn draining_server_finishes_requests_in_flight_and_refuses_new_ones() {
     let mut cluster = Cluster::start(&Limits::default()).await;
     let node = cluster.nodes[0].clone();
     let answers = Arc::new(Notify::new());
@@ -313,7 +313,7 @@ async fn a_server_that_drains_ends_what_it_began_and_refuses_the_rest() {
 }
 
 #[tokio::test]
-async fn absurd_deadlines_are_cut_or_refused() {
+async fn extreme_deadlines_are_clamped_or_refused() {
     use futures::{SinkExt, StreamExt};
 
     let cluster = Cluster::start(&Limits::default()).await;

@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_entry_is_the_last_write_of_its_key_and_all_keep_to_their_memory() {
+    fn cache_is_never_stale_and_stays_within_its_size() {
         for bytes in [0, 1_000, 20_000] {
             let mut cache = RecordCache::within(bytes);
             let mut stored = BTreeMap::new();
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_cache_takes_few_records_that_come_once_and_one_that_comes_often() {
+    fn full_cache_admits_hot_records_and_few_cold_ones() {
         let mut cache = RecordCache::within(100_000);
         let mut is_admitted = |key: u32| {
             cache.set(&key.to_be_bytes(), Some(&[7; 100]));

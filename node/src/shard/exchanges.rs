@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn repaired_keys_add_up_and_a_missed_exchange_is_no_full_one() {
+    fn repaired_keys_add_up_and_missed_exchanges_do_not_count() {
         let exchanges = Exchanges::default();
         let now = Instant::now();
         exchanges.ended((TREE, WITH), Compared::Missed, now);

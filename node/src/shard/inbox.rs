@@ -22,7 +22,7 @@ use tokio::sync::oneshot;
 use super::Reply;
 use crate::{
     load::memory::{Memory, Part},
-    sync::{Bell, Gate},
+    sync::{Gate, Wakeup},
 };
 
 /// Longest wait without a timer. The last sender does not ring when it is dropped.
@@ -64,7 +64,7 @@ struct Gates {
     messages: QueueLimits,
     /// Whether the shard was told to end.
     has_stopped: AtomicBool,
-    bell: Arc<Bell>,
+    wakeup: Arc<Wakeup>,
 }
 
 /// Limits of one kind of load: a number for this shard, and bytes for all shards.
@@ -104,7 +104,7 @@ pub(crate) struct Inbox {
 }
 
 /// Receiving end of an inbox.
-pub(crate) struct Outlet {
+pub(crate) struct InboxReceiver {
     receiver: Receiver<ShardEvent>,
     gates: Arc<Gates>,
 }
@@ -115,15 +115,15 @@ pub(crate) struct Closed;
 
 /// Makes an inbox in which this many requests and this many messages may be queued, as long as the
 /// node has memory for them.
-pub(crate) fn inbox(requests: usize, messages: usize, memory: &Memory) -> (Inbox, Outlet) {
+pub(crate) fn inbox(requests: usize, messages: usize, memory: &Memory) -> (Inbox, InboxReceiver) {
     let (sender, receiver) = mpsc::channel();
     let gates = Arc::new(Gates {
         requests: QueueLimits::new(requests, memory.part(Part::Requests)),
         messages: QueueLimits::new(messages, memory.part(Part::Messages)),
         has_stopped: AtomicBool::new(false),
-        bell: Arc::default(),
+        wakeup: Arc::default(),
     });
-    (Inbox { sender, gates: gates.clone() }, Outlet { receiver, gates })
+    (Inbox { sender, gates: gates.clone() }, InboxReceiver { receiver, gates })
 }
 
 impl Inbox {
@@ -156,7 +156,7 @@ impl Inbox {
             self.gates.has_stopped.store(true, Ordering::Relaxed);
         }
         self.sender.send(event).map_err(|_| Refused::Stopped)?;
-        self.gates.bell.ring();
+        self.gates.wakeup.notify();
         Ok(())
     }
 
@@ -167,12 +167,12 @@ impl Inbox {
 
     fn send(&self, event: ShardEvent) -> Result<(), Refused> {
         self.sender.send(event).map_err(|_| Refused::Stopped)?;
-        self.gates.bell.ring_soon();
+        self.gates.wakeup.notify_deferred();
         Ok(())
     }
 }
 
-impl Outlet {
+impl InboxReceiver {
     /// Whether the shard was told to end: the order itself may still be queued behind much work.
     pub(crate) fn has_stopped(&self) -> bool {
         self.gates.has_stopped.load(Ordering::Relaxed)
@@ -193,7 +193,7 @@ impl Outlet {
                 }
                 Err(TryRecvError::Empty) => {}
             }
-            self.gates.bell.wait(until.map_or(MAX_WAIT, |until| until - now));
+            self.gates.wakeup.wait(until.map_or(MAX_WAIT, |until| until - now));
             now = Instant::now();
         }
     }
@@ -240,23 +240,23 @@ mod tests {
     }
 
     #[test]
-    fn a_full_inbox_refuses_requests_and_still_takes_what_must_not_be_refused() {
-        let (inbox, outlet) = inbox(1, 1, &memory());
+    fn full_inbox_refuses_requests_but_accepts_notifications() {
+        let (inbox, receiver) = inbox(1, 1, &memory());
         let (reply, _hears) = oneshot::channel();
         assert_eq!(inbox.request(get(), reply), Ok(()));
         let (reply, _hears) = oneshot::channel();
         assert_eq!(inbox.request(get(), reply), Err(Refused::Full));
         assert_eq!(inbox.notify(ShardEvent::Durable), Ok(()));
         assert_eq!(inbox.waiting(), (1, 0));
-        assert!(matches!(outlet.receive_more(), Some(ShardEvent::Request { .. })));
-        assert!(matches!(outlet.receive_more(), Some(ShardEvent::Durable)));
+        assert!(matches!(receiver.receive_more(), Some(ShardEvent::Request { .. })));
+        assert!(matches!(receiver.receive_more(), Some(ShardEvent::Durable)));
         let (reply, _hears) = oneshot::channel();
         assert_eq!(inbox.request(get(), reply), Ok(()), "there is room again");
     }
 
     #[test]
-    fn large_requests_fill_an_inbox_before_many_do_and_one_is_always_taken() {
-        let (inbox, outlet) = inbox(1_000, 1_000, &memory());
+    fn inbox_is_bounded_in_bytes_but_accepts_one_oversized_request() {
+        let (inbox, receiver) = inbox(1_000, 1_000, &memory());
         let ask = |bytes: usize| {
             let value = vec![7; bytes].into();
             let operation = Operation::Put { context: None, put_id: PutId(1), time_us: 0, value };
@@ -265,24 +265,24 @@ mod tests {
         assert_eq!(ask(2 * BYTES), Ok(()), "where nothing waits");
         assert_eq!(ask(1), Err(Refused::Full));
         assert_eq!(inbox.waiting(), (1, 0), "what was refused does not wait");
-        outlet.receive_more().expect("it waits");
+        receiver.receive_more().expect("it waits");
         let taken = (0..100).take_while(|_| ask(1 << 20).is_ok()).count();
         assert!((60..64).contains(&taken), "{taken} of a MiB");
     }
 
     #[test]
-    fn a_shard_that_has_ended_takes_nothing() {
-        let (inbox, outlet) = inbox(1, 1, &memory());
-        drop(outlet);
+    fn stopped_shard_refuses_events() {
+        let (inbox, receiver) = inbox(1, 1, &memory());
+        drop(receiver);
         let (reply, _hears) = oneshot::channel();
         assert_eq!(inbox.request(get(), reply), Err(Refused::Stopped));
         assert_eq!(inbox.notify(ShardEvent::Durable), Err(Refused::Stopped));
     }
 
     #[test]
-    fn an_empty_inbox_gives_nothing_until_the_time_is_over() {
-        let (_inbox, outlet) = inbox(1, 1, &memory());
+    fn empty_inbox_times_out() {
+        let (_inbox, receiver) = inbox(1, 1, &memory());
         let now = Instant::now();
-        assert!(matches!(outlet.receive(now, Some(now)), Ok(None)));
+        assert!(matches!(receiver.receive(now, Some(now)), Ok(None)));
     }
 }

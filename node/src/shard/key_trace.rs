@@ -36,8 +36,8 @@ const MAX_CAUSE: usize = 160;
 /// Bytes of a value's text that are kept.
 const MAX_VALUE: usize = 4 << 10;
 
-/// The diary of one shard.
-pub(crate) struct Diary {
+/// The key trace of one shard.
+pub(crate) struct KeyTrace {
     path: PathBuf,
     file: File,
     bytes: u64,
@@ -46,13 +46,13 @@ pub(crate) struct Diary {
 }
 
 /// Text that takes no more than so many bytes: what follows is not even formatted.
-struct Short<'a>(&'a mut String, usize);
+struct Truncated<'a>(&'a mut String, usize);
 
-impl fmt::Write for Short<'_> {
+impl fmt::Write for Truncated<'_> {
     fn write_str(&mut self, text: &str) -> fmt::Result {
-        let Self(short, most) = self;
+        let Self(short, max) = self;
         for c in text.chars() {
-            if short.len() >= *most {
+            if short.len() >= *max {
                 return Err(fmt::Error);
             }
             short.push(if c.is_control() { ' ' } else { c });
@@ -61,11 +61,11 @@ impl fmt::Write for Short<'_> {
     }
 }
 
-impl Diary {
-    /// Opens the diary of a shard in a folder, which is made if it is not there.
-    pub(crate) fn open(folder: &Path, shard: ShardId) -> io::Result<Self> {
-        fs::create_dir_all(folder)?;
-        let path = folder.join(format!("shard-{}", shard.0));
+impl KeyTrace {
+    /// Opens the key trace of a shard in a directory, which is made if it is not there.
+    pub(crate) fn open(dir: &Path, shard: ShardId) -> io::Result<Self> {
+        fs::create_dir_all(dir)?;
+        let path = dir.join(format!("shard-{}", shard.0));
         let file = File::options().create(true).append(true).open(&path)?;
         let bytes = file.metadata()?.len();
         Ok(Self { path, file, bytes, cause: String::new() })
@@ -75,7 +75,7 @@ impl Diary {
     pub(crate) fn begin(&mut self, input: &Input) {
         self.cause.clear();
         // It ends early where the text is long.
-        let _ = write!(Short(&mut self.cause, MAX_CAUSE), "{input}");
+        let _ = write!(Truncated(&mut self.cause, MAX_CAUSE), "{input}");
     }
 
     /// Notes what a write has changed. Notes that cannot be written are missing, and nothing else.
@@ -89,9 +89,9 @@ impl Diary {
         let mut lines = String::new();
         let time_us = now.as_micros();
         let lacks = |entries: &[(Dot, Entry)], dot| entries.iter().all(|(other, _)| *other != dot);
-        let came = after.iter().filter(|(dot, _)| lacks(before, *dot)).map(|entry| ('+', entry));
-        let went = before.iter().filter(|(dot, _)| lacks(after, *dot)).map(|entry| ('-', entry));
-        for (sign, (_, entry)) in came.chain(went) {
+        let added = after.iter().filter(|(dot, _)| lacks(before, *dot)).map(|entry| ('+', entry));
+        let removed = before.iter().filter(|(dot, _)| lacks(after, *dot)).map(|entry| ('-', entry));
+        for (sign, (_, entry)) in added.chain(removed) {
             let (id, text) = match entry {
                 Entry::Addition(addition) => (addition.add_id.0, String::new()),
                 Entry::Value(value) => (value.put_id.0, text_of(&value.bytes)),
@@ -104,7 +104,7 @@ impl Diary {
             );
         }
         if let Err(error) = self.append(&lines) {
-            tracing::warn!(path = %self.path.display(), %error, "the diary lacks a line");
+            tracing::warn!(path = %self.path.display(), %error, "cannot write the key trace");
         }
     }
 
@@ -125,7 +125,7 @@ impl Diary {
 fn text_of(value: &[u8]) -> String {
     let mut text = String::new();
     // It ends early where the value is long.
-    let _ = Short(&mut text, MAX_VALUE).write_str(str::from_utf8(value).unwrap_or_default());
+    let _ = Truncated(&mut text, MAX_VALUE).write_str(str::from_utf8(value).unwrap_or_default());
     text
 }
 
@@ -153,14 +153,14 @@ mod tests {
     }
 
     #[test]
-    fn a_line_says_what_came_and_what_went_and_a_full_file_becomes_the_old_one() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let mut diary = Diary::open(folder.path(), ShardId(2)).expect("it opens");
+    fn trace_lists_added_and_removed_entries_and_rotates() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut trace = KeyTrace::open(dir.path(), ShardId(2)).expect("it opens");
         let bucket = BucketName::new("carts").expect("a name");
         let key = RecordKey { partition: Partition(0), key: Key::new(bucket, &b"c"[..]) };
-        diary.begin(&Input::Space { short: true });
-        diary.wrote(&key, &Stored::Found(holding(&[1, 2])), Some(&holding(&[2, 3])));
-        let path = folder.path().join("shard-2");
+        trace.begin(&Input::Space { short: true });
+        trace.wrote(&key, &Stored::Found(holding(&[1, 2])), Some(&holding(&[2, 3])));
+        let path = dir.path().join("shard-2");
         let text = fs::read_to_string(&path).expect("it is there");
         let fields = |line: &str| line.split('\t').skip(1).map(str::to_owned).collect::<Vec<_>>();
         let lines: Vec<Vec<String>> = text.lines().map(fields).collect();
@@ -175,8 +175,8 @@ mod tests {
             ]
         };
         assert_eq!(lines, [line("+", "3"), line("-", "1")]);
-        diary.bytes = MAX_BYTES + 1;
-        diary.wrote(&key, &Stored::Absent, Some(&holding(&[4])));
+        trace.bytes = MAX_BYTES + 1;
+        trace.wrote(&key, &Stored::Absent, Some(&holding(&[4])));
         assert_eq!(fs::read_to_string(path.with_extension("old")).expect("the old one"), text);
         assert_eq!(fs::read_to_string(&path).expect("the new one").lines().count(), 1);
     }

@@ -38,7 +38,7 @@ use tokio::sync::oneshot;
 
 pub(crate) use self::{
     exchanges::Exchanges,
-    inbox::{Inbox, Outlet, Refused, ShardEvent, inbox},
+    inbox::{Inbox, InboxReceiver, Refused, ShardEvent, inbox},
     reply::Reply,
     router::Router,
     status::ShardStatus,
@@ -49,7 +49,7 @@ use crate::{
     committer::{Commit, CommitSender, ShardId, Watermarks},
     load::{
         memory::{Memory, Part},
-        throttle::{Foreground, Pace},
+        throttle::{Foreground, Throttle},
     },
     metrics::{RequestKind, ShardMetrics},
 };
@@ -85,11 +85,11 @@ pub(crate) struct Parts<O> {
     pub(crate) shards: u16,
     pub(crate) replica: Replica,
     pub(crate) storage: ShardStorage,
-    pub(crate) outlet: Outlet,
+    pub(crate) receiver: InboxReceiver,
     pub(crate) watermarks: Arc<Watermarks>,
     pub(crate) commits: CommitSender,
     pub(crate) outbound: O,
-    pub(crate) pace: Arc<Pace>,
+    pub(crate) throttle: Arc<Throttle>,
     pub(crate) memory: Arc<Memory>,
     pub(crate) status: Arc<ShardStatus>,
     pub(crate) metrics: ShardMetrics,
@@ -162,7 +162,7 @@ impl<O: Outbound> Shard<O> {
         loop {
             self.now = Instant::now();
             let until = self.timers.next().into_iter().chain(self.page_queue.next()).min();
-            let Ok(first) = self.parts.outlet.receive(self.now, until) else { break };
+            let Ok(first) = self.parts.receiver.receive(self.now, until) else { break };
             self.now = Instant::now();
             if self.run_turn(first) == ControlFlow::Break(()) {
                 break;
@@ -188,7 +188,7 @@ impl<O: Outbound> Shard<O> {
         inputs: &mut usize,
     ) -> ControlFlow<()> {
         while *inputs < TURN_INPUTS
-            && let Some(event) = first.take().or_else(|| self.parts.outlet.receive_more())
+            && let Some(event) = first.take().or_else(|| self.parts.receiver.receive_more())
         {
             let Some(steps) = self.handle(event) else { return ControlFlow::Break(()) };
             *inputs += steps;
@@ -251,7 +251,7 @@ impl<O: Outbound> Shard<O> {
 
     /// Whether nothing is to be processed any more, however much is queued.
     fn has_ended(&self) -> bool {
-        self.has_failed || self.parts.outlet.has_stopped()
+        self.has_failed || self.parts.receiver.has_stopped()
     }
 
     fn request(&mut self, request: Request, reply: oneshot::Sender<Reply>) {
@@ -303,7 +303,7 @@ impl<O: Outbound> Shard<O> {
     fn serve_page(&mut self) -> usize {
         let Some((from, message)) = self.page_queue.take(self.now) else { return 0 };
         self.step(Input::Message { from, message });
-        self.page_queue.pause(self.now + self.parts.pace.page_pause());
+        self.page_queue.pause(self.now + self.parts.throttle.page_pause());
         1
     }
 
@@ -315,7 +315,7 @@ impl<O: Outbound> Shard<O> {
         while self.barriers.front().is_some_and(|barrier| barrier.step <= durable) {
             let Some(Barrier { ticket, since, .. }) = self.barriers.pop_front() else { break };
             if let Some(since) = since {
-                self.parts.pace.observe(Foreground::Copy, self.now.duration_since(since));
+                self.parts.throttle.observe(Foreground::Copy, self.now.duration_since(since));
             }
             self.step(Input::Synced(ticket));
             steps += 1;
@@ -351,8 +351,11 @@ impl<O: Outbound> Shard<O> {
                     });
                 }
                 Effect::SetTimer { timer, after_ms, yields } => {
-                    let after_ms =
-                        if yields { self.parts.pace.stretch_ms(after_ms) } else { after_ms };
+                    let after_ms = if yields {
+                        self.parts.throttle.scale_pause_ms(after_ms)
+                    } else {
+                        after_ms
+                    };
                     self.timers.set(self.now, timer, after_ms);
                 }
                 Effect::CancelTimer(timer) => self.timers.cancel(timer),
@@ -432,7 +435,7 @@ impl<O: Outbound> Shard<O> {
         }
     }
 
-    /// Counts the hints that a hand-off step has sent, and the pass if it ends. Such a step sends
+    /// Counts the hints that a handoff step has sent, and the pass if it ends. Such a step sends
     /// nothing but hints.
     fn count_hints(&mut self, effects: &[Effect]) {
         let is_hint = |effect: &&Effect| matches!(effect, Effect::Send { .. });
@@ -473,7 +476,7 @@ impl<O: Outbound> Shard<O> {
         if let Some(permille) = self.parts.replica.reaped_permille() {
             status.reaps_at.store(permille, Ordering::Relaxed);
         }
-        status.unmended.store(self.parts.replica.unmended(), Ordering::Relaxed);
+        status.unrepaired.store(self.parts.replica.unmended(), Ordering::Relaxed);
         let looks = self.parts.replica.is_looking_for_damage();
         status.looks_for_damage.store(looks, Ordering::Relaxed);
         status.unsynced.store(self.barriers.len(), Ordering::Relaxed);

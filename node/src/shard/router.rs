@@ -23,7 +23,7 @@ use super::{Inbox, Refused, Reply, ShardEvent, shard_of};
 use crate::{
     load::{
         memory::Memory,
-        throttle::{Foreground, Pace},
+        throttle::{Foreground, Throttle},
     },
     metrics::dropped,
     sync::Drain,
@@ -48,7 +48,7 @@ pub(crate) struct Router {
     inboxes: Vec<Inbox>,
     /// Fixed for the cluster's life, and unknown before the first view.
     partitions: OnceLock<Partitions>,
-    pace: Arc<Pace>,
+    throttle: Arc<Throttle>,
     memory: Arc<Memory>,
     clock: WallClock,
     /// Requests in flight.
@@ -61,13 +61,13 @@ pub(crate) struct Router {
 impl Router {
     pub(crate) fn new(
         inboxes: Vec<Inbox>,
-        pace: Arc<Pace>,
+        throttle: Arc<Throttle>,
         memory: Arc<Memory>,
         clock: WallClock,
     ) -> Self {
         Self {
             inboxes,
-            pace,
+            throttle,
             memory,
             partitions: OnceLock::new(),
             clock,
@@ -118,7 +118,7 @@ impl Router {
         // A definite refusal is quick whatever the load, and says nothing about latency.
         if !matches!(&reply.response, Response::Refused(refusal) if refusal.is_definite()) {
             let kind = if is_read { Foreground::Read } else { Foreground::Write };
-            self.pace.observe(kind, began.elapsed());
+            self.throttle.observe(kind, began.elapsed());
         }
         reply
     }

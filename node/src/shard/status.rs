@@ -18,11 +18,11 @@ pub(crate) struct ShardStatus {
     pub(crate) step: AtomicU64,
     /// Number of partitions that are still catching up.
     pub(crate) catching_up: AtomicUsize,
-    /// Number of known damaged records that are not mended yet.
-    pub(crate) unmended: AtomicUsize,
+    /// Number of known damaged records that are not repaired yet.
+    pub(crate) unrepaired: AtomicUsize,
     /// Whether the scan for damage that follows each start is still running.
     pub(crate) looks_for_damage: AtomicBool,
-    /// Number of completed hand-off passes over the hints.
+    /// Number of completed handoff passes over the hints.
     pub(crate) passes: AtomicU64,
     /// Number of hints handed off in the last of these passes.
     pub(crate) handed_over: AtomicU64,

@@ -17,7 +17,7 @@ use cartwheel_protocol::{
 };
 use metrics::Counter;
 
-use super::{cache::RecordCache, key_trace::Diary};
+use super::{cache::RecordCache, key_trace::KeyTrace};
 use crate::{
     committer::{Commit, Overlay, ShardId},
     engine::{EngineError, Entry, Unreadable, checksum},
@@ -43,7 +43,7 @@ pub(crate) struct ShardStorage {
     clock_entries: usize,
     damaged: Counter,
     logged: RefCell<BTreeSet<Bytes>>,
-    diary: Option<Diary>,
+    key_trace: Option<KeyTrace>,
 }
 
 /// Shard of a partition, where a node has this many shards.
@@ -65,7 +65,7 @@ impl ShardStorage {
             clock_entries: 0,
             damaged,
             logged,
-            diary: None,
+            key_trace: None,
         }
     }
 
@@ -74,14 +74,14 @@ impl ShardStorage {
         Self { cache: RecordCache::within(bytes).into(), ..self }
     }
 
-    /// Has a diary kept.
-    pub(crate) fn with_diary(self, diary: Option<Diary>) -> Self {
-        Self { diary, ..self }
+    /// Has a key trace kept.
+    pub(crate) fn with_key_trace(self, key_trace: Option<KeyTrace>) -> Self {
+        Self { key_trace, ..self }
     }
 
     /// Begins a step with this input.
     pub(crate) fn begin_step(&mut self, input: &Input) {
-        self.diary.iter_mut().for_each(|diary| diary.begin(input));
+        self.key_trace.iter_mut().for_each(|key_trace| key_trace.begin(input));
     }
 
     /// Number of the present step.
@@ -207,9 +207,11 @@ impl Storage for ShardStorage {
 
     fn write(&mut self, key: RecordKey, record: Option<Record>) {
         debug_assert!(self.is_own(key.partition), "{key} is another shard's");
-        if self.diary.is_some() {
+        if self.key_trace.is_some() {
             let before = self.read(&key);
-            self.diary.iter_mut().for_each(|diary| diary.wrote(&key, &before, record.as_ref()));
+            self.key_trace
+                .iter_mut()
+                .for_each(|key_trace| key_trace.wrote(&key, &before, record.as_ref()));
         }
         let bytes = engine_key(&key);
         let clock = record.as_ref().map_or(0, |record| record.object.seen().len());
@@ -464,7 +466,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_own_partition_is_the_least_above() {
+    fn next_own_returns_the_shards_next_partition() {
         let engine = Arc::new(MemoryEngine::new());
         for shard in 0..SHARDS {
             let storage = storage(&engine, shard);

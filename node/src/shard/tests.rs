@@ -24,7 +24,7 @@ use crate::{
 /// Time after which every timer of a request is due.
 const STALL: Duration = Duration::from_secs(60);
 /// Time that a thread may take before a test fails.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Messages and reports that left a shard.
 #[derive(Clone, Default)]
@@ -73,7 +73,7 @@ impl One {
     fn new(id: u64, view: &Arc<View>) -> Self {
         let engine = Arc::new(MemoryEngine::new());
         let memory = Arc::new(Memory::from_config(&NodeConfig::default()));
-        let (inbox, outlet) = inbox(64, 64, &memory);
+        let (inbox, receiver) = inbox(64, 64, &memory);
         let watermarks = Arc::new(Watermarks::new(&[0], Box::new(|_, _| {})));
         let limits = committer::Config::default();
         let failed = Box::new(|error| panic!("the committer failed: {error}"));
@@ -87,11 +87,11 @@ impl One {
             shards: 1,
             replica: Replica::new(NodeId(id), Incarnation(id), core),
             storage: ShardStorage::new(overlay, ShardId(0), 1, Counter::noop()),
-            outlet,
+            receiver,
             watermarks,
             commits: committer.sender(),
             outbound: left.clone(),
-            pace: Arc::new(Pace::from_config(&NodeConfig::default())),
+            throttle: Arc::new(Throttle::from_config(&NodeConfig::default())),
             memory,
             status: Arc::default(),
             metrics: ShardMetrics::new(),
@@ -123,7 +123,7 @@ impl One {
         let began = Instant::now();
         while let Some(Barrier { step, .. }) = self.shard.barriers.front() {
             let step = *step;
-            assert!(began.elapsed() < PATIENCE, "step {step} is not durable");
+            assert!(began.elapsed() < TIMEOUT, "step {step} is not durable");
             std::thread::yield_now();
             self.give(ShardEvent::Durable);
         }
@@ -145,7 +145,7 @@ fn request(bucket: &str, name: &str, operation: Operation) -> Request {
 }
 
 #[test]
-fn answers_that_wait_are_taken_before_timers_that_a_stall_made_due() {
+fn queued_responses_are_handled_before_overdue_timers() {
     let view = view(3);
     let mut nodes: Vec<One> = (1..=3).map(|id| One::new(id, &view)).collect();
     let put_id = PutId(7);
@@ -202,7 +202,7 @@ fn a_timer_that_another_of_the_same_turn_set_again_does_not_fire() {
 }
 
 #[test]
-fn pages_that_peers_ask_for_wait_while_requests_suffer_and_requests_do_not() {
+fn page_requests_are_throttled_and_client_requests_are_not() {
     let before = view(1);
     let mut nodes = Vec::new();
     let next = before.layout().step(&[LayoutCommand::Join(member(2))], false);
@@ -218,7 +218,7 @@ fn pages_that_peers_ask_for_wait_while_requests_suffer_and_requests_do_not() {
     for message in asked.iter().chain(&asked) {
         source.inbox.messages(NodeId(2), vec![message.clone()]).expect("there is room");
     }
-    source.shard.parts.pace.slow_down();
+    source.shard.parts.throttle.slow_down();
     source.turn();
     assert_eq!(source.sent().len(), 1, "one a turn");
     source.turn();

@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cancelled_or_set_again_after_it_was_due_is_not_taken() {
+    fn cancelled_or_reset_timer_does_not_fire() {
         let mut timers = Timers::default();
         let now = Instant::now();
         timers.set(now, deadline(1), 10);

@@ -25,7 +25,7 @@ use cartwheel_rpc::{
 use futures::future::join_all;
 use tokio::time::sleep;
 
-use super::listeners::{Doors, answer_callers};
+use super::listeners::{Listeners, answer_handshakes};
 use crate::{
     committer::durable_commits,
     config::NodeConfig,
@@ -41,7 +41,7 @@ use crate::{
 };
 
 /// Time within which the others must answer.
-const ANSWER: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause before a waiting node asks again.
 const ASK_EVERY: Duration = Duration::from_millis(250);
 /// Interval at which a waiting node logs again that it waits.
@@ -76,7 +76,7 @@ impl StoredRuns {
 
     /// Addresses at which somebody may know the node, or be it: those of all members, and those
     /// that are remembered.
-    pub(crate) fn places(&self, saved: Option<&Saved>) -> BTreeSet<Arc<str>> {
+    pub(crate) fn addresses(&self, saved: Option<&Saved>) -> BTreeSet<Arc<str>> {
         let listed = saved.iter().flat_map(|saved| saved.view.layouts());
         let members = listed.flat_map(|layout| layout.members()).map(|member| &member.address);
         members.chain(self.known.iter().map(|known| &known.address)).cloned().collect()
@@ -87,24 +87,24 @@ impl StoredRuns {
 pub(crate) struct Claimant {
     /// Identity that it will have; its runs include the one that is to begin.
     identity: Identity,
-    /// Folder of its store.
+    /// Directory of its store.
     data: PathBuf,
     /// Addresses at which others may answer: seeds, members, and where the node itself was.
-    places: BTreeSet<Arc<str>>,
+    addresses: BTreeSet<Arc<str>>,
     /// Whether an operator accepts that the store lacks what others remember.
     accepts_loss: bool,
 }
 
 impl Claimant {
-    /// Others may answer at `places`, and at the seeds.
+    /// Others may answer at `addresses`, and at the seeds.
     pub(crate) fn new(
         identity: Identity,
         config: &NodeConfig,
-        mut places: BTreeSet<Arc<str>>,
+        mut addresses: BTreeSet<Arc<str>>,
     ) -> Self {
-        places.extend(config.seed.iter().map(|seed| seed.as_str().into()));
+        addresses.extend(config.seed.iter().map(|seed| seed.as_str().into()));
         let data = config.data.clone();
-        Self { identity, data, places, accepts_loss: config.accept_rollback }
+        Self { identity, data, addresses, accepts_loss: config.accept_rollback }
     }
 
     /// Waits until the node may run, and has its store list the new run. Nobody knows a store that
@@ -115,19 +115,19 @@ impl Claimant {
     pub(crate) async fn claim(
         mut self,
         store: &Store,
-        doors: &Doors,
+        listeners: &Listeners,
     ) -> Result<Identity, NodeError> {
         let mut identity = self.identity.clone();
         if store.has_served {
             let asked = identity.clone();
             let decide = move |hello: Hello| std::future::ready(answer(&asked, &hello));
             let past = tokio::select! {
-                free = self.ask_until_free(&doors.pages) => free?,
-                never = answer_callers(doors, decide) => match never {},
+                free = self.ask_until_free(&listeners.pages) => free?,
+                never = answer_handshakes(listeners, decide) => match never {},
             };
             identity.runs = Arc::new(identity.runs.with_past(past));
         }
-        let address: Arc<str> = doors.address.to_string().into();
+        let address: Arc<str> = listeners.address.to_string().into();
         let own = |run: &Run| Sighting { node: identity.node, run: *run, address: address.clone() };
         let runs: Vec<Sighting> = identity.runs.past().runs().iter().map(own).collect();
         write_own_runs(store.engine.as_ref(), &runs)?;
@@ -145,7 +145,7 @@ impl Claimant {
                 Claim::Free => return Ok(past),
                 Claim::Held(other) => {
                     if logged.is_none_or(|at| at.elapsed() >= LOG_EVERY) {
-                        let why = reason_to_wait(&self.identity, &other);
+                        let why = wait_reason(&self.identity, &other);
                         tracing::warn!("{why}");
                         pages.wait_for(why);
                         logged = Some(Instant::now());
@@ -169,19 +169,19 @@ impl Claimant {
         loop {
             let known =
                 heard.iter().filter_map(|other| Some(other.knows.as_ref()?.address.clone()));
-            self.places.extend(known);
-            let new: Vec<Arc<str>> = self.places.difference(&asked).cloned().collect();
+            self.addresses.extend(known);
+            let new: Vec<Arc<str>> = self.addresses.difference(&asked).cloned().collect();
             if new.is_empty() {
                 return heard;
             }
             let inquiry = self.identity.inquiry();
             let tls = self.identity.tls.as_ref();
-            let ask = |place| inquire(place, &inquiry, tls, ANSWER);
-            let answers = join_all(new.iter().map(|place| ask(place))).await;
-            for (place, answer) in new.iter().zip(answers) {
+            let ask = |target| inquire(target, &inquiry, tls, RESPONSE_TIMEOUT);
+            let answers = join_all(new.iter().map(|target| ask(target))).await;
+            for (target, answer) in new.iter().zip(answers) {
                 match answer {
                     Ok(testimony) => heard.push(testimony),
-                    Err(why) => tracing::debug!(%place, %why, "nobody to ask"),
+                    Err(why) => tracing::debug!(%target, %why, "nobody to ask"),
                 }
             }
             asked.extend(new);
@@ -189,7 +189,7 @@ impl Claimant {
     }
 }
 
-fn reason_to_wait(identity: &Identity, other: &Sighting) -> String {
+fn wait_reason(identity: &Identity, other: &Sighting) -> String {
     let Identity { node, address, .. } = identity;
     format!(
         "{other} runs as node {node} too: this process, at {address}, waits until that one has \

@@ -1,4 +1,4 @@
-//! Doors of a node: the socket for peers and clients, and the HTTP pages, which answer as soon as
+//! Listeners of a node: the socket for peers and clients, and the HTTP pages, which answer as soon as
 //! they are open.
 
 use std::{
@@ -31,8 +31,8 @@ const CONNECTIONS: usize = 256;
 /// Pause after a connection could not be accepted.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Open doors. Dropped, they are closed.
-pub(crate) struct Doors {
+/// Open listeners. Dropped, they are closed.
+pub(crate) struct Listeners {
     pub(crate) listener: TcpListener,
     /// Address of the listener.
     pub(crate) address: SocketAddr,
@@ -47,7 +47,7 @@ pub(crate) struct Doors {
     pub(crate) tasks: JoinSet<()>,
 }
 
-impl Doors {
+impl Listeners {
     /// Listens on the given socket, or on the configured address.
     pub(crate) async fn open(
         given: Option<StdListener>,
@@ -107,16 +107,16 @@ async fn listen(
 
 /// Answers the hello of whoever connects, and closes the connection: the node does not serve yet.
 /// `decide` may take its time, also when nobody is answered any more: this ends by being dropped.
-pub(crate) async fn answer_callers<A: Future<Output = Answer> + Send>(
-    doors: &Doors,
+pub(crate) async fn answer_handshakes<A: Future<Output = Answer> + Send>(
+    listeners: &Listeners,
     decide: impl Fn(Hello) -> A + Clone + Send + 'static,
 ) -> Infallible {
     let room = Arc::new(Semaphore::new(CONNECTIONS));
     loop {
-        match doors.listener.accept().await {
+        match listeners.listener.accept().await {
             Ok((stream, from)) => {
                 let Ok(permit) = room.clone().try_acquire_owned() else { continue };
-                let tls = doors.tls.clone();
+                let tls = listeners.tls.clone();
                 let decide = decide.clone();
                 tokio::spawn(async move {
                     answer(stream, from, tls, decide).await;

@@ -22,9 +22,9 @@ use cartwheel_protocol::{
 };
 
 use self::{
-    bootstrap::{Founder, Heading, Waiting},
-    listeners::Doors,
-    replacement::{await_successor, may_follow},
+    bootstrap::{BootstrapRequest, ClusterWait, Discovery},
+    listeners::Listeners,
+    replacement::{await_successor, can_auto_replace},
 };
 use crate::{
     config::{ClusterFile, ConfigError, NodeConfig, member_line},
@@ -35,7 +35,7 @@ use crate::{
         Binding, Store, StoreError, StoreId, format_store,
         identity::read_identity,
         metadata::read_saved,
-        quarantine::{open_sound, set_aside},
+        quarantine::{open_checked, set_aside},
         store_id,
     },
 };
@@ -48,8 +48,8 @@ pub(crate) struct Prepared {
     pub(crate) first: Option<LayoutHash>,
     pub(crate) store: Store,
     pub(crate) origin: ViewOrigin,
-    /// Doors that were opened to wait for a cluster, and what came of that.
-    pub(crate) waited: Option<(Doors, Heading)>,
+    /// Listeners that were opened to wait for a cluster, and what came of that.
+    pub(crate) waited: Option<(Listeners, Discovery)>,
 }
 
 /// Source of the node's first view.
@@ -58,8 +58,8 @@ pub(crate) enum ViewOrigin {
     Saved(Arc<Saved>),
     /// The cluster file describes it.
     File(Arc<View>),
-    /// None: the node founds a new cluster, of itself alone.
-    Found,
+    /// None: the node bootstraps a new cluster, of itself alone.
+    Bootstrap,
     /// Seeds, or members that dial the node, will tell it.
     Others,
 }
@@ -87,13 +87,13 @@ pub(crate) async fn prepare(
         (Some(file), _) => (file.cluster, None),
         (None, Some(served)) => (served.cluster, None),
         (None, None) => {
-            let doors = Doors::open(given.take(), &config).await?;
-            let address = own_address(&config, doors.address)?;
+            let listeners = Listeners::open(given.take(), &config).await?;
+            let address = own_address(&config, listeners.address)?;
             let seeds = &config.seed[..];
-            let tls = doors.tls.as_ref();
-            let heading = Waiting { store: &id, address, seeds, tls }.wait(&doors).await;
-            config.seed.extend(heading.nodes.iter().cloned());
-            (heading.cluster, Some((doors, heading)))
+            let tls = listeners.tls.as_ref();
+            let discovery = ClusterWait { store: &id, address, seeds, tls }.wait(&listeners).await;
+            config.seed.extend(discovery.nodes.iter().cloned());
+            (discovery.cluster, Some((listeners, discovery)))
         }
     };
     let layout = file.as_ref().map(|file| file.layout().map(|layout| layout.hash())).transpose()?;
@@ -101,9 +101,10 @@ pub(crate) async fn prepare(
     let binding = Binding { cluster, layout, engine };
     let store = open_store(&config, binding, &id).await?;
     read_disk(move || {
-        let founds = waited.as_ref().is_some_and(|(_, heading)| heading.founder.is_some());
-        let origin = match founds {
-            true => ViewOrigin::Found,
+        let bootstraps =
+            waited.as_ref().is_some_and(|(_, discovery)| discovery.bootstrap.is_some());
+        let origin = match bootstraps {
+            true => ViewOrigin::Bootstrap,
             false => origin(&config, file.as_ref(), &store)?,
         };
         Ok(Prepared { config, cluster, first: layout, store, origin, waited })
@@ -120,9 +121,9 @@ async fn open_store(
 ) -> Result<Store, NodeError> {
     let data = config.data.clone();
     let cache_mib = config.cache_mib() - config.record_cache_mib();
-    let open = move || Ok(open_sound(&data, binding, cache_mib)?);
+    let open = move || Ok(open_checked(&data, binding, cache_mib)?);
     match read_disk(open.clone()).await {
-        Err(NodeError::Store(StoreError::Unusable { why, .. })) if may_follow(config) => {
+        Err(NodeError::Store(StoreError::Unusable { why, .. })) if can_auto_replace(config) => {
             tracing::warn!(%why, "the store cannot serve again; may a new node take its place?");
             await_successor(config, binding.cluster, id).await?;
             let data = config.data.clone();
@@ -229,19 +230,19 @@ fn own_member(config: &NodeConfig, store: &StoreId, address: Arc<str>) -> Member
 }
 
 impl Prepared {
-    /// The open doors, with further routes at the HTTP port, and the operator who waits at them
-    /// until a cluster is founded.
-    pub(crate) async fn doors(
+    /// The open listeners, with further routes at the HTTP port, and the operator who waits at them
+    /// until a cluster is bootstrapped.
+    pub(crate) async fn listeners(
         &mut self,
         given: Option<StdListener>,
         routes: Option<Routes>,
-    ) -> Result<(Doors, Option<Founder>), NodeError> {
-        let (doors, founder) = match self.waited.take() {
-            Some((doors, heading)) => (doors, heading.founder),
-            None => (Doors::open(given, &self.config).await?, None),
+    ) -> Result<(Listeners, Option<BootstrapRequest>), NodeError> {
+        let (listeners, bootstrap) = match self.waited.take() {
+            Some((listeners, discovery)) => (listeners, discovery.bootstrap),
+            None => (Listeners::open(given, &self.config).await?, None),
         };
-        doors.add(routes);
-        Ok((doors, founder))
+        listeners.add(routes);
+        Ok((listeners, bootstrap))
     }
 
     /// Address under which others reach this node, which listens on `listens`, and did on `before`
@@ -258,7 +259,7 @@ impl Prepared {
         let view = match &self.origin {
             ViewOrigin::Saved(saved) => Some(&saved.view),
             ViewOrigin::File(view) => Some(view),
-            ViewOrigin::Found | ViewOrigin::Others => None,
+            ViewOrigin::Bootstrap | ViewOrigin::Others => None,
         };
         let has_moved = before.is_some_and(|before| before != listens.to_string());
         if let Some(member) = view.and_then(|view| view.member(self.store.id.id))
@@ -283,7 +284,7 @@ impl Prepared {
         Ok(match &self.origin {
             ViewOrigin::Saved(saved) => (Some(saved.clone()), true),
             ViewOrigin::File(view) => (Some(Arc::new(Saved::new(view.clone()))), false),
-            ViewOrigin::Found => {
+            ViewOrigin::Bootstrap => {
                 let me = own_member(&self.config, &self.store.id, address.clone());
                 let layout = Layout::form([me], Partitions::DEFAULT, Bucket::built_in())?;
                 let view = Arc::new(View::new(Arc::new(layout)));

@@ -29,45 +29,45 @@ use crate::{
 };
 
 /// Time for which a node asks before it stops. The others must come to suspect it first.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Pause between two rounds of questions.
 const ASK_EVERY: Duration = Duration::from_millis(500);
 
 /// Whether the node may be followed by a new one without an operator: that needs a name, under
 /// which the new one takes its place, and a seed.
-pub(crate) fn may_follow(config: &NodeConfig) -> bool {
+pub(crate) fn can_auto_replace(config: &NodeConfig) -> bool {
     config.name.is_some() && !config.seed.is_empty()
 }
 
 /// Has the members decree that its successor replaces `old`, whose store is the configured one.
 ///
 /// # Errors
-/// [`NodeError::NoSuccession`] with the last reason, when there is no decree in time.
+/// [`NodeError::NoReplacement`] with the last reason, when there is no decree in time.
 pub(crate) async fn await_successor(
     config: &NodeConfig,
     cluster: ClusterId,
     old: &StoreId,
 ) -> Result<(), NodeError> {
     let new = successor_of(&config.data)?;
-    let mut succession = Succession { config, cluster, old: old.id, new, changes: Vec::new() };
+    let mut replacement = Replacement { config, cluster, old: old.id, new, changes: Vec::new() };
     let began = Instant::now();
     loop {
         let mut why = String::new();
         for seed in &config.seed {
-            match succession.ask(seed).await {
+            match replacement.ask(seed).await {
                 Ok(()) => return Ok(()),
                 Err(reason) => why = format!("{seed}: {reason}"),
             }
         }
-        if began.elapsed() >= PATIENCE {
-            succession.withdraw().await;
-            return Err(NodeError::NoSuccession { node: old.id, why });
+        if began.elapsed() >= TIMEOUT {
+            replacement.withdraw().await;
+            return Err(NodeError::NoReplacement { node: old.id, why });
         }
         sleep(ASK_EVERY).await;
     }
 }
 
-struct Succession<'a> {
+struct Replacement<'a> {
     config: &'a NodeConfig,
     cluster: ClusterId,
     old: NodeId,
@@ -77,7 +77,7 @@ struct Succession<'a> {
     changes: Vec<NewChange>,
 }
 
-impl Succession<'_> {
+impl Replacement<'_> {
     /// Asks one member whether the replacement is decreed, and stages it if not. The error is what
     /// is waited for, or why the member does not answer.
     async fn ask(&mut self, seed: &str) -> Result<(), String> {
@@ -175,13 +175,13 @@ mod tests {
     }
 
     #[test]
-    fn a_majority_must_live_and_must_have_missed_the_node() {
+    fn replacement_needs_a_live_majority_that_suspects_the_node() {
         let config = &NodeConfig::default();
         let cluster = ClusterId(7);
         let old = NodeId(1);
         let new = NodeId(9);
-        let succession = Succession { config, cluster, old, new, changes: Vec::new() };
-        let asked = |suspected: &[u64]| succession.seat(&members(suspected)).map(|seat| seat.zone);
+        let replacement = Replacement { config, cluster, old, new, changes: Vec::new() };
+        let asked = |suspected: &[u64]| replacement.seat(&members(suspected)).map(|seat| seat.zone);
         assert_eq!(asked(&[1, 2]), Ok("z1".to_owned()));
         assert!(asked(&[2]).expect_err("it seems to live").contains("not suspected yet"));
         assert!(asked(&[1, 2, 3]).expect_err("no majority").contains("2 of 5 members live"));

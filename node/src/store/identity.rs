@@ -41,7 +41,7 @@ impl Identity {
     }
 
     /// Computes the checksum that the file must have.
-    fn count(&self) -> Result<String, String> {
+    fn compute_checksum(&self) -> Result<String, String> {
         let text = Self { checksum: None, ..self.clone() }.text()?;
         Ok(format!("{:016x}", xxh3_64(text.as_bytes())))
     }
@@ -60,11 +60,11 @@ pub(crate) fn read_identity(data: &Path) -> Result<(StoreId, Option<Binding>), S
     let bad = |reason: String| StoreError::Identity { path: path.clone(), reason };
     let identity: Identity =
         toml::from_str(&text).map_err(|error| bad(error.message().replace('\n', " ")))?;
-    let counted = identity.count().map_err(&bad)?;
-    if identity.checksum.as_ref() != Some(&counted) {
+    let computed = identity.compute_checksum().map_err(&bad)?;
+    if identity.checksum.as_ref() != Some(&computed) {
         let stored = identity.checksum.as_deref().unwrap_or("missing");
         return Err(bad(format!(
-            "its checksum is {stored} and that of its content {counted}: it is damaged or was \
+            "its checksum is {stored} and that of its content {computed}: it is damaged or was \
              edited, and under another id the node would deny what it acknowledged; restore the \
              file, or format a new store, which is a new node"
         )));
@@ -114,7 +114,7 @@ pub(crate) fn write_identity(
         checksum: None,
     };
     let bad = |reason| StoreError::Identity { path: path.clone(), reason };
-    identity.checksum = Some(identity.count().map_err(bad)?);
+    identity.checksum = Some(identity.compute_checksum().map_err(bad)?);
     let text = identity.text().map_err(bad)?;
     durable::write(&path, &text).map_err(|source| StoreError::Io { path, source })
 }
@@ -125,70 +125,73 @@ mod tests {
 
     use super::*;
 
-    fn written(folder: &Path) -> (StoreId, Binding) {
+    fn written(dir: &Path) -> (StoreId, Binding) {
         let store = StoreId { id: NodeId(0x1f2e), name: "n1".to_owned() };
         let layout = Some(LayoutHash(0x1a));
         let served = Binding { cluster: ClusterId(7), layout, engine: EngineKind::Sled };
-        write_identity(folder, &store, Some(served)).expect("it is written");
+        write_identity(dir, &store, Some(served)).expect("it is written");
         (store, served)
     }
 
-    fn refused(folder: &Path) -> String {
-        read_identity(folder).expect_err("it is refused").to_string()
+    fn refused(dir: &Path) -> String {
+        read_identity(dir).expect_err("it is refused").to_string()
     }
 
     #[test]
     fn a_broken_identity_names_the_file() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         for text in
             ["format = 9\nid = \"n1\"\nname = \"n1\"", "format = 1\nid = \"x\"\nname = \"\"", "?"]
         {
-            fs::write(folder.path().join(IDENTITY), text).expect("a file");
-            assert!(refused(folder.path()).contains(IDENTITY));
+            fs::write(dir.path().join(IDENTITY), text).expect("a file");
+            assert!(refused(dir.path()).contains(IDENTITY));
         }
     }
 
     #[test]
     fn store_of_another_format_is_refused_also_by_salvage() {
-        let folder = tempfile::tempdir().expect("a folder");
-        written(folder.path());
-        let path = folder.path().join(IDENTITY);
+        let dir = tempfile::tempdir().expect("a directory");
+        written(dir.path());
+        let path = dir.path().join(IDENTITY);
         let text = fs::read_to_string(&path).expect("text");
         let mut identity = Identity { format: 9, ..toml::from_str(&text).expect("an identity") };
-        identity.checksum = identity.count().ok();
+        identity.checksum = identity.compute_checksum().ok();
         fs::write(&path, identity.text().expect("TOML")).expect("a file");
-        assert!(refused(folder.path()).contains("it has format 9"));
-        let salvaged = crate::Salvage::open(folder.path(), &folder.path().join("copy"));
+        assert!(refused(dir.path()).contains("it has format 9"));
+        let salvaged = crate::Salvage::open(dir.path(), &dir.path().join("copy"));
         assert!(matches!(salvaged, Err(StoreError::OtherFormat { .. })));
     }
 
     #[test]
     fn an_edited_identity_is_refused() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let (store, served) = written(folder.path());
-        assert_eq!(read_identity(folder.path()).expect("its own"), (store, Some(served)));
-        let path = folder.path().join(IDENTITY);
+        let dir = tempfile::tempdir().expect("a directory");
+        let (store, served) = written(dir.path());
+        assert_eq!(read_identity(dir.path()).expect("its own"), (store, Some(served)));
+        let path = dir.path().join(IDENTITY);
         let text = fs::read_to_string(&path).expect("text");
         fs::write(&path, text.replace("n1f2e", "n1f2f")).expect("a file");
-        let said = refused(folder.path());
-        assert!(said.contains("checksum") && said.contains("format a new store"), "{said}");
+        let message = refused(dir.path());
+        assert!(
+            message.contains("checksum") && message.contains("format a new store"),
+            "{message}"
+        );
         let bare: Vec<&str> = text.lines().filter(|line| !line.starts_with("checksum")).collect();
         fs::write(&path, bare.join("\n")).expect("a file");
-        assert!(refused(folder.path()).contains("checksum is missing"));
+        assert!(refused(dir.path()).contains("checksum is missing"));
     }
 
     #[test]
-    fn a_flipped_bit_makes_nobody_else_of_a_node() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let whole = written(folder.path());
-        let path = folder.path().join(IDENTITY);
+    fn flipped_bit_never_changes_the_identity() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let whole = written(dir.path());
+        let path = dir.path().join(IDENTITY);
         let bytes = fs::read(&path).expect("bytes");
         let mut refused = 0;
         for bit in 0..8 * bytes.len() {
             let mut flipped = bytes.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
             fs::write(&path, flipped).expect("a file");
-            match read_identity(folder.path()) {
+            match read_identity(dir.path()) {
                 Ok(read) => assert_eq!(read, (whole.0.clone(), Some(whole.1)), "bit {bit}"),
                 Err(_) => refused += 1,
             }

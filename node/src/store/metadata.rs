@@ -118,7 +118,7 @@ mod tests {
     use crate::engine::MemoryEngine;
 
     #[test]
-    fn what_was_saved_is_read_back_and_damage_is_told() {
+    fn saved_state_round_trips_and_corruption_is_reported() {
         let engine = MemoryEngine::new();
         assert_eq!(read_saved(&engine).expect("the engine reads"), None);
         let member = Member {

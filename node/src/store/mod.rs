@@ -1,4 +1,4 @@
-//! Node store: the folder of a node, with its identity and its records.
+//! Node store: the directory of a node, with its identity and its records.
 //!
 //! ```text
 //! node.toml        format, id, name; once it has served, its cluster, first layout and engine
@@ -8,7 +8,7 @@
 //! sled/ or fjall/  the engine's
 //! ```
 //!
-//! A node *is* its disk: its id is drawn when the folder is formatted, and never again. So a wiped
+//! A node *is* its disk: its id is drawn when the directory is formatted, and never again. So a wiped
 //! disk is another node (rule W1).
 
 pub(crate) mod identity;
@@ -65,19 +65,19 @@ pub struct StoreId {
 /// Error of a node's store.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// The folder holds no store.
+    /// The directory holds no store.
     #[error(
         "{} is not a store; make one with `cartwheel format --data {} --name NAME`",
         path.display(), path.display()
     )]
     NotFormatted {
-        /// Folder of the store.
+        /// Directory of the store.
         path: PathBuf,
     },
-    /// The folder in which to format a store is not empty.
+    /// The directory in which to format a store is not empty.
     #[error("{} is not empty: it is {found}; nothing was changed", path.display())]
     NotEmpty {
-        /// Folder of the store.
+        /// Directory of the store.
         path: PathBuf,
         /// Its content.
         found: String,
@@ -88,7 +88,7 @@ pub enum StoreError {
     /// The store belongs to another cluster.
     #[error("the store in {} belongs to cluster {stored}, not to {asked}", path.display())]
     OtherCluster {
-        /// Folder of the store.
+        /// Directory of the store.
         path: PathBuf,
         /// Cluster that the store has served.
         stored: ClusterId,
@@ -104,7 +104,7 @@ pub enum StoreError {
         path.display()
     )]
     OtherLayout {
-        /// Folder of the store.
+        /// Directory of the store.
         path: PathBuf,
         /// First layout when the store first served.
         stored: LayoutHash,
@@ -118,7 +118,7 @@ pub enum StoreError {
         path.display()
     )]
     OtherEngine {
-        /// Folder of the store.
+        /// Directory of the store.
         path: PathBuf,
         /// Engine of the store.
         stored: EngineKind,
@@ -131,7 +131,7 @@ pub enum StoreError {
         path.display()
     )]
     OtherFormat {
-        /// Folder of the store.
+        /// Directory of the store.
         path: PathBuf,
         /// What shows that the format differs.
         found: String,
@@ -142,9 +142,9 @@ pub enum StoreError {
         path.display(), records.display()
     )]
     Lost {
-        /// Folder of the store.
+        /// Directory of the store.
         path: PathBuf,
-        /// Folder in which the records were.
+        /// Directory in which the records were.
         records: PathBuf,
     },
     /// The store has served, and cannot serve any more.
@@ -155,7 +155,7 @@ pub enum StoreError {
         path.display()
     )]
     Unusable {
-        /// Folder of the store.
+        /// Directory of the store.
         path: PathBuf,
         /// Reason.
         why: Box<Self>,
@@ -168,7 +168,7 @@ pub enum StoreError {
         path.display()
     )]
     Forgotten {
-        /// Folder of the store.
+        /// Directory of the store.
         path: PathBuf,
     },
     /// The identity file is damaged or invalid.
@@ -182,13 +182,13 @@ pub enum StoreError {
     /// Another process serves the store.
     #[error("the store in {} is in use by another process", path.display())]
     InUse {
-        /// Folder of the store.
+        /// Directory of the store.
         path: PathBuf,
     },
     /// Error of the file system.
     #[error("{}: {source}", path.display())]
     Io {
-        /// Path of the file or folder.
+        /// Path of the file or directory.
         path: PathBuf,
         /// Error of the operating system.
         source: io::Error,
@@ -229,7 +229,7 @@ pub(crate) struct Binding {
     pub(crate) engine: EngineKind,
 }
 
-/// Formats a store in `data`, a folder that is empty or absent, with a random id.
+/// Formats a store in `data`, a directory that is empty or absent, with a random id.
 ///
 /// # Errors
 /// [`StoreError::NotEmpty`], [`StoreError::Name`], [`StoreError::Io`].
@@ -246,7 +246,7 @@ pub(crate) fn format_store_of(data: &Path, store: StoreId) -> Result<StoreId, St
     }
     let failed = |source| StoreError::Io { path: data.to_owned(), source };
     let not_empty = |found| StoreError::NotEmpty { path: data.to_owned(), found };
-    durable::create_folder(data).map_err(failed)?;
+    durable::create_dir(data).map_err(failed)?;
     match read_identity(data) {
         Ok((store, _)) => {
             return Err(not_empty(format!("the store of {} {}", store.name, store.id)));
@@ -302,7 +302,7 @@ impl Store {
             check_binding(data, served, asked)?;
         }
         let options = Options { cache_bytes: cache_mib << 20, ..Options::default() };
-        let engine = engine::open(asked.engine, &asked.engine.folder(data), &options)?;
+        let engine = engine::open(asked.engine, &asked.engine.dir(data), &options)?;
         check_key_space(data, engine.as_ref())?;
         let has_served = served.is_some();
         let was_clean = data.join(CLEAN).exists() || !has_served;
@@ -351,7 +351,7 @@ fn check_binding(data: &Path, bound: Binding, asked: Binding) -> Result<(), Stor
         let asked = asked.engine;
         return Err(StoreError::OtherEngine { path, stored, asked });
     }
-    let records = bound.engine.folder(data);
+    let records = bound.engine.dir(data);
     match bound.engine {
         EngineKind::Memory => Err(StoreError::Forgotten { path }),
         EngineKind::Sled | EngineKind::Fjall => match fs::read_dir(&records)
@@ -362,7 +362,7 @@ fn check_binding(data: &Path, bound: Binding, asked: Binding) -> Result<(), Stor
             Err(source) if source.kind() == io::ErrorKind::NotFound => {
                 Err(StoreError::Lost { path, records })
             }
-            // A folder that cannot be listed may still hold the records.
+            // A directory that cannot be listed may still hold the records.
             Ok(Some(Err(source))) | Err(source) => Err(StoreError::Io { path: records, source }),
         },
     }
@@ -384,7 +384,7 @@ pub(crate) fn engine_key(key: &RecordKey) -> Bytes {
     Bytes::from([&[RECORDS], bytes.as_slice()].concat())
 }
 
-/// Locks the folder against other processes while the file is held.
+/// Locks the directory against other processes while the file is held.
 pub(crate) fn lock(data: &Path) -> Result<File, StoreError> {
     let path = data.join(LOCK);
     let failed = |source| StoreError::Io { path: path.clone(), source };

@@ -3,9 +3,9 @@
 //!
 //! A node is its disk. If the records of a store are gone or unreadable, its node cannot come back:
 //! under its id it would deny what it acknowledged. Another node can, with an empty store and the
-//! same name and address, if the others can do without the old one (`succession.rs`). It joins as
+//! same name and address, if the others can do without the old one (`replacement.rs`). It joins as
 //! every new node does, and takes the place of the old one while that is suspected. Nothing is
-//! deleted: the old folder stays beside the new one.
+//! deleted: the old directory stays beside the new one.
 
 use std::{
     ffi::OsString,
@@ -28,16 +28,20 @@ use crate::{
     system::durable,
 };
 
-/// File in the folder of a store: the id of the node that is to replace its own.
+/// File in the directory of a store: the id of the node that is to replace its own.
 const SUCCESSOR: &str = "successor";
 
 /// Opens a store as [`Store::open`] does, and refuses one whose records are gone or unreadable as
 /// [`StoreError::Unusable`]: another node can take its place (rule W1).
 ///
 /// A store that never served has nothing to deny, and a new one would fare no better.
-pub(crate) fn open_sound(data: &Path, asked: Binding, cache_mib: u64) -> Result<Store, StoreError> {
+pub(crate) fn open_checked(
+    data: &Path,
+    asked: Binding,
+    cache_mib: u64,
+) -> Result<Store, StoreError> {
     let opened = Store::open(data, asked, cache_mib).and_then(|store| {
-        check_notes(store.engine.as_ref())?;
+        check_metadata(store.engine.as_ref())?;
         Ok(store)
     });
     match opened {
@@ -93,7 +97,7 @@ pub(crate) fn set_aside(data: &Path, why: &dyn fmt::Display) -> Result<(), Store
 
 /// Checks that the node's own notes beside the records can be read. Without its view, or its
 /// shards' step numbers, it cannot go on even if all records are there.
-fn check_notes(engine: &dyn Engine) -> Result<(), EngineError> {
+fn check_metadata(engine: &dyn Engine) -> Result<(), EngineError> {
     check_steps(engine)?;
     read_saved(engine).map(drop)
 }
@@ -124,25 +128,25 @@ fn is_unusable(error: &StoreError) -> bool {
     }
 }
 
-/// Moves a store's folder aside: to the first free name beside it.
+/// Moves a store's directory aside: to the first free name beside it.
 fn move_aside(data: &Path) -> Result<PathBuf, StoreError> {
     let failed = |source| StoreError::Io { path: data.to_owned(), source };
     // Nobody serves the store, and nobody else is about to move it.
     let _lock = lock(data)?;
-    // If the folder is a link, its target is moved, and the new folder is created there.
-    let folder = data.canonicalize().map_err(failed)?;
+    // If the directory is a link, its target is moved, and the new directory is created there.
+    let dir = data.canonicalize().map_err(failed)?;
     for number in 1_u32.. {
-        let mut aside = OsString::from(&folder);
+        let mut aside = OsString::from(&dir);
         aside.push(format!(".set-aside-{number}"));
         let aside = PathBuf::from(aside);
         if aside.exists() {
             continue;
         }
-        fs::rename(&folder, &aside).map_err(failed)?;
-        fs::create_dir(&folder).map_err(failed)?;
-        // A power loss must not bring the old folder back once the new node has acknowledged
+        fs::rename(&dir, &aside).map_err(failed)?;
+        fs::create_dir(&dir).map_err(failed)?;
+        // A power loss must not bring the old directory back once the new node has acknowledged
         // writes.
-        if let Some(parent) = folder.parent() {
+        if let Some(parent) = dir.parent() {
             File::open(parent).and_then(|parent| parent.sync_all()).map_err(failed)?;
         }
         return Ok(aside);
@@ -166,10 +170,10 @@ mod tests {
 
     /// Opens a store. One that cannot serve again is set aside for a new node.
     fn reopen(data: &Path, asked: Binding) -> Result<Store, StoreError> {
-        match open_sound(data, asked, 1) {
+        match open_checked(data, asked, 1) {
             Err(StoreError::Unusable { why, .. }) => {
                 set_aside(data, &why)?;
-                open_sound(data, asked, 1)
+                open_checked(data, asked, 1)
             }
             opened => opened,
         }
@@ -177,11 +181,12 @@ mod tests {
 
     #[test]
     fn a_store_that_cannot_serve_again_is_set_aside_whole_and_a_new_one_has_its_name() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let data = folder.path().join("data");
+        let dir = tempfile::tempdir().expect("a directory");
+        let data = dir.path().join("data");
         let damage = || fs::remove_file(data.join("sled").join("db")).expect("its log");
         let open = |may_replace| {
-            let store = if may_replace { reopen(&data, HOME) } else { open_sound(&data, HOME, 1) }?;
+            let store =
+                if may_replace { reopen(&data, HOME) } else { open_checked(&data, HOME, 1) }?;
             store.begin()?;
             Ok::<_, StoreError>(store.id.clone())
         };
@@ -189,13 +194,13 @@ mod tests {
         for number in 1..=2 {
             assert_eq!(open(true).expect("a sound store").id, ids[number - 1]);
             damage();
-            let said = open(false).expect_err("it may not be quarantined").to_string();
+            let message = open(false).expect_err("it may not be quarantined").to_string();
             for part in ["--name, --seed and --join", "rule W1", "data"] {
-                assert!(said.contains(part), "{part} is missing in: {said}");
+                assert!(message.contains(part), "{part} is missing in: {message}");
             }
             let new = open(true).expect("a new store");
             assert!(new.name == "n1" && !ids.contains(&new.id), "{new:?}");
-            let aside = folder.path().join(format!("data.set-aside-{number}"));
+            let aside = dir.path().join(format!("data.set-aside-{number}"));
             assert_eq!(store_id(&aside).expect("the old store").id, ids[number - 1]);
             assert!(aside.join("sled").join("conf").exists(), "nothing was deleted");
             ids.push(new.id);
@@ -203,9 +208,9 @@ mod tests {
     }
 
     #[test]
-    fn the_node_that_replaces_another_is_chosen_once_until_the_store_serves_after_all() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let data = folder.path().join("data");
+    fn successor_id_is_stable_until_the_store_serves_again() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let data = dir.path().join("data");
         let first = format_store(&data, "n1").expect("a store").id;
         forget_successor(&data).expect("there is none");
         let chosen = successor_of(&data).expect("an id");
@@ -219,11 +224,11 @@ mod tests {
     }
 
     #[test]
-    fn a_store_whose_own_notes_are_damaged_is_set_aside_as_one_that_cannot_be_opened() {
+    fn store_with_corrupt_metadata_is_set_aside() {
         use crate::engine::Batch;
 
-        let folder = tempfile::tempdir().expect("a folder");
-        let data = folder.path().join("data");
+        let dir = tempfile::tempdir().expect("a directory");
+        let data = dir.path().join("data");
         let mut last = format_store(&data, "n1").expect("a store").id;
         for note in [vec![STEP_PREFIX, 0, 0], vec![STEP_PREFIX + 1]] {
             let store = Store::open(&data, HOME, 1).expect("it opens");
@@ -232,8 +237,8 @@ mod tests {
             batch.write(note.into(), Some(vec![1, 2, 3].into()));
             store.engine.commit(batch).expect("it is written");
             drop(store);
-            let said = open_sound(&data, HOME, 1).err().expect("it is refused");
-            assert!(said.to_string().contains("data"), "{said}");
+            let message = open_checked(&data, HOME, 1).err().expect("it is refused");
+            assert!(message.to_string().contains("data"), "{message}");
             let new = reopen(&data, HOME).expect("a new store");
             assert_ne!(new.id.id, last);
             last = new.id.id;
@@ -241,11 +246,11 @@ mod tests {
     }
 
     #[test]
-    fn a_store_that_was_found_damaged_in_use_is_set_aside_and_one_of_a_later_build_is_not() {
+    fn store_marked_corrupt_is_set_aside_but_a_newer_format_is_not() {
         use crate::engine::{Batch, checksum};
 
-        let folder = tempfile::tempdir().expect("a folder");
-        let data = folder.path().join("data");
+        let dir = tempfile::tempdir().expect("a directory");
+        let data = dir.path().join("data");
         let begun = || {
             let id = format_store(&data, "n1").expect("a store").id;
             let store = Store::open(&data, HOME, 1).expect("it opens");
@@ -255,8 +260,8 @@ mod tests {
         let (first, store) = begun();
         drop(store);
         fs::write(data.join("sled").join("damaged"), "page 7\n").expect("a note");
-        let said = open_sound(&data, HOME, 1).err().expect("it is refused").to_string();
-        assert!(said.contains("page 7") && said.contains("rule W1"), "{said}");
+        let message = open_checked(&data, HOME, 1).err().expect("it is refused").to_string();
+        assert!(message.contains("page 7") && message.contains("rule W1"), "{message}");
         assert_ne!(reopen(&data, HOME).expect("a new store").id.id, first);
 
         fs::remove_dir_all(&data).expect("the new store");
@@ -267,15 +272,15 @@ mod tests {
         batch.write(Bytes::copy_from_slice(key), Some(checksum::seal(key, &format)));
         store.engine.commit(batch).expect("it is written");
         drop(store);
-        let said = reopen(&data, HOME).err().expect("it is refused").to_string();
-        assert!(said.contains("format 255; a later build wrote it"), "{said}");
+        let message = reopen(&data, HOME).err().expect("it is refused").to_string();
+        assert!(message.contains("format 255; a later build wrote it"), "{message}");
         assert!(data.join("sled").join("db").exists(), "it is left where it was");
     }
 
     #[test]
     fn a_store_that_never_served_or_is_asked_for_something_else_is_not_set_aside() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let data = folder.path().join("data");
+        let dir = tempfile::tempdir().expect("a directory");
+        let data = dir.path().join("data");
         let refused = |asked| {
             let error = reopen(&data, asked).err();
             error.expect("it is refused")
@@ -292,7 +297,7 @@ mod tests {
         drop(serves);
         let elsewhere = Binding { cluster: ClusterId(8), ..HOME };
         assert!(matches!(refused(elsewhere), StoreError::OtherCluster { .. }));
-        let beside = fs::read_dir(folder.path()).expect("a folder").count();
+        let beside = fs::read_dir(dir.path()).expect("a directory").count();
         assert_eq!(beside, 1, "nothing was set aside");
     }
 }

@@ -15,7 +15,7 @@ use crate::{
     engine::{EngineError, checksum},
 };
 
-/// The file in a node's folder.
+/// The file in a node's directory.
 pub(crate) struct TreeFile {
     path: PathBuf,
     depth: u8,

@@ -13,5 +13,5 @@ pub(crate) use std::sync::{Condvar, Mutex, MutexGuard, atomic};
 pub use self::{
     drain::{Drain, InFlight},
     gate::Gate,
-    wakeup::Bell,
+    wakeup::Wakeup,
 };

@@ -1,6 +1,6 @@
 //! Bell of a shard's inbox: wakes the shard's thread, once for many events.
 //!
-//! A thread that is woken for each request takes the processor from the network's thread, which has
+//! A thread that is woken for each request takes the CPU from the network's thread, which has
 //! more requests to hand over, and makes a turn of each.
 
 use std::{
@@ -14,31 +14,31 @@ use super::{Condvar, Mutex, MutexGuard};
 
 /// Rung after an event is queued, by any thread; one thread waits for it.
 #[derive(Default)]
-pub struct Bell {
+pub struct Wakeup {
     state: Mutex<State>,
-    rung: Condvar,
+    condvar: Condvar,
 }
 
 #[derive(Default)]
 struct State {
     /// Whether it was rung since the last wait ended.
-    was_rung: bool,
+    is_notified: bool,
     /// Whether the thread waits, and nobody has undertaken to wake it.
     is_awaited: bool,
 }
 
 /// Wakes the thread when it is dropped: also with a task that never ran.
-struct Wake(Arc<Bell>);
+struct Wake(Arc<Wakeup>);
 
-impl Bell {
+impl Wakeup {
     /// Ends the present wait, or the next one.
-    pub fn ring(self: &Arc<Self>) {
-        drop(self.undertake());
+    pub fn notify(self: &Arc<Self>) {
+        drop(self.take_waiter());
     }
 
     /// The same, but the thread is woken after the tasks of this runtime that are ready now.
-    pub fn ring_soon(self: &Arc<Self>) {
-        if let Some(wake) = self.undertake()
+    pub fn notify_deferred(self: &Arc<Self>) {
+        if let Some(wake) = self.take_waiter()
             && let Ok(runtime) = Handle::try_current()
         {
             runtime.spawn(async move { drop(wake) });
@@ -46,19 +46,19 @@ impl Bell {
     }
 
     /// Waits until it is rung, at most for this long. It may end sooner.
-    pub fn wait(&self, longest: Duration) {
+    pub fn wait(&self, timeout: Duration) {
         let mut state = self.lock();
-        if !state.was_rung {
+        if !state.is_notified {
             state.is_awaited = true;
-            let waited = self.rung.wait_timeout(state, longest);
+            let waited = self.condvar.wait_timeout(state, timeout);
             state = waited.unwrap_or_else(PoisonError::into_inner).0;
         }
         *state = State::default();
     }
 
-    fn undertake(self: &Arc<Self>) -> Option<Wake> {
+    fn take_waiter(self: &Arc<Self>) -> Option<Wake> {
         let mut state = self.lock();
-        state.was_rung = true;
+        state.is_notified = true;
         std::mem::take(&mut state.is_awaited).then(|| Wake(self.clone()))
     }
 
@@ -69,6 +69,6 @@ impl Bell {
 
 impl Drop for Wake {
     fn drop(&mut self) {
-        self.0.rung.notify_one();
+        self.0.condvar.notify_one();
     }
 }

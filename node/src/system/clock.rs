@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_offset_goes_both_ways_and_never_before_1970() {
+    fn offset_works_in_both_directions_and_saturates_at_the_epoch() {
         const DAY_MS: i64 = 86_400_000;
         let of = |offset_ms| WallClock::with_offset(offset_ms).since_1970();
         let behind = of(-3 * DAY_MS);

@@ -1,4 +1,4 @@
-//! Durable files: writes and folders that survive a power loss.
+//! Durable files: writes and directories that survive a power loss.
 
 use std::{
     fs::{self, File},
@@ -13,7 +13,7 @@ pub(crate) fn write(path: &Path, text: &str) -> io::Result<()> {
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
     fs::rename(&temporary, path)?;
-    sync_folder(parent(path))
+    sync_dir(parent(path))
 }
 
 /// Path under which a file is written before it is renamed; a crash may leave it behind.
@@ -21,32 +21,32 @@ pub(crate) fn temporary(path: &Path) -> PathBuf {
     path.with_extension("new")
 }
 
-/// Creates a folder and its parents, each durable in the one above: otherwise a power loss could
-/// take the folder with all durable files in it.
-pub(crate) fn create_folder(path: &Path) -> io::Result<()> {
+/// Creates a directory and its parents, each durable in the one above: otherwise a power loss could
+/// take the directory with all durable files in it.
+pub(crate) fn create_dir(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
     }
-    let there = path.ancestors().find(|folder| folder.exists()).map(Path::to_owned);
+    let there = path.ancestors().find(|dir| dir.exists()).map(Path::to_owned);
     fs::create_dir_all(path)?;
-    for folder in path.ancestors().skip(1) {
-        sync_folder(folder)?;
-        if Some(folder) == there.as_deref() {
+    for dir in path.ancestors().skip(1) {
+        sync_dir(dir)?;
+        if Some(dir) == there.as_deref() {
             break;
         }
     }
     Ok(())
 }
 
-/// Makes the entries of a folder durable.
-pub(crate) fn sync_folder(path: &Path) -> io::Result<()> {
+/// Makes the entries of a directory durable.
+pub(crate) fn sync_dir(path: &Path) -> io::Result<()> {
     let here = path.as_os_str().is_empty();
     File::open(if here { Path::new(".") } else { path })?.sync_all()
 }
 
-/// Folder that contains a path.
+/// Directory that contains a path.
 pub(crate) fn parent(path: &Path) -> &Path {
-    path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
+    path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 #[cfg(test)]
@@ -54,17 +54,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn folders_are_made_with_all_above_them_and_files_replaced() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let deep = folder.path().join("a/b/c");
-        create_folder(&deep).expect("it is made");
-        create_folder(&deep).expect("it is there");
+    fn creates_parent_directories_and_replaces_files() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let deep = dir.path().join("a/b/c");
+        create_dir(&deep).expect("it is made");
+        create_dir(&deep).expect("it is there");
         let file = deep.join("name.toml");
         for text in ["one", "two"] {
             write(&file, text).expect("it is written");
             assert_eq!(fs::read_to_string(&file).expect("it is there"), text);
         }
         assert!(!temporary(&file).exists());
-        create_folder(&file).expect_err("a file is in the way");
+        create_dir(&file).expect_err("a file is in the way");
     }
 }

@@ -60,7 +60,7 @@ pub(crate) fn allow_open_files(connections: usize) {
     }
 }
 
-/// Memory of the machine, or the limit of this process's control groups where that is less; `None`
+/// Memory of the machine, or the limit of this process's cgroups where that is less; `None`
 /// where the system does not tell.
 pub(crate) fn memory_bytes() -> Option<u64> {
     least_memory_bytes(|path| fs::read_to_string(path).ok())
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_limit_of_a_control_group_above_counts_where_it_is_less_than_the_machine() {
+    fn lower_cgroup_limit_overrides_machine_memory() {
         for (limit, expected) in [("max\n", 8_192), ("9000\n", 8_192), ("4096\n", 4_096)] {
             let files = [
                 ("/proc/meminfo", "MemTotal:       8 kB\nMemFree: 1 kB\n"),

@@ -12,12 +12,12 @@ pub(crate) struct Limits {
     /// The time limit of a peer's acknowledgement of a batch, beside the time that the batch takes
     /// on the slowest link; after it the connection is given up.
     pub(crate) deliver: Duration,
-    /// The bytes a second that a link carries at least.
-    pub(crate) slowest_link: u32,
+    /// The bytes per second that a link carries at least.
+    pub(crate) min_bytes_per_s: u32,
     /// The first pause before a peer is dialled again; it doubles.
-    pub(crate) backoff_least: Duration,
+    pub(crate) min_backoff: Duration,
     /// The longest pause before a peer is dialled again.
-    pub(crate) backoff_most: Duration,
+    pub(crate) max_backoff: Duration,
     /// The limit of queued messages for one peer.
     pub(crate) queued_messages: usize,
     /// The limit of queued bytes for one peer: of messages up to the length of a batch, and of
@@ -46,9 +46,9 @@ impl Default for Limits {
             connect: Duration::from_secs(1),
             handshake: Duration::from_secs(1),
             deliver: Duration::from_secs(2),
-            slowest_link: 128 << 10,
-            backoff_least: Duration::from_millis(20),
-            backoff_most: Duration::from_millis(500),
+            min_bytes_per_s: 128 << 10,
+            min_backoff: Duration::from_millis(20),
+            max_backoff: Duration::from_millis(500),
             queued_messages: 65_536,
             queued_bytes: 64 << 20,
             batch_bytes: 256 << 10,

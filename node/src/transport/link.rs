@@ -30,7 +30,7 @@ pub(super) struct Link {
     filled: Notify,
     gossip_filled: Notify,
     /// Reason why the last attempt to connect failed; `None` while there is a connection.
-    pub(super) trouble: Mutex<Option<String>>,
+    pub(super) connect_error: Mutex<Option<String>>,
     pub(super) stop: watch::Sender<bool>,
     sent: AtomicU64,
     full: AtomicU64,
@@ -81,7 +81,7 @@ impl Link {
             queue: Mutex::default(),
             filled: Notify::new(),
             gossip_filled: Notify::new(),
-            trouble: Mutex::default(),
+            connect_error: Mutex::default(),
             stop: watch::Sender::new(false),
             sent: AtomicU64::new(0),
             full: AtomicU64::new(0),
@@ -158,7 +158,7 @@ impl Link {
 
     pub(super) fn open(&self) {
         lock(&self.queue).is_open = true;
-        *lock(&self.trouble) = None;
+        *lock(&self.connect_error) = None;
         self.opened.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn short_messages_pass_where_long_ones_have_taken_the_memory() {
+    fn short_messages_are_queued_when_long_ones_fill_the_memory() {
         let memory = Arc::new(Gate::new(250));
         let slow = link(&memory);
         let quick = link(&memory);

@@ -45,7 +45,7 @@ pub(crate) use self::{
     limits::Limits,
     pieces::Assembler,
 };
-use self::{link::Link, window::Patience};
+use self::{link::Link, window::SendWindow};
 use crate::sync::Gate;
 
 /// A shard's way to the peers.
@@ -169,10 +169,11 @@ impl TcpPeers {
     }
 
     /// The peers' addresses to which the last attempt to connect failed, each with the reason.
-    pub(crate) fn troubles(&self) -> Vec<(Arc<str>, String)> {
+    pub(crate) fn connect_errors(&self) -> Vec<(Arc<str>, String)> {
         let routes = self.routes.borrow();
-        let trouble = |link: &Arc<Link>| Some((link.address.clone(), lock(&link.trouble).clone()?));
-        routes.values().filter_map(trouble).collect()
+        let connect_error =
+            |link: &Arc<Link>| Some((link.address.clone(), lock(&link.connect_error).clone()?));
+        routes.values().filter_map(connect_error).collect()
     }
 
     /// Returns the counters of each peer.
@@ -191,7 +192,7 @@ impl TcpPeers {
 
     fn dial(&self, node: NodeId, address: Arc<str>) -> Arc<Link> {
         let link = Arc::new(Link::new(address, self.memory.clone()));
-        let dialler = Dialler {
+        let dialer = Dialer {
             node,
             identity: self.identity.clone(),
             limits: self.limits.clone(),
@@ -202,7 +203,7 @@ impl TcpPeers {
         while let Some(ended) = tasks.try_join_next() {
             note_panic(ended);
         }
-        tasks.spawn(dialler.run());
+        tasks.spawn(dialer.run());
         drop(tasks);
         link
     }
@@ -234,7 +235,7 @@ impl fmt::Debug for TcpPeers {
 }
 
 /// The task that keeps one peer connected.
-struct Dialler {
+struct Dialer {
     node: NodeId,
     identity: Identity,
     limits: Limits,
@@ -242,10 +243,10 @@ struct Dialler {
     link: Arc<Link>,
 }
 
-impl Dialler {
+impl Dialer {
     async fn run(self) {
         let mut stop = self.link.stop.subscribe();
-        let dialling = self.dial_for_ever();
+        let dialling = self.reconnect_loop();
         tokio::select! {
             () = dialling => {}
             _ = stop.wait_for(|stop| *stop) => {}
@@ -253,13 +254,13 @@ impl Dialler {
         self.link.close();
     }
 
-    async fn dial_for_ever(&self) {
-        let mut backoff = self.limits.backoff_least;
+    async fn reconnect_loop(&self) {
+        let mut backoff = self.limits.min_backoff;
         let mut was_reported = false;
         loop {
             let closed = match self.connect().await {
                 Ok((stream, welcome)) => {
-                    backoff = self.limits.backoff_least;
+                    backoff = self.limits.min_backoff;
                     was_reported = false;
                     self.link.open();
                     tracing::debug!(peer = %self.node, "connected");
@@ -270,7 +271,7 @@ impl Dialler {
                 }
                 Err(closed) => closed,
             };
-            *lock(&self.link.trouble) = Some(closed.to_string());
+            *lock(&self.link.connect_error) = Some(closed.to_string());
             if !was_reported || is_behind(&closed) {
                 tracing::info!(peer = %self.node, why = %closed, "no connection");
                 self.events.on_closed(self.node, &closed);
@@ -278,7 +279,7 @@ impl Dialler {
             }
             let jitter = rand::random_range(0.5..1.0);
             time::sleep(backoff.mul_f64(jitter)).await;
-            backoff = (backoff * 2).min(self.limits.backoff_most);
+            backoff = (backoff * 2).min(self.limits.max_backoff);
         }
     }
 
@@ -317,9 +318,9 @@ impl Dialler {
             PeerClient::new(client::Config::default(), transport);
         tokio::pin!(dispatch);
         let mut under_way = FuturesOrdered::new();
-        let mut patience = Patience::new(&self.limits, time::Instant::now());
+        let mut window = SendWindow::new(&self.limits, time::Instant::now());
         loop {
-            let may_send = patience.may_send();
+            let may_send = window.may_send();
             tokio::select! {
                 ended = &mut dispatch => {
                     if let Err(error) = ended {
@@ -327,29 +328,29 @@ impl Dialler {
                     }
                     return Closed::Ended;
                 }
-                () = sleep_until(patience.due()), if patience.waits() => {
-                    return Closed::Silent(patience.allowed());
+                () = sleep_until(window.due()), if window.waits() => {
+                    return Closed::Silent(window.allowed());
                 }
                 Some(answer) = under_way.next() => match answer {
-                    Ok(Ok(())) => patience.answered(time::Instant::now()),
+                    Ok(Ok(())) => window.answered(time::Instant::now()),
                     Ok(Err(DeliverError::Overloaded)) => {
-                        patience.answered(time::Instant::now());
+                        window.answered(time::Instant::now());
                         self.link.note_overloaded();
                     }
                     Ok(Err(DeliverError::Undecodable(why))) => return Closed::Undecodable(why),
                     Err(_) => return Closed::Ended,
                 },
                 piece = self.link.next_gossip(), if may_send => {
-                    patience.sent(piece.bytes(), time::Instant::now());
+                    window.sent(piece.bytes(), time::Instant::now());
                     let client = client.clone();
-                    let context = long_enough();
+                    let context = distant_deadline();
                     let call = async move { client.gossip(context, piece).await };
                     under_way.push_back(Either::Left(call));
                 }
                 batch = self.link.batch(&self.limits), if may_send => {
-                    patience.sent(batch.iter().map(Piece::bytes).sum(), time::Instant::now());
+                    window.sent(batch.iter().map(Piece::bytes).sum(), time::Instant::now());
                     let client = client.clone();
-                    let context = long_enough();
+                    let context = distant_deadline();
                     let call = async move { client.deliver(context, batch).await };
                     under_way.push_back(Either::Right(call));
                 }
@@ -364,7 +365,7 @@ fn is_behind(closed: &Closed) -> bool {
 }
 
 /// The context of a call that is given up by other means than its own deadline.
-fn long_enough() -> context::Context {
+fn distant_deadline() -> context::Context {
     let mut context = context::current();
     context.deadline = Instant::now() + Duration::from_secs(3_600);
     context

@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_is_put_together_and_is_whole_only_at_the_end() {
+    fn split_message_is_reassembled_at_its_last_part() {
         for len in [0, 1, 9, 10, 11, 20, 95] {
             let mut assembler = Assembler::default();
             let mut pieces = split(message(len), 10);

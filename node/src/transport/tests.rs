@@ -27,7 +27,7 @@ use tokio::{
 };
 
 use super::{
-    Dialler, Dropped, Identity, Limits, Link, PeerEvents, PeerTransport, Runs, TcpPeers, is_behind,
+    Dialer, Dropped, Identity, Limits, Link, PeerEvents, PeerTransport, Runs, TcpPeers, is_behind,
 };
 use crate::{
     server::{
@@ -37,7 +37,7 @@ use crate::{
     sync::Gate,
 };
 
-pub(crate) const DIALLER: NodeId = NodeId(0xd1);
+pub(crate) const DIALER: NodeId = NodeId(0xd1);
 
 /// The messages among the golden bytes of format 1.
 fn messages() -> Vec<Message> {
@@ -70,11 +70,11 @@ impl PeerEvents for Events {
 
 pub(crate) fn transport(limits: Limits, events: &Arc<Events>) -> TcpPeers {
     let memory = Arc::new(Gate::new(usize::MAX));
-    TcpPeers::new(identity(DIALLER, "127.0.0.1:1"), limits, events.clone(), memory)
+    TcpPeers::new(identity(DIALER, "127.0.0.1:1"), limits, events.clone(), memory)
 }
 
 pub(crate) fn quick() -> Limits {
-    Limits { backoff_most: Duration::from_millis(40), ..Limits::default() }
+    Limits { max_backoff: Duration::from_millis(40), ..Limits::default() }
 }
 
 pub(crate) fn get(timeout_ms: u32) -> Request {
@@ -92,7 +92,7 @@ pub(crate) async fn greet(address: &str, kind: Kind) -> TcpStream {
 }
 
 pub(crate) fn peer() -> Kind {
-    Kind::Peer { node: DIALLER, address: "127.0.0.1:1".into(), past: Past::default() }
+    Kind::Peer { node: DIALER, address: "127.0.0.1:1".into(), past: Past::default() }
 }
 
 #[tokio::test]
@@ -111,7 +111,7 @@ async fn messages_arrive_in_order_whole_or_in_parts() {
         let node = &cluster.nodes[0];
         until("all is delivered", || node.delivered.lock().unwrap().len() == sent.len()).await;
         let delivered = std::mem::take(&mut *node.delivered.lock().unwrap());
-        assert!(delivered.iter().all(|(from, _)| *from == DIALLER));
+        assert!(delivered.iter().all(|(from, _)| *from == DIALER));
         let mut arrived: Vec<Message> = delivered.into_iter().map(|(_, message)| message).collect();
         let mut expected = sent;
         if piece_bytes == 50 {
@@ -146,7 +146,7 @@ async fn gossip_arrives_in_order_whole_or_in_parts_beside_data_and_full_nodes_dr
         let node = &cluster.nodes[0];
         until("all is there", || node.gossip.lock().unwrap().len() == sent.len()).await;
         until("so is the data", || node.delivered.lock().unwrap().len() == sent.len()).await;
-        let expected: Vec<_> = sent.into_iter().map(|message| (DIALLER, message)).collect();
+        let expected: Vec<_> = sent.into_iter().map(|message| (DIALER, message)).collect();
         assert_eq!(*node.gossip.lock().unwrap(), expected);
         *node.refuses_batches.lock().unwrap() = true;
         peers.gossip(node_id(0), &gossip(1)).unwrap();
@@ -158,18 +158,18 @@ async fn gossip_arrives_in_order_whole_or_in_parts_beside_data_and_full_nodes_dr
 }
 
 #[tokio::test]
-async fn a_killed_peer_is_told_at_once_and_dialled_again() {
+async fn killed_peer_is_reported_immediately_and_redialed() {
     let mut cluster = Cluster::start(&Limits::default()).await;
     let events = Arc::new(Events::default());
     let peers = transport(quick(), &events);
     let address = cluster.addresses[0].clone();
-    peers.set_peers([(node_id(0), address.as_str().into()), (DIALLER, "127.0.0.1:1".into())]);
+    peers.set_peers([(node_id(0), address.as_str().into()), (DIALER, "127.0.0.1:1".into())]);
     until("it is opened", || events.heard() == ["n1 opened"]).await;
     cluster.kill(0).await;
     until("it is closed", || events.heard() == ["n1 opened", "n1 closed"]).await;
     assert_eq!(peers.send(node_id(0), &messages()[0]), Err(Dropped::NotConnected));
     assert_eq!(peers.send(node_id(7), &messages()[0]), Err(Dropped::UnknownPeer));
-    assert_eq!(peers.send(DIALLER, &messages()[0]), Err(Dropped::UnknownPeer));
+    assert_eq!(peers.send(DIALER, &messages()[0]), Err(Dropped::UnknownPeer));
     let listener = TcpListener::bind(&address).await.unwrap();
     let node = cluster.nodes[0].clone();
     let identity = identity(node_id(0), &address);
@@ -183,13 +183,13 @@ async fn a_killed_peer_is_told_at_once_and_dialled_again() {
 
 /// A node whose store was put back while nobody could be reached serves until it is told.
 #[tokio::test]
-async fn a_node_that_is_behind_is_told_so_although_it_was_not_connected_before() {
+async fn stale_node_is_notified_without_a_prior_connection() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let refuses = tokio::spawn(async move {
         drop(listener.accept().await.unwrap());
         let run = Run { start: 1, ..Run::UNKNOWN };
-        let known = Sighting { node: DIALLER, run, address: "elsewhere:1".into() };
+        let known = Sighting { node: DIALER, run, address: "elsewhere:1".into() };
         loop {
             let (mut stream, _) = listener.accept().await.unwrap();
             let refused = |_: &Hello| Answer::Refused(Refused::Behind(known.clone()));
@@ -212,9 +212,9 @@ async fn a_node_is_not_behind_where_gossip_has_overtaken_its_hello() {
     let address: Arc<str> = listener.local_addr().unwrap().to_string().into();
     let past = Past::default().begin(Incarnation(1), 70);
     let runs = Arc::new(Runs::new(past, Sightings::default(), Rules::sound()));
-    let dialler = Dialler {
+    let dialer = Dialer {
         node: node_id(0),
-        identity: Identity { runs: runs.clone(), ..identity(DIALLER, "127.0.0.1:1") },
+        identity: Identity { runs: runs.clone(), ..identity(DIALER, "127.0.0.1:1") },
         limits: Limits { handshake: Duration::from_secs(30), ..quick() },
         events: Arc::new(Events::default()),
         link: Arc::new(Link::new(address.clone(), Arc::new(Gate::new(0)))),
@@ -224,7 +224,7 @@ async fn a_node_is_not_behind_where_gossip_has_overtaken_its_hello() {
             runs.set_commits(78);
             let run = Run { commits, ..runs.past().last() };
             Answer::Refused(Refused::Behind(Sighting {
-                node: DIALLER,
+                node: DIALER,
                 run,
                 address: address.clone(),
             }))
@@ -233,7 +233,7 @@ async fn a_node_is_not_behind_where_gossip_has_overtaken_its_hello() {
             let (mut stream, _) = listener.accept().await.unwrap();
             handshake::receive(&mut stream, Duration::from_secs(30), refuse).await.unwrap_err();
         };
-        let (dialled, ()) = tokio::join!(dialler.connect(), refuses);
+        let (dialled, ()) = tokio::join!(dialer.connect(), refuses);
         assert_eq!(dialled.err().map(|closed| is_behind(&closed)), Some(expected), "{commits}");
     }
 }
@@ -307,7 +307,7 @@ async fn a_link_that_carries_a_batch_slowly_is_not_given_up() {
         }
     });
     let events = Arc::new(Events::default());
-    let limits = Limits { deliver, slowest_link: 1 << 10, batch_bytes: 64 << 10, ..quick() };
+    let limits = Limits { deliver, min_bytes_per_s: 1 << 10, batch_bytes: 64 << 10, ..quick() };
     let peers = transport(limits, &events);
     peers.set_peers([(node_id(0), address.as_str().into())]);
     until("it is opened", || !events.heard().is_empty()).await;
@@ -325,7 +325,7 @@ async fn a_link_that_carries_a_batch_slowly_is_not_given_up() {
 }
 
 #[tokio::test]
-async fn a_node_whose_queue_is_full_says_so() {
+async fn full_peer_queue_is_reported_as_overloaded() {
     let cluster = Cluster::start(&Limits::default()).await;
     *cluster.nodes[0].refuses_batches.lock().unwrap() = true;
     let events = Arc::new(Events::default());
@@ -340,7 +340,7 @@ async fn a_node_whose_queue_is_full_says_so() {
 }
 
 #[tokio::test]
-async fn another_node_under_a_known_address_is_not_taken_for_it() {
+async fn wrong_node_at_a_known_address_is_rejected() {
     let cluster = Cluster::start(&Limits::default()).await;
     let events = Arc::new(Events::default());
     let peers = transport(quick(), &events);

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::Limits;
 
 /// The batches in flight to a peer, in order.
-pub(crate) struct Patience<'a> {
+pub(crate) struct SendWindow<'a> {
     limits: &'a Limits,
     /// The bytes of each batch.
     sizes: VecDeque<usize>,
@@ -19,7 +19,7 @@ pub(crate) struct Patience<'a> {
     since: Instant,
 }
 
-impl<'a> Patience<'a> {
+impl<'a> SendWindow<'a> {
     pub(crate) fn new(limits: &'a Limits, now: Instant) -> Self {
         Self { limits, sizes: VecDeque::new(), since: now }
     }
@@ -51,7 +51,7 @@ impl<'a> Patience<'a> {
     /// The time limit of the oldest batch.
     pub(crate) fn allowed(&self) -> Duration {
         let oldest = self.sizes.front().copied().unwrap_or(0);
-        let carried = oldest as f64 / f64::from(self.limits.slowest_link.max(1));
+        let carried = oldest as f64 / f64::from(self.limits.min_bytes_per_s.max(1));
         self.limits.deliver + Duration::from_secs_f64(carried)
     }
 
@@ -66,18 +66,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_oldest_batch_counts_by_its_size() {
+    fn deadline_depends_on_the_size_of_the_oldest_batch() {
         let second = Duration::from_secs(1);
-        let limits = Limits { deliver: second, slowest_link: 100, ..Limits::default() };
+        let limits = Limits { deliver: second, min_bytes_per_s: 100, ..Limits::default() };
         let opened = Instant::now();
-        let mut patience = Patience::new(&limits, opened);
+        let mut window = SendWindow::new(&limits, opened);
         let begun = opened + second * 50;
-        patience.sent(200, begun);
-        patience.sent(400, begun + second);
-        assert_eq!(patience.due(), begun + second * 3);
-        patience.answered(begun + second * 2);
-        assert_eq!(patience.due(), begun + second * 2 + second * 5);
-        patience.answered(begun + second * 4);
-        assert!(!patience.waits());
+        window.sent(200, begun);
+        window.sent(400, begun + second);
+        assert_eq!(window.due(), begun + second * 3);
+        window.answered(begun + second * 2);
+        assert_eq!(window.due(), begun + second * 2 + second * 5);
+        window.answered(begun + second * 4);
+        assert!(!window.waits());
     }
 }

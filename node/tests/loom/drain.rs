@@ -95,12 +95,12 @@ fn explore<D: Drains>() {
 }
 
 #[test]
-fn nobody_is_at_work_after_a_drain() {
+fn no_request_is_in_flight_after_a_drain() {
     explore::<Drain>();
 }
 
 #[test]
 #[should_panic(expected = "one is at work after the drain")]
-fn a_request_that_checks_first_is_at_work_after_a_drain() {
+fn check_then_count_admits_a_request_after_a_drain() {
     explore::<ChecksFirst>();
 }

@@ -92,12 +92,12 @@ fn explore<G: Admits>() {
 }
 
 #[test]
-fn never_more_are_in_than_may_be() {
+fn gate_never_exceeds_its_limit() {
     explore::<Gate>();
 }
 
 #[test]
 #[should_panic(expected = "two are in where one may be")]
-fn a_gate_that_checks_first_lets_two_in() {
+fn check_then_count_exceeds_the_limit() {
     explore::<ChecksFirst>();
 }

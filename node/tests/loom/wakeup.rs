@@ -5,41 +5,41 @@
 
 use std::{sync::Arc, time::Duration};
 
-use cartwheel_node::sync::Bell;
+use cartwheel_node::sync::Wakeup;
 use loom::{
     sync::atomic::{AtomicUsize, Ordering},
     thread,
 };
 
 /// Two senders queue an event each, and the shard waits until it has both.
-fn explore(send: fn(&Arc<Bell>, &AtomicUsize)) {
+fn explore(send: fn(&Arc<Wakeup>, &AtomicUsize)) {
     loom::model(move || {
-        let bell = Arc::new(Bell::default());
+        let wakeup = Arc::new(Wakeup::default());
         let queued = Arc::new(AtomicUsize::new(0));
         for _ in 0..2 {
-            let bell = bell.clone();
+            let wakeup = wakeup.clone();
             let queued = queued.clone();
-            thread::spawn(move || send(&bell, &queued));
+            thread::spawn(move || send(&wakeup, &queued));
         }
         while queued.load(Ordering::Relaxed) < 2 {
-            bell.wait(Duration::MAX);
+            wakeup.wait(Duration::MAX);
         }
     });
 }
 
 #[test]
 fn a_shard_is_woken_for_every_event() {
-    explore(|bell, queued| {
+    explore(|wakeup, queued| {
         queued.fetch_add(1, Ordering::Relaxed);
-        bell.ring();
+        wakeup.notify();
     });
 }
 
 #[test]
 #[should_panic(expected = "deadlock")]
-fn a_sender_that_rings_first_leaves_the_shard_asleep() {
-    explore(|bell, queued| {
-        bell.ring();
+fn notifying_before_queueing_loses_the_wakeup() {
+    explore(|wakeup, queued| {
+        wakeup.notify();
         queued.fetch_add(1, Ordering::Relaxed);
     });
 }

@@ -1,7 +1,7 @@
 //! The committer and the shards over the watermarks in all interleavings.
 //!
 //! Checked: a shard reads no mark above what is on the disk (with all that the commit wrote visible
-//! to it), marks only advance, no wake-up is lost, and no second poke is sent while one is in the
+//! to it), marks only advance, no wake-up is lost, and no second notification is sent while one is in the
 //! inbox. Three broken watermarks, each wrong in one line, must fail.
 
 #![allow(clippy::unwrap_used, reason = "a test stops at the first error")]
@@ -77,7 +77,7 @@ impl Marks for Watermarks {
     }
 }
 
-/// Number of pokes in each shard's inbox. Like a channel, it orders everything before a poke was
+/// Number of notifies in each shard's inbox. Like a channel, it orders everything before a notification was
 /// sent before everything after it was received.
 type Inboxes = Arc<Vec<AtomicUsize>>;
 
@@ -92,7 +92,7 @@ fn inboxes(shards: usize) -> (Wake, Inboxes) {
 }
 
 /// Explores the committer committing `rounds` while each shard looks into its inbox twice. In the
-/// end a shard has seen its last step as durable, or there is a poke that will make it look again.
+/// end a shard has seen its last step as durable, or there is a notification that will make it look again.
 fn explore<M: Marks>(shards: usize, rounds: fn() -> Vec<Vec<Commit>>) {
     loom::model(move || {
         let (wake, inboxes) = inboxes(shards);
@@ -149,14 +149,14 @@ fn no_acknowledgement_before_its_commit_and_none_is_lost() {
 }
 
 #[test]
-fn two_shards_are_told_apart() {
+fn shards_have_independent_watermarks() {
     explore::<Watermarks>(2, || vec![vec![step(0, 1), step(1, 1)], vec![step(1, 2)]]);
 }
 
 /// A watermark with one of the mistakes that the exploration must find.
 struct Broken<const MISTAKE: u8> {
     durable: AtomicU64,
-    poked: AtomicBool,
+    notified: AtomicBool,
     wake: Wake,
 }
 
@@ -169,7 +169,7 @@ const UNORDERED: u8 = 2;
 
 impl<const MISTAKE: u8> Marks for Broken<MISTAKE> {
     fn new(_: usize, wake: Wake) -> Self {
-        Self { durable: AtomicU64::new(0), poked: AtomicBool::new(false), wake }
+        Self { durable: AtomicU64::new(0), notified: AtomicBool::new(false), wake }
     }
 
     fn round(&self, disk: &Disk, commits: Vec<Commit>) {
@@ -189,7 +189,7 @@ impl<const MISTAKE: u8> Marks for Broken<MISTAKE> {
         if MISTAKE == MARK_FIRST {
             disk.commit(batch).unwrap();
         }
-        if !self.poked.swap(true, swap) {
+        if !self.notified.swap(true, swap) {
             (self.wake)(ShardId(0), step);
         }
     }
@@ -198,15 +198,15 @@ impl<const MISTAKE: u8> Marks for Broken<MISTAKE> {
         match MISTAKE {
             READ_FIRST => {
                 let durable = self.durable.load(Ordering::Acquire);
-                self.poked.swap(false, Ordering::AcqRel);
+                self.notified.swap(false, Ordering::AcqRel);
                 durable
             }
             UNORDERED => {
-                self.poked.swap(false, Ordering::Relaxed);
+                self.notified.swap(false, Ordering::Relaxed);
                 self.durable.load(Ordering::Relaxed)
             }
             _ => {
-                self.poked.swap(false, Ordering::AcqRel);
+                self.notified.swap(false, Ordering::AcqRel);
                 self.durable.load(Ordering::Acquire)
             }
         }
@@ -215,7 +215,7 @@ impl<const MISTAKE: u8> Marks for Broken<MISTAKE> {
 
 #[test]
 #[should_panic(expected = "was acknowledged")]
-fn a_mark_before_the_commit_is_found() {
+fn advancing_before_the_commit_is_detected() {
     explore::<Broken<MARK_FIRST>>(1, three_rounds);
 }
 
@@ -227,6 +227,6 @@ fn a_lost_wake_up_is_found() {
 
 #[test]
 #[should_panic(expected = "a wake-up was lost")]
-fn missing_order_is_found() {
+fn relaxed_ordering_is_detected() {
     explore::<Broken<UNORDERED>>(1, three_rounds);
 }

@@ -63,17 +63,17 @@ fn the_disk_keeps_what_was_synced_and_forgets_the_rest() {
     let Some(disks) = mount_or_skip() else { return };
     let mut kept_unsynced = 0;
     for seed in 0..40 {
-        let folder = disks.format("before");
-        fs::create_dir(folder.join("inner")).unwrap();
-        fs::write(folder.join("synced"), [1; 10_000]).unwrap();
-        let synced = File::options().write(true).open(folder.join("synced")).unwrap();
+        let dir = disks.format("before");
+        fs::create_dir(dir.join("inner")).unwrap();
+        fs::write(dir.join("synced"), [1; 10_000]).unwrap();
+        let synced = File::options().write(true).open(dir.join("synced")).unwrap();
         synced.sync_data().unwrap();
-        File::open(&folder).unwrap().sync_all().unwrap();
+        File::open(&dir).unwrap().sync_all().unwrap();
         (&synced).write_all(&[2; 5_000]).unwrap();
-        fs::write(folder.join("inner/unsynced name"), b"x").unwrap();
-        File::open(folder.join("inner/unsynced name")).unwrap().sync_all().unwrap();
-        fs::rename(folder.join("synced"), folder.join("renamed")).unwrap();
-        assert_eq!(fs::read(folder.join("renamed")).unwrap()[..5_000], [2; 5_000]);
+        fs::write(dir.join("inner/unsynced name"), b"x").unwrap();
+        File::open(dir.join("inner/unsynced name")).unwrap().sync_all().unwrap();
+        fs::rename(dir.join("synced"), dir.join("renamed")).unwrap();
+        assert_eq!(fs::read(dir.join("renamed")).unwrap()[..5_000], [2; 5_000]);
 
         let after = disks.power_loss("before", "after", seed);
         let synced = ["synced", "renamed"].map(|name| fs::read(after.join(name)).ok());
@@ -115,16 +115,16 @@ fn without_the_barrier_something_is_lost() {
 }
 
 #[test]
-fn what_a_killed_process_left_unsynced_is_durable_once_it_is_read() {
+fn unsynced_data_of_a_killed_process_is_durable_once_read() {
     on_each_engine(|disks, kind| {
         for seed in 0..5 {
-            let folder = disks.format("before");
+            let dir = disks.format("before");
             let mut batch = Batch::new();
             batch.write(Bytes::from("k"), Some(Bytes::from("v")));
             let killed = Options { fdatasync: false, ..Options::default() };
-            engine::open(kind, &folder.join("store"), &killed).unwrap().commit(batch).unwrap();
+            engine::open(kind, &dir.join("store"), &killed).unwrap().commit(batch).unwrap();
 
-            let next = open(kind, &folder.join("store")).unwrap();
+            let next = open(kind, &dir.join("store")).unwrap();
             assert_eq!(next.read(b"k").unwrap().as_deref(), Some(b"v".as_ref()));
             let after = disks.power_loss("before", "after", seed);
             let engine = open(kind, &after.join("store")).unwrap();
@@ -138,7 +138,7 @@ fn what_a_killed_process_left_unsynced_is_durable_once_it_is_read() {
 
 /// fjall refused a journal whose last commit had its beginning and its end, but not its middle.
 #[test]
-fn a_commit_that_a_power_loss_tears_anywhere_is_gone_and_the_store_opens() {
+fn torn_commit_is_discarded_and_the_store_opens() {
     /// The journal is written, and then synced.
     const BEFORE_THE_SYNC: u64 = 2;
     let Some(disks) = mount_or_skip() else { return };
@@ -149,7 +149,7 @@ fn a_commit_that_a_power_loss_tears_anywhere_is_gone_and_the_store_opens() {
         batch.write(Bytes::from("k"), value(seed));
         disks.power_loss_before_change(BEFORE_THE_SYNC, "before", "after", seed.into());
         engine.commit(batch).unwrap();
-        let after = open(EngineKind::Fjall, &disks.folder("after").join("store"));
+        let after = open(EngineKind::Fjall, &disks.dir("after").join("store"));
         let read = after.unwrap_or_else(|error| panic!("seed {seed}: {error}")).read(b"k").unwrap();
         assert!([value(seed - 1), value(seed)].contains(&read), "seed {seed}");
         disks.discard("after");
@@ -160,14 +160,14 @@ fn a_commit_that_a_power_loss_tears_anywhere_is_gone_and_the_store_opens() {
 fn a_creation_that_loses_power_leaves_no_store_or_a_good_one() {
     on_each_engine(|disks, kind| {
         for number in 1..MAX_CHANGES {
-            let folder = disks.format("before");
+            let dir = disks.format("before");
             disks.power_loss_before_change(number, "before", "after", number);
-            let engine = open(kind, &folder.join("store")).unwrap();
+            let engine = open(kind, &dir.join("store")).unwrap();
             if disks.cancel_power_loss() {
                 assert!(number > 10, "a creation makes more than {number} changes");
                 return;
             }
-            let after = open(kind, &disks.folder("after").join("store")).unwrap_or_else(|error| {
+            let after = open(kind, &disks.dir("after").join("store")).unwrap_or_else(|error| {
                 panic!("{kind}, power loss before change {number}: {error}")
             });
             assert_eq!(after.scan(b"", None, 1).unwrap(), []);

@@ -48,14 +48,14 @@ pub(crate) struct Lives<'a> {
     kind: EngineKind,
     options: Options,
     life: u64,
-    folder: PathBuf,
+    dir: PathBuf,
     shards: Vec<Known>,
 }
 
 impl<'a> Lives<'a> {
     pub(crate) fn begin(disks: &'a LossyDisks, kind: EngineKind, options: Options) -> Self {
         let shards = (0..SHARDS).map(|_| Known::default()).collect();
-        Self { disks, kind, options, life: 0, folder: disks.format("life 0"), shards }
+        Self { disks, kind, options, life: 0, dir: disks.format("life 0"), shards }
     }
 
     /// Opens the store, writes until the power fails, and checks what is left for the next life.
@@ -93,7 +93,7 @@ impl<'a> Lives<'a> {
             });
             // The acknowledged steps are read before the power loss; the shards go on meanwhile.
             let acknowledged = so_far();
-            self.folder = self.disks.power_loss(
+            self.dir = self.disks.power_loss(
                 &format!("life {}", self.life),
                 &format!("life {}", self.life + 1),
                 seed,
@@ -110,7 +110,7 @@ impl<'a> Lives<'a> {
     }
 
     fn open(&self) -> Result<Arc<dyn Engine>, String> {
-        engine::open(self.kind, &self.folder.join("store"), &self.options)
+        engine::open(self.kind, &self.dir.join("store"), &self.options)
             .map_err(|error| error.to_string())
     }
 

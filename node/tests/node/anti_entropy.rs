@@ -10,7 +10,7 @@ use cartwheel_node::{
 };
 use cartwheel_protocol::request::Request;
 
-use crate::cluster::{Cluster, PATIENCE, get_local, page, put};
+use crate::cluster::{Cluster, TIMEOUT, get_local, page, put};
 
 const NODES: usize = 3;
 const KEYS: usize = 40;
@@ -22,7 +22,7 @@ async fn reports(cluster: &Cluster) -> Vec<Members> {
         let address = cluster.node(number).address().to_string();
         let connection = Connection::open(&address, &Connecting::default()).await;
         let connection = connection.expect("the node takes a client");
-        all.push(connection.members(PATIENCE).await.expect("the node answers"));
+        all.push(connection.members(TIMEOUT).await.expect("the node answers"));
     }
     all
 }
@@ -35,7 +35,7 @@ async fn wait_for(cluster: &Cluster, what: &str, is_so: impl Fn(&Members) -> boo
         if all.iter().all(&is_so) {
             return all;
         }
-        assert!(began.elapsed() < PATIENCE, "not within {PATIENCE:?}: {what}; {all:?}");
+        assert!(began.elapsed() < TIMEOUT, "not within {TIMEOUT:?}: {what}; {all:?}");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }

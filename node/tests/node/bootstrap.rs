@@ -1,4 +1,4 @@
-//! Founding: nodes of one template wait until one of them is told to found their cluster, and a
+//! Founding: nodes of one template wait until one of them is told to bootstrap their cluster, and a
 //! node that has lost its disk joins its old cluster again (I4).
 
 use std::net::SocketAddr;
@@ -11,10 +11,10 @@ use tokio::{net::TcpSocket, task::JoinHandle};
 
 use crate::{
     changes::within,
-    cluster::{PATIENCE, page, reserve},
+    cluster::{TIMEOUT, page, reserve},
 };
 
-/// Nodes that are started by the same configuration, but for their names, folders and ports.
+/// Nodes that are started by the same configuration, but for their names, directories and ports.
 struct Template {
     _folder: tempfile::TempDir,
     configs: Vec<NodeConfig>,
@@ -28,7 +28,7 @@ impl Template {
     /// Configures `nodes` nodes whose seeds are the first `seeds` of them, each node's own address
     /// included.
     fn new(nodes: usize, seeds: usize) -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let (addresses, mut reserved): (Vec<_>, Vec<_>) = (0..nodes).map(|_| reserve()).unzip();
         let seed: Vec<String> = addresses.iter().take(seeds).map(SocketAddr::to_string).collect();
         let mut configs = Vec::new();
@@ -36,7 +36,7 @@ impl Template {
             let (http, socket) = reserve();
             reserved.push(socket);
             configs.push(NodeConfig {
-                data: folder.path().join(format!("n{number}")),
+                data: dir.path().join(format!("n{number}")),
                 name: Some(format!("n{number}")),
                 seed: seed.clone(),
                 join: true,
@@ -49,7 +49,7 @@ impl Template {
                 ..NodeConfig::default()
             });
         }
-        Self { _folder: folder, configs, _reserved: reserved }
+        Self { _folder: dir, configs, _reserved: reserved }
     }
 
     fn start(&self, number: usize) -> Starting {
@@ -71,19 +71,19 @@ impl Template {
         .await;
     }
 
-    async fn found(&self, number: usize) -> Result<(), Closed> {
-        bootstrap_cluster(&self.address(number), false, None, PATIENCE).await.map(|_| ())
+    async fn bootstrap(&self, number: usize) -> Result<(), Closed> {
+        bootstrap_cluster(&self.address(number), false, None, TIMEOUT).await.map(|_| ())
     }
 }
 
 async fn started(starting: Starting) -> Node {
-    let started = tokio::time::timeout(PATIENCE, starting).await.expect("it starts in time");
+    let started = tokio::time::timeout(TIMEOUT, starting).await.expect("it starts in time");
     started.expect("no panic").expect("it starts")
 }
 
 /// Reason of a refusal.
-fn refused(founded: Result<(), Closed>) -> String {
-    let closed = founded.expect_err("nothing is founded");
+fn refused(bootstrapped: Result<(), Closed>) -> String {
+    let closed = bootstrapped.expect_err("nothing is founded");
     assert!(matches!(closed, Closed::Handshake(HandshakeError::Refused(_))), "{closed}");
     closed.to_string()
 }
@@ -92,7 +92,7 @@ fn refused(founded: Result<(), Closed>) -> String {
 async fn are_members(nodes: &[Node], members: usize) {
     within("all are members", async || {
         let client = Client::connect([nodes[0].address().to_string()]).await.ok()?;
-        let known = client.members(PATIENCE).await.ok()?;
+        let known = client.members(TIMEOUT).await.ok()?;
         let view = known.view.filter(|view| view.next.is_none())?;
         let is_settled = |node: &Node| node.status().view == view.id;
         let listed = known.rows.iter().filter(|row| row.is_member()).count();
@@ -102,19 +102,19 @@ async fn are_members(nodes: &[Node], members: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn five_nodes_of_one_template_wait_until_one_is_told_to_found_their_cluster() {
+async fn five_nodes_wait_until_one_is_bootstrapped() {
     let template = Template::new(5, 5);
     let starting: Vec<Starting> = (0..4).map(|number| template.start(number)).collect();
     for number in 0..4 {
         let command = format!("cartwheel init {}", template.address(number));
         template.waits(number, &command).await;
     }
-    let why = refused(template.found(2).await);
+    let why = refused(template.bootstrap(2).await);
     assert!(why.contains(&template.address(4)), "a seed that is silent may have a cluster: {why}");
 
     let last = template.start(4);
     template.waits(4, "cartwheel init").await;
-    template.found(3).await.expect("all nodes wait");
+    template.bootstrap(3).await.expect("all nodes wait");
     let mut nodes = Vec::new();
     for starting in starting.into_iter().chain([last]) {
         nodes.push(started(starting).await);
@@ -123,7 +123,7 @@ async fn five_nodes_of_one_template_wait_until_one_is_told_to_found_their_cluste
     let cluster = nodes[0].status().cluster;
     assert!(nodes.iter().all(|node| node.status().cluster == cluster));
     for number in [3, 0] {
-        let why = refused(template.found(number).await);
+        let why = refused(template.bootstrap(number).await);
         assert!(why.contains("already; nothing was founded"), "{why}");
     }
 }
@@ -133,7 +133,7 @@ async fn the_only_seed_joins_its_old_cluster_again_when_it_has_lost_its_disk() {
     let template = Template::new(3, 1);
     let starting: Vec<Starting> = (0..3).map(|number| template.start(number)).collect();
     template.waits(0, "cartwheel init").await;
-    template.found(0).await.expect("it waits");
+    template.bootstrap(0).await.expect("it waits");
     let mut nodes = Vec::new();
     for starting in starting {
         nodes.push(started(starting).await);
@@ -164,7 +164,7 @@ async fn a_node_whose_seeds_belong_to_two_clusters_names_both_and_goes_on_waitin
     for template in [&one, &other] {
         let starting = template.start(0);
         template.waits(0, "knows no other node").await;
-        template.found(0).await.expect("it waits");
+        template.bootstrap(0).await.expect("it waits");
         nodes.push(started(starting).await);
     }
     let mut torn = Template::new(1, 0);
@@ -173,20 +173,20 @@ async fn a_node_whose_seeds_belong_to_two_clusters_names_both_and_goes_on_waitin
     for node in &nodes {
         torn.waits(0, &format!("to {:016x}", node.status().cluster)).await;
     }
-    let why = refused(torn.found(0).await);
+    let why = refused(torn.bootstrap(0).await);
     assert!(why.contains("different clusters"), "{why}");
     assert!(!starting.is_finished());
     starting.abort();
 }
 
 #[tokio::test]
-async fn a_node_that_was_founded_goes_on_with_its_store_and_a_new_one_waits() {
+async fn bootstrapped_node_restarts_and_a_new_store_waits() {
     let template = Template::new(1, 0);
     let starting = template.start(0);
     template.waits(0, "cartwheel init").await;
     let asked = Client::connect([template.address(0)]).await.err().expect("it has no cluster");
     assert!(asked.to_string().contains("cartwheel init"), "clients are told: {asked}");
-    template.found(0).await.expect("it waits");
+    template.bootstrap(0).await.expect("it waits");
     let node = started(starting).await;
     let client = Client::connect([template.address(0)]).await.expect("it answers");
     let one = RequestOptions::default().with_quorums(Some(1), Some(1));

@@ -16,7 +16,7 @@ use cartwheel_client::{
 };
 use cartwheel_node::{EngineKind, NodeConfig};
 
-use crate::cluster::{self, Cluster, PATIENCE, put, reserve};
+use crate::cluster::{self, Cluster, TIMEOUT, put, reserve};
 
 const CARTS: usize = 40;
 
@@ -83,7 +83,7 @@ pub(crate) async fn within<T>(what: &str, look: impl AsyncFn() -> Option<T>) -> 
         if let Some(found) = look().await {
             return found;
         }
-        assert!(began.elapsed() < 2 * PATIENCE, "not within {:?}: {what}", 2 * PATIENCE);
+        assert!(began.elapsed() < 2 * TIMEOUT, "not within {:?}: {what}", 2 * TIMEOUT);
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
@@ -101,7 +101,7 @@ fn id(cluster: &Cluster, node: usize) -> u64 {
 async fn change(client: &Client, change: StagedChange) {
     let change = stage(client, change).await.expect("the change is staged");
     within("the change is done", async || {
-        let progress = client.progress(&change, PATIENCE).await.ok()?;
+        let progress = client.progress(&change, TIMEOUT).await.ok()?;
         assert!(!matches!(progress, Progress::GivenUp { .. }), "{change:?}: {progress}");
         matches!(progress, Progress::Done { .. }).then_some(())
     })
@@ -110,14 +110,14 @@ async fn change(client: &Client, change: StagedChange) {
 
 async fn stage(client: &Client, change: StagedChange) -> Result<NewChange, StageError> {
     let change = NewChange::new(change, false);
-    let staged = client.stage(vec![change.clone()], false, PATIENCE).await.expect("a node answers");
+    let staged = client.stage(vec![change.clone()], false, TIMEOUT).await.expect("a node answers");
     staged.map(|_| change)
 }
 
 /// Waits until a node is a member.
 async fn is_member(client: &Client, node: u64) {
     within("the node is a member", async || {
-        let members = client.members(PATIENCE).await.ok()?;
+        let members = client.members(TIMEOUT).await.ok()?;
         let view = members.view.filter(|view| view.next.is_none())?;
         let row = members.rows.into_iter().find(|row| row.node == node)?;
         (row.is_member() && row.view == Some(view.id)).then_some(())
@@ -126,7 +126,7 @@ async fn is_member(client: &Client, node: u64) {
 }
 
 async fn quiet(client: &Client) {
-    let ended = client.quiet(2 * PATIENCE, |_| {}).await;
+    let ended = client.quiet(2 * TIMEOUT, |_| {}).await;
     ended.expect("the cluster becomes quiet");
 }
 
@@ -199,7 +199,7 @@ async fn a_node_leaves_while_carts_are_written_and_is_done_when_it_has_drained()
     all_are_there(&client, &cluster, &[0, 1, 2], &acknowledged).await;
     // The node says that it was removed, and takes no requests.
     within("the node knows", async || {
-        let members = client.members_at(&cluster.configs[3].listen.to_string(), PATIENCE).await;
+        let members = client.members_at(&cluster.configs[3].listen.to_string(), TIMEOUT).await;
         (members.ok()?.standing == Standing::Removed).then_some(())
     })
     .await;
@@ -209,7 +209,7 @@ async fn a_node_leaves_while_carts_are_written_and_is_done_when_it_has_drained()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dead_node_is_replaced_and_when_it_returns_it_drains_and_is_told() {
+async fn replaced_node_drains_when_it_returns() {
     let mut cluster = Cluster::start(4, EngineKind::Sled).await;
     let client = client(&cluster, &[0, 1]).await;
     let writers = Writers::start(&client);
@@ -223,7 +223,7 @@ async fn a_dead_node_is_replaced_and_when_it_returns_it_drains_and_is_told() {
     writers.go_on_for(50).await;
     cluster.restart(3).await.expect("the store is sound");
     within("the old node has drained", async || {
-        let members = client.members(PATIENCE).await.ok()?;
+        let members = client.members(TIMEOUT).await.ok()?;
         let view = members.view.filter(|view| view.next.is_none() && view.draining.is_empty())?;
         (view.layout > 2).then_some(())
     })
@@ -289,7 +289,7 @@ async fn a_node_that_is_no_member_answers_questions() {
 }
 
 #[tokio::test]
-async fn a_change_that_the_layout_refuses_is_not_staged_and_one_that_it_takes_can_be_looked_at() {
+async fn refused_change_is_not_staged_and_valid_change_can_be_previewed() {
     let cluster = Cluster::start(3, EngineKind::Memory).await;
     let client = client(&cluster, &[0]).await;
     let refused =
@@ -299,10 +299,10 @@ async fn a_change_that_the_layout_refuses_is_not_staged_and_one_that_it_takes_ca
     assert!(matches!(refused, Err(StageError::Invalid(_))), "{refused:?}");
     let plan =
         NewChange { id: 1, change: StagedChange::Weight(id(&cluster, 0), 3), accept_loss: false };
-    let plan = client.stage(vec![plan], true, PATIENCE).await.expect("a node answers");
+    let plan = client.stage(vec![plan], true, TIMEOUT).await.expect("a node answers");
     let plan = plan.expect("the layout takes it");
     assert_eq!((plan.from, plan.to, plan.changes.len()), (1, 2, 1));
-    let members = client.members(PATIENCE).await.expect("a node answers");
+    let members = client.members(TIMEOUT).await.expect("a node answers");
     assert!(members.staged.is_empty() && members.view.is_some_and(|view| view.layout == 1));
     let bucket = BucketEntry {
         name: "lists".into(),

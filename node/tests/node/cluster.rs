@@ -34,11 +34,11 @@ use tokio::{
 };
 
 /// Longest wait of a test.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A cluster whose nodes can be started and ended one by one.
 pub(crate) struct Cluster {
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
     pub(crate) configs: Vec<NodeConfig>,
     nodes: Vec<Option<Node>>,
     /// Port of each node, kept while the node does not run.
@@ -67,14 +67,14 @@ impl Cluster {
         buckets: Vec<Bucket>,
         change: impl Fn(usize, &mut NodeConfig),
     ) -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
-        let cluster = folder.path().join("cluster.toml");
+        let dir = tempfile::tempdir().expect("a directory");
+        let cluster = dir.path().join("cluster.toml");
         let mut members = Vec::new();
         let mut configs = Vec::new();
         let mut reserved = Vec::new();
         for number in 1..=nodes {
             let name = format!("n{number}");
-            let data = folder.path().join(format!("n{number}"));
+            let data = dir.path().join(format!("n{number}"));
             let (listen, socket) = reserve();
             let mut config = config(data, cluster.clone(), listen, engine);
             change(number - 1, &mut config);
@@ -85,7 +85,7 @@ impl Cluster {
         }
         let file = ClusterFile { buckets, ..ClusterFile::new(ClusterId(0xc1), members) };
         file.write(&cluster).expect("a cluster file");
-        let mut this = Self { folder, configs, nodes: Vec::new(), reserved };
+        let mut this = Self { dir, configs, nodes: Vec::new(), reserved };
         for config in &this.configs {
             let node = started(config, Options::default()).await.expect("the node starts");
             this.nodes.push(Some(node));
@@ -100,7 +100,7 @@ impl Cluster {
     /// Formats and starts one more node, which joins with these nodes as its seeds.
     pub(crate) async fn join(&mut self, name: &str, seeds: &[usize]) -> usize {
         let number = self.nodes.len();
-        let data = self.folder.path().join(format!("data{}", number + 1));
+        let data = self.dir.path().join(format!("data{}", number + 1));
         format_store(&data, name).expect("a new store");
         let (listen, socket) = reserve();
         let mut config =
@@ -158,7 +158,7 @@ impl Cluster {
     pub(crate) async fn wait_for(&self, what: &str, is_so: impl Fn(&Status) -> bool) {
         let began = Instant::now();
         while !self.nodes.iter().flatten().all(|node| is_so(&node.status())) {
-            assert!(began.elapsed() < PATIENCE, "not within {PATIENCE:?}: {what}");
+            assert!(began.elapsed() < TIMEOUT, "not within {TIMEOUT:?}: {what}");
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     }
@@ -176,14 +176,14 @@ pub(crate) fn reserve() -> (SocketAddr, TcpSocket) {
 
 /// Starts a node within a deadline: with a new store it waits for its seeds.
 async fn started(config: &NodeConfig, options: Options) -> Result<Node, NodeError> {
-    let starting = Node::start(config.clone(), loudly(options));
-    let started = tokio::time::timeout(PATIENCE, starting).await;
-    started.unwrap_or_else(|_| panic!("{:?} does not start within {PATIENCE:?}", config.data))
+    let starting = Node::start(config.clone(), with_failure_output(options));
+    let started = tokio::time::timeout(TIMEOUT, starting).await;
+    started.unwrap_or_else(|_| panic!("{:?} does not start within {TIMEOUT:?}", config.data))
 }
 
 /// Ends this process if a node fails, as the node's own process would. The reason goes to standard
 /// error directly, since libtest shows no output of a process that ends like this.
-fn loudly(mut options: Options) -> Options {
+fn with_failure_output(mut options: Options) -> Options {
     options.on_failure.get_or_insert_with(|| {
         Box::new(|reason| {
             // Nothing can be done if even this fails.
@@ -239,7 +239,7 @@ fn config(data: PathBuf, cluster: PathBuf, listen: SocketAddr, engine: EngineKin
         engine: Some(engine),
         shards: 2,
         gossip_every_ms: 50,
-        // The disk of the temporary folders may be small.
+        // The disk of the temporary directories may be small.
         free_space_reserve_mib: Some(0),
         ..NodeConfig::default()
     }
@@ -255,7 +255,7 @@ impl Client {
         let kind = Kind::Client;
         let formats = Formats::SPOKEN;
         let hello = Hello { kind, cluster: None, formats, layout: None };
-        let welcome = handshake::greet(&mut stream, &hello, PATIENCE).await?;
+        let welcome = handshake::greet(&mut stream, &hello, TIMEOUT).await?;
         let transport = Frames::of_dialler(welcome.format).over(stream);
         Ok(Self(ClientApiClient::new(Config::default(), transport).spawn()))
     }
@@ -328,13 +328,13 @@ pub(crate) async fn page(address: SocketAddr, path: &str) -> String {
     stream.write_all(ask.as_bytes()).await.expect("a request");
     let mut text = String::new();
     let reading = stream.read_to_string(&mut text);
-    tokio::time::timeout(PATIENCE, reading).await.expect("in time").expect("a page");
+    tokio::time::timeout(TIMEOUT, reading).await.expect("in time").expect("a page");
     text
 }
 
 fn in_time() -> context::Context {
     let mut context = context::current();
-    context.deadline = Instant::now() + PATIENCE;
+    context.deadline = Instant::now() + TIMEOUT;
     context
 }
 

@@ -112,7 +112,7 @@ fn commit(shard: u16, step: u64, keys: &[&'static str]) -> Commit {
 }
 
 #[test]
-fn what_waits_is_merged_and_acknowledged_after_its_commit() {
+fn queued_steps_are_merged_and_acknowledged_after_the_commit() {
     let stage = Stage::new(Config::default());
     stage.send(0, 1, &["a"]);
     assert_eq!(stage.begun(), 3, "the key, the step's number and the commit's");
@@ -173,7 +173,7 @@ fn a_round_is_bounded_in_bytes() {
 
 #[test]
 fn after_a_failed_commit_nothing_is_acknowledged() {
-    for (order, said) in [
+    for (order, message) in [
         (Order::Fail, "the store's disk failed: no storage space"),
         (Order::Panic, "the store failed: the engine panicked in a commit"),
     ] {
@@ -182,7 +182,7 @@ fn after_a_failed_commit_nothing_is_acknowledged() {
         stage.begun();
         stage.send(1, 1, &[]);
         stage.orders.send(order).unwrap();
-        assert_eq!(stage.failed.recv_timeout(DEADLINE).unwrap(), said);
+        assert_eq!(stage.failed.recv_timeout(DEADLINE).unwrap(), message);
         let sender = stage.committer.sender();
         let watermarks = stage.committer.watermarks().clone();
         stage.committer.join();
@@ -193,7 +193,7 @@ fn after_a_failed_commit_nothing_is_acknowledged() {
 }
 
 #[test]
-fn a_damaged_number_of_a_step_is_an_error() {
+fn corrupt_step_number_is_an_error() {
     let engine = MemoryEngine::new();
     assert_eq!(durable_step(&engine, ShardId(7)).unwrap(), 0);
     let mut batch = Batch::new();

@@ -1,4 +1,4 @@
-//! Damaged records: a read never shows them as absent, and the other owners mend them.
+//! Damaged records: a read never shows them as absent, and the other owners repair them.
 
 use bytes::Bytes;
 use cartwheel_node::{
@@ -7,12 +7,12 @@ use cartwheel_node::{
 };
 use cartwheel_protocol::request::{Refusal, Request, Response};
 
-use crate::cluster::{Cluster, PATIENCE, accept_loss, get, get_local, put};
+use crate::cluster::{Cluster, TIMEOUT, accept_loss, get, get_local, put};
 
 const KEYS: usize = 100;
 
 /// Damages every record of a stopped node, and returns their number.
-fn spoil_all(cluster: &Cluster, number: usize) -> usize {
+fn corrupt_all(cluster: &Cluster, number: usize) -> usize {
     let path = cluster.configs[number].data.join("sled");
     let engine = SledEngine::open(&path).expect("the store of a node that has ended");
     let records = engine.scan(&[0x11], Some(&[0x12]), 10 * KEYS).expect("it can be listed");
@@ -31,7 +31,7 @@ fn strictly(request: Request) -> Request {
 }
 
 #[tokio::test]
-async fn a_node_all_of_whose_records_are_damaged_is_mended_by_the_others() {
+async fn corrupt_records_are_repaired_from_other_replicas() {
     let mut cluster = Cluster::start(3, EngineKind::Sled).await;
     let client = cluster.client(0).await;
     let value = |number: usize| format!("v{number}").into_bytes();
@@ -41,7 +41,7 @@ async fn a_node_all_of_whose_records_are_damaged_is_mended_by_the_others() {
     }
     let view = cluster.node(0).status().view;
     cluster.kill(2).await;
-    assert_eq!(spoil_all(&cluster, 2), KEYS);
+    assert_eq!(corrupt_all(&cluster, 2), KEYS);
     cluster.restart(2).await.expect("it starts");
 
     let damaged = cluster.client(2).await;
@@ -63,7 +63,7 @@ async fn a_node_all_of_whose_records_are_damaged_is_mended_by_the_others() {
     for number in 0..KEYS {
         let name = format!("k{number}");
         while damaged.answer(&get_local(&name)).await == Response::Refused(Refusal::Damaged) {
-            assert!(began.elapsed() < PATIENCE, "{name} is not mended within {PATIENCE:?}");
+            assert!(began.elapsed() < TIMEOUT, "{name} is not mended within {TIMEOUT:?}");
             tokio::time::sleep(std::time::Duration::from_millis(5)).await;
         }
         assert_eq!(damaged.values(&get_local(&name)).await, [value(number)], "{name}");
@@ -73,7 +73,7 @@ async fn a_node_all_of_whose_records_are_damaged_is_mended_by_the_others() {
 }
 
 #[tokio::test]
-async fn a_record_that_most_owners_have_lost_is_whole_again_when_its_loss_is_accepted() {
+async fn record_lost_on_most_replicas_recovers_after_accept_loss() {
     let mut cluster = Cluster::start(3, EngineKind::Sled).await;
     let client = cluster.client(0).await;
     client.write(&Request { quorum: Some(3), ..put("k", b"v") }).await;
@@ -83,7 +83,7 @@ async fn a_record_that_most_owners_have_lost_is_whole_again_when_its_loss_is_acc
         cluster.kill(number).await;
     }
     for number in [1, 2] {
-        assert_eq!(spoil_all(&cluster, number), 1);
+        assert_eq!(corrupt_all(&cluster, number), 1);
         cluster.restart(number).await.expect("it starts");
     }
     let damaged = cluster.client(2).await;

@@ -1,4 +1,4 @@
-//! Storage engines: tests that each of them must pass, and the damage that sled's folder must
+//! Storage engines: tests that each of them must pass, and the damage that sled's directory must
 //! withstand.
 
 #![allow(clippy::unwrap_used, reason = "a test stops at the first error")]
@@ -23,18 +23,18 @@ use cartwheel_node::{
 /// Runs `test` on an empty store of each engine.
 fn on_each_engine(test: impl Fn(&dyn Engine)) {
     test(&MemoryEngine::new());
-    let folder = tempfile::tempdir().unwrap();
-    test(&open(folder.path()));
-    test(&FjallEngine::open(&folder.path().join("fjall"), &Options::default()).unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    test(&open(dir.path()));
+    test(&FjallEngine::open(&dir.path().join("fjall"), &Options::default()).unwrap());
 }
 
-fn open(folder: &Path) -> SledEngine {
-    try_open(folder).unwrap()
+fn open(dir: &Path) -> SledEngine {
+    try_open(dir).unwrap()
 }
 
-fn try_open(folder: &Path) -> Result<SledEngine, EngineError> {
+fn try_open(dir: &Path) -> Result<SledEngine, EngineError> {
     let options = Options { cache_bytes: 16 * 1024 * 1024, ..Options::default() };
-    SledEngine::open_with(&folder.join("store"), &options)
+    SledEngine::open_with(&dir.join("store"), &options)
 }
 
 fn bytes(value: impl AsRef<[u8]>) -> Bytes {
@@ -101,27 +101,27 @@ fn values_of_every_size_come_back_whole_and_leave_nothing_behind() {
 
 #[test]
 fn no_piece_of_a_removed_value_stays_in_sled() {
-    let folder = tempfile::tempdir().unwrap();
-    let engine = open(folder.path());
+    let dir = tempfile::tempdir().unwrap();
+    let engine = open(dir.path());
     put(&engine, &[("k", Some(&[1; 300_000])), ("l", Some(&[2; 200_000]))]);
     drop(engine);
     // An earlier process has cut the value into pieces; this one shortens and removes it.
-    let engine = open(folder.path());
+    let engine = open(dir.path());
     put(&engine, &[("k", Some(&[3; 70_000])), ("l", None)]);
     put(&engine, &[("k", None)]);
     drop(engine);
-    let db = open_raw(&folder.path().join("store"));
+    let db = open_raw(&dir.path().join("store"));
     let left: Vec<_> = db.iter().keys().map(Result::unwrap).collect();
     assert_eq!(left, [[2]], "the number of the last commit is left");
-    assert_eq!(fs::read_dir(folder.path().join("store/blobs")).unwrap().count(), 0);
+    assert_eq!(fs::read_dir(dir.path().join("store/blobs")).unwrap().count(), 0);
 }
 
 #[test]
 fn pieces_that_a_crash_has_left_without_a_head_are_removed_at_the_next_start() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let value = vec![7; 200_000];
-    put(&open(folder.path()), &[("k", Some(&value))]);
-    let path = folder.path().join("store");
+    put(&open(dir.path()), &[("k", Some(&value))]);
+    let path = dir.path().join("store");
     let db = open_raw(&path);
     let before: Vec<_> = db.iter().keys().map(Result::unwrap).collect();
     // Pieces of a value that was to replace it, or was replaced by it, and of one that was removed.
@@ -134,13 +134,13 @@ fn pieces_that_a_crash_has_left_without_a_head_are_removed_at_the_next_start() {
     db.insert(b"\x03l", b"").unwrap();
     db.flush().unwrap();
     drop(db);
-    assert_eq!(open(folder.path()).read(b"k").unwrap().unwrap(), value);
+    assert_eq!(open(dir.path()).read(b"k").unwrap().unwrap(), value);
     let left: Vec<_> = open_raw(&path).iter().keys().map(Result::unwrap).collect();
     assert_eq!(left, before);
 }
 
 #[test]
-fn what_stays_the_same_of_a_large_value_is_not_written_again() {
+fn unchanged_pieces_of_a_large_value_are_not_rewritten() {
     on_each_engine(|engine| {
         let mut value: Vec<u8> = (0..8_000_000_u32).map(|at| (at / 1_000) as u8).collect();
         put(engine, &[("k", Some(&value))]);
@@ -157,7 +157,7 @@ fn what_stays_the_same_of_a_large_value_is_not_written_again() {
 }
 
 /// Longest wait for a lock.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Opens the store as sled sees it. A sled that was dropped releases its lock a little later.
 fn open_raw(path: &Path) -> sled::Db {
@@ -166,7 +166,7 @@ fn open_raw(path: &Path) -> sled::Db {
         match sled::Config::new().path(path).segment_size(16 * 1024 * 1024).open() {
             Ok(db) => return db,
             Err(error) => {
-                assert!(began.elapsed() < PATIENCE, "{} stays locked: {error}", path.display())
+                assert!(began.elapsed() < TIMEOUT, "{} stays locked: {error}", path.display())
             }
         }
         std::thread::sleep(Duration::from_millis(5));
@@ -174,20 +174,20 @@ fn open_raw(path: &Path) -> sled::Db {
 }
 
 #[test]
-fn a_scan_goes_on_behind_values_that_cannot_be_read() {
-    let folder = tempfile::tempdir().unwrap();
-    let engine = open(folder.path());
+fn scan_continues_after_unreadable_values() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = open(dir.path());
     put(&engine, &["a", "b", "d"].map(|key| (key, Some(b"v".as_ref()))));
     put(&engine, &[("c", Some(&[7; 200_000]))]);
     drop(engine);
-    let path = folder.path().join("store");
+    let path = dir.path().join("store");
     let db = open_raw(&path);
     // A head of no known kind, and a value without its second piece.
     db.insert(b"\0b", &[9]).unwrap();
     assert!(db.remove(b"\x01\0\x01c\0\0\0\x01\0").unwrap().is_some());
     db.flush().unwrap();
     drop(db);
-    let engine = open(folder.path());
+    let engine = open(dir.path());
     for limit in 1..=5 {
         let page = engine.scan(b"", None, limit).unwrap();
         let is_read = |(key, value): (Bytes, Result<Bytes, Unreadable>)| (key, value.is_ok());
@@ -209,7 +209,7 @@ fn an_engine_agrees_with_a_map_over_many_commits_and_restarts() {
 
 fn agrees_with_a_map(kind: EngineKind) {
     let options = Options { cache_bytes: 4 << 20, ..Options::default() };
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let mut map = BTreeMap::new();
     let mut seed = 0x9E37_79B9_7F4A_7C15_u64;
     let mut random = |below: u64| {
@@ -219,7 +219,7 @@ fn agrees_with_a_map(kind: EngineKind) {
         seed % below
     };
     for _restart in 0..3 {
-        let engine = engine::open(kind, &folder.path().join("store"), &options).unwrap();
+        let engine = engine::open(kind, &dir.path().join("store"), &options).unwrap();
         for _commit in 0..40 {
             let mut batch = Batch::new();
             for _write in 0..random(30) {
@@ -280,7 +280,7 @@ fn readers_never_see_half_of_a_value_in_pieces() {
 }
 
 #[test]
-fn sizes_are_told() {
+fn size_and_free_space_are_reported() {
     on_each_engine(|engine| {
         put(engine, &[("k", Some(&[1; 10_000]))]);
         assert!(engine.size_bytes().unwrap() >= 10_000);
@@ -291,28 +291,28 @@ fn sizes_are_told() {
 
 #[test]
 fn a_store_in_use_is_not_opened_twice() {
-    let folder = tempfile::tempdir().unwrap();
-    let _first = open(folder.path());
-    assert!(matches!(try_open(folder.path()), Err(EngineError::InUse { .. })));
+    let dir = tempfile::tempdir().unwrap();
+    let _first = open(dir.path());
+    assert!(matches!(try_open(dir.path()), Err(EngineError::InUse { .. })));
 }
 
 #[test]
 fn a_store_can_be_opened_again_at_once() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     for round in 0..20_u8 {
-        let engine = open(folder.path());
+        let engine = open(dir.path());
         put(&engine, &[("k", Some(&[round]))]);
     }
-    assert_eq!(open(folder.path()).read(b"k").unwrap(), Some(bytes([19])));
+    assert_eq!(open(dir.path()).read(b"k").unwrap(), Some(bytes([19])));
 }
 
 #[test]
-fn what_a_crash_left_of_a_creation_is_removed() {
-    let folder = tempfile::tempdir().unwrap();
-    let half = folder.path().join("store.creating");
+fn interrupted_creation_is_cleaned_up() {
+    let dir = tempfile::tempdir().unwrap();
+    let half = dir.path().join("store.creating");
     fs::create_dir_all(half.join("blobs")).unwrap();
     fs::write(half.join("conf"), b"segment_size: 167").unwrap();
-    let engine = open(folder.path());
+    let engine = open(dir.path());
     assert!(!half.exists());
     put(&engine, &[("k", Some(b"v"))]);
 }
@@ -320,10 +320,10 @@ fn what_a_crash_left_of_a_creation_is_removed() {
 #[test]
 fn a_store_whose_log_is_gone_is_not_taken_for_a_new_one() {
     for missing in ["db", "conf"] {
-        let folder = tempfile::tempdir().unwrap();
-        put(&open(folder.path()), &[("k", Some(b"v"))]);
-        fs::remove_file(folder.path().join("store").join(missing)).unwrap();
-        match try_open(folder.path()) {
+        let dir = tempfile::tempdir().unwrap();
+        put(&open(dir.path()), &[("k", Some(b"v"))]);
+        fs::remove_file(dir.path().join("store").join(missing)).unwrap();
+        match try_open(dir.path()) {
             Err(EngineError::CannotOpen { reason, .. }) => {
                 assert_eq!(reason, format!("the file {missing} is missing"));
             }
@@ -333,26 +333,26 @@ fn a_store_whose_log_is_gone_is_not_taken_for_a_new_one() {
 }
 
 #[test]
-fn an_unfinished_snapshot_is_removed_and_a_damaged_one_is_done_without() {
-    let folder = tempfile::tempdir().unwrap();
-    put(&open(folder.path()), &[("k", Some(b"v"))]);
+fn unfinished_or_corrupt_snapshot_is_ignored() {
+    let dir = tempfile::tempdir().unwrap();
+    put(&open(dir.path()), &[("k", Some(b"v"))]);
     // The second start writes a snapshot of the log.
-    drop(open(folder.path()));
-    let store = folder.path().join("store");
+    drop(open(dir.path()));
+    let store = dir.path().join("store");
     fs::write(store.join("snap.FFFFFFFFFFFFFFFF.generating"), b"half").unwrap();
-    assert_eq!(open(folder.path()).read(b"k").unwrap(), Some(bytes("v")));
+    assert_eq!(open(dir.path()).read(b"k").unwrap(), Some(bytes("v")));
     assert!(!store.join("snap.FFFFFFFFFFFFFFFF.generating").exists());
 
     fs::write(store.join("snap.FFFFFFFFFFFFFFFF"), [0; 100]).unwrap();
-    assert_eq!(open(folder.path()).read(b"k").unwrap(), Some(bytes("v")));
+    assert_eq!(open(dir.path()).read(b"k").unwrap(), Some(bytes("v")));
 }
 
 #[test]
 fn a_store_that_cannot_be_read_is_an_error_and_stays_as_it_is() {
-    let folder = tempfile::tempdir().unwrap();
-    put(&open(folder.path()), &[("k", Some(b"v"))]);
-    let conf = folder.path().join("store/conf");
+    let dir = tempfile::tempdir().unwrap();
+    put(&open(dir.path()), &[("k", Some(b"v"))]);
+    let conf = dir.path().join("store/conf");
     fs::write(&conf, b"segment_size: none\nuse_compression: none\n????").unwrap();
-    assert!(matches!(try_open(folder.path()), Err(EngineError::CannotOpen { .. })));
+    assert!(matches!(try_open(dir.path()), Err(EngineError::CannotOpen { .. })));
     assert!(fs::read(&conf).unwrap().ends_with(b"????"));
 }

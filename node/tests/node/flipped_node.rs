@@ -1,5 +1,5 @@
-//! Bits flipped in the folder of a stopped node. A flip has no effect, or the node says that it
-//! cannot start or go on, or records are damaged and mended. No strict read misses an acknowledged
+//! Bits flipped in the directory of a stopped node. A flip has no effect, or the node says that it
+//! cannot start or go on, or records are damaged and repaired. No strict read misses an acknowledged
 //! write.
 //!
 //! Two of three owners have all keys, and the third has none. The node with the flipped bit runs
@@ -25,13 +25,13 @@ use cartwheel_node::{
 use cartwheel_protocol::request::{Refusal, Request, Response};
 
 use crate::{
-    cluster::{Client, Cluster, PATIENCE, get, get_local, put},
+    cluster::{Client, Cluster, TIMEOUT, get, get_local, put},
     flips::{Random, copy, flip},
 };
 
 const SEED: u64 = 0x5eed_f11b;
 const KEYS: usize = 60;
-/// Number of flips anywhere in the folder.
+/// Number of flips anywhere in the directory.
 const ANYWHERE: usize = 120;
 /// Number of rounds in which bits of stored values are flipped, which sled itself does not notice.
 const VALUE_ROUNDS: usize = 8;
@@ -52,7 +52,7 @@ fn value(number: usize) -> Vec<u8> {
     format!("value {number} ").into_bytes().into_iter().cycle().take(length).collect()
 }
 
-/// The cluster, and copies of the owners' folders, which are restored before each flip.
+/// The cluster, and copies of the owners' directories, which are restored before each flip.
 struct World {
     cluster: Cluster,
     saved: tempfile::TempDir,
@@ -66,7 +66,7 @@ struct Effects {
     refused: usize,
     /// The node stops when it finds the damage, and says why.
     stopped: usize,
-    /// Number of records that are damaged and mended.
+    /// Number of records that are damaged and repaired.
     mended: usize,
     /// Nothing is damaged.
     nothing: usize,
@@ -88,14 +88,14 @@ impl World {
         }
         cluster.kill(COMPLETE).await;
         cluster.kill(FLIPPED).await;
-        let saved = tempfile::tempdir().expect("a folder");
+        let saved = tempfile::tempdir().expect("a directory");
         for number in [EMPTY, FLIPPED] {
             copy(&cluster.configs[number].data, &saved.path().join(number.to_string()));
         }
         Self { cluster, saved, random: Random(SEED) }
     }
 
-    /// Restores the folder of a stopped node.
+    /// Restores the directory of a stopped node.
     fn restore(&self, number: usize) {
         let data = &self.cluster.configs[number].data;
         fs::remove_dir_all(data).expect("the folder of a node that has ended");
@@ -104,8 +104,8 @@ impl World {
 
     /// Flips a bit in each of `count` stored values, below their own checksums and unnoticed by
     /// sled's.
-    fn flip_in_values(&mut self, folder: PathBuf, count: usize) -> String {
-        let engine = SledEngine::open(&folder.join("sled")).expect("a sound store");
+    fn flip_in_values(&mut self, dir: PathBuf, count: usize) -> String {
+        let engine = SledEngine::open(&dir.join("sled")).expect("a sound store");
         let mut records = engine.scan(&[0x11], Some(&[0x12]), 2 * KEYS).expect("it can be listed");
         assert_eq!(records.len(), KEYS);
         let mut batch = Batch::new();
@@ -126,11 +126,11 @@ impl World {
     /// Flips a bit and observes its effect.
     async fn flip(&mut self, number: usize, effects: &mut Effects) {
         self.restore(FLIPPED);
-        let folder = self.cluster.configs[FLIPPED].data.clone();
+        let dir = self.cluster.configs[FLIPPED].data.clone();
         let what = if number < ANYWHERE {
-            flip(&folder, number, &mut self.random)
+            flip(&dir, number, &mut self.random)
         } else {
-            self.flip_in_values(folder.clone(), VALUES)
+            self.flip_in_values(dir.clone(), VALUES)
         };
         let what = format!("flip {number} of seed {SEED:#x}, {what}");
         let failed = Arc::new(AtomicBool::new(false));
@@ -139,8 +139,8 @@ impl World {
         let options = Options { on_failure: Some(on_failure), ..Options::default() };
         if let Err(error) = self.cluster.restart_with(FLIPPED, options).await {
             let text = error.to_string();
-            let folder = folder.display().to_string();
-            assert!(text.contains(&folder), "{what}: {text} does not name {folder}");
+            let dir = dir.display().to_string();
+            assert!(text.contains(&dir), "{what}: {text} does not name {dir}");
             effects.refused += 1;
             return;
         }
@@ -155,7 +155,7 @@ impl World {
         } else if damaged.is_empty() {
             effects.nothing += 1;
         } else {
-            self.mends(&what, &damaged).await;
+            self.repairs(&what, &damaged).await;
             effects.mended += damaged.len();
         }
         self.cluster.kill(EMPTY).await;
@@ -167,7 +167,7 @@ impl World {
         let began = Instant::now();
         let both = |number: usize| self.cluster.node(number).status().connected.len() == 1;
         while !(failed.load(Ordering::Relaxed) || both(EMPTY) && both(FLIPPED)) {
-            assert!(began.elapsed() < PATIENCE, "{what}: they do not connect");
+            assert!(began.elapsed() < TIMEOUT, "{what}: they do not connect");
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
         let clients = [self.cluster.client(EMPTY).await, self.cluster.client(FLIPPED).await];
@@ -196,15 +196,15 @@ impl World {
         client.answer(&get_local(&name(number))).await == Response::Refused(Refusal::Damaged)
     }
 
-    /// Starts the owner with all keys, and waits until the damaged records are mended.
-    async fn mends(&mut self, what: &str, damaged: &[usize]) {
+    /// Starts the owner with all keys, and waits until the damaged records are repaired.
+    async fn repairs(&mut self, what: &str, damaged: &[usize]) {
         self.cluster.restart(COMPLETE).await.expect("its store is sound");
         let client = self.cluster.client(FLIPPED).await;
         let began = Instant::now();
         for number in damaged {
             let local = get_local(&name(*number));
             while client.answer(&local).await == Response::Refused(Refusal::Damaged) {
-                assert!(began.elapsed() < PATIENCE, "{what}: {} is not mended", name(*number));
+                assert!(began.elapsed() < TIMEOUT, "{what}: {} is not mended", name(*number));
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
             assert_eq!(client.values(&local).await, [value(*number)], "{what}");
@@ -237,14 +237,14 @@ fn strictly(request: Request) -> Request {
 }
 
 #[tokio::test]
-async fn a_bit_flipped_in_a_stopped_nodes_folder_hides_nothing_that_was_acknowledged() {
+async fn flipped_bit_in_a_data_directory_hides_no_acknowledged_write() {
     let mut world = World::new().await;
     let mut effects = Effects::default();
     for number in 0..ANYWHERE + VALUE_ROUNDS {
         world.flip(number, &mut effects).await;
     }
     // Written directly, since libtest hides the output of a passing test.
-    let said = writeln!(std::io::stderr(), "seed {SEED:#x}: {effects:?}");
-    said.expect("standard error takes it");
+    let message = writeln!(std::io::stderr(), "seed {SEED:#x}: {effects:?}");
+    message.expect("standard error takes it");
     assert!(effects.refused > 0 && effects.nothing > 0, "the flips show little: {effects:?}");
 }

@@ -1,4 +1,4 @@
-//! Bits flipped in the folder of a stopped store: a committed value is there or reads as damaged,
+//! Bits flipped in the directory of a stopped store: a committed value is there or reads as damaged,
 //! or the store does not open. A value is never absent, and never an older one.
 
 use std::{fs::File, os::unix::fs::FileExt, path::Path, sync::Arc};
@@ -27,18 +27,14 @@ fn value(number: usize, round: usize) -> Bytes {
 }
 
 /// Opens a store with so little memory that fjall writes tables too.
-fn open(kind: EngineKind, folder: &Path) -> Result<Arc<dyn Engine>, EngineError> {
-    engine::open(
-        kind,
-        &kind.folder(folder),
-        &Options { cache_bytes: 6 << 20, ..Options::default() },
-    )
+fn open(kind: EngineKind, dir: &Path) -> Result<Arc<dyn Engine>, EngineError> {
+    engine::open(kind, &kind.dir(dir), &Options { cache_bytes: 6 << 20, ..Options::default() })
 }
 
-/// A folder with a store in which every key was written in each round.
+/// A directory with a store in which every key was written in each round.
 fn store(kind: EngineKind) -> tempfile::TempDir {
-    let folder = tempfile::tempdir().expect("a folder");
-    let engine = open(kind, folder.path()).expect("a new store");
+    let dir = tempfile::tempdir().expect("a directory");
+    let engine = open(kind, dir.path()).expect("a new store");
     for round in 0..ROUNDS {
         for first in (0..KEYS).step_by(30) {
             let mut batch = Batch::new();
@@ -51,9 +47,9 @@ fn store(kind: EngineKind) -> tempfile::TempDir {
     drop(engine);
     if kind == EngineKind::Fjall {
         // A start cuts the 64 MiB of zeros off its journal.
-        drop(open(kind, folder.path()).expect("a sound store"));
+        drop(open(kind, dir.path()).expect("a sound store"));
     }
-    folder
+    dir
 }
 
 /// Counts of the flips' effects.
@@ -92,10 +88,10 @@ fn flips_hide_nothing(kind: EngineKind) {
     let mut effects = Effects::default();
     let mut random = Random(0x1234_5678_9abc_def1);
     for number in 0..FLIPS {
-        let folder = tempfile::tempdir().expect("a folder");
-        copy(whole.path(), folder.path());
-        let what = flip(folder.path(), number, &mut random);
-        let Ok(engine) = open(kind, folder.path()) else {
+        let dir = tempfile::tempdir().expect("a directory");
+        copy(whole.path(), dir.path());
+        let what = flip(dir.path(), number, &mut random);
+        let Ok(engine) = open(kind, dir.path()) else {
             effects.refused += 1;
             continue;
         };
@@ -122,8 +118,8 @@ fn a_store_that_was_found_damaged_while_it_was_in_use_is_not_opened_again() {
     const VALUES: usize = 400;
     const FIRST_SEGMENT: u64 = 16 << 20;
 
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().join("sled");
+    let dir = tempfile::tempdir().expect("a directory");
+    let path = dir.path().join("sled");
     let engine = SledEngine::open(&path).expect("a new store");
     for number in 0..VALUES {
         let mut batch = Batch::new();
@@ -147,8 +143,8 @@ fn a_store_that_was_found_damaged_while_it_was_in_use_is_not_opened_again() {
         };
         drop(engine);
         let again = SledEngine::open(&path).expect_err("it would stop again").to_string();
-        let said = [path.to_str().expect("a name"), "while it was in use", &reason];
-        assert!(said.iter().all(|part| again.contains(part)), "byte {at}: {again}");
+        let message = [path.to_str().expect("a name"), "while it was in use", &reason];
+        assert!(message.iter().all(|part| again.contains(part)), "byte {at}: {again}");
         return;
     }
     panic!("none of {FLIPS} flips is found by a scan");

@@ -1,4 +1,4 @@
-//! Random bit flips in the files of a folder.
+//! Random bit flips in the files of a directory.
 
 use std::{
     fs,
@@ -15,9 +15,9 @@ impl Random {
     }
 }
 
-fn files(folder: &Path) -> Vec<PathBuf> {
+fn files(dir: &Path) -> Vec<PathBuf> {
     let mut all = Vec::new();
-    for entry in fs::read_dir(folder).expect("it can be listed") {
+    for entry in fs::read_dir(dir).expect("it can be listed") {
         let path = entry.expect("an entry").path();
         if path.is_dir() { all.extend(files(&path)) } else { all.push(path) }
     }
@@ -28,7 +28,7 @@ fn files(folder: &Path) -> Vec<PathBuf> {
 pub(crate) fn copy(from: &Path, to: &Path) {
     for path in files(from) {
         let target = to.join(path.strip_prefix(from).expect("it is below"));
-        fs::create_dir_all(target.parent().expect("a parent")).expect("a folder");
+        fs::create_dir_all(target.parent().expect("a parent")).expect("a directory");
         fs::copy(&path, &target).expect("a copy");
     }
 }
@@ -40,8 +40,8 @@ fn used(path: &Path) -> u64 {
 }
 
 /// Flips a random bit, three of four times in the log. Returns its place.
-pub(crate) fn flip(folder: &Path, number: usize, random: &mut Random) -> String {
-    let mut all = files(folder);
+pub(crate) fn flip(dir: &Path, number: usize, random: &mut Random) -> String {
+    let mut all = files(dir);
     all.retain(|path| used(path) > 0);
     let log = all
         .iter()

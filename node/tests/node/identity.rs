@@ -8,12 +8,12 @@ use cartwheel_node::{EngineKind, Node, NodeConfig, NodeError, Options};
 use cartwheel_protocol::request::{Request, Response};
 use tokio::task::JoinHandle;
 
-use crate::cluster::{Client, Cluster, PATIENCE, add, get, put, reserve};
+use crate::cluster::{Client, Cluster, TIMEOUT, add, get, put, reserve};
 
-/// Copies a folder with all that is in it.
+/// Copies a directory with all that is in it.
 fn copy(from: &Path, to: &Path) {
-    fs::create_dir_all(to).expect("a folder");
-    for entry in fs::read_dir(from).expect("a folder").flatten() {
+    fs::create_dir_all(to).expect("a directory");
+    for entry in fs::read_dir(from).expect("a directory").flatten() {
         let target = to.join(entry.file_name());
         if entry.file_type().expect("a type").is_dir() {
             copy(&entry.path(), &target);
@@ -34,7 +34,7 @@ fn begin(config: &NodeConfig) -> JoinHandle<Result<Node, NodeError>> {
 }
 
 async fn refusal(start: JoinHandle<Result<Node, NodeError>>) -> String {
-    let ended = tokio::time::timeout(PATIENCE, start).await.expect("in time");
+    let ended = tokio::time::timeout(TIMEOUT, start).await.expect("in time");
     let refused = ended.expect("it does not panic").err().expect("it is refused");
     assert!(matches!(refused, NodeError::Behind { .. }), "{refused}");
     refused.to_string()
@@ -87,15 +87,15 @@ async fn a_node_that_listens_elsewhere_is_found_there_though_nothing_is_advertis
     is_whole(&cluster).await;
 }
 
-/// Stopped nodes' folders were copied, and the copies started beside production: they took over its
+/// Stopped nodes' directories were copied, and the copies started beside production: they took over its
 /// members' places, and what production acknowledged from then on went when they were gone.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_waits_while_its_original_runs_and_is_refused_after_it() {
     let mut cluster = Cluster::start(3, EngineKind::Sled).await;
     writes(&cluster, 0, 0..3).await;
     cluster.kill(0).await;
-    let folder = tempfile::tempdir().expect("a folder");
-    let data = folder.path().join("copy");
+    let dir = tempfile::tempdir().expect("a directory");
+    let data = dir.path().join("copy");
     copy(&cluster.configs[0].data, &data);
     cluster.restart(0).await.expect("nobody objects to the original");
     is_whole(&cluster).await;
@@ -113,19 +113,19 @@ async fn a_copy_waits_while_its_original_runs_and_is_refused_after_it() {
     is_whole(&cluster).await;
     assert!(!start.is_finished(), "it waits");
     cluster.kill(0).await;
-    let said = refusal(start).await;
-    assert!(said.contains("the store is behind"), "{said}");
+    let message = refusal(start).await;
+    assert!(message.contains("the store is behind"), "{message}");
     cluster.restart(0).await.expect("nobody objects to the original");
 }
 
-/// One node was put back to last night's folder: strict reads missed what it had acknowledged.
+/// One node was put back to last night's directory: strict reads missed what it had acknowledged.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_store_that_was_put_back_is_refused_unless_an_operator_accepts_the_loss() {
+async fn rolled_back_store_is_refused_unless_the_rollback_is_accepted() {
     let mut cluster = Cluster::start(3, EngineKind::Sled).await;
     writes(&cluster, 0, 0..3).await;
     cluster.kill(0).await;
-    let folder = tempfile::tempdir().expect("a folder");
-    let old = folder.path().join("old");
+    let dir = tempfile::tempdir().expect("a directory");
+    let old = dir.path().join("old");
     copy(&cluster.configs[0].data, &old);
     cluster.restart(0).await.expect("nobody objects");
     is_whole(&cluster).await;
@@ -133,10 +133,10 @@ async fn a_store_that_was_put_back_is_refused_unless_an_operator_accepts_the_los
     cluster.kill(0).await;
     let put_back = NodeConfig { data: old, ..cluster.configs[0].clone() };
     for _ in 0..2 {
-        let said = refusal(begin(&put_back)).await;
+        let message = refusal(begin(&put_back)).await;
         for part in ["--accept-rollback", "--name, --seed and --join", "nothing in it was changed"]
         {
-            assert!(said.contains(part), "{part} is missing in: {said}");
+            assert!(message.contains(part), "{part} is missing in: {message}");
         }
     }
     cluster.configs[0] = NodeConfig { accept_rollback: true, ..put_back };
@@ -158,7 +158,7 @@ async fn nodes_that_start_all_at_once_refuse_nobody() {
         }
         let starts: Vec<_> = cluster.configs.iter().map(begin).collect();
         for (number, start) in starts.into_iter().enumerate() {
-            let started = tokio::time::timeout(PATIENCE, start).await.expect("in time");
+            let started = tokio::time::timeout(TIMEOUT, start).await.expect("in time");
             cluster.put(number, started.expect("it does not panic").expect("nobody objects"));
         }
         is_whole(&cluster).await;

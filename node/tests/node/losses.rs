@@ -7,7 +7,7 @@ use cartwheel_client::{
 };
 use cartwheel_node::EngineKind;
 
-use crate::cluster::{Cluster, PATIENCE};
+use crate::cluster::{Cluster, TIMEOUT};
 
 async fn plan(
     client: &Client,
@@ -15,7 +15,7 @@ async fn plan(
     accept_loss: bool,
 ) -> Result<ChangePreview, StageError> {
     let change = NewChange::new(change, accept_loss);
-    client.stage(vec![change], true, PATIENCE).await.expect("a node answers")
+    client.stage(vec![change], true, TIMEOUT).await.expect("a node answers")
 }
 
 /// Numbers of orphaned and thin partitions, for the only n in use.

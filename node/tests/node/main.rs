@@ -2,7 +2,7 @@
 //! committer.
 //!
 //! [`cluster`] starts the nodes and talks to them; each other file is about one subject. What needs
-//! a lossy disk or loom has a test program of its own.
+//! a lossy disk or loom has a test binary of its own.
 
 #![cfg(not(feature = "loom"))]
 

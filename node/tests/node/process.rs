@@ -1,6 +1,6 @@
 //! Node processes: signals, kill -9, and death with the parent.
 //!
-//! The processes run this test program itself: [`child`] serves a node, as the other tests ask it
+//! The processes run this test binary itself: [`child`] serves a node, as the other tests ask it
 //! to in the environment.
 
 use std::{
@@ -27,7 +27,7 @@ const CONFIG: &str = "CARTWHEEL_TEST_CONFIG";
 /// Limit of open files with which a process starts.
 const GIVEN_FILES: u64 = 256;
 /// Longest wait of a test.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A child process, which is killed when this is dropped.
 struct Process(Child);
@@ -78,7 +78,7 @@ fn spawn(config: &Path, nest: bool) -> Process {
 
 /// A cluster of one node, which runs in a [`child`].
 struct One {
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
     listen: SocketAddr,
     _reserved: OwnedFd,
 }
@@ -89,8 +89,8 @@ impl One {
     }
 
     fn with(change: impl FnOnce(&mut NodeConfig)) -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
-        let data = folder.path().join("data");
+        let dir = tempfile::tempdir().expect("a directory");
+        let data = dir.path().join("data");
         let store = format_store(&data, "n1").expect("a new store");
         let (listen, reserved) = reserve();
         let member = Member {
@@ -100,19 +100,19 @@ impl One {
             zone: Zone("z1".into()),
             weight: 1,
         };
-        let cluster = folder.path().join("cluster.toml");
+        let cluster = dir.path().join("cluster.toml");
         ClusterFile::new(ClusterId(1), vec![member]).write(&cluster).expect("a file");
         let engine = Some(EngineKind::Sled);
         let defaults = NodeConfig::default();
         let mut config = NodeConfig { data, cluster, listen, engine, ..defaults };
         change(&mut config);
         let text = toml::to_string(&config).expect("a configuration is TOML");
-        std::fs::write(folder.path().join("node.toml"), text).expect("a file");
-        Self { folder, listen, _reserved: reserved }
+        std::fs::write(dir.path().join("node.toml"), text).expect("a file");
+        Self { dir, listen, _reserved: reserved }
     }
 
     fn start(&self, nest: bool) -> Process {
-        let process = spawn(&self.folder.path().join("node.toml"), nest);
+        let process = spawn(&self.dir.path().join("node.toml"), nest);
         self.wait("the node listens", || std::net::TcpStream::connect(self.listen).is_ok());
         // The node listens a moment before it serves.
         self.wait("the mark goes while a node runs", || !self.is_marked_clean());
@@ -122,13 +122,13 @@ impl One {
     fn wait(&self, what: &str, is_so: impl Fn() -> bool) {
         let began = Instant::now();
         while !is_so() {
-            assert!(began.elapsed() < PATIENCE, "not within {PATIENCE:?}: {what}");
+            assert!(began.elapsed() < TIMEOUT, "not within {TIMEOUT:?}: {what}");
             std::thread::sleep(Duration::from_millis(5));
         }
     }
 
     fn is_marked_clean(&self) -> bool {
-        self.folder.path().join("data/clean-shutdown").exists()
+        self.dir.path().join("data/clean-shutdown").exists()
     }
 }
 
@@ -174,11 +174,11 @@ fn a_second_signal_ends_a_node_that_waits_for_requests() {
     let client = runtime.block_on(Client::connect([address.clone()])).expect("it answers");
     let asks = client.clone();
     let asking = runtime.spawn(async move {
-        let three = Options::default().with_quorums(None, Some(3)).within(PATIENCE * 4);
+        let three = Options::default().with_quorums(None, Some(3)).within(TIMEOUT * 4);
         asks.put(b"k", None, b"v", &three).await
     });
     let pending = || {
-        let seen = runtime.block_on(client.members_at(&address, PATIENCE)).expect("it answers");
+        let seen = runtime.block_on(client.members_at(&address, TIMEOUT)).expect("it answers");
         seen.shards.iter().map(|shard| shard.pending).sum::<u64>()
     };
     one.wait("the put is under way", || pending() == 1);
@@ -194,7 +194,7 @@ fn a_second_signal_ends_a_node_that_waits_for_requests() {
         if let Some(status) = process.0.try_wait().expect("it can be asked") {
             break status;
         }
-        assert!(began.elapsed() < PATIENCE, "it goes on waiting");
+        assert!(began.elapsed() < TIMEOUT, "it goes on waiting");
         kill_process(pid(&process), Signal::TERM).expect("it runs");
         std::thread::sleep(Duration::from_millis(20));
     };
@@ -216,7 +216,7 @@ fn a_node_may_open_as_many_files_as_the_system_lets_it() {
 }
 
 #[test]
-fn a_node_that_is_to_die_with_its_parent_does() {
+fn die_with_parent_kills_the_node() {
     let one = One::new(true);
     let mut parent = one.start(true);
     let node = node_below(pid(&parent));
@@ -226,7 +226,7 @@ fn a_node_that_is_to_die_with_its_parent_does() {
 }
 
 #[test]
-fn a_node_that_is_not_to_outlives_its_parent() {
+fn node_outlives_its_parent_by_default() {
     let one = One::new(false);
     let mut parent = one.start(true);
     let node = node_below(pid(&parent));
@@ -260,7 +260,7 @@ fn is_zombie(process: Pid) -> bool {
 /// State of a process, as a letter, and its parent's id.
 fn state(process: Pid) -> Option<(String, i32)> {
     let stat = std::fs::read_to_string(format!("/proc/{}/stat", process.as_raw_nonzero())).ok()?;
-    // The program's name before them may contain spaces.
+    // The binary's name before them may contain spaces.
     let mut fields = stat.rsplit(')').next()?.split_whitespace();
     Some((fields.next()?.to_owned(), fields.next()?.parse().ok()?))
 }

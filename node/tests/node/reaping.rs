@@ -10,7 +10,7 @@ use cartwheel_protocol::{
     request::{Operation, Refusal, Request, Response},
 };
 
-use crate::cluster::{Client, Cluster, PATIENCE, add, cancel, get, get_local, put};
+use crate::cluster::{Client, Cluster, TIMEOUT, add, cancel, get, get_local, put};
 
 const KEYS: usize = 40;
 
@@ -35,7 +35,7 @@ async fn ended(client: &Client) -> ReapSeen {
         if seen.permille.is_none() {
             return seen;
         }
-        assert!(began.elapsed() < PATIENCE, "reaping is not over within {PATIENCE:?}: {seen:?}");
+        assert!(began.elapsed() < TIMEOUT, "reaping is not over within {TIMEOUT:?}: {seen:?}");
         tokio::task::yield_now().await;
     }
 }
@@ -60,7 +60,7 @@ async fn reap_completely(client: &Client, up_to: Option<AddId>) {
         if is_complete(&seen) {
             return;
         }
-        assert!(began.elapsed() < PATIENCE, "no run is completed: {seen:?}");
+        assert!(began.elapsed() < TIMEOUT, "no run is completed: {seen:?}");
     }
 }
 
@@ -77,7 +77,7 @@ async fn freed(clients: &[Client]) -> Freed {
 }
 
 #[tokio::test]
-async fn what_was_deleted_goes_from_every_owner_and_what_is_live_stays() {
+async fn reap_removes_tombstones_on_all_replicas_and_keeps_live_data() {
     let cluster = Cluster::start(3, EngineKind::Sled).await;
     let clients = clients(&cluster).await;
     for number in 0..2 * KEYS {
@@ -95,12 +95,12 @@ async fn what_was_deleted_goes_from_every_owner_and_what_is_live_stays() {
         if together.each_ref().map(is_complete) == [true, true] {
             break;
         }
-        assert!(began.elapsed() < PATIENCE, "they are not completed: {together:?}");
+        assert!(began.elapsed() < TIMEOUT, "they are not completed: {together:?}");
     }
 
     let began = Instant::now();
     while freed(&clients).await.records < 3 * KEYS as u64 {
-        assert!(began.elapsed() < PATIENCE, "{:?}", freed(&clients).await);
+        assert!(began.elapsed() < TIMEOUT, "{:?}", freed(&clients).await);
         for client in &clients {
             reap_completely(client, None).await;
         }
@@ -139,12 +139,12 @@ async fn a_run_ends_where_a_node_is_away_and_frees_nothing() {
     cluster.wait_for("all trust each other", |status| status.suspected.is_empty()).await;
     let began = Instant::now();
     while reaps(&client, None).await.freed.records == 0 {
-        assert!(began.elapsed() < PATIENCE, "nothing is reaped though all are here");
+        assert!(began.elapsed() < TIMEOUT, "nothing is reaped though all are here");
     }
 }
 
 #[tokio::test]
-async fn a_cancelled_addition_goes_and_one_as_old_is_refused_from_then_on() {
+async fn cancelled_addition_is_reaped_and_older_additions_are_refused() {
     let cluster = Cluster::start(3, EngineKind::Sled).await;
     let clients = clients(&cluster).await;
     let hours_ago =
@@ -159,7 +159,7 @@ async fn a_cancelled_addition_goes_and_one_as_old_is_refused_from_then_on() {
     clients[0].write(&by_all(add("ann", hours_ago(2).0, "eggs", 6))).await;
     let began = Instant::now();
     while freed(&clients).await.cancelled < 3 {
-        assert!(began.elapsed() < PATIENCE, "the old cancellation stays");
+        assert!(began.elapsed() < TIMEOUT, "the old cancellation stays");
         for client in &clients {
             reap_completely(client, Some(hours_ago(24))).await;
         }
@@ -184,7 +184,7 @@ async fn a_node_with_a_schedule_reaps_by_itself() {
     }
     let began = Instant::now();
     while clients[2].reaping().await.freed.records == 0 || clients[2].reaping().await.runs == 0 {
-        assert!(began.elapsed() < PATIENCE, "the third node reaps nothing by itself");
+        assert!(began.elapsed() < TIMEOUT, "the third node reaps nothing by itself");
         tokio::task::yield_now().await;
     }
 }

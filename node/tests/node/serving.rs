@@ -23,7 +23,7 @@ use cartwheel_protocol::{
 };
 use tokio::net::TcpStream;
 
-use crate::cluster::{Client, Cluster, PATIENCE, add, cancel, get, get_local, page, put};
+use crate::cluster::{Client, Cluster, TIMEOUT, add, cancel, get, get_local, page, put};
 
 /// Puts, gets and changes carts, each through every node.
 async fn serves(engine: EngineKind) {
@@ -85,7 +85,7 @@ async fn writes_go_on_without_one_node_and_it_finds_its_data_when_it_is_back() {
     let trusts = |status: &Status| !status.suspected.contains(&lost);
     let began = std::time::Instant::now();
     while !(trusts(&cluster.node(0).status()) && trusts(&cluster.node(1).status())) {
-        assert!(began.elapsed() < PATIENCE, "it is suspected still");
+        assert!(began.elapsed() < TIMEOUT, "it is suspected still");
         for number in 0..2 {
             // A new key each time: a put without a context adds a sibling.
             let name = format!("after {number} {:?}", began.elapsed());
@@ -199,10 +199,10 @@ async fn a_store_that_is_in_use_or_of_no_member_is_refused() {
     let error = again.err().expect("it is in use").to_string();
     assert!(error.contains("in use by another process"), "{error}");
 
-    let folder = tempfile::tempdir().expect("a folder");
-    let stranger = cartwheel_node::format_store(folder.path(), "n9").expect("a new store");
+    let dir = tempfile::tempdir().expect("a directory");
+    let stranger = cartwheel_node::format_store(dir.path(), "n9").expect("a new store");
     let mut config = cluster.configs[0].clone();
-    config.data = folder.path().to_owned();
+    config.data = dir.path().to_owned();
     let error = Node::start(config, Options::default()).await.err().expect("it is no member");
     assert!(matches!(error, NodeError::NotMember { .. }) && error.is_configuration());
     let line = format!("{{ id = \"{}\", name = \"n9\"", stranger.id);
@@ -234,9 +234,9 @@ async fn an_edited_cluster_file_is_refused_until_it_is_as_it_was() {
 #[tokio::test]
 async fn a_start_that_fails_before_the_node_serves_pins_nothing() {
     let cluster = Cluster::start(1, EngineKind::Sled).await;
-    let folder = tempfile::tempdir().expect("a folder");
-    let data = folder.path().join("data");
-    let file = folder.path().join("cluster.toml");
+    let dir = tempfile::tempdir().expect("a directory");
+    let data = dir.path().join("data");
+    let file = dir.path().join("cluster.toml");
     cartwheel_node::format_store(&data, "n9").expect("a new store");
     let mut config = cluster.configs[0].clone();
     (config.data, config.cluster) = (data.clone(), file.clone());
@@ -255,7 +255,7 @@ async fn a_start_that_fails_before_the_node_serves_pins_nothing() {
 }
 
 #[tokio::test]
-async fn a_peer_with_another_cluster_file_is_refused_by_the_layout_of_this_nodes() {
+async fn peer_with_another_cluster_file_is_refused() {
     let cluster = Cluster::start(1, EngineKind::Memory).await;
     let file = ClusterFile::read(&cluster.configs[0].cluster).expect("the cluster file");
     let ours = file.layout().expect("a layout").hash();
@@ -267,7 +267,7 @@ async fn a_peer_with_another_cluster_file_is_refused_by_the_layout_of_this_nodes
     let cluster = Some(edited.cluster);
     let formats = Formats::SPOKEN;
     let hello = Hello { kind, cluster, formats, layout: theirs };
-    match handshake::greet(&mut stream, &hello, PATIENCE).await {
+    match handshake::greet(&mut stream, &hello, TIMEOUT).await {
         Err(HandshakeError::Refused(refused)) => {
             assert_eq!(refused, handshake::Refused::OtherLayout { ours, theirs });
         }
@@ -276,7 +276,7 @@ async fn a_peer_with_another_cluster_file_is_refused_by_the_layout_of_this_nodes
 }
 
 #[tokio::test]
-async fn status_says_who_the_node_is_and_how_it_is() {
+async fn status_reports_identity_and_state() {
     let cluster = Cluster::start(2, EngineKind::Memory).await;
     let status = cluster.node(0).status();
     let other = cluster.node(1).status();

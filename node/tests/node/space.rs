@@ -7,7 +7,7 @@ use cartwheel_node::EngineKind;
 use cartwheel_protocol::request::{Refusal, Request, Response};
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 
-use crate::cluster::{Cluster, PATIENCE, add, cancel, get, get_local, mounts::mounted, put};
+use crate::cluster::{Cluster, TIMEOUT, add, cancel, get, get_local, mounts::mounted, put};
 
 const DISK_MIB: u64 = 96;
 const RESERVE_MIB: u64 = 16;
@@ -21,18 +21,18 @@ impl SmallDisk {
     /// Mounts a small disk, or writes why it cannot: to standard error directly, since libtest
     /// hides the output of a passing test.
     fn mount_or_skip() -> Option<Self> {
-        let folder = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let size = format!("size={DISK_MIB}m");
         let size = std::ffi::CString::new(size).expect("no zero byte");
-        match mount("cartwheel", folder.path(), "tmpfs", MountFlags::empty(), Some(size.as_c_str()))
-        {
+        match mount("cartwheel", dir.path(), "tmpfs", MountFlags::empty(), Some(size.as_c_str())) {
             Ok(()) => {
-                mounted().push(folder.path().to_owned());
-                Some(Self(folder))
+                mounted().push(dir.path().to_owned());
+                Some(Self(dir))
             }
             Err(why) => {
-                let said = format!("skipped: a small file system cannot be mounted here: {why}\n");
-                std::io::stderr().write_all(said.as_bytes()).expect("standard error takes it");
+                let message =
+                    format!("skipped: a small file system cannot be mounted here: {why}\n");
+                std::io::stderr().write_all(message.as_bytes()).expect("standard error takes it");
                 None
             }
         }
@@ -99,7 +99,7 @@ async fn a_full_disk_refuses_writes_takes_copies_and_recovers() {
     let mut taken = 0;
     let began = Instant::now();
     loop {
-        assert!(began.elapsed() < PATIENCE, "{taken} writes, {} MiB free", disk.free_mib());
+        assert!(began.elapsed() < TIMEOUT, "{taken} writes, {} MiB free", disk.free_mib());
         let response = short.answer(&all_three(put(&format!("k{taken}"), &value))).await;
         if response == full {
             break;
@@ -141,10 +141,10 @@ async fn a_full_disk_refuses_writes_takes_copies_and_recovers() {
 }
 
 #[tokio::test]
-async fn a_node_short_of_space_takes_a_hint_and_hands_it_over() {
+async fn node_low_on_space_accepts_and_hands_off_a_hint() {
     let Some(disk) = SmallDisk::mount_or_skip() else { return };
     let mut cluster = Cluster::start_with(4, EngineKind::Sled, |number, config| {
-        // No copy may arrive except by hand-off.
+        // No copy may arrive except by handoff.
         config.anti_entropy_every_ms = 0;
         config.handoff_every_ms = 20;
         if number == 0 {
@@ -177,7 +177,7 @@ async fn a_node_short_of_space_takes_a_hint_and_hands_it_over() {
     let back = cluster.client(3).await;
     let began = Instant::now();
     while !short.values(&get_local(&key)).await.is_empty() {
-        assert!(began.elapsed() < PATIENCE, "n1 does not hand over");
+        assert!(began.elapsed() < TIMEOUT, "n1 does not hand over");
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;
     }
     let owned = back.values(&get_local(&key)).await;

@@ -1,4 +1,4 @@
-//! Pace of background work in status and metrics, while requests stall and after.
+//! Throttle of background work in status and metrics, while requests stall and after.
 
 use std::time::{Duration, Instant};
 
@@ -6,7 +6,7 @@ use cartwheel_client::service::Status;
 use cartwheel_node::EngineKind;
 use cartwheel_protocol::request::{Refusal, Request, Response};
 
-use crate::cluster::{Cluster, PATIENCE, page, put};
+use crate::cluster::{Cluster, TIMEOUT, page, put};
 
 fn count(status: &Status, name: &str) -> u64 {
     status.count(name).unwrap_or_else(|| panic!("{name} is not counted: {:?}", status.counts))
@@ -18,7 +18,7 @@ fn metric(metrics: &str, name: &str) -> Option<f64> {
 }
 
 #[tokio::test]
-async fn background_work_that_yields_to_stalled_requests_is_shown_until_they_end() {
+async fn throttling_shows_in_status_while_requests_stall() {
     let mut cluster = Cluster::start_with(3, EngineKind::Memory, |number, config| {
         config.http = (number == 0).then_some(([127, 0, 0, 1], 0).into());
     })
@@ -63,7 +63,7 @@ async fn background_work_that_yields_to_stalled_requests_is_shown_until_they_end
             break;
         }
         // Other nodes of this process set the same gauges.
-        assert!(began.elapsed() < PATIENCE, "the metrics do not show that: {metrics}");
+        assert!(began.elapsed() < TIMEOUT, "the metrics do not show that: {metrics}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     let answer = asking.await.expect("asking does not fail");

@@ -17,27 +17,27 @@ use std::{
 };
 
 use super::journal::journals;
-use crate::system::durable::{parent, sync_folder};
+use crate::system::durable::{parent, sync_dir};
 
 /// Pause between two steps.
 const PAUSE: Duration = Duration::from_millis(10);
 /// Bytes by which a removed file is cut in one step.
-const CUT_BYTES: u64 = 4 << 20;
+const TRUNCATE_BYTES: u64 = 4 << 20;
 /// Number of files that may wait to be cut. Beyond it the oldest are freed at once.
 const MAX_FILES: usize = 64;
 /// Number of the newest tables that may still grow: twice the threads that write them.
 const GROWING: usize = 8;
 /// Time without work after which the thread waits for the next flush.
-const QUIET_AFTER: Duration = Duration::from_secs(1);
+const IDLE_AFTER: Duration = Duration::from_secs(1);
 
 /// Handle of the thread, which ends after it is dropped.
-pub(super) struct Trickle {
+pub(super) struct IncrementalSync {
     store: PathBuf,
-    flushes: Sender<Vec<Held>>,
+    flushes: Sender<Vec<PendingDelete>>,
 }
 
 /// A file that may be removed soon. While it is open that frees none of its blocks.
-struct Held {
+struct PendingDelete {
     path: PathBuf,
     file: File,
 }
@@ -47,15 +47,15 @@ struct Files {
     tables: PathBuf,
     /// Lengths of the newest tables at the last step, by their numbers.
     lengths: BTreeMap<u64, u64>,
-    held: VecDeque<Held>,
+    pending: VecDeque<PendingDelete>,
 }
 
-impl Trickle {
-    /// Starts the thread for a store and its folder of tables.
+impl IncrementalSync {
+    /// Starts the thread for a store and its directory of tables.
     pub(super) fn spawn(store: &Path, tables: PathBuf) -> io::Result<Self> {
         let (flushes, receiver) = mpsc::channel();
-        let files = Files { tables, lengths: BTreeMap::new(), held: VecDeque::new() };
-        thread::Builder::new().name("trickle".into()).spawn(move || files.run(&receiver))?;
+        let files = Files { tables, lengths: BTreeMap::new(), pending: VecDeque::new() };
+        thread::Builder::new().name("table-sync".into()).spawn(move || files.run(&receiver))?;
         Ok(Self { store: store.to_owned(), flushes })
     }
 
@@ -63,39 +63,40 @@ impl Trickle {
     pub(super) fn expect_flush(&self, tables: Vec<PathBuf>) {
         let paths = journals(&self.store).unwrap_or_default().into_iter().chain(tables);
         // Whatever fails here, fjall syncs and removes its files all the same.
-        let _ = self.flushes.send(paths.filter_map(|path| Held::open(path).ok()).collect());
+        let _ =
+            self.flushes.send(paths.filter_map(|path| PendingDelete::open(path).ok()).collect());
     }
 }
 
-impl Held {
+impl PendingDelete {
     fn open(path: PathBuf) -> io::Result<Self> {
         Ok(Self { file: File::options().write(true).open(&path)?, path })
     }
 
     /// Cuts the file if it has no name any more. Returns whether there was anything to cut.
-    fn maybe_cut(&self) -> io::Result<bool> {
+    fn maybe_truncate(&self) -> io::Result<bool> {
         let metadata = self.file.metadata()?;
         if metadata.nlink() > 0 || metadata.len() == 0 {
             return Ok(false);
         }
         // A power loss must not bring the name back, with half of the file.
-        sync_folder(parent(&self.path))?;
-        self.file.set_len(metadata.len().saturating_sub(CUT_BYTES))?;
+        sync_dir(parent(&self.path))?;
+        self.file.set_len(metadata.len().saturating_sub(TRUNCATE_BYTES))?;
         Ok(true)
     }
 }
 
 impl Files {
-    fn run(mut self, flushes: &Receiver<Vec<Held>>) {
+    fn run(mut self, flushes: &Receiver<Vec<PendingDelete>>) {
         let mut busy = Instant::now();
         loop {
-            let is_quiet = busy.elapsed() >= QUIET_AFTER;
-            if is_quiet {
-                self.held.clear();
+            let is_idle = busy.elapsed() >= IDLE_AFTER;
+            if is_idle {
+                self.pending.clear();
             }
-            match flushes.recv_timeout(if is_quiet { Duration::MAX } else { PAUSE }) {
+            match flushes.recv_timeout(if is_idle { Duration::MAX } else { PAUSE }) {
                 Ok(files) => {
-                    self.held.extend(files);
+                    self.pending.extend(files);
                     busy = Instant::now();
                 }
                 Err(RecvTimeoutError::Timeout) => {}
@@ -111,10 +112,10 @@ impl Files {
 
     /// Syncs the tables that have grown, and cuts one file. Returns whether it did either.
     fn step(&mut self) -> io::Result<bool> {
-        self.held.drain(..self.held.len().saturating_sub(MAX_FILES));
+        self.pending.drain(..self.pending.len().saturating_sub(MAX_FILES));
         let mut was_busy = self.sync_growing()?;
-        for held in &self.held {
-            if held.maybe_cut()? {
+        for pending in &self.pending {
+            if pending.maybe_truncate()? {
                 was_busy = true;
                 break;
             }
@@ -147,20 +148,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_table_is_synced_while_it_grows_and_cut_only_when_it_has_no_name() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("7");
-        let link = folder.path().join("snapshot");
+    fn table_is_synced_while_growing_and_truncated_only_after_unlink() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = dir.path().join("7");
+        let link = dir.path().join("snapshot");
         let table = File::create(&path).expect("a table");
-        let held = [Held::open(path.clone()).expect("it opens")].into();
-        let mut files = Files { tables: folder.path().into(), lengths: BTreeMap::new(), held };
+        let pending = [PendingDelete::open(path.clone()).expect("it opens")].into();
+        let mut files = Files { tables: dir.path().into(), lengths: BTreeMap::new(), pending };
         let mut step = || (files.step().expect("a step"), table.metadata().expect("a file").len());
         assert_eq!(step(), (false, 0));
-        table.set_len(CUT_BYTES + 1).expect("it grows");
-        assert_eq!([step(), step()], [(true, CUT_BYTES + 1), (false, CUT_BYTES + 1)]);
+        table.set_len(TRUNCATE_BYTES + 1).expect("it grows");
+        assert_eq!([step(), step()], [(true, TRUNCATE_BYTES + 1), (false, TRUNCATE_BYTES + 1)]);
         fs::hard_link(&path, &link).expect("an operator's copy");
         fs::remove_file(path).expect("it is compacted");
-        assert_eq!(step(), (false, CUT_BYTES + 1));
+        assert_eq!(step(), (false, TRUNCATE_BYTES + 1));
         fs::remove_file(link).expect("the copy goes too");
         assert_eq!([step(), step(), step()], [(true, 1), (true, 0), (false, 0)]);
     }

@@ -28,7 +28,7 @@ const END: (u8, usize) = (3, 13);
 struct Parsed {
     /// Offset of its start in the journal.
     at: u64,
-    is_sound: bool,
+    is_valid: bool,
     /// Number in its mark, which is its last key.
     number: u64,
     /// Whether it has more than pieces and marks: then it was synced before the next was written.
@@ -46,28 +46,28 @@ pub(super) fn journals(store: &Path) -> io::Result<Vec<PathBuf>> {
 
 /// Cuts a store's newest journal before a batch that a power loss may have torn, and returns
 /// whether there was one. A batch that is known to have been synced is damaged, and stays.
-pub(super) fn cut_torn_batch(store: &Path) -> io::Result<bool> {
+pub(super) fn truncate_torn_batch(store: &Path) -> io::Result<bool> {
     let Some(journal) = journals(store)?.pop() else { return Ok(false) };
     let all: Vec<Parsed> = batches(&fs::read(&journal)?).collect();
-    let (sound, rest) = all.split_at(all.iter().take_while(|batch| batch.is_sound).count());
+    let (valid, rest) = all.split_at(all.iter().take_while(|batch| batch.is_valid).count());
     let (Some(torn), Some(noted)) = (rest.first(), Ledger::noted_in(store)?) else {
         return Ok(false);
     };
-    let is_noted = sound.last().is_some_and(|before| before.number < noted);
+    let is_noted = valid.last().is_some_and(|before| before.number < noted);
     if is_noted || rest.iter().rev().skip(1).any(|batch| batch.has_heads) {
         return Ok(false);
     }
     tracing::warn!(journal = %journal.display(), at = torn.at, "a torn batch is cut off");
-    cut(&journal, torn.at).map(|()| true)
+    truncate(&journal, torn.at).map(|()| true)
 }
 
 /// Cuts a journal before its first unsound batch; returns whether it has one.
-pub(super) fn cut_unsound_batch(journal: &Path) -> io::Result<bool> {
-    let unsound = batches(&fs::read(journal)?).find(|batch| !batch.is_sound);
-    unsound.map_or(Ok(false), |batch| cut(journal, batch.at).map(|()| true))
+pub(super) fn truncate_corrupt_batch(journal: &Path) -> io::Result<bool> {
+    let unsound = batches(&fs::read(journal)?).find(|batch| !batch.is_valid);
+    unsound.map_or(Ok(false), |batch| truncate(journal, batch.at).map(|()| true))
 }
 
-fn cut(journal: &Path, length: u64) -> io::Result<()> {
+fn truncate(journal: &Path, length: u64) -> io::Result<()> {
     let file = File::options().write(true).open(journal)?;
     file.set_len(length)?;
     file.sync_all()
@@ -79,7 +79,7 @@ fn batches(journal: &[u8]) -> impl Iterator<Item = Parsed> {
     let end_of_heads = pieces::end_of_heads();
     std::iter::from_fn(move || {
         let at = (journal.len() - rest.len()) as u64;
-        let mut lacking = number(&take(&mut rest, START)?[1..5]);
+        let mut missing = number(&take(&mut rest, START)?[1..5]);
         let items = rest;
         let mut key = &[][..];
         let mut has_heads = false;
@@ -88,11 +88,11 @@ fn batches(journal: &[u8]) -> impl Iterator<Item = Parsed> {
             rest.split_off(..number(&item[17..]) as usize)?;
             // The key of a torn piece may be zeros, as a head's begins.
             has_heads |= key < end_of_heads.as_slice() && key.get(1) > Some(&0);
-            lacking = lacking.wrapping_sub(1);
+            missing = missing.wrapping_sub(1);
         }
         let checksum = xxh3_64(&items[..items.len() - rest.len()]);
-        let is_sound = number(&take(&mut rest, END)?[1..9]) == checksum && lacking == 0;
-        Some(Parsed { at, is_sound, number: number_of(key), has_heads })
+        let is_valid = number(&take(&mut rest, END)?[1..9]) == checksum && missing == 0;
+        Some(Parsed { at, is_valid, number: number_of(key), has_heads })
     })
 }
 
@@ -116,8 +116,8 @@ mod tests {
     /// Commits values of these sizes, zeroes some bytes of the second one in the journal, and opens
     /// the store. Returns the number of its values; `None` if it is refused and left as it was.
     fn reopen_torn(sizes: &[usize], ledger_is_current: bool) -> Option<usize> {
-        let folder = tempfile::tempdir().expect("a folder");
-        let store = folder.path().join("store");
+        let dir = tempfile::tempdir().expect("a directory");
+        let store = dir.path().join("store");
         let options = Options::default();
         let engine = FjallEngine::open(&store, &options).expect("a new store");
         let first_ledger = fs::read(store.join(ledger::FILE)).expect("a ledger");
@@ -127,7 +127,7 @@ mod tests {
             engine.commit(batch).expect("it commits");
         }
         drop(engine);
-        let journal = journals(&store).expect("a folder").pop().expect("a journal");
+        let journal = journals(&store).expect("a directory").pop().expect("a journal");
         let mut bytes = fs::read(&journal).expect("it is read");
         // The power fails in the last commit, before its stray pieces are removed.
         let after = batches(&bytes).last().filter(|batch| !batch.has_heads);
@@ -144,13 +144,13 @@ mod tests {
     }
 
     #[test]
-    fn a_torn_last_commit_is_gone_also_where_its_pieces_are_torn() {
+    fn torn_last_commit_is_truncated_even_with_torn_pieces() {
         assert_eq!(reopen_torn(&[200, 200], false), Some(1));
         assert_eq!(reopen_torn(&[200, 3 << 20], false), Some(1));
     }
 
     #[test]
-    fn a_batch_that_the_ledger_or_later_commits_show_to_be_synced_is_damaged_and_not_torn() {
+    fn synced_batch_with_a_bad_checksum_is_corrupt_not_torn() {
         assert_eq!(reopen_torn(&[200, 200], true), None);
         assert_eq!(reopen_torn(&[200, 200, 200], false), None);
         assert_eq!(reopen_torn(&[200, 3 << 20, 200], false), None);

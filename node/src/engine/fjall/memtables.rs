@@ -17,7 +17,7 @@ use std::{
 
 use fjall::{AbstractTree, Database, Keyspace, PersistMode};
 
-use super::incremental_sync::Trickle;
+use super::incremental_sync::IncrementalSync;
 use crate::engine::EngineError;
 
 /// The largest memtable, in bytes. Compactions copy less with large ones, and searches take longer.
@@ -29,7 +29,7 @@ const LARGE_BYTES: u64 = 4 << 10;
 /// them, and they may be half as much as the store.
 const COLLECT_AFTER: Duration = Duration::from_secs(20);
 /// Pause between two looks at a flush that a commit waits for.
-const LOOK_EVERY: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The memtables of one keyspace: one is written, one flushed, and one freed.
 pub(super) struct Memtables {
@@ -57,58 +57,58 @@ impl Memtables {
     pub(super) fn make_room(
         &mut self,
         db: &Database,
-        of: &Keyspace,
-        trickle: &Trickle,
+        keyspace: &Keyspace,
+        incremental_sync: &IncrementalSync,
     ) -> Result<(), EngineError> {
-        let present = of.tree.active_memtable();
-        let has_large_values = present.size() > LARGE_BYTES * present.len() as u64;
+        let active = keyspace.tree.active_memtable();
+        let has_large_values = active.size() > LARGE_BYTES * active.len() as u64;
         let full = if has_large_values { self.bytes / 3 } else { self.bytes };
-        if present.size() < full && !self.has_old_garbage(db, of) {
+        if active.size() < full && !self.has_old_garbage(db, keyspace) {
             return Ok(());
         }
-        if of.tree.sealed_memtable_count() > 0 {
+        if keyspace.tree.sealed_memtable_count() > 0 {
             // It is sealed a commit later: only then does fjall let go of the flushed one.
-            return wait_for_flush(db, of);
+            return wait_for_flush(db, keyspace);
         }
-        trickle.expect_flush(obsolete_tables(of).unwrap_or_default());
-        of.rotate_memtable()?;
+        incremental_sync.expect_flush(obsolete_tables(keyspace).unwrap_or_default());
+        keyspace.rotate_memtable()?;
         self.collected = Instant::now();
-        let garbage = self.sealed.replace(present);
+        let garbage = self.sealed.replace(active);
         // Without a thread it is freed here.
         let _ = thread::Builder::new().name("garbage".into()).spawn(move || drop(garbage));
         Ok(())
     }
 
-    fn has_old_garbage(&mut self, db: &Database, of: &Keyspace) -> bool {
+    fn has_old_garbage(&mut self, db: &Database, keyspace: &Keyspace) -> bool {
         // A table that is being written looks like an obsolete one.
         if self.collected.elapsed() < COLLECT_AFTER || db.active_compactions() > 0 {
             return false;
         }
         self.collected = Instant::now();
-        obsolete_tables(of).is_ok_and(|tables| !tables.is_empty())
+        obsolete_tables(keyspace).is_ok_and(|tables| !tables.is_empty())
     }
 }
 
-fn wait_for_flush(db: &Database, of: &Keyspace) -> Result<(), EngineError> {
-    while of.tree.sealed_memtable_count() > 0 {
+fn wait_for_flush(db: &Database, keyspace: &Keyspace) -> Result<(), EngineError> {
+    while keyspace.tree.sealed_memtable_count() > 0 {
         // This fails if the flush has failed.
         db.persist(PersistMode::Buffer)?;
-        thread::sleep(LOOK_EVERY);
+        thread::sleep(POLL_INTERVAL);
     }
     Ok(())
 }
 
-/// The folder of a keyspace's tables.
-pub(super) fn tables(of: &Keyspace) -> PathBuf {
-    of.path().join("tables")
+/// The directory of a keyspace's tables.
+pub(super) fn tables(keyspace: &Keyspace) -> PathBuf {
+    keyspace.path().join("tables")
 }
 
 /// Lists the tables that no new read needs.
-fn obsolete_tables(of: &Keyspace) -> io::Result<Vec<PathBuf>> {
-    let version = of.tree.current_version();
+fn obsolete_tables(keyspace: &Keyspace) -> io::Result<Vec<PathBuf>> {
+    let version = keyspace.tree.current_version();
     let live: HashSet<OsString> =
         version.iter_tables().map(|table| table.id().to_string().into()).collect();
-    let all = fs::read_dir(tables(of))?.flatten();
+    let all = fs::read_dir(tables(keyspace))?.flatten();
     Ok(all.filter(|table| !live.contains(&table.file_name())).map(|table| table.path()).collect())
 }
 
@@ -119,16 +119,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn compacted_tables_go_though_no_memtable_fills() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let db = Database::builder(folder.path()).open().expect("a store");
+    fn compacted_tables_are_deleted_without_a_full_memtable() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let db = Database::builder(dir.path()).open().expect("a store");
         let records = db.keyspace("records", KeyspaceCreateOptions::default).expect("a keyspace");
         let write = || records.insert("k", "v").expect("it is written");
         write();
         records.rotate_memtable_and_wait().expect("a table");
-        let trickle = Trickle::spawn(folder.path(), tables(&records)).expect("a thread");
+        let incremental_sync =
+            IncrementalSync::spawn(dir.path(), tables(&records)).expect("a thread");
         let tables = fs::read_dir(tables(&records));
-        let table = tables.expect("a folder").flatten().next().expect("a table").path();
+        let table = tables.expect("a directory").flatten().next().expect("a table").path();
         records.major_compact().expect("it is written anew");
         let mut memtables = Memtables::within(1 << 30);
         let began = Instant::now();
@@ -137,8 +138,8 @@ mod tests {
             assert!(began.elapsed() < COLLECT_AFTER, "the table stays");
             write();
             memtables.collected = began - COLLECT_AFTER;
-            memtables.make_room(&db, &records, &trickle).expect("there is room");
-            thread::sleep(LOOK_EVERY);
+            memtables.make_room(&db, &records, &incremental_sync).expect("there is room");
+            thread::sleep(POLL_INTERVAL);
         }
     }
 }

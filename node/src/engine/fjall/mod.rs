@@ -11,7 +11,7 @@
 //!   busy. With two workers, its default on two cores, that is during every compaction.
 //! * An entry is in memory several times while it is written: values are cut into
 //!   [pieces](super::pieces).
-//! * It syncs and removes large files in one piece: see [`trickle`](super::trickle).
+//! * It syncs and removes large files in one piece: see [`incremental_sync`](super::trickle).
 //! * It opens no journal whose last batch lacks its middle: see [`journal`].
 //! * `Database::disk_space` waits for the running commit: sizes are read from the files.
 
@@ -34,7 +34,7 @@ use fjall::{
 };
 
 use self::{
-    incremental_sync::Trickle,
+    incremental_sync::IncrementalSync,
     journal::journals,
     memtables::{Memtables, tables},
 };
@@ -74,12 +74,12 @@ pub struct FjallEngine {
     commits: Mutex<u64>,
     ledger: Ledger,
     memtables: Mutex<Memtables>,
-    trickle: Trickle,
+    incremental_sync: IncrementalSync,
     values: Values,
 }
 
 impl FjallEngine {
-    /// Opens the store in the folder `path`, and creates it if there is none.
+    /// Opens the store in the directory `path`, and creates it if there is none.
     ///
     /// # Errors
     /// [`EngineError::InUse`], [`EngineError::CannotOpen`], or an error of the disk.
@@ -103,13 +103,22 @@ impl FjallEngine {
         }
         let durability =
             if options.fdatasync { PersistMode::SyncData } else { PersistMode::Buffer };
-        let trickle = Trickle::spawn(path, tables(&records))?;
+        let incremental_sync = IncrementalSync::spawn(path, tables(&records))?;
         let path = path.to_owned();
         let commits = commits.into();
         let values = Values::default();
         let memtables = Memtables::within(options.cache_bytes).into();
-        let engine =
-            Self { records, db, path, durability, commits, ledger, memtables, trickle, values };
+        let engine = Self {
+            records,
+            db,
+            path,
+            durability,
+            commits,
+            ledger,
+            memtables,
+            incremental_sync,
+            values,
+        };
         engine.values.recover(&engine)?;
         Ok(engine)
     }
@@ -119,7 +128,7 @@ impl FjallEngine {
     fn write(&self, writes: Writes, durability: PersistMode) -> Result<u64, EngineError> {
         let mut commits = self.commits.lock().unwrap_or_else(PoisonError::into_inner);
         let mut memtables = self.memtables.lock().unwrap_or_else(PoisonError::into_inner);
-        memtables.make_room(&self.db, &self.records, &self.trickle)?;
+        memtables.make_room(&self.db, &self.records, &self.incremental_sync)?;
         let mut entries = self.db.batch().durability(Some(durability));
         for (key, value) in writes {
             match value {
@@ -137,16 +146,16 @@ impl FjallEngine {
 
 /// Cuts the journals of a store's *copy* where they are damaged: one wrong checksum in a journal
 /// keeps fjall from all records. Returns whether anything was cut.
-pub(crate) fn cut_damaged_journals(copy: &Path) -> Result<bool, EngineError> {
+pub(crate) fn truncate_corrupt_journals(copy: &Path) -> Result<bool, EngineError> {
     dir::check_files(copy, &NEEDED_FILES)?;
-    let mut was_cut = false;
+    let mut was_truncated = false;
     for journal in journals(copy)? {
         let opened = dir::caught(copy, || Database::builder(copy).open().map(drop));
         if matches!(opened, Ok(Err(fjall::Error::JournalRecovery(_)))) {
-            was_cut |= journal::cut_unsound_batch(&journal)?;
+            was_truncated |= journal::truncate_corrupt_batch(&journal)?;
         }
     }
-    Ok(was_cut)
+    Ok(was_truncated)
 }
 
 /// Opens fjall, which syncs what a killed process has left in its journal.
@@ -170,7 +179,9 @@ fn open_database(path: &Path, options: &Options) -> Result<(Database, Keyspace),
         Ok((db, records))
     };
     let mut opened = dir::caught(path, open)?;
-    if matches!(opened, Err(fjall::Error::JournalRecovery(_))) && journal::cut_torn_batch(path)? {
+    if matches!(opened, Err(fjall::Error::JournalRecovery(_)))
+        && journal::truncate_torn_batch(path)?
+    {
         opened = dir::caught(path, open)?;
     }
     opened.map_err(|error| {
@@ -287,8 +298,8 @@ mod tests {
 
     #[test]
     fn large_value_is_split_and_stray_pieces_are_removed_on_open() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let open = || FjallEngine::open(&folder.path().join("store"), &Options::default());
+        let dir = tempfile::tempdir().expect("a directory");
+        let open = || FjallEngine::open(&dir.path().join("store"), &Options::default());
         let engine = open().expect("a new store");
         let value = vec![1; 160 << 10];
         commit(&engine, Some(&value));
@@ -305,11 +316,11 @@ mod tests {
     }
 
     #[test]
-    fn memtables_keep_to_the_memory_of_this_start_and_not_of_the_first() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn memtable_size_follows_the_current_memory_budget() {
+        let dir = tempfile::tempdir().expect("a directory");
         let open = |cache_bytes| {
             let options = Options { cache_bytes, ..Options::default() };
-            FjallEngine::open(&folder.path().join("store"), &options).expect("a store")
+            FjallEngine::open(&dir.path().join("store"), &options).expect("a store")
         };
         drop(open(1 << 30));
         let engine = open(1 << 20);
@@ -324,8 +335,8 @@ mod tests {
 
     #[test]
     fn a_value_that_looks_like_a_head_is_read_as_it_was_written() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let engine = FjallEngine::open(&folder.path().join("store"), &Options::default());
+        let dir = tempfile::tempdir().expect("a directory");
+        let engine = FjallEngine::open(&dir.path().join("store"), &Options::default());
         let engine = engine.expect("a store");
         let value = [FjallEngine::TAGS.cut, &[0; 8]].concat();
         commit(&engine, Some(&value));
@@ -334,8 +345,8 @@ mod tests {
 
     #[test]
     fn a_store_that_lacks_a_commit_before_its_last_one_does_not_open() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let open = || FjallEngine::open(&folder.path().join("store"), &Options::default());
+        let dir = tempfile::tempdir().expect("a directory");
+        let open = || FjallEngine::open(&dir.path().join("store"), &Options::default());
         open().expect("a new store").commit(Batch::new()).expect("it commits");
         let engine = open().expect("a sound store");
         *engine.commits.lock().expect("nobody has panicked") += 1;

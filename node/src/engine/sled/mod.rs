@@ -47,7 +47,7 @@ pub struct SledEngine {
 }
 
 impl SledEngine {
-    /// Opens the store in the folder `path`, and creates it if there is none.
+    /// Opens the store in the directory `path`, and creates it if there is none.
     ///
     /// # Errors
     /// [`EngineError::InUse`], [`EngineError::CannotOpen`] (also where sled panics), or an error of

@@ -1,6 +1,6 @@
-//! Folder of a sled store: its creation, which no crash leaves half done, and its opening.
+//! Directory of a sled store: its creation, which no crash leaves half done, and its opening.
 //!
-//! sled itself fsyncs neither its folder nor its configuration file, leaves `snap.*.generating`
+//! sled itself fsyncs neither its directory nor its configuration file, leaves `snap.*.generating`
 //! files that its next start takes for snapshots, and panics on some damaged stores. This file
 //! works around all that.
 
@@ -29,7 +29,7 @@ const SNAPSHOT_PREFIX: &str = "snap.";
 /// Suffix of the name of an unfinished snapshot.
 const UNFINISHED_SUFFIX: &str = ".generating";
 
-/// Opens the store in `path`, and creates it if `path` is absent or an empty folder.
+/// Opens the store in `path`, and creates it if `path` is absent or an empty directory.
 ///
 /// On return all data in the store is durable, also what a killed process wrote and did not sync.
 pub(super) fn open(path: &Path, cache_bytes: u64) -> Result<sled::Db, EngineError> {

@@ -1,4 +1,4 @@
-//! Controller of the pace: sets the allowance of background work from the foreground's latencies.
+//! Controller of the throttle: sets the allowance of background work from the foreground's latencies.
 //!
 //! The controller has no clock; it is called once a tick with what happened since the last one.
 //! * The latencies of each kind are gathered in a window, which closes when it has enough of them
@@ -37,7 +37,7 @@ const CREEP: f64 = 1.0 / 2_048.0;
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Limits {
     /// Floor of the allowance: above 0, at most 1.
-    pub(crate) least: f64,
+    pub(crate) min_allowance: f64,
     /// Latency from which background work yields, as a multiple of the usual one.
     pub(crate) slowdown: f64,
 }
@@ -104,7 +104,7 @@ impl Controller {
         if tick.open == 0 && self.quiet_ticks >= WINDOW_TICKS {
             self.allowance = 1.0;
         } else if is_stalled || is_good == Some(false) {
-            self.allowance = (allowance * DECREASE).max(limits.least);
+            self.allowance = (allowance * DECREASE).max(limits.min_allowance);
         } else if is_good == Some(true) {
             self.allowance = (allowance + INCREASE).min(1.0);
         }
@@ -131,7 +131,7 @@ impl KindLatency {
         self.recent_us = recent;
         let usual = *self.usual_us.get_or_insert(recent);
         let is_good = recent <= usual * limits.slowdown + SLACK_US;
-        let is_held_back = !had_pages || allowance <= 2.0 * limits.least;
+        let is_held_back = !had_pages || allowance <= 2.0 * limits.min_allowance;
         let follow = if recent <= usual || is_held_back { FOLLOW } else { CREEP };
         // A window far off the usual latency moves it no further than one at twice the usual.
         self.usual_us = Some(usual + (recent.min(2.0 * usual) - usual) * follow);
@@ -147,7 +147,7 @@ mod tests {
 
     use super::{super::latencies::Meter, *};
 
-    const LIMITS: Limits = Limits { least: 0.02, slowdown: 1.5 };
+    const LIMITS: Limits = Limits { min_allowance: 0.02, slowdown: 1.5 };
 
     /// A controller with background work of a given number of pages a tick at full speed.
     struct Node {
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn steady_latencies_leave_it_at_full_speed() {
+    fn steady_latency_keeps_full_speed() {
         for count in [1, 10, 100, 1_000] {
             let mut node = Node::new(LIMITS, 20.0);
             let mean = node.mean(2_000, count, 4.0);
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn it_falls_when_latencies_rise_and_recovers_when_they_are_back() {
+    fn allowance_falls_when_latency_rises_and_recovers() {
         let mut node = Node::new(LIMITS, 20.0);
         node.mean(100, 100, 4.0);
         let mut before = node.controller.allowance();
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_few_slow_requests_are_no_reason() {
+    fn a_few_slow_requests_do_not_throttle() {
         let mut node = Node::new(LIMITS, 20.0);
         node.mean(100, 100, 4.0);
         let meter = Meter::default();
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn it_stays_within_its_bounds_whatever_happens() {
+    fn allowance_stays_within_bounds() {
         for seed in 0..20 {
             let mut node = Node::new(LIMITS, 20.0);
             let mut rng = StdRng::seed_from_u64(seed);
@@ -230,13 +230,16 @@ mod tests {
                     0 => node.tick_with(Default::default(), 5),
                     _ => node.tick(count, rng.random_range(0.0_f64..12.0).exp2()),
                 };
-                assert!((LIMITS.least..=1.0).contains(&allowance), "{allowance}, seed {seed}");
+                assert!(
+                    (LIMITS.min_allowance..=1.0).contains(&allowance),
+                    "{allowance}, seed {seed}"
+                );
             }
         }
     }
 
     #[test]
-    fn it_goes_at_full_speed_as_soon_as_nobody_asks() {
+    fn idle_node_gets_full_speed() {
         let mut node = Node::new(LIMITS, 20.0);
         node.mean(100, 100, 4.0);
         node.mean(10, 100, 100.0);
@@ -275,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn what_background_work_does_to_requests_does_not_come_to_pass_for_usual() {
+    fn latency_caused_by_background_work_does_not_raise_the_baseline() {
         let mut node = Node::new(LIMITS, 20.0);
         node.mean(100, 100, 4.0);
         let mut sum = 0.0;
@@ -292,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn what_requests_take_by_themselves_becomes_usual() {
+    fn latency_of_the_foreground_alone_raises_the_baseline() {
         let mut node = Node::new(LIMITS, 20.0);
         node.mean(100, 100, 4.0);
         assert!(node.mean(50, 100, 20.0) < 0.15);
@@ -303,7 +306,7 @@ mod tests {
 
     #[test]
     fn with_a_floor_of_one_it_never_yields() {
-        let mut node = Node::new(Limits { least: 1.0, ..LIMITS }, 20.0);
+        let mut node = Node::new(Limits { min_allowance: 1.0, ..LIMITS }, 20.0);
         node.mean(100, 100, 4.0);
         assert_eq!(node.mean(100, 100, 400.0), 1.0);
     }

@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bucket_holds_what_lies_between_its_beginning_and_the_next() {
+    fn bucket_bounds_contain_their_values() {
         for us in (0..5_000).chain((0..40).map(|bit| 1 << bit)).chain([30_000_000, u64::MAX]) {
             let bucket = bucket(us);
             assert!(begin_us(bucket) <= us as f64, "{us} in {bucket}");

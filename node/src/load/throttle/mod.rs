@@ -1,13 +1,13 @@
-//! Pace of background work, which yields to foreground requests (paper §6.5).
+//! Throttle of background work, which yields to foreground requests (paper §6.5).
 //!
-//! A node's shards move, compare and mend data in pages, with a pause after each. The pace
+//! A node's shards move, compare and repair data in pages, with a pause after each. The throttle
 //! lengthens these pauses: one feedback controller a node, driven by the latency of the foreground,
 //! which is the requests that the node coordinates and the copies that it makes durable for other
 //! coordinators. Ten times a second the controller compares that latency with the usual one and
 //! sets an *allowance*, between a floor and 1, by which all pauses are divided. See
 //! [`controller`](self::controller).
 //!
-//! The pace holds for hand-off, catching up, the scan for damage, trees, their exchange, and for
+//! The throttle holds for handoff, catching up, the scan for damage, trees, their exchange, and for
 //! answers to peers that ask for a page: the node that answers is as busy as the one that asks. The
 //! hot path touches atomics only.
 
@@ -56,8 +56,8 @@ impl Foreground {
         [(Self::Read, "read"), (Self::Write, "write"), (Self::Copy, "copy")];
 }
 
-/// Pace of a node, shared by its shards, router and controller.
-pub(crate) struct Pace {
+/// Throttle of a node, shared by its shards, router and controller.
+pub(crate) struct Throttle {
     meters: [Meter; 3],
     /// The allowance, in parts of [`WHOLE`].
     allowance: AtomicU32,
@@ -71,9 +71,9 @@ pub(crate) struct Pace {
     controller: Mutex<Controller>,
 }
 
-/// State of the pace, for status and metrics.
+/// State of the throttle, for status and metrics.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct Figures {
+pub(crate) struct ThrottleStats {
     /// The allowance, from just above 0 to 1.
     pub(crate) allowance: f64,
     /// Latencies by kind, in the order of [`Foreground::ALL`].
@@ -93,10 +93,10 @@ pub(crate) struct Latency {
     pub(crate) usual_us: f64,
 }
 
-impl Pace {
+impl Throttle {
     pub(crate) fn from_config(config: &NodeConfig) -> Self {
-        let least = f64::from(config.background_least_percent) / 100.0;
-        Self::new(Limits { least, slowdown: MAX_SLOWDOWN })
+        let min_allowance = f64::from(config.background_least_percent) / 100.0;
+        Self::new(Limits { min_allowance, slowdown: MAX_SLOWDOWN })
     }
 
     fn new(limits: Limits) -> Self {
@@ -116,12 +116,12 @@ impl Pace {
     }
 
     /// Lengthens a pause of background work, in milliseconds, as the allowance demands.
-    pub(crate) fn stretch_ms(&self, after_ms: u32) -> u32 {
+    pub(crate) fn scale_pause_ms(&self, after_ms: u32) -> u32 {
         let allowance = self.allowance.load(Ordering::Relaxed);
         self.count_page(allowance);
         let longer = u64::from(after_ms) * u64::from(WHOLE) / u64::from(allowance);
-        let most = after_ms.saturating_add(MAX_EXTRA_PAUSE_MS);
-        u32::try_from(longer).unwrap_or(most).min(most)
+        let max = after_ms.saturating_add(MAX_EXTRA_PAUSE_MS);
+        u32::try_from(longer).unwrap_or(max).min(max)
     }
 
     /// Pause after a page for a peer: none at full speed.
@@ -171,9 +171,9 @@ impl Pace {
         }
     }
 
-    pub(crate) fn figures(&self) -> Figures {
+    pub(crate) fn stats(&self) -> ThrottleStats {
         let controller = self.controller.lock().unwrap_or_else(PoisonError::into_inner);
-        Figures {
+        ThrottleStats {
             allowance: controller.allowance(),
             latencies: controller.latencies(),
             done: self.done.each_ref().map(|done| done.load(Ordering::Relaxed)),
@@ -187,35 +187,35 @@ impl Pace {
 mod tests {
     use super::*;
 
-    const LIMITS: Limits = Limits { least: 0.02, slowdown: 1.5 };
+    const LIMITS: Limits = Limits { min_allowance: 0.02, slowdown: 1.5 };
 
     fn ms(ms: u64) -> Duration {
         Duration::from_millis(ms)
     }
 
     /// Records requests of this latency in each of some ticks.
-    fn load(pace: &Pace, took: Duration, ticks: usize) {
+    fn load(throttle: &Throttle, took: Duration, ticks: usize) {
         for _ in 0..ticks {
-            (0..100).for_each(|_| pace.observe(Foreground::Write, took));
-            pace.tick(1);
+            (0..100).for_each(|_| throttle.observe(Foreground::Write, took));
+            throttle.tick(1);
         }
     }
 
     #[test]
     fn pauses_get_longer_under_pressure_up_to_a_bound_and_shorter_again() {
-        let pace = Pace::new(LIMITS);
-        load(&pace, ms(4), 50);
-        assert_eq!((pace.stretch_ms(5), pace.page_pause()), (5, Duration::ZERO));
-        assert_eq!(pace.figures().held, 0);
-        load(&pace, ms(40), 4);
-        let longer = pace.stretch_ms(5);
-        let rest = pace.page_pause();
+        let throttle = Throttle::new(LIMITS);
+        load(&throttle, ms(4), 50);
+        assert_eq!((throttle.scale_pause_ms(5), throttle.page_pause()), (5, Duration::ZERO));
+        assert_eq!(throttle.stats().held, 0);
+        load(&throttle, ms(40), 4);
+        let longer = throttle.scale_pause_ms(5);
+        let rest = throttle.page_pause();
         assert!((40..=5 * 50).contains(&longer), "{longer} ms");
         assert!((ms(10)..=ms(100)).contains(&rest), "{rest:?}");
-        assert_eq!(pace.stretch_ms(500), 500 + MAX_EXTRA_PAUSE_MS);
-        assert_eq!((pace.figures().held, pace.figures().pages), (3, 5));
-        load(&pace, ms(4), 100);
-        assert_eq!((pace.stretch_ms(5), pace.page_pause()), (5, Duration::ZERO));
+        assert_eq!(throttle.scale_pause_ms(500), 500 + MAX_EXTRA_PAUSE_MS);
+        assert_eq!((throttle.stats().held, throttle.stats().pages), (3, 5));
+        load(&throttle, ms(4), 100);
+        assert_eq!((throttle.scale_pause_ms(5), throttle.page_pause()), (5, Duration::ZERO));
     }
 
     #[test]
@@ -226,12 +226,12 @@ mod tests {
     }
 
     #[test]
-    fn figures_show_what_is_recent_and_what_is_usual() {
-        let pace = Pace::new(LIMITS);
-        assert_eq!(pace.figures().latencies, [Latency::default(); 3]);
-        load(&pace, ms(4), 50);
-        load(&pace, ms(40), 2);
-        let [read, write, _] = pace.figures().latencies;
+    fn stats_show_recent_and_baseline_latency() {
+        let throttle = Throttle::new(LIMITS);
+        assert_eq!(throttle.stats().latencies, [Latency::default(); 3]);
+        load(&throttle, ms(4), 50);
+        load(&throttle, ms(40), 2);
+        let [read, write, _] = throttle.stats().latencies;
         assert_eq!(read, Latency::default());
         assert!((36_000.0..46_000.0).contains(&write.recent_us), "{write:?}");
         assert!((3_600.0..8_000.0).contains(&write.usual_us), "{write:?}");

@@ -1,7 +1,7 @@
 //! Open connections of the HTTP port: where there is no room, the oldest stranger's is closed.
 //!
 //! No timeout can do that. Whoever asks for `/health` now and then, or never reads its answers,
-//! would keep a connection for ever, and with enough of them the port.
+//! would keep a connection forever, and with enough of them the port.
 
 use std::{
     collections::VecDeque,
@@ -20,7 +20,7 @@ pub(super) struct Connections {
     open: VecDeque<(Caller, JoinHandle<()>)>,
 }
 
-/// The other end of a connection: a stranger, until a request of it has succeeded.
+/// The other end of a connection: an unauthenticated client, until a request of it has succeeded.
 #[derive(Clone, Default)]
 pub(super) struct Caller(Arc<AtomicBool>);
 
@@ -48,8 +48,8 @@ impl Connections {
         self.open.retain(|(_, task)| !task.is_finished());
         if self.open.len() >= self.limit {
             counter!("cartwheel_http_connections_refused_total").increment(1);
-            let stranger = self.open.iter().position(|(caller, _)| !caller.is_known());
-            let Some((_, task)) = stranger.and_then(|at| self.open.remove(at)) else { return };
+            let anonymous = self.open.iter().position(|(caller, _)| !caller.is_known());
+            let Some((_, task)) = anonymous.and_then(|at| self.open.remove(at)) else { return };
             task.abort();
         }
         let caller = Caller::default();
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn strangers_make_room_oldest_first_and_known_callers_never() {
+    async fn oldest_anonymous_connection_is_evicted_and_known_ones_never() {
         let mut connections = Connections::new(3);
         let mut all: Vec<_> =
             [true, false, false].map(|known| open(&mut connections, known)).into();

@@ -112,7 +112,7 @@ impl Pages {
 }
 
 /// Pages that are not for everybody. They become routes of `pages`, so a strong reference would
-/// keep the node, and the lock of its store, for ever.
+/// keep the node, and the lock of its store, forever.
 pub(crate) fn private(pages: &Arc<Pages>) -> Router {
     Router::new().route("/metrics", get(metrics_page)).with_state(Arc::downgrade(pages))
 }
@@ -225,11 +225,11 @@ async fn metrics_page(State(pages): State<Weak<Pages>>) -> (StatusCode, String) 
         let waiting = memory.part(part).within();
         gauge!("cartwheel_memory_bytes", "part" => name).set(waiting as f64);
     }
-    let figures = node.pace.figures();
-    gauge!("cartwheel_background_allowance").set(figures.allowance);
-    counter!("cartwheel_background_pages_total").absolute(figures.pages);
-    counter!("cartwheel_background_pages_held_total").absolute(figures.held);
-    for ((_, kind), latency) in Foreground::ALL.iter().zip(figures.latencies) {
+    let stats = node.throttle.stats();
+    gauge!("cartwheel_background_allowance").set(stats.allowance);
+    counter!("cartwheel_background_pages_total").absolute(stats.pages);
+    counter!("cartwheel_background_pages_held_total").absolute(stats.held);
+    for ((_, kind), latency) in Foreground::ALL.iter().zip(stats.latencies) {
         gauge!("cartwheel_foreground_seconds", "kind" => *kind).set(latency.recent_us / 1e6);
         gauge!("cartwheel_foreground_usual_seconds", "kind" => *kind).set(latency.usual_us / 1e6);
     }
@@ -241,14 +241,18 @@ fn health_page(pages: &Pages) -> (StatusCode, String) {
     let Some((node, _)) = pages.serving.get() else { return pages.waiting() };
     let name = node.name();
     let id = node.id();
-    match ailment(node.standing(), node.is_draining(), node.space.commit_age()) {
+    match unhealthy_reason(node.standing(), node.is_draining(), node.space.commit_age()) {
         None => (StatusCode::OK, format!("{name} {id} serves\n")),
         Some(why) => (StatusCode::SERVICE_UNAVAILABLE, format!("{name} {id} {why}\n")),
     }
 }
 
 /// Reason why the node is unhealthy, if it is.
-fn ailment(standing: Standing, is_draining: bool, commit_age: Duration) -> Option<&'static str> {
+fn unhealthy_reason(
+    standing: Standing,
+    is_draining: bool,
+    commit_age: Duration,
+) -> Option<&'static str> {
     match standing {
         _ if is_draining => Some("is shutting down"),
         Standing::NoView => Some("waits for another node to tell the layout"),
@@ -265,13 +269,16 @@ mod tests {
 
     #[test]
     fn a_node_that_waits_for_its_disk_is_not_healthy() {
-        let member = |age| ailment(Standing::Member, false, age);
+        let member = |age| unhealthy_reason(Standing::Member, false, age);
         assert_eq!(member(Duration::ZERO), None);
         assert_eq!(member(STALL - Duration::from_nanos(1)), None);
         assert!(member(STALL).is_some_and(|why| why.contains("a commit hangs")));
         assert!(
-            ailment(Standing::Removed, false, STALL).is_some_and(|why| why.contains("removed"))
+            unhealthy_reason(Standing::Removed, false, STALL)
+                .is_some_and(|why| why.contains("removed"))
         );
-        assert!(ailment(Standing::Member, true, STALL).is_some_and(|why| why.contains("down")));
+        assert!(
+            unhealthy_reason(Standing::Member, true, STALL).is_some_and(|why| why.contains("down"))
+        );
     }
 }

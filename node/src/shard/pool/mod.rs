@@ -14,8 +14,8 @@ use cartwheel_protocol::{
 use metrics::counter;
 
 use super::{
-    Inbox, Outbound, Outlet, Parts, Refused, Router, Shard, ShardEvent, ShardStatus, ShardStorage,
-    inbox, key_trace::Diary,
+    Inbox, InboxReceiver, Outbound, Parts, Refused, Router, Shard, ShardEvent, ShardStatus,
+    ShardStorage, inbox, key_trace::KeyTrace,
 };
 use crate::{
     committer::{
@@ -26,7 +26,7 @@ use crate::{
     error::NodeError,
     load::{
         memory::{Memory, Part},
-        throttle::Pace,
+        throttle::Throttle,
     },
     metrics::ShardMetrics,
     system::clock::WallClock,
@@ -53,8 +53,8 @@ pub(crate) struct Common {
 /// Inboxes of shards that do not run yet, so that their senders can be made first.
 pub(crate) struct Inboxes {
     inboxes: Vec<Inbox>,
-    outlets: Vec<Outlet>,
-    pace: Arc<Pace>,
+    receivers: Vec<InboxReceiver>,
+    throttle: Arc<Throttle>,
     memory: Arc<Memory>,
 }
 
@@ -84,21 +84,21 @@ impl Inboxes {
     pub(crate) fn new(config: &NodeConfig) -> Self {
         let memory = Arc::new(Memory::from_config(config));
         let end = |_| inbox(MAX_QUEUED_REQUESTS, config.message_queue, &memory);
-        let (inboxes, outlets) = (0..config.shards).map(end).unzip();
-        let pace = Arc::new(Pace::from_config(config));
-        Self { inboxes, outlets, pace, memory }
+        let (inboxes, receivers) = (0..config.shards).map(end).unzip();
+        let throttle = Arc::new(Throttle::from_config(config));
+        Self { inboxes, receivers, throttle, memory }
     }
 
     /// Makes the router to the shards.
     pub(crate) fn router(&self, clock: WallClock) -> Router {
-        let pace = self.pace.clone();
+        let throttle = self.throttle.clone();
         let memory = self.memory.clone();
-        Router::new(self.inboxes.clone(), pace, memory, clock)
+        Router::new(self.inboxes.clone(), throttle, memory, clock)
     }
 
-    /// Pace of these shards' background work.
-    pub(crate) fn pace(&self) -> Arc<Pace> {
-        self.pace.clone()
+    /// Throttle of these shards' background work.
+    pub(crate) fn throttle(&self) -> Arc<Throttle> {
+        self.throttle.clone()
     }
 
     /// Memory of the node, which these shards share with its connections.
@@ -150,12 +150,12 @@ impl Inboxes {
         let statuses = Vec::new();
         // If a thread is refused from here on, dropping this stops those that run.
         let mut shards = Shards { inboxes, threads, committer, statuses, writer: Some(own) };
-        for ((id, outlet), durable) in ids.into_iter().zip(self.outlets).zip(durable) {
+        for ((id, receiver), durable) in ids.into_iter().zip(self.receivers).zip(durable) {
             let overlay = Overlay::new(engine.clone(), id, durable);
             let damaged = counter!("cartwheel_damaged_records_total");
-            let diary = config.diary.as_ref().map(|dir| Diary::open(dir, id)).transpose();
+            let trace = config.diary.as_ref().map(|dir| KeyTrace::open(dir, id)).transpose();
             let what = "cannot open the key trace";
-            let diary = diary.map_err(|source| NodeError::System { what, source })?;
+            let trace = trace.map_err(|source| NodeError::System { what, source })?;
             let status = Arc::new(ShardStatus::default());
             shards.statuses.push(status.clone());
             let parts = Parts {
@@ -166,12 +166,12 @@ impl Inboxes {
                     .with_trees(&common.trees),
                 storage: ShardStorage::new(overlay, id, config.shards, damaged)
                     .with_cache((config.record_cache_mib() << 20) / u64::from(config.shards))
-                    .with_diary(diary),
-                outlet,
+                    .with_key_trace(trace),
+                receiver,
                 watermarks: watermarks.clone(),
                 commits: commits.clone(),
                 outbound: outbound(id),
-                pace: self.pace.clone(),
+                throttle: self.throttle.clone(),
                 memory: self.memory.clone(),
                 status,
                 metrics: ShardMetrics::new(),

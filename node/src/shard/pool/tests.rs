@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 
 use super::*;
 use crate::{
-    control::{self, ControlEvent, ControlOutlet, outbound::ShardOutbound},
+    control::{self, ControlEvent, ControlReceiver, outbound::ShardOutbound},
     engine::{Batch, DiskSpace, EngineError, Layer, MemoryEngine},
     transport::{Dropped, PeerTransport},
 };
@@ -44,7 +44,7 @@ struct Host {
     router: Arc<Router>,
     shards: Shards,
     wires: Arc<Wires>,
-    control: ControlOutlet,
+    control: ControlReceiver,
 }
 
 fn view(nodes: u64) -> Arc<View> {
@@ -129,7 +129,7 @@ async fn written(host: &Host, request: Request) {
 }
 
 #[tokio::test]
-async fn what_is_put_through_one_node_is_got_through_the_others() {
+async fn put_through_one_node_is_readable_through_the_others() {
     let view = view(3);
     let hosts: Vec<Host> =
         (1..=3).map(|id| start(id, &view, Arc::new(MemoryEngine::new()))).collect();
@@ -167,7 +167,7 @@ async fn writes_go_on_without_one_of_three_and_its_silence_is_reported() {
 }
 
 #[tokio::test]
-async fn a_restart_finds_what_was_acknowledged_and_goes_on_counting_steps() {
+async fn restart_keeps_acknowledged_writes_and_step_numbers() {
     let view = view(1);
     let engine: Arc<dyn Engine> = Arc::new(MemoryEngine::new());
     let one_copy = |request: Request| Request { quorum: Some(1), ..request };
@@ -208,7 +208,7 @@ async fn a_request_to_shards_that_have_ended_is_refused() {
 }
 
 #[tokio::test]
-async fn a_deadline_answers_a_request_that_nobody_else_does() {
+async fn request_without_responses_ends_at_its_deadline() {
     let host = start(1, &view(3), Arc::new(MemoryEngine::new()));
     let began = Instant::now();
     let asked = Request { timeout_ms: 40, ..put("k", b"v") };

@@ -1,7 +1,7 @@
 //! Doorman: decides what to answer whoever connects to a node that waits for a cluster.
 //!
 //! All are told for what the node waits. A member that dials has told a place at which its cluster
-//! can be asked for; an operator's wish to found a cluster waits for the decision.
+//! can be asked for; an operator's wish to bootstrap a cluster waits for the decision.
 
 use cartwheel_protocol::{
     format::Formats,
@@ -12,15 +12,15 @@ use cartwheel_rpc::handshake::{Answer, Hello, Kind, Refused, Welcome};
 use tokio::sync::{mpsc, oneshot, watch};
 
 /// Call that the waiting node must know of.
-pub(super) enum Call {
+pub(super) enum Event {
     /// A member of a cluster has dialled, and told its own address.
     Member { address: String },
-    /// An operator has the node found a cluster.
-    Founder(Founder),
+    /// An operator has the node bootstrap a cluster.
+    BootstrapRequest(BootstrapRequest),
 }
 
-/// Operator who waits until the node has founded a cluster.
-pub(crate) struct Founder {
+/// Operator who waits until the node has bootstrapped a cluster.
+pub(crate) struct BootstrapRequest {
     /// Whether silent seeds do not matter.
     pub(super) despite_silence: bool,
     /// Format of the answer.
@@ -28,8 +28,8 @@ pub(crate) struct Founder {
     reply: oneshot::Sender<Answer>,
 }
 
-impl Founder {
-    /// Tells the operator that this cluster is founded and that its first member serves.
+impl BootstrapRequest {
+    /// Tells the operator that this cluster is bootstrapped and that its first member serves.
     pub(crate) fn welcome(self, cluster: ClusterId, node: NodeId, run: Run) {
         let format = self.format;
         self.answer(Answer::Welcome(Welcome { cluster, node, format, run }));
@@ -43,20 +43,20 @@ impl Founder {
 
 /// State of the wait, as callers are told it.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Told {
+pub(super) struct WaitStatus {
     pub(super) why: String,
     pub(super) is_bootstrapping: bool,
 }
 
 /// What the answers to all callers have in common.
 #[derive(Clone)]
-pub(super) struct Doorman {
+pub(super) struct Acceptor {
     pub(super) node: NodeId,
-    pub(super) told: watch::Receiver<Told>,
-    pub(super) calls: mpsc::Sender<Call>,
+    pub(super) status: watch::Receiver<WaitStatus>,
+    pub(super) calls: mpsc::Sender<Event>,
 }
 
-impl Doorman {
+impl Acceptor {
     /// Decides what the caller is told. An operator whose wish is taken waits for what comes of it.
     pub(super) async fn decide(self, hello: Hello) -> Answer {
         match hello.kind {
@@ -65,7 +65,7 @@ impl Doorman {
                 let is_of_cluster = hello.cluster.is_some() && node != self.node;
                 if is_of_cluster && !address.is_empty() {
                     // It dials again if there is no room now.
-                    let _full = self.calls.try_send(Call::Member { address });
+                    let _full = self.calls.try_send(Event::Member { address });
                 }
             }
             Kind::Bootstrap { despite_silence } => {
@@ -74,9 +74,9 @@ impl Doorman {
                     Err(disjoint) => return Answer::Refused(disjoint.into()),
                 };
                 let (reply, answer) = oneshot::channel();
-                let founder = Founder { despite_silence, format, reply };
-                let is_told = self.calls.send(Call::Founder(founder)).await.is_ok();
-                if is_told && let Ok(answer) = answer.await {
+                let bootstrap = BootstrapRequest { despite_silence, format, reply };
+                let is_queued = self.calls.send(Event::BootstrapRequest(bootstrap)).await.is_ok();
+                if is_queued && let Ok(answer) = answer.await {
                     return answer;
                 }
                 let why = "the node has not answered: another call was first, or it did not \
@@ -84,7 +84,7 @@ impl Doorman {
                 return self.refusal(false, why.to_owned());
             }
         }
-        let Told { why, is_bootstrapping } = self.told.borrow().clone();
+        let WaitStatus { why, is_bootstrapping } = self.status.borrow().clone();
         self.refusal(is_bootstrapping, why)
     }
 

@@ -1,5 +1,5 @@
 //! Waiting for a cluster: a node whose store has never served joins the cluster that it hears of,
-//! and founds one only when an operator asks for that (I4).
+//! and bootstraps one only when an operator asks for that (I4).
 //!
 //! It hears of clusters from its seeds, and from members that dial it: the only seed of a cluster
 //! may be the node that has lost its disk. A node that could found a cluster by itself would, after
@@ -26,12 +26,12 @@ use tokio::{
     time::timeout,
 };
 
-pub(crate) use self::acceptor::Founder;
+pub(crate) use self::acceptor::BootstrapRequest;
 use self::{
-    acceptor::{Call, Doorman, Told},
-    probes::{Answers, Heard, Place},
+    acceptor::{Acceptor, Event, WaitStatus},
+    probes::{ProbeResult, Probes, Target},
 };
-use super::listeners::{Doors, answer_callers};
+use super::listeners::{Listeners, answer_handshakes};
 use crate::{control::identify, server::http::Pages, store::StoreId};
 
 /// Pause between two rounds of questions.
@@ -46,7 +46,7 @@ const CALLS: usize = 64;
 const LOG_AGAIN: Duration = Duration::from_secs(30);
 
 /// Node that waits for a cluster.
-pub(crate) struct Waiting<'a> {
+pub(crate) struct ClusterWait<'a> {
     pub(crate) store: &'a StoreId,
     /// Address under which others reach the node.
     pub(crate) address: Arc<str>,
@@ -54,79 +54,83 @@ pub(crate) struct Waiting<'a> {
     pub(crate) tls: Option<&'a Tls>,
 }
 
-/// End of the wait: the node has a cluster to join or to found.
-pub(crate) struct Heading {
+/// End of the wait: the node has a cluster to join or to bootstrap.
+pub(crate) struct Discovery {
     pub(crate) cluster: ClusterId,
     /// Addresses of the cluster's nodes beside the seeds.
     pub(crate) nodes: Vec<String>,
-    /// Operator who waits until the cluster is founded.
-    pub(crate) founder: Option<Founder>,
+    /// Operator who waits until the cluster is bootstrapped.
+    pub(crate) bootstrap: Option<BootstrapRequest>,
 }
 
-impl Waiting<'_> {
-    /// Waits until there is a cluster. Meanwhile tells whoever comes to the doors, and the log, for
+impl ClusterWait<'_> {
+    /// Waits until there is a cluster. Meanwhile tells whoever comes to the listeners, and the log, for
     /// what.
-    pub(crate) async fn wait(self, doors: &Doors) -> Heading {
+    pub(crate) async fn wait(self, listeners: &Listeners) -> Discovery {
         let (calls, called) = mpsc::channel(CALLS);
-        let (tell, told) = watch::channel(Told::default());
-        let doorman = Doorman { node: self.store.id, told, calls };
-        let teller = Teller { tell, pages: &doors.pages, logged: None };
+        let (publish, status) = watch::channel(WaitStatus::default());
+        let acceptor = Acceptor { node: self.store.id, status, calls };
+        let reporter = StatusReporter { publish, pages: &listeners.pages, logged: None };
         tokio::select! {
-            never = answer_callers(doors, move |hello| doorman.clone().decide(hello)) => {
+            never = answer_handshakes(listeners, move |hello| acceptor.clone().decide(hello)) => {
                 match never {}
             }
-            heading = self.listen(called, teller) => heading,
+            discovery = self.listen(called, reporter) => discovery,
         }
     }
 
-    async fn listen(&self, mut calls: mpsc::Receiver<Call>, mut teller: Teller<'_>) -> Heading {
+    async fn listen(
+        &self,
+        mut calls: mpsc::Receiver<Event>,
+        mut reporter: StatusReporter<'_>,
+    ) -> Discovery {
         let mut callers = BTreeMap::new();
-        let mut founder: Option<Founder> = None;
+        let mut bootstrap: Option<BootstrapRequest> = None;
         loop {
-            teller.tell.send_modify(|told| told.is_bootstrapping = founder.is_some());
+            reporter.publish.send_modify(|status| status.is_bootstrapping = bootstrap.is_some());
             callers.retain(|_, called: &mut Instant| called.elapsed() < CALLERS_FOR);
-            let answers = self.ask(&callers).await;
-            if let Some((cluster, mut nodes)) = answers.cluster() {
+            let probes = self.ask(&callers).await;
+            if let Some((cluster, mut nodes)) = probes.cluster() {
                 tracing::info!(%cluster, nodes = nodes.join(" "), "the node has found a cluster");
                 nodes.retain(|node| !self.seeds.contains(node));
-                if let Some(founder) = founder {
-                    self.refuse(founder, &answers.to_string());
+                if let Some(bootstrap) = bootstrap {
+                    self.refuse(bootstrap, &probes.to_string());
                 }
-                return Heading { cluster, nodes, founder: None };
+                return Discovery { cluster, nodes, bootstrap: None };
             }
-            if let Some(founder) = founder.take() {
-                let Some(why) = answers.against_founding(founder.despite_silence) else {
+            if let Some(bootstrap) = bootstrap.take() {
+                let Some(why) = probes.bootstrap_objection(bootstrap.despite_silence) else {
                     let cluster = ClusterId(rand::random_range(1..=u64::MAX));
                     tracing::info!(%cluster, "the node founds a cluster, as an operator has asked");
-                    return Heading { cluster, nodes: Vec::new(), founder: Some(founder) };
+                    return Discovery { cluster, nodes: Vec::new(), bootstrap: Some(bootstrap) };
                 };
-                self.refuse(founder, &why);
+                self.refuse(bootstrap, &why);
             }
-            teller.tell(self.reason(&answers));
-            founder = next_founder(&mut calls, &mut callers).await;
+            reporter.publish(self.reason(&probes));
+            bootstrap = next_bootstrap_request(&mut calls, &mut callers).await;
         }
     }
 
     /// Asks the seeds and the callers for their clusters.
-    async fn ask(&self, callers: &BTreeMap<String, Instant>) -> Answers {
-        let place = |address: &String, is_seed| Place { address: address.clone(), is_seed };
-        let seeds = self.seeds.iter().map(|seed| place(seed, true));
+    async fn ask(&self, callers: &BTreeMap<String, Instant>) -> Probes {
+        let target = |address: &String, is_seed| Target { address: address.clone(), is_seed };
+        let seeds = self.seeds.iter().map(|seed| target(seed, true));
         let callers = callers.keys().filter(|caller| !self.seeds.contains(caller));
-        let places = seeds.chain(callers.map(|caller| place(caller, false)));
-        let asked: Vec<_> = places.map(|place| self.ask_at(place)).collect();
-        Answers(join_all(asked).await)
+        let targets = seeds.chain(callers.map(|caller| target(caller, false)));
+        let asked: Vec<_> = targets.map(|target| self.ask_at(target)).collect();
+        Probes(join_all(asked).await)
     }
 
-    async fn ask_at(&self, place: Place) -> (Place, Heard) {
-        let heard = match identify(&place.address, None, self.tls).await {
-            Ok(welcome) if welcome.node == self.store.id => Heard::Itself,
-            Ok(welcome) => Heard::Cluster(welcome.cluster),
-            Err(closed) => self.heard(closed),
+    async fn ask_at(&self, target: Target) -> (Target, ProbeResult) {
+        let result = match identify(&target.address, None, self.tls).await {
+            Ok(welcome) if welcome.node == self.store.id => ProbeResult::Itself,
+            Ok(welcome) => ProbeResult::Cluster(welcome.cluster),
+            Err(closed) => self.result(closed),
         };
-        (place, heard)
+        (target, result)
     }
 
-    fn heard(&self, closed: Closed) -> Heard {
+    fn result(&self, closed: Closed) -> ProbeResult {
         match closed {
             Closed::Handshake(HandshakeError::Refused(Refused::NoCluster {
                 node,
@@ -134,53 +138,53 @@ impl Waiting<'_> {
                 ..
             })) => {
                 if node == self.store.id {
-                    Heard::Itself
+                    ProbeResult::Itself
                 } else if is_bootstrapping {
-                    Heard::Founds
+                    ProbeResult::Bootstrapping
                 } else {
-                    Heard::Waits
+                    ProbeResult::Waits
                 }
             }
-            Closed::Unreachable { why, .. } => Heard::Silent(why.to_string()),
+            Closed::Unreachable { why, .. } => ProbeResult::Silent(why.to_string()),
             other @ (Closed::Handshake(_)
             | Closed::Insecure { .. }
             | Closed::Ended
             | Closed::Silent(_)
-            | Closed::Undecodable(_)) => Heard::Silent(other.to_string()),
+            | Closed::Undecodable(_)) => ProbeResult::Silent(other.to_string()),
         }
     }
 
     /// For what the node waits, and what an operator can do.
-    fn reason(&self, answers: &Answers) -> String {
+    fn reason(&self, probes: &Probes) -> String {
         let name = &self.store.name;
         let address = &self.address;
-        let reason = format!("{name} has an empty store and waits for a cluster: {answers}");
-        if answers.against_founding(true).is_some() {
+        let reason = format!("{name} has an empty store and waits for a cluster: {probes}");
+        if probes.bootstrap_objection(true).is_some() {
             return reason;
         }
         format!("{reason}. To found a new cluster, run once, at one node: cartwheel init {address}")
     }
 
-    fn refuse(&self, founder: Founder, why: &str) {
+    fn refuse(&self, bootstrap: BootstrapRequest, why: &str) {
         let why = format!("nothing was founded: {why}");
         tracing::warn!(why, "an operator has asked for a cluster");
         let node = self.store.id;
         let refused = Refused::NoCluster { node, is_bootstrapping: false, why };
-        founder.answer(Answer::Refused(refused));
+        bootstrap.answer(Answer::Refused(refused));
     }
 }
 
 /// Takes calls until it is time for the next round of questions. Returns the operator who wants a
-/// cluster founded, if one has called.
-async fn next_founder(
-    calls: &mut mpsc::Receiver<Call>,
+/// cluster bootstrapped, if one has called.
+async fn next_bootstrap_request(
+    calls: &mut mpsc::Receiver<Event>,
     callers: &mut BTreeMap<String, Instant>,
-) -> Option<Founder> {
+) -> Option<BootstrapRequest> {
     let taking = async {
         while let Some(call) = calls.recv().await {
             match call {
-                Call::Founder(founder) => return Some(founder),
-                Call::Member { address } => {
+                Event::BootstrapRequest(bootstrap) => return Some(bootstrap),
+                Event::Member { address } => {
                     if callers.len() < CALLERS || callers.contains_key(&address) {
                         callers.insert(address, Instant::now());
                     }
@@ -193,15 +197,15 @@ async fn next_founder(
 }
 
 /// Tells for what the node waits: callers, the pages, and the log when the reason changes.
-struct Teller<'a> {
-    tell: watch::Sender<Told>,
+struct StatusReporter<'a> {
+    publish: watch::Sender<WaitStatus>,
     pages: &'a Pages,
     logged: Option<(String, Instant)>,
 }
 
-impl Teller<'_> {
-    fn tell(&mut self, why: String) {
-        self.tell.send_replace(Told { why: why.clone(), is_bootstrapping: false });
+impl StatusReporter<'_> {
+    fn publish(&mut self, why: String) {
+        self.publish.send_replace(WaitStatus { why: why.clone(), is_bootstrapping: false });
         self.pages.wait_for(why.clone());
         let is_known = self
             .logged

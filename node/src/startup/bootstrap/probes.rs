@@ -8,17 +8,17 @@ use std::{
 use cartwheel_protocol::id::ClusterId;
 
 /// Number of places that a reason names.
-const NAMED: usize = 4;
+const MAX_LISTED: usize = 4;
 
 /// Answer at one place.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(super) enum Heard {
+pub(super) enum ProbeResult {
     /// A node of this cluster answers.
     Cluster(ClusterId),
     /// A node answers that waits too.
     Waits,
-    /// A node answers that is about to found a cluster.
-    Founds,
+    /// A node answers that is about to bootstrap a cluster.
+    Bootstrapping,
     /// The waiting node itself answers: all nodes may have the same list of seeds.
     Itself,
     /// Nobody answers, for this reason.
@@ -27,14 +27,14 @@ pub(super) enum Heard {
 
 /// Place that was asked.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub(super) struct Place {
+pub(super) struct Target {
     /// Address that was dialled.
     pub(super) address: String,
     /// Whether it is a seed. Otherwise a member that told this address has dialled the node.
     pub(super) is_seed: bool,
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for Target {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let kind = if self.is_seed { "seed" } else { "caller" };
         write!(f, "{kind} {}", self.address)
@@ -43,9 +43,9 @@ impl fmt::Display for Place {
 
 /// Answers of all places, asked at the same time.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub(super) struct Answers(pub(super) Vec<(Place, Heard)>);
+pub(super) struct Probes(pub(super) Vec<(Target, ProbeResult)>);
 
-impl Answers {
+impl Probes {
     /// The cluster, if all places that know of one name the same, and the addresses of its nodes.
     pub(super) fn cluster(&self) -> Option<(ClusterId, Vec<String>)> {
         let mut clusters = self.clusters().into_iter();
@@ -56,58 +56,61 @@ impl Answers {
 
     fn clusters(&self) -> BTreeMap<ClusterId, BTreeSet<&str>> {
         let mut clusters: BTreeMap<_, BTreeSet<&str>> = BTreeMap::new();
-        for (place, heard) in &self.0 {
-            if let Heard::Cluster(cluster) = heard {
-                clusters.entry(*cluster).or_default().insert(&place.address);
+        for (target, result) in &self.0 {
+            if let ProbeResult::Cluster(cluster) = result {
+                clusters.entry(*cluster).or_default().insert(&target.address);
             }
         }
         clusters
     }
 
-    /// Reason why the node may not found a cluster now, if there is one. Silent places are one
+    /// Reason why the node may not bootstrap a cluster now, if there is one. Silent places are one
     /// unless the operator has said that they do not matter: a cluster may be behind them.
-    pub(super) fn against_founding(&self, despite_silence: bool) -> Option<String> {
+    pub(super) fn bootstrap_objection(&self, despite_silence: bool) -> Option<String> {
         if !self.clusters().is_empty() {
             return Some(self.to_string());
         }
-        self.0.iter().find_map(|(place, heard)| match heard {
-            Heard::Founds => Some(format!("{place} is about to found one itself")),
-            Heard::Silent(why) if !despite_silence => Some(format!(
-                "{place} does not answer ({why}), and may have a cluster; start it first, or \
+        self.0.iter().find_map(|(target, result)| match result {
+            ProbeResult::Bootstrapping => Some(format!("{target} is about to found one itself")),
+            ProbeResult::Silent(why) if !despite_silence => Some(format!(
+                "{target} does not answer ({why}), and may have a cluster; start it first, or \
                      found one without it with --despite-silence"
             )),
-            Heard::Cluster(_) | Heard::Waits | Heard::Itself | Heard::Silent(_) => None,
+            ProbeResult::Cluster(_)
+            | ProbeResult::Waits
+            | ProbeResult::Itself
+            | ProbeResult::Silent(_) => None,
         })
     }
 }
 
 /// For what the node waits.
-impl fmt::Display for Answers {
+impl fmt::Display for Probes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let clusters = self.clusters();
         if clusters.len() > 1 {
             f.write_str("the nodes that it knows belong to different clusters:")?;
             for (number, (cluster, nodes)) in clusters.iter().enumerate() {
                 let comma = if number > 0 { "," } else { "" };
-                let nodes: Vec<&str> = nodes.iter().take(NAMED).copied().collect();
+                let nodes: Vec<&str> = nodes.iter().take(MAX_LISTED).copied().collect();
                 write!(f, "{comma} {} to {cluster}", nodes.join(" and "))?;
             }
             return f.write_str("; it joins when they agree");
         }
-        let others = self.0.iter().filter(|(_, heard)| *heard != Heard::Itself);
-        let mut said = others.clone().take(NAMED).map(|(place, heard)| match heard {
-            Heard::Cluster(cluster) => format!("{place} is of cluster {cluster}"),
-            Heard::Waits => format!("{place} waits too"),
-            Heard::Founds => format!("{place} is about to found one"),
-            Heard::Silent(why) => format!("{place} does not answer ({why})"),
-            Heard::Itself => String::new(),
+        let others = self.0.iter().filter(|(_, result)| *result != ProbeResult::Itself);
+        let mut message = others.clone().take(MAX_LISTED).map(|(target, result)| match result {
+            ProbeResult::Cluster(cluster) => format!("{target} is of cluster {cluster}"),
+            ProbeResult::Waits => format!("{target} waits too"),
+            ProbeResult::Bootstrapping => format!("{target} is about to found one"),
+            ProbeResult::Silent(why) => format!("{target} does not answer ({why})"),
+            ProbeResult::Itself => String::new(),
         });
-        match said.next() {
+        match message.next() {
             None => f.write_str("it knows no other node, and no member has dialled it")?,
             Some(first) => f.write_str(&first)?,
         }
-        said.try_for_each(|next| write!(f, "; {next}"))?;
-        match others.count().saturating_sub(NAMED) {
+        message.try_for_each(|next| write!(f, "; {next}"))?;
+        match others.count().saturating_sub(MAX_LISTED) {
             0 => Ok(()),
             more => write!(f, "; and {more} more"),
         }
@@ -121,49 +124,60 @@ mod tests {
     const C1: ClusterId = ClusterId(0xc1);
     const C2: ClusterId = ClusterId(0xc2);
 
-    fn answers(heard: &[Heard]) -> Answers {
-        let place = |number| Place { address: format!("n{number}:7400"), is_seed: true };
-        Answers(heard.iter().enumerate().map(|(at, heard)| (place(at), heard.clone())).collect())
+    fn probes(result: &[ProbeResult]) -> Probes {
+        let target = |number| Target { address: format!("n{number}:7400"), is_seed: true };
+        Probes(result.iter().enumerate().map(|(at, result)| (target(at), result.clone())).collect())
     }
 
-    fn silent() -> Heard {
-        Heard::Silent("connection refused".to_owned())
+    fn silent() -> ProbeResult {
+        ProbeResult::Silent("connection refused".to_owned())
     }
 
     #[test]
-    fn a_cluster_is_joined_if_all_who_know_one_name_the_same() {
-        let cluster = |heard: &[Heard]| answers(heard).cluster();
+    fn cluster_is_joined_only_if_all_probes_agree() {
+        let cluster = |result: &[ProbeResult]| probes(result).cluster();
         let n1 = vec!["n1:7400".to_owned()];
-        assert_eq!(cluster(&[Heard::Waits, Heard::Cluster(C1), silent()]), Some((C1, n1)));
-        assert_eq!(cluster(&[Heard::Waits, Heard::Founds, silent(), Heard::Itself]), None);
+        assert_eq!(
+            cluster(&[ProbeResult::Waits, ProbeResult::Cluster(C1), silent()]),
+            Some((C1, n1))
+        );
+        assert_eq!(
+            cluster(&[
+                ProbeResult::Waits,
+                ProbeResult::Bootstrapping,
+                silent(),
+                ProbeResult::Itself
+            ]),
+            None
+        );
         assert_eq!(cluster(&[]), None);
-        let differ = [Heard::Cluster(C1), Heard::Waits, Heard::Cluster(C2)];
+        let differ = [ProbeResult::Cluster(C1), ProbeResult::Waits, ProbeResult::Cluster(C2)];
         assert_eq!(cluster(&differ), None);
-        let said = answers(&differ).to_string();
+        let message = probes(&differ).to_string();
         let named = format!("n0:7400 to {C1}, n2:7400 to {C2}");
-        assert!(said.contains("different clusters") && said.contains(&named), "{said}");
+        assert!(message.contains("different clusters") && message.contains(&named), "{message}");
     }
 
     #[test]
-    fn a_cluster_is_founded_only_where_none_can_be() {
-        let against = |heard: &[Heard]| answers(heard).against_founding(false);
+    fn bootstrap_is_allowed_only_if_no_cluster_can_exist() {
+        let against = |result: &[ProbeResult]| probes(result).bootstrap_objection(false);
         assert_eq!(against(&[]), None);
-        assert_eq!(against(&[Heard::Waits, Heard::Itself]), None);
-        let silence = against(&[Heard::Waits, silent()]).expect("there may be a cluster");
+        assert_eq!(against(&[ProbeResult::Waits, ProbeResult::Itself]), None);
+        let silence = against(&[ProbeResult::Waits, silent()]).expect("there may be a cluster");
         assert!(silence.contains("n1:7400") && silence.contains("--despite-silence"), "{silence}");
-        assert_eq!(answers(&[Heard::Waits, silent()]).against_founding(true), None);
-        for heard in [Heard::Cluster(C1), Heard::Founds] {
-            assert!(answers(&[heard]).against_founding(true).is_some());
+        assert_eq!(probes(&[ProbeResult::Waits, silent()]).bootstrap_objection(true), None);
+        for result in [ProbeResult::Cluster(C1), ProbeResult::Bootstrapping] {
+            assert!(probes(&[result]).bootstrap_objection(true).is_some());
         }
     }
 
     #[test]
-    fn the_reason_names_each_place_but_the_node_itself_and_has_an_end() {
-        let said = answers(&[Heard::Itself, Heard::Waits, silent()]).to_string();
+    fn wait_reason_lists_a_bounded_number_of_other_nodes() {
+        let message = probes(&[ProbeResult::Itself, ProbeResult::Waits, silent()]).to_string();
         let expected = "seed n1:7400 waits too; seed n2:7400 does not answer (connection refused)";
-        assert_eq!(said, expected);
-        assert!(answers(&[Heard::Itself]).to_string().contains("knows no other node"));
-        let said = answers(&vec![Heard::Waits; 9]).to_string();
-        assert!(said.ends_with("n3:7400 waits too; and 5 more"), "{said}");
+        assert_eq!(message, expected);
+        assert!(probes(&[ProbeResult::Itself]).to_string().contains("knows no other node"));
+        let message = probes(&vec![ProbeResult::Waits; 9]).to_string();
+        assert!(message.ends_with("n3:7400 waits too; and 5 more"), "{message}");
     }
 }

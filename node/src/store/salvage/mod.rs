@@ -29,7 +29,7 @@ use super::{
 };
 use crate::engine::{
     self, Engine, EngineError, EngineKind, Entry, Options, checksum, copy_store,
-    cut_damaged_journals,
+    truncate_corrupt_journals,
 };
 
 /// Records that are read at a time. Each may be large.
@@ -54,7 +54,7 @@ pub struct Records<'a> {
 }
 
 impl Salvage {
-    /// Copies the store in `data` to the folder `copy`, which must not exist, and opens it there.
+    /// Copies the store in `data` to the directory `copy`, which must not exist, and opens it there.
     ///
     /// # Errors
     /// [`StoreError::InUse`] if a node serves it; an error of the file system or of the engine.
@@ -72,10 +72,10 @@ impl Salvage {
             read => read.ok(),
         };
         let bound = identity.as_ref().and_then(|(_, served)| Some(served.as_ref()?.engine));
-        let found = EngineKind::ON_DISK.into_iter().find(|kind| kind.folder(data).exists());
+        let found = EngineKind::ON_DISK.into_iter().find(|kind| kind.dir(data).exists());
         let kind = bound.or(found).unwrap_or(EngineKind::Sled);
-        copy_store(&kind.folder(data), copy).map_err(failed)?;
-        let was_cut = kind == EngineKind::Fjall && cut_damaged_journals(copy)?;
+        copy_store(&kind.dir(data), copy).map_err(failed)?;
+        let was_truncated = kind == EngineKind::Fjall && truncate_corrupt_journals(copy)?;
         let engine = engine::open(kind, copy, &Options::default())?;
         let identity = identity
             .map(|(store, served)| (store.id, store.name, served.map(|served| served.cluster)));
@@ -84,7 +84,7 @@ impl Salvage {
             engine,
             identity,
             view,
-            damaged: Cell::new(was_cut.into()),
+            damaged: Cell::new(was_truncated.into()),
             copy: copy.to_owned(),
         };
         // The engine panics on some damaged pages.

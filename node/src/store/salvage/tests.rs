@@ -18,9 +18,9 @@ fn place(number: u32) -> RecordKey {
     RecordKey { partition: Partition(number / 10), key }
 }
 
-/// A node's folder with records in ten partitions. One of them is damaged.
+/// A node's directory with records in ten partitions. One of them is damaged.
 fn store(data: &Path, kind: EngineKind) {
-    let engine = engine::open(kind, &kind.folder(data), &Options::default()).expect("a store");
+    let engine = engine::open(kind, &kind.dir(data), &Options::default()).expect("a store");
     for number in 0..KEYS {
         let key = engine_key(&place(number));
         let sealed = checksum::seal(&key, &format::encode_record(&Record::default()));
@@ -31,8 +31,8 @@ fn store(data: &Path, kind: EngineKind) {
     }
 }
 
-fn files(folder: &Path) -> Vec<(OsString, Vec<u8>)> {
-    let entries = fs::read_dir(folder).expect("a folder").map(|entry| entry.expect("an entry"));
+fn files(dir: &Path) -> Vec<(OsString, Vec<u8>)> {
+    let entries = fs::read_dir(dir).expect("a directory").map(|entry| entry.expect("an entry"));
     let files = entries.filter(|entry| entry.path().is_file());
     let mut files: Vec<_> =
         files.map(|entry| (entry.file_name(), fs::read(entry.path()).expect("a file"))).collect();
@@ -42,9 +42,9 @@ fn files(folder: &Path) -> Vec<(OsString, Vec<u8>)> {
 
 #[test]
 fn a_store_that_was_found_damaged_is_read_and_left_as_it_was() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let data = folder.path().join("n1");
-    let copy = folder.path().join("copy");
+    let dir = tempfile::tempdir().expect("a directory");
+    let data = dir.path().join("n1");
+    let copy = dir.path().join("copy");
     store(&data, EngineKind::Sled);
     let sled = data.join("sled");
     fs::write(sled.join("damaged"), "a page\n").expect("a file");
@@ -66,9 +66,9 @@ fn a_store_that_was_found_damaged_is_read_and_left_as_it_was() {
 
 #[test]
 fn a_flipped_bit_in_a_journal_leaves_what_came_before_it() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let data = folder.path().join("n1");
-    let copy = folder.path().join("copy");
+    let dir = tempfile::tempdir().expect("a directory");
+    let data = dir.path().join("n1");
+    let copy = dir.path().join("copy");
     store(&data, EngineKind::Fjall);
     let journal = data.join("fjall/0.jnl");
     let mut bytes = fs::read(&journal).expect("a journal");

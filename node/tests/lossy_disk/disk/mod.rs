@@ -1,9 +1,9 @@
 //! Lossy disk: a file system in memory, mounted by FUSE, that forgets what was not fsynced.
 //!
-//! The folders of its root are *disks*. A power loss makes a new disk out of an old one, with the
+//! The directories of its root are *disks*. A power loss makes a new disk out of an old one, with the
 //! content that would be left. The process that writes to the old disk notices nothing, and the
 //! disk is discarded. The rules are the strict ones of POSIX: `fsync` of a file keeps its bytes and
-//! its length, but not its name; a name is kept by `fsync` of its folder. Of what was not synced
+//! its length, but not its name; a name is kept by `fsync` of its directory. Of what was not synced
 //! anything may stay.
 //!
 //! Files are opened for direct I/O, so that the kernel keeps no pages of its own. `sync_file_range`
@@ -62,13 +62,13 @@ impl LossyDisks {
     /// Makes a new and empty disk.
     pub(crate) fn format(&self, name: &str) -> PathBuf {
         let mut state = locked(&self.state);
-        let folder = state.insert(Node::Folder(Folder::default()));
-        state.put_disk(name, folder);
-        self.folder(name)
+        let dir = state.insert(Node::Dir(Dir::default()));
+        state.put_disk(name, dir);
+        self.dir(name)
     }
 
-    /// Folder of a disk.
-    pub(crate) fn folder(&self, name: &str) -> PathBuf {
+    /// Directory of a disk.
+    pub(crate) fn dir(&self, name: &str) -> PathBuf {
         self.mountpoint.path().join(name)
     }
 
@@ -76,7 +76,7 @@ impl LossyDisks {
     pub(crate) fn power_loss(&self, old: &str, new: &str, seed: u64) -> PathBuf {
         let mut state = locked(&self.state);
         state.lose_power(Loss { old: old.into(), new: new.into(), random: Random::new(seed) });
-        self.folder(new)
+        self.dir(new)
     }
 
     /// Plans a power loss before change number `number` from now, which makes `new` out of `old`.
@@ -93,8 +93,8 @@ impl LossyDisks {
     /// Removes a disk. A process that has its files open gets errors.
     pub(crate) fn discard(&self, name: &str) {
         let mut state = locked(&self.state);
-        if let Some(folder) = state.disk(name) {
-            state.remove_all(folder);
+        if let Some(dir) = state.disk(name) {
+            state.remove_all(dir);
             state.root().now.remove(OsStr::new(name));
         }
     }
@@ -124,11 +124,11 @@ impl Drop for LossyDisks {
 
 enum Node {
     File(FileBytes),
-    Folder(Folder),
+    Dir(Dir),
 }
 
 #[derive(Default)]
-struct Folder {
+struct Dir {
     now: BTreeMap<OsString, u64>,
     durable: BTreeMap<OsString, u64>,
     pending: Vec<NameChange>,
@@ -159,7 +159,7 @@ impl NameChange {
     }
 }
 
-impl Folder {
+impl Dir {
     fn change(&mut self, change: NameChange) {
         change.apply(&mut self.now);
         self.pending.push(change);
@@ -198,7 +198,7 @@ struct Loss {
 
 impl State {
     fn new() -> Self {
-        let nodes = HashMap::from([(ROOT, Node::Folder(Folder::default()))]);
+        let nodes = HashMap::from([(ROOT, Node::Dir(Dir::default()))]);
         Self { nodes, next: ROOT + 1, planned: None }
     }
 
@@ -213,8 +213,8 @@ impl State {
 
     fn lose_power(&mut self, mut loss: Loss) {
         let old = self.disk(&loss.old).expect("the disk was formatted");
-        let folder = self.copy_of_durable(old, &mut loss.random);
-        self.put_disk(&loss.new, folder);
+        let dir = self.copy_of_durable(old, &mut loss.random);
+        self.put_disk(&loss.new, dir);
     }
 
     fn insert(&mut self, node: Node) -> u64 {
@@ -224,21 +224,21 @@ impl State {
         number
     }
 
-    fn root(&mut self) -> &mut Folder {
-        self.folder(ROOT).expect("the root is a folder")
+    fn root(&mut self) -> &mut Dir {
+        self.dir(ROOT).expect("the root is a folder")
     }
 
     fn disk(&mut self, name: &str) -> Option<u64> {
         self.root().now.get(OsStr::new(name)).copied()
     }
 
-    fn put_disk(&mut self, name: &str, folder: u64) {
-        self.root().now.insert(name.into(), folder);
+    fn put_disk(&mut self, name: &str, dir: u64) {
+        self.root().now.insert(name.into(), dir);
     }
 
-    fn folder(&mut self, number: u64) -> Result<&mut Folder, Errno> {
+    fn dir(&mut self, number: u64) -> Result<&mut Dir, Errno> {
         match self.nodes.get_mut(&number) {
-            Some(Node::Folder(folder)) => Ok(folder),
+            Some(Node::Dir(dir)) => Ok(dir),
             Some(Node::File(_)) => Err(Errno::ENOTDIR),
             None => Err(Errno::ENOENT),
         }
@@ -247,20 +247,20 @@ impl State {
     fn file(&mut self, number: u64) -> Result<&mut FileBytes, Errno> {
         match self.nodes.get_mut(&number) {
             Some(Node::File(file)) => Ok(file),
-            Some(Node::Folder(_)) => Err(Errno::EISDIR),
+            Some(Node::Dir(_)) => Err(Errno::EISDIR),
             None => Err(Errno::ENOENT),
         }
     }
 
     fn look_up(&mut self, parent: u64, name: &OsStr) -> Result<FileAttr, Errno> {
-        let number = *self.folder(parent)?.now.get(name).ok_or(Errno::ENOENT)?;
+        let number = *self.dir(parent)?.now.get(name).ok_or(Errno::ENOENT)?;
         self.attributes(number)
     }
 
     fn attributes(&self, number: u64) -> Result<FileAttr, Errno> {
         let (kind, size) = match self.nodes.get(&number).ok_or(Errno::ENOENT)? {
             Node::File(file) => (FileType::RegularFile, file.len()),
-            Node::Folder(_) => (FileType::Directory, 0),
+            Node::Dir(_) => (FileType::Directory, 0),
         };
         let time = SystemTime::UNIX_EPOCH;
         Ok(FileAttr {
@@ -283,21 +283,21 @@ impl State {
     }
 
     fn add(&mut self, parent: u64, name: &OsStr, node: Node) -> Result<FileAttr, Errno> {
-        if self.folder(parent)?.now.contains_key(name) {
+        if self.dir(parent)?.now.contains_key(name) {
             return Err(Errno::EEXIST);
         }
         let number = self.insert(node);
-        self.folder(parent)?.change(NameChange::Add(name.to_owned(), number));
+        self.dir(parent)?.change(NameChange::Add(name.to_owned(), number));
         self.attributes(number)
     }
 
     fn remove(&mut self, parent: u64, name: &OsStr, must_be_empty: bool) -> Result<(), Errno> {
-        let number = *self.folder(parent)?.now.get(name).ok_or(Errno::ENOENT)?;
-        if must_be_empty && !self.folder(number)?.now.is_empty() {
+        let number = *self.dir(parent)?.now.get(name).ok_or(Errno::ENOENT)?;
+        if must_be_empty && !self.dir(number)?.now.is_empty() {
             return Err(Errno::ENOTEMPTY);
         }
         // The node stays: a power loss may restore its name.
-        self.folder(parent)?.change(NameChange::Remove(name.to_owned()));
+        self.dir(parent)?.change(NameChange::Remove(name.to_owned()));
         Ok(())
     }
 
@@ -305,35 +305,35 @@ impl State {
         if from.0 != to.0 {
             return Err(Errno::EXDEV);
         }
-        let folder = self.folder(from.0)?;
-        if !folder.now.contains_key(from.1) {
+        let dir = self.dir(from.0)?;
+        if !dir.now.contains_key(from.1) {
             return Err(Errno::ENOENT);
         }
-        folder.change(NameChange::Rename(from.1.to_owned(), to.1.to_owned()));
+        dir.change(NameChange::Rename(from.1.to_owned(), to.1.to_owned()));
         Ok(())
     }
 
     fn copy_of_durable(&mut self, number: u64, random: &mut Random) -> u64 {
         let node = match self.nodes.get(&number).expect("names lead to nodes") {
             Node::File(file) => Node::File(file.after_power_loss(random)),
-            Node::Folder(folder) => {
-                let mut names = folder.after_power_loss(random);
+            Node::Dir(dir) => {
+                let mut names = dir.after_power_loss(random);
                 for number in names.values_mut() {
                     *number = self.copy_of_durable(*number, random);
                 }
-                Node::Folder(Folder { now: names.clone(), durable: names, pending: Vec::new() })
+                Node::Dir(Dir { now: names.clone(), durable: names, pending: Vec::new() })
             }
         };
         self.insert(node)
     }
 
     fn remove_all(&mut self, number: u64) {
-        if let Some(Node::Folder(folder)) = self.nodes.remove(&number) {
-            let added = folder.pending.into_iter().filter_map(|change| match change {
+        if let Some(Node::Dir(dir)) = self.nodes.remove(&number) {
+            let added = dir.pending.into_iter().filter_map(|change| match change {
                 NameChange::Add(_, node) => Some(node),
                 NameChange::Remove(_) | NameChange::Rename(..) => None,
             });
-            for node in folder.durable.into_values().chain(folder.now.into_values()).chain(added) {
+            for node in dir.durable.into_values().chain(dir.now.into_values()).chain(added) {
                 self.remove_all(node);
             }
         }

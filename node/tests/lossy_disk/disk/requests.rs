@@ -12,7 +12,7 @@ use fuser::{
     ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, TimeOrNow, WriteFlags,
 };
 
-use super::{Folder, Node, State, TTL, locked};
+use super::{Dir, Node, State, TTL, locked};
 use crate::image::FileBytes;
 
 /// FUSE file system over [`State`].
@@ -85,7 +85,7 @@ impl Filesystem for Lossy {
     }
 
     fn mkdir(&self, _: &Request, parent: INodeNo, name: &OsStr, _: u32, _: u32, reply: ReplyEntry) {
-        reply_entry(reply, self.changing().add(parent.0, name, Node::Folder(Folder::default())));
+        reply_entry(reply, self.changing().add(parent.0, name, Node::Dir(Dir::default())));
     }
 
     fn create(
@@ -182,7 +182,7 @@ impl Filesystem for Lossy {
     }
 
     fn fsyncdir(&self, _: &Request, ino: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
-        reply_empty(reply, self.changing().folder(ino.0).map(Folder::sync));
+        reply_empty(reply, self.changing().dir(ino.0).map(Dir::sync));
     }
 
     fn readdir(
@@ -194,8 +194,8 @@ impl Filesystem for Lossy {
         mut reply: ReplyDirectory,
     ) {
         let mut state = self.state();
-        let names = match state.folder(ino.0) {
-            Ok(folder) => folder.now.clone(),
+        let names = match state.dir(ino.0) {
+            Ok(dir) => dir.now.clone(),
             Err(error) => return reply.error(error),
         };
         for (at, (name, number)) in names.iter().enumerate().skip(offset as usize) {
