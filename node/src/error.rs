@@ -1,4 +1,4 @@
-//! Errors of a node: reasons why it cannot start or go on.
+//! Errors that prevent a node from starting or continuing.
 
 use std::{
     io::{self, ErrorKind},

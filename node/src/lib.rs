@@ -1,15 +1,29 @@
-//! A Cartwheel node: drives the protocol core with sockets, threads and a disk.
+//! A Cartwheel node: drives the protocol core with sockets, threads and a storage engine.
 //!
-//! A client's put passes these files:
-//! * `server/` takes it from the connection, and `service.rs` admits it;
-//! * `router.rs` hands the request to the shard of its partition;
-//! * `shard/` runs a step of the core and sends the copies to the other owners;
-//! * [`committer`] makes the writes of all shards durable, through an [`engine`];
-//! * `shard/` returns the tickets of durable steps to the core, which then replies.
+//! A client's put takes this path:
+//! 1. `server` reads it from the connection and applies admission control.
+//! 2. `shard::Router` queues it for the shard that owns its partition.
+//! 3. The shard runs one step of the core, and `transport` sends the write to the other replicas.
+//! 4. The [`committer`] makes the writes of all shards durable in one commit of the [`engine`].
+//! 5. The shard reports the commit to the core, which replies once W replicas have acknowledged.
 //!
-//! Beside the shards, `control/` runs membership, `throttle.rs` slows background work down while
-//! requests are slow, `space.rs` watches the disk, and `memory.rs` counts the bytes that wait.
-//! [`config`] has all options.
+//! Outside of tests, a module imports only those listed below it:
+//!
+//! | module | purpose |
+//! | --- | --- |
+//! | `node` | [`Node`] and [`run`]: start and stop all parts in order |
+//! | `startup` | open the store, find or bootstrap a cluster, verify the node's identity |
+//! | `server` | the RPC server for peers and clients, and the HTTP port |
+//! | `control` | the membership thread: gossip, failure detection, layout changes |
+//! | `shard` | the replica threads, their inboxes and their storage |
+//! | `transport` | outgoing connections to peers |
+//! | `error` | [`NodeError`] |
+//! | `store` | the data directory: identity, metadata, quarantine, salvage |
+//! | `load` | memory budget, disk reserve, throttling of background work |
+//! | [`config`] | options and the cluster file |
+//! | [`committer`] | group commit |
+//! | [`engine`] | fjall, sled and an in-memory engine |
+//! | `metrics`, `sync`, `system` | Prometheus metrics, concurrency primitives, OS interfaces |
 
 pub mod committer;
 pub mod config;

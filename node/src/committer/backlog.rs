@@ -1,4 +1,4 @@
-//! Backlog: the bytes of the steps that wait for the disk. A shard that brings more waits too.
+//! Backlog: bounds the bytes queued for the disk, and blocks shards that would exceed the bound.
 
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 

@@ -1,16 +1,17 @@
-//! Committer: one thread that makes the steps of all shards durable, many at a time.
+//! Group commit: one thread makes the writes of all shards durable.
 //!
-//! A shard sends each step's writes as a [`Commit`]. The committer merges all that are queued into
-//! one batch of the engine, adds the number of each shard's newest step (so that a restart knows
-//! which prefix of its steps survived), and commits. Only then does it advance the shards'
-//! [watermarks](Watermarks) and wake them. With 64 puts in flight this is five times the rate of a
-//! commit for each step. After a round of more than one step the committer [rests](Config::rest),
-//! so that the next round holds more: much of a round's CPU time does not depend on its
-//! number of steps.
+//! A shard keeps its uncommitted writes in an [`Overlay`] and sends each step's writes as a
+//! [`Commit`]. In each *round* the committer merges all queued commits into one engine batch, adds
+//! each shard's latest step number (so that a restart knows which steps survived), and commits.
+//! Only then does it advance the [`Watermarks`] and wake the shards. With 64 puts in flight this
+//! gives five times the throughput of one commit per step.
 //!
-//! **Invariant:** only the way from a shard to the committer may block. The committer waits for
-//! nothing but the disk, its own queue and its bounded rest, so shards that wait for it always
-//! proceed.
+//! Much of a round's CPU cost is fixed, so after a round with several steps the committer
+//! [lingers](Config::linger) to let the next round grow.
+//!
+//! **Invariant:** only sending to the committer may block; this is the shards' backpressure. The
+//! committer waits only for the disk, its queue and its bounded linger time, so it cannot deadlock
+//! with a shard.
 
 mod backlog;
 mod overlay;
@@ -47,9 +48,9 @@ pub const STEP_PREFIX: u8 = 0;
 /// which is rolled back tells (rule I3).
 const COMMITS: &[u8] = &[STEP_PREFIX];
 
-/// Number of times that the committer yields after a rest. On an idle CPU they take no time.
+/// Number of times that the committer yields after lingering. On an idle CPU they take no time.
 const MAX_YIELDS: usize = 16;
-/// Time after a rest from which the committer yields no more.
+/// Time after lingering from which the committer yields no more.
 const YIELDS_WITHIN: Duration = Duration::from_millis(3);
 
 /// Number of a shard within its node, from 0.
@@ -94,14 +95,14 @@ pub struct Config {
     /// Size in bytes from which a round takes no more steps. A step is never split, so a round may
     /// be larger by one step.
     pub round_bytes: usize,
-    /// Longest rest after a round of more than one step. The rest is twice the time of the round
+    /// Maximum linger time after a round of several steps. It is twice the duration of the round
     /// where that is less. So a quick disk is not held up, a slow one gathers steps by itself, and
     /// a lone writer never waits.
     pub linger: Duration,
 }
 
 impl Config {
-    /// Rest after a round of this many steps and bytes, which took this long.
+    /// Returns the linger time after a round of this many steps and bytes, which took this long.
     fn linger_after(&self, steps: usize, bytes: usize, took: Duration) -> Duration {
         // After a full round there is enough queued for the next one.
         let lingers = steps > 1 && bytes < self.round_bytes;
@@ -330,8 +331,8 @@ fn run(
     Ok(())
 }
 
-/// Lets steps gather: until the rest is over, and then while other threads want this CPU. A
-/// longer rest would leave it idle once all clients wait for this round.
+/// Lets steps gather: until the linger time is over, and then while other threads want this CPU. A
+/// longer sleep would leave it idle once all clients wait for this round.
 fn gather(linger_until: Instant) {
     // A sleep, not a wait on the queue: that would wake this thread with each step.
     std::thread::sleep(linger_until.saturating_duration_since(Instant::now()));

@@ -1,10 +1,10 @@
 //! Watermarks: the newest durable step of each shard, published by the committer to the shards.
 //!
-//! Each shard has a mark, a *notified* flag and at most one notification in its inbox. The committer advances
-//! the mark and notifies the shard, unless a notification is in the inbox already. The shard, when it receives
-//! the notification, clears the flag **and then** reads the mark. In this order a mark that advances
-//! meanwhile is either read or followed by another notification. So a notification needs one place in the inbox,
-//! and sending it never blocks.
+//! Each shard has a mark, a *notified* flag and at most one notification in its inbox. The
+//! committer advances the mark and notifies the shard, unless a notification is in the inbox
+//! already. The shard, when it receives the notification, clears the flag **and then** reads the
+//! mark. In this order a mark that advances meanwhile is either read or followed by another
+//! notification. So a notification needs one place in the inbox, and sending it never blocks.
 //!
 //! Both sides change the flag by a read-modify-write with acquire and release: whoever finds it set
 //! knows that the other side's next read of the mark sees what was stored before.

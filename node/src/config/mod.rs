@@ -1,7 +1,8 @@
-//! Configuration of a node: its options, read from a TOML file and from flags with the same names.
+//! Node configuration: options from a TOML file and from flags with the same names, and the cluster
+//! file.
 //!
-//! Begin with `options.rs`: one row an option, from which everything else follows. An error names
-//! the option, its value and what is allowed.
+//! `options.rs` declares each option once; flags, defaults and validation are derived from that. An
+//! error names the option, its value and the allowed values.
 
 mod allowed;
 mod cluster_file;
@@ -24,8 +25,8 @@ pub use self::{
     read::Flags,
 };
 
-/// One read in this many asks all replicas, for read repair. The others ask R replicas, and the rest
-/// only if a response is late or differs.
+/// One read in this many asks all replicas, for read repair. The others ask R replicas, and the
+/// rest only if a response is late or differs.
 const READ_ALL_ONE_IN: usize = 16;
 
 /// Reason why a configuration or a cluster file is refused.

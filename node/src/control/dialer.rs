@@ -1,4 +1,4 @@
-//! Dialler: connects the node to those that its [`Contacts`] name.
+//! Dialer: keeps the transport connected to the nodes in membership's [`Contacts`].
 
 use std::{collections::BTreeMap, sync::Arc};
 

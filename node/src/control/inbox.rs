@@ -1,4 +1,4 @@
-//! Inbox of the control thread. Events that may be lost have limits; of all others there are few.
+//! Inbox of the control thread. Events that may be dropped are bounded; all other kinds are rare.
 
 use std::{
     collections::BTreeSet,

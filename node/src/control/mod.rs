@@ -1,12 +1,12 @@
-//! Control thread: runs the node's membership, as a shard's thread runs its replica.
+//! Control thread: drives the core's membership state machine, as a shard drives a replica.
 //!
-//! The thread processes events one after the other: facts from shards, connections that open and
-//! close, gossip, and operators' requests. It carries out the effects: gossip, timers, suspicions,
-//! views. State that membership must not lose is written through the committer under a key of its
-//! own, and membership goes on when that is durable (L1).
+//! The thread handles one event at a time: reports from shards, opened and closed connections,
+//! gossip, and operators' requests. It applies the resulting effects: gossip, timers, suspicions
+//! and new views. Membership state is persisted through the committer, and membership continues
+//! once that write is durable (rule L1).
 //!
-//! **Invariant:** no rule of membership is here. A view reaches the shards only as an effect of the
-//! core, which asks for it to be saved first.
+//! **Invariant:** this module contains no membership rules. A view reaches the shards only as an
+//! effect of the core, which first asks for it to be persisted.
 
 mod dialer;
 mod inbox;

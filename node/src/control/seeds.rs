@@ -1,4 +1,4 @@
-//! Seeds: configured addresses, of which it is unknown at first which node answers there.
+//! Seed discovery: finds out which nodes listen at the configured seed addresses.
 
 use std::{collections::BTreeSet, time::Duration};
 

@@ -1,5 +1,5 @@
-//! Runs of other nodes: learned from gossip, told to whoever checks handshakes, and kept on the
-//! disk (rule I3).
+//! Last known runs of other nodes: learned from gossip, shared with the handshake checks, and
+//! persisted (rule I3).
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,4 @@
-//! The directory of an engine: its creation, which no crash leaves half done, its copies, and the note
-//! that it is damaged.
+//! An engine's directory: crash-safe creation, copying, and the marker file for a corrupt store.
 
 use std::{
     ffi::OsString,

@@ -1,14 +1,13 @@
-//! Storage engines: an ordered map of bytes that is durable when [`Engine::commit`] returns.
+//! Storage engines: ordered byte maps whose writes are durable when [`Engine::commit`] returns.
 //!
-//! An engine knows nothing of records, shards or steps. Above it stand the [`Overlay`] (a shard's
-//! writes that are not on disk yet), the committer (which merges the steps of all shards into one
-//! batch) and the typed records. Another engine has to implement five methods and nothing else.
+//! An engine knows nothing of records, shards or steps. [`FjallEngine`] is the default,
+//! [`SledEngine`] the alternative, and [`MemoryEngine`] persists nothing. The two disk engines
+//! share crash-safe directory creation (`dir`), detection of lost commits (`ledger`), and the
+//! splitting of large values (`values`, `pieces`). ARCHITECTURE.md lists where they rely on library
+//! internals.
 //!
-//! `fjall_engine` has `journal`, `memtables` and `incremental_sync` to itself, and `sled_engine` has
-//! `sled_folder`. They share `dir`, `ledger`, `values` and `pieces`.
-//!
-//! **Invariant:** no engine has to detect damaged values. Values are [sealed](checksum::seal) above
-//! the engine, so that a damaged value reads as damaged in every engine.
+//! **Invariant:** an engine need not detect corrupt values. Callers add a
+//! [checksum](checksum::seal) to every value, so corruption is detected with any engine.
 
 pub mod checksum;
 mod dir;

@@ -1,10 +1,10 @@
-//! Memory: one budget for all that waits in a node, in bytes.
+//! Memory budget: one limit, in bytes, for everything that a node buffers.
 //!
-//! The caches have a fixed share. A quarter of the rest may wait: what is counted
-//! here exists up to four times while it is read, merged, encoded and written. Above that clients'
-//! requests are refused as overloaded, and each queue has a limit of its own, so that one kind of
-//! load cannot take the room of another. A limit always admits one item where nothing else waits:
-//! an object can be larger than any limit.
+//! The caches get a fixed share. A quarter of the rest may be queued or in flight, because such
+//! data exists up to four times while it is read, merged, encoded and written. Above that limit,
+//! client requests are refused as overloaded. Each queue also has its own limit, so that one kind
+//! of load cannot starve another. An empty queue always admits one item, because an object can be
+//! larger than any limit.
 
 use std::{sync::Arc, time::Duration};
 

@@ -1,4 +1,5 @@
-//! x
+//! Overload protection: the [`memory`] budget, the free disk [`space`] reserve, and the
+//! [`throttle`] that slows background work when client requests suffer.
 
 pub(crate) mod memory;
 pub(crate) mod space;

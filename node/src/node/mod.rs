@@ -1,4 +1,8 @@
-//! A running node: starts its parts in order, and ends them in order.
+//! Node lifecycle: starts the store, shards, membership and servers in order, and stops them in
+//! reverse.
+//!
+//! [`Node`] runs inside the caller's tokio runtime, as tests and benchmarks need. [`run()`] wraps
+//! it in a process with its own runtime and signal handling.
 
 mod run;
 
@@ -274,7 +278,7 @@ struct Starting {
     control: ControlInbox,
     receiver: ControlReceiver,
     listeners: Listeners,
-    /// Operator who waits until the node has bootstrapped its cluster.
+    /// The operator's request, if this node bootstraps the cluster.
     bootstrap: Option<BootstrapRequest>,
 }
 

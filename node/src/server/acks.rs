@@ -1,7 +1,7 @@
-//! A peer's connection as the server writes to it: answers to small batches leave together.
+//! Delayed acknowledgements on a peer connection.
 //!
-//! Such an answer only tells that the batch is queued, and no request waits for it. Written one by
-//! one they were half of all that peers write and read.
+//! An acknowledgement only confirms that a batch was queued, and no request waits for it. Sent one
+//! by one, acknowledgements made up half of all socket reads and writes between peers.
 
 use std::{
     pin::Pin,

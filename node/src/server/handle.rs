@@ -1,4 +1,4 @@
-//! Services of a node: its handle answers clients, peers, operators and the HTTP pages.
+//! Node handle: implements the RPC services, and supplies the data for status and metrics.
 
 use std::{
     future::Future,

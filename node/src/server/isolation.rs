@@ -1,7 +1,6 @@
-//! Isolation: a member that reaches no other one, or that none reaches, says so and names the
-//! likeliest reason.
-//!
-//! It goes on serving, and what it can acknowledge alone it does: nobody else may notice.
+//! Isolation warning: logs when a member cannot reach any other member, or none reaches it, with
+//! the most likely cause. An isolated node keeps serving, so the problem could otherwise go
+//! unnoticed.
 
 use std::{sync::Arc, time::Duration};
 

@@ -1,8 +1,11 @@
-//! The server: one listener for peers and clients.
+//! RPC server: one listener for both peers and clients.
 //!
-//! Each connection is a task of its own, so that whatever an unauthenticated client sends ends that connection
-//! alone. tarpc drops a handler at the deadline and when the client disconnects; a write that was
-//! begun then goes on in a task of its own.
+//! Each connection runs in its own task, so invalid input closes only that connection. After the
+//! handshake, [`peer`] or [`client`] serves it and calls the [`NodeService`], which [`NodeHandle`]
+//! implements. Admission control bounds connections and requests in flight.
+//!
+//! tarpc drops a handler at its deadline and when the client disconnects. A write that has started
+//! then continues in a separate task.
 
 mod acks;
 mod client;

@@ -1,5 +1,5 @@
-//! A client's connection as the server writes to it: an answer counts in the node's memory until
-//! the system has taken it, and answers that are ready together leave in one write.
+//! Response buffering on a client connection. A response counts against the memory budget until it
+//! is written to the socket, and responses that are ready together share one write.
 
 use std::{
     pin::Pin,

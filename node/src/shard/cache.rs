@@ -1,8 +1,8 @@
-//! Record cache: a shard's most used records, as they are stored.
+//! Record cache: a shard's most used records, in their stored encoding.
 //!
-//! Every write reads its record first, at each owner, and a search in the engine is slow even where
-//! it has the record in memory. Only this shard writes its records, and every write passes here, so
-//! no entry is ever stale. Scans pass by: they find what the disk has damaged.
+//! Every write first reads its record on each replica, and an engine lookup is slow even when the
+//! block is cached. Only this shard writes its records and the cache is write-through, so entries
+//! are never stale. Scans bypass the cache, so that they detect corruption on disk.
 
 use quick_cache::{Weighter, unsync::Cache};
 

@@ -25,7 +25,7 @@ use crate::{
     sync::{Gate, Wakeup},
 };
 
-/// Longest wait without a timer. The last sender does not ring when it is dropped.
+/// Longest wait without a timer. The last sender does not notify when it is dropped.
 const MAX_WAIT: Duration = Duration::from_secs(1);
 
 /// Event for a shard.

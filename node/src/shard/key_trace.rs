@@ -1,15 +1,15 @@
-//! Diary of a shard: which entries came into each record and which went, when, and why.
+//! Key trace (the `--diary` option): logs which entries were added to or removed from each record,
+//! when, and by which input.
 //!
-//! For whoever asks after a campaign what became of an addition. Each line is one entry; its
-//! fields are separated by tabs:
+//! Campaigns use it to explain what happened to a cart addition. Each line describes one entry, in
+//! tab-separated fields:
 //!
 //! ```text
 //! 1767225600123456  carts/cart-3  +  019b76daab937ea285e81eef41b81485   n2: Put carts/cart-3 …
 //! ```
 //!
-//! After the entry's id comes the text of its value, if it has one. Lines are in the file before
-//! the step is over, so a process that is killed leaves them. A full file becomes the one before
-//! it, and the one before that is gone.
+//! The entry's id is followed by its value, if that is text. Lines are written before the step
+//! ends, so they survive a killed process. A full file is rotated, and one old file is kept.
 
 use std::{
     fmt::{self, Write as _},

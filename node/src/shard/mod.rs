@@ -1,14 +1,16 @@
-//! Shard: one thread that runs one replica of the core over a part of the partitions.
+//! Shards: threads that each run one replica of the core over a subset of the partitions.
 //!
-//! A turn of the thread waits for an event, processes what is queued in the inbox (up to about
-//! [`TURN_INPUTS`]), fires the timers that are due, and then sends messages to peers and steps to
-//! the committer. The inbox comes before the timers because a thread that was held up finds both:
-//! timers that are due, and the answers that they wait for. Each input is one step of the replica
-//! and one batch of the store; only the sending is shared. All waiting is in [`Shard::run`], all
-//! changes are in [`Shard::step`].
+//! [`pool`] starts the threads, and the [`Router`] queues requests and messages in their inboxes.
+//! In each *turn* a shard waits for an event, handles up to about [`TURN_INPUTS`] queued inputs,
+//! fires due timers, and then sends its messages to peers and its writes to the committer. The
+//! inbox is handled before the timers, because after a stall a timer may be overdue while the
+//! response that it waits for is already queued.
 //!
-//! **Invariant:** nothing here looks into a message's body or decides anything about a request:
-//! that is the core's task. Only sending to the committer may block.
+//! Each input is one step of the replica and one atomic batch of writes. All waiting happens in
+//! [`Shard::run`], and all state changes happen in [`Shard::step`].
+//!
+//! **Invariant:** this module never inspects a message body or decides anything about a request;
+//! the core does. Only sending to the committer may block.
 
 mod cache;
 mod exchanges;

@@ -1,4 +1,4 @@
-//! A reply: a response on its way from a shard to its client, with the memory that it takes.
+//! Replies: responses on their way to a client, accounted in the memory budget.
 
 use cartwheel_protocol::{format, request::Response};
 

@@ -1,10 +1,9 @@
-//! Claim of a node's identity: before a store serves again, its node asks the others whether
-//! another process runs as the same node, and whether the store has all that they remember of it
-//! (rule I3).
+//! Identity claim: before an existing store serves again, the node asks its peers whether another
+//! process runs with the same node id, and whether the store was rolled back (rule I3).
 //!
-//! While it asks it answers the same question of others, so that nodes that start at once hear each
-//! other, and it serves nobody. Who does not answer in time has no say: a node that is alone
-//! starts.
+//! Meanwhile the node answers the same inquiry from others, so that nodes which start together can
+//! check each other, and refuses all other connections. Peers that do not respond in time are
+//! ignored, so an isolated node still starts.
 
 use std::{
     collections::BTreeSet,

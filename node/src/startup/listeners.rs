@@ -1,5 +1,5 @@
-//! Listeners of a node: the socket for peers and clients, and the HTTP pages, which answer as soon as
-//! they are open.
+//! Listeners: the RPC socket for peers and clients, and the HTTP port. Both respond as soon as they
+//! are bound, so callers can learn why the node is not serving yet.
 
 use std::{
     convert::Infallible,
@@ -31,7 +31,7 @@ const CONNECTIONS: usize = 256;
 /// Pause after a connection could not be accepted.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Open listeners. Dropped, they are closed.
+/// The node's bound ports. Dropping this closes them.
 pub(crate) struct Listeners {
     pub(crate) listener: TcpListener,
     /// Address of the listener.
@@ -105,8 +105,8 @@ async fn listen(
     Ok((socket, address))
 }
 
-/// Answers the hello of whoever connects, and closes the connection: the node does not serve yet.
-/// `decide` may take its time, also when nobody is answered any more: this ends by being dropped.
+/// Answers each handshake and closes the connection, while the node is not serving yet.
+/// Runs until dropped; calls of `decide` that are in progress then still complete.
 pub(crate) async fn answer_handshakes<A: Future<Output = Answer> + Send>(
     listeners: &Listeners,
     decide: impl Fn(Hello) -> A + Clone + Send + 'static,

@@ -1,5 +1,9 @@
-//! Preparation of a node's start: reads the configuration, opens the store, and finds the first
-//! view.
+//! Startup: everything that happens before a node serves requests.
+//!
+//! [`prepare`] validates the configuration, opens the store and determines the first view.
+//! [`listeners`] binds the ports. A node with a new store waits to join or [`bootstrap`] a cluster.
+//! A node whose store has served before must [`claim`] its identity, and one whose store is
+//! unusable asks the cluster for a [`replacement`].
 
 pub(crate) mod bootstrap;
 pub(crate) mod claim;
@@ -230,8 +234,7 @@ fn own_member(config: &NodeConfig, store: &StoreId, address: Arc<str>) -> Member
 }
 
 impl Prepared {
-    /// The open listeners, with further routes at the HTTP port, and the operator who waits at them
-    /// until a cluster is bootstrapped.
+    /// Returns the bound listeners with `routes` added, and the pending bootstrap request, if any.
     pub(crate) async fn listeners(
         &mut self,
         given: Option<StdListener>,

@@ -1,9 +1,9 @@
-//! Succession: a node whose store cannot serve under its old id gets a new one only if the others
-//! can do without what that store holds (rules I3 and L3).
+//! Automatic replacement: a node whose store is unusable gets a new id only if the cluster can do
+//! without that store's data (rules I3 and L3).
 //!
-//! When many stores were put back at once, or many disks failed, each would otherwise be set aside
-//! for itself, and what only they hold would be out of the cluster. So the node has the others
-//! decree that a new one replaces it, and stops when they do not: its store stays where it is.
+//! If many stores were rolled back or corrupted at once and each replaced itself independently,
+//! data held only by those stores would leave the cluster. The node therefore asks the members to
+//! agree on its replacement. If they do not, it exits and leaves its store in place.
 
 use std::time::{Duration, Instant};
 
@@ -33,8 +33,8 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// Pause between two rounds of questions.
 const ASK_EVERY: Duration = Duration::from_millis(500);
 
-/// Whether the node may be followed by a new one without an operator: that needs a name, under
-/// which the new one takes its place, and a seed.
+/// Whether the node can be replaced without an operator. That needs a name for the new node, and a
+/// seed.
 pub(crate) fn can_auto_replace(config: &NodeConfig) -> bool {
     config.name.is_some() && !config.seed.is_empty()
 }

@@ -1,5 +1,5 @@
-//! Saved state of membership: what it must find again after a crash, under keys of its own in the
-//! engine. The node's runs, and those that it remembers of others, are beside it (rule I3).
+//! Node metadata in the engine: membership's persistent state, the runs of this store, and the last
+//! known runs of other nodes (rule I3).
 
 use bytes::Bytes;
 use cartwheel_protocol::{

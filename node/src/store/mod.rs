@@ -1,15 +1,16 @@
-//! Node store: the directory of a node, with its identity and its records.
+//! Store: a node's data directory, with its identity and its records.
 //!
 //! ```text
-//! node.toml        format, id, name; once it has served, its cluster, first layout and engine
+//! node.toml        format, id, name; after the first start also cluster, first layout, engine
 //! lock             held by the process that serves the store
-//! clean-shutdown   there if the last run ended by draining; gone while one runs
-//! trees            the Merkle trees of a run that was shut down; gone while one runs
-//! sled/ or fjall/  the engine's
+//! clean-shutdown   present if the last run drained; removed at startup
+//! trees            Merkle trees saved by a clean shutdown; removed at startup
+//! sled/ or fjall/  the storage engine's files
 //! ```
 //!
-//! A node *is* its disk: its id is drawn when the directory is formatted, and never again. So a wiped
-//! disk is another node (rule W1).
+//! The node id is chosen at random when the directory is formatted and never changes, so a wiped
+//! disk is a new node (rule W1). In the engine, the first byte of a key tells its kind: the
+//! committer's step numbers, the node's [`metadata`], or [`RECORDS`].
 
 pub(crate) mod identity;
 pub(crate) mod metadata;

@@ -1,11 +1,9 @@
-//! Quarantine of a store that cannot serve again: it is moved aside, and a new one takes its place
-//! (rule W1).
+//! Quarantine: moves an unusable store aside and formats a new one in its place (rule W1).
 //!
-//! A node is its disk. If the records of a store are gone or unreadable, its node cannot come back:
-//! under its id it would deny what it acknowledged. Another node can, with an empty store and the
-//! same name and address, if the others can do without the old one (`replacement.rs`). It joins as
-//! every new node does, and takes the place of the old one while that is suspected. Nothing is
-//! deleted: the old directory stays beside the new one.
+//! A node whose records are missing or unreadable must not return under its old id, because it
+//! would deny writes that it acknowledged. Once the cluster agrees (`startup/replacement.rs`), a
+//! new node with an empty store takes over its name and address. Nothing is deleted: the old
+//! directory stays next to the new one.
 
 use std::{
     ffi::OsString,

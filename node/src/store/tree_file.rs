@@ -1,8 +1,8 @@
-//! Merkle trees that are kept over a clean stop, so that the next run need not build them.
+//! Tree file: saves the Merkle trees at a clean shutdown, so that the next start need not rebuild
+//! them.
 //!
-//! The file is sealed with the node's id, the number of the store's commits and the trees' depth.
-//! So it is void if it is damaged or another store's, or if any run has written since. It is only a
-//! short cut: without it the trees are built from the records.
+//! The checksum covers the node id, the store's commit count and the tree depth. A file that is
+//! corrupt, stale or from another store is therefore ignored, and the trees are rebuilt.
 
 use std::{error::Error, fs, io, path::PathBuf};
 

@@ -1,8 +1,8 @@
 //! Admission gate: a limit on what is queued in an inbox whose channel has none.
 //!
-//! An inbox also takes messages that must never be refused (a notification of the committer, a suspicion,
-//! the order to stop), so its channel is unbounded. Each kind of load from outside passes a gate of
-//! its own: clients cannot crowd out peers.
+//! An inbox also takes messages that must never be refused (a notification of the committer, a
+//! suspicion, the order to stop), so its channel is unbounded. Each kind of load from outside
+//! passes a gate of its own: clients cannot crowd out peers.
 
 use super::atomic::{AtomicUsize, Ordering};
 

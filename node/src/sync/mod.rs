@@ -1,5 +1,7 @@
-//! Atomics and locks of cross-thread structures: the standard library's or, with the cargo feature
-//! `loom`, those whose interleavings loom explores.
+//! Concurrency primitives shared by the node's threads. They are public only for the loom tests.
+//!
+//! With the `loom` feature they are built on loom's atomics and locks instead of the standard
+//! library's, so that `tests/loom` can explore all interleavings.
 
 mod drain;
 mod gate;

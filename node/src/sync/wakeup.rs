@@ -1,7 +1,7 @@
-//! Bell of a shard's inbox: wakes the shard's thread, once for many events.
+//! Wakeup: wakes a shard's thread once for many queued events.
 //!
-//! A thread that is woken for each request takes the CPU from the network's thread, which has
-//! more requests to hand over, and makes a turn of each.
+//! A shard that is woken for every request preempts the network thread, which has more requests to
+//! queue, and then handles each request in a turn of its own.
 
 use std::{
     sync::{Arc, PoisonError},
@@ -12,7 +12,7 @@ use tokio::runtime::Handle;
 
 use super::{Condvar, Mutex, MutexGuard};
 
-/// Rung after an event is queued, by any thread; one thread waits for it.
+/// Any thread notifies it after queueing an event; one thread waits on it.
 #[derive(Default)]
 pub struct Wakeup {
     state: Mutex<State>,
@@ -21,9 +21,9 @@ pub struct Wakeup {
 
 #[derive(Default)]
 struct State {
-    /// Whether it was rung since the last wait ended.
+    /// Whether it was notified since the last wait ended.
     is_notified: bool,
-    /// Whether the thread waits, and nobody has undertaken to wake it.
+    /// Whether the thread is waiting and no notifier is about to wake it.
     is_awaited: bool,
 }
 
@@ -31,12 +31,12 @@ struct State {
 struct Wake(Arc<Wakeup>);
 
 impl Wakeup {
-    /// Ends the present wait, or the next one.
+    /// Ends the current wait, or the next one.
     pub fn notify(self: &Arc<Self>) {
         drop(self.take_waiter());
     }
 
-    /// The same, but the thread is woken after the tasks of this runtime that are ready now.
+    /// Like [`Wakeup::notify`], but wakes the thread only after the runtime's ready tasks have run.
     pub fn notify_deferred(self: &Arc<Self>) {
         if let Some(wake) = self.take_waiter()
             && let Ok(runtime) = Handle::try_current()
@@ -45,7 +45,7 @@ impl Wakeup {
         }
     }
 
-    /// Waits until it is rung, at most for this long. It may end sooner.
+    /// Waits for a notification or the timeout. Spurious wakeups are possible.
     pub fn wait(&self, timeout: Duration) {
         let mut state = self.lock();
         if !state.is_notified {

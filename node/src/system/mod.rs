@@ -1,4 +1,5 @@
-//! x
+//! Operating system interfaces: the wall [`clock`], [`durable`] file writes, and [`process`]
+//! limits.
 
 pub(crate) mod clock;
 pub(crate) mod durable;

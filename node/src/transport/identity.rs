@@ -1,4 +1,5 @@
-//! Runs of this node's store and of other nodes, shared by all that greets or is greeted (rule I3).
+//! The node's identity in handshakes, with the runs of its store and the last known runs of its
+//! peers, which detect rolled-back and duplicated stores (rule I3).
 
 use std::sync::{
     Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard,

@@ -1,4 +1,4 @@
-//! A node's identity in handshakes, and the limits of its connections.
+//! Timeouts and size limits of connections.
 
 use std::time::Duration;
 

@@ -1,9 +1,9 @@
-//! The transport to peers: one connection to each, dialled again whenever it is lost.
+//! Peer transport: one outgoing connection per peer, reconnected with backoff.
 //!
-//! Nothing here waits for a peer and nothing is sent twice: messages that do not fit a queue, or
-//! wait when a connection is lost, are dropped and counted, and the protocol treats them as lost on
-//! the way. A lost connection is reported at once; that is how a killed neighbour is noticed in no
-//! time.
+//! Delivery is in order and at most once, and senders never block. Messages that overflow a queue,
+//! or are queued when a connection is lost, are dropped and counted; the protocol treats that as
+//! message loss. A lost connection is reported immediately, so a killed peer is detected without
+//! waiting for a timeout.
 
 mod identity;
 mod limits;

@@ -1,8 +1,8 @@
-//! Patience with a peer: the time within which it must acknowledge a batch.
+//! Send window: bounds the batches in flight to a peer, and sets their acknowledgement deadline.
 //!
-//! A batch may be much larger than what a slow link carries in the time after which a silent peer
-//! is given up, and many may be in flight at once. So only the oldest of them counts, from when
-//! those before it were answered, and it has the time that the slowest allowed link needs.
+//! A slow link may need longer for a large batch than the timeout for a silent peer, and many
+//! batches may be in flight. So only the oldest batch has a deadline. It starts when the previous
+//! batch is acknowledged, and includes the transfer time at the minimum supported bandwidth.
 
 use std::{collections::VecDeque, time::Duration};
 

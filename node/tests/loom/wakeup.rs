@@ -1,7 +1,7 @@
-//! A shard's bell in all interleavings.
+//! A shard's wakeup in all interleavings.
 //!
 //! Checked: the shard does not sleep on while an event is queued. In loom no wait times out, so
-//! that would be a deadlock. A sender that rings before it queues must fail.
+//! that would be a deadlock. A sender that notifies before it queues must fail.
 
 use std::{sync::Arc, time::Duration};
 

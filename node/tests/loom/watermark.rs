@@ -1,8 +1,8 @@
 //! The committer and the shards over the watermarks in all interleavings.
 //!
 //! Checked: a shard reads no mark above what is on the disk (with all that the commit wrote visible
-//! to it), marks only advance, no wake-up is lost, and no second notification is sent while one is in the
-//! inbox. Three broken watermarks, each wrong in one line, must fail.
+//! to it), marks only advance, no wake-up is lost, and no second notification is sent while one is
+//! in the inbox. Three broken watermarks, each wrong in one line, must fail.
 
 #![allow(clippy::unwrap_used, reason = "a test stops at the first error")]
 
@@ -77,8 +77,8 @@ impl Marks for Watermarks {
     }
 }
 
-/// Number of notifies in each shard's inbox. Like a channel, it orders everything before a notification was
-/// sent before everything after it was received.
+/// Number of notifies in each shard's inbox. Like a channel, it orders everything before a
+/// notification was sent before everything after it was received.
 type Inboxes = Arc<Vec<AtomicUsize>>;
 
 fn inboxes(shards: usize) -> (Wake, Inboxes) {
@@ -92,7 +92,8 @@ fn inboxes(shards: usize) -> (Wake, Inboxes) {
 }
 
 /// Explores the committer committing `rounds` while each shard looks into its inbox twice. In the
-/// end a shard has seen its last step as durable, or there is a notification that will make it look again.
+/// end a shard has seen its last step as durable, or there is a notification that will make it look
+/// again.
 fn explore<M: Marks>(shards: usize, rounds: fn() -> Vec<Vec<Commit>>) {
     loom::model(move || {
         let (wake, inboxes) = inboxes(shards);

@@ -1,5 +1,5 @@
-//! Founding: nodes of one template wait until one of them is told to bootstrap their cluster, and a
-//! node that has lost its disk joins its old cluster again (I4).
+//! Bootstrap: identically configured nodes wait until an operator initializes one of them, and a
+//! node that lost its disk rejoins its old cluster (rule I4).
 
 use std::net::SocketAddr;
 

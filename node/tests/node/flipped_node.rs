@@ -1,6 +1,6 @@
 //! Bits flipped in the directory of a stopped node. A flip has no effect, or the node says that it
-//! cannot start or go on, or records are damaged and repaired. No strict read misses an acknowledged
-//! write.
+//! cannot start or go on, or records are damaged and repaired. No strict read misses an
+//! acknowledged write.
 //!
 //! Two of three owners have all keys, and the third has none. The node with the flipped bit runs
 //! with that third owner only: a strict read can find acknowledged writes nowhere else, so whatever

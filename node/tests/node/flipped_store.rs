@@ -1,5 +1,5 @@
-//! Bits flipped in the directory of a stopped store: a committed value is there or reads as damaged,
-//! or the store does not open. A value is never absent, and never an older one.
+//! Bits flipped in the directory of a stopped store: a committed value is there or reads as
+//! damaged, or the store does not open. A value is never absent, and never an older one.
 
 use std::{fs::File, os::unix::fs::FileExt, path::Path, sync::Arc};
 

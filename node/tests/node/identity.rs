@@ -87,8 +87,8 @@ async fn a_node_that_listens_elsewhere_is_found_there_though_nothing_is_advertis
     is_whole(&cluster).await;
 }
 
-/// Stopped nodes' directories were copied, and the copies started beside production: they took over its
-/// members' places, and what production acknowledged from then on went when they were gone.
+/// Stopped nodes' directories were copied, and the copies started beside production: they took over
+/// its members' places, and what production acknowledged from then on went when they were gone.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_waits_while_its_original_runs_and_is_refused_after_it() {
     let mut cluster = Cluster::start(3, EngineKind::Sled).await;

@@ -1,8 +1,8 @@
-//! The node from outside: whole clusters over loopback, node processes, storage engines and the
-//! committer.
+//! Integration tests of the node: whole clusters over loopback, node processes, storage engines and
+//! the committer.
 //!
-//! [`cluster`] starts the nodes and talks to them; each other file is about one subject. What needs
-//! a lossy disk or loom has a test binary of its own.
+//! [`cluster`] is the fixture that starts nodes and sends requests; every other file covers one
+//! subject. The power-loss and loom tests are separate test binaries.
 
 #![cfg(not(feature = "loom"))]
 

@@ -1,9 +1,9 @@
-//! Trickle: fjall's large files reach the disk, and leave it, a little at a time.
+//! Incremental sync: writes and deletes fjall's large files in small steps.
 //!
-//! fjall syncs a table when it is whole, and removes tables and journals in one call. Either keeps
-//! the disk for tens of milliseconds, and every commit on that disk waits. So a thread syncs tables
-//! while they grow and cuts removed files down step by step, as RocksDB does with `bytes_per_sync`
-//! and its delete scheduler. Nothing depends on it but latency.
+//! fjall syncs a table only when it is complete, and deletes tables and journals in one call.
+//! Either occupies the disk for tens of milliseconds and delays every commit. A background thread
+//! therefore syncs tables while they grow and truncates deleted files gradually, like RocksDB's
+//! `bytes_per_sync` and delete scheduler. Only latency depends on it, not durability.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -21,9 +21,9 @@ use crate::system::durable::{parent, sync_dir};
 
 /// Pause between two steps.
 const PAUSE: Duration = Duration::from_millis(10);
-/// Bytes by which a removed file is cut in one step.
+/// Bytes by which a removed file is truncated in one step.
 const TRUNCATE_BYTES: u64 = 4 << 20;
-/// Number of files that may wait to be cut. Beyond it the oldest are freed at once.
+/// Number of files that may await truncation. Beyond it the oldest are freed at once.
 const MAX_FILES: usize = 64;
 /// Number of the newest tables that may still grow: twice the threads that write them.
 const GROWING: usize = 8;
@@ -73,7 +73,7 @@ impl PendingDelete {
         Ok(Self { file: File::options().write(true).open(&path)?, path })
     }
 
-    /// Cuts the file if it has no name any more. Returns whether there was anything to cut.
+    /// Truncates the file by one step if it is unlinked. Returns whether it did.
     fn maybe_truncate(&self) -> io::Result<bool> {
         let metadata = self.file.metadata()?;
         if metadata.nlink() > 0 || metadata.len() == 0 {
@@ -110,7 +110,7 @@ impl Files {
         }
     }
 
-    /// Syncs the tables that have grown, and cuts one file. Returns whether it did either.
+    /// Syncs the tables that have grown, and truncates one file. Returns whether it did either.
     fn step(&mut self) -> io::Result<bool> {
         self.pending.drain(..self.pending.len().saturating_sub(MAX_FILES));
         let mut was_busy = self.sync_growing()?;

@@ -1,9 +1,9 @@
-//! fjall's journals, and the batches in them that keep fjall from opening.
+//! Journal repair: finds and truncates the batches that prevent fjall from opening.
 //!
-//! fjall ends a journal where it cannot parse it, but refuses one with a batch that parses and has
-//! a wrong checksum. A power loss leaves just that when a sector within a value does not reach the
-//! disk and a later one does. fjall does not tell where the batch is, so its format is read here:
-//! a start, the items, and an end with their checksum.
+//! fjall ends a journal where parsing fails, but rejects a journal with a batch that parses and has
+//! a checksum mismatch. A power loss leaves such a batch when a sector inside a value is lost and a
+//! later one reaches the disk. fjall does not report the batch's offset, so this module parses the
+//! journal: each batch has a start marker, items, and an end marker with their checksum.
 
 use std::{
     fs::{self, File},
@@ -44,7 +44,7 @@ pub(super) fn journals(store: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// Cuts a store's newest journal before a batch that a power loss may have torn, and returns
+/// Truncates a store's newest journal before a batch that a power loss may have torn, and returns
 /// whether there was one. A batch that is known to have been synced is damaged, and stays.
 pub(super) fn truncate_torn_batch(store: &Path) -> io::Result<bool> {
     let Some(journal) = journals(store)?.pop() else { return Ok(false) };
@@ -61,7 +61,7 @@ pub(super) fn truncate_torn_batch(store: &Path) -> io::Result<bool> {
     truncate(&journal, torn.at).map(|()| true)
 }
 
-/// Cuts a journal before its first unsound batch; returns whether it has one.
+/// Truncates a journal before its first corrupt batch; returns whether it has one.
 pub(super) fn truncate_corrupt_batch(journal: &Path) -> io::Result<bool> {
     let unsound = batches(&fs::read(journal)?).find(|batch| !batch.is_valid);
     unsound.map_or(Ok(false), |batch| truncate(journal, batch.at).map(|()| true))

@@ -1,9 +1,9 @@
-//! fjall's memtables, kept within a share of the memory.
+//! Memtable rotation: keeps fjall's memtables within their share of the memory budget.
 //!
-//! Left to itself fjall keeps the size with which a store was created, lets four full memtables
-//! wait, and frees flushed ones and compacted tables under a lock that every read needs, for up to
-//! half a second. So memtables are sealed here, and other threads free what that lets go of.
-//! fjall hides these calls from its documentation; its version is pinned.
+//! By default fjall keeps the memtable size with which a store was created and lets four full
+//! memtables queue. It also frees flushed memtables and compacted tables under a lock that every
+//! read needs, for up to half a second. This module therefore seals memtables itself and frees them
+//! on other threads. It uses undocumented fjall calls, so the version is pinned.
 
 use std::{
     collections::HashSet,

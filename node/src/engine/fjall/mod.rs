@@ -1,19 +1,20 @@
 //! Storage engine on fjall, a log-structured merge tree.
 //!
-//! Properties of fjall 3.1, and what this file does about them:
-//! * A journal that is damaged in the middle may end there, without an error: see
-//!   [`ledger`](super::ledger).
-//! * There can be several journals, so commits can be missing before the last one too. Each commit
-//!   writes a mark with its number and removes that of the commit before: after a gap two are left.
-//! * Without its version file fjall begins a new store, and it removes a keyspace that lacks its
-//!   marker: these files are looked for first.
-//! * Its first worker does not compact, and spins while a compaction is due and all others are
-//!   busy. With two workers, its default on two cores, that is during every compaction.
-//! * An entry is in memory several times while it is written: values are cut into
+//! This module works around the following behaviour of fjall 3.1:
+//! * Recovery may silently stop at corruption in the middle of a journal. The
+//!   [`ledger`](super::ledger) detects that.
+//! * With several journals, commits can also be missing before the last one. Each commit writes a
+//!   numbered *mark* and removes the previous mark, so a gap leaves an extra one.
+//! * fjall creates a new store if its version file is missing, and removes a keyspace that lacks
+//!   its marker file. We check for these files first.
+//! * The first worker never compacts, and spins while a compaction is due and all other workers are
+//!   busy. We therefore run more than the two that are the default on two cores.
+//! * An entry is copied several times while it is written, so large values are split into
 //!   [pieces](super::pieces).
-//! * It syncs and removes large files in one piece: see [`incremental_sync`](super::trickle).
-//! * It opens no journal whose last batch lacks its middle: see [`journal`].
-//! * `Database::disk_space` waits for the running commit: sizes are read from the files.
+//! * Memtables can exceed the memory budget: see [`memtables`].
+//! * Large files are synced and deleted in one call: see [`incremental_sync`].
+//! * A journal whose last batch is torn in the middle does not open: see [`journal`].
+//! * `Database::disk_space` waits for the running commit, so we read sizes from the files.
 
 mod incremental_sync;
 mod journal;
@@ -144,8 +145,8 @@ impl FjallEngine {
     }
 }
 
-/// Cuts the journals of a store's *copy* where they are damaged: one wrong checksum in a journal
-/// keeps fjall from all records. Returns whether anything was cut.
+/// Truncates the journals of a store's *copy* where they are damaged: one wrong checksum in a
+/// journal keeps fjall from all records. Returns whether any was truncated.
 pub(crate) fn truncate_corrupt_journals(copy: &Path) -> Result<bool, EngineError> {
     dir::check_files(copy, &NEEDED_FILES)?;
     let mut was_truncated = false;

@@ -1,15 +1,15 @@
 //! Storage engine on sled 0.34.7.
 //!
-//! Measured properties of sled 0.34.7, and what this file does about them:
-//! * `flush()` ends in `sync_file_range`, never in fsync: a power loss takes what it acknowledged.
-//!   A commit is `flush()`, **then** `fdatasync` of the log file.
-//! * `flush_async` deadlocks with eight or more callers: it is never called, and sled's own
-//!   flusher, which would wake up between our commits, is off.
-//! * A value above a quarter of a segment goes to a file that is never fsynced: segments are as
-//!   large as sled allows and values are cut into [pieces](super::pieces).
-//! * A log that is damaged in the middle ends there, without an error: see
-//!   [`ledger`](super::ledger).
-//! * For creating and opening a store, see [`sled_folder`].
+//! This module works around the following measured behaviour of that version:
+//! * `flush()` calls `sync_file_range`, never fsync, so flushed writes can be lost in a power
+//!   failure. A commit is `flush()`, **then** `fdatasync` of the log file.
+//! * `flush_async` deadlocks with eight or more callers. We never call it, and sled's background
+//!   flusher is disabled.
+//! * A value above a quarter of a segment goes to a file that is never fsynced. We use the largest
+//!   segment size and split values into [pieces](super::pieces).
+//! * Recovery silently stops at corruption in the middle of the log. The [`ledger`](super::ledger)
+//!   detects that.
+//! * Creating and opening a store need further care: see [`open`].
 
 mod open;
 

@@ -1,8 +1,7 @@
-//! Directory of a sled store: its creation, which no crash leaves half done, and its opening.
+//! Crash-safe creation and opening of a sled store.
 //!
-//! sled itself fsyncs neither its directory nor its configuration file, leaves `snap.*.generating`
-//! files that its next start takes for snapshots, and panics on some damaged stores. This file
-//! works around all that.
+//! sled fsyncs neither its directory nor its configuration file, mistakes leftover
+//! `snap.*.generating` files for snapshots, and panics on some corrupt stores.
 
 use std::{
     fs, io,

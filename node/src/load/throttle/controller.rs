@@ -1,4 +1,5 @@
-//! Controller of the throttle: sets the allowance of background work from the foreground's latencies.
+//! Controller of the throttle: sets the allowance of background work from the foreground's
+//! latencies.
 //!
 //! The controller has no clock; it is called once a tick with what happened since the last one.
 //! * The latencies of each kind are gathered in a window, which closes when it has enough of them

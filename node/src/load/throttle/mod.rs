@@ -1,15 +1,12 @@
-//! Throttle of background work, which yields to foreground requests (paper §6.5).
+//! Throttle: slows background work down when foreground latency rises (Dynamo paper §6.5).
 //!
-//! A node's shards move, compare and repair data in pages, with a pause after each. The throttle
-//! lengthens these pauses: one feedback controller a node, driven by the latency of the foreground,
-//! which is the requests that the node coordinates and the copies that it makes durable for other
-//! coordinators. Ten times a second the controller compares that latency with the usual one and
-//! sets an *allowance*, between a floor and 1, by which all pauses are divided. See
-//! [`controller`](self::controller).
+//! Shards do background work in pages, with a pause after each. Ten times per second a feedback
+//! [`controller`] compares foreground latency with its baseline and sets an *allowance* between a
+//! floor and 1, by which all pauses are divided. The foreground consists of the requests that this
+//! node coordinates and the replica writes that it persists for other coordinators.
 //!
-//! The throttle holds for handoff, catching up, the scan for damage, trees, their exchange, and for
-//! answers to peers that ask for a page: the node that answers is as busy as the one that asks. The
-//! hot path touches atomics only.
+//! The throttle applies to hinted handoff, catch-up, corruption scans, anti-entropy, and the pages
+//! that peers request. The request path touches only atomics.
 
 mod controller;
 mod latencies;

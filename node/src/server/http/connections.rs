@@ -1,7 +1,8 @@
-//! Open connections of the HTTP port: where there is no room, the oldest stranger's is closed.
+//! HTTP connection limit: at the limit, the oldest connection without a successful request is
+//! closed.
 //!
-//! No timeout can do that. Whoever asks for `/health` now and then, or never reads its answers,
-//! would keep a connection forever, and with enough of them the port.
+//! Timeouts are not enough. A client that polls `/health` or never reads its responses could hold a
+//! connection forever, and enough such clients would block the port.
 
 use std::{
     collections::VecDeque,
@@ -20,7 +21,7 @@ pub(super) struct Connections {
     open: VecDeque<(Caller, JoinHandle<()>)>,
 }
 
-/// The other end of a connection: an unauthenticated client, until a request of it has succeeded.
+/// The other end of a connection: anonymous until one of its requests succeeds.
 #[derive(Clone, Default)]
 pub(super) struct Caller(Arc<AtomicBool>);
 

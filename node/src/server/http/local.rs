@@ -1,4 +1,4 @@
-//! The node as its own gateway reaches it: without a connection.
+//! In-process access to the node for its own gateway, without a connection.
 
 use std::sync::{Arc, Weak};
 

@@ -1,4 +1,5 @@
-//! The HTTP port: `/metrics` and `/health`, for people and their monitoring, and further routes.
+//! HTTP port: serves `/health`, `/metrics`, and the routes that the caller adds, such as the
+//! gateway's. Connections, header size and request time are bounded.
 
 mod connections;
 pub(crate) mod local;

@@ -1,4 +1,4 @@
-//! Shards of a node and their committer: started together, and stopped in the right order.
+//! Shard pool: starts the shard threads and their committer together, and stops them in order.
 
 use std::{
     any::Any,

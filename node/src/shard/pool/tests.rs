@@ -1,3 +1,5 @@
+//! Shard threads of several nodes, connected in memory.
+
 use std::{
     sync::{Mutex, OnceLock},
     time::{Duration, Instant},

@@ -1,7 +1,7 @@
-//! Doorman: decides what to answer whoever connects to a node that waits for a cluster.
+//! Acceptor: answers handshakes while the node waits for a cluster.
 //!
-//! All are told for what the node waits. A member that dials has told a place at which its cluster
-//! can be asked for; an operator's wish to bootstrap a cluster waits for the decision.
+//! Callers are refused with the reason for the wait. A member's handshake supplies an address to
+//! probe, and an operator's bootstrap request stays open until the node has decided on it.
 
 use cartwheel_protocol::{
     format::Formats,
@@ -11,7 +11,7 @@ use cartwheel_protocol::{
 use cartwheel_rpc::handshake::{Answer, Hello, Kind, Refused, Welcome};
 use tokio::sync::{mpsc, oneshot, watch};
 
-/// Call that the waiting node must know of.
+/// A handshake that the waiting node must act on.
 pub(super) enum Event {
     /// A member of a cluster has dialled, and told its own address.
     Member { address: String },
@@ -19,7 +19,7 @@ pub(super) enum Event {
     BootstrapRequest(BootstrapRequest),
 }
 
-/// Operator who waits until the node has bootstrapped a cluster.
+/// An operator's pending request to bootstrap a cluster.
 pub(crate) struct BootstrapRequest {
     /// Whether silent seeds do not matter.
     pub(super) despite_silence: bool,
@@ -48,7 +48,7 @@ pub(super) struct WaitStatus {
     pub(super) is_bootstrapping: bool,
 }
 
-/// What the answers to all callers have in common.
+/// Answers handshakes on behalf of the waiting node.
 #[derive(Clone)]
 pub(super) struct Acceptor {
     pub(super) node: NodeId,
@@ -57,7 +57,7 @@ pub(super) struct Acceptor {
 }
 
 impl Acceptor {
-    /// Decides what the caller is told. An operator whose wish is taken waits for what comes of it.
+    /// Returns the answer to a hello. For a bootstrap request, waits for the outcome.
     pub(super) async fn decide(self, hello: Hello) -> Answer {
         match hello.kind {
             Kind::Client => {}

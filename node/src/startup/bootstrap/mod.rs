@@ -1,9 +1,9 @@
-//! Waiting for a cluster: a node whose store has never served joins the cluster that it hears of,
-//! and bootstraps one only when an operator asks for that (I4).
+//! Bootstrap: a node with a new store joins the cluster that it discovers, and creates a cluster
+//! only when an operator runs `cartwheel init` (rule I4).
 //!
-//! It hears of clusters from its seeds, and from members that dial it: the only seed of a cluster
-//! may be the node that has lost its disk. A node that could found a cluster by itself would, after
-//! such a loss, acknowledge writes into a cluster that nobody else knows.
+//! The node discovers clusters through its seeds and through members that connect to it, because
+//! the node that lost its disk may be the cluster's only seed. If it bootstrapped on its own after
+//! such a loss, it would acknowledge writes into a cluster that no other node knows.
 
 mod acceptor;
 mod probes;
@@ -59,13 +59,12 @@ pub(crate) struct Discovery {
     pub(crate) cluster: ClusterId,
     /// Addresses of the cluster's nodes beside the seeds.
     pub(crate) nodes: Vec<String>,
-    /// Operator who waits until the cluster is bootstrapped.
+    /// The operator's request, if this node bootstraps the cluster.
     pub(crate) bootstrap: Option<BootstrapRequest>,
 }
 
 impl ClusterWait<'_> {
-    /// Waits until there is a cluster. Meanwhile tells whoever comes to the listeners, and the log, for
-    /// what.
+    /// Waits until there is a cluster. Meanwhile reports the reason to callers and in the log.
     pub(crate) async fn wait(self, listeners: &Listeners) -> Discovery {
         let (calls, called) = mpsc::channel(CALLS);
         let (publish, status) = watch::channel(WaitStatus::default());
@@ -196,7 +195,7 @@ async fn next_bootstrap_request(
     timeout(PAUSE, taking).await.unwrap_or(None)
 }
 
-/// Tells for what the node waits: callers, the pages, and the log when the reason changes.
+/// Reports why the node waits: to callers, on the HTTP port, and in the log when it changes.
 struct StatusReporter<'a> {
     publish: watch::Sender<WaitStatus>,
     pages: &'a Pages,

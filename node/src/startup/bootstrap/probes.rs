@@ -1,4 +1,4 @@
-//! Places at which a waiting node asks for a cluster, and the conclusion from their answers.
+//! Probes of seeds and callers, and the decision that follows from them: join, bootstrap or wait.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

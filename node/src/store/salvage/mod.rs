@@ -1,9 +1,8 @@
-//! Salvage: reads the records of a store that no node serves, in whatever state it is.
+//! Salvage: reads as many records as possible from a stopped store, even a corrupt one.
 //!
-//! A node refuses a store whose log ends too early or that was found damaged: it would deny what it
-//! acknowledged (rule W1). A backup merges what is left with what other stores hold, so here
-//! everything that can be read counts. Opening a store changes it, so a copy is opened: the store
-//! stays as it was, for another attempt.
+//! A node refuses a store that is corrupt or has lost commits (rule W1). A backup merges the
+//! remains with other stores, so every readable record is useful to it. Opening a store modifies
+//! it, so salvage opens a copy and leaves the original for another attempt.
 
 use std::{
     cell::Cell,
@@ -54,7 +53,8 @@ pub struct Records<'a> {
 }
 
 impl Salvage {
-    /// Copies the store in `data` to the directory `copy`, which must not exist, and opens it there.
+    /// Copies the store in `data` to the directory `copy`, which must not exist, and opens it
+    /// there.
     ///
     /// # Errors
     /// [`StoreError::InUse`] if a node serves it; an error of the file system or of the engine.

@@ -1,7 +1,7 @@
 //! Lossy disk: a file system in memory, mounted by FUSE, that forgets what was not fsynced.
 //!
-//! The directories of its root are *disks*. A power loss makes a new disk out of an old one, with the
-//! content that would be left. The process that writes to the old disk notices nothing, and the
+//! The directories of its root are *disks*. A power loss makes a new disk out of an old one, with
+//! the content that would be left. The process that writes to the old disk notices nothing, and the
 //! disk is discarded. The rules are the strict ones of POSIX: `fsync` of a file keeps its bytes and
 //! its length, but not its name; a name is kept by `fsync` of its directory. Of what was not synced
 //! anything may stay.
