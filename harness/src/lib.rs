@@ -9,7 +9,6 @@ pub mod bench;
 pub mod campaign;
 pub mod cluster;
 pub mod dev;
-mod http;
 mod options;
 pub mod proxy;
 pub mod report;

@@ -3,6 +3,7 @@
 
 use std::{
     cell::Cell,
+    net::SocketAddr,
     path::Path,
     time::{Duration, Instant},
 };
@@ -18,12 +19,12 @@ use super::{
     report::{ServerWork, cpu_time},
     requests::{FILL_CONCURRENCY, Requests, Sampler, value},
 };
-use crate::{
-    cluster::{
-        Cluster,
-        process::{NodeProcess, gateway_option},
+use crate::cluster::{
+    Cluster,
+    process::{
+        NodeProcess, gateway_option,
+        gateways::{HttpClient, dynamodb_request, http_client, send},
     },
-    http::Http,
 };
 
 /// The number of rounds per side and operation.
@@ -42,7 +43,7 @@ struct Side<'a> {
 
 enum Backend<'a> {
     Client(&'a Target),
-    Gateways(Vec<Http>),
+    Gateways(HttpClient, Vec<SocketAddr>),
     Etcd(Etcd),
     Redis(Redis),
 }
@@ -71,9 +72,8 @@ async fn sides<'a>(
         vec![Side { name: "cartwheel", pids: ours.pids().await, backend: Backend::Client(ours) }];
     if let Some(cluster) = ours.own.as_ref().filter(|_| args.gateway) {
         cluster.create_table("Bench", &["id"]).await?;
-        let all =
-            cluster.members().into_iter().map(|node| cluster.http_address(node).map(Http::new));
-        let backend = Backend::Gateways(all.collect::<anyhow::Result<_>>()?);
+        let all = cluster.members().into_iter().map(|node| cluster.http_address(node));
+        let backend = Backend::Gateways(http_client(), all.collect::<anyhow::Result<_>>()?);
         sides.push(Side { name: "gateway", pids: ours.pids().await, backend });
     }
     if args.against_peers {
@@ -130,7 +130,7 @@ impl Side<'_> {
         match self.backend {
             Backend::Client(_) => true,
             // `PutItem` reads before it writes, as an update does.
-            Backend::Gateways(_) => operation != Operation::CartAdd,
+            Backend::Gateways(..) => operation != Operation::CartAdd,
             Backend::Etcd(_) => matches!(operation, Operation::Put | Operation::Get),
             Backend::Redis(_) => operation == Operation::Put,
         }
@@ -174,7 +174,7 @@ impl Side<'_> {
                 let requests = Requests { args, operation, client: &target.client };
                 return requests.operate(key, number).await;
             }
-            Backend::Gateways(all) => {
+            Backend::Gateways(http, all) => {
                 let id = format!(r#""id":{{"S":"key-{key}"}}"#);
                 let width = args.value_bytes as usize;
                 let (name, field) = if operation.writes() {
@@ -183,8 +183,9 @@ impl Side<'_> {
                     ("GetItem", format!(r#""Key":{{{id}}}"#))
                 };
                 let body = format!(r#"{{"TableName":"Bench",{field}}}"#);
-                let invocation = Uuid::from_u64_pair(key, number).to_string();
-                all[number as usize % all.len()].dynamodb(name, &invocation, body).await.map(drop)
+                let address = all[number as usize % all.len()];
+                let head = dynamodb_request(address, name, Uuid::from_u64_pair(key, number));
+                send(http, head, body).await.map(drop)
             }
             Backend::Etcd(etcd) => {
                 etcd.operate(key, operation.writes().then(|| value(args, number)).as_deref()).await

@@ -7,15 +7,17 @@ use std::{
 };
 
 use anyhow::ensure;
+use axum::http::Request;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use tokio::{
     io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
     net::TcpStream,
 };
 
-use crate::{
-    cluster::process::{NodeProcess, reserve},
-    http::Http,
+use crate::cluster::process::{
+    NodeProcess,
+    gateways::{HttpClient, http_client, send},
+    reserve,
 };
 
 /// The number of processes of each peer.
@@ -24,7 +26,8 @@ const NODES: usize = 3;
 /// An etcd cluster, accessed through its JSON gateway. Its reads are linearizable.
 pub(super) struct Etcd {
     pub(super) processes: Vec<NodeProcess>,
-    members: Vec<Http>,
+    http: HttpClient,
+    members: Vec<SocketAddr>,
 }
 
 /// A Redis primary with two replicas. All append to a file that is synced at every write, and a put
@@ -73,7 +76,7 @@ impl Etcd {
             start(binary, format!("etcd-{at}"), &words, dir)
         };
         let processes = (0..NODES).map(member).collect::<anyhow::Result<_>>()?;
-        Ok(Self { processes, members: clients.iter().copied().map(Http::new).collect() })
+        Ok(Self { processes, http: http_client(), members: clients.to_vec() })
     }
 
     /// Puts a value, or gets one if there is none to put.
@@ -84,7 +87,7 @@ impl Etcd {
             Some(value) => ("/v3/kv/put", format!(r#"{{"key":"{key}","value":"{value}"}}"#)),
             None => ("/v3/kv/range", format!(r#"{{"key":"{key}"}}"#)),
         };
-        member.post(path, &[], body).await.map(drop)
+        send(&self.http, Request::post(format!("http://{member}{path}")), body).await.map(drop)
     }
 }
 

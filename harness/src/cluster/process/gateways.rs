@@ -7,12 +7,20 @@
 use std::{
     collections::{BTreeMap, btree_map::Entry},
     net::SocketAddr,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Mutex, PoisonError},
 };
 
 use anyhow::Context as _;
+use axum::{
+    body::{Body, Bytes, to_bytes},
+    http::{Request, StatusCode, request::Builder},
+};
 use cartwheel_checker::cart::Item;
 use futures::future::join;
+use hyper_util::{
+    client::legacy::{Client, connect::HttpConnector},
+    rt::TokioExecutor,
+};
 use serde_json::{Value as Json, json};
 use tokio::time::timeout;
 use uuid::Uuid;
@@ -21,15 +29,44 @@ use super::ProcessCluster;
 use crate::{
     cluster::{Action, Answer, Call, CallError, Cluster},
     fault::NodeNumber,
-    http::Http,
     workload::{CART_BUCKET, CART_TABLE},
 };
 
 /// The number of nodes that are asked for one request, each for its share of the time.
 const ATTEMPTS: u32 = 3;
+/// The maximum size of an HTTP response, in bytes.
+const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
-/// Connections to the nodes' HTTP ports.
-pub(super) type Gateways = Mutex<BTreeMap<NodeNumber, Arc<Http>>>;
+/// The HTTP addresses of the nodes, as far as they were looked up.
+pub(super) type Gateways = Mutex<BTreeMap<NodeNumber, SocketAddr>>;
+/// An HTTP client with a connection pool.
+pub(crate) type HttpClient = Client<HttpConnector, Body>;
+
+pub(crate) fn http_client() -> HttpClient {
+    let mut connector = HttpConnector::new();
+    connector.set_nodelay(true);
+    Client::builder(TokioExecutor::new()).build(connector)
+}
+
+/// Sends a request and returns the body of the response. Any status but 200 is an error.
+pub(crate) async fn send(
+    client: &HttpClient,
+    request: Builder,
+    body: String,
+) -> anyhow::Result<Bytes> {
+    let response = client.request(request.body(body.into())?).await?;
+    let status = response.status();
+    let body = to_bytes(Body::new(response.into_body()), MAX_RESPONSE_BYTES).await?;
+    anyhow::ensure!(status == StatusCode::OK, "{status}: {}", String::from_utf8_lossy(&body));
+    Ok(body)
+}
+
+/// Builds the head of a DynamoDB request. Retries use the same `invocation` id.
+pub(crate) fn dynamodb_request(address: SocketAddr, operation: &str, invocation: Uuid) -> Builder {
+    Request::post(format!("http://{address}/"))
+        .header("x-amz-target", format!("DynamoDB_20120810.{operation}"))
+        .header("amz-sdk-invocation-id", invocation.to_string())
+}
 
 /// The option with which nodes have a gateway, at a port that the system chooses.
 pub(crate) fn gateway_option() -> (String, String) {
@@ -102,9 +139,9 @@ impl ProcessCluster {
             },
         });
         let id = Uuid::new_v4();
-        let send = |attempts| self.invoke(call, attempts, "UpdateItem", id, &request);
-        let lost = send(0..1);
-        let retried = send(1..ATTEMPTS);
+        let attempt = |attempts| self.invoke(call, attempts, "UpdateItem", id, &request);
+        let lost = attempt(0..1);
+        let retried = attempt(1..ATTEMPTS);
         let at_once = item.quantity.is_multiple_of(2);
         let (_lost, answer) =
             if at_once { join(lost, retried).await } else { (lost.await, retried.await) };
@@ -173,11 +210,13 @@ impl ProcessCluster {
         id: Uuid,
         request: &Json,
     ) -> anyhow::Result<Json> {
-        let http = match self.gateways.lock().unwrap_or_else(PoisonError::into_inner).entry(node) {
-            Entry::Occupied(known) => known.get().clone(),
-            Entry::Vacant(new) => new.insert(Arc::new(Http::new(self.http_address(node)?))).clone(),
+        let address = match self.gateways.lock().unwrap_or_else(PoisonError::into_inner).entry(node)
+        {
+            Entry::Occupied(known) => *known.get(),
+            Entry::Vacant(new) => *new.insert(self.http_address(node)?),
         };
-        let answer = http.dynamodb(operation, &id.to_string(), request.to_string()).await?;
+        let head = dynamodb_request(address, operation, id);
+        let answer = send(&self.http, head, request.to_string()).await?;
         Ok(serde_json::from_slice(&answer)?)
     }
 }

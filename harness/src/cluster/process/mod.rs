@@ -12,7 +12,7 @@ mod damaged;
 mod disks;
 mod faults;
 mod fresh;
-mod gateways;
+pub(crate) mod gateways;
 mod impostors;
 mod links;
 mod moves;
@@ -76,6 +76,7 @@ pub struct ProcessCluster {
     links: Arc<Links>,
     client: SharedClient,
     gateways: gateways::Gateways,
+    http: gateways::HttpClient,
     /// The addresses of the nodes with which it began.
     addresses: Vec<SocketAddr>,
     /// Faults that have begun and not ended, by their numbers in the schedule.
@@ -133,6 +134,7 @@ impl ProcessCluster {
             client: SharedClient::with_roster(known, roster),
             addresses,
             gateways: Mutex::default(),
+            http: gateways::http_client(),
             active: Mutex::default(),
             changes: Mutex::default(),
             rolling: Mutex::default(),
