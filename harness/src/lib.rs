@@ -13,6 +13,5 @@ mod options;
 pub mod proxy;
 pub mod report;
 pub mod runtime;
-mod temporary;
 
 pub use cartwheel_campaign::{fault, history, progress, rng, schedule, workload};

@@ -10,17 +10,3 @@ pub(crate) fn parse(text: &str) -> Result<(String, String), String> {
         Some(_) | None => Err("allowed is NAME=VALUE".to_owned()),
     }
 }
-
-/// Parses the name of a run, which becomes that of a folder.
-pub(crate) fn parse_name(text: &str) -> Result<String, String> {
-    let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
-    let valid = (1..=64).contains(&text.len())
-        && text.bytes().all(allowed)
-        && !text.starts_with('.')
-        && text != "latest";
-    if valid {
-        Ok(text.to_owned())
-    } else {
-        Err("allowed are 1 to 64 of a-z, A-Z, 0-9, -, _ and ., but not latest".to_owned())
-    }
-}

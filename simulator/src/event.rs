@@ -5,11 +5,10 @@ use std::{cmp::Reverse, collections::BinaryHeap};
 use cartwheel_protocol::{
     Message, Timer,
     id::NodeId,
+    key::RecordKey,
     membership::{Evidence, MemberMessage, MemberTimer},
-    request::Request,
+    request::{Request, Response},
 };
-
-use crate::cluster::{Answer, adversary::Strike};
 
 /// Something that will happen.
 #[derive(Clone, Debug)]
@@ -43,6 +42,26 @@ pub(crate) enum Parcel {
     Shard(Box<Message>),
     /// Between memberships.
     Member(Box<MemberMessage>),
+}
+
+/// A fault that the adversary has decided on.
+#[derive(Clone, Debug)]
+pub(crate) enum Strike {
+    Crash,
+    PowerLoss,
+    Damage(RecordKey),
+    Change,
+}
+
+/// What a client learns of its request.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum Answer {
+    /// The node's response.
+    Response(Response),
+    /// No node answers there: nothing was started.
+    Refused,
+    /// The connection was lost before there was a response.
+    Closed,
 }
 
 /// One run of the process at a host. An event of a run that is over does not happen.

@@ -7,10 +7,12 @@ use std::{
 
 use cartwheel_protocol::{
     Replica, Ticket, Timer,
+    bucket::{Bucket, Spread},
     id::{AddId, NodeId},
-    key::Partition,
+    key::{Partition, RecordKey},
     layout::{Command, Member},
     membership::{Contacts, MemberTicket, MemberTimer, Membership},
+    request::Request,
     shard_of,
     view::{Era, View, ViewId},
 };
@@ -18,7 +20,6 @@ use cartwheel_protocol::{
 use crate::{
     disk::Disk,
     event::{Event, Run},
-    quorums::Write,
 };
 
 /// A place for a node. One node after another may be there: a lost disk makes another one.
@@ -102,6 +103,33 @@ pub(crate) enum Barrier {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reaping {
     pub(crate) bound: Option<AddId>,
+}
+
+/// A client's write that an owner coordinates and has not answered.
+#[derive(Clone, Debug)]
+pub(crate) struct Write {
+    pub(crate) key: RecordKey,
+    pub(crate) n: u8,
+    pub(crate) quorum: u8,
+    pub(crate) is_strict: bool,
+    pub(crate) by_zone: bool,
+}
+
+impl Write {
+    /// The write of a request; `None` if it is a read or stays at one node.
+    pub(crate) fn of(key: RecordKey, request: &Request, bucket: &Bucket) -> Option<Self> {
+        let is_write = !request.operation.is_read() && !request.operation.is_local();
+        let default = if request.strict { bucket.strict_w } else { bucket.w };
+        let quorum = request.quorum.unwrap_or(default);
+        let by_zone = bucket.spread == Spread::Zone;
+        is_write.then_some(Self { key, n: bucket.n, quorum, is_strict: request.strict, by_zone })
+    }
+
+    /// Whether a node has one of the key's n slots in a view.
+    pub(crate) fn has_slot(&self, node: NodeId, view: &View) -> bool {
+        let owners = view.owners(self.key.partition, self.n);
+        owners.len() == usize::from(self.n) && owners.contains(&node)
+    }
 }
 
 impl Host {

@@ -48,25 +48,22 @@
 //! [`Membership`]: cartwheel_protocol::membership::Membership
 //! [`Replica`]: cartwheel_protocol::Replica
 
-mod checks;
-mod claims;
 mod cluster;
 mod disk;
 mod event;
 mod host;
-mod life;
-mod links;
-mod quorums;
 pub mod rng;
-mod rounds;
 mod settings;
-mod views;
 
 pub use cartwheel_properties::{Property, Violation};
 /// The core, for who drives a cluster.
 pub use cartwheel_protocol as protocol;
-pub use cluster::{Answer, Cluster, Counts, WAYS, adversary::Adversary, scripted};
-pub use life::{Life, Subject};
-pub use links::{Cut, Link};
+pub use cluster::{
+    Cluster, Counts, WAYS,
+    entry_trace::{Life, Subject},
+    links::{Cut, Link},
+    scripted,
+};
+pub use event::Answer;
 pub use rng::Rng;
-pub use settings::{DiskSpeed, Network, Settings, Span};
+pub use settings::{Adversary, DiskSpeed, Network, Settings, Span};

@@ -1,12 +1,13 @@
 //! Settings of a simulated cluster.
 
+use std::fmt;
+
 use cartwheel_protocol::{
     Config, bucket::Bucket, id::ClusterId, key::Partitions, membership::MemberConfig,
 };
-
 use serde::{Deserialize, Serialize};
 
-use crate::{cluster::adversary::Adversary, rng::Rng};
+use crate::rng::Rng;
 
 /// A range of numbers, both ends included.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -44,6 +45,49 @@ pub struct DiskSpeed {
     pub slow_ppm: u64,
     /// Time of such a sync, in microseconds.
     pub slow_us: Span,
+}
+
+/// The means of an adversary. Chances are in parts per million; the default does nothing.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Adversary {
+    /// The length of a jam, in microseconds.
+    pub jam_us: u64,
+    /// Chance that one kind of message to one node is jammed: lost, or held until the jam is over.
+    pub jam_ppm: u64,
+    /// Whether owners are kept from having writes: most replicas are lost or late, and all repairs
+    /// are lost.
+    pub starves: bool,
+    /// Chance that a node crashes, and starts again, soon after it has saved a view or a vote.
+    pub crash_ppm: u64,
+    /// Chance that a node which was not fit in the present reap round crashes, and starts again,
+    /// soon after it has written a record: it may look fit by then.
+    pub unfit_crash_ppm: u64,
+    /// Chance that a record is damaged soon after it was written, while its node runs. It spends
+    /// the promise's whole budget for that key, so nothing else may lose a disk.
+    pub damage_ppm: u64,
+    /// Chance that a client's request is followed by a change of some member's weight.
+    pub change_ppm: u64,
+    /// Whether an operator accepts the loss of every damaged record and removed node at once.
+    /// Within the promise's budget that loses nothing.
+    pub accepts_losses: bool,
+}
+
+impl fmt::Display for Adversary {
+    /// `jams messages, damages records`.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let means = [
+            (self.jam_ppm > 0, "jams messages"),
+            (self.starves, "keeps writes from owners"),
+            (self.crash_ppm > 0, "crashes nodes that save a view or a vote"),
+            (self.unfit_crash_ppm > 0, "crashes nodes that are not fit in a reap round"),
+            (self.damage_ppm > 0, "damages records"),
+            (self.change_ppm > 0, "changes weights"),
+            (self.accepts_losses, "accepts losses"),
+        ];
+        let used: Vec<&str> = means.iter().filter(|(is, _)| *is).map(|(_, what)| *what).collect();
+        f.write_str(&used.join(", "))
+    }
 }
 
 /// A cluster to simulate.

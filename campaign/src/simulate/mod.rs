@@ -4,30 +4,28 @@
 //! is [played](play) by the campaign's own code in virtual time. A scenario that fails is
 //! [shrunk](Shrinking) and [told](tell).
 
-mod aim;
 mod args;
 mod bench;
 mod cluster;
-mod decided;
 mod draw;
+mod explain;
 mod mutants;
 mod play;
 mod scenario;
 mod seeds;
 mod shrink;
-mod story;
 mod subject;
+mod targeted;
 
 use args::save_as;
 pub use args::{SeedRange, SimulateArgs, run};
 pub use cluster::{Covered, Moments, Reaping, SimulatedCluster};
-pub use decided::Decided;
+pub use explain::tell;
 pub use mutants::{Kill, kill_all};
 pub use play::{Failure, Kind, Played, play, play_watching};
 pub use scenario::{ClientPlan, ClusterPlan, Future, Scenario};
 pub use seeds::{Batch, Seed, Summary, play_batch};
 pub use shrink::Shrinking;
-pub use story::tell;
 
 #[cfg(test)]
 mod tests;

@@ -5,7 +5,7 @@
 //! stopped and what is known is written.
 
 mod args;
-mod lives;
+mod key_traces;
 mod series;
 mod simulated;
 mod store;
@@ -229,7 +229,7 @@ fn check_history(
     let always_writable = plan.may_miss().map(|may_miss| writable::check_file(&history, may_miss));
     // The file that was given may be another by then (through store/latest): name the copy of it.
     let schedule = args.schedule.as_ref().map(|_| folder.join("schedule.json"));
-    let lives = diaries.map(|(nodes, epoch)| lives::of_anomalies(&check, nodes, epoch));
+    let lives = diaries.map(|(nodes, epoch)| key_traces::of_anomalies(&check, nodes, epoch));
     let found = Found {
         check,
         lives: lives.unwrap_or_default(),

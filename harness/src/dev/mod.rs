@@ -1,6 +1,7 @@
 //! `cartwheel dev`: a cluster without faults on known ports, until ctrl-c.
 
 mod page;
+mod temp_dir;
 
 use std::{
     net::{SocketAddr, TcpListener},
@@ -11,7 +12,7 @@ use anyhow::Context;
 use clap::Args;
 use tokio::{sync::mpsc, task::JoinSet};
 
-use self::page::Deeds;
+use self::{page::Deeds, temp_dir::Temporary};
 use crate::{
     campaign::Stop,
     cluster::{
@@ -21,7 +22,6 @@ use crate::{
     fault::NodeNumber,
     progress::say,
     runtime,
-    temporary::Temporary,
 };
 
 /// The distance from the ports for clients to those for HTTP.

@@ -1,6 +1,9 @@
 //! The cluster as one value, and the loop that lets its events happen.
 
-pub(crate) mod adversary;
+mod adversary;
+mod checks;
+pub(crate) mod entry_trace;
+pub(crate) mod links;
 mod nodes;
 mod operator;
 mod peers;
@@ -20,20 +23,21 @@ use cartwheel_protocol::{
     key::Partitions,
     layout::{Layout, LayoutError, Member},
     membership::{MemberEffect, MemberInput, Saved},
-    request::{Operation, Request, Response},
+    request::{Operation, Request},
     shard_of,
     view::{View, ViewId},
 };
 
-use self::scripted::Part;
-use crate::{
-    event::{Event, Events, Parcel, Run},
-    host::{Host, member},
-    life::Watch,
+use self::{
+    checks::{Probes, Rounds},
+    entry_trace::Watch,
     links::Wire,
-    quorums::Probes,
+    scripted::Part,
+};
+use crate::{
+    event::{Answer, Event, Events, Parcel, Run},
+    host::{Host, member},
     rng::Rng,
-    rounds::Rounds,
     settings::Settings,
 };
 
@@ -74,17 +78,6 @@ pub struct Cluster {
     /// The newest view that a shard of each node has ever adopted.
     pub(crate) adopted: BTreeMap<NodeId, ViewId>,
     pub(crate) violation: Option<Violation>,
-}
-
-/// What a client learns of its request.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub enum Answer {
-    /// The node's response.
-    Response(Response),
-    /// No node answers there: nothing was started.
-    Refused,
-    /// The connection was lost before there was a response.
-    Closed,
 }
 
 /// What has happened so far: without losses the faults of a network prove nothing.

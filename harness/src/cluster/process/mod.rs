@@ -6,16 +6,9 @@
 //! rolling restart, reaping) is moved on by [`Cluster::poll`], in `supervise.rs`.
 
 mod changes;
-mod copies;
-mod corruption;
-mod damaged;
 mod disks;
 mod faults;
-mod fresh;
 pub(crate) mod gateways;
-mod impostors;
-mod links;
-mod moves;
 mod node;
 mod roster;
 mod shared_client;
@@ -48,6 +41,7 @@ pub use slot::{NodeSlot, Role};
 pub(crate) use spec::reserve;
 pub use spec::{ClusterSpec, Origin, Prepared};
 
+use self::faults::links;
 use crate::{
     cluster::{Answer, Call, CallError, Cluster, rolling::Rolling},
     fault::{Fault, NodeNumber},

@@ -27,9 +27,9 @@ use cartwheel_protocol::{
 use super::{Part, host};
 use crate::{
     Cluster, Cut, Link, Network, Rng, Settings, Span,
+    cluster::checks::Known,
     event::{Event, Parcel},
     host::member,
-    views::Known,
 };
 
 /// The number of last lines that a failure tells of its story.

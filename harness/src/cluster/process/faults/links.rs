@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// Starts a proxy that leads to a node; with port 0 the system chooses one.
-pub(super) async fn start_proxy(
+pub(crate) async fn start_proxy(
     port: u16,
     node: &Prepared,
     links: &Arc<Links>,

@@ -20,7 +20,7 @@ const READY_WITHIN: Duration = Duration::from_secs(30);
 impl ProcessCluster {
     /// Starts another cluster, one node of which listens at the address of this slot, whose own
     /// process is down. On return it takes writes. `id` is the fault's number.
-    pub(crate) async fn start_impostor(&self, id: usize, number: NodeNumber) -> anyhow::Result<()> {
+    pub(super) async fn start_impostor(&self, id: usize, number: NodeNumber) -> anyhow::Result<()> {
         let (listen, address) = {
             let slots = self.slots.lock().await;
             let slot = slots.get(&number).context("there is no such slot")?;
@@ -55,7 +55,7 @@ impl ProcessCluster {
     }
 
     /// Ends the processes that have the address of this slot, or a copy of its store.
-    pub(crate) async fn end_strangers(&self, number: NodeNumber) -> anyhow::Result<()> {
+    pub(super) async fn end_strangers(&self, number: NodeNumber) -> anyhow::Result<()> {
         let processes = self.strangers().remove(&number).unwrap_or_default();
         for mut process in processes {
             process.kill().await?;

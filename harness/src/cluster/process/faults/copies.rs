@@ -11,15 +11,15 @@ use cartwheel_client::NodeId;
 
 use crate::{
     cluster::process::{
-        ClusterSpec, Origin, Prepared, ProcessCluster, READY_WITHIN, disks, fresh::erase,
-        spec::reserve,
+        ClusterSpec, Origin, Prepared, ProcessCluster, READY_WITHIN, disks,
+        faults::new_nodes::erase, spec::reserve,
     },
     fault::NodeNumber,
 };
 
 impl ProcessCluster {
     /// Copies a node's store. The node is killed for that, and starts again.
-    pub(crate) async fn copy_store(&self, number: NodeNumber) -> anyhow::Result<()> {
+    pub(super) async fn copy_store(&self, number: NodeNumber) -> anyhow::Result<()> {
         {
             let mut slots = self.slots.lock().await;
             let slot = slots.get_mut(&number).context("there is no such slot")?;
@@ -34,7 +34,7 @@ impl ProcessCluster {
 
     /// Kills a node, puts the copy of its store back and starts it. What becomes of the node is
     /// found out as for a damaged store.
-    pub(crate) async fn roll_back(&self, number: NodeNumber) -> anyhow::Result<()> {
+    pub(super) async fn roll_back(&self, number: NodeNumber) -> anyhow::Result<()> {
         {
             let mut slots = self.slots.lock().await;
             let Some(slot) = slots.get_mut(&number).filter(|slot| slot.is_in_use()) else {
@@ -53,7 +53,7 @@ impl ProcessCluster {
 
     /// Copies a node's store and, once the node serves again, has another process serve the copy at
     /// an address of its own.
-    pub(crate) async fn start_clone(&self, number: NodeNumber) -> anyhow::Result<()> {
+    pub(super) async fn start_clone(&self, number: NodeNumber) -> anyhow::Result<()> {
         self.copy_store(number).await?;
         // Not until it is connected to all: other faults may be under way.
         self.wait_until_it_answers(number, Instant::now() + READY_WITHIN).await?;
@@ -76,7 +76,7 @@ impl ProcessCluster {
 
     /// Ends the process that serves the copy, and erases the copy. If the node itself ended
     /// meanwhile, the copy may have taken its place.
-    pub(crate) async fn stop_clone(&self, number: NodeNumber) -> anyhow::Result<()> {
+    pub(super) async fn stop_clone(&self, number: NodeNumber) -> anyhow::Result<()> {
         self.end_strangers(number).await?;
         let mut slots = self.slots.lock().await;
         let Some(slot) = slots.get_mut(&number).filter(|slot| slot.is_in_use()) else {

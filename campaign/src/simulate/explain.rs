@@ -1,14 +1,21 @@
 //! The story of a failure: what is wrong, what happened to the entry that it is about, and the
 //! operations and faults that it takes.
 
-use std::fmt::Write as _;
+use std::{fmt::Write as _, time::Duration};
 
 use cartwheel_simulator::protocol::rules::Rules;
 
-use super::{Decided, Failure, Scenario, decided, play::play_watching};
+use super::{
+    Failure, Scenario,
+    play::{play_in_future, play_watching},
+};
 
 /// The number of lines of a life that are shown.
 const MAX_LINES: usize = 30;
+/// The number of futures that are played from each moment.
+const FUTURES: u64 = 10;
+/// The number of moments that are tried: each halves the time in question.
+const HALVINGS: u32 = 7;
 
 /// Tells the story of a scenario that fails.
 pub fn tell(scenario: &Scenario, failure: &Failure, rules: Rules) -> String {
@@ -33,7 +40,7 @@ pub fn tell(scenario: &Scenario, failure: &Failure, rules: Rules) -> String {
         line("steps", "the last ones about its key: what nodes received, stored and answered");
         played.steps.iter().for_each(|step| line("", step));
     }
-    if let Some(Decided { at, from_start }) = decided::find(scenario, failure, played.lasted, rules)
+    if let Some(Decided { at, from_start }) = find_decided(scenario, failure, played.lasted, rules)
     {
         let seconds = at.as_secs_f64();
         let text = "fails whatever is late or lost from then on";
@@ -69,4 +76,45 @@ fn actions(scenario: &Scenario) -> Vec<String> {
         format!("{}.{:03} s {text}", at_us / 1_000_000, at_us / 1_000 % 1_000)
     };
     actions.into_iter().map(line).collect()
+}
+
+/// The first moment after which most futures fail.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+struct Decided {
+    /// The moment.
+    at: Duration,
+    /// How many of ten futures fail from the very beginning.
+    from_start: u64,
+}
+
+/// Finds the moment that decided. `None` if nothing that is random has a part in the failure: then
+/// all futures fail from the beginning.
+fn find_decided(
+    scenario: &Scenario,
+    failure: &Failure,
+    lasted: Duration,
+    rules: Rules,
+) -> Option<Decided> {
+    let fails = |at_us: u64| {
+        let futures = (1..=FUTURES).filter(|future| {
+            let played = play_in_future(scenario, rules, (at_us, scenario.seed ^ (future << 40)));
+            played.failure.is_some_and(|other| other.is_like(failure))
+        });
+        futures.count() as u64
+    };
+    let from_start = fails(0);
+    if from_start == FUTURES {
+        return None;
+    }
+    let mut open = 0;
+    let mut decided = lasted.as_micros() as u64;
+    for _ in 0..HALVINGS {
+        let middle = open + (decided - open) / 2;
+        if fails(middle) * 2 > FUTURES {
+            decided = middle;
+        } else {
+            open = middle;
+        }
+    }
+    Some(Decided { at: Duration::from_micros(decided), from_start })
 }

@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use cartwheel_client::{members::StagedChange, service::Seat};
 
 use crate::{
-    cluster::process::{NodeSlot, Origin, Prepared, ProcessCluster, Role, links},
+    cluster::process::{NodeSlot, Origin, Prepared, ProcessCluster, Role, faults::links},
     fault::{NodeNumber, WayBack, ZoneNumber},
     proxy::Proxy,
 };
@@ -44,7 +44,7 @@ impl ProcessCluster {
 
     /// Kills a node, erases its disk and starts another one in its slot, which becomes a member in
     /// the given way.
-    pub(crate) async fn wipe(&self, number: NodeNumber, way: WayBack) -> anyhow::Result<()> {
+    pub(super) async fn wipe(&self, number: NodeNumber, way: WayBack) -> anyhow::Result<()> {
         let old = self.node_id(number)?;
         self.kill(number).await?;
         self.format_anew(number, way != WayBack::Replace).await?;
@@ -81,7 +81,7 @@ impl ProcessCluster {
     }
 
     /// Has the node in a slot take another node's seat; the other one is forgotten.
-    pub(crate) async fn replace(&self, old: u64, new: NodeNumber) -> anyhow::Result<()> {
+    pub(super) async fn replace(&self, old: u64, new: NodeNumber) -> anyhow::Result<()> {
         let seat = self.seat(new).await?;
         let mut changes = self.changes();
         changes.begin(StagedChange::Replace { old, new: seat }, Some("replaces-completed"));
@@ -91,7 +91,7 @@ impl ProcessCluster {
 
     /// Gives up a removed node that does not come back: its disk is erased, and the cluster forgets
     /// it.
-    pub(crate) async fn give_up(&self, number: NodeNumber) -> anyhow::Result<()> {
+    pub(super) async fn give_up(&self, number: NodeNumber) -> anyhow::Result<()> {
         let node = self.roster.node(number);
         self.roster.remove(number);
         let mut slots = self.slots.lock().await;
@@ -117,7 +117,7 @@ impl ProcessCluster {
     }
 
     /// The seat of the node in a slot, as a layout lists it.
-    pub(crate) async fn seat(&self, number: NodeNumber) -> anyhow::Result<Seat> {
+    pub(super) async fn seat(&self, number: NodeNumber) -> anyhow::Result<Seat> {
         let slots = self.slots.lock().await;
         let slot = slots.get(&number).context("there is no such slot")?;
         Ok(Seat {
@@ -130,7 +130,7 @@ impl ProcessCluster {
     }
 
     /// The id of the node in a slot.
-    pub(crate) fn node_id(&self, number: NodeNumber) -> anyhow::Result<u64> {
+    pub(super) fn node_id(&self, number: NodeNumber) -> anyhow::Result<u64> {
         self.roster.node(number).with_context(|| format!("the slot of {number} is empty"))
     }
 }

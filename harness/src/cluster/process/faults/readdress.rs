@@ -4,7 +4,7 @@ use anyhow::Context as _;
 use cartwheel_client::NodeId;
 
 use crate::{
-    cluster::process::{NodeSlot, Prepared, ProcessCluster, Role, links, spec::reserve},
+    cluster::process::{NodeSlot, Prepared, ProcessCluster, Role, faults::links, spec::reserve},
     fault::NodeNumber,
     proxy::Proxy,
 };
@@ -12,7 +12,7 @@ use crate::{
 impl ProcessCluster {
     /// Kills these nodes and starts them at new addresses. Returns whether there was any. If all
     /// that run have moved, clients are told where to.
-    pub(crate) async fn readdress(&self, nodes: &[NodeNumber]) -> anyhow::Result<bool> {
+    pub(super) async fn readdress(&self, nodes: &[NodeNumber]) -> anyhow::Result<bool> {
         let mut moved = Vec::new();
         {
             let mut slots = self.slots.lock().await;

@@ -11,7 +11,8 @@ use cartwheel_protocol::{
     view::{View, ViewId},
 };
 
-use crate::{checks::Disks, cluster::Cluster};
+use super::Disks;
+use crate::cluster::Cluster;
 
 /// What a node knows of the others.
 pub(crate) type Known = std::collections::BTreeMap<NodeId, KnownRow>;

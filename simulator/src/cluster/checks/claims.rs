@@ -11,7 +11,7 @@ use cartwheel_protocol::{
     view::ViewId,
 };
 
-use crate::{cluster::Cluster, quorums::Write};
+use crate::{cluster::Cluster, host::Write};
 
 impl Cluster {
     /// Checks that a shard which has caught up durably holds the strict writes of earlier eras

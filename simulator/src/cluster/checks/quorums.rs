@@ -14,11 +14,10 @@ use std::{
 use cartwheel_properties::{Property, Violation};
 use cartwheel_protocol::{
     Effect, Input, Replica, Ticket, Timer,
-    bucket::{Bucket, Spread},
     id::{Incarnation, NodeId, RequestId},
     key::RecordKey,
     record::Record,
-    request::{Request, Response},
+    request::Response,
     view::View,
 };
 
@@ -30,39 +29,12 @@ use crate::{
 /// The least time between two probes that time-outs cause, in microseconds.
 const PROBE_GAP_US: u64 = 500_000;
 
-/// A client's write that an owner coordinates and has not answered.
-#[derive(Clone, Debug)]
-pub(crate) struct Write {
-    pub(crate) key: RecordKey,
-    pub(crate) n: u8,
-    pub(crate) quorum: u8,
-    pub(crate) is_strict: bool,
-    by_zone: bool,
-}
-
 /// The schedule of probes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Probes {
     /// The writes to probe after the present event: the host, and the number in its run.
     due: Vec<(usize, u64)>,
     next_us: u64,
-}
-
-impl Write {
-    /// The write of a request; `None` if it is a read or stays at one node.
-    pub(crate) fn of(key: RecordKey, request: &Request, bucket: &Bucket) -> Option<Self> {
-        let is_write = !request.operation.is_read() && !request.operation.is_local();
-        let default = if request.strict { bucket.strict_w } else { bucket.w };
-        let quorum = request.quorum.unwrap_or(default);
-        let by_zone = bucket.spread == Spread::Zone;
-        is_write.then_some(Self { key, n: bucket.n, quorum, is_strict: request.strict, by_zone })
-    }
-
-    /// Whether a node has one of the key's n slots in a view.
-    pub(crate) fn has_slot(&self, node: NodeId, view: &View) -> bool {
-        let owners = view.owners(self.key.partition, self.n);
-        owners.len() == usize::from(self.n) && owners.contains(&node)
-    }
 }
 
 impl Cluster {

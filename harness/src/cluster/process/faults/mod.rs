@@ -3,6 +3,14 @@
 //! The conditions of all active faults are enforced together, so faults may overlap: a node that
 //! two faults keep down restarts when both have ended.
 
+mod copies;
+mod corrupt_files;
+mod corrupt_stores;
+mod impostors;
+pub(super) mod links;
+mod new_nodes;
+mod readdress;
+
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -11,7 +19,7 @@ use cartwheel_client::members::StagedChange;
 use crate::{
     cluster::{
         Cluster as _,
-        process::{ProcessCluster, Role, links},
+        process::{ProcessCluster, Role},
         rolling::Job,
     },
     fault::{Clock, Condition, Fault, NodeNumber, REAP_OLDER_THAN, WayBack, ZoneNumber},

@@ -1,5 +1,10 @@
 //! Checks of the properties, by what a step has touched.
 
+mod claims;
+mod quorums;
+mod rounds;
+mod views;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use cartwheel_properties::{Copies, Property, Violation};
@@ -14,7 +19,9 @@ use cartwheel_protocol::{
     view::ViewId,
 };
 
-use crate::{cluster::Cluster, host::Host, life::shows, quorums::Write};
+pub(crate) use self::{quorums::Probes, rounds::Rounds, views::Known};
+use super::{Cluster, entry_trace::shows};
+use crate::host::{Host, Write};
 
 /// The disks of a cluster, or only those of nodes that run.
 pub(crate) struct Disks<'a> {

@@ -17,10 +17,10 @@ use crate::{
 
 impl ProcessCluster {
     /// Damages the store of a node that is down. Returns whether there was anything to damage.
-    pub(crate) async fn damage(&self, number: NodeNumber, damage: &Damage) -> anyhow::Result<bool> {
+    pub(super) async fn damage(&self, number: NodeNumber, damage: &Damage) -> anyhow::Result<bool> {
         let mut slots = self.slots.lock().await;
         let slot = slots.get_mut(&number).context("there is no such slot")?;
-        let done = super::corruption::apply(damage, &slot.data)
+        let done = super::corrupt_files::apply(damage, &slot.data)
             .with_context(|| slot.data.display().to_string())?;
         done.iter().for_each(|done| tracing::info!("{number}: {done}"));
         slot.damaged = !done.is_empty();
@@ -29,7 +29,7 @@ impl ProcessCluster {
 
     /// Lets the node in a slot find the cluster even if it starts with a new store. `joins` says
     /// whether it becomes a member by itself where it is none.
-    pub(crate) async fn start_by_seeds(
+    pub(super) async fn start_by_seeds(
         &self,
         number: NodeNumber,
         joins: bool,
@@ -46,7 +46,7 @@ impl ProcessCluster {
     }
 
     /// Finds out what has become of nodes with damaged stores. Those that ended are replaced.
-    pub(super) async fn poll_damaged(&self) -> anyhow::Result<()> {
+    pub(crate) async fn poll_damaged(&self) -> anyhow::Result<()> {
         let mut found = Vec::new();
         for slot in self.slots.lock().await.values_mut() {
             if !slot.damaged || !slot.is_in_use() {
@@ -81,7 +81,7 @@ impl ProcessCluster {
 
     /// Takes up the nodes that answer in their slots and are not known there, and has them replace
     /// those that were there before.
-    pub(super) async fn take_up(&self, answers: &[(NodeRun, Members)]) -> anyhow::Result<()> {
+    pub(crate) async fn take_up(&self, answers: &[(NodeRun, Members)]) -> anyhow::Result<()> {
         for (run, Members { node, .. }) in answers {
             let before = {
                 let slots = self.slots.lock().await;
