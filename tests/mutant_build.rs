@@ -32,7 +32,7 @@ fn status(options: &[(&str, &str)]) -> (String, Value) {
     runtime.expect("a runtime").block_on(async {
         let options = options.iter().map(|(n, v)| ((*n).to_owned(), (*v).to_owned())).collect();
         let program = Path::new(env!("CARGO_BIN_EXE_cartwheel"));
-        let spec = ClusterSpec::in_folder(program, 1, folder.path());
+        let spec = ClusterSpec::in_dir(program, 1, folder.path());
         let spec = ClusterSpec { options, ..spec };
         let cluster = ProcessCluster::start(&spec).await.expect("the node starts");
         let address = cluster.addresses()[0].to_string();

@@ -97,7 +97,7 @@ pub struct Invocation {
 
 /// An acknowledged addition that no cancellation names.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Kept {
+pub struct LiveAddition {
     /// Its add_id.
     pub add_id: String,
     /// Whether it was acknowledged strictly.
@@ -212,12 +212,12 @@ impl Recorder {
     }
 
     /// The acknowledged additions of a cart that no cancellation names so far.
-    pub fn kept(&self, cart: &str) -> Vec<Kept> {
+    pub fn kept(&self, cart: &str) -> Vec<LiveAddition> {
         let log = self.log();
         let Some(additions) = log.carts.get(cart) else { return Vec::new() };
         let acknowledged = additions.acknowledged.iter();
         let kept = acknowledged.filter(|(id, _)| !additions.cancelled.contains(*id));
-        kept.map(|(id, strict)| Kept { add_id: id.clone(), strict: *strict }).collect()
+        kept.map(|(id, strict)| LiveAddition { add_id: id.clone(), strict: *strict }).collect()
     }
 
     /// Counts of the history so far.
@@ -310,7 +310,7 @@ mod tests {
         read_history,
     };
 
-    use super::{Invocation, Kept, Recorder};
+    use super::{Invocation, LiveAddition, Recorder};
 
     fn add(add_id: &str) -> CartValue {
         let item = Item { add_id: add_id.to_owned(), sku: "milk".to_owned(), quantity: 1 };
@@ -323,8 +323,8 @@ mod tests {
 
     /// One addition with the given outcome, then a final read of an empty cart.
     fn history(outcome: impl Fn(&Recorder, &Invocation)) -> cart::Results {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("history.jsonl");
+        let dir = tempfile::tempdir().expect("a folder");
+        let path = dir.path().join("history.jsonl");
         let recorder = Recorder::create(&path).expect("a file");
         let invocation = Invocation { strict: true, ..Invocation::by(0) };
         recorder.nemesis(Duration::ZERO, "kill", "n1");
@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_failed_or_is_unknown_is_not() {
+    fn a_failed_or_indeterminate_addition_is_not_lost() {
         for definite in [true, false] {
             let results = history(|recorder, invocation| {
                 recorder.failed(
@@ -369,9 +369,9 @@ mod tests {
     }
 
     #[test]
-    fn kept_is_what_was_acknowledged_and_is_named_by_no_cancellation() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let recorder = Recorder::create(&folder.path().join("history.jsonl")).expect("a file");
+    fn live_additions_are_acknowledged_and_not_cancelled() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let recorder = Recorder::create(&dir.path().join("history.jsonl")).expect("a file");
         let now = Duration::ZERO;
         for (process, add_id, strict) in [(0, "a", false), (1, "b", true), (2, "c", false)] {
             let invocation = Invocation { strict, ..Invocation::by(process) };
@@ -380,7 +380,7 @@ mod tests {
                 recorder.ok(now, &invocation, add(add_id));
             }
         }
-        let kept = |add_id: &str, strict| Kept { add_id: add_id.to_owned(), strict };
+        let kept = |add_id: &str, strict| LiveAddition { add_id: add_id.to_owned(), strict };
         assert_eq!(recorder.kept("c"), [kept("a", false), kept("b", true)]);
         let cancel = CartValue::Cancel { cart: "c".to_owned(), add_ids: vec!["a".to_owned()] };
         recorder.invoke(now, &Invocation::by(0), cancel);

@@ -7,11 +7,11 @@ use cartwheel_campaign::simulate::{Scenario, play};
 use cartwheel_simulator::protocol::rules::{HAS_MUTANTS, Mutant, Rules};
 
 #[test]
-fn saved_scenarios_pass_and_fail_when_their_rule_is_left_out() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../simulator/seeds");
+fn saved_scenarios_pass_and_catch_their_mutants() {
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../simulator/seeds");
     let mut count = 0;
     let mut unnoticed = Vec::new();
-    for file in fs::read_dir(folder).expect("the folder is there") {
+    for file in fs::read_dir(dir).expect("the folder is there") {
         let path = file.expect("it can be listed").path();
         let text = fs::read_to_string(&path).expect("it can be read");
         let scenario: Scenario = serde_json::from_str(&text).expect("a scenario");

@@ -14,7 +14,7 @@ use cartwheel_protocol::{
 #[derive(Clone, Debug)]
 pub(crate) enum Event {
     /// A message arrives.
-    Parcel { to: usize, from: NodeId, parcel: Parcel },
+    Envelope { to: usize, from: NodeId, envelope: Envelope },
     /// A shard's timer runs out, if it is still the one that was `set`.
     Timer { of: Run, shard: u16, timer: Timer, set: u64 },
     /// A timer of membership runs out, if it is still the one that was `set`.
@@ -37,7 +37,7 @@ pub(crate) enum Event {
 
 /// A message on its way.
 #[derive(Clone, Debug)]
-pub(crate) enum Parcel {
+pub(crate) enum Envelope {
     /// Between shards.
     Shard(Box<Message>),
     /// Between memberships.
@@ -95,8 +95,8 @@ impl Event {
     /// The host whose process must take it, and its kind as a number.
     pub(crate) fn receiver(&self) -> (Option<usize>, u8) {
         match self {
-            Self::Parcel { to, parcel: Parcel::Shard(_), .. } => (Some(*to), 0),
-            Self::Parcel { to, parcel: Parcel::Member(_), .. } => (Some(*to), 1),
+            Self::Envelope { to, envelope: Envelope::Shard(_), .. } => (Some(*to), 0),
+            Self::Envelope { to, envelope: Envelope::Member(_), .. } => (Some(*to), 1),
             Self::Timer { of, .. } => (Some(of.host), 2),
             Self::MemberTimer { of, .. } => (Some(of.host), 3),
             Self::Synced { of, .. } => (Some(of.host), 4),

@@ -46,7 +46,7 @@ pub(crate) struct Host {
     pub(crate) copy: Option<Box<Disk>>,
     pub(crate) process: Option<Process>,
     /// What has come in while the process is paused; `None` while it is not.
-    pub(crate) held_up: Option<Vec<Event>>,
+    pub(crate) deferred: Option<Vec<Event>>,
     /// Whether the disk is short of space.
     pub(crate) is_full: bool,
     /// How far the wall clock is ahead, in milliseconds.
@@ -146,7 +146,7 @@ impl Host {
             disk: Disk::default(),
             copy: None,
             process: None,
-            held_up: None,
+            deferred: None,
             is_full: false,
             clock_ms: 0,
             shards,
@@ -160,7 +160,7 @@ impl Host {
 
     /// Whether a process runs and is not paused.
     pub(crate) fn answers(&self) -> bool {
-        self.process.is_some() && self.held_up.is_none()
+        self.process.is_some() && self.deferred.is_none()
     }
 
     /// The view by which the shard of a partition goes, if the process runs.

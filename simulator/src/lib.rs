@@ -39,7 +39,7 @@
 //! # Why a write is gone
 //!
 //! [`Cluster::watch`] follows one entry of one key: who took it in, when it was durable there,
-//! and which step, caused by what, dropped it. That is its [life line](`Life`).
+//! and which step, caused by what, dropped it. That is its [life line](`EntryEvent`).
 //!
 //! # By hand
 //!
@@ -60,7 +60,7 @@ pub use cartwheel_properties::{Property, Violation};
 pub use cartwheel_protocol as protocol;
 pub use cluster::{
     Cluster, Counts, WAYS,
-    entry_trace::{Life, Subject},
+    entry_trace::{EntryEvent, Subject},
     links::{Cut, Link},
     scripted,
 };

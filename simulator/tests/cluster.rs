@@ -107,7 +107,7 @@ fn one_seed_has_one_trace() {
 }
 
 #[test]
-fn a_deleted_bucket_is_reaped_from_every_disk_and_takes_nothing_with_it() {
+fn reaping_a_deleted_bucket_leaves_other_buckets_intact() {
     let name = BucketName::new("old").expect("a valid name");
     let old = |id: u128| Key::new(name.clone(), [id as u8 % 8]);
     for seed in 0..20 {

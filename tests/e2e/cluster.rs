@@ -69,7 +69,7 @@ impl TestCluster {
         let binary = Path::new(env!("CARGO_BIN_EXE_cartwheel"));
         let mut spec = ClusterSpec {
             options: options.map(|(n, v)| ((*n).to_owned(), (*v).to_owned())).collect(),
-            ..ClusterSpec::in_folder(binary, nodes, dir.path())
+            ..ClusterSpec::in_dir(binary, nodes, dir.path())
         };
         change(&mut spec);
         let nodes = ProcessCluster::start(&spec).await;

@@ -31,7 +31,7 @@ pub(crate) struct Flaws {
     /// This node's own copy shows what the others show, and has another digest.
     pub(crate) odd_copy: Option<NodeNumber>,
     /// Until a cart is read with a quorum of its own, only the first node holds it.
-    pub(crate) thin: bool,
+    pub(crate) under_replicated: bool,
     /// The cluster never settles.
     pub(crate) unsettled: bool,
     /// A register forgets siblings: the last write wins.
@@ -67,7 +67,7 @@ pub(crate) struct FakeCluster {
     changed: Cell<u64>,
     /// The disks lost since the cluster was last settled, and the highest such number.
     lost: Cell<usize>,
-    pub(crate) most_lost: Cell<usize>,
+    pub(crate) max_lost: Cell<usize>,
     /// The nodes that were asked after the first change.
     pub(crate) asked: RefCell<BTreeSet<NodeNumber>>,
 }
@@ -87,7 +87,7 @@ impl FakeCluster {
             changing: Cell::new(0),
             changed: Cell::new(0),
             lost: Cell::new(0),
-            most_lost: Cell::new(0),
+            max_lost: Cell::new(0),
             asked: RefCell::default(),
         }
     }
@@ -124,7 +124,7 @@ impl FakeCluster {
 
     /// Whether the call goes to an owner of the key that holds it by now.
     fn is_owner(&self, call: &Call) -> bool {
-        let late = self.flaws.thin && !self.repaired.borrow().contains(&call.key);
+        let late = self.flaws.under_replicated && !self.repaired.borrow().contains(&call.key);
         let members = self.members.borrow();
         let mut owners = members.iter().take(if late { 1 } else { OWNERS });
         owners.any(|owner| call.node == Some(*owner))
@@ -210,9 +210,9 @@ impl Cluster for FakeCluster {
         Box::pin(async move {
             self.begun.set(self.begun.get() + 1);
             let cost = fault.cost();
-            self.changing.set(self.changing.get() + u64::from(cost.is_for_good));
+            self.changing.set(self.changing.get() + u64::from(cost.is_permanent));
             self.lost.set(self.lost.get() + cost.disks);
-            self.most_lost.set(self.most_lost.get().max(self.lost.get()));
+            self.max_lost.set(self.max_lost.get().max(self.lost.get()));
             let mut members = self.members.borrow_mut();
             members.extend(cost.joins);
             members.retain(|node| cost.leaves != Some(*node));

@@ -54,12 +54,12 @@ pub trait Cluster {
     fn poll(&self) -> LocalBoxFuture<'_, anyhow::Result<()>>;
 
     /// Waits until the cluster is settled: no change of the members staged or under way, no node
-    /// that drains, one opinion on the layout, no hint owed, no tree that differs. `tell` is given
+    /// that drains, one opinion on the layout, no hint owed, no tree that differs. `on_wait` is given
     /// the reasons for waiting whenever they change. Returns those that are left after `within`.
     fn unsettled<'a>(
         &'a self,
         within: Duration,
-        tell: &'a mut dyn FnMut(&[String]),
+        on_wait: &'a mut dyn FnMut(&[String]),
     ) -> LocalBoxFuture<'a, Vec<String>>;
 
     /// The number of completed changes of the members, by name: `joins-completed` and so on.

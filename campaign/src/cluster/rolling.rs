@@ -80,7 +80,7 @@ mod tests {
     use crate::fault::NodeNumber;
 
     #[test]
-    fn the_next_has_its_turn_when_the_one_before_is_done_or_took_too_long() {
+    fn next_node_starts_after_completion_or_timeout() {
         let n1 = NodeNumber(0);
         let n2 = NodeNumber(1);
         let n3 = NodeNumber(2);

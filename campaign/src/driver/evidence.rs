@@ -9,7 +9,7 @@ use crate::driver::CampaignPlan;
 /// Why a campaign without a fault of the cluster still proves nothing: a sentence for each nemesis
 /// that was asked for and never acted, and one if too few additions were acknowledged. `applied`
 /// says how many faults of each nemesis changed something, by its name.
-pub(super) fn lacking(
+pub(super) fn missing_evidence(
     plan: &CampaignPlan,
     applied: &BTreeMap<&'static str, u64>,
     acknowledged: u64,
@@ -17,7 +17,7 @@ pub(super) fn lacking(
     let planned = plan.schedule.counts();
     let idle = plan.nemeses.iter().map(|nemesis| nemesis.name);
     let idle = idle.filter(|name| applied.get(name).is_none_or(|count| *count == 0));
-    let mut lacking: Vec<_> = idle
+    let mut missing_evidence: Vec<_> = idle
         .map(|name| match planned.get(name) {
             None => format!(
                 "{name} was asked for and never acted: {} s have no room for it, so let \
@@ -30,12 +30,12 @@ pub(super) fn lacking(
             ),
         })
         .collect();
-    let fewest = plan.fewest_additions;
+    let fewest = plan.min_additions;
     if acknowledged < fewest {
-        lacking.push(format!(
+        missing_evidence.push(format!(
             "only {acknowledged} additions were acknowledged, and fewer than {fewest} prove \
              nothing: let --time-limit be longer or --rate higher, or give --wait-for-additions"
         ));
     }
-    lacking
+    missing_evidence
 }

@@ -22,8 +22,8 @@ use crate::{
     cluster::{Action, OwnCopy},
     driver::{Campaign, plan::majority},
     fault::NodeNumber,
-    history::{Invocation, Kept},
-    workload::{Manner, Shown, Workload},
+    history::{Invocation, LiveAddition},
+    workload::{CallOptions, Shown, Workload},
 };
 
 /// The time between two checks of what is not quiet yet.
@@ -32,7 +32,7 @@ const CHECK_EVERY: Duration = Duration::from_millis(100);
 const FINAL_TRIES: usize = 5;
 /// How often a cart is checked before an addition counts as thin: a copy may be on its way from a
 /// node that was read last to one that was read first.
-const THIN_CHECKS: usize = 3;
+const REPLICATION_CHECKS: usize = 3;
 /// The number of carts that a complaint names.
 const MAX_NAMED: usize = 5;
 
@@ -45,7 +45,7 @@ pub struct FinalPhase {
     pub quiet_after: Option<Duration>,
     /// The number of acknowledged additions that were on fewer nodes than their quorum before any
     /// read with r = n; `None` if that is not known.
-    pub thin: Option<u64>,
+    pub under_replicated: Option<u64>,
 }
 
 /// One of the final reads.
@@ -59,7 +59,7 @@ struct FinalRead {
 impl FinalPhase {
     /// A final phase that shows nothing, for these reasons.
     pub fn unknown(missing: Vec<String>) -> Self {
-        Self { missing, quiet_after: None, thin: None }
+        Self { missing, quiet_after: None, under_replicated: None }
     }
 }
 
@@ -83,17 +83,19 @@ impl Campaign<'_> {
         }
         let deadline = healed + plan.quiet_within;
         // Before hints are handed over and owners made equal.
-        let Some(thin) = stop.unless(self.count_thin()).await else { return interrupted() };
+        let Some(under_replicated) = stop.unless(self.count_under_replicated()).await else {
+            return interrupted();
+        };
         let Some(missing) = stop.unless(self.wait_for_quiet(deadline)).await else {
             return interrupted();
         };
         if !missing.is_empty() {
-            return FinalPhase { thin, ..FinalPhase::unknown(missing) };
+            return FinalPhase { under_replicated, ..FinalPhase::unknown(missing) };
         }
         let quiet_after = Some(cluster.now().saturating_sub(healed));
         match stop.unless(self.read_everything(processes)).await {
             None => interrupted(),
-            Some(missing) => FinalPhase { missing, quiet_after, thin },
+            Some(missing) => FinalPhase { missing, quiet_after, under_replicated },
         }
     }
 
@@ -115,20 +117,20 @@ impl Campaign<'_> {
     }
 
     async fn wait_until_settled(&self, deadline: Duration) -> Vec<String> {
-        let mut told = Vec::new();
-        let mut tell = |waits_for: &[String]| {
-            if waits_for != told {
+        let mut reported = Vec::new();
+        let mut on_wait = |waits_for: &[String]| {
+            if waits_for != reported {
                 self.recorder.nemesis(self.cluster.now(), "waits-for", waits_for.join("; "));
-                told = waits_for.to_vec();
+                reported = waits_for.to_vec();
             }
         };
         loop {
             let left = deadline.saturating_sub(self.cluster.now());
-            let mut unsettled = self.cluster.unsettled(left, &mut tell).await;
+            let mut unsettled = self.cluster.unsettled(left, &mut on_wait).await;
             if unsettled.is_empty() {
                 return unsettled;
             }
-            tell(&unsettled);
+            on_wait(&unsettled);
             if self.cluster.now() >= deadline {
                 let seconds = self.plan.quiet_within.as_secs();
                 unsettled.truncate(MAX_NAMED);
@@ -142,24 +144,24 @@ impl Campaign<'_> {
     /// The number of acknowledged additions that are on fewer nodes than they were acknowledged
     /// for. `None` if a node's own copy cannot be read, or if disks were lost or members changed:
     /// copies are moved and mended then.
-    async fn count_thin(&self) -> Option<u64> {
+    async fn count_under_replicated(&self) -> Option<u64> {
         let mut faults = self.plan.schedule.faults.iter().map(|planned| &planned.fault);
         let is_opaque = self.plan.workload == Workload::DynamodbCart;
         if is_opaque || faults.any(|fault| fault.cost().moves_copies()) {
             return None;
         }
         let checks = self.recorder.carts().into_iter().map(|cart| async move {
-            let mut thin = self.recorder.kept(&cart);
-            for check in 0..THIN_CHECKS {
-                if thin.is_empty() {
+            let mut under_replicated = self.recorder.kept(&cart);
+            for check in 0..REPLICATION_CHECKS {
+                if under_replicated.is_empty() {
                     break;
                 }
                 if check > 0 {
                     self.cluster.sleep_until(self.cluster.now() + CHECK_EVERY).await;
                 }
-                thin = self.keep_thin(&cart, thin).await?;
+                under_replicated = self.retain_under_replicated(&cart, under_replicated).await?;
             }
-            Some(thin.len() as u64)
+            Some(under_replicated.len() as u64)
         });
         let counts: Vec<Option<u64>> =
             stream::iter(checks).buffer_unordered(self.plan.concurrency as usize).collect().await;
@@ -167,7 +169,11 @@ impl Campaign<'_> {
     }
 
     /// Keeps those of a cart's additions that are on too few nodes now.
-    async fn keep_thin(&self, cart: &str, mut additions: Vec<Kept>) -> Option<Vec<Kept>> {
+    async fn retain_under_replicated(
+        &self,
+        cart: &str,
+        mut additions: Vec<LiveAddition>,
+    ) -> Option<Vec<LiveAddition>> {
         let mut copies = Vec::new();
         for node in self.cluster.members() {
             copies.push(self.own_copy(cart, node).await.ok()?.0.items);
@@ -184,8 +190,8 @@ impl Campaign<'_> {
     /// Reads a node's own copy of a cart: what it shows, and what is stored.
     async fn own_copy(&self, cart: &str, node: NodeNumber) -> Result<(Shown, OwnCopy), String> {
         let workload = self.plan.workload;
-        let manner = self.manner(Some(node));
-        let shown = workload.show(self.cluster, cart, Action::ReadLocal, manner).await;
+        let options = self.options(Some(node));
+        let shown = workload.show(self.cluster, cart, Action::ReadLocal, options).await;
         let mut shown = shown.map_err(|error| format!("own copy of {node}: {error}"))?;
         let copy = shown.copy.take();
         Ok((shown, copy.ok_or_else(|| format!("{node} does not say what it stores"))?))
@@ -218,7 +224,7 @@ impl Campaign<'_> {
 
     /// Checks that a cart is quiet. The error says why it is not.
     async fn check_quiet(&self, cart: &str) -> Result<(), String> {
-        let mut call = self.manner(None).call(self.plan.workload.bucket(), cart, Action::Read);
+        let mut call = self.options(None).call(self.plan.workload.bucket(), cart, Action::Read);
         call.strict = true;
         let members = u8::try_from(self.cluster.members().len()).unwrap_or(u8::MAX);
         call.quorum = Some(self.plan.n.min(members));
@@ -289,13 +295,13 @@ impl Campaign<'_> {
             local,
             ..Invocation::by(process)
         };
-        let manner = Manner { strict: !local, ..self.manner(Some(*node)) };
+        let options = CallOptions { strict: !local, ..self.options(Some(*node)) };
         let value = |items| CartValue::Read { cart: cart.clone(), items };
         let mut last = String::new();
         for _ in 0..FINAL_TRIES {
             let action = if local { Action::ReadLocal } else { Action::Read };
             self.recorder.invoke(self.cluster.now(), &invocation, value(None));
-            let shown = self.plan.workload.show(self.cluster, cart, action, manner).await;
+            let shown = self.plan.workload.show(self.cluster, cart, action, options).await;
             let now = self.cluster.now();
             match shown {
                 Ok(shown) => {
@@ -319,8 +325,15 @@ impl Campaign<'_> {
         owners.map_err(|error| format!("its owners are not known: {error:#}"))
     }
 
-    fn manner(&self, node: Option<NodeNumber>) -> Manner {
-        Manner { node, only: true, strict: false, r: None, w: None, timeout: self.plan.timeout }
+    fn options(&self, node: Option<NodeNumber>) -> CallOptions {
+        CallOptions {
+            node,
+            only: true,
+            strict: false,
+            r: None,
+            w: None,
+            timeout: self.plan.timeout,
+        }
     }
 }
 

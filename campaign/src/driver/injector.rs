@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use crate::{
-    driver::{Band, Campaign},
+    driver::{Campaign, FaultInterval},
     fault::Fault,
     schedule::{Act, TimedAct},
 };
@@ -21,7 +21,7 @@ pub(super) struct Injected {
     /// How many faults of each nemesis changed something, by its name.
     pub(super) faults: BTreeMap<&'static str, u64>,
     /// The faults that changed something, with their times.
-    pub(super) bands: BTreeMap<usize, Band>,
+    pub(super) intervals: BTreeMap<usize, FaultInterval>,
     /// The number of quiet points that were reached.
     pub(super) quiet_points: u64,
     /// What was not quiet at quiet points.
@@ -55,7 +55,7 @@ impl<'a> Injector<'a> {
     /// them up.
     async fn until_due(&self, after: Duration) {
         let Campaign { cluster, gate, .. } = *self.campaign;
-        if self.injected.bands.values().any(|band| band.to.is_none()) {
+        if self.injected.intervals.values().any(|interval| interval.to.is_none()) {
             return cluster.sleep_until(self.began + after + gate.paused_for()).await;
         }
         let mut reached = None;
@@ -97,7 +97,9 @@ impl<'a> Injector<'a> {
         let from = cluster.now();
         if cluster.begin(id, fault).await? {
             recorder.applied();
-            self.injected.bands.insert(id, Band { fault: fault.to_string(), from, to: None });
+            self.injected
+                .intervals
+                .insert(id, FaultInterval { fault: fault.to_string(), from, to: None });
             *self.injected.faults.entry(fault.nemesis().name).or_default() += 1;
         }
         recorder.nemesis(cluster.now(), events.begin, events.value);
@@ -109,7 +111,7 @@ impl<'a> Injector<'a> {
         let events = fault.events();
         recorder.nemesis(cluster.now(), events.end, events.value.clone());
         cluster.end(id).await?;
-        self.injected.bands.entry(id).and_modify(|band| band.to = Some(cluster.now()));
+        self.injected.intervals.entry(id).and_modify(|interval| interval.to = Some(cluster.now()));
         recorder.nemesis(cluster.now(), events.end, events.value);
         Ok(())
     }

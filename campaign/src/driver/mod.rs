@@ -29,7 +29,7 @@ pub use final_phase::FinalPhase;
 pub use gate::Gate;
 pub use operations::PlannedOperation;
 pub use plan::{CampaignPlan, majority};
-pub use results::{Found, Lives, Results};
+pub use results::{AdditionTraces, Findings, Results};
 pub use stop::Stop;
 
 use self::{injector::Injector, worker::Worker};
@@ -56,13 +56,13 @@ pub struct Campaign<'a> {
 
 /// The results of driving a cluster.
 #[derive(Debug)]
-pub struct Driven {
+pub struct Run {
     /// How many faults of each nemesis changed something, by its name.
     pub faults: BTreeMap<&'static str, u64>,
     /// The number of completed changes of the members, by name.
     pub completed: BTreeMap<&'static str, u64>,
     /// The faults that changed something, with their times.
-    pub bands: Vec<Band>,
+    pub intervals: Vec<FaultInterval>,
     /// The number of quiet points that were reached.
     pub quiet_points: u64,
     /// The final phase.
@@ -71,7 +71,7 @@ pub struct Driven {
 
 /// A fault while it lasted, as a campaign has seen it.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Band {
+pub struct FaultInterval {
     /// The fault in one line.
     pub fault: String,
     /// When it began.
@@ -80,12 +80,12 @@ pub struct Band {
     pub to: Option<Duration>,
 }
 
-impl Driven {
+impl Run {
     /// Of a campaign that ended before it did anything.
     pub fn nothing(final_phase: FinalPhase) -> Self {
         let faults = BTreeMap::new();
         let completed = BTreeMap::new();
-        Self { faults, completed, bands: Vec::new(), quiet_points: 0, final_phase }
+        Self { faults, completed, intervals: Vec::new(), quiet_points: 0, final_phase }
     }
 }
 
@@ -93,26 +93,26 @@ impl Campaign<'_> {
     /// Works on the cluster as planned, and polls it meanwhile.
     ///
     /// The future is boxed so that the driver is compiled once, and not in every calling crate.
-    pub fn drive(&self) -> LocalBoxFuture<'_, Driven> {
+    pub fn drive(&self) -> LocalBoxFuture<'_, Run> {
         Box::pin(self.work_and_poll())
     }
 
-    async fn work_and_poll(&self) -> Driven {
-        let driven = std::pin::pin!(self.work());
+    async fn work_and_poll(&self) -> Run {
+        let run = std::pin::pin!(self.work());
         let polled = std::pin::pin!(self.poll());
-        match select(driven, polled).await {
-            Either::Left((driven, _)) => driven,
-            Either::Right((error, driven)) => {
+        match select(run, polled).await {
+            Either::Left((run, _)) => run,
+            Either::Right((error, run)) => {
                 self.stop.request();
-                let mut driven = driven.await;
-                let missing = &mut driven.final_phase.missing;
+                let mut run = run.await;
+                let missing = &mut run.final_phase.missing;
                 missing.push(format!("the nemesis failed: {error:#}"));
-                driven
+                run
             }
         }
     }
 
-    async fn work(&self) -> Driven {
+    async fn work(&self) -> Run {
         let began = self.cluster.now();
         let carts = Arc::new(Carts::new(self.plan.carts, self.plan.cart_size));
         let workers = (0..self.plan.concurrency)
@@ -128,8 +128,8 @@ impl Campaign<'_> {
         final_phase.missing.extend(injected.unsettled);
         let completed = self.cluster.completed();
         let quiet_points = injected.quiet_points;
-        let bands = injected.bands.into_values().collect();
-        Driven { faults: injected.faults, completed, bands, quiet_points, final_phase }
+        let intervals = injected.intervals.into_values().collect();
+        Run { faults: injected.faults, completed, intervals, quiet_points, final_phase }
     }
 
     /// The cluster's time at which something is due that was planned for `after` the beginning. If

@@ -44,8 +44,8 @@ fn is_false(value: &bool) -> bool {
 
 impl PlannedOperation {
     /// The operations that a history tells of, without the final reads. Of `threads` clients the
-    /// last ones are `stubborn`: they ask one node and no other.
-    pub fn of_history(events: &[Event], threads: u64, stubborn: u64) -> Vec<Self> {
+    /// last ones are `pinned_clients`: they ask one node and no other.
+    pub fn of_history(events: &[Event], threads: u64, pinned_clients: u64) -> Vec<Self> {
         let operation = |event: &Event| {
             let Process::Client(process) = event.process else { return None };
             if event.event_type != EventType::Invoke || event.final_read {
@@ -66,7 +66,7 @@ impl PlannedOperation {
                 add: add.map(|Item { add_id, sku, quantity }| (add_id, sku, quantity)),
                 strict: event.strict,
                 node: event.node.as_ref().and_then(|node| node.parse().ok()),
-                only: thread + stubborn >= threads,
+                only: thread + pinned_clients >= threads,
             })
         };
         events.iter().filter_map(operation).collect()

@@ -30,7 +30,7 @@ pub struct CampaignPlan {
     /// How often each operation is chosen.
     pub mix: Mix,
     /// The number of clients that ask their own node and no other.
-    pub stubborn: u64,
+    pub pinned_clients: u64,
     /// The number of carts in use at a time.
     pub carts: usize,
     /// The number of additions that a cart takes before it is left alone.
@@ -50,7 +50,7 @@ pub struct CampaignPlan {
     /// The nemeses that were asked for. Without a fault of each the campaign proves nothing.
     pub nemeses: Vec<&'static Nemesis>,
     /// The fewest acknowledged additions that prove something.
-    pub fewest_additions: u64,
+    pub min_additions: u64,
     /// The acknowledged additions with which the campaign's clock keeps step; 0 for none.
     pub awaited_additions: u64,
     /// The faults.

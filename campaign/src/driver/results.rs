@@ -6,7 +6,7 @@ use cartwheel_checker::{Verdict, cart, writable::Writable};
 use serde::Serialize;
 
 use crate::{
-    driver::{CampaignPlan, Driven, evidence},
+    driver::{CampaignPlan, Run, evidence},
     fault::NEMESES,
 };
 
@@ -14,7 +14,7 @@ use crate::{
 const MAX_NAMED: usize = 3;
 
 /// Per-node traces of additions, by add_id.
-pub type Lives = BTreeMap<String, Vec<String>>;
+pub type AdditionTraces = BTreeMap<String, Vec<String>>;
 
 /// The contents of `results.json`: the checker's results and the campaign that they are about.
 #[derive(Debug, Serialize)]
@@ -46,7 +46,8 @@ pub struct Results {
     /// healing, before hints were handed over; missing if that could not be seen, or if disks were
     /// lost or members changed. It is no part of the verdict, which rests on what is lost in the
     /// end.
-    pub thin_count: Option<u64>,
+    #[serde(rename = "thin-count")]
+    pub under_replicated_count: Option<u64>,
     /// Why the history cannot tell whether the promise was kept.
     pub missing: Vec<String>,
     /// Nodes that ended although no fault ended them.
@@ -55,7 +56,7 @@ pub struct Results {
     pub violation: Option<String>,
     /// What became of the first additions with which something is wrong, node by node, by add_id.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub lives: Lives,
+    pub lives: AdditionTraces,
     /// Whether simulated clusters fail with the same flags: the command that shows it, or how many
     /// were tried.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -68,7 +69,7 @@ pub struct Results {
 
 /// Everything that is known of a campaign beside its plan and its course.
 #[derive(Debug)]
-pub struct Found {
+pub struct Findings {
     /// The results of the checker `cart`.
     pub check: cart::Results,
     /// The results of the checker `writable`, if writes are judged by it.
@@ -78,7 +79,7 @@ pub struct Found {
     /// The property that a step of a simulated cluster has violated.
     pub violation: Option<String>,
     /// What became of the first additions with which something is wrong.
-    pub lives: Lives,
+    pub lives: AdditionTraces,
     /// The rule that the nodes broke on purpose.
     pub mutant: Option<String>,
     /// The command that repeats the campaign.
@@ -87,12 +88,12 @@ pub struct Found {
 
 impl Results {
     /// Puts everything together, and reaches the verdict.
-    pub fn new(plan: &CampaignPlan, driven: Driven, found: Found) -> Self {
-        let Found { mut check, always_writable, mishaps, violation, lives, mutant, command } =
+    pub fn new(plan: &CampaignPlan, run: Run, found: Findings) -> Self {
+        let Findings { mut check, always_writable, mishaps, violation, lives, mutant, command } =
             found;
-        let mut missing = driven.final_phase.missing;
+        let mut missing = run.final_phase.missing;
         if missing.is_empty() {
-            missing = evidence::lacking(plan, &driven.faults, check.acknowledged_count);
+            missing = evidence::missing_evidence(plan, &run.faults, check.acknowledged_count);
         }
         let doubts: Vec<_> = missing.iter().chain(&mishaps).cloned().collect();
         if !doubts.is_empty() {
@@ -115,12 +116,12 @@ impl Results {
             faults: NEMESES
                 .iter()
                 .map(|nemesis| (nemesis.name, 0))
-                .chain(driven.faults)
-                .chain(driven.completed)
+                .chain(run.faults)
+                .chain(run.completed)
                 .collect(),
-            quiet_points: driven.quiet_points,
-            thin_count: driven.final_phase.thin,
-            quiet_after_ms: driven.final_phase.quiet_after.map(millis),
+            quiet_points: run.quiet_points,
+            under_replicated_count: run.final_phase.under_replicated,
+            quiet_after_ms: run.final_phase.quiet_after.map(millis),
             missing,
             mishaps,
             violation,
@@ -192,8 +193,13 @@ impl Results {
         if let Some(ms) = self.quiet_after_ms {
             row("quiet after", format!("{ms} ms"));
         }
-        if let Some(thin) = self.thin_count {
-            row("thin", format!("{thin} on fewer nodes than their quorum before quiet (allowed)"));
+        if let Some(under_replicated) = self.under_replicated_count {
+            row(
+                "thin",
+                format!(
+                    "{under_replicated} on fewer nodes than their quorum before quiet (allowed)"
+                ),
+            );
         }
         self.reasons(&mut row);
         row("again", self.command.clone());
@@ -208,9 +214,9 @@ impl Results {
         if let Some(error) = &self.check.error {
             row("because", error.clone());
         }
-        if let Some((add_id, life)) = self.lives.first_key_value() {
+        if let Some((add_id, entry_events)) = self.lives.first_key_value() {
             row("life", format!("of {add_id}, node by node"));
-            life.iter().for_each(|line| row("", line.clone()));
+            entry_events.iter().for_each(|line| row("", line.clone()));
         }
         if let Some(simulated) = &self.simulated {
             row("simulated", simulated.clone());

@@ -6,15 +6,15 @@ use cartwheel_checker::{Verdict, cart, writable};
 
 use crate::{
     cluster::fake::{FakeCluster, Flaws},
-    driver::{Campaign, CampaignPlan, Driven, FinalPhase, Found, Gate, Results, Stop},
-    fault::{Fault, Join, Kill, Leave, NEMESES, Nemesis, NodeNumber, WayBack, Wipe, ZoneNumber},
+    driver::{Campaign, CampaignPlan, FinalPhase, Findings, Gate, Results, Run, Stop},
+    fault::{Fault, Join, Kill, Leave, NEMESES, Nemesis, NodeNumber, Rejoin, Wipe, ZoneNumber},
     history::Recorder,
-    schedule::{Pace, Planned, Schedule},
+    schedule::{Planned, Schedule, ScheduleParams},
     workload::{Mix, Workload},
 };
 
-fn pace() -> Pace {
-    Pace {
+fn params() -> ScheduleParams {
+    ScheduleParams {
         nodes: 5,
         zones: 1,
         time_limit_ms: 700,
@@ -25,7 +25,7 @@ fn pace() -> Pace {
 }
 
 fn plan(workload: Workload) -> CampaignPlan {
-    let schedule = Schedule::generate(1, &pace());
+    let schedule = Schedule::generate(1, &params());
     CampaignPlan {
         seed: 1,
         workload,
@@ -33,7 +33,7 @@ fn plan(workload: Workload) -> CampaignPlan {
         rate: 2_000.0,
         time_limit: Duration::from_millis(700),
         mix: Mix::default(),
-        stubborn: 1,
+        pinned_clients: 1,
         carts: 3,
         cart_size: 20,
         operations: None,
@@ -44,7 +44,7 @@ fn plan(workload: Workload) -> CampaignPlan {
         quiet_within: Duration::from_millis(300),
         nemeses: schedule.nemeses(),
         // The machine may be busy.
-        fewest_additions: 5,
+        min_additions: 5,
         awaited_additions: 0,
         schedule,
     }
@@ -61,24 +61,24 @@ async fn campaign_on(cluster: &FakeCluster, workload: Workload, stop: &Stop) -> 
 }
 
 async fn campaign_of(cluster: &FakeCluster, plan: CampaignPlan, stop: &Stop) -> Results {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().join("history.jsonl");
+    let dir = tempfile::tempdir().expect("a folder");
+    let path = dir.path().join("history.jsonl");
     let recorder = Recorder::create(&path).expect("a history");
     let gate = Gate::default();
     let epoch = Duration::from_secs(1_700_000_000);
     let campaign = Campaign { cluster, plan: &plan, recorder: &recorder, stop, gate: &gate, epoch };
-    let driven = campaign.drive().await;
+    let run = campaign.drive().await;
     recorder.finish().expect("written");
     let writable = writable::check_file(&path, 1).expect("a history");
-    Results::new(&plan, driven, found(cart::check_file(&path), Some(writable)))
+    Results::new(&plan, run, found(cart::check_file(&path), Some(writable)))
 }
 
 /// What the checkers found, and no mishap.
-fn found(check: cart::Results, always_writable: Option<writable::Writable>) -> Found {
+fn found(check: cart::Results, always_writable: Option<writable::Writable>) -> Findings {
     let mishaps = Vec::new();
     let command = "again".to_owned();
     let lives = Default::default();
-    Found { check, always_writable, mishaps, violation: None, lives, mutant: None, command }
+    Findings { check, always_writable, mishaps, violation: None, lives, mutant: None, command }
 }
 
 async fn results(workload: Workload, flaws: Flaws) -> Results {
@@ -86,7 +86,7 @@ async fn results(workload: Workload, flaws: Flaws) -> Results {
 }
 
 #[tokio::test]
-async fn a_sound_cluster_is_valid_and_every_fault_is_applied_and_ended() {
+async fn a_correct_cluster_is_valid_and_every_fault_is_applied_and_healed() {
     let (results, cluster) = campaign(Workload::Cart, Flaws::default(), &Stop::default()).await;
     assert_eq!(results.check.valid, Verdict::Valid, "{:?}", results.check.error);
     let applied: u64 = NEMESES.iter().map(|nemesis| results.faults[nemesis.name]).sum();
@@ -104,7 +104,7 @@ async fn a_cluster_that_forgets_acknowledged_writes_is_invalid() {
 }
 
 #[tokio::test]
-async fn unknown_outcomes_are_no_faults_and_kill_their_process() {
+async fn an_unknown_outcome_retires_its_process_and_loses_nothing() {
     let flaws = Flaws { silent_every: Some(7), ..Flaws::default() };
     let results = results(Workload::Cart, flaws).await;
     // The checker refuses a history in which a process goes on after an unknown outcome.
@@ -143,12 +143,17 @@ async fn a_cluster_that_does_not_become_quiet_is_unknown_and_the_cart_is_named()
 }
 
 #[tokio::test]
-async fn additions_on_fewer_nodes_than_their_quorum_are_counted_before_they_are_mended() {
+async fn under_replicated_additions_are_counted_before_read_repair() {
     let sound = results(Workload::Cart, Flaws::default()).await;
-    assert_eq!(sound.thin_count, Some(0));
-    let thin = results(Workload::Cart, Flaws { thin: true, ..Flaws::default() }).await;
-    assert_eq!(thin.check.valid, Verdict::Valid, "{:?}", thin.check.error);
-    assert!(thin.thin_count > Some(0), "{:?}", thin.thin_count);
+    assert_eq!(sound.under_replicated_count, Some(0));
+    let under_replicated =
+        results(Workload::Cart, Flaws { under_replicated: true, ..Flaws::default() }).await;
+    assert_eq!(under_replicated.check.valid, Verdict::Valid, "{:?}", under_replicated.check.error);
+    assert!(
+        under_replicated.under_replicated_count > Some(0),
+        "{:?}",
+        under_replicated.under_replicated_count
+    );
 }
 
 #[tokio::test]
@@ -223,12 +228,12 @@ fn plan_of(faults: &[(u64, Fault)], quiet_at_ms: &[u64]) -> CampaignPlan {
     let quiet_at_ms = quiet_at_ms.to_vec();
     let schedule =
         Schedule { seed: 1, nodes: 5, zones: 1, time_limit_ms: 700, faults, quiet_at_ms };
-    schedule.check(&pace()).expect("it keeps within the budget");
+    schedule.check(&params()).expect("it keeps within the budget");
     CampaignPlan { nemeses: schedule.nemeses(), schedule, ..plan(Workload::Cart) }
 }
 
 fn two_wipes() -> CampaignPlan {
-    let wipe = |node| Wipe { node: NodeNumber(node), way: WayBack::Replace }.into();
+    let wipe = |node| Wipe { node: NodeNumber(node), way: Rejoin::Replace }.into();
     plan_of(&[(100, wipe(0)), (400, wipe(1))], &[300])
 }
 
@@ -238,18 +243,18 @@ async fn disks_are_lost_only_with_quiet_points_in_between() {
     let results = campaign_of(&cluster, two_wipes(), &Stop::default()).await;
     assert_eq!(results.check.valid, Verdict::Valid, "{:?}", results.check.error);
     assert_eq!((results.quiet_points, results.faults["wipe"]), (1, 2));
-    assert_eq!(cluster.most_lost.get(), 1, "the cluster was settled before the second");
+    assert_eq!(cluster.max_lost.get(), 1, "the cluster was settled before the second");
     assert!(results.faults["changes-completed"] == 2, "{:?}", results.faults);
     assert!(results.table().contains("quiet points"));
 }
 
 #[tokio::test]
-async fn where_a_quiet_point_is_not_reached_no_other_disk_is_lost_and_all_is_unknown() {
+async fn a_missed_quiet_point_stops_disk_losses_and_makes_the_verdict_unknown() {
     let cluster = FakeCluster::new(5, Flaws { unsettled: true, ..Flaws::default() });
     let results = campaign_of(&cluster, two_wipes(), &Stop::default()).await;
     assert_eq!(results.check.valid, Verdict::Unknown);
     assert_eq!((results.quiet_points, results.faults["wipe"]), (0, 1));
-    assert_eq!(cluster.most_lost.get(), 1);
+    assert_eq!(cluster.max_lost.get(), 1);
     let error = results.check.error.expect("a reason");
     assert!(error.contains("quiet point at") && error.contains("a change is under way"), "{error}");
 }
@@ -282,15 +287,15 @@ async fn clients_talk_to_members_only() {
 }
 
 #[tokio::test]
-async fn a_mishap_makes_a_valid_history_unknown() {
+async fn an_unexpected_node_exit_makes_the_verdict_unknown() {
     let plan = plan(Workload::Cart);
-    let final_phase = FinalPhase { missing: Vec::new(), quiet_after: None, thin: None };
+    let final_phase = FinalPhase { missing: Vec::new(), quiet_after: None, under_replicated: None };
     let faults = [("kill", 2), ("pause", 1), ("partition", 1)].into();
-    let driven = Driven { faults, ..Driven::nothing(final_phase) };
+    let run = Run { faults, ..Run::nothing(final_phase) };
     let mut check = results(Workload::Cart, Flaws::default()).await.check;
     check.valid = Verdict::Valid;
     let mishaps = vec!["n2 ended by itself".to_owned()];
-    let results = Results::new(&plan, driven, Found { mishaps, ..found(check, None) });
+    let results = Results::new(&plan, run, Findings { mishaps, ..found(check, None) });
     assert_eq!(results.check.valid, Verdict::Unknown);
     assert_eq!(results.faults["wipe"], 0, "every nemesis is listed");
     assert!(results.table().contains("n2 ended by itself"));
@@ -311,7 +316,7 @@ async fn a_campaign_in_which_a_nemesis_never_acted_proves_nothing() {
 #[tokio::test]
 async fn a_campaign_with_hardly_any_addition_proves_nothing() {
     let cluster = FakeCluster::new(5, Flaws::default());
-    let plan = CampaignPlan { rate: 20.0, fewest_additions: 100, ..plan_of(&[], &[]) };
+    let plan = CampaignPlan { rate: 20.0, min_additions: 100, ..plan_of(&[], &[]) };
     let results = campaign_of(&cluster, plan, &Stop::default()).await;
     assert_eq!(results.check.valid, Verdict::Unknown);
     let error = results.check.error.expect("a reason");
@@ -325,7 +330,7 @@ async fn a_campaign_waits_for_slow_clients_if_it_is_told_to() {
         rate: 100.0,
         time_limit: Duration::from_millis(500),
         quiet_within: Duration::from_secs(60),
-        fewest_additions: 100,
+        min_additions: 100,
         awaited_additions: 100,
         ..plan_of(&[], &[])
     };

@@ -9,7 +9,7 @@ use crate::{
     fault::NodeNumber,
     history::Invocation,
     rng::Rng,
-    workload::{Carts, Generator, Manner},
+    workload::{CallOptions, Carts, Generator},
 };
 
 /// The streams of the seed that workers draw from: one each, from here on.
@@ -46,8 +46,8 @@ impl<'a> Worker<'a> {
             return self.follow(operations).await;
         }
         let interval = plan.concurrency as f64 / plan.rate.max(0.001);
-        let mut pace = Rng::of(plan.seed, !(WORKERS + self.thread));
-        let mut at = self.began + Duration::from_secs_f64(interval * pace.unit());
+        let mut jitter = Rng::of(plan.seed, !(WORKERS + self.thread));
+        let mut at = self.began + Duration::from_secs_f64(interval * jitter.unit());
         loop {
             let due = at;
             let ready = async {
@@ -65,7 +65,8 @@ impl<'a> Worker<'a> {
             self.operate().await;
             gate.leave();
             // A worker that was held up does not catch up: clients wait for their answers.
-            at = (at + Duration::from_secs_f64(interval * (0.5 + pace.unit()))).max(cluster.now());
+            at =
+                (at + Duration::from_secs_f64(interval * (0.5 + jitter.unit()))).max(cluster.now());
         }
     }
 
@@ -90,10 +91,11 @@ impl<'a> Worker<'a> {
                 strict,
                 ..Invocation::by(self.process)
             };
-            let manner = Manner { node, only, strict, r: plan.r, w: plan.w, timeout: plan.timeout };
+            let options =
+                CallOptions { node, only, strict, r: plan.r, w: plan.w, timeout: plan.timeout };
             gate.enter();
             // What is to be tried instead of a refused addition is planned too.
-            let _: Option<CartValue> = self.carry_out(&invocation, operation.value(), manner).await;
+            let _: Option<CartValue> = self.execute(&invocation, operation.value(), options).await;
             gate.leave();
         }
         self.process
@@ -113,24 +115,24 @@ impl<'a> Worker<'a> {
         let r = plan.r;
         let w = plan.w;
         let timeout = plan.timeout;
-        let manner = Manner { node, only, strict: operation.strict, r, w, timeout };
+        let options = CallOptions { node, only, strict: operation.strict, r, w, timeout };
         let mut value = operation.value;
         // As the client library does, an addition that is too old is made anew with a newer id.
-        while let Some(newer) = self.carry_out(&invocation, value, manner).await {
+        while let Some(newer) = self.execute(&invocation, value, options).await {
             value = newer;
         }
     }
 
     /// Carries out one operation. Returns what is to be tried instead.
-    async fn carry_out(
+    async fn execute(
         &mut self,
         invocation: &Invocation,
         value: CartValue,
-        manner: Manner,
+        options: CallOptions,
     ) -> Option<CartValue> {
         let Campaign { cluster, plan, recorder, .. } = *self.campaign;
         recorder.invoke(cluster.now(), invocation, value.clone());
-        let done = plan.workload.execute(cluster, &value, manner).await;
+        let done = plan.workload.execute(cluster, &value, options).await;
         let now = cluster.now();
         let error = match done {
             Ok(answer) => {
@@ -159,7 +161,8 @@ impl<'a> Worker<'a> {
     fn route(&self) -> (Option<NodeNumber>, bool) {
         let members = self.campaign.cluster.members();
         let own = members.get((self.thread / 2) as usize % members.len().max(1)).copied();
-        let stubborn = self.thread + self.campaign.plan.stubborn >= self.campaign.plan.concurrency;
-        (own.filter(|_| stubborn || self.thread % 2 == 1), stubborn)
+        let is_pinned =
+            self.thread + self.campaign.plan.pinned_clients >= self.campaign.plan.concurrency;
+        (own.filter(|_| is_pinned || self.thread % 2 == 1), is_pinned)
     }
 }

@@ -84,7 +84,7 @@ impl Describe for Corrupt {
     }
 
     fn cost(&self) -> Cost<'_> {
-        Cost { down: from_ref(&self.node), disks: 1, is_for_good: true, ..Cost::default() }
+        Cost { down: from_ref(&self.node), disks: 1, is_permanent: true, ..Cost::default() }
     }
 
     fn condition(&self) -> Condition<'_> {

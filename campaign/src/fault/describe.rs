@@ -46,7 +46,7 @@ pub struct Cost<'a> {
     /// The node that is no member any more.
     pub leaves: Option<NodeNumber>,
     /// Whether its end does not bring back what it took. Any other fault may end at any moment.
-    pub is_for_good: bool,
+    pub is_permanent: bool,
 }
 
 impl Cost<'_> {
@@ -114,7 +114,7 @@ pub(super) fn node_names(nodes: &[NodeNumber]) -> Value {
 
 /// Links, as the value of an event: for each receiver the senders that it no longer hears, or hears
 /// late. `how` says which.
-pub(super) fn unheard(how: impl Into<Value>, links: &[Link]) -> Value {
+pub(super) fn link_map(how: impl Into<Value>, links: &[Link]) -> Value {
     let mut senders = std::collections::BTreeMap::<_, Vec<Value>>::new();
     for Link { from, to } in links {
         senders.entry(Value::Text(to.to_string())).or_default().push(from.to_string().into());

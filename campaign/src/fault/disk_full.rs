@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     fault::{Condition, Events, Need, Nemesis, NodeNumber, describe::Describe},
-    schedule::{Drawn, Planner, most_disturbed},
+    schedule::{Drawn, Planner, max_nodes_down},
 };
 
 pub(super) static NEMESIS: Nemesis = Nemesis {
@@ -34,7 +34,7 @@ fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Drawn> {
     let full: Vec<NodeNumber> = fills.flat_map(|fault| fault.nodes()).collect();
     let mut members = planner.members.all();
     members.retain(|member| !full.contains(member));
-    let has_room = full.len() < most_disturbed(planner.members.count());
+    let has_room = full.len() < max_nodes_down(planner.members.count());
     let node = *planner.rng.pick(&members).filter(|_| has_room)?;
     Some(Drawn::new(at_ms, DiskFull { node }))
 }

@@ -51,6 +51,6 @@ impl<F: LostDisk> Describe for F {
     }
 
     fn cost(&self) -> Cost<'_> {
-        Cost { down: from_ref(self.node()), disks: 1, is_for_good: true, ..Cost::default() }
+        Cost { down: from_ref(self.node()), disks: 1, is_permanent: true, ..Cost::default() }
     }
 }

@@ -108,7 +108,7 @@ fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Drawn> {
 }
 
 fn draw_change(planner: &mut Planner<'_>, change: Change, at_ms: u64) -> Option<Drawn> {
-    let begins_with = planner.pace.nodes;
+    let begins_with = planner.params.nodes;
     let fewest = MIN_MEMBERS.max(begins_with.saturating_sub(1).min(MIN_MEMBERS + 1));
     let members = planner.members.count();
     let may_shrink = members > fewest;
@@ -166,7 +166,7 @@ impl Describe for Join {
     }
 
     fn cost(&self) -> Cost<'_> {
-        Cost { joins: Some(self.node), is_for_good: true, ..Cost::default() }
+        Cost { joins: Some(self.node), is_permanent: true, ..Cost::default() }
     }
 }
 
@@ -184,7 +184,7 @@ impl Describe for Leave {
     }
 
     fn cost(&self) -> Cost<'_> {
-        Cost { leaves: Some(self.node), is_for_good: true, ..Cost::default() }
+        Cost { leaves: Some(self.node), is_permanent: true, ..Cost::default() }
     }
 }
 
@@ -205,7 +205,7 @@ impl Describe for Remove {
     fn cost(&self) -> Cost<'_> {
         let down = from_ref(&self.node);
         let leaves = Some(self.node);
-        Cost { down, disks: 1, leaves, is_for_good: true, ..Cost::default() }
+        Cost { down, disks: 1, leaves, is_permanent: true, ..Cost::default() }
     }
 
     fn condition(&self) -> Condition<'_> {
@@ -234,7 +234,7 @@ impl Describe for Replace {
             disks: 1,
             joins,
             leaves,
-            is_for_good: true,
+            is_permanent: true,
             down_in_turn: 0,
         }
     }
@@ -259,6 +259,6 @@ impl Describe for Weight {
     }
 
     fn cost(&self) -> Cost<'_> {
-        Cost { is_for_good: true, ..Cost::default() }
+        Cost { is_permanent: true, ..Cost::default() }
     }
 }

@@ -42,7 +42,7 @@ pub use names::{Link, NodeNumber, ZoneNumber};
 pub use nemesis::{Need, Nemesis};
 pub use reap::OLDER_THAN as REAP_OLDER_THAN;
 pub use shape::{Connections, Shape};
-pub use wipe::WayBack;
+pub use wipe::Rejoin;
 
 pub(crate) use membership::Change;
 

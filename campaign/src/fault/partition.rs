@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     fault::{
         Condition, Connections, Events, Link, LinkFault, Need, Nemesis, NodeNumber, Shape,
-        describe::{Describe, spaced, unheard},
+        describe::{Describe, link_map, spaced},
     },
     schedule::{Drawn, Planner},
 };
@@ -48,7 +48,7 @@ impl Describe for Partition {
     }
 
     fn events(&self) -> Events {
-        let value = unheard(self.shape.name(), &self.cut);
+        let value = link_map(self.shape.name(), &self.cut);
         Events::new("start-partition", "stop-partition", value)
     }
 

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     fault::{
         Condition, Events, Link, LinkFault, Need, Nemesis, NodeNumber, Shape,
-        describe::{Describe, spaced, unheard},
+        describe::{Describe, link_map, spaced},
     },
     schedule::{Drawn, Planner},
 };
@@ -59,7 +59,7 @@ impl Describe for Slow {
     }
 
     fn events(&self) -> Events {
-        Events::new("slow-links", "restore-links", unheard("slow", &self.links))
+        Events::new("slow-links", "restore-links", link_map("slow", &self.links))
     }
 
     fn nodes(&self) -> Vec<NodeNumber> {

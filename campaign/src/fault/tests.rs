@@ -9,7 +9,7 @@ use crate::{
         Connections, Corrupt, Damage, Fault, Join, Kill, Link, NEMESES, Nemesis, NodeNumber,
         Partition, Reap, Shape, Slow, ZoneDestroy, ZoneNumber,
     },
-    schedule::{Pace, Schedule},
+    schedule::{Schedule, ScheduleParams},
 };
 
 /// A fault as JSON, after it was read back.
@@ -65,7 +65,7 @@ fn a_fault_that_names_no_node_is_refused() {
 }
 
 #[test]
-fn every_nemesis_of_the_table_is_found_by_a_name_of_its_own() {
+fn nemesis_names_are_unique_and_parse() {
     let names: BTreeSet<_> = NEMESES.iter().map(|nemesis| nemesis.name).collect();
     assert_eq!(names.len(), NEMESES.len());
     for nemesis in NEMESES {
@@ -82,8 +82,15 @@ fn the_checker_knows_the_events_of_every_nemesis() {
         let nemeses = vec![*nemesis];
         let time_limit_ms = 120_000;
         let fault_every_ms = 1_500;
-        let pace = Pace { nodes: 6, zones: 3, time_limit_ms, nemeses, fault_every_ms, may_lose: 1 };
-        let schedules = (0..20).map(|seed| Schedule::generate(seed, &pace));
+        let params = ScheduleParams {
+            nodes: 6,
+            zones: 3,
+            time_limit_ms,
+            nemeses,
+            fault_every_ms,
+            may_lose: 1,
+        };
+        let schedules = (0..20).map(|seed| Schedule::generate(seed, &params));
         let faults: Vec<_> = schedules.flat_map(|schedule| schedule.faults).collect();
         assert!(!faults.is_empty(), "no seed draws {}", nemesis.name);
         for planned in faults {

@@ -24,13 +24,13 @@ pub struct Wipe {
     /// The node whose disk it is.
     pub node: NodeNumber,
     /// The way in which the new node becomes a member.
-    pub way: WayBack,
+    pub way: Rejoin,
 }
 
 /// The ways in which a node with an empty disk becomes a member.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum WayBack {
+pub enum Rejoin {
     /// An operator has it replace the node that was on the disk.
     Replace,
     /// It replaces the node that was on the disk by itself, once that one has been silent for long
@@ -45,11 +45,11 @@ fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Drawn> {
     // With as few members as owners none can be missed while another joins.
     let can_join = planner.members.count() > MIN_MEMBERS && planner.rng.chance(0.4);
     let way = match (can_join, planner.rng.chance(0.5)) {
-        (true, _) => WayBack::Join,
-        (false, true) => WayBack::ByItself,
-        (false, false) => WayBack::Replace,
+        (true, _) => Rejoin::Join,
+        (false, true) => Rejoin::ByItself,
+        (false, false) => Rejoin::Replace,
     };
-    let waits_ms = if way == WayBack::ByItself { SILENT_FOR_MS } else { 0 };
+    let waits_ms = if way == Rejoin::ByItself { SILENT_FOR_MS } else { 0 };
     planner.members.unsettle(node, at_ms + waits_ms);
     Some(Drawn::new(at_ms, Wipe { node, way }))
 }
@@ -63,9 +63,9 @@ impl LostDisk for Wipe {
 
     fn text(&self) -> String {
         let way = match self.way {
-            WayBack::Replace => "replaced",
-            WayBack::ByItself => "replaced by itself",
-            WayBack::Join => "joining anew",
+            Rejoin::Replace => "replaced",
+            Rejoin::ByItself => "replaced by itself",
+            Rejoin::Join => "joining anew",
         };
         format!("wipe {}, {way}", self.node)
     }

@@ -7,7 +7,7 @@ use crate::{
     fault::{
         Condition, Connections, Cost, Events, Link, LinkFault, Need, Nemesis, NodeNumber,
         ZoneNumber,
-        describe::{Describe, node_names, spaced, unheard},
+        describe::{Describe, link_map, node_names, spaced},
     },
     schedule::{Drawn, Planner},
 };
@@ -46,7 +46,7 @@ pub struct ZoneKill {
 
 fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Drawn> {
     if planner.rng.chance(0.5) {
-        let (zone, nodes) = planner.pick_whole_zone(at_ms)?;
+        let (zone, nodes) = planner.pick_zone(at_ms)?;
         return Some(Drawn::new(at_ms, ZoneKill { zone, nodes }));
     }
     let mut zones = planner.members.zones();
@@ -68,7 +68,7 @@ impl Describe for ZoneCut {
     }
 
     fn events(&self) -> Events {
-        let value = unheard(self.zone.to_string(), &self.cut);
+        let value = link_map(self.zone.to_string(), &self.cut);
         Events::new("start-zone-cut", "stop-zone-cut", value)
     }
 

@@ -32,7 +32,7 @@ pub struct ZoneDestroy {
 }
 
 fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Drawn> {
-    let (zone, nodes) = planner.pick_whole_zone(at_ms)?;
+    let (zone, nodes) = planner.pick_zone(at_ms)?;
     let at_ms = planner.spend_disk(&NEMESIS, at_ms)?;
     nodes.iter().for_each(|node| planner.members.unsettle(*node, at_ms));
     Some(Drawn::new(at_ms, ZoneDestroy { zone, nodes }))
@@ -54,6 +54,6 @@ impl Describe for ZoneDestroy {
 
     /// Copies are spread over zones, so that a whole zone costs no more than one disk.
     fn cost(&self) -> Cost<'_> {
-        Cost { down: &self.nodes, disks: 1, is_for_good: true, ..Cost::default() }
+        Cost { down: &self.nodes, disks: 1, is_permanent: true, ..Cost::default() }
     }
 }

@@ -52,8 +52,8 @@ impl PlannedMembers {
 
     /// Keeps the nodes of the fullest zones, so that a small zone does not shrink further.
     pub(super) fn in_fullest_zones(&self, mut nodes: Vec<NodeNumber>) -> Vec<NodeNumber> {
-        let most = self.zones().into_iter().map(|(_, nodes)| nodes.len()).max().unwrap_or(0);
-        nodes.retain(|node| self.zone(*node).is_some_and(|zone| self.in_zone(zone).len() == most));
+        let max = self.zones().into_iter().map(|(_, nodes)| nodes.len()).max().unwrap_or(0);
+        nodes.retain(|node| self.zone(*node).is_some_and(|zone| self.in_zone(zone).len() == max));
         nodes
     }
 

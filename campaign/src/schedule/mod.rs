@@ -27,7 +27,7 @@ pub const MIN_MEMBERS: usize = 3;
 
 /// What a schedule is drawn for, and what it has to fit.
 #[derive(Clone, Debug)]
-pub struct Pace {
+pub struct ScheduleParams {
     /// The number of nodes at the beginning.
     pub nodes: usize,
     /// The number of zones to which they are dealt out in turn.
@@ -182,15 +182,16 @@ impl Schedule {
     ///
     /// Every nemesis is to act. Where the first draw leaves one out, others follow in which faults
     /// come faster, at most one a second; the first with most nemeses is taken.
-    pub fn generate(seed: u64, pace: &Pace) -> Self {
-        let mut schedule = Self::draw(seed, 0, pace);
-        let draws = if pace.fault_every_ms / 2 >= DENSEST_MS { MAX_DRAWS } else { 0 };
+    pub fn generate(seed: u64, params: &ScheduleParams) -> Self {
+        let mut schedule = Self::draw(seed, 0, params);
+        let draws = if params.fault_every_ms / 2 >= DENSEST_MS { MAX_DRAWS } else { 0 };
         for draw in 1..=draws {
-            if schedule.nemeses().len() == pace.nemeses.len() {
+            if schedule.nemeses().len() == params.nemeses.len() {
                 break;
             }
-            let fault_every_ms = (pace.fault_every_ms >> draw).max(DENSEST_MS);
-            let denser = Self::draw(seed, draw, &Pace { fault_every_ms, ..pace.clone() });
+            let fault_every_ms = (params.fault_every_ms >> draw).max(DENSEST_MS);
+            let denser =
+                Self::draw(seed, draw, &ScheduleParams { fault_every_ms, ..params.clone() });
             if denser.nemeses().len() > schedule.nemeses().len() {
                 schedule = denser;
             }
@@ -198,9 +199,9 @@ impl Schedule {
         schedule
     }
 
-    fn draw(seed: u64, draw: u64, pace: &Pace) -> Self {
-        let (faults, quiet_at_ms) = Planner::new(seed, draw, pace).run();
-        let Pace { nodes, zones, time_limit_ms, .. } = *pace;
+    fn draw(seed: u64, draw: u64, params: &ScheduleParams) -> Self {
+        let (faults, quiet_at_ms) = Planner::new(seed, draw, params).run();
+        let ScheduleParams { nodes, zones, time_limit_ms, .. } = *params;
         Self { seed, nodes, zones, time_limit_ms, faults, quiet_at_ms }
     }
 
@@ -208,8 +209,8 @@ impl Schedule {
     ///
     /// # Errors
     /// The first fault that does not fit, and why.
-    pub fn check(&self, pace: &Pace) -> Result<(), ScheduleError> {
-        let Pace { nodes, zones, time_limit_ms, may_lose, .. } = *pace;
+    pub fn check(&self, params: &ScheduleParams) -> Result<(), ScheduleError> {
+        let ScheduleParams { nodes, zones, time_limit_ms, may_lose, .. } = *params;
         if (self.nodes, self.zones) != (nodes, zones) {
             let for_nodes = self.nodes;
             let for_zones = self.zones;
@@ -298,6 +299,6 @@ impl Schedule {
 }
 
 /// How many nodes may be down or paused at one moment: fewer than half, or the only ones there are.
-pub fn most_disturbed(nodes: usize) -> usize {
+pub fn max_nodes_down(nodes: usize) -> usize {
     (nodes.saturating_sub(1) / 2).max(1)
 }

@@ -7,13 +7,13 @@
 use crate::{
     fault::{Change, Fault, Nemesis, NodeNumber, ZoneNumber},
     rng::Rng,
-    schedule::{MIN_MEMBERS, Pace, Planned, members::PlannedMembers, most_disturbed},
+    schedule::{MIN_MEMBERS, Planned, ScheduleParams, max_nodes_down, members::PlannedMembers},
 };
 
 /// The stream of the seed that schedules are drawn from, the first time; others follow.
 const STREAM: u64 = 0x5c4e_d01e;
 /// Milliseconds at the beginning of a campaign without faults.
-const CALM_MS: u64 = 500;
+const WARM_UP_MS: u64 = 500;
 /// The shortest fault worth planning, in milliseconds.
 const MIN_FAULT_MS: u64 = 100;
 /// The least time between two quiet points, in milliseconds: faults are to pile up in between.
@@ -22,12 +22,12 @@ const QUIET_EVERY_MS: u64 = 12_000;
 /// calls for are to happen under load and further faults.
 const LOSS_FOR_MS: u64 = 7_000;
 /// The calm after a quiet point, in milliseconds.
-const AFTER_QUIET_MS: u64 = 200;
+const RESUME_MS: u64 = 200;
 
 /// A schedule being drawn.
 pub(crate) struct Planner<'a> {
     pub(crate) rng: Rng,
-    pub(crate) pace: &'a Pace,
+    pub(crate) params: &'a ScheduleParams,
     pub(crate) members: PlannedMembers,
     /// Nemeses still to come before every one has had its turn again.
     bag: Vec<&'static Nemesis>,
@@ -59,11 +59,11 @@ impl Drawn {
 }
 
 impl<'a> Planner<'a> {
-    pub(super) fn new(seed: u64, draw: u64, pace: &'a Pace) -> Self {
+    pub(super) fn new(seed: u64, draw: u64, params: &'a ScheduleParams) -> Self {
         Self {
             rng: Rng::of(seed, STREAM + draw),
-            pace,
-            members: PlannedMembers::new(pace.nodes, pace.zones),
+            params,
+            members: PlannedMembers::new(params.nodes, params.zones),
             bag: Vec::new(),
             changes: Vec::new(),
             faults: Vec::new(),
@@ -77,15 +77,15 @@ impl<'a> Planner<'a> {
 
     /// Draws all faults and quiet points.
     pub(super) fn run(mut self) -> (Vec<Planned>, Vec<u64>) {
-        let every = self.pace.fault_every_ms.max(MIN_FAULT_MS);
-        let room = self.pace.time_limit_ms.saturating_sub(CALM_MS);
-        let periods = if self.pace.nemeses.is_empty() { 0 } else { room / every };
+        let every = self.params.fault_every_ms.max(MIN_FAULT_MS);
+        let room = self.params.time_limit_ms.saturating_sub(WARM_UP_MS);
+        let periods = if self.params.nemeses.is_empty() { 0 } else { room / every };
         for period in 0..periods {
-            let at_ms = CALM_MS + period * every + self.rng.below(every / 2);
+            let at_ms = WARM_UP_MS + period * every + self.rng.below(every / 2);
             if at_ms < self.calm_until_ms {
                 continue;
             }
-            for _ in 0..self.pace.nemeses.len() {
+            for _ in 0..self.params.nemeses.len() {
                 let Some(nemesis) = self.next_nemesis() else { break };
                 let planned = self.maybe_plan(nemesis, at_ms);
                 // If one of the usual nemeses finds no room, mostly no other does.
@@ -102,18 +102,18 @@ impl<'a> Planner<'a> {
     /// Every nemesis comes up once before any comes up again.
     fn next_nemesis(&mut self) -> Option<&'static Nemesis> {
         if self.bag.is_empty() {
-            self.bag.clone_from(&self.pace.nemeses);
+            self.bag.clone_from(&self.params.nemeses);
             self.rng.shuffle(&mut self.bag);
         }
         self.bag.pop()
     }
 
     fn maybe_plan(&mut self, nemesis: &Nemesis, at_ms: u64) -> Option<Planned> {
-        if at_ms + 1 + MIN_FAULT_MS > self.pace.time_limit_ms {
+        if at_ms + 1 + MIN_FAULT_MS > self.params.time_limit_ms {
             return None;
         }
         let Drawn { at_ms, fault } = (nemesis.draw)(self, at_ms)?;
-        let left = self.pace.time_limit_ms.saturating_sub(at_ms + 1);
+        let left = self.params.time_limit_ms.saturating_sub(at_ms + 1);
         let shortest = *nemesis.lasts_ms.start();
         let longest = *nemesis.lasts_ms.end();
         let for_ms = self.rng.between(shortest, longest).min(left);
@@ -160,13 +160,13 @@ impl<'a> Planner<'a> {
 
     /// Picks a zone of which no node is down and all may be at once. There is another zone beside
     /// it.
-    pub(crate) fn pick_whole_zone(&mut self, at_ms: u64) -> Option<(ZoneNumber, Vec<NodeNumber>)> {
+    pub(crate) fn pick_zone(&mut self, at_ms: u64) -> Option<(ZoneNumber, Vec<NodeNumber>)> {
         let members = self.members.count();
-        let most = most_disturbed(members);
+        let max = max_nodes_down(members);
         let free = self.free(self.members.settled(at_ms), at_ms);
         let mut zones = self.members.zones();
         zones.retain(|(_, nodes)| {
-            let fits = (1..=most).contains(&nodes.len()) && nodes.len() < members;
+            let fits = (1..=max).contains(&nodes.len()) && nodes.len() < members;
             fits && nodes.iter().all(|node| free.contains(node))
         });
         let (zone, nodes) = self.rng.pick(&zones)?.clone();
@@ -188,13 +188,13 @@ impl<'a> Planner<'a> {
     ) -> Option<()> {
         let disturbs =
             |planned: &Planned| planned.fault.cost().down_count() > 0 && is_active(planned, at_ms);
-        let most = most_disturbed(members);
+        let max = max_nodes_down(members);
         let down = |faults: &[Planned]| -> usize {
             faults.iter().filter(|p| disturbs(p)).map(|p| p.fault.cost().down_count()).sum()
         };
-        while down(&self.faults) + more > most {
+        while down(&self.faults) + more > max {
             let mut ends = self.faults.iter_mut();
-            let oldest = ends.find(|p| disturbs(p) && !p.fault.cost().is_for_good)?;
+            let oldest = ends.find(|p| disturbs(p) && !p.fault.cost().is_permanent)?;
             let for_ms = at_ms.checked_sub(oldest.at_ms + MIN_FAULT_MS / 2)?;
             if for_ms < MIN_FAULT_MS {
                 return None;
@@ -224,17 +224,17 @@ impl<'a> Planner<'a> {
     /// Takes a disk from the budget, if need be after a quiet point, which fills it up again.
     /// Returns the moment at which the disk may be lost.
     pub(crate) fn spend_disk(&mut self, nemesis: &'static Nemesis, at_ms: u64) -> Option<u64> {
-        if self.pace.may_lose == 0 || self.members.count() < MIN_MEMBERS {
+        if self.params.may_lose == 0 || self.members.count() < MIN_MEMBERS {
             return None;
         }
-        let takes_turns = self.pace.nemeses.iter().filter(|one| one.costs_disks).count() > 1;
+        let takes_turns = self.params.nemeses.iter().filter(|one| one.costs_disks).count() > 1;
         if takes_turns && self.last_to_lose == Some(nemesis) {
             return None;
         }
         let at_ms =
-            if self.lost < self.pace.may_lose { at_ms } else { self.maybe_quiet_point(at_ms)? };
+            if self.lost < self.params.may_lose { at_ms } else { self.maybe_quiet_point(at_ms)? };
         // Some work is to follow even the last loss.
-        if at_ms + MIN_FAULT_MS >= self.pace.time_limit_ms {
+        if at_ms + MIN_FAULT_MS >= self.params.time_limit_ms {
             return None;
         }
         self.lost += 1;
@@ -250,8 +250,8 @@ impl<'a> Planner<'a> {
         let earliest = (last + QUIET_EVERY_MS).max(self.lost_at_ms + LOSS_FOR_MS);
         let begun = self.faults.last().map_or(0, |planned| planned.at_ms + MIN_FAULT_MS);
         let quiet_ms = at_ms.max(begun);
-        let after_ms = quiet_ms + AFTER_QUIET_MS;
-        if at_ms < earliest || after_ms + MIN_FAULT_MS >= self.pace.time_limit_ms {
+        let after_ms = quiet_ms + RESUME_MS;
+        if at_ms < earliest || after_ms + MIN_FAULT_MS >= self.params.time_limit_ms {
             return None;
         }
         for planned in &mut self.faults {

@@ -6,10 +6,10 @@ use proptest::prelude::{any, prop_assert, prop_assert_eq, proptest};
 
 use crate::{
     fault::{
-        Fault, Join, Kill, Leave, NEMESES, Nemesis, NodeNumber, Remove, WayBack, Wipe, ZoneDestroy,
+        Fault, Join, Kill, Leave, NEMESES, Nemesis, NodeNumber, Rejoin, Remove, Wipe, ZoneDestroy,
         ZoneKill, ZoneNumber,
     },
-    schedule::{MIN_MEMBERS, Pace, Planned, Schedule, ScheduleError, most_disturbed},
+    schedule::{MIN_MEMBERS, Planned, Schedule, ScheduleError, ScheduleParams, max_nodes_down},
 };
 
 /// Nemeses by their names, between commas.
@@ -17,8 +17,8 @@ fn nemeses(names: &str) -> Vec<&'static Nemesis> {
     names.split(',').map(|name| name.parse().expect("a nemesis")).collect()
 }
 
-fn default_pace() -> Pace {
-    Pace {
+fn default_params() -> ScheduleParams {
+    ScheduleParams {
         nodes: 5,
         zones: 1,
         time_limit_ms: 60_000,
@@ -29,14 +29,14 @@ fn default_pace() -> Pace {
 }
 
 /// Two minutes in which members change as well.
-fn lasting_pace(nodes: usize) -> Pace {
+fn long_params(nodes: usize) -> ScheduleParams {
     let nemeses = nemeses("kill,pause,partition,membership,wipe");
-    Pace { nodes, nemeses, time_limit_ms: 120_000, ..default_pace() }
+    ScheduleParams { nodes, nemeses, time_limit_ms: 120_000, ..default_params() }
 }
 
 #[test]
-fn a_seed_means_this_schedule_for_good() {
-    let schedule = Schedule::generate(7, &default_pace());
+fn the_default_schedule_of_a_seed_is_stable() {
+    let schedule = Schedule::generate(7, &default_params());
     let first: Vec<_> = schedule
         .faults
         .iter()
@@ -54,14 +54,14 @@ fn a_seed_means_this_schedule_for_good() {
 /// Schedules with every nemesis that there was when the hash was taken. It changes only if a seed
 /// means another schedule than before.
 #[test]
-fn a_seed_means_this_schedule_of_all_nemeses_too() {
+fn schedules_with_all_nemeses_are_stable() {
     let names = "kill,pause,partition,membership,wipe,rolling-restart,zone,zone-destroy,\
         disk-full,corrupt,reap,slow";
     let nodes = 6;
     let zones = 3;
     let nemeses = nemeses(names);
-    let pace = Pace { fault_every_ms: 1_500, nodes, zones, nemeses, ..lasting_pace(6) };
-    let texts = (0..20).map(|seed| serde_json::to_string(&Schedule::generate(seed, &pace)));
+    let params = ScheduleParams { fault_every_ms: 1_500, nodes, zones, nemeses, ..long_params(6) };
+    let texts = (0..20).map(|seed| serde_json::to_string(&Schedule::generate(seed, &params)));
     let texts: String = texts.map(|text| text.expect("json")).collect();
     // FNV-1a.
     let hash = texts.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
@@ -73,7 +73,7 @@ fn a_seed_means_this_schedule_of_all_nemeses_too() {
 #[test]
 fn a_default_minute_has_more_than_five_kills_three_partitions_three_pauses() {
     for seed in 0..2_000 {
-        let counts = Schedule::generate(seed, &default_pace()).counts();
+        let counts = Schedule::generate(seed, &default_params()).counts();
         assert!(counts["kill"] > 5, "seed {seed}: {counts:?}");
         assert!(counts["partition"] > 3, "seed {seed}: {counts:?}");
         assert!(counts["pause"] > 3, "seed {seed}: {counts:?}");
@@ -82,7 +82,7 @@ fn a_default_minute_has_more_than_five_kills_three_partitions_three_pauses() {
 
 #[test]
 fn survives_being_saved_and_loaded() {
-    let schedule = Schedule::generate(1, &default_pace());
+    let schedule = Schedule::generate(1, &default_params());
     let text = serde_json::to_string_pretty(&schedule).expect("json");
     assert_eq!(serde_json::from_str::<Schedule>(&text).expect("schedule"), schedule);
 }
@@ -90,7 +90,7 @@ fn survives_being_saved_and_loaded() {
 #[test]
 fn two_minutes_have_every_change_of_the_members() {
     for (seed, nodes) in (0..1_500).map(|seed| (seed, 5 + seed as usize % 3)) {
-        let schedule = Schedule::generate(seed, &lasting_pace(nodes));
+        let schedule = Schedule::generate(seed, &long_params(nodes));
         let any = |is: fn(&Fault) -> bool| schedule.faults.iter().any(|p| is(&p.fault));
         assert!(any(|fault| matches!(fault, Fault::Join(_))), "seed {seed}");
         assert!(any(|fault| matches!(fault, Fault::Leave(_))), "seed {seed}");
@@ -106,8 +106,8 @@ fn a_destroyed_zone_is_a_whole_one_and_the_others_stand() {
     let mut destroyed = 0;
     for seed in 0..300 {
         let nemeses = nemeses("zone,zone-destroy,kill");
-        let pace = Pace { zones: 3, nodes: 6, nemeses, ..lasting_pace(6) };
-        let schedule = Schedule::generate(seed, &pace);
+        let params = ScheduleParams { zones: 3, nodes: 6, nemeses, ..long_params(6) };
+        let schedule = Schedule::generate(seed, &params);
         for planned in &schedule.faults {
             if let Fault::ZoneDestroy(ZoneDestroy { zone, nodes })
             | Fault::ZoneKill(ZoneKill { zone, nodes }) = &planned.fault
@@ -122,9 +122,9 @@ fn a_destroyed_zone_is_a_whole_one_and_the_others_stand() {
 }
 
 #[test]
-fn where_no_disk_may_be_lost_none_is() {
+fn a_zero_budget_loses_no_disk() {
     for seed in 0..200 {
-        let schedule = Schedule::generate(seed, &Pace { may_lose: 0, ..lasting_pace(5) });
+        let schedule = Schedule::generate(seed, &ScheduleParams { may_lose: 0, ..long_params(5) });
         assert!(
             schedule.faults.iter().all(|planned| planned.fault.cost().disks == 0),
             "seed {seed}"
@@ -138,9 +138,12 @@ fn where_no_disk_may_be_lost_none_is() {
 fn a_disk_is_full_once_at_a_time_and_fewer_than_half_are_at_one_moment() {
     let mut together = 0;
     for seed in 0..300 {
-        let pace =
-            Pace { nemeses: nemeses("disk-full,kill"), fault_every_ms: 700, ..default_pace() };
-        let schedule = Schedule::generate(seed, &pace);
+        let params = ScheduleParams {
+            nemeses: nemeses("disk-full,kill"),
+            fault_every_ms: 700,
+            ..default_params()
+        };
+        let schedule = Schedule::generate(seed, &params);
         let is_full = |planned: &&Planned| planned.fault.nemesis().name == "disk-full";
         for planned in schedule.faults.iter().filter(is_full) {
             let at_ms = planned.at_ms;
@@ -149,7 +152,7 @@ fn a_disk_is_full_once_at_a_time_and_fewer_than_half_are_at_one_moment() {
             let full: Vec<_> = active.flat_map(|planned| planned.fault.nodes()).collect();
             let distinct: BTreeSet<_> = full.iter().collect();
             assert_eq!(full.len(), distinct.len(), "seed {seed} at {at_ms} ms: {full:?}");
-            assert!(full.len() <= most_disturbed(5), "seed {seed} at {at_ms} ms: {full:?}");
+            assert!(full.len() <= max_nodes_down(5), "seed {seed} at {at_ms} ms: {full:?}");
             together += usize::from(full.len() == 2);
         }
     }
@@ -160,7 +163,7 @@ fn a_disk_is_full_once_at_a_time_and_fewer_than_half_are_at_one_moment() {
 fn a_damaged_disk_is_a_lost_one_and_takes_turns_with_wiped_ones() {
     for seed in 0..300 {
         let nemeses = nemeses("corrupt,wipe,kill");
-        let schedule = Schedule::generate(seed, &Pace { nemeses, ..lasting_pace(5) });
+        let schedule = Schedule::generate(seed, &ScheduleParams { nemeses, ..long_params(5) });
         let losses = schedule.faults.iter().filter(|planned| planned.fault.cost().disks > 0);
         let names: Vec<_> = losses.map(|planned| planned.fault.nemesis().name).collect();
         assert!(names.len() > 3 && names.iter().zip(&names[1..]).all(|(a, b)| a != b), "{names:?}");
@@ -182,13 +185,13 @@ fn schedule_of(faults: &[(u64, Fault)], quiet_at_ms: &[u64]) -> Schedule {
 
 /// What is said of a schedule that does not fit the default pace.
 fn refusal(schedule: &Schedule) -> String {
-    schedule.check(&default_pace()).expect_err("it does not fit").to_string()
+    schedule.check(&default_params()).expect_err("it does not fit").to_string()
 }
 
 #[test]
 fn a_schedule_for_another_cluster_is_refused() {
     let kill = |node| Fault::from(Kill { node: NodeNumber(node) });
-    let without_losses = Pace { may_lose: 0, ..default_pace() };
+    let without_losses = ScheduleParams { may_lose: 0, ..default_params() };
     schedule_of(&[(1, kill(4))], &[]).check(&without_losses).expect("it fits");
     assert_eq!(
         refusal(&schedule_of(&[(1, kill(5))], &[])),
@@ -199,8 +202,8 @@ fn a_schedule_for_another_cluster_is_refused() {
         "fault 1 ends at 60100 ms, after the time limit of 60000 ms"
     );
     for (nodes, zones, named) in [(4, 1, "4 in 1"), (6, 1, "6 in 1"), (5, 3, "5 in 3")] {
-        let pace = Pace { nodes, zones, ..default_pace() };
-        let said = schedule_of(&[], &[]).check(&pace).expect_err("another shape");
+        let params = ScheduleParams { nodes, zones, ..default_params() };
+        let said = schedule_of(&[], &[]).check(&params).expect_err("another shape");
         assert_eq!(said.to_string(), format!("it is for 5 nodes in 1 zones, not for {named}"));
     }
     let join = Fault::from(Join { node: NodeNumber(5), zone: ZoneNumber(0) });
@@ -214,11 +217,11 @@ fn a_schedule_for_another_cluster_is_refused() {
 
 #[test]
 fn a_second_lost_disk_needs_a_quiet_point() {
-    let wipe = Wipe { node: NodeNumber(0), way: WayBack::Replace }.into();
+    let wipe = Wipe { node: NodeNumber(0), way: Rejoin::Replace }.into();
     let remove = Remove { node: NodeNumber(1), returns: true }.into();
     let faults = [(1_000, wipe), (2_000, remove)];
-    schedule_of(&faults, &[1_700]).check(&default_pace()).expect("quiet in between");
-    let two_may_be_lost = Pace { may_lose: 2, ..default_pace() };
+    schedule_of(&faults, &[1_700]).check(&default_params()).expect("quiet in between");
+    let two_may_be_lost = ScheduleParams { may_lose: 2, ..default_params() };
     schedule_of(&faults, &[]).check(&two_may_be_lost).expect("it fits");
     for quiet_at_ms in [&[][..], &[500], &[2_800]] {
         assert_eq!(
@@ -234,10 +237,10 @@ fn a_second_lost_disk_needs_a_quiet_point() {
 fn three_members_stay() {
     let leave = |node| (1_000 * node as u64, Leave { node: NodeNumber(node) }.into());
     let schedule = schedule_of(&[leave(0), leave(1)], &[]);
-    schedule.check(&default_pace()).expect("three are left");
+    schedule.check(&default_params()).expect("three are left");
     let smaller = Schedule { nodes: 4, ..schedule };
     assert!(matches!(
-        smaller.check(&Pace { nodes: 4, ..default_pace() }),
+        smaller.check(&ScheduleParams { nodes: 4, ..default_params() }),
         Err(ScheduleError::TooFewMembers { number: 2, left: 2 })
     ));
 }
@@ -260,7 +263,7 @@ fn members(schedule: &Schedule, at_ms: u64) -> usize {
 
 proptest! {
     #[test]
-    fn every_schedule_keeps_what_the_promise_asks(
+    fn every_schedule_stays_within_the_fault_budget(
         seed in any::<u64>(),
         nodes in 1_usize..9,
         zones in 1_usize..4,
@@ -269,17 +272,17 @@ proptest! {
         may_lose in 0_usize..3,
         nemeses in proptest::sample::subsequence(NEMESES.to_vec(), 0..=NEMESES.len()),
     ) {
-        let pace = Pace { nodes, zones, time_limit_ms, nemeses, fault_every_ms, may_lose };
-        let schedule = Schedule::generate(seed, &pace);
-        prop_assert_eq!(&schedule, &Schedule::generate(seed, &pace));
-        let checked = schedule.check(&pace);
+        let params = ScheduleParams { nodes, zones, time_limit_ms, nemeses, fault_every_ms, may_lose };
+        let schedule = Schedule::generate(seed, &params);
+        prop_assert_eq!(&schedule, &Schedule::generate(seed, &params));
+        let checked = schedule.check(&params);
         prop_assert!(checked.is_ok(), "{:?}", checked);
         prop_assert!(schedule.faults.is_sorted_by_key(|planned| planned.at_ms));
         for planned in &schedule.faults {
-            prop_assert!(pace.nemeses.contains(&planned.fault.nemesis()));
+            prop_assert!(params.nemeses.contains(&planned.fault.nemesis()));
             let (mut busy, count) = disturbed(&schedule, planned.at_ms);
-            let most = most_disturbed(members(&schedule, planned.at_ms));
-            prop_assert!(count <= most, "{:?} of {}: {:?}", busy, most, planned);
+            let max = max_nodes_down(members(&schedule, planned.at_ms));
+            prop_assert!(count <= max, "{:?} of {}: {:?}", busy, max, planned);
             busy.sort_unstable();
             busy.dedup();
             prop_assert_eq!(busy.len(), disturbed(&schedule, planned.at_ms).0.len());
@@ -293,8 +296,8 @@ proptest! {
 
 #[test]
 fn different_seeds_give_different_schedules() {
-    let pace = default_pace();
-    assert_ne!(Schedule::generate(1, &pace).faults, Schedule::generate(2, &pace).faults);
+    let params = default_params();
+    assert_ne!(Schedule::generate(1, &params).faults, Schedule::generate(2, &params).faults);
 }
 
 /// Short campaigns are to prove something too: see `campaign/evidence.rs`.
@@ -304,15 +307,17 @@ fn every_nemesis_acts_however_short_the_time() {
     for (names, time_limit_ms) in [("kill", 3_000), ("kill,pause,partition", 8_000), (all, 60_000)]
     {
         for seed in 0..500 {
-            let pace = Pace { nemeses: nemeses(names), time_limit_ms, ..default_pace() };
-            let schedule = Schedule::generate(seed, &pace);
-            assert_eq!(schedule.nemeses(), pace.nemeses, "seed {seed}: {:?}", schedule.counts());
+            let params =
+                ScheduleParams { nemeses: nemeses(names), time_limit_ms, ..default_params() };
+            let schedule = Schedule::generate(seed, &params);
+            assert_eq!(schedule.nemeses(), params.nemeses, "seed {seed}: {:?}", schedule.counts());
         }
     }
 }
 
 #[test]
 fn a_second_has_no_room_for_a_fault() {
-    let pace = Pace { nemeses: nemeses("kill"), time_limit_ms: 1_000, ..default_pace() };
-    assert_eq!(Schedule::generate(1, &pace).faults, []);
+    let params =
+        ScheduleParams { nemeses: nemeses("kill"), time_limit_ms: 1_000, ..default_params() };
+    assert_eq!(Schedule::generate(1, &params).faults, []);
 }

@@ -16,8 +16,8 @@ use cartwheel_simulator::{
 use uuid::Uuid;
 
 use super::{
-    Batch, Failure, Future, Played, Scenario, Seed, Shrinking, Summary, bench::bench, kill_all,
-    play, play_batch, tell,
+    Batch, Failure, Fork, Played, Scenario, Seed, Shrinking, Summary, bench::bench, explain,
+    kill_all, play, play_batch,
 };
 use crate::progress::{Progress, say};
 
@@ -41,7 +41,7 @@ pub struct SimulateArgs {
     pub seed: Option<u64>,
     /// Play the seed in another future from a moment on, as failures name it
     #[arg(long, value_name = "US:NUMBER", requires = "seed")]
-    pub future: Option<Future>,
+    pub future: Option<Fork>,
     /// Play a saved scenario again, whatever a seed stands for by now
     #[arg(long, value_name = "FILE")]
     pub replay: Option<PathBuf>,
@@ -138,12 +138,12 @@ pub fn run(args: &SimulateArgs) -> anyhow::Result<u8> {
     let within = args.within;
     let batch = Batch { seeds, shard, jobs, within, rules };
     let mut progress = Progress::new(args.within);
-    let mut told = 0;
+    let mut reported = 0;
     let summary = play_batch(&batch, |summary| {
-        for (seed, failure) in &summary.failures[told..] {
+        for (seed, failure) in &summary.failures[reported..] {
             say(&format!("{}: {failure}", args.again(*seed)));
         }
-        told = summary.failures.len();
+        reported = summary.failures.len();
         progress.at(summary.took, || {
             format!("{} clusters, {} failed", summary.clusters, summary.failures.len())
         });
@@ -220,7 +220,7 @@ impl SimulateArgs {
         };
         say(&format!("{} fails after {lasted:.1} s", self.again(seed)));
         let (smallest, failure) = shrink(scenario, &played, failure, rules);
-        say(tell(&smallest, &failure, rules).trim_end());
+        say(explain(&smallest, &failure, rules).trim_end());
         if let Some(name) = &self.as_test {
             let path = save_as(Path::new(REGRESSIONS), name, &smallest)?;
             say(&format!("  test     cargo test --test seeds, which plays {}", path.display()));
@@ -253,9 +253,9 @@ fn shrink(
 }
 
 /// Saves a scenario under a name.
-pub(super) fn save_as(folder: &Path, name: &str, scenario: &Scenario) -> anyhow::Result<PathBuf> {
-    fs::create_dir_all(folder).with_context(|| folder.display().to_string())?;
-    let path = folder.join(format!("{name}.json"));
+pub(super) fn save_as(dir: &Path, name: &str, scenario: &Scenario) -> anyhow::Result<PathBuf> {
+    fs::create_dir_all(dir).with_context(|| dir.display().to_string())?;
+    let path = dir.join(format!("{name}.json"));
     let text = serde_json::to_string_pretty(scenario)? + "\n";
     fs::write(&path, text).with_context(|| path.display().to_string())?;
     Ok(path)

@@ -18,8 +18,8 @@ pub(super) fn bench() -> String {
     speeds.sort_by(f64::total_cmp);
     let least = speeds[0];
     let middle = speeds[speeds.len() / 2];
-    let most = speeds[speeds.len() - 1];
-    format!("{middle:.0} × real time on one thread ({least:.0} to {most:.0} in {RUNS} runs)")
+    let max = speeds[speeds.len() - 1];
+    format!("{middle:.0} × real time on one thread ({least:.0} to {max:.0} in {RUNS} runs)")
 }
 
 fn measure(seed: u64) -> f64 {

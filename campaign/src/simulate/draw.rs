@@ -13,7 +13,7 @@ use crate::{
     driver::majority,
     fault::{NEMESES, Need, Nemesis},
     rng::Rng,
-    schedule::{Pace, Schedule},
+    schedule::{Schedule, ScheduleParams},
     simulate::cluster::Reaping,
     workload::Workload,
 };
@@ -36,7 +36,7 @@ const LIMITS: [(&str, u64); 7] = [
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Storm {
     Reaping,
-    Mending,
+    Repairing,
     Changing,
 }
 
@@ -46,11 +46,11 @@ impl Scenario {
         let mut scenario = Self::draw_scheduled(seed);
         let mut rng = Rng::of(seed, STREAM + 1);
         match rng.below(16) {
-            0 | 1 => scenario.aim_at_reaping(&mut rng),
-            2 | 3 => scenario.aim_at_mending(&mut rng),
-            4 | 5 => scenario.aim_at_changes(&mut rng),
+            0 | 1 => scenario.target_reaping(&mut rng),
+            2 | 3 => scenario.target_repair(&mut rng),
+            4 | 5 => scenario.target_layout_changes(&mut rng),
             6 => scenario.make_owners_late(&mut rng),
-            7 => scenario.aim_at_sources(&mut rng),
+            7 => scenario.target_sources(&mut rng),
             _ => {}
         }
         scenario
@@ -79,8 +79,8 @@ impl Scenario {
             storm.raise(&mut cluster, &mut clients, &mut rng);
         }
         let nemeses = storm.map_or(&[][..], Storm::nemeses);
-        let pace = if storm.is_some() { 600 } else { 2_000 };
-        let schedule = draw_schedule(seed, [nodes, zones], n, nemeses, pace, &mut rng);
+        let max_interval_ms = if storm.is_some() { 600 } else { 2_000 };
+        let schedule = draw_schedule(seed, [nodes, zones], n, nemeses, max_interval_ms, &mut rng);
         Self { seed, future: None, cluster, clients, schedule, operations: None }
     }
 }
@@ -90,7 +90,7 @@ impl Storm {
     fn draw(rng: &mut Rng) -> Option<Self> {
         match rng.below(6) {
             0 => Some(Self::Reaping),
-            1 => Some(Self::Mending),
+            1 => Some(Self::Repairing),
             2 => Some(Self::Changing),
             _ => None,
         }
@@ -100,7 +100,7 @@ impl Storm {
     fn nemeses(self) -> &'static [&'static str] {
         match self {
             Self::Reaping => &[],
-            Self::Mending => &["corrupt", "kill", "partition", "pause"],
+            Self::Repairing => &["corrupt", "kill", "partition", "pause"],
             Self::Changing => &["membership", "kill", "partition", "pause", "wipe"],
         }
     }
@@ -129,9 +129,9 @@ impl Storm {
 
 fn draw_cluster(n: u8, has_zones: bool, rng: &mut Rng) -> ClusterPlan {
     let mut limits = BTreeMap::new();
-    for (name, most) in LIMITS {
+    for (name, max) in LIMITS {
         if rng.chance(0.5) {
-            limits.insert(name.to_owned(), rng.between(1, most) as usize);
+            limits.insert(name.to_owned(), rng.between(1, max) as usize);
         }
     }
     // From a stream of its own, so that all else stays what a seed has drawn before.
@@ -176,14 +176,14 @@ fn draw_cluster(n: u8, has_zones: bool, rng: &mut Rng) -> ClusterPlan {
     }
 }
 
-/// The schedule, of the nemeses of these names or, if there are none, of any. `slowest_ms` is the
+/// The schedule, of the nemeses of these names or, if there are none, of any. `max_interval_ms` is the
 /// longest time between two faults on average.
 fn draw_schedule(
     seed: u64,
     [nodes, zones]: [usize; 2],
     n: u8,
     only: &[&str],
-    slowest_ms: u64,
+    max_interval_ms: u64,
     rng: &mut Rng,
 ) -> Schedule {
     let copies = usize::from(majority(n)).min(if zones > 1 { zones } else { nodes });
@@ -200,14 +200,14 @@ fn draw_schedule(
     let mut nemeses: Vec<&'static Nemesis> = NEMESES.iter().filter(may_act).copied().collect();
     rng.shuffle(&mut nemeses);
     nemeses.truncate(rng.between(1, 5) as usize);
-    let pace = Pace {
+    let params = ScheduleParams {
         nodes,
         zones,
         time_limit_ms: rng.between(4, 16) * 1_000,
         nemeses,
-        fault_every_ms: rng.between(200, slowest_ms),
+        fault_every_ms: rng.between(200, max_interval_ms),
         // The members that are left must be able to agree that the lost ones are replaced.
         may_lose: (copies - 1).min(if zones > 1 { (zones - 1) / 2 } else { (nodes - 2) / 2 }),
     };
-    Schedule::generate(seed, &pace)
+    Schedule::generate(seed, &params)
 }

@@ -18,7 +18,7 @@ const FUTURES: u64 = 10;
 const HALVINGS: u32 = 7;
 
 /// Tells the story of a scenario that fails.
-pub fn tell(scenario: &Scenario, failure: &Failure, rules: Rules) -> String {
+pub fn explain(scenario: &Scenario, failure: &Failure, rules: Rules) -> String {
     let mut story = String::new();
     let mut line = |head: &str, text: &str| {
         // Writing to a string cannot fail.
@@ -27,11 +27,15 @@ pub fn tell(scenario: &Scenario, failure: &Failure, rules: Rules) -> String {
     line("failure", &failure.to_string());
     line("", failure.kind.meaning());
     let played = play_watching(scenario, rules, failure.subject.clone());
-    if !played.life.is_empty() {
-        let skipped = played.life.len().saturating_sub(MAX_LINES);
+    if !played.entry_events.is_empty() {
+        let skipped = played.entry_events.len().saturating_sub(MAX_LINES);
         let what = "what became of it, node by node";
         line("life", &if skipped == 0 { what.to_owned() } else { format!("{what}, at last") });
-        played.life.iter().skip(skipped).for_each(|life| line("", &life.to_string()));
+        played
+            .entry_events
+            .iter()
+            .skip(skipped)
+            .for_each(|entry_events| line("", &entry_events.to_string()));
     } else {
         line("nodes", "at the end");
         played.nodes.iter().for_each(|node| line("", node));
@@ -40,7 +44,8 @@ pub fn tell(scenario: &Scenario, failure: &Failure, rules: Rules) -> String {
         line("steps", "the last ones about its key: what nodes received, stored and answered");
         played.steps.iter().for_each(|step| line("", step));
     }
-    if let Some(Decided { at, from_start }) = find_decided(scenario, failure, played.lasted, rules)
+    if let Some(TurningPoint { at, from_start }) =
+        find_turning_point(scenario, failure, played.lasted, rules)
     {
         let seconds = at.as_secs_f64();
         let text = "fails whatever is late or lost from then on";
@@ -80,7 +85,7 @@ fn actions(scenario: &Scenario) -> Vec<String> {
 
 /// The first moment after which most futures fail.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-struct Decided {
+struct TurningPoint {
     /// The moment.
     at: Duration,
     /// How many of ten futures fail from the very beginning.
@@ -89,12 +94,12 @@ struct Decided {
 
 /// Finds the moment that decided. `None` if nothing that is random has a part in the failure: then
 /// all futures fail from the beginning.
-fn find_decided(
+fn find_turning_point(
     scenario: &Scenario,
     failure: &Failure,
     lasted: Duration,
     rules: Rules,
-) -> Option<Decided> {
+) -> Option<TurningPoint> {
     let fails = |at_us: u64| {
         let futures = (1..=FUTURES).filter(|future| {
             let played = play_in_future(scenario, rules, (at_us, scenario.seed ^ (future << 40)));
@@ -116,5 +121,5 @@ fn find_decided(
             open = middle;
         }
     }
-    Some(Decided { at: Duration::from_micros(decided), from_start })
+    Some(TurningPoint { at: Duration::from_micros(decided), from_start })
 }

@@ -20,10 +20,10 @@ mod targeted;
 use args::save_as;
 pub use args::{SeedRange, SimulateArgs, run};
 pub use cluster::{Covered, Moments, Reaping, SimulatedCluster};
-pub use explain::tell;
+pub use explain::explain;
 pub use mutants::{Kill, kill_all};
 pub use play::{Failure, Kind, Played, play, play_watching};
-pub use scenario::{ClientPlan, ClusterPlan, Future, Scenario};
+pub use scenario::{ClientPlan, ClusterPlan, Fork, Scenario};
 pub use seeds::{Batch, Seed, Summary, play_batch};
 pub use shrink::Shrinking;
 

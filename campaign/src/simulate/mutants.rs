@@ -29,13 +29,13 @@ pub struct Kill {
     pub smallest: Option<(Scenario, Failure)>,
 }
 
-/// Tries mutants with up to `most` seeds in each batch, on several threads. `told` is given each
+/// Tries mutants with up to `max` seeds in each batch, on several threads. `on_progress` is given each
 /// result as it comes.
 pub fn kill_all(
     mutants: &[Mutant],
-    most: u64,
+    max: u64,
     jobs: usize,
-    told: impl Fn(&Kill) + Sync,
+    on_progress: impl Fn(&Kill) + Sync,
 ) -> Vec<Kill> {
     let left = Mutex::new(mutants.iter());
     let kills = Mutex::new(Vec::new());
@@ -46,8 +46,8 @@ pub fn kill_all(
                     let next = left.lock().unwrap_or_else(PoisonError::into_inner).next();
                     let Some(mutant) = next else { return };
                     let Ok(rules) = Rules::with_mutant(Some(*mutant)) else { return };
-                    let kill = kill(*mutant, rules, most);
-                    told(&kill);
+                    let kill = kill(*mutant, rules, max);
+                    on_progress(&kill);
                     kills.lock().unwrap_or_else(PoisonError::into_inner).push(kill);
                 }
             });
@@ -58,17 +58,17 @@ pub fn kill_all(
     kills
 }
 
-fn kill(mutant: Mutant, rules: Rules, most: u64) -> Kill {
+fn kill(mutant: Mutant, rules: Rules, max: u64) -> Kill {
     let mut took = Vec::new();
     let mut first = None;
     for batch in 0..BATCHES {
-        let seeds = batch * APART..batch * APART + most;
+        let seeds = batch * APART..batch * APART + max;
         let found = seeds.clone().find_map(|seed| {
             let scenario = Scenario::draw(seed);
             let played = play(&scenario, rules);
             played.failure.is_some().then_some((scenario, played))
         });
-        took.push(found.as_ref().map_or(most, |(found, _)| found.seed - seeds.start + 1));
+        took.push(found.as_ref().map_or(max, |(found, _)| found.seed - seeds.start + 1));
         if found.is_none() && batch == 0 {
             return Kill { mutant, seeds: None, smallest: None };
         }
@@ -103,8 +103,8 @@ impl Kill {
     ///
     /// # Errors
     /// The file cannot be written.
-    pub fn save(&self, folder: &Path) -> anyhow::Result<()> {
+    pub fn save(&self, dir: &Path) -> anyhow::Result<()> {
         let Some((scenario, _)) = &self.smallest else { return Ok(()) };
-        save_as(folder, self.mutant.name(), scenario).map(drop)
+        save_as(dir, self.mutant.name(), scenario).map(drop)
     }
 }

@@ -8,7 +8,7 @@ use std::{
 
 use cartwheel_checker::{Event, EventType, Value, Verdict, writable};
 use cartwheel_simulator::{
-    Cluster as Simulation, Counts, Life, Property, Settings, Subject, protocol::rules::Rules,
+    Cluster as Simulation, Counts, EntryEvent, Property, Settings, Subject, protocol::rules::Rules,
 };
 
 use super::{Scenario, subject};
@@ -41,7 +41,7 @@ pub struct Played {
     /// What each node was about at the end.
     pub nodes: Vec<String>,
     /// The life of the entry that was watched.
-    pub life: Vec<Life>,
+    pub entry_events: Vec<EntryEvent>,
     /// The last steps that had to do with its key.
     pub steps: Vec<String>,
 }
@@ -121,19 +121,19 @@ fn play_with(scenario: &Scenario, settings: Settings, subject: Option<Subject>) 
     let stop = &Stop::default();
     let gate = &Gate::default();
     let campaign = Campaign { cluster: &cluster, plan, recorder: &recorder, stop, gate, epoch };
-    let driven = catch_unwind(AssertUnwindSafe(|| cluster.run(campaign.drive())));
+    let run = catch_unwind(AssertUnwindSafe(|| cluster.run(campaign.drive())));
     let history = recorder.into_history();
     let mut faults = Vec::new();
-    let failure = match driven {
+    let failure = match run {
         Err(panic) => {
             let text = panic.downcast_ref::<String>().cloned();
             let text = text.or_else(|| panic.downcast_ref::<&str>().map(ToString::to_string));
             Some(Failure::new(Kind::Panic, text.unwrap_or_default()))
         }
         Ok(None) => violation(&cluster),
-        Ok(Some(driven)) => {
-            faults = driven.faults.into_iter().collect();
-            judge(scenario, &history, &driven.final_phase.missing).or_else(|| mishap(&cluster))
+        Ok(Some(run)) => {
+            faults = run.faults.into_iter().collect();
+            judge(scenario, &history, &run.final_phase.missing).or_else(|| mishap(&cluster))
         }
     };
     let simulation = cluster.simulation();
@@ -141,7 +141,7 @@ fn play_with(scenario: &Scenario, settings: Settings, subject: Option<Subject>) 
     let is_gone = failure.as_ref().is_some_and(|failure: &Failure| {
         !matches!(failure.kind, Kind::Stale | Kind::Denied | Kind::Violation(_))
     });
-    let steps = if is_gone && !simulation.life().is_empty() {
+    let steps = if is_gone && !simulation.entry_events().is_empty() {
         simulation.steps_to_last_change().map(str::to_owned).collect()
     } else {
         simulation.last_steps().map(str::to_owned).collect()
@@ -156,7 +156,7 @@ fn play_with(scenario: &Scenario, settings: Settings, subject: Option<Subject>) 
         trace: simulation.trace(),
         history,
         nodes: simulation.describe(),
-        life: simulation.life().to_vec(),
+        entry_events: simulation.entry_events().to_vec(),
         steps,
     }
 }

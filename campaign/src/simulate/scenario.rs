@@ -29,7 +29,7 @@ pub struct Scenario {
     pub seed: u64,
     /// Another future than the one that the seed has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub future: Option<Future>,
+    pub future: Option<Fork>,
     /// The nodes.
     pub cluster: ClusterPlan,
     /// The clients.
@@ -44,7 +44,7 @@ pub struct Scenario {
 /// Another future: from a moment on delays, losses and crashes follow from a number of its own.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(deny_unknown_fields)]
-pub struct Future {
+pub struct Fork {
     /// The moment, in microseconds.
     pub from_us: u64,
     /// The number.
@@ -140,13 +140,13 @@ pub struct ClientPlan {
     pub strict: u8,
 }
 
-impl fmt::Display for Future {
+impl fmt::Display for Fork {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}", self.from_us, self.number)
     }
 }
 
-impl FromStr for Future {
+impl FromStr for Fork {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -158,7 +158,7 @@ impl FromStr for Future {
 }
 
 /// The number of clients that ask their own node and no other.
-const STUBBORN: u64 = 1;
+const PINNED_CLIENTS: u64 = 1;
 
 impl Scenario {
     /// The cluster to simulate.
@@ -218,7 +218,7 @@ impl Scenario {
                 strict: f64::from(clients.strict) / 100.0,
                 ..Mix::default()
             },
-            stubborn: STUBBORN,
+            pinned_clients: PINNED_CLIENTS,
             carts: clients.carts,
             cart_size: clients.cart_size,
             operations: operations.clone(),
@@ -229,7 +229,7 @@ impl Scenario {
             // The network stays as bad as it is. Reaping page by page, one key each, takes minutes.
             quiet_within: Duration::from_secs(900),
             nemeses: schedule.nemeses(),
-            fewest_additions: 1,
+            min_additions: 1,
             awaited_additions: 0,
             schedule: schedule.clone(),
         }
@@ -245,7 +245,8 @@ impl Scenario {
     /// The same with the operations that its clients were seen to make.
     #[must_use]
     pub fn with_history(&self, events: &[cartwheel_checker::Event]) -> Self {
-        let operations = PlannedOperation::of_history(events, self.clients.concurrency, STUBBORN);
+        let operations =
+            PlannedOperation::of_history(events, self.clients.concurrency, PINNED_CLIENTS);
         Self { operations: Some(operations), ..self.clone() }
     }
 }

@@ -21,7 +21,7 @@ use cartwheel_simulator::{
     protocol::{Way, rules::Rules},
 };
 
-use super::{Failure, Future, Kind, Played, Scenario, play};
+use super::{Failure, Fork, Kind, Played, Scenario, play};
 use crate::{
     fault::{NEMESES, Need},
     simulate::cluster::{Covered, Moments},
@@ -67,7 +67,7 @@ pub struct Seed {
     /// The seed.
     pub number: u64,
     /// The future.
-    pub future: Option<Future>,
+    pub future: Option<Fork>,
 }
 
 /// One in so many clusters is rare.
@@ -109,8 +109,8 @@ struct Result {
     failure: Option<Failure>,
 }
 
-/// Plays a batch. `told` is given the summary so far after each cluster.
-pub fn play_batch(batch: &Batch, mut told: impl FnMut(&Summary)) -> Summary {
+/// Plays a batch. `on_progress` is given the summary so far after each cluster.
+pub fn play_batch(batch: &Batch, mut on_progress: impl FnMut(&Summary)) -> Summary {
     let began = Instant::now();
     let mut summary = Summary::default();
     let (shard, shards) = batch.shard;
@@ -137,7 +137,7 @@ pub fn play_batch(batch: &Batch, mut told: impl FnMut(&Summary)) -> Summary {
                     let _ = sender.send(result);
                     for number in 1..=FUTURES {
                         let Some(from_us) = rare else { break };
-                        let future = Some(Future { from_us, number });
+                        let future = Some(Fork { from_us, number });
                         let _ = sender.send(play_seed(Seed { future, ..seed }, batch.rules));
                     }
                 }
@@ -147,7 +147,7 @@ pub fn play_batch(batch: &Batch, mut told: impl FnMut(&Summary)) -> Summary {
         for result in results {
             summary.add(result);
             summary.took = began.elapsed();
-            told(&summary);
+            on_progress(&summary);
         }
     });
     summary.failures.sort_by_key(|(seed, _)| *seed);

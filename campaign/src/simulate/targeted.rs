@@ -9,14 +9,14 @@ use super::Scenario;
 use crate::{
     fault::{Fault, Leave, NEMESES, NodeNumber, Remove},
     rng::Rng,
-    schedule::{Pace, Planned, Schedule},
+    schedule::{Planned, Schedule, ScheduleParams},
     simulate::cluster::Reaping,
     workload::Workload,
 };
 
 impl Scenario {
     /// Reap rounds follow each other closely, among late messages, restarts and nodes that drain.
-    pub(super) fn aim_at_reaping(&mut self, rng: &mut Rng) {
+    pub(super) fn target_reaping(&mut self, rng: &mut Rng) {
         let mut adversary = self.make_small(rng);
         adversary.jam_ppm /= 2;
         adversary.starves = false;
@@ -32,7 +32,7 @@ impl Scenario {
     }
 
     /// Records are damaged while strict writes to them are under way.
-    pub(super) fn aim_at_mending(&mut self, rng: &mut Rng) {
+    pub(super) fn target_repair(&mut self, rng: &mut Rng) {
         let mut adversary = self.make_small(rng);
         adversary.damage_ppm = rng.between(5_000, 100_000);
         adversary.change_ppm = sometimes(0.4, 10_000, rng);
@@ -43,7 +43,7 @@ impl Scenario {
     }
 
     /// The layout changes again and again, while voters crash.
-    pub(super) fn aim_at_changes(&mut self, rng: &mut Rng) {
+    pub(super) fn target_layout_changes(&mut self, rng: &mut Rng) {
         let mut adversary = self.make_small(rng);
         adversary.change_ppm = rng.between(2_000, 30_000);
         adversary.crash_ppm = sometimes(0.5, 400_000, rng);
@@ -55,7 +55,7 @@ impl Scenario {
     }
 
     /// The sources of catching up and mending are few: one is enough, or one goes for good.
-    pub(super) fn aim_at_sources(&mut self, rng: &mut Rng) {
+    pub(super) fn target_sources(&mut self, rng: &mut Rng) {
         let mut adversary = self.make_small(rng);
         self.plan_faults(1, &[], rng);
         let nodes = self.schedule.nodes;
@@ -138,7 +138,7 @@ impl Scenario {
     /// Draws a schedule of these nemeses that loses no disk.
     fn plan_faults(&mut self, zones: usize, names: &[&str], rng: &mut Rng) {
         let nemeses = NEMESES.iter().filter(|nemesis| names.contains(&nemesis.name));
-        let pace = Pace {
+        let params = ScheduleParams {
             nodes: rng.between(4, 5) as usize,
             zones,
             time_limit_ms: rng.between(4, 12) * 1_000,
@@ -146,11 +146,11 @@ impl Scenario {
             fault_every_ms: rng.between(500, 2_000),
             may_lose: 0,
         };
-        self.schedule = Schedule::generate(self.seed, &pace);
+        self.schedule = Schedule::generate(self.seed, &params);
     }
 }
 
-/// With this probability a number up to `most`, and else zero.
-fn sometimes(probability: f64, most: u64, rng: &mut Rng) -> u64 {
-    if rng.chance(probability) { rng.between(1, most) } else { 0 }
+/// With this probability a number up to `max`, and else zero.
+fn sometimes(probability: f64, max: u64, rng: &mut Rng) -> u64 {
+    if rng.chance(probability) { rng.between(1, max) } else { 0 }
 }

@@ -9,7 +9,7 @@ use crate::workload::Workload;
 const SEEDS: u64 = 12;
 
 #[test]
-fn clusters_keep_their_promise_whatever_a_seed_does_to_them() {
+fn the_first_seeds_pass() {
     let batch = Batch {
         seeds: 0..SEEDS,
         shard: (0, 1),
@@ -56,7 +56,7 @@ fn a_quiet_point_is_reached_although_nodes_reap_on_a_close_schedule() {
 
 /// Where the last write wins additions are lost: the control that shows that losses are noticed.
 #[test]
-fn a_lost_addition_is_noticed_shrunk_told_and_found_again_in_its_file() {
+fn a_lost_addition_is_detected_shrunk_explained_and_replayed() {
     let mut scenario = Scenario::draw_scheduled(1);
     scenario.clients.workload = Workload::LwwCart;
     scenario.clients.carts = 1;
@@ -75,6 +75,6 @@ fn a_lost_addition_is_noticed_shrunk_told_and_found_again_in_its_file() {
     let text = serde_json::to_string(&shrinking.scenario).expect("it is data");
     let read: Scenario = serde_json::from_str(&text).expect("it was written so");
     assert_eq!(read, shrinking.scenario);
-    let story = tell(&read, &shrinking.failure, Rules::sound());
+    let story = explain(&read, &shrinking.failure, Rules::sound());
     assert!(story.contains("takes it in") && story.contains("adds"), "{story}");
 }

@@ -7,7 +7,7 @@ use cartwheel_checker::cart::{CartValue, Item};
 
 use crate::{
     cluster::{Action, Answer, CallError, Cluster},
-    workload::{Manner, unexpected},
+    workload::{CallOptions, unexpected},
 };
 
 /// Changes a cart. Only the put can leave the outcome unknown.
@@ -15,13 +15,13 @@ pub(super) async fn change(
     cluster: &dyn Cluster,
     bucket: &str,
     operation: &CartValue,
-    manner: Manner,
+    options: CallOptions,
 ) -> Result<(), CallError> {
     let cart = operation.cart();
     let began = cluster.now();
     let nothing_yet = |error: CallError| CallError { definite: true, ..error };
     let answer =
-        cluster.call(manner.call(bucket, cart, Action::Read)).await.map_err(nothing_yet)?;
+        cluster.call(options.call(bucket, cart, Action::Read)).await.map_err(nothing_yet)?;
     let Answer::Register { values, context, .. } = answer else {
         return Err(nothing_yet(unexpected("a register was read and something else answered")));
     };
@@ -36,9 +36,9 @@ pub(super) async fn change(
     items.extend(add.cloned());
     let value = write(&items).into_bytes();
     // Both halves of the operation share one timeout.
-    let left = manner.timeout.saturating_sub(cluster.now().saturating_sub(began));
-    let manner = Manner { timeout: left, ..manner };
-    cluster.call(manner.call(bucket, cart, Action::Put { context, value })).await.map(|_| ())
+    let left = options.timeout.saturating_sub(cluster.now().saturating_sub(began));
+    let options = CallOptions { timeout: left, ..options };
+    cluster.call(options.call(bucket, cart, Action::Put { context, value })).await.map(|_| ())
 }
 
 /// Merges siblings: every addition that one of them holds, once, by add_id.
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_carts_are_noticed() {
+    fn corrupt_carts_are_rejected() {
         for bad in ["a\tmilk\n", "a\tmilk\tmany\n", "a\tmilk\t1\tmore\n"] {
             assert!(merge(&[bad.as_bytes().to_vec()]).is_err(), "{bad:?}");
         }

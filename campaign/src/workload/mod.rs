@@ -64,7 +64,7 @@ pub enum Workload {
 
 /// The circumstances of a client's requests.
 #[derive(Clone, Copy, Debug)]
-pub struct Manner {
+pub struct CallOptions {
     /// The node that is asked first; `None` leaves the choice to the client library.
     pub node: Option<NodeNumber>,
     /// Whether no other node is asked if that one fails.
@@ -120,19 +120,19 @@ impl Workload {
         self,
         cluster: &dyn Cluster,
         operation: &CartValue,
-        manner: Manner,
+        options: CallOptions,
     ) -> Result<CartValue, CallError> {
         if let CartValue::Read { cart, .. } = operation {
-            let shown = self.show(cluster, cart, Action::Read, manner).await?;
+            let shown = self.show(cluster, cart, Action::Read, options).await?;
             return Ok(CartValue::Read { cart: cart.clone(), items: Some(shown.items) });
         }
         match self {
             Self::Cart | Self::DynamodbCart => {
                 let action = cart_change(operation);
-                cluster.call(manner.call(self.bucket(), operation.cart(), action)).await?;
+                cluster.call(options.call(self.bucket(), operation.cart(), action)).await?;
             }
             Self::PaperCart | Self::LwwCart => {
-                blob::change(cluster, self.bucket(), operation, manner).await?;
+                blob::change(cluster, self.bucket(), operation, options).await?;
             }
         }
         Ok(operation.clone())
@@ -147,10 +147,10 @@ impl Workload {
         cluster: &dyn Cluster,
         cart: &str,
         action: Action,
-        manner: Manner,
+        options: CallOptions,
     ) -> Result<Shown, CallError> {
         let definite = |error: CallError| CallError { definite: true, ..error };
-        let call = manner.call(self.bucket(), cart, action);
+        let call = options.call(self.bucket(), cart, action);
         match cluster.call(call).await.map_err(definite)? {
             Answer::Cart { items, copy } => Ok(Shown { items, copy }),
             Answer::Register { values, copy, .. } => {
@@ -161,7 +161,7 @@ impl Workload {
     }
 }
 
-impl Manner {
+impl CallOptions {
     /// A call in this manner.
     pub fn call(&self, bucket: &str, key: &str, action: Action) -> Call {
         let quorum = match &action {

@@ -10,10 +10,10 @@ use crate::{
         fake::{FakeCluster, Flaws},
     },
     fault::NodeNumber,
-    workload::{Manner, Workload},
+    workload::{CallOptions, Workload},
 };
 
-const MANNER: Manner = Manner {
+const OPTIONS: CallOptions = CallOptions {
     node: None,
     only: false,
     strict: false,
@@ -32,7 +32,7 @@ fn add(add_id: &str) -> CartValue {
 
 async fn shown(workload: Workload, cluster: &FakeCluster) -> Vec<Item> {
     let read = CartValue::Read { cart: "c".to_owned(), items: None };
-    let answer = workload.execute(cluster, &read, MANNER).await.expect("a read");
+    let answer = workload.execute(cluster, &read, OPTIONS).await.expect("a read");
     let CartValue::Read { items: Some(items), .. } = answer else { panic!("{answer:?}") };
     items
 }
@@ -42,13 +42,13 @@ async fn every_workload_adds_cancels_changes_and_shows() {
     for workload in Workload::ALL {
         let cluster = FakeCluster::new(3, Flaws::default());
         for add_id in ["a", "b", "c"] {
-            workload.execute(&cluster, &add(add_id), MANNER).await.expect("added");
+            workload.execute(&cluster, &add(add_id), OPTIONS).await.expect("added");
         }
         let cancel = CartValue::Cancel { cart: "c".to_owned(), add_ids: vec!["a".to_owned()] };
-        workload.execute(&cluster, &cancel, MANNER).await.expect("cancelled");
+        workload.execute(&cluster, &cancel, OPTIONS).await.expect("cancelled");
         let cancel = vec!["b".to_owned()];
         let change = CartValue::Change { cart: "c".to_owned(), cancel, add: Some(item("d")) };
-        let answer = workload.execute(&cluster, &change, MANNER).await.expect("changed");
+        let answer = workload.execute(&cluster, &change, OPTIONS).await.expect("changed");
         assert_eq!(answer, change);
         assert_eq!(shown(workload, &cluster).await, [item("c"), item("d")], "{workload}");
     }
@@ -60,8 +60,8 @@ async fn concurrent_puts_of_a_cart_in_a_register_become_siblings_that_merge() {
     let one = add("a");
     let other = add("b");
     let (one, other) = tokio::join!(
-        Workload::PaperCart.execute(&cluster, &one, MANNER),
-        Workload::PaperCart.execute(&cluster, &other, MANNER),
+        Workload::PaperCart.execute(&cluster, &one, OPTIONS),
+        Workload::PaperCart.execute(&cluster, &other, OPTIONS),
     );
     one.and(other).expect("both added");
     assert_eq!(shown(Workload::PaperCart, &cluster).await, [item("a"), item("b")]);
@@ -72,7 +72,7 @@ async fn only_a_write_can_leave_an_unknown_outcome() {
     let flaws = Flaws { silent_every: Some(1), ..Flaws::default() };
     for workload in Workload::ALL {
         let cluster = FakeCluster::new(3, flaws);
-        let error = workload.execute(&cluster, &add("a"), MANNER).await.expect_err("silence");
+        let error = workload.execute(&cluster, &add("a"), OPTIONS).await.expect_err("silence");
         assert_eq!(error, CallError::new(false, "silence"));
         assert_eq!(shown(workload, &cluster).await, [item("a")]);
     }
@@ -81,10 +81,10 @@ async fn only_a_write_can_leave_an_unknown_outcome() {
 #[test]
 fn strict_calls_leave_the_quorum_to_the_bucket() {
     let add = Action::Change { cancel: Vec::new(), add: None };
-    assert_eq!(MANNER.call("carts", "c", Action::Read).quorum, Some(1));
-    assert_eq!(MANNER.call("carts", "c", add).quorum, Some(2));
-    assert_eq!(MANNER.call("carts", "c", Action::ReadLocal).quorum, None);
-    let strict = Manner { strict: true, node: Some(NodeNumber(1)), ..MANNER };
+    assert_eq!(OPTIONS.call("carts", "c", Action::Read).quorum, Some(1));
+    assert_eq!(OPTIONS.call("carts", "c", add).quorum, Some(2));
+    assert_eq!(OPTIONS.call("carts", "c", Action::ReadLocal).quorum, None);
+    let strict = CallOptions { strict: true, node: Some(NodeNumber(1)), ..OPTIONS };
     let call = strict.call("carts", "c", Action::Read);
     assert_eq!((call.quorum, call.strict, call.node), (None, true, Some(NodeNumber(1))));
 }

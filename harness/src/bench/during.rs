@@ -26,7 +26,7 @@ use super::{
 use crate::{
     cluster::{Cluster, process::ProcessCluster},
     fault::{Fault, NEMESES, Need, Nemesis},
-    schedule::{Pace, Schedule},
+    schedule::{Schedule, ScheduleParams},
 };
 
 const PHASES: [&str; 3] = ["before", "during", "after"];
@@ -87,7 +87,7 @@ pub(super) fn draw(args: &BenchArgs, nemesis: &'static Nemesis) -> anyhow::Resul
     );
     let too_few = || format!("--during {nemesis} needs more than --nodes {}", args.nodes);
     ensure!(args.nodes > 1 || !nemesis.needs(Need::Links), too_few());
-    let pace = Pace {
+    let pace = ScheduleParams {
         nodes: args.nodes.into(),
         zones: 1,
         time_limit_ms: 60_000,

@@ -86,7 +86,7 @@ fn measure(args: &BenchArgs, binary: &Path, dir: &Path) -> anyhow::Result<Report
 
 fn cluster_spec(args: &BenchArgs, binary: &Path, dir: &Path) -> ClusterSpec {
     let options = args.node_option.clone();
-    ClusterSpec { options, ..ClusterSpec::in_folder(binary, args.nodes.into(), dir) }
+    ClusterSpec { options, ..ClusterSpec::in_dir(binary, args.nodes.into(), dir) }
 }
 
 /// The cluster that is measured.

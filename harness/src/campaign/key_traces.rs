@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use cartwheel_campaign::driver::Lives;
+use cartwheel_campaign::driver::AdditionTraces;
 use cartwheel_checker::cart;
 
 /// The number of additions that are followed.
@@ -27,17 +27,17 @@ struct Line {
 
 /// Follows the first additions with which something is wrong through the diaries in a folder. Times
 /// are those of the history, which began at `epoch`, in Unix time.
-pub(super) fn of_anomalies(check: &cart::Results, nodes: &Path, epoch: Duration) -> Lives {
+pub(super) fn of_anomalies(check: &cart::Results, nodes: &Path, epoch: Duration) -> AdditionTraces {
     let anomalies = check.anomalies.iter().take(MAX_ADDITIONS);
     let names = names(nodes);
-    let life = |anomaly: &cart::Anomaly| {
-        let mut life = life(lines(nodes, &anomaly.add_id), epoch);
-        for line in &mut life {
+    let trace = |anomaly: &cart::Anomaly| {
+        let mut trace = trace(lines(nodes, &anomaly.add_id), epoch);
+        for line in &mut trace {
             names.iter().for_each(|(id, name)| *line = line.replace(id, name));
         }
-        (!life.is_empty()).then(|| (anomaly.add_id.clone(), life))
+        (!trace.is_empty()).then(|| (anomaly.add_id.clone(), trace))
     };
-    anomalies.filter_map(life).collect()
+    anomalies.filter_map(trace).collect()
 }
 
 /// The names of the first nodes, by their ids: causes name the ids. A node that came later keeps
@@ -57,10 +57,10 @@ fn names(nodes: &Path) -> Vec<(String, String)> {
 fn lines(nodes: &Path, add_id: &str) -> Vec<Line> {
     let id = add_id.replace('-', "");
     let mut lines = Vec::new();
-    let folders = fs::read_dir(nodes).into_iter().flatten().flatten();
-    for folder in folders.filter(|file| file.path().extension().is_some_and(|of| of == "diary")) {
-        let node = folder.path().file_stem().map(|name| name.to_string_lossy().into_owned());
-        let files = fs::read_dir(folder.path()).into_iter().flatten().flatten();
+    let dirs = fs::read_dir(nodes).into_iter().flatten().flatten();
+    for dir in dirs.filter(|file| file.path().extension().is_some_and(|of| of == "diary")) {
+        let node = dir.path().file_stem().map(|name| name.to_string_lossy().into_owned());
+        let files = fs::read_dir(dir.path()).into_iter().flatten().flatten();
         for file in files {
             let text = fs::read(file.path()).unwrap_or_default();
             let text = String::from_utf8_lossy(&text);
@@ -88,9 +88,9 @@ fn parse(line: &str, id: &str, add_id: &str, node: String) -> Option<Line> {
 }
 
 /// When each node took the addition in and dropped it, in words.
-fn life(lines: Vec<Line>, epoch: Duration) -> Vec<String> {
+fn trace(lines: Vec<Line>, epoch: Duration) -> Vec<String> {
     let mut holds: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-    let mut life = Vec::new();
+    let mut trace = Vec::new();
     let mut lines = lines.into_iter().peekable();
     while let Some(Line { node, time_us, came, entry, cause }) = lines.next() {
         let held = holds.entry(node.clone()).or_default();
@@ -111,9 +111,9 @@ fn life(lines: Vec<Line>, epoch: Duration) -> Vec<String> {
         let holders = holds.values().filter(|held| !held.is_empty()).count();
         let what = if now { "takes it in" } else { "drops it" };
         let at = Duration::from_micros(time_us).saturating_sub(epoch).as_secs_f64();
-        life.push(format!("{at:.3} s {node} {what} ({holders} hold it): {cause}"));
+        trace.push(format!("{at:.3} s {node} {what} ({holders} hold it): {cause}"));
     }
-    life.split_off(life.len().saturating_sub(MAX_LINES))
+    trace.split_off(trace.len().saturating_sub(MAX_LINES))
 }
 
 #[cfg(test)]
@@ -123,14 +123,14 @@ mod tests {
     const ADD_ID: &str = "019b76da-ab93-7ea2-85e8-1eef41b81485";
 
     fn write(nodes: &Path, node: &str, lines: &[&str]) {
-        let folder = nodes.join(format!("{node}.diary"));
-        fs::create_dir_all(&folder).expect("a folder");
+        let dir = nodes.join(format!("{node}.diary"));
+        fs::create_dir_all(&dir).expect("a folder");
         let lines = lines.iter().map(|line| line.replace(' ', "\t") + "\tn1: Put\n");
-        fs::write(folder.join("shard-0"), lines.collect::<String>()).expect("it can be written");
+        fs::write(dir.join("shard-0"), lines.collect::<String>()).expect("it can be written");
     }
 
     #[test]
-    fn a_life_tells_who_took_an_addition_in_and_who_dropped_it() {
+    fn a_trace_shows_which_nodes_stored_and_dropped_an_addition() {
         let nodes = tempfile::tempdir().expect("a folder");
         let id = ADD_ID.replace('-', "");
         let held = format!("5000000 carts/c + {id} ");
@@ -141,12 +141,12 @@ mod tests {
         let second = format!("7000000 b/c + 02 {ADD_ID}");
         let replaced = format!("7000000 b/c - 01 {ADD_ID}");
         write(nodes.path(), "n2", &[&first, &second, &replaced]);
-        let life = life(lines(nodes.path(), ADD_ID), Duration::from_secs(4));
+        let trace = trace(lines(nodes.path(), ADD_ID), Duration::from_secs(4));
         let expected = [
             "1.000 s n1 takes it in (1 hold it): n1: Put",
             "2.000 s n2 takes it in (2 hold it): n1: Put",
             "5.000 s n1 drops it (1 hold it): n1: Put",
         ];
-        assert_eq!(life, expected);
+        assert_eq!(trace, expected);
     }
 }

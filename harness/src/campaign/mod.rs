@@ -18,14 +18,14 @@ use std::{
 
 use anyhow::Context;
 use cartwheel_campaign::driver::{
-    Campaign, CampaignPlan, Driven, FinalPhase, Found, Gate, Results,
+    Campaign, CampaignPlan, FinalPhase, Findings, Gate, Results, Run,
 };
 use cartwheel_checker::{Verdict, cart, writable};
 
-pub use args::{BadArguments, CampaignArgs, Ground, Nemeses};
+pub use args::{Backend, BadArguments, CampaignArgs, Nemeses};
 pub use cartwheel_campaign::driver::Stop;
 pub use series::run_series;
-pub use store::Folder;
+pub use store::RunDir;
 
 use crate::{
     cluster::{
@@ -55,17 +55,17 @@ pub struct Outcome {
     /// What was found.
     pub results: Option<Results>,
     /// The folder with everything.
-    pub folder: Option<PathBuf>,
+    pub dir: Option<PathBuf>,
 }
 
-/// Runs a campaign on nodes that are processes of `program`, and prints progress and verdict. It
+/// Runs a campaign on nodes that are processes of `binary`, and prints progress and verdict. It
 /// must be called from the main thread, outside any async runtime.
-pub fn run(args: &CampaignArgs, program: &Path) -> Outcome {
+pub fn run(args: &CampaignArgs, binary: &Path) -> Outcome {
     let failed = |exit_code, error: String| Outcome {
         exit_code,
         error: Some(error),
         results: None,
-        folder: None,
+        dir: None,
     };
     let seed = args.seed();
     say(&format!("seed {seed}"));
@@ -73,7 +73,7 @@ pub fn run(args: &CampaignArgs, program: &Path) -> Outcome {
         Ok(plan) => plan,
         Err(error) => return failed(BAD_ARGUMENTS, error.to_string()),
     };
-    if args.on == Ground::Processes
+    if args.on == Backend::Processes
         && plan.needs_own_disks()
         && let Err(why) = make_private()
     {
@@ -81,21 +81,21 @@ pub fn run(args: &CampaignArgs, program: &Path) -> Outcome {
         return failed(BAD_ARGUMENTS, why);
     }
     let campaign = || {
-        if args.on == Ground::Simulator {
+        if args.on == Backend::Simulator {
             return simulated::run(args, &plan);
         }
         let runtime = runtime::new()?;
-        let outcome = runtime.block_on(run_on_processes(args, &plan, program));
+        let outcome = runtime.block_on(run_on_processes(args, &plan, binary));
         // Nothing is left on the runtime that would have to end.
         runtime.shutdown_background();
         outcome
     };
     match catch_unwind(AssertUnwindSafe(campaign)) {
-        Ok(Ok((results, folder))) => Outcome {
+        Ok(Ok((results, dir))) => Outcome {
             exit_code: results.check.valid.exit_code(),
             error: None,
             results: Some(results),
-            folder: Some(folder),
+            dir: Some(dir),
         },
         Ok(Err(error)) => failed(CRASHED, format!("{error:#}")),
         Err(_) => failed(CRASHED, "the campaign panicked (see above)".to_owned()),
@@ -105,12 +105,12 @@ pub fn run(args: &CampaignArgs, program: &Path) -> Outcome {
 async fn run_on_processes(
     args: &CampaignArgs,
     plan: &CampaignPlan,
-    program: &Path,
+    binary: &Path,
 ) -> anyhow::Result<(Results, PathBuf)> {
     let stop = Stop::default();
     let interrupts = tokio::spawn(runtime::request_on_interrupt(stop.clone()));
-    let folder = Folder::create(&args.store, args.workload.name())?;
-    folder.write_json("schedule.json", &plan.schedule)?;
+    let dir = RunDir::create(&args.store, args.workload.name())?;
+    dir.write_json("schedule.json", &plan.schedule)?;
     let has_gateways = plan.workload == Workload::DynamodbCart;
     let mut options = args.options_on_disks(plan.needs_own_disks());
     options.extend(has_gateways.then(gateway_option));
@@ -118,9 +118,9 @@ async fn run_on_processes(
         zones: args.zones.into(),
         options,
         has_proxies: true,
-        has_diaries: true,
+        has_key_traces: true,
         own_disks: plan.needs_own_disks(),
-        ..ClusterSpec::in_folder(program, args.nodes.into(), folder.path())
+        ..ClusterSpec::in_dir(binary, args.nodes.into(), dir.path())
     };
     say(&format!(
         "{} nodes, {} faults, {} for {} s, in {}",
@@ -128,15 +128,15 @@ async fn run_on_processes(
         plan.schedule.faults.len(),
         plan.workload,
         args.time_limit,
-        folder.path().display()
+        dir.path().display()
     ));
-    let history = folder.join("history.jsonl");
+    let history = dir.join("history.jsonl");
     let recorder = Recorder::create(&history).with_context(|| history.display().to_string())?;
     let mut epoch = Duration::ZERO;
-    let (driven, mishaps) = match stop.unless(ProcessCluster::start(&spec)).await {
+    let (run, mishaps) = match stop.unless(ProcessCluster::start(&spec)).await {
         None => {
             let why = "interrupted before the nodes answered".to_owned();
-            (Driven::nothing(FinalPhase::unknown(vec![why])), Vec::new())
+            (Run::nothing(FinalPhase::unknown(vec![why])), Vec::new())
         }
         Some(cluster) => {
             let cluster = cluster?;
@@ -144,24 +144,24 @@ async fn run_on_processes(
                 cluster.create_table(CART_TABLE, &["cart", "id"]).await?;
             }
             epoch = unix_time().saturating_sub(cluster.now());
-            let driven = drive(&cluster, plan, &recorder, &stop, epoch).await;
+            let run = drive(&cluster, plan, &recorder, &stop, epoch).await;
             cluster.stop().await;
             let kept = cluster.keep_disks().await;
             let mut mishaps = cluster.mishaps();
             mishaps.extend(kept.err().map(|error| format!("a disk was not kept: {error:#}")));
-            (driven, mishaps)
+            (run, mishaps)
         }
     };
     recorder.finish().with_context(|| history.display().to_string())?;
     interrupts.abort();
-    let judged = Judged { mishaps, violation: None, diaries: Some((&spec.logs, epoch)) };
-    let results = check_history(args, plan, &folder, driven, judged)?;
+    let judged = Observations { mishaps, violation: None, key_traces: Some((&spec.logs, epoch)) };
+    let results = check_history(args, plan, &dir, run, judged)?;
     if results.check.valid == Verdict::Valid && !args.keep_data {
         std::fs::remove_dir_all(&spec.data).context("the nodes' stores cannot be removed")?;
     }
     say(&results.table());
-    say(&format!("  everything is in {}", folder.path().display()));
-    Ok((results, folder.path().to_owned()))
+    say(&format!("  everything is in {}", dir.path().display()));
+    Ok((results, dir.path().to_owned()))
 }
 
 /// Drives the cluster, and shows the progress.
@@ -171,17 +171,17 @@ async fn drive(
     recorder: &Recorder,
     stop: &Stop,
     epoch: Duration,
-) -> Driven {
+) -> Run {
     let mut progress = Progress::new(plan.time_limit);
     let began = cluster.now();
     let gate = Gate::default();
     let campaign = Campaign { cluster, plan, recorder, stop, gate: &gate, epoch };
-    let mut driven = campaign.drive();
+    let mut run = campaign.drive();
     let mut shows = tokio::time::interval(SHOW_EVERY);
     let mut is_final = false;
-    let driven = loop {
+    let run = loop {
         tokio::select! {
-            driven = &mut driven => break driven,
+            run = &mut run => break run,
             _ = shows.tick() => {
                 let passed = cluster.now().saturating_sub(began + gate.paused_for());
                 if passed < plan.time_limit && !stop.is_requested() {
@@ -198,7 +198,7 @@ async fn drive(
         }
     };
     progress.finish();
-    driven
+    run
 }
 
 /// The time since 1970.
@@ -208,29 +208,29 @@ fn unix_time() -> Duration {
 
 /// What is known beside the history.
 #[derive(Debug, Default)]
-struct Judged<'a> {
+struct Observations<'a> {
     mishaps: Vec<String>,
     violation: Option<String>,
     /// The folder of the nodes' diaries, and the time at which the history began.
-    diaries: Option<(&'a Path, Duration)>,
+    key_traces: Option<(&'a Path, Duration)>,
 }
 
 /// Has the checkers judge the history on the disk, and writes what they found.
 fn check_history(
     args: &CampaignArgs,
     plan: &CampaignPlan,
-    folder: &Folder,
-    driven: Driven,
-    judged: Judged<'_>,
+    dir: &RunDir,
+    run: Run,
+    judged: Observations<'_>,
 ) -> anyhow::Result<Results> {
-    let Judged { mishaps, violation, diaries } = judged;
-    let history = folder.join("history.jsonl");
+    let Observations { mishaps, violation, key_traces } = judged;
+    let history = dir.join("history.jsonl");
     let check = cart::check_file(&history);
     let always_writable = plan.may_miss().map(|may_miss| writable::check_file(&history, may_miss));
     // The file that was given may be another by then (through store/latest): name the copy of it.
-    let schedule = args.schedule.as_ref().map(|_| folder.join("schedule.json"));
-    let lives = diaries.map(|(nodes, epoch)| key_traces::of_anomalies(&check, nodes, epoch));
-    let found = Found {
+    let schedule = args.schedule.as_ref().map(|_| dir.join("schedule.json"));
+    let lives = key_traces.map(|(nodes, epoch)| key_traces::of_anomalies(&check, nodes, epoch));
+    let found = Findings {
         check,
         lives: lives.unwrap_or_default(),
         always_writable: always_writable.transpose()?,
@@ -239,17 +239,17 @@ fn check_history(
         mutant: args.mutant(),
         command: CampaignArgs { schedule, ..args.clone() }.command(plan.seed),
     };
-    let bands = driven.bands.clone();
-    let mut results = Results::new(plan, driven, found);
-    if diaries.is_some()
+    let intervals = run.intervals.clone();
+    let mut results = Results::new(plan, run, found);
+    if key_traces.is_some()
         && args.client == args::Api::Rust
         && results.check.valid == Verdict::Invalid
     {
         say("trying the same flags on simulated clusters");
         results.simulated = Some(simulated::also_fails(args, plan.seed));
     }
-    folder.write_json("results.json", &results)?;
-    report::write(folder, &results, &bands)?;
-    folder.write_edn()?;
+    dir.write_json("results.json", &results)?;
+    report::write(dir, &results, &intervals)?;
+    dir.write_edn()?;
     Ok(results)
 }

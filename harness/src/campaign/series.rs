@@ -9,13 +9,13 @@ use crate::progress::say;
 
 /// Runs a campaign for each seed that the arguments name, and prints a table at the end; without
 /// such seeds it is [`run`]. The outcome is the worst of all, with the folder of that campaign.
-pub fn run_series(args: &CampaignArgs, program: &Path) -> Outcome {
-    let Some(SeedRange(seeds)) = args.seeds.clone() else { return run(args, program) };
+pub fn run_series(args: &CampaignArgs, binary: &Path) -> Outcome {
+    let Some(SeedRange(seeds)) = args.seeds.clone() else { return run(args, binary) };
     let mut table = String::from("seed  verdict  acknowledged  lost  folder");
     let mut worst = None;
     for seed in seeds {
         let args = CampaignArgs { seed: Some(seed), seeds: None, ..args.clone() };
-        let outcome = run(&args, program);
+        let outcome = run(&args, binary);
         if outcome.exit_code == BAD_ARGUMENTS {
             return outcome;
         }
@@ -34,16 +34,13 @@ pub fn run_series(args: &CampaignArgs, program: &Path) -> Outcome {
 }
 
 fn row(seed: u64, outcome: &Outcome) -> String {
-    let folder = outcome.folder.as_deref().unwrap_or(Path::new("")).display();
+    let dir = outcome.dir.as_deref().unwrap_or(Path::new("")).display();
     match &outcome.results {
         Some(results) => {
             let check = &results.check;
             let verdict = check.valid.to_string();
             let acknowledged = check.acknowledged_count;
-            format!(
-                "{seed:<4}  {verdict:<7}  {acknowledged:>12}  {:>4}  {folder}",
-                check.lost_count
-            )
+            format!("{seed:<4}  {verdict:<7}  {acknowledged:>12}  {:>4}  {dir}", check.lost_count)
         }
         None => format!("{seed:<4}  crashed: {}", outcome.error.as_deref().unwrap_or_default()),
     }
@@ -64,8 +61,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_broken_promise_is_the_worst_outcome() {
-        let of = |exit_code| Outcome { exit_code, error: None, results: None, folder: None };
+    fn invalid_is_the_worst_outcome() {
+        let of = |exit_code| Outcome { exit_code, error: None, results: None, dir: None };
         let mut codes = [0, 1, 2, CRASHED];
         codes.sort_by_key(|code| severity(&of(*code)));
         assert_eq!(codes, [0, 2, CRASHED, 1]);

@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::{Context as _, bail};
 use cartwheel_campaign::{
-    driver::{Campaign, CampaignPlan, Driven, FinalPhase, Gate, Results, Stop},
+    driver::{Campaign, CampaignPlan, FinalPhase, Gate, Results, Run, Stop},
     simulate::SimulatedCluster,
 };
 use cartwheel_checker::Verdict;
@@ -18,7 +18,7 @@ use cartwheel_simulator::{
 };
 
 use crate::{
-    campaign::{CampaignArgs, Folder, Ground, Judged, args::N, check_history},
+    campaign::{Backend, CampaignArgs, Observations, RunDir, args::N, check_history},
     history::Recorder,
     progress::say,
     workload::buckets,
@@ -29,24 +29,24 @@ const TRY_FOR: Duration = Duration::from_secs(20);
 
 /// What became of a simulated campaign, beside its history.
 struct Played {
-    driven: Driven,
+    run: Run,
     mishaps: Vec<String>,
     violation: Option<String>,
 }
 
 /// Runs a campaign in virtual time, which takes seconds, and prints its verdict.
 pub(super) fn run(args: &CampaignArgs, plan: &CampaignPlan) -> anyhow::Result<(Results, PathBuf)> {
-    let folder = Folder::create(&args.store, args.workload.name())?;
-    folder.write_json("schedule.json", &plan.schedule)?;
-    let history = folder.join("history.jsonl");
+    let dir = RunDir::create(&args.store, args.workload.name())?;
+    dir.write_json("schedule.json", &plan.schedule)?;
+    let history = dir.join("history.jsonl");
     let recorder = Recorder::create(&history).with_context(|| history.display().to_string())?;
-    let Played { driven, mishaps, violation } = play(args, plan, &recorder)?;
+    let Played { run, mishaps, violation } = play(args, plan, &recorder)?;
     recorder.finish().with_context(|| history.display().to_string())?;
-    let judged = Judged { mishaps, violation, diaries: None };
-    let results = check_history(args, plan, &folder, driven, judged)?;
+    let judged = Observations { mishaps, violation, key_traces: None };
+    let results = check_history(args, plan, &dir, run, judged)?;
     say(&results.table());
-    say(&format!("  everything is in {}", folder.path().display()));
-    Ok((results, folder.path().to_owned()))
+    say(&format!("  everything is in {}", dir.path().display()));
+    Ok((results, dir.path().to_owned()))
 }
 
 fn play(args: &CampaignArgs, plan: &CampaignPlan, recorder: &Recorder) -> anyhow::Result<Played> {
@@ -56,7 +56,7 @@ fn play(args: &CampaignArgs, plan: &CampaignPlan, recorder: &Recorder) -> anyhow
     let stop = &Stop::default();
     let gate = &Gate::default();
     let campaign = Campaign { cluster: &cluster, plan, recorder, stop, gate, epoch };
-    let driven = cluster.run(campaign.drive());
+    let run = cluster.run(campaign.drive());
     let simulation = cluster.simulation();
     let violation = simulation.violation().map(|violation| {
         let property = violation.property;
@@ -65,10 +65,10 @@ fn play(args: &CampaignArgs, plan: &CampaignPlan, recorder: &Recorder) -> anyhow
     });
     let ended = || {
         let why = "it ended at a violation, before the final reads".to_owned();
-        Driven::nothing(FinalPhase::unknown(vec![why]))
+        Run::nothing(FinalPhase::unknown(vec![why]))
     };
     let mishaps = simulation.mishaps().to_vec();
-    Ok(Played { driven: driven.unwrap_or_else(ended), mishaps, violation })
+    Ok(Played { run: run.unwrap_or_else(ended), mishaps, violation })
 }
 
 /// Tries the flags of a campaign that failed on simulated clusters, from its seed on. Returns the
@@ -79,7 +79,7 @@ pub(super) fn also_fails(args: &CampaignArgs, seed: u64) -> String {
 }
 
 fn try_seeds(args: &CampaignArgs, seed: u64) -> String {
-    let args = CampaignArgs { on: Ground::Simulator, ..args.clone() };
+    let args = CampaignArgs { on: Backend::Simulator, ..args.clone() };
     let began = Instant::now();
     let mut tried = 0;
     while began.elapsed() < TRY_FOR {

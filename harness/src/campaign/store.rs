@@ -14,12 +14,12 @@ use serde::Serialize;
 
 /// The folder of one campaign.
 #[derive(Clone, Debug)]
-pub struct Folder {
+pub struct RunDir {
     path: PathBuf,
     store: PathBuf,
 }
 
-impl Folder {
+impl RunDir {
     /// Makes a new folder under `store` and points `store/latest` at it.
     ///
     /// # Errors
@@ -34,9 +34,9 @@ impl Folder {
             match fs::create_dir(&path) {
                 Ok(()) => {
                     let path = path.canonicalize()?;
-                    let folder = Self { path, store: store.canonicalize()? };
-                    folder.link().context("store/latest")?;
-                    return Ok(folder);
+                    let dir = Self { path, store: store.canonicalize()? };
+                    dir.link().context("store/latest")?;
+                    return Ok(dir);
                 }
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
                 Err(error) => return Err(error).context(path.display().to_string()),
@@ -81,13 +81,13 @@ impl Folder {
     #[cfg(unix)]
     fn link(&self) -> io::Result<()> {
         let target = self.path.strip_prefix(&self.store).unwrap_or(&self.path);
-        let temporary = self.store.join(format!(".latest-{}", std::process::id()));
-        match fs::remove_file(&temporary) {
+        let temp_dir = self.store.join(format!(".latest-{}", std::process::id()));
+        match fs::remove_file(&temp_dir) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             Ok(()) | Err(_) => {}
         }
-        std::os::unix::fs::symlink(target, &temporary)?;
-        fs::rename(&temporary, self.store.join("latest"))
+        std::os::unix::fs::symlink(target, &temp_dir)?;
+        fs::rename(&temp_dir, self.store.join("latest"))
     }
 }
 
@@ -100,7 +100,7 @@ fn basic_date_time(since_1970: Duration) -> String {
 mod tests {
     use std::time::Duration;
 
-    use super::{Folder, basic_date_time};
+    use super::{RunDir, basic_date_time};
 
     #[test]
     fn times_are_written_as_jepsen_writes_them() {
@@ -115,10 +115,10 @@ mod tests {
     }
 
     #[test]
-    fn the_link_leads_to_the_newest() {
+    fn latest_links_to_the_newest_run() {
         let store = tempfile::tempdir().expect("a folder");
         let names: Vec<_> = (0..3)
-            .map(|_| Folder::create(store.path(), "cart").expect("a folder of its own"))
+            .map(|_| RunDir::create(store.path(), "cart").expect("a folder of its own"))
             .collect();
         names[2].write_json("results.json", &[1]).expect("written");
         let latest = store.path().join("latest").join("results.json");

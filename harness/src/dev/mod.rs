@@ -12,7 +12,7 @@ use anyhow::Context;
 use clap::Args;
 use tokio::{sync::mpsc, task::JoinSet};
 
-use self::{page::Deeds, temp_dir::Temporary};
+use self::{page::NodeStates, temp_dir::TempDir};
 use crate::{
     campaign::Stop,
     cluster::{
@@ -74,7 +74,7 @@ pub type Greeting<'a> = &'a dyn Fn(&[SocketAddr]) -> String;
 ///
 /// # Errors
 /// The cluster cannot be started.
-pub fn run(args: &DevArgs, program: &Path, greeting: Greeting<'_>) -> Result<(), DevError> {
+pub fn run(args: &DevArgs, binary: &Path, greeting: Greeting<'_>) -> Result<(), DevError> {
     if let Some(first) = args.first_port() {
         let of_nodes = (first..).take(args.nodes.into());
         let ports = of_nodes.flat_map(|port| [port, port + HTTP_OFFSET]);
@@ -83,12 +83,12 @@ pub fn run(args: &DevArgs, program: &Path, greeting: Greeting<'_>) -> Result<(),
         }
     }
     let runtime = runtime::new().context("no threads")?;
-    let serve_in = |folder: &Path| runtime.block_on(serve(args, program, folder, greeting));
-    if let Some(folder) = &args.data {
-        return Ok(serve_in(folder)?);
+    let serve_in = |dir: &Path| runtime.block_on(serve(args, binary, dir, greeting));
+    if let Some(dir) = &args.data {
+        return Ok(serve_in(dir)?);
     }
-    let temporary = Temporary::new(&std::env::temp_dir(), say).context("no temporary folder")?;
-    Ok(serve_in(temporary.path())?)
+    let temp_dir = TempDir::new(&std::env::temp_dir(), say).context("no temporary folder")?;
+    Ok(serve_in(temp_dir.path())?)
 }
 
 fn local(port: u16) -> SocketAddr {
@@ -104,8 +104,8 @@ impl DevArgs {
 
 async fn serve(
     args: &DevArgs,
-    program: &Path,
-    folder: &Path,
+    binary: &Path,
+    dir: &Path,
     greeting: Greeting<'_>,
 ) -> anyhow::Result<()> {
     let stop = Stop::default();
@@ -116,7 +116,7 @@ async fn serve(
         first_http_port,
         options: args.node_option.clone(),
         has_proxies: true,
-        ..ClusterSpec::in_folder(program, args.nodes.into(), folder)
+        ..ClusterSpec::in_dir(binary, args.nodes.into(), dir)
     };
     let Some(cluster) = stop.unless(ProcessCluster::start(&spec)).await else {
         return Ok(());
@@ -124,24 +124,24 @@ async fn serve(
     let cluster = cluster?;
     let addresses: Vec<_> = cluster.addresses().iter().map(ToString::to_string).collect();
     say(&format!("{} nodes serve on {}", addresses.len(), addresses.join(", ")));
-    let (wishes, mut wished) = mpsc::channel(1);
-    let deeds = Deeds::default();
+    let (requests, mut received) = mpsc::channel(1);
+    let states = NodeStates::default();
     let mut pages = JoinSet::new();
     if let Some(first) = first_http_port {
         let nodes =
             (0..usize::from(args.nodes)).map(move |n| (NodeNumber(n), local(first + n as u16)));
         let page = local(first - HTTP_OFFSET + PAGE_OFFSET);
         let listener = tokio::net::TcpListener::bind(page).await.context("no port for the page")?;
-        pages.spawn(page::serve(listener, nodes, deeds.clone(), wishes));
+        pages.spawn(page::serve(listener, nodes, states.clone(), requests));
         say(&format!("the ring in a browser, and buttons that break it: http://{page}"));
         say(&format!("DynamoDB's API: http://127.0.0.1:{first} …, and /metrics at each of them"));
     }
-    say(&format!("stores and logs are in {}; ctrl-c ends them", folder.display()));
+    say(&format!("stores and logs are in {}; ctrl-c ends them", dir.display()));
     say(&greeting(cluster.addresses()));
     loop {
         tokio::select! {
             () = stop.requested() => break,
-            Some(wish) = wished.recv() => deeds.carry_out(wish, &cluster).await,
+            Some(request) = received.recv() => states.apply(request, &cluster).await,
         }
     }
     say("stopping");

@@ -39,7 +39,7 @@ const CONNECT_WITHIN: Duration = Duration::from_millis(300);
 /// What the page can do to a node.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum Deed {
+pub(super) enum NodeAction {
     /// End its process with SIGKILL.
     Kill,
     /// Stop its process with SIGSTOP.
@@ -51,38 +51,38 @@ pub(super) enum Deed {
 }
 
 /// A deed that somebody wants done.
-pub(super) struct Wish {
+pub(super) struct ActionRequest {
     node: NodeNumber,
-    deed: Deed,
+    action: NodeAction,
     done: oneshot::Sender<Result<(), String>>,
 }
 
 /// What was done to each node, by its name.
 #[derive(Clone, Default)]
-pub(super) struct Deeds(Arc<Mutex<BTreeMap<String, Deed>>>);
+pub(super) struct NodeStates(Arc<Mutex<BTreeMap<String, NodeAction>>>);
 
 #[derive(Clone)]
 struct Page {
     /// The nodes' HTTP ports, by their names.
     nodes: Arc<BTreeMap<String, (NodeNumber, SocketAddr)>>,
-    deeds: Deeds,
-    wishes: mpsc::Sender<Wish>,
+    states: NodeStates,
+    requests: mpsc::Sender<ActionRequest>,
 }
 
-impl Deeds {
-    fn now(&self) -> MutexGuard<'_, BTreeMap<String, Deed>> {
+impl NodeStates {
+    fn now(&self) -> MutexGuard<'_, BTreeMap<String, NodeAction>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Does what is wished. Called on the thread that started the nodes.
-    pub(super) async fn carry_out(&self, wish: Wish, cluster: &ProcessCluster) {
-        let Wish { node, deed, done } = wish;
+    pub(super) async fn apply(&self, request: ActionRequest, cluster: &ProcessCluster) {
+        let ActionRequest { node, action, done } = request;
         let done_or_not = async {
             cluster.end(node.0).await?;
             self.now().remove(&node.to_string());
-            if let Some(fault) = deed.fault(node, &cluster.members()) {
+            if let Some(fault) = action.fault(node, &cluster.members()) {
                 cluster.begin(node.0, &fault).await?;
-                self.now().insert(node.to_string(), deed);
+                self.now().insert(node.to_string(), action);
             }
             anyhow::Ok(())
         };
@@ -92,7 +92,7 @@ impl Deeds {
     }
 }
 
-impl Deed {
+impl NodeAction {
     fn fault(self, node: NodeNumber, members: &[NodeNumber]) -> Option<Fault> {
         match self {
             Self::Kill => Some(Kill { node }.into()),
@@ -116,29 +116,29 @@ impl Deed {
 pub(super) async fn serve(
     listener: TcpListener,
     nodes: impl IntoIterator<Item = (NodeNumber, SocketAddr)>,
-    deeds: Deeds,
-    wishes: mpsc::Sender<Wish>,
+    states: NodeStates,
+    requests: mpsc::Sender<ActionRequest>,
 ) -> std::io::Result<()> {
     let nodes = nodes.into_iter().map(|(node, http)| (node.to_string(), (node, http)));
-    let page = Page { nodes: Arc::new(nodes.collect()), deeds, wishes };
+    let page = Page { nodes: Arc::new(nodes.collect()), states, requests };
     let routes = Router::new()
         .route("/dev/faults", get(faults))
-        .route("/dev/faults/{node}", get(StatusCode::NOT_FOUND).put(wish))
-        .fallback(pass_on)
+        .route("/dev/faults/{node}", get(StatusCode::NOT_FOUND).put(set_fault))
+        .fallback(forward)
         .with_state(page);
     axum::serve(listener, routes).await
 }
 
-async fn faults(State(page): State<Page>) -> Json<BTreeMap<String, Deed>> {
-    Json(page.deeds.now().clone())
+async fn faults(State(page): State<Page>) -> Json<BTreeMap<String, NodeAction>> {
+    Json(page.states.now().clone())
 }
 
 /// Pages of other sites cannot send a PUT, unless their names lead here.
-async fn wish(
+async fn set_fault(
     State(page): State<Page>,
     Path(name): Path<String>,
     headers: HeaderMap,
-    Json(deed): Json<Deed>,
+    Json(action): Json<NodeAction>,
 ) -> Result<StatusCode, (StatusCode, String)> {
     let host = headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
     if !["127.0.0.1:", "localhost:"].iter().any(|here| host.starts_with(here)) {
@@ -148,7 +148,10 @@ async fn wish(
     let (node, _) = *page.nodes.get(&name).ok_or_else(unknown)?;
     let (done, answer) = oneshot::channel();
     let ended = |_| (StatusCode::SERVICE_UNAVAILABLE, "the cluster has ended\n".to_owned());
-    page.wishes.send(Wish { node, deed, done }).await.map_err(|error| ended(error.to_string()))?;
+    page.requests
+        .send(ActionRequest { node, action, done })
+        .await
+        .map_err(|error| ended(error.to_string()))?;
     match answer.await {
         Ok(Ok(())) => Ok(StatusCode::NO_CONTENT),
         Ok(Err(why)) => Err((StatusCode::INTERNAL_SERVER_ERROR, why)),
@@ -158,9 +161,10 @@ async fn wish(
 
 /// Passes a request on to the first node that was not killed or paused and takes a connection.
 /// It keeps its host, which the node checks.
-async fn pass_on(State(page): State<Page>, request: Request) -> Response {
-    let deeds = page.deeds.now().clone();
-    let answers = |name: &String| !matches!(deeds.get(name), Some(Deed::Kill | Deed::Pause));
+async fn forward(State(page): State<Page>, request: Request) -> Response {
+    let states = page.states.now().clone();
+    let answers =
+        |name: &String| !matches!(states.get(name), Some(NodeAction::Kill | NodeAction::Pause));
     for (_, (_, address)) in page.nodes.iter().filter(|(name, _)| answers(name)) {
         let Ok(Ok(stream)) = timeout(CONNECT_WITHIN, TcpStream::connect(address)).await else {
             continue;
@@ -189,9 +193,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_cut_off_hears_nobody_and_nobody_hears_it() {
+    fn cutting_off_a_node_cuts_both_directions() {
         let all = [0, 1, 2].map(NodeNumber);
-        let Some(Fault::Partition(Partition { cut, .. })) = Deed::CutOff.fault(all[1], &all) else {
+        let Some(Fault::Partition(Partition { cut, .. })) = NodeAction::CutOff.fault(all[1], &all)
+        else {
             panic!("it is a partition");
         };
         assert_eq!(cut.len(), 4);
@@ -210,7 +215,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn wishes_are_carried_out_and_the_rest_is_for_the_first_node_that_answers() {
+    async fn actions_are_applied_and_other_requests_are_forwarded() {
         let listen = || TcpListener::bind("127.0.0.1:0");
         let dead = listen().await;
         let node = listen().await;
@@ -223,22 +228,22 @@ mod tests {
         let there = address(&node);
         let at = address(&page);
         let nodes = [(NodeNumber(0), gone), (NodeNumber(1), there)];
-        let (wishes, mut wished) = mpsc::channel(1);
+        let (requests, mut received) = mpsc::channel(1);
         let host = |headers: HeaderMap| async move { headers[header::HOST].as_bytes().to_vec() };
         let console = Router::new().route("/", get(host));
         let _node = tokio::spawn(axum::serve(node, console).into_future());
-        let _page = tokio::spawn(serve(page, nodes, Deeds::default(), wishes));
+        let _page = tokio::spawn(serve(page, nodes, NodeStates::default(), requests));
 
         let console = "GET / HTTP/1.1\r\nhost: shop.example\r\nconnection: close\r\n\r\n";
         assert_eq!(ask(at, console).await, (200, "shop.example".to_owned()), "the node must know");
         let kill = "PUT /dev/faults/n2 HTTP/1.1\r\nhost: HOST\r\nconnection: close\r\n\
                     content-type: application/json\r\ncontent-length: 6\r\n\r\n\"kill\"";
-        let (answer, wish) = tokio::join!(ask(at, kill), async {
-            let Wish { node, deed, done } = wished.recv().await.expect("a wish");
+        let (answer, request) = tokio::join!(ask(at, kill), async {
+            let ActionRequest { node, action, done } = received.recv().await.expect("a wish");
             done.send(Ok(())).expect("it is waited for");
-            (node, deed)
+            (node, action)
         });
-        assert_eq!((answer.0, wish), (204, (NodeNumber(1), Deed::Kill)));
+        assert_eq!((answer.0, request), (204, (NodeNumber(1), NodeAction::Kill)));
         assert_eq!(ask(at, &kill.replace("HOST", "shop.example")).await.0, 403);
         assert_eq!(ask(at, &kill.replace("n2", "n9")).await.0, 404);
     }

@@ -19,12 +19,12 @@ const LOCK: &str = "lock";
 
 /// A folder of this process, removed when it is dropped.
 #[derive(Debug)]
-pub(crate) struct Temporary {
+pub(crate) struct TempDir {
     path: PathBuf,
     _lock: File,
 }
 
-impl Temporary {
+impl TempDir {
     /// Makes the folder in `parent`, and removes those that killed runs have left there. Calls
     /// `report` with a sentence for each of them.
     ///
@@ -54,7 +54,7 @@ impl Temporary {
     }
 }
 
-impl Drop for Temporary {
+impl Drop for TempDir {
     fn drop(&mut self) {
         // What cannot be removed now is removed by the next run.
         let _: io::Result<()> = fs::remove_dir_all(&self.path);
@@ -81,8 +81,8 @@ fn leftovers(parent: &Path) -> io::Result<Vec<PathBuf>> {
 
 /// Whether the run with this folder has ended. Its lock tells; where there is none, as in the first
 /// moment of a run, the process does.
-fn is_over(folder: &Path, process: i32) -> bool {
-    match File::open(folder.join(LOCK)) {
+fn is_over(dir: &Path, process: i32) -> bool {
+    match File::open(dir.join(LOCK)) {
         Ok(lock) => lock.try_lock().is_ok(),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let is_own = u32::try_from(process) == Ok(std::process::id());
@@ -100,12 +100,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_killed_runs_left_is_removed() {
+    fn only_directories_of_killed_runs_are_removed() {
         let parent = tempfile::tempdir().expect("a folder");
         let make = |name: &str| {
-            let folder = parent.path().join(name);
-            fs::create_dir_all(folder.join("data")).expect("a folder");
-            folder
+            let dir = parent.path().join(name);
+            fs::create_dir_all(dir.join("data")).expect("a folder");
+            dir
         };
         let mut ended = Command::new("true").spawn().expect("it starts");
         ended.wait().expect("it ends");
@@ -121,12 +121,12 @@ mod tests {
         let file = parent.path().join(format!("{PREFIX}1"));
         File::create(file.clone()).expect("a file");
 
-        let temporary = Temporary::new(parent.path(), |_| {}).expect("a folder");
+        let temp_dir = TempDir::new(parent.path(), |_| {}).expect("a folder");
         assert!(!killed.exists() && !reused.exists());
         assert!(running.exists() && file.exists() && others.iter().all(|other| other.exists()));
-        let path = temporary.path().to_owned();
+        let path = temp_dir.path().to_owned();
         assert!(!is_over(&path, std::process::id() as i32), "this run goes on");
-        drop(temporary);
+        drop(temp_dir);
         assert!(!path.exists());
     }
 }

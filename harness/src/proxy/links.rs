@@ -100,7 +100,7 @@ mod tests {
     use crate::fault::{Link, NodeNumber};
 
     #[test]
-    fn healing_mends_everything_but_lost_connections() {
+    fn healing_restores_links_but_not_closed_connections() {
         let links = Links::default();
         let there = Link { from: NodeNumber(0), to: NodeNumber(1) };
         let back = Link { from: there.to, to: there.from };

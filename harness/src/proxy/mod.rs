@@ -37,17 +37,17 @@ const RETRY_AFTER: Duration = Duration::from_millis(10);
 
 /// The dialler, as far as its first bytes tell.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Dialler {
+pub enum Dialer {
     /// More bytes are needed.
     Undecided,
     /// A node of the cluster.
     Node(NodeNumber),
     /// Any other program.
-    Stranger,
+    Other,
 }
 
 /// Identifies a dialler by the first bytes of its connection.
-pub type Identify = Arc<dyn Fn(&[u8]) -> Dialler + Send + Sync>;
+pub type Identify = Arc<dyn Fn(&[u8]) -> Dialer + Send + Sync>;
 
 /// The proxy before one node. Dropping it closes its listener and all connections.
 #[derive(Debug)]
@@ -68,7 +68,7 @@ struct Shared {
 
 impl Proxy {
     /// Listens on a loopback port; with 0 the system chooses. It refuses all connections before
-    /// [`Proxy::lead_to`].
+    /// [`Proxy::set_target`].
     ///
     /// # Errors
     /// The port is taken, or there is no free one.
@@ -92,7 +92,7 @@ impl Proxy {
     }
 
     /// Leads new connections to this address; `None` refuses them.
-    pub fn lead_to(&self, target: Option<SocketAddr>) {
+    pub fn set_target(&self, target: Option<SocketAddr>) {
         *self.target.lock().unwrap_or_else(PoisonError::into_inner) = target;
     }
 }
@@ -107,8 +107,8 @@ async fn accept(listener: TcpListener, shared: Shared) {
     let mut connections = JoinSet::new();
     loop {
         match listener.accept().await {
-            Ok((dialler, _)) => {
-                connections.spawn(connect(dialler, shared.clone()));
+            Ok((dialer, _)) => {
+                connections.spawn(connect(dialer, shared.clone()));
             }
             Err(error) => {
                 tracing::warn!(node = %shared.node, %error, "the proxy cannot accept");
@@ -121,15 +121,15 @@ async fn accept(listener: TcpListener, shared: Shared) {
 
 /// Serves one connection, from its first byte to its last. Errors are not reported: both ends see
 /// that the connection is closed.
-async fn connect(mut dialler: TcpStream, shared: Shared) {
+async fn connect(mut dialer: TcpStream, shared: Shared) {
     let mut hello = Vec::new();
     let who = loop {
         match (shared.identify)(&hello) {
-            Dialler::Undecided if hello.len() < MAX_HELLO => {}
-            Dialler::Undecided | Dialler::Stranger => break None,
-            Dialler::Node(node) => break Some(node),
+            Dialer::Undecided if hello.len() < MAX_HELLO => {}
+            Dialer::Undecided | Dialer::Other => break None,
+            Dialer::Node(node) => break Some(node),
         }
-        match dialler.read_buf(&mut hello).await {
+        match dialer.read_buf(&mut hello).await {
             Ok(0) | Err(_) => return,
             Ok(_) => {}
         }
@@ -146,12 +146,12 @@ async fn connect(mut dialler: TcpStream, shared: Shared) {
         view.as_ref().is_some_and(|view| view.now().cut && view.now().refuses)
     };
     if refused(&there) || refused(&back) {
-        return pump::reset(&dialler);
+        return pump::reset(&dialer);
     }
     let target = *shared.target.lock().unwrap_or_else(PoisonError::into_inner);
-    let Some(target) = target else { return pump::reset(&dialler) };
-    let Ok(node) = TcpStream::connect(target).await else { return pump::reset(&dialler) };
-    pump::both_ways(dialler, node, hello, there, back).await;
+    let Some(target) = target else { return pump::reset(&dialer) };
+    let Ok(node) = TcpStream::connect(target).await else { return pump::reset(&dialer) };
+    pump::both_ways(dialer, node, hello, there, back).await;
 }
 
 #[cfg(test)]

@@ -34,25 +34,25 @@ pub(super) fn reset(stream: &TcpStream) {
 /// Carries bytes between the dialler and the node until both ends are done, or one fails. `hello`
 /// was read already. A direction without a view is sound.
 pub(super) async fn both_ways(
-    dialler: TcpStream,
+    dialer: TcpStream,
     node: TcpStream,
     hello: Vec<u8>,
     there: Option<LinkView>,
     back: Option<LinkView>,
 ) {
-    for stream in [&dialler, &node] {
+    for stream in [&dialer, &node] {
         // Without it the connection is slower, and nothing else.
         let _ = stream.set_nodelay(true);
     }
     let lost_there = lost(there.clone());
     let lost_back = lost(back.clone());
-    let (from_dialler, to_dialler) = dialler.into_split();
+    let (from_dialer, to_dialer) = dialer.into_split();
     let (from_node, to_node) = node.into_split();
     let carried = async {
         // An orderly end is passed on in its direction alone; an error ends both.
         tokio::try_join!(
-            carry(from_dialler, to_node, hello, there),
-            carry(from_node, to_dialler, Vec::new(), back),
+            carry(from_dialer, to_node, hello, there),
+            carry(from_node, to_dialer, Vec::new(), back),
         )
     };
     tokio::select! {

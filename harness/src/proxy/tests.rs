@@ -13,7 +13,7 @@ use tokio::{
 
 use crate::{
     fault::{Link, NodeNumber},
-    proxy::{Dialler, Identify, Links, Proxy},
+    proxy::{Dialer, Identify, Links, Proxy},
 };
 
 const PEER: NodeNumber = NodeNumber(1);
@@ -28,9 +28,9 @@ const A_WHILE: Duration = Duration::from_millis(100);
 /// The byte `p` introduces the peer, `s` a stranger.
 fn identify() -> Identify {
     Arc::new(|bytes| match bytes.first() {
-        None => Dialler::Undecided,
-        Some(b'p') => Dialler::Node(PEER),
-        Some(_) => Dialler::Stranger,
+        None => Dialer::Undecided,
+        Some(b'p') => Dialer::Node(PEER),
+        Some(_) => Dialer::Other,
     })
 }
 
@@ -48,7 +48,7 @@ async fn start() -> (Proxy, Arc<Links>) {
     });
     let links = Arc::new(Links::default());
     let proxy = Proxy::start(0, NODE, Arc::clone(&links), identify()).await.expect("a proxy");
-    proxy.lead_to(Some(address));
+    proxy.set_target(Some(address));
     (proxy, links)
 }
 
@@ -77,7 +77,7 @@ async fn is_closed(stream: &mut TcpStream) {
 }
 
 #[tokio::test]
-async fn a_sound_link_carries_everything_with_the_first_frame() {
+async fn a_healthy_link_forwards_all_bytes_including_the_first_frame() {
     let (proxy, _links) = start().await;
     let mut stream = dial(&proxy, b"p").await;
     hear(&mut stream, b"p").await;
@@ -107,7 +107,7 @@ async fn a_cut_link_is_half_open_and_delivers_when_it_heals() {
 async fn a_one_way_cut_stops_that_way_alone() {
     let (proxy, links) = start().await;
     let node = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    proxy.lead_to(Some(node.local_addr().expect("its address")));
+    proxy.set_target(Some(node.local_addr().expect("its address")));
     let mut stream = dial(&proxy, b"p").await;
     let (mut at_node, _) = timeout(SOON, node.accept()).await.expect("in time").expect("dialled");
     hear(&mut at_node, b"p").await;
@@ -136,7 +136,7 @@ async fn lost_connections_are_closed_and_new_ones_refused_until_it_heals() {
 }
 
 #[tokio::test]
-async fn strangers_do_not_feel_the_links() {
+async fn link_faults_do_not_affect_clients() {
     let (proxy, links) = start().await;
     links.change(THERE, |state| state.cut = true);
     hear(&mut dial(&proxy, b"s").await, b"s").await;
@@ -161,8 +161,8 @@ async fn delay_and_throttle_take_their_time() {
 }
 
 #[tokio::test]
-async fn a_proxy_that_leads_nowhere_refuses() {
+async fn a_proxy_without_a_target_refuses_connections() {
     let (proxy, _links) = start().await;
-    proxy.lead_to(None);
+    proxy.set_target(None);
     is_closed(&mut dial(&proxy, b"p").await).await;
 }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fmt::Write as _};
 
 use cartwheel_checker::{Event, EventType, Process};
 
-use super::Band;
+use super::FaultInterval;
 
 /// The width of a chart, in its own units.
 const WIDTH: f64 = 960.0;
@@ -68,7 +68,7 @@ impl Timeline {
     }
 
     /// The chart of operations a second.
-    pub(super) fn rates(&self, bands: &[Band]) -> String {
+    pub(super) fn rates(&self, intervals: &[FaultInterval]) -> String {
         let per_second = COLUMNS as f64 / self.seconds;
         let totals = self.columns.iter().map(|c| f64::from(c.ok + c.failed + c.unknown));
         let most = (totals.fold(1.0, f64::max) * per_second).max(1.0);
@@ -92,11 +92,11 @@ impl Timeline {
             }
         }
         let labels = [(HEIGHT, "0".to_owned()), (10.0, format!("{most:.0}/s"))];
-        self.frame("Operations a second", bands, &labels, &bars)
+        self.frame("Operations a second", intervals, &labels, &bars)
     }
 
     /// The chart of latencies, on a logarithmic scale from 0.1 ms to 10 s.
-    pub(super) fn latencies(&self, bands: &[Band]) -> String {
+    pub(super) fn latencies(&self, intervals: &[FaultInterval]) -> String {
         let y = |ms: f64| HEIGHT * (1.0 - (ms.clamp(0.1, 10_000.0).log10() + 1.0) / 5.0);
         let mut lines = String::new();
         for (class, quantile) in [("p50", 0.5), ("p99", 0.99)] {
@@ -116,24 +116,30 @@ impl Timeline {
         }
         let scale = [(1.0, "1 ms"), (10.0, "10 ms"), (100.0, "100 ms"), (1_000.0, "1 s")];
         let labels = scale.map(|(ms, text)| (y(ms), text.to_owned()));
-        self.frame("Latency: median and 99th percentile", bands, &labels, &lines)
+        self.frame("Latency: median and 99th percentile", intervals, &labels, &lines)
     }
 
     /// A chart with its faults, its scale and its seconds.
-    fn frame(&self, title: &str, bands: &[Band], labels: &[(f64, String)], data: &str) -> String {
+    fn frame(
+        &self,
+        title: &str,
+        intervals: &[FaultInterval],
+        labels: &[(f64, String)],
+        data: &str,
+    ) -> String {
         let x = |seconds: f64| LEFT + (seconds / self.seconds).clamp(0.0, 1.0) * (WIDTH - LEFT);
         let top = LANES as f64 * LANE + 4.0;
         let mut faults = String::new();
         let mut free_from = [0.0; LANES];
-        for band in bands {
-            let from = band.from.as_secs_f64();
-            let to = band.to.map_or(self.seconds, |to| to.as_secs_f64());
+        for interval in intervals {
+            let from = interval.from.as_secs_f64();
+            let to = interval.to.map_or(self.seconds, |to| to.as_secs_f64());
             let lane = free_from.iter().position(|free| *free <= from).unwrap_or(LANES - 1);
             free_from[lane] = to;
             let left = x(from);
             let width = (x(to) - x(from)).max(1.5);
             let y = lane as f64 * LANE;
-            let text = super::page::escape(&band.fault);
+            let text = super::page::escape(&interval.fault);
             let _ = write!(
                 faults,
                 r#"<g class="fault"><title>{text}, {from:.1} to {to:.1} s</title>

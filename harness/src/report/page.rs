@@ -8,7 +8,7 @@ use cartwheel_checker::{
     cart::{Anomaly, CartValue},
 };
 
-use super::{Band, chart::Timeline};
+use super::{FaultInterval, chart::Timeline};
 
 /// The number of additions whose story is told.
 const MAX_STORIES: usize = 10;
@@ -18,7 +18,7 @@ const MAX_EVENTS: usize = 60;
 const STYLE: &str = include_str!("style.css");
 
 /// Renders the page.
-pub(super) fn render(results: &Results, events: &[Event], bands: &[Band]) -> String {
+pub(super) fn render(results: &Results, events: &[Event], intervals: &[FaultInterval]) -> String {
     let verdict = results.check.valid.to_string();
     let timeline = Timeline::new(events);
     let mut stories = String::new();
@@ -68,8 +68,8 @@ pub(super) fn render(results: &Results, events: &[Event], bands: &[Band]) -> Str
         nodes = results.nodes,
         seconds = timeline.seconds,
         reason = reason(results),
-        rates = timeline.rates(bands),
-        latencies = timeline.latencies(bands),
+        rates = timeline.rates(intervals),
+        latencies = timeline.latencies(intervals),
     )
 }
 
@@ -83,7 +83,7 @@ fn reason(results: &Results) -> String {
 }
 
 /// What clients did with one addition, and what they saw of it.
-fn story(out: &mut String, anomaly: &Anomaly, events: &[Event], life: Option<&Vec<String>>) {
+fn story(out: &mut String, anomaly: &Anomaly, events: &[Event], trace: Option<&Vec<String>>) {
     let Anomaly { class, cart, add_id, .. } = anomaly;
     let class = format!("{class:?}").to_lowercase();
     let _ = write!(
@@ -92,9 +92,9 @@ fn story(out: &mut String, anomaly: &Anomaly, events: &[Event], life: Option<&Ve
         escape(add_id),
         escape(cart)
     );
-    if let Some(life) = life {
-        let life = escape(&life.join("\n"));
-        let _ = write!(out, "<p>What became of it, node by node:</p><pre>{life}</pre>");
+    if let Some(trace) = trace {
+        let trace = escape(&trace.join("\n"));
+        let _ = write!(out, "<p>What became of it, node by node:</p><pre>{trace}</pre>");
     }
     out.push_str(
         "<p>What clients did and saw:</p><div class=\"scroll\"><table>\

@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use cartwheel_campaign::{
-    driver::{CampaignPlan, Driven, FinalPhase, Found},
+    driver::{CampaignPlan, FinalPhase, Findings, Run},
     simulate::Scenario,
 };
 use cartwheel_checker::{
@@ -30,8 +30,8 @@ fn lost() -> Vec<Event> {
 
 fn results(events: &[Event]) -> Results {
     let plan: CampaignPlan = Scenario::draw(1).plan();
-    let driven = Driven::nothing(FinalPhase::unknown(Vec::new()));
-    let found = Found {
+    let run = Run::nothing(FinalPhase::unknown(Vec::new()));
+    let found = Findings {
         check: cart::check(events),
         always_writable: None,
         mishaps: Vec::new(),
@@ -40,14 +40,15 @@ fn results(events: &[Event]) -> Results {
         mutant: None,
         command: "cartwheel campaign --seed 1".to_owned(),
     };
-    Results::new(&plan, driven, found)
+    Results::new(&plan, run, found)
 }
 
 #[test]
-fn the_page_tells_the_verdict_the_faults_and_the_story_of_what_was_lost() {
+fn the_page_shows_verdict_faults_and_lost_additions() {
     let events = lost();
-    let band = Band { fault: "kill n2".to_owned(), from: Duration::from_millis(500), to: None };
-    let page = page::render(&results(&events), &events, &[band]);
+    let interval =
+        FaultInterval { fault: "kill n2".to_owned(), from: Duration::from_millis(500), to: None };
+    let page = page::render(&results(&events), &events, &[interval]);
     for part in ["<h1>invalid</h1>", "kill n2, 0.5 to 1.0 s", "a&lt;1&gt;", "read: not there"] {
         assert!(page.contains(part), "{part} is missing in {page}");
     }
@@ -58,7 +59,7 @@ fn the_page_tells_the_verdict_the_faults_and_the_story_of_what_was_lost() {
 }
 
 #[test]
-fn a_ci_server_is_told_which_promise_broke() {
+fn junit_names_the_violated_property() {
     let xml = junit::render(&results(&lost())).expect("it renders");
     assert!(xml.contains(r#"name="no acknowledged addition is lost""#), "{xml}");
     assert_eq!(xml.matches("<failure").count(), 1, "{xml}");

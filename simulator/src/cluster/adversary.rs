@@ -16,7 +16,7 @@ use cartwheel_protocol::{
 
 use super::{Cluster, Purpose};
 use crate::{
-    event::{Event, Parcel, Run, Strike},
+    event::{Envelope, Event, Run, Strike},
     rng::Rng,
     settings::Adversary,
 };
@@ -32,8 +32,10 @@ const FIRST_CHANGE: u128 = 1 << 100;
 
 impl Cluster {
     /// Has the adversary rest, until a client writes again.
-    pub fn calm_adversary(&mut self) {
-        if std::mem::replace(&mut self.adversary_rests, true) || self.settings.adversary.is_none() {
+    pub fn pause_adversary(&mut self) {
+        if std::mem::replace(&mut self.is_adversary_paused, true)
+            || self.settings.adversary.is_none()
+        {
             return;
         }
         // Damage that nobody reads is found by a scan after many minutes, or at the next start.
@@ -50,13 +52,13 @@ impl Cluster {
     }
 
     fn adversary(&self) -> Option<Adversary> {
-        self.settings.adversary.filter(|_| !self.adversary_rests)
+        self.settings.adversary.filter(|_| !self.is_adversary_paused)
     }
 
     /// Returns the delay that a jam adds to a message, in microseconds; `None` if it is lost.
-    pub(crate) fn jam(&mut self, from: usize, to: usize, parcel: &Parcel) -> Option<u64> {
+    pub(crate) fn jam(&mut self, from: usize, to: usize, envelope: &Envelope) -> Option<u64> {
         let Some(adversary) = self.adversary() else { return Some(0) };
-        if let Parcel::Shard(message) = parcel
+        if let Envelope::Shard(message) = envelope
             && adversary.starves
             && let Some((way, _)) = message.copies(self.hosts[to].id())
         {
@@ -68,7 +70,7 @@ impl Cluster {
             }
         }
         let jam_us = adversary.jam_us.max(1);
-        let target = (to as u64) << 8 | kind_of(parcel);
+        let target = (to as u64) << 8 | kind_of(envelope);
         // Jams of different targets begin at different times, and so overlap.
         let shifted_us = self.now_us + Rng::of(self.settings.seed, target).below(jam_us);
         let mut rng = Rng::of(self.settings.seed ^ target << 40, shifted_us / jam_us);
@@ -153,7 +155,7 @@ impl Cluster {
             return false;
         }
         disk.damage(key);
-        self.note_life(host, || "the record is damaged".to_owned());
+        self.trace_entry(host, || "the record is damaged".to_owned());
         // Somebody reads it, so that it is mended while its write is still under way.
         let (operation, timeout_ms) = if self.accepts_losses() {
             (Operation::AcceptLoss, ACCEPTS_WITHIN_MS)
@@ -178,10 +180,10 @@ impl Cluster {
 }
 
 /// A number for each kind of message that is jammed by itself.
-fn kind_of(parcel: &Parcel) -> u64 {
-    let message = match parcel {
-        Parcel::Shard(message) => return 8 + message.kind() as u64,
-        Parcel::Member(message) => message,
+fn kind_of(envelope: &Envelope) -> u64 {
+    let message = match envelope {
+        Envelope::Shard(message) => return 8 + message.kind() as u64,
+        Envelope::Member(message) => message,
     };
     match **message {
         MemberMessage::Gossip { .. } | MemberMessage::GossipOk { .. } => 0,

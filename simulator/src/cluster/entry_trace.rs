@@ -42,7 +42,7 @@ pub(crate) struct Watch {
     /// The requests for the key: of clients, by host and number, and between nodes.
     asked: BTreeSet<(usize, u64)>,
     requests: BTreeSet<RequestId>,
-    pub(crate) lives: Vec<Life>,
+    pub(crate) events: Vec<EntryEvent>,
     /// The last steps of shards that had to do with the key, in words.
     steps: VecDeque<String>,
     /// The same when a host last took the entry in or dropped it.
@@ -54,7 +54,7 @@ const MAX_STEPS: usize = 60;
 
 /// One event in the life of an entry.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Life {
+pub struct EntryEvent {
     /// The time, in microseconds.
     pub at_us: u64,
     /// The number of the host.
@@ -83,15 +83,15 @@ impl Cluster {
             records: Vec::new(),
             asked: BTreeSet::new(),
             requests: BTreeSet::new(),
-            lives: Vec::new(),
+            events: Vec::new(),
             steps: VecDeque::new(),
             steps_to_change: VecDeque::new(),
         });
     }
 
     /// The life of the watched entry so far.
-    pub fn life(&self) -> &[Life] {
-        self.watched.as_ref().map_or(&[], |watch| &watch.lives)
+    pub fn entry_events(&self) -> &[EntryEvent] {
+        self.watched.as_ref().map_or(&[], |watch| &watch.events)
     }
 
     /// The last steps that had to do with the watched key, oldest first: what nodes received, and
@@ -164,7 +164,7 @@ impl Cluster {
     }
 
     /// Takes note if a host holds the watched entry now and did not before, or the other way round.
-    pub(crate) fn note_life(&mut self, host: usize, cause: impl FnOnce() -> String) {
+    pub(crate) fn trace_entry(&mut self, host: usize, cause: impl FnOnce() -> String) {
         self.note_record(host);
         let Some(watch) = &mut self.watched else { return };
         let disk = &self.hosts[host].disk;
@@ -183,7 +183,7 @@ impl Cluster {
         };
         let durable = watch.holds.iter().filter(|holds| holds.durable && holds.written).count();
         watch.steps_to_change.clone_from(&watch.steps);
-        watch.lives.push(Life { at_us: self.now_us, host, what, cause: cause(), durable });
+        watch.events.push(EntryEvent { at_us: self.now_us, host, what, cause: cause(), durable });
     }
 }
 
@@ -262,7 +262,7 @@ pub(crate) fn shows(stored: &Stored, id: u128) -> bool {
     })
 }
 
-impl fmt::Display for Life {
+impl fmt::Display for EntryEvent {
     /// `3.204 s n2 drops it (2 on disk): n1: Handoff …`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { at_us, host, what, cause, durable } = self;

@@ -8,7 +8,7 @@ use cartwheel_protocol::{
 
 use crate::{
     cluster::{Cluster, Purpose},
-    event::{Event, Parcel},
+    event::{Envelope, Event},
 };
 
 /// The number of messages that wait at one end of a link that stalls; others are lost.
@@ -45,7 +45,7 @@ pub enum Cut {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Wire {
     link: Link,
-    held: Vec<(NodeId, Parcel)>,
+    held: Vec<(NodeId, Envelope)>,
     /// The time until which a slow link is busy.
     busy_until_us: u64,
 }
@@ -56,8 +56,8 @@ impl Cluster {
         let wire = self.wire(from, to);
         let before = std::mem::replace(&mut wire.link, link);
         if link.cut.is_none() && before.cut.is_some() {
-            for (sender, parcel) in std::mem::take(&mut self.wire(from, to).held) {
-                self.carry(from, to, sender, parcel);
+            for (sender, envelope) in std::mem::take(&mut self.wire(from, to).held) {
+                self.transmit(from, to, sender, envelope);
             }
         }
         if link.cut == Some(Cut::Resets) && before.cut != link.cut {
@@ -76,7 +76,7 @@ impl Cluster {
     }
 
     /// Sends a message from a host to a node, if there is a connection.
-    pub(crate) fn send(&mut self, from: usize, to: NodeId, parcel: Parcel) {
+    pub(crate) fn send(&mut self, from: usize, to: NodeId, envelope: Envelope) {
         let host = &self.hosts[from];
         let sender = host.id();
         let Some(process) = &host.process else { return };
@@ -91,29 +91,29 @@ impl Cluster {
             self.counts.lost += 1;
             return;
         }
-        if rng.below(1_000_000) < network.twice_ppm && parcel.may_be_duplicated() {
+        if rng.below(1_000_000) < network.twice_ppm && envelope.may_be_duplicated() {
             self.counts.twice += 1;
-            self.carry(from, receiver, sender, parcel.clone());
+            self.transmit(from, receiver, sender, envelope.clone());
         }
-        self.carry(from, receiver, sender, parcel);
+        self.transmit(from, receiver, sender, envelope);
     }
 
     /// Has a message arrive later, or holds it at a link that stalls.
-    fn carry(&mut self, from: usize, to: usize, sender: NodeId, parcel: Parcel) {
+    fn transmit(&mut self, from: usize, to: usize, sender: NodeId, envelope: Envelope) {
         let now = self.now_us;
         let wire = self.wire(from, to);
         if wire.link.cut.is_some() {
             if wire.link.cut == Some(Cut::Drops) {
                 self.counts.lost += 1;
             } else if wire.held.len() < MAX_HELD {
-                wire.held.push((sender, parcel));
+                wire.held.push((sender, envelope));
                 self.counts.held += 1;
             }
             return;
         }
         let mut delay_us = wire.link.delay_us;
         if let Some(rate) = wire.link.bytes_per_s {
-            let takes = parcel.bytes() * 1_000_000 / rate.max(1);
+            let takes = envelope.bytes() * 1_000_000 / rate.max(1);
             let backlog_us = wire.busy_until_us.saturating_sub(now);
             if backlog_us > MAX_BACKLOG_US {
                 self.counts.lost += 1;
@@ -122,7 +122,7 @@ impl Cluster {
             wire.busy_until_us = now + backlog_us + takes;
             delay_us += backlog_us + takes;
         }
-        let Some(jammed_us) = self.jam(from, to, &parcel) else { return };
+        let Some(jammed_us) = self.jam(from, to, &envelope) else { return };
         let network = self.settings.network;
         let mut rng = self.random(Purpose::Delay, to as u64);
         delay_us += jammed_us + network.delay_us.draw(&mut rng);
@@ -130,8 +130,8 @@ impl Cluster {
             self.counts.late += 1;
             delay_us += network.late_us.draw(&mut rng);
         }
-        let parcel = if self.settings.encodes { parcel.over_the_wire() } else { parcel };
-        self.events.add(now + delay_us, Event::Parcel { to, from: sender, parcel });
+        let envelope = if self.settings.encodes { envelope.encode_and_decode() } else { envelope };
+        self.events.add(now + delay_us, Event::Envelope { to, from: sender, envelope });
     }
 
     /// Closes the connection that one host has to another, as both notice after a moment.
@@ -152,7 +152,7 @@ impl Cluster {
     }
 }
 
-impl Parcel {
+impl Envelope {
     fn may_be_duplicated(&self) -> bool {
         match self {
             Self::Shard(message) => message.may_be_duplicated(),
@@ -168,7 +168,7 @@ impl Parcel {
     }
 
     /// The message as its receiver decodes it.
-    fn over_the_wire(self) -> Self {
+    fn encode_and_decode(self) -> Self {
         match self {
             Self::Shard(message) => {
                 let received: Result<Message, _> =

@@ -35,7 +35,7 @@ use self::{
     scripted::Part,
 };
 use crate::{
-    event::{Answer, Event, Events, Parcel, Run},
+    event::{Answer, Envelope, Event, Events, Run},
     host::{Host, member},
     rng::Rng,
     settings::Settings,
@@ -57,7 +57,7 @@ pub struct Cluster {
     /// The number of reap rounds for which all nodes were fit.
     pub(crate) fit_rounds: u64,
     /// Inputs that follow from the present event.
-    follow: VecDeque<Follow>,
+    follow_ups: VecDeque<FollowUp>,
     effects: Vec<Effect>,
     member_effects: Vec<MemberEffect>,
     /// What clients have learned and nobody has taken yet.
@@ -68,7 +68,7 @@ pub struct Cluster {
     trace: u64,
     pub(crate) counts: Counts,
     mishaps: Vec<String>,
-    adversary_rests: bool,
+    is_adversary_paused: bool,
     has_lost_power: bool,
     pub(crate) watched: Option<Watch>,
     pub(crate) ledger: Ledger,
@@ -140,7 +140,7 @@ impl Counts {
 
 /// An input that follows from another one, at the same moment.
 #[derive(Clone, Debug)]
-enum Follow {
+enum FollowUp {
     Shard(usize, u16, Input),
     Member(usize, MemberInput),
 }
@@ -165,13 +165,13 @@ impl Cluster {
     /// # Errors
     /// The layout that these members and buckets cannot have.
     pub fn new(settings: Settings) -> Result<Self, LayoutError> {
-        let mut cluster = Self::found(settings, Part::Whole)?;
+        let mut cluster = Self::bootstrap(settings, Part::Whole)?;
         (0..cluster.hosts.len()).for_each(|host| cluster.start(host));
         Ok(cluster)
     }
 
     /// Founds a cluster in which no node runs yet.
-    fn found(settings: Settings, part: Part) -> Result<Self, LayoutError> {
+    fn bootstrap(settings: Settings, part: Part) -> Result<Self, LayoutError> {
         let zones = settings.zones.iter().enumerate();
         let members: Vec<Member> = zones.map(|(host, zone)| member(host, 0, *zone)).collect();
         let partitions: Partitions = settings.partitions;
@@ -193,7 +193,7 @@ impl Cluster {
             wires: BTreeMap::new(),
             part,
             fit_rounds: 0,
-            follow: VecDeque::new(),
+            follow_ups: VecDeque::new(),
             effects: Vec::new(),
             member_effects: Vec::new(),
             answers: Vec::new(),
@@ -202,7 +202,7 @@ impl Cluster {
             trace: 0,
             counts: Counts::default(),
             mishaps: Vec::new(),
-            adversary_rests: false,
+            is_adversary_paused: false,
             has_lost_power: false,
             watched: None,
             ledger: Ledger::default(),
@@ -239,7 +239,7 @@ impl Cluster {
     pub fn run_until(&mut self, until_us: u64) {
         while self.answers.is_empty() && self.violation.is_none() {
             let Some(event) = self.advance(until_us) else { return };
-            self.happen(event);
+            self.handle(event);
         }
     }
 
@@ -263,7 +263,7 @@ impl Cluster {
     pub fn request(&mut self, host: usize, request: Request) -> u64 {
         self.requests += 1;
         let number = self.requests;
-        self.adversary_rests &= request.operation.is_read();
+        self.is_adversary_paused &= request.operation.is_read();
         if host >= self.hosts.len() {
             self.answer(host, number, Answer::Refused);
             return number;
@@ -295,17 +295,17 @@ impl Cluster {
         Rng::of(moment, ((purpose as u64) << 56) ^ who)
     }
 
-    fn happen(&mut self, event: Event) {
+    fn handle(&mut self, event: Event) {
         let (receiver, kind) = event.receiver();
         let seen = self.now_us << 8 ^ receiver.map_or(0, |host| (host as u64 + 1) << 4);
         self.trace = (self.trace ^ seen ^ u64::from(kind)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         self.counts.events += 1;
-        if let Some(held_up) = receiver.and_then(|host| self.hosts[host].held_up.as_mut()) {
-            held_up.push(event);
+        if let Some(deferred) = receiver.and_then(|host| self.hosts[host].deferred.as_mut()) {
+            deferred.push(event);
             return;
         }
         match event {
-            Event::Parcel { to, from, parcel } => self.deliver(to, from, parcel),
+            Event::Envelope { to, from, envelope } => self.deliver(to, from, envelope),
             Event::Timer { of, shard, timer, set } => {
                 if let Some(process) = self.process_of(of)
                     && process.shards[usize::from(shard)].timers.get(&timer) == Some(&set)
@@ -329,7 +329,7 @@ impl Cluster {
             Event::Connection { of, evidence } => self.connection(of, evidence),
             Event::Strike { of, strike } => self.strike(of, &strike),
             Event::Seeds { of } => self.ask_seeds(of),
-            Event::Request { to, number, request } => self.take_request(to, number, *request),
+            Event::Request { to, number, request } => self.accept_request(to, number, *request),
             Event::Answer { number, answer } => self.answers.push((number, answer)),
         }
         self.settle();
@@ -337,10 +337,10 @@ impl Cluster {
 
     /// Carries out all inputs that follow from what has just happened.
     pub(crate) fn settle(&mut self) {
-        while let Some(next) = self.follow.pop_front() {
+        while let Some(next) = self.follow_ups.pop_front() {
             match next {
-                Follow::Shard(host, shard, input) => self.step_shard(host, shard, input),
-                Follow::Member(host, input) => self.step_member(host, input),
+                FollowUp::Shard(host, shard, input) => self.step_shard(host, shard, input),
+                FollowUp::Member(host, input) => self.step_member(host, input),
             }
         }
         self.run_probes();
@@ -351,10 +351,10 @@ impl Cluster {
         process.filter(|process| process.run == run)
     }
 
-    fn deliver(&mut self, to: usize, from: NodeId, parcel: Parcel) {
+    fn deliver(&mut self, to: usize, from: NodeId, envelope: Envelope) {
         let Some(process) = &mut self.hosts[to].process else { return };
-        match parcel {
-            Parcel::Shard(message) => {
+        match envelope {
+            Envelope::Shard(message) => {
                 let shard = shard_of(message.partition(), process.shards.len() as u16);
                 if let Some((way, _)) = message.copies(self.hosts[to].id()) {
                     let way = WAYS.iter().position(|(of, _)| *of == way);
@@ -362,7 +362,7 @@ impl Cluster {
                 }
                 self.step_shard(to, shard, Input::Message { from, message: *message });
             }
-            Parcel::Member(message) => {
+            Envelope::Member(message) => {
                 if process.contacts.heard_from(from) {
                     self.dial_contacts(to);
                 }
@@ -373,7 +373,7 @@ impl Cluster {
         }
     }
 
-    fn take_request(&mut self, to: usize, number: u64, mut request: Request) {
+    fn accept_request(&mut self, to: usize, number: u64, mut request: Request) {
         let time_us = self.clock_ms(to) * 1_000 + self.now_us % 1_000;
         let Some(process) = &mut self.hosts[to].process else {
             self.answer(to, number, Answer::Refused);
@@ -406,7 +406,7 @@ impl Cluster {
         let mut requests = process.iter().flat_map(|process| &process.requests);
         if let Some((in_run, (_, shard))) = requests.find(|(_, (of, _))| *of == number) {
             let input = Input::Abandon { number: *in_run };
-            self.follow.push_back(Follow::Shard(host, *shard, input));
+            self.follow_ups.push_back(FollowUp::Shard(host, *shard, input));
             self.settle();
         }
     }

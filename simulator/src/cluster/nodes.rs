@@ -12,7 +12,7 @@ use cartwheel_protocol::{
     },
 };
 
-use super::{Answer, Cluster, Follow, Purpose};
+use super::{Answer, Cluster, FollowUp, Purpose};
 use crate::{
     disk::Disk,
     event::{Event, Run},
@@ -77,10 +77,10 @@ impl Cluster {
         self.decrees.node_started(at.id());
         self.step_member(host, MemberInput::Start(saved));
         let known: Vec<Sighting> = known.iter().cloned().collect();
-        let known = known.into_iter().map(|known| Follow::Member(host, MemberInput::Met(known)));
-        self.follow.extend(known);
+        let known = known.into_iter().map(|known| FollowUp::Member(host, MemberInput::Met(known)));
+        self.follow_ups.extend(known);
         if self.hosts[host].is_full {
-            self.tell_shards(host, &Input::Space { short: true });
+            self.notify_shards(host, &Input::Space { short: true });
         }
         let soon = self.random(Purpose::Start, host as u64).below(20_000);
         self.events.add(self.now_us + soon, Event::Seeds { of: run });
@@ -133,7 +133,7 @@ impl Cluster {
     /// Ends a process at once. Of each shard's unsynced steps any first few survive.
     pub fn crash(&mut self, host: usize) {
         self.note_step(host, || "crashes".to_owned());
-        self.hosts[host].held_up = None;
+        self.hosts[host].deferred = None;
         let Some(process) = self.hosts[host].process.take() else { return };
         let mut rng = self.random(Purpose::Crash, host as u64);
         self.counts.steps_lost += self.hosts[host].disk.crash(|steps| rng.below(steps + 1));
@@ -146,16 +146,16 @@ impl Cluster {
         for other in 0..self.hosts.len() {
             self.disconnect(other, host);
         }
-        self.note_life(host, || "its process has ended".to_owned());
+        self.trace_entry(host, || "its process has ended".to_owned());
     }
 
     /// Stops a process for a while, or lets it go on.
     pub fn pause(&mut self, host: usize, is_paused: bool) {
         let at = &mut self.hosts[host];
         if is_paused && at.process.is_some() {
-            at.held_up.get_or_insert_default();
-        } else if let Some(held_up) = at.held_up.take() {
-            for event in held_up {
+            at.deferred.get_or_insert_default();
+        } else if let Some(deferred) = at.deferred.take() {
+            for event in deferred {
                 self.events.add(self.now_us, event);
             }
         }
@@ -172,7 +172,7 @@ impl Cluster {
         }
         at.disk = Disk::default();
         self.ledger.lost_disk(at.zone);
-        self.note_life(host, || "its disk is lost".to_owned());
+        self.trace_entry(host, || "its disk is lost".to_owned());
     }
 
     /// Copies the disk at a host, as it is now.
@@ -185,11 +185,11 @@ impl Cluster {
 
     /// Puts the copied disk back, if there is one; the process must have ended. Returns whether the
     /// node's store is behind what others know of it (rule I3): it must not serve again.
-    pub fn put_back(&mut self, host: usize) -> bool {
+    pub fn restore_disk(&mut self, host: usize) -> bool {
         let Some(copy) = self.hosts[host].copy.take() else { return false };
         self.hosts[host].disk = *copy;
         self.ledger.lost_disk(self.hosts[host].zone);
-        self.note_life(host, || "its disk is put back to an earlier state".to_owned());
+        self.trace_entry(host, || "its disk is put back to an earlier state".to_owned());
         matches!(self.claim(host, &self.hosts[host].disk.past), Claim::Behind(_))
     }
 
@@ -234,14 +234,14 @@ impl Cluster {
         }
         let count = damaged.len();
         self.ledger.lost_disk(self.hosts[host].zone);
-        self.note_life(host, || "records are damaged".to_owned());
+        self.trace_entry(host, || "records are damaged".to_owned());
         count
     }
 
     /// Fills a disk up to its reserve, or frees space on it.
     pub fn set_full(&mut self, host: usize, is_full: bool) {
         self.hosts[host].is_full = is_full;
-        self.tell_shards(host, &Input::Space { short: is_full });
+        self.notify_shards(host, &Input::Space { short: is_full });
         self.settle();
     }
 

@@ -10,7 +10,7 @@ use cartwheel_protocol::{
     view::View,
 };
 
-use super::{Cluster, Follow};
+use super::{Cluster, FollowUp};
 use crate::host::Reaping;
 
 impl Cluster {
@@ -71,7 +71,7 @@ impl Cluster {
             return false;
         }
         process.reaping = Some(Reaping { bound });
-        self.follow.push_back(Follow::Shard(host, 0, Input::Reap { bound }));
+        self.follow_ups.push_back(FollowUp::Shard(host, 0, Input::Reap { bound }));
         self.settle();
         true
     }

@@ -5,7 +5,7 @@ use cartwheel_protocol::{
     membership::{Evidence, MemberInput, Sighting},
 };
 
-use super::{Cluster, Follow, Purpose};
+use super::{Cluster, FollowUp, Purpose};
 use crate::{
     event::{Event, Run},
     settings::Span,
@@ -47,7 +47,7 @@ impl Cluster {
             let is_linked = !self.is_cut(from, *to) && !self.is_cut(*to, from);
             is_linked && self.hosts[*to].answers() && self.hosts[*to].id() == node
         });
-        let is_connected = answers.is_some_and(|to| self.greet(from, to));
+        let is_connected = answers.is_some_and(|to| self.handshake(from, to));
         if !is_connected && self.hosts[from].is_run(of) {
             let pause = REDIAL_US.draw(&mut self.random(Purpose::Connection, from as u64));
             self.events.add(self.now_us + pause, Event::Dial { of, node });
@@ -56,40 +56,40 @@ impl Cluster {
 
     /// The handshake: the node that is dialled takes the other's run, and the other makes sure that
     /// it talks to the newest one (rule I3).
-    fn greet(&mut self, from: usize, to: usize) -> bool {
-        let dialler = self.sighting(from);
+    fn handshake(&mut self, from: usize, to: usize) -> bool {
+        let dialer = self.sighting(from);
         let rules = self.settings.core.rules;
-        let past = self.hosts[from].disk.past.as_far_as(dialler.run.commits);
-        let taken = self.hosts[to].disk.known.take(dialler.node, &dialler.address, &past, rules);
+        let past = self.hosts[from].disk.past.as_far_as(dialer.run.commits);
+        let taken = self.hosts[to].disk.known.take(dialer.node, &dialer.address, &past, rules);
         if let Err(newer) = taken {
             self.displaced(from, &newer);
             return false;
         }
-        let answerer = self.sighting(to);
-        if self.hosts[from].disk.known.is_outdated(answerer.node, &answerer.run) {
+        let listener = self.sighting(to);
+        if self.hosts[from].disk.known.is_outdated(listener.node, &listener.run) {
             return false;
         }
         if let Some(process) = &mut self.hosts[from].process {
-            process.connected.insert(answerer.node, to);
+            process.connected.insert(listener.node, to);
         }
-        let opened = MemberInput::Evidence(Evidence::Opened(answerer.node));
-        self.follow.push_back(Follow::Member(from, opened));
-        self.greeted(to, dialler);
+        let opened = MemberInput::Evidence(Evidence::Opened(listener.node));
+        self.follow_ups.push_back(FollowUp::Member(from, opened));
+        self.greeted(to, dialer);
         true
     }
 
     /// A node learns who has dialled it, and dials back.
-    fn greeted(&mut self, host: usize, dialler: Sighting) {
+    fn greeted(&mut self, host: usize, dialer: Sighting) {
         let Some(process) = &mut self.hosts[host].process else { return };
         let is_waiting = process.membership.view().is_none();
-        let node = dialler.node;
-        let must_dial = process.contacts.greeted(node, dialler.address.clone());
-        self.follow.push_back(Follow::Member(host, MemberInput::Met(dialler)));
+        let node = dialer.node;
+        let must_dial = process.contacts.greeted(node, dialer.address.clone());
+        self.follow_ups.push_back(FollowUp::Member(host, MemberInput::Met(dialer)));
         if must_dial {
             self.dial_contacts(host);
         }
         if is_waiting {
-            self.follow.push_back(Follow::Member(host, MemberInput::Seed(node)));
+            self.follow_ups.push_back(FollowUp::Member(host, MemberInput::Seed(node)));
         }
     }
 
@@ -145,11 +145,11 @@ impl Cluster {
             let node = met.node;
             let Some(process) = &mut self.hosts[host].process else { return };
             let must_dial = process.contacts.seed(node, met.address.clone());
-            self.follow.push_back(Follow::Member(host, MemberInput::Met(met)));
+            self.follow_ups.push_back(FollowUp::Member(host, MemberInput::Met(met)));
             if must_dial {
                 self.dial_contacts(host);
             }
-            self.follow.push_back(Follow::Member(host, MemberInput::Seed(node)));
+            self.follow_ups.push_back(FollowUp::Member(host, MemberInput::Seed(node)));
         }
         self.events.add(self.now_us + again_us, Event::Seeds { of });
     }

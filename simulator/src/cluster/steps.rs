@@ -7,12 +7,12 @@ use cartwheel_protocol::{
 };
 
 use super::{
-    Answer, Cluster, Follow, Purpose,
+    Answer, Cluster, FollowUp, Purpose,
     scripted::{NodeEffect, Part},
 };
 use crate::{
     disk::ShardDisk,
-    event::{Event, Parcel, Run},
+    event::{Envelope, Event, Run},
     host::{Barrier, Reaping},
 };
 
@@ -39,7 +39,7 @@ impl Cluster {
             effects.retain(|effect| !matches!(effect, Effect::Report(_)));
         }
         for effect in effects.drain(..) {
-            self.carry_out(run, shard, step, effect);
+            self.apply_effect(run, shard, step, effect);
         }
         self.effects = effects;
         self.check_written(host);
@@ -47,19 +47,19 @@ impl Cluster {
         has_other_layouts.into_iter().for_each(|has| self.check_reads(has));
         self.maybe_sync(host);
         if let Some(cause) = cause {
-            self.note_life(host, || cause);
+            self.trace_entry(host, || cause);
         }
     }
 
-    fn carry_out(&mut self, run: Run, shard: u16, step: u64, effect: Effect) {
+    fn apply_effect(&mut self, run: Run, shard: u16, step: u64, effect: Effect) {
         let host = run.host;
         match effect {
             Effect::Reply { number, response } => self.reply(host, number, response),
             Effect::Send { to, message } => {
                 if message.claims_fitness() {
-                    self.note_violation(self.check_fit(run, message.view()));
+                    self.record_violation(self.check_fit(run, message.view()));
                 }
-                self.send(host, to, Parcel::Shard(Box::new(message)));
+                self.send(host, to, Envelope::Shard(Box::new(message)));
             }
             Effect::Sync(ticket) => {
                 if let Some(process) = &mut self.hosts[host].process {
@@ -93,7 +93,7 @@ impl Cluster {
         if let (Some(write), Response::Written { .. }) =
             (write.filter(|of| of.is_strict), &response)
         {
-            self.note_violation(self.check_strict_quorum(host, &write));
+            self.record_violation(self.check_strict_quorum(host, &write));
         }
         self.answer(host, number, Answer::Response(response));
     }
@@ -102,7 +102,7 @@ impl Cluster {
     pub(super) fn report(&mut self, host: usize, shard: u16, fact: Fact) {
         if let Fact::CaughtUp(view) = fact {
             self.shard_caught_up(host, shard, view);
-            self.note_violation(self.check_caught_up(host, shard));
+            self.record_violation(self.check_caught_up(host, shard));
         }
         let input = match fact {
             Fact::Answered(node) => MemberInput::Evidence(Evidence::Answered(node)),
@@ -120,7 +120,7 @@ impl Cluster {
             | Fact::Damaged(_)
             | Fact::Reap { .. } => MemberInput::Report { shard, fact },
         };
-        self.follow.push_back(Follow::Member(host, input));
+        self.follow_ups.push_back(FollowUp::Member(host, input));
     }
 
     /// Goes on with a run of reap rounds at the next shard.
@@ -131,7 +131,7 @@ impl Cluster {
         let bound = process.reaping.take().and_then(|reaping| reaping.bound);
         if end == ReapEnd::Done && usize::from(next) < process.shards.len() {
             process.reaping = Some(Reaping { bound });
-            self.follow.push_back(Follow::Shard(host, next, Input::Reap { bound }));
+            self.follow_ups.push_back(FollowUp::Shard(host, next, Input::Reap { bound }));
         }
     }
 
@@ -145,17 +145,17 @@ impl Cluster {
             seen.extend(effects.iter().map(|effect| (host, effect.clone())));
         }
         for effect in effects.drain(..) {
-            self.carry_out_member(run, effect);
+            self.apply_member_effect(run, effect);
         }
         self.member_effects = effects;
         self.maybe_sync(host);
     }
 
-    fn carry_out_member(&mut self, run: Run, effect: MemberEffect) {
+    fn apply_member_effect(&mut self, run: Run, effect: MemberEffect) {
         let host = run.host;
         match effect {
             MemberEffect::Send { to, message } => {
-                self.send(host, to, Parcel::Member(Box::new(message)));
+                self.send(host, to, Envelope::Member(Box::new(message)));
             }
             MemberEffect::Save { saved, ticket } => {
                 if self.checks_saves() {
@@ -170,10 +170,10 @@ impl Cluster {
             }
             MemberEffect::View(view) => {
                 self.check_view(host, &view);
-                self.tell_shards(host, &Input::View(view));
+                self.notify_shards(host, &Input::View(view));
             }
             MemberEffect::Suspect { node, suspected } => {
-                self.tell_shards(host, &Input::Suspect { node, suspected });
+                self.notify_shards(host, &Input::Suspect { node, suspected });
             }
             MemberEffect::Addresses => self.dial_contacts(host),
             MemberEffect::Displaced(newer) => self.displaced(host, &newer),
@@ -191,23 +191,24 @@ impl Cluster {
             }
             MemberEffect::ReadClock { asker } => {
                 let input = MemberInput::Clock { asker, now_ms: self.clock_ms(host) };
-                self.follow.push_back(Follow::Member(host, input));
+                self.follow_ups.push_back(FollowUp::Member(host, input));
             }
             MemberEffect::Choose { choice, among } => {
                 let number = self.random(Purpose::Choice, host as u64).below(among.max(1));
-                self.follow.push_back(Follow::Member(host, MemberInput::Chosen(choice, number)));
+                self.follow_ups
+                    .push_back(FollowUp::Member(host, MemberInput::Chosen(choice, number)));
             }
         }
     }
 
     /// Gives an input to every shard of a node.
-    pub(super) fn tell_shards(&mut self, host: usize, input: &Input) {
+    pub(super) fn notify_shards(&mut self, host: usize, input: &Input) {
         if let Part::Membership(_) = self.part {
             return;
         }
         let shards = self.hosts[host].process.as_ref().map_or(0, |process| process.shards.len());
-        let inputs = (0..shards as u16).map(|shard| Follow::Shard(host, shard, input.clone()));
-        self.follow.extend(inputs);
+        let inputs = (0..shards as u16).map(|shard| FollowUp::Shard(host, shard, input.clone()));
+        self.follow_ups.extend(inputs);
     }
 
     /// Ends a process of whose node others know a newer run.
@@ -244,14 +245,14 @@ impl Cluster {
         self.rounds.synced(of, step);
         while process.barriers.front().is_some_and(|(of_step, _)| *of_step <= step) {
             let Some((_, barrier)) = process.barriers.pop_front() else { break };
-            self.follow.push_back(match barrier {
+            self.follow_ups.push_back(match barrier {
                 Barrier::Shard(shard, ticket) => {
-                    Follow::Shard(of.host, shard, Input::Synced(ticket))
+                    FollowUp::Shard(of.host, shard, Input::Synced(ticket))
                 }
-                Barrier::Member(ticket) => Follow::Member(of.host, MemberInput::Synced(ticket)),
+                Barrier::Member(ticket) => FollowUp::Member(of.host, MemberInput::Synced(ticket)),
             });
         }
-        self.note_life(of.host, || "its disk has synced".to_owned());
+        self.trace_entry(of.host, || "its disk has synced".to_owned());
         self.maybe_sync(of.host);
     }
 }

@@ -314,7 +314,7 @@ fn search(rules: Rules, cases: u32) -> Result<(), String> {
 }
 
 #[test]
-fn owners_that_compare_their_trees_become_equal() {
+fn anti_entropy_makes_replicas_converge() {
     if let Err(why) = search(Rules::sound(), 1_500) {
         panic!("{why}");
     }
@@ -340,7 +340,7 @@ mod mutants {
 }
 
 #[test]
-fn what_an_exchange_moved_makes_the_pause_after_it_longer() {
+fn anti_entropy_is_throttled_by_the_bytes_it_transfers() {
     const RATE: u32 = 10_000;
     const BYTES: usize = 5_000;
     let mut owners = Owners::new(|config| Config {

@@ -74,7 +74,7 @@ impl Changes {
     }
 
     /// Strikes off what is completed.
-    fn strike_off(&mut self, view: &View) {
+    fn remove_completed(&mut self, view: &View) {
         let completed = &mut self.completed;
         self.pending.retain(|change| {
             let is_completed = is_fulfilled(view, &change.command);
@@ -99,7 +99,7 @@ impl SimulatedCluster {
         };
         self.simulation_mut().set_seeds(members.iter().map(|member| member.0).collect());
         self.state().members = members;
-        self.state().changes.strike_off(&view);
+        self.state().changes.remove_completed(&view);
         let now = self.now();
         let count = self.state().changes.pending.len();
         for at in 0..count {

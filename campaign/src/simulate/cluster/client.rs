@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use cartwheel_checker::cart::Item;
 use cartwheel_simulator::{
-    Answer as Told,
+    Answer as NodeAnswer,
     protocol::{
         id::{AddId, PutId},
         key::Key,
@@ -36,7 +36,7 @@ const MAX_PAUSE: Duration = Duration::from_millis(200);
 
 impl SimulatedCluster {
     /// Carries out one operation as the client library does.
-    pub(super) async fn carry_out(&self, call: Call) -> Result<Answer, CallError> {
+    pub(super) async fn execute(&self, call: Call) -> Result<Answer, CallError> {
         let key = key_of(&call.bucket, &call.key);
         let is_cart = call.bucket == CART_BUCKET;
         let operation = self.operation(&key, call.action)?;
@@ -150,13 +150,13 @@ impl SimulatedCluster {
                 }
                 let timeout_ms = left.as_millis().max(1) as u32;
                 let reply = self.ask(host.0, Request { timeout_ms, ..request.clone() });
-                asked.push(reply.map(move |told| (host, told)));
+                asked.push(reply.map(move |reply| (host, reply)));
                 let until =
                     if outcome.may_repeat() { self.now() + patience } else { deadline + GRACE };
                 match self.by(until, asked.next()).await {
-                    Some(Some((host, told))) => {
-                        self.note_attempt(host, &told);
-                        if let Some(end) = record(&mut outcome, host, told) {
+                    Some(Some((host, reply))) => {
+                        self.note_attempt(host, &reply);
+                        if let Some(end) = record(&mut outcome, host, reply) {
                             return end;
                         }
                     }
@@ -172,8 +172,8 @@ impl SimulatedCluster {
             pause = (pause * 2).min(MAX_PAUSE);
             patience = (patience * 2).min(timeout);
         }
-        while let Some(Some((host, told))) = self.by(deadline + GRACE, asked.next()).await {
-            if let Some(end) = record(&mut outcome, host, told) {
+        while let Some(Some((host, reply))) = self.by(deadline + GRACE, asked.next()).await {
+            if let Some(end) = record(&mut outcome, host, reply) {
                 return end;
             }
         }
@@ -222,11 +222,11 @@ impl SimulatedCluster {
         state.directory.as_ref().map(|(_, view)| view.clone())
     }
 
-    fn note_attempt(&self, host: NodeNumber, told: &Told) {
+    fn note_attempt(&self, host: NodeNumber, reply: &NodeAnswer) {
         let now = self.now();
-        match told {
-            Told::Response(_) => self.state().failed.remove(&host),
-            Told::Refused | Told::Closed => self.state().failed.insert(host, now),
+        match reply {
+            NodeAnswer::Response(_) => self.state().failed.remove(&host),
+            NodeAnswer::Refused | NodeAnswer::Closed => self.state().failed.insert(host, now),
         };
     }
 }
@@ -234,12 +234,12 @@ impl SimulatedCluster {
 fn record(
     outcome: &mut Outcome,
     host: NodeNumber,
-    told: Told,
+    reply: NodeAnswer,
 ) -> Option<Result<Response, Failure>> {
-    match told {
-        Told::Response(response) => outcome.record_response(response),
-        Told::Refused => outcome.record_not_sent(format!("{host} does not run")),
-        Told::Closed => outcome.record_silence(format!("{host} has ended")),
+    match reply {
+        NodeAnswer::Response(response) => outcome.record_response(response),
+        NodeAnswer::Refused => outcome.record_not_sent(format!("{host} does not run")),
+        NodeAnswer::Closed => outcome.record_silence(format!("{host} has ended")),
     }
 }
 

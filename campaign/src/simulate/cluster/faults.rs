@@ -14,7 +14,7 @@ use crate::{
         Cluster as _,
         rolling::{Job, Next, Rolling},
     },
-    fault::{Clock, Condition, Connections, Damage, Fault, NodeNumber, WayBack, ZoneNumber},
+    fault::{Clock, Condition, Connections, Damage, Fault, NodeNumber, Rejoin, ZoneNumber},
     schedule::MIN_MEMBERS,
 };
 
@@ -60,7 +60,7 @@ impl SimulatedCluster {
             Fault::ZoneDestroy(zone) => {
                 // All are gone before any comes back.
                 zone.nodes.iter().for_each(|node| self.simulation_mut().crash(node.0));
-                zone.nodes.iter().for_each(|node| self.wipe(*node, WayBack::Replace));
+                zone.nodes.iter().for_each(|node| self.wipe(*node, Rejoin::Replace));
             }
             Fault::Corrupt(corrupt) => {
                 let (at_ppm, to_end) = match &corrupt.damage {
@@ -128,7 +128,7 @@ impl SimulatedCluster {
         let shrinks = cost.leaves.is_some() && cost.joins.is_none();
         let members = self.members();
         let can_shrink = members.len() > MIN_MEMBERS + self.state().changes.shrinking();
-        let must_serve = cost.is_for_good || cost.disks > 0;
+        let must_serve = cost.is_permanent || cost.disks > 0;
         let serves = |node: &NodeNumber| {
             members.contains(node)
                 && self.simulation().is_up(node.0)
@@ -234,25 +234,25 @@ impl SimulatedCluster {
     }
 
     /// Loses a disk, and starts another node there, which becomes a member in the given way.
-    fn wipe(&self, node: NodeNumber, way: WayBack) {
+    fn wipe(&self, node: NodeNumber, way: Rejoin) {
         let old = self.id(node);
         let new = {
             let mut simulation = self.simulation_mut();
             simulation.crash(node.0);
             simulation.lose_disk(node.0);
             let new = simulation.member(node.0).clone();
-            let joins = (way != WayBack::Replace).then(|| Command::Join(new.clone()));
+            let joins = (way != Rejoin::Replace).then(|| Command::Join(new.clone()));
             simulation.set_joins(node.0, joins);
             new
         };
         match way {
-            WayBack::Replace => self.replace(old, node),
-            WayBack::ByItself => {
+            Rejoin::Replace => self.replace(old, node),
+            Rejoin::ByItself => {
                 let mut state = self.state();
                 state.changes.expect(Command::Replace { old, new }, "replaces-completed");
                 state.changes.begin(Command::Forget(old), None);
             }
-            WayBack::Join => {
+            Rejoin::Join => {
                 self.begin_change(Command::Remove(old), "removals-completed");
                 let mut state = self.state();
                 state.changes.begin(Command::Forget(old), None);
@@ -274,8 +274,8 @@ impl SimulatedCluster {
     /// Puts an earlier state of a disk back. A node that others know to be behind is replaced.
     fn roll_back(&self, node: NodeNumber) {
         self.simulation_mut().crash(node.0);
-        if self.simulation_mut().put_back(node.0) {
-            self.wipe(node, WayBack::Replace);
+        if self.simulation_mut().restore_disk(node.0) {
+            self.wipe(node, Rejoin::Replace);
         }
     }
 

@@ -34,7 +34,7 @@ use crate::{
 /// The time within which every node that is to run must answer.
 const READY_WITHIN: Duration = Duration::from_secs(60);
 /// The time between two looks at what is waited for.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A simulated cluster with its clients and its faults.
 pub struct SimulatedCluster {
@@ -182,7 +182,7 @@ impl Cluster for SimulatedCluster {
     }
 
     fn call(&self, call: Call) -> LocalBoxFuture<'_, Result<Answer, CallError>> {
-        Box::pin(self.carry_out(call))
+        Box::pin(self.execute(call))
     }
 
     fn begin<'a>(
@@ -213,11 +213,11 @@ impl Cluster for SimulatedCluster {
     fn unsettled<'a>(
         &'a self,
         within: Duration,
-        tell: &'a mut dyn FnMut(&[String]),
+        on_wait: &'a mut dyn FnMut(&[String]),
     ) -> LocalBoxFuture<'a, Vec<String>> {
         Box::pin(async move {
             let deadline = self.now() + within;
-            self.simulation_mut().calm_adversary();
+            self.simulation_mut().pause_adversary();
             // Runs that begin on a schedule can overlap for ever.
             let reaping = self.state().reaping.take();
             loop {
@@ -230,8 +230,8 @@ impl Cluster for SimulatedCluster {
                     self.state().reaping = reaping.map(|(of, _)| (of, now_ms / of.every_ms.max(1)));
                     return waits;
                 }
-                tell(&waits[..1]);
-                self.sleep(self.now() + LOOK_EVERY).await;
+                on_wait(&waits[..1]);
+                self.sleep(self.now() + POLL_INTERVAL).await;
             }
         })
     }
@@ -262,7 +262,7 @@ impl Cluster for SimulatedCluster {
                 });
                 let Some(host) = down else { return Ok(()) };
                 anyhow::ensure!(self.now() < deadline, "{} does not run", NodeNumber(host));
-                self.sleep(self.now() + LOOK_EVERY).await;
+                self.sleep(self.now() + POLL_INTERVAL).await;
             }
         })
     }

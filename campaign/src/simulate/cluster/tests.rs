@@ -39,8 +39,8 @@ fn a_client_finds_another_node_when_its_own_is_down() {
     let answer = cluster.run(async {
         let owner = cluster.owners("carts", "c").await.expect("a layout")[0];
         cluster.simulation_mut().crash(owner.0);
-        let stubborn = Call { node: Some(owner), only: true, ..read("c") };
-        assert!(cluster.call(stubborn).await.is_err_and(|error| error.definite));
+        let pinned_clients = Call { node: Some(owner), only: true, ..read("c") };
+        assert!(cluster.call(pinned_clients).await.is_err_and(|error| error.definite));
         cluster.call(read("c")).await
     });
     assert_eq!(answer, Some(Ok(Answer::Cart { items: Vec::new(), copy: None })));

@@ -12,7 +12,7 @@ use uuid::Uuid;
 use crate::{
     cluster::process::RESERVE_MIB,
     fault::{NEMESES, Need, Nemesis},
-    schedule::{Pace, Schedule},
+    schedule::{Schedule, ScheduleParams},
     workload::{Mix, Workload},
 };
 
@@ -41,8 +41,8 @@ const MIN_ADDITIONS: u64 = 100;
 Exit codes: 0 valid, 1 invalid, 2 unknown, 254 bad arguments, 255 crashed.")]
 pub struct CampaignArgs {
     /// The ground on which it takes place: processes, or simulator, where time is virtual
-    #[arg(long, value_enum, default_value_t = Ground::Processes, value_name = "GROUND")]
-    pub on: Ground,
+    #[arg(long, value_enum, default_value_t = Backend::Processes, value_name = "GROUND")]
+    pub on: Backend,
     /// The clients' API: rust, or dynamodb, where the first answer to each addition is lost
     #[arg(long, value_enum, default_value_t = Api::Rust, value_name = "API")]
     pub client: Api,
@@ -141,7 +141,7 @@ pub struct CampaignArgs {
 
 /// The ground on which a campaign takes place.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, clap::ValueEnum)]
-pub enum Ground {
+pub enum Backend {
     /// Processes of this program on this machine.
     Processes,
     /// A simulated cluster in virtual time.
@@ -211,7 +211,7 @@ impl CampaignArgs {
                 strict: if self.client == Api::Rust { self.strict_fraction } else { 0.0 },
                 ..Mix::default()
             },
-            stubborn: self.stubborn,
+            pinned_clients: self.stubborn,
             carts: self.carts as usize,
             cart_size: self.cart_size,
             operations: None,
@@ -221,7 +221,7 @@ impl CampaignArgs {
             timeout: Duration::from_millis(self.timeout_ms),
             quiet_within: Duration::from_secs(self.quiet_within),
             nemeses,
-            fewest_additions: MIN_ADDITIONS,
+            min_additions: MIN_ADDITIONS,
             awaited_additions: self.wait_for_additions,
             schedule,
         })
@@ -230,7 +230,7 @@ impl CampaignArgs {
     fn workload_of_client(&self) -> Result<Workload, BadArguments> {
         match (self.client, self.on, self.workload, self.r.or(self.w)) {
             (Api::Rust, ..) => Ok(self.workload),
-            (Api::Dynamodb, Ground::Processes, Workload::Cart, None) => Ok(Workload::DynamodbCart),
+            (Api::Dynamodb, Backend::Processes, Workload::Cart, None) => Ok(Workload::DynamodbCart),
             (Api::Dynamodb, ..) => Err(BadArguments::Field {
                 field: "--client",
                 value: "dynamodb".to_owned(),
@@ -267,7 +267,7 @@ impl CampaignArgs {
             "kill, pause or none: one node has no links to others".to_owned()
         } else if self.zones < 2 && needs(Need::Zones) {
             format!("{}, or --zones 2 or more", without(Need::Zones))
-        } else if self.on == Ground::Simulator && needs(Need::Processes) {
+        } else if self.on == Backend::Simulator && needs(Need::Processes) {
             format!("{}, or --on processes", without(Need::Processes))
         } else if self.may_lose() == 0 && needs(Need::SecondCopy) {
             let why = "what is on one disk only is lost with it";
@@ -304,7 +304,7 @@ impl CampaignArgs {
 
     /// The schedule of the given file, or else the one of the seed.
     fn schedule(&self, seed: u64) -> Result<Schedule, BadArguments> {
-        let pace = Pace {
+        let params = ScheduleParams {
             nodes: self.nodes.into(),
             zones: self.zones.into(),
             time_limit_ms: self.time_limit * 1_000,
@@ -312,7 +312,7 @@ impl CampaignArgs {
             fault_every_ms: self.fault_every_ms,
             may_lose: self.may_lose(),
         };
-        let Some(path) = &self.schedule else { return Ok(Schedule::generate(seed, &pace)) };
+        let Some(path) = &self.schedule else { return Ok(Schedule::generate(seed, &params)) };
         let bad = |why: String| BadArguments::Field {
             field: "--schedule",
             value: path.display().to_string(),
@@ -321,7 +321,7 @@ impl CampaignArgs {
         let text = std::fs::read_to_string(path).map_err(|error| bad(error.to_string()))?;
         let schedule: Schedule =
             serde_json::from_str(&text).map_err(|error| bad(error.to_string()))?;
-        schedule.check(&pace).map_err(|error| bad(error.to_string()))?;
+        schedule.check(&params).map_err(|error| bad(error.to_string()))?;
         Ok(schedule)
     }
 
@@ -361,7 +361,7 @@ impl CampaignArgs {
         let features = if has_mutant { " --features mutants" } else { "" };
         let mut words = vec![format!("cargo run --release{features} -- campaign --seed {seed}")];
         let mut flag = |name: &str, value: String| words.push(format!("--{name} {value}"));
-        if self.on == Ground::Simulator {
+        if self.on == Backend::Simulator {
             flag("on", "simulator".to_owned());
         }
         flag("client", if self.client == Api::Rust { "rust" } else { "dynamodb" }.to_owned());

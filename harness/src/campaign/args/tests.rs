@@ -22,13 +22,13 @@ const OF_THE_FOLDER: [&str; 2] = ["store", "keep-data"];
 
 /// What a campaign does, for comparing.
 fn run(args: &CampaignArgs) -> String {
-    let folder = parse("").expect("defaults").store;
+    let dir = parse("").expect("defaults").store;
     let keep_data = false;
-    format!("{:?}", CampaignArgs { store: folder, keep_data, ..args.clone() })
+    format!("{:?}", CampaignArgs { store: dir, keep_data, ..args.clone() })
 }
 
 #[test]
-fn the_command_that_repeats_a_run_says_the_same() {
+fn the_printed_command_reproduces_all_flags() {
     let drawn = "--on simulator --nodes 3 --zones 3 --time-limit 7 --workload paper-cart \
         --nemesis kill,zone \
         --fault-every-ms 700 --concurrency 3 --rate 50 --timeout-ms 900 --stubborn 2 --carts 2 \
@@ -38,9 +38,9 @@ fn the_command_that_repeats_a_run_says_the_same() {
         --mutant expire-hints --fallback-after-ms 30 --handoff-every-ms 40 --fallbacks off \
         --node-option shards=1 --node-option gossip-every-ms=300";
     let scheduled = "--nodes 1 --nemesis none --schedule s.json --node-option mutant=expire-hints";
-    let folder = "--store elsewhere --keep-data";
+    let dir = "--store elsewhere --keep-data";
     for words in ["", drawn, scheduled] {
-        let args = parse(&format!("{words} {folder} --seed 9")).expect("good arguments");
+        let args = parse(&format!("{words} {dir} --seed 9")).expect("good arguments");
         let command = args.command(9);
         let (cargo, flags) = command.split_once("-- campaign").expect("a campaign");
         let again = parse(flags).expect("the command is one");

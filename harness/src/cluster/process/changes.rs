@@ -17,7 +17,7 @@ use crate::fault::NodeNumber;
 /// The time between two attempts to stage a change that no node took.
 const STAGE_EVERY: Duration = Duration::from_secs(1);
 /// How long a change may be settled without being carried out before it is staged anew.
-const ANEW_AFTER: Duration = Duration::from_secs(5);
+const NEW_ID_AFTER: Duration = Duration::from_secs(5);
 
 /// All changes that were begun and are not completed.
 #[derive(Debug, Default)]
@@ -63,11 +63,11 @@ pub struct NewestView<'a>(&'a Members);
 
 impl<'a> NewestView<'a> {
     /// The newest of what these nodes know; `None` if none has a view.
-    pub fn of(opinions: &'a [Members]) -> Option<Self> {
+    pub fn of(reports: &'a [Members]) -> Option<Self> {
         let age = |members: &&Members| {
             members.view.as_ref().map(|view| (view.layout, view.next.is_some()))
         };
-        opinions.iter().filter(|members| members.view.is_some()).max_by_key(age).map(Self)
+        reports.iter().filter(|members| members.view.is_some()).max_by_key(age).map(Self)
     }
 
     /// Whether a layout of the view lists this node as a member.
@@ -196,7 +196,7 @@ impl Changes {
                 Next::Wait => continue,
                 Next::Stage => {}
                 Next::StageAgain => self.staged_again += 1,
-                Next::StageAnew => self.staged_anew += 1,
+                Next::StageWithNewId => self.staged_anew += 1,
             }
             (change.tried, change.taker) = (Some(now), None);
             due.push(change.to_stage());
@@ -224,7 +224,7 @@ enum Next {
     /// The node that took it ended before any other knew of it.
     StageAgain,
     /// The cluster gave it up.
-    StageAnew,
+    StageWithNewId,
 }
 
 impl Change {
@@ -237,11 +237,11 @@ impl Change {
         }
         if view.is_settled(self.id) {
             let since = *self.given_up.get_or_insert(now);
-            if now.duration_since(since) < ANEW_AFTER {
+            if now.duration_since(since) < NEW_ID_AFTER {
                 return Next::Wait;
             }
             (self.id, self.given_up) = (Uuid::new_v4().as_u128(), None);
-            return Next::StageAnew;
+            return Next::StageWithNewId;
         }
         match (self.taker, self.tried) {
             (Some(taker), _) if runs(taker) => Next::Wait,
@@ -265,11 +265,11 @@ mod tests {
         service::Seat,
     };
 
-    use super::{ANEW_AFTER, Changes, NewestView, NodeRun, STAGE_EVERY};
+    use super::{Changes, NEW_ID_AFTER, NewestView, NodeRun, STAGE_EVERY};
     use crate::fault::NodeNumber;
 
     /// Layout `layout` with these members, and those that drain.
-    fn opinion(layout: u64, members: &[u64], draining: &[u64]) -> Members {
+    fn report(layout: u64, members: &[u64], draining: &[u64]) -> Members {
         let row = |node: &u64| RowSeen { node: *node, weight: Some(1), ..RowSeen::default() };
         let view = ViewSeen { layout, draining: draining.to_vec(), ..ViewSeen::default() };
         Members { rows: members.iter().map(row).collect(), view: Some(view), ..Members::default() }
@@ -280,17 +280,17 @@ mod tests {
     const ENDED: NodeRun = NodeRun { slot: NodeNumber(0), pid: 9 };
 
     fn staged(changes: &mut Changes, members: &Members, now: Instant) -> Vec<StagedChange> {
-        let opinions = [Members::default(), members.clone()];
-        let view = NewestView::of(&opinions).expect("one has a view");
+        let reports = [Members::default(), members.clone()];
+        let view = NewestView::of(&reports).expect("one has a view");
         changes.due(view, now, |taker| taker == RUNS).into_iter().map(|new| new.change).collect()
     }
 
     #[test]
     fn the_newest_view_counts() {
-        let mut joint = opinion(3, &[1], &[]);
+        let mut joint = report(3, &[1], &[]);
         joint.view.as_mut().expect("a view").next = Some(4);
-        let opinions = [opinion(3, &[1, 2], &[]), joint, Members::default()];
-        let view = NewestView::of(&opinions).expect("two have views");
+        let reports = [report(3, &[1, 2], &[]), joint, Members::default()];
+        let view = NewestView::of(&reports).expect("two have views");
         assert!(!view.is_single() && view.lists(1) && !view.lists(2));
         assert!(NewestView::of(&[Members::default()]).is_none());
     }
@@ -301,15 +301,15 @@ mod tests {
         let now = Instant::now();
         changes.begin(StagedChange::Remove(2), Some("removals-completed"));
         changes.begin(StagedChange::Forget(2), None);
-        let before = opinion(1, &[1, 2], &[]);
+        let before = report(1, &[1, 2], &[]);
         assert_eq!(staged(&mut changes, &before, now), [StagedChange::Remove(2)]);
         assert_eq!(staged(&mut changes, &before, now), [], "it was just tried");
         assert_eq!(staged(&mut changes, &before, now + STAGE_EVERY), [StagedChange::Remove(2)]);
-        let after = opinion(2, &[1, 2], &[2]);
+        let after = report(2, &[1, 2], &[2]);
         assert_eq!(staged(&mut changes, &after, now), [StagedChange::Forget(2)]);
         assert_eq!(changes.completed()["removals-completed"], 1);
         assert_eq!(changes.waits_for().len(), 1);
-        assert_eq!(staged(&mut changes, &opinion(3, &[1], &[]), now), []);
+        assert_eq!(staged(&mut changes, &report(3, &[1], &[]), now), []);
         assert!(changes.is_empty());
     }
 
@@ -326,7 +326,7 @@ mod tests {
         };
         changes.begin(StagedChange::Replace { old: 2, new: seat(3) }, Some("replaces-completed"));
         changes.begin(StagedChange::Join(seat(4)), Some("joins-completed"));
-        let mut members = opinion(3, &[1, 3], &[3]);
+        let mut members = report(3, &[1, 3], &[3]);
         assert_eq!(staged(&mut changes, &members, now).len(), 1, "the join is yet to come");
         members.rows.push(RowSeen { node: 4, status: "removed".to_owned(), ..RowSeen::default() });
         staged(&mut changes, &members, now);
@@ -335,10 +335,10 @@ mod tests {
     }
 
     #[test]
-    fn a_taken_change_is_staged_again_only_if_its_taker_ended_before_any_other_node_knew() {
+    fn an_accepted_change_is_restaged_only_if_its_node_exits_before_gossiping_it() {
         let mut changes = Changes::default();
         let now = Instant::now();
-        let before = opinion(1, &[1, 2], &[]);
+        let before = report(1, &[1, 2], &[]);
         let later = now + 2 * STAGE_EVERY;
         changes.begin(StagedChange::Leave(2), Some("leaves-completed"));
         assert_eq!(staged(&mut changes, &before, now), [StagedChange::Leave(2)]);
@@ -362,32 +362,32 @@ mod tests {
         let mut changes = Changes::default();
         let now = Instant::now();
         changes.expect(StagedChange::Remove(2), "removals-completed");
-        assert_eq!(staged(&mut changes, &opinion(1, &[1, 2], &[]), now), []);
+        assert_eq!(staged(&mut changes, &report(1, &[1, 2], &[]), now), []);
         assert_eq!(changes.waits_for().len(), 1);
-        assert_eq!(staged(&mut changes, &opinion(2, &[1], &[]), now), []);
+        assert_eq!(staged(&mut changes, &report(2, &[1], &[]), now), []);
         assert_eq!(changes.completed()["removals-completed"], 1);
     }
 
     #[test]
-    fn a_change_on_its_way_is_waited_for_and_one_that_was_given_up_is_staged_anew() {
+    fn a_running_change_is_awaited_and_an_abandoned_one_is_restaged() {
         let mut changes = Changes::default();
         let now = Instant::now();
         changes.begin(StagedChange::Leave(2), Some("leaves-completed"));
         assert_eq!(changes.shrinking(), 1);
         let id = changes.pending[0].id;
-        let mut members = opinion(1, &[1, 2], &[]);
+        let mut members = report(1, &[1, 2], &[]);
         members.view.as_mut().expect("a view").under_way = vec![id];
         members.view.as_mut().expect("a view").next = Some(2);
         assert_eq!(staged(&mut changes, &members, now), []);
         let view = members.view.as_mut().expect("a view");
         (view.next, view.under_way, view.settled) = (None, vec![], vec![id]);
         assert_eq!(staged(&mut changes, &members, now), [], "it may be draining next");
-        let later = now + ANEW_AFTER + Duration::from_millis(1);
+        let later = now + NEW_ID_AFTER + Duration::from_millis(1);
         assert_eq!(staged(&mut changes, &members, later), [StagedChange::Leave(2)]);
         assert_ne!(changes.pending[0].id, id);
         assert_eq!(changes.completed()["wished-anew"], 1);
-        assert_eq!(staged(&mut changes, &opinion(2, &[1], &[2]), later), [], "it drains");
-        assert_eq!(staged(&mut changes, &opinion(3, &[1], &[]), later), []);
+        assert_eq!(staged(&mut changes, &report(2, &[1], &[2]), later), [], "it drains");
+        assert_eq!(staged(&mut changes, &report(3, &[1], &[]), later), []);
         assert_eq!(changes.completed()["leaves-completed"], 1);
     }
 }

@@ -43,11 +43,11 @@ impl Disk {
     ///
     /// # Errors
     /// The system refuses.
-    pub fn mount(folder: &Path) -> anyhow::Result<Self> {
-        fs::create_dir_all(folder).with_context(|| folder.display().to_string())?;
-        sys::mount(folder, WHOLE_MIB << 20)
-            .with_context(|| format!("no disk can be mounted at {}", folder.display()))?;
-        Ok(Self { mounted_at: folder.to_owned() })
+    pub fn mount(dir: &Path) -> anyhow::Result<Self> {
+        fs::create_dir_all(dir).with_context(|| dir.display().to_string())?;
+        sys::mount(dir, WHOLE_MIB << 20)
+            .with_context(|| format!("no disk can be mounted at {}", dir.display()))?;
+        Ok(Self { mounted_at: dir.to_owned() })
     }
 
     /// The folder for the node's store. Unlike the mounted one it can be removed.

@@ -81,7 +81,7 @@ pub struct ProcessCluster {
     /// The number of completed reap rounds of all runs that were followed.
     reap_rounds: AtomicU64,
     /// Processes beside the nodes, by the slots whose addresses or copied stores they have.
-    strangers: Mutex<BTreeMap<NodeNumber, Vec<NodeProcess>>>,
+    foreign_processes: Mutex<BTreeMap<NodeNumber, Vec<NodeProcess>>>,
     mishaps: Mutex<Vec<String>>,
 }
 
@@ -133,7 +133,7 @@ impl ProcessCluster {
             changes: Mutex::default(),
             rolling: Mutex::default(),
             reap_rounds: AtomicU64::default(),
-            strangers: Mutex::default(),
+            foreign_processes: Mutex::default(),
             mishaps: Mutex::default(),
         };
         cluster.ready().await?;
@@ -189,8 +189,8 @@ impl ProcessCluster {
         self.changes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn strangers(&self) -> MutexGuard<'_, BTreeMap<NodeNumber, Vec<NodeProcess>>> {
-        self.strangers.lock().unwrap_or_else(PoisonError::into_inner)
+    fn foreign_processes(&self) -> MutexGuard<'_, BTreeMap<NodeNumber, Vec<NodeProcess>>> {
+        self.foreign_processes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn rolling(&self) -> MutexGuard<'_, BTreeMap<usize, Rolling>> {
@@ -343,9 +343,9 @@ impl Cluster for ProcessCluster {
     fn unsettled<'a>(
         &'a self,
         within: Duration,
-        tell: &'a mut dyn FnMut(&[String]),
+        on_wait: &'a mut dyn FnMut(&[String]),
     ) -> LocalBoxFuture<'a, Vec<String>> {
-        Box::pin(self.wait_until_settled(within, tell))
+        Box::pin(self.wait_until_settled(within, on_wait))
     }
 
     fn completed(&self) -> BTreeMap<&'static str, u64> {

@@ -21,7 +21,7 @@ const LOG_TAIL: usize = 600;
 #[derive(Debug)]
 pub struct NodeProcess {
     name: String,
-    program: PathBuf,
+    binary: PathBuf,
     arguments: Vec<String>,
     log: PathBuf,
     /// How far the node's wall clock is ahead, in milliseconds.
@@ -32,9 +32,9 @@ pub struct NodeProcess {
 
 impl NodeProcess {
     /// A node that is not started yet. Its output is appended to `log`.
-    pub fn new(name: String, program: &Path, arguments: Vec<String>, log: PathBuf) -> Self {
-        let program = program.to_owned();
-        Self { name, program, arguments, log, clock_ms: 0, child: None, paused: false }
+    pub fn new(name: String, binary: &Path, arguments: Vec<String>, log: PathBuf) -> Self {
+        let binary = binary.to_owned();
+        Self { name, binary, arguments, log, clock_ms: 0, child: None, paused: false }
     }
 
     /// Starts the process. The system kills it when the calling *thread* ends, so this thread must
@@ -45,7 +45,7 @@ impl NodeProcess {
     pub fn start(&mut self) -> anyhow::Result<()> {
         let open = || File::options().create(true).append(true).open(&self.log);
         let log = open().with_context(|| format!("{}", self.log.display()))?;
-        let child = Command::new(&self.program)
+        let child = Command::new(&self.binary)
             .args(&self.arguments)
             .args((self.clock_ms != 0).then(|| format!("--clock-offset-ms={}", self.clock_ms)))
             .stdin(Stdio::null())
@@ -54,7 +54,7 @@ impl NodeProcess {
             .process_group(0)
             .kill_on_drop(true)
             .spawn()
-            .with_context(|| format!("{} does not start", self.program.display()))?;
+            .with_context(|| format!("{} does not start", self.binary.display()))?;
         (self.child, self.paused) = (Some(child), false);
         Ok(())
     }
@@ -187,9 +187,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn is_paused_goes_on_and_is_killed() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let mut node = shell("exec sleep 1000", folder.path());
+    async fn a_process_is_paused_resumed_and_killed() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let mut node = shell("exec sleep 1000", dir.path());
         node.start().expect("a shell");
         let pid = node.pid().expect("it runs");
         node.pause(true).expect("stopped");
@@ -203,9 +203,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_end_by_itself_is_a_mishap_with_the_last_words() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let mut node = shell("echo alas; exit 3", folder.path());
+    async fn an_unexpected_exit_is_reported_with_the_log_tail() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let mut node = shell("echo alas; exit 3", dir.path());
         node.start().expect("a shell");
         let mut mishap = None;
         until("the shell has ended", || {
@@ -219,17 +219,16 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stop_is_orderly_unless_it_takes_too_long() {
-        let folder = tempfile::tempdir().expect("a folder");
+    async fn a_stop_is_graceful_until_the_timeout() {
+        let dir = tempfile::tempdir().expect("a folder");
         let trap = "trap 'exit 0' TERM; echo ready; while :; do sleep 0.01; done";
-        let mut node = shell(trap, folder.path());
+        let mut node = shell(trap, dir.path());
         node.start().expect("a shell");
-        let log = folder.path().join("log");
+        let log = dir.path().join("log");
         let said = |word| std::fs::read_to_string(&log).is_ok_and(|log| log.contains(word));
         until("the first has set its trap", || said("ready")).await;
         assert_eq!(node.stop(Duration::from_secs(20)).await.expect("stopped"), None);
-        let mut deaf =
-            shell("trap '' TERM; echo deaf; while :; do sleep 0.01; done", folder.path());
+        let mut deaf = shell("trap '' TERM; echo deaf; while :; do sleep 0.01; done", dir.path());
         deaf.start().expect("a shell");
         until("the second has set its trap", || said("deaf")).await;
         let mishap = deaf.stop(Duration::from_millis(50)).await.expect("stopped");

@@ -23,7 +23,7 @@ use crate::{
 #[derive(Clone, Debug)]
 pub struct ClusterSpec {
     /// The program that formats and serves.
-    pub program: PathBuf,
+    pub binary: PathBuf,
     /// The number of nodes.
     pub nodes: usize,
     /// The number of zones to which the nodes are dealt out in turn.
@@ -44,7 +44,7 @@ pub struct ClusterSpec {
     /// down.
     pub has_proxies: bool,
     /// Whether nodes keep diaries of what becomes of each entry, in folders beside their logs.
-    pub has_diaries: bool,
+    pub has_key_traces: bool,
     /// Whether each store lies on a [`Disk`] of its own, which can be full.
     pub own_disks: bool,
 }
@@ -130,21 +130,21 @@ impl Prepared {
 }
 
 impl ClusterSpec {
-    /// A cluster without faults in one zone, with its stores in `folder/data` and its logs in
-    /// `folder/nodes`.
-    pub fn in_folder(program: &Path, nodes: usize, folder: &Path) -> Self {
+    /// A cluster without faults in one zone, with its stores in `dir/data` and its logs in
+    /// `dir/nodes`.
+    pub fn in_dir(binary: &Path, nodes: usize, dir: &Path) -> Self {
         Self {
-            program: program.to_owned(),
+            binary: binary.to_owned(),
             nodes,
             zones: 1,
-            data: folder.join("data"),
-            logs: folder.join("nodes"),
+            data: dir.join("data"),
+            logs: dir.join("nodes"),
             first_port: None,
             first_http_port: None,
             partitions: None,
             options: Vec::new(),
             has_proxies: false,
-            has_diaries: false,
+            has_key_traces: false,
             own_disks: false,
         }
     }
@@ -201,11 +201,11 @@ impl ClusterSpec {
 
     /// The folder for the store of a slot, and the disk on which it lies if it has one of its own.
     fn home(&self, number: NodeNumber) -> anyhow::Result<(PathBuf, Option<Disk>)> {
-        let folder = self.data.join(number.to_string());
+        let dir = self.data.join(number.to_string());
         if !self.own_disks {
-            return Ok((folder, None));
+            return Ok((dir, None));
         }
-        let disk = Disk::mount(&folder)?;
+        let disk = Disk::mount(&dir)?;
         Ok((disk.store(), Some(disk)))
     }
 
@@ -244,7 +244,7 @@ impl ClusterSpec {
     pub fn process(&self, node: &Prepared, address: SocketAddr, origin: Origin<'_>) -> NodeProcess {
         let name = node.number.to_string();
         let log = self.logs.join(format!("{name}.log"));
-        NodeProcess::new(name, &self.program, self.arguments(node, address, origin), log)
+        NodeProcess::new(name, &self.binary, self.arguments(node, address, origin), log)
     }
 
     fn cluster_path(&self) -> PathBuf {
@@ -272,14 +272,14 @@ impl ClusterSpec {
     /// # Errors
     /// It refuses.
     pub async fn format(&self, data: &Path, number: NodeNumber) -> anyhow::Result<String> {
-        let output = Command::new(&self.program)
+        let output = Command::new(&self.binary)
             .args(["format", "--json", "--name", &number.to_string(), "--data"])
             .arg(data)
             .stdin(Stdio::null())
             .kill_on_drop(true)
             .output()
             .await
-            .with_context(|| format!("{} does not start", self.program.display()))?;
+            .with_context(|| format!("{} does not start", self.binary.display()))?;
         if !output.status.success() {
             let why = String::from_utf8_lossy(&output.stderr);
             bail!("the store of {number} cannot be formatted ({}): {}", output.status, why.trim());
@@ -324,9 +324,9 @@ impl ClusterSpec {
             let http = format!("127.0.0.1:{}", first + node.number.0 as u16);
             arguments.extend(["--http".to_owned(), http]);
         }
-        if self.has_diaries {
-            let diary = self.logs.join(format!("{}.diary", node.number));
-            arguments.extend(["--diary".to_owned(), diary.display().to_string()]);
+        if self.has_key_traces {
+            let dir = self.logs.join(format!("{}.diary", node.number));
+            arguments.extend(["--diary".to_owned(), dir.display().to_string()]);
         }
         for (name, value) in &self.options {
             // The flags of switches have no values.
@@ -409,8 +409,8 @@ mod tests {
             let (dialled, accepted) = tokio::join!(socket.connect(address), listener.accept());
             drop((dialled.expect("dialled"), accepted.expect("accepted")));
         }
-        let strangers: Vec<_> = (0..200).map(|_| reserve().expect("a port")).collect();
-        assert!(strangers.iter().all(|(other, _)| *other != address));
+        let foreign_processes: Vec<_> = (0..200).map(|_| reserve().expect("a port")).collect();
+        assert!(foreign_processes.iter().all(|(other, _)| *other != address));
     }
 
     #[test]
@@ -419,7 +419,7 @@ mod tests {
             first_port: Some(7400),
             first_http_port: Some(7480),
             options: vec![("handoff_every_ms".to_owned(), "10".to_owned())],
-            ..ClusterSpec::in_folder(Path::new("cartwheel"), 1, Path::new("here"))
+            ..ClusterSpec::in_dir(Path::new("cartwheel"), 1, Path::new("here"))
         };
         let listen = "127.0.0.1:7400".parse().expect("an address");
         let address = "127.0.0.1:9".parse().expect("an address");

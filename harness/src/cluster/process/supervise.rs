@@ -160,10 +160,10 @@ impl ProcessCluster {
     /// Learns who is a member, stages the changes that are due, and ends the nodes that have
     /// drained.
     pub(super) async fn poll_members(&self) -> anyhow::Result<()> {
-        let answers = self.opinions().await;
-        self.take_up(&answers).await?;
-        let opinions: Vec<Members> = answers.into_iter().map(|(_, members)| members).collect();
-        let Some(view) = NewestView::of(&opinions) else { return Ok(()) };
+        let answers = self.reports().await;
+        self.adopt_new_nodes(&answers).await?;
+        let reports: Vec<Members> = answers.into_iter().map(|(_, members)| members).collect();
+        let Some(view) = NewestView::of(&reports) else { return Ok(()) };
         self.roster.set_members(|node| view.lists(node));
         let running = self.running().await;
         let runs = |taker: NodeRun| running.iter().any(|(known, _)| *known == taker);
@@ -228,7 +228,7 @@ impl ProcessCluster {
     }
 
     /// What every node that answers knows of the members, with the run that told it.
-    async fn opinions(&self) -> Vec<(NodeRun, Members)> {
+    async fn reports(&self) -> Vec<(NodeRun, Members)> {
         let running = self.running().await;
         let Ok(client) = self.client.connect().await else { return Vec::new() };
         let asked = running.iter().map(|(run, address)| {
@@ -282,7 +282,7 @@ impl ProcessCluster {
     pub(super) async fn wait_until_settled(
         &self,
         within: Duration,
-        tell: &mut dyn FnMut(&[String]),
+        on_wait: &mut dyn FnMut(&[String]),
     ) -> Vec<String> {
         let waits = self.uncompleted().await;
         if !waits.is_empty() {
@@ -290,7 +290,7 @@ impl ProcessCluster {
         }
         let quiet = async {
             let client = self.client.connect().await.map_err(|error| vec![error.to_string()])?;
-            client.quiet(within, tell).await.map_err(|not_quiet| not_quiet.waits_for)?;
+            client.quiet(within, on_wait).await.map_err(|not_quiet| not_quiet.waits_for)?;
             // Clients that ask for owners from here on are to know the layout.
             client.refresh().await.map_err(|error| vec![error.to_string()])
         };

@@ -33,7 +33,7 @@ impl Cluster {
 
     /// Checks a record whose mark has gone (rule W1): it holds the strict writes that may have
     /// counted the damaged copy, and so many owners have left their views that no more can follow.
-    pub(crate) fn check_mended(
+    pub(crate) fn check_repaired(
         &self,
         host: usize,
         key: &RecordKey,

@@ -84,7 +84,7 @@ impl Cluster {
         let disks = Disks { hosts: &self.hosts, must_run: true };
         let checked = self.ledger.quiet(&disks);
         let checked = checked.and_then(|()| self.check_owners()).and_then(|()| self.check_trees());
-        self.note_violation(checked);
+        self.record_violation(checked);
     }
 
     /// Checks that all owners hold the same: their trees are equal.
@@ -166,7 +166,7 @@ impl Cluster {
     pub(crate) fn check_response(&mut self, number: u64, response: &Response) {
         let checked =
             self.ledger.answered(number, response, &Disks { hosts: &self.hosts, must_run: false });
-        self.note_violation(checked);
+        self.record_violation(checked);
     }
 
     /// Checks what the last step at a host has written.
@@ -175,10 +175,10 @@ impl Cluster {
         let mut checked = Ok(());
         for (key, before, after) in self.hosts[host].disk.written() {
             checked = checked.and(self.ledger.written(key, before, after, &disks));
-            checked = checked.and_then(|()| self.check_mended(host, key, before));
+            checked = checked.and_then(|()| self.check_repaired(host, key, before));
             checked = checked.and_then(|()| self.check_floor(host, key, before, after));
         }
-        self.note_violation(checked);
+        self.record_violation(checked);
     }
 
     /// Checks that no disk holds an entry whose removal the last step at a host has forgotten.
@@ -192,10 +192,10 @@ impl Cluster {
             checked = checked.and(self.ledger.reaped(key, before, copies));
             checked = checked.and_then(|()| self.check_cleared(key, before));
         }
-        self.note_violation(checked);
+        self.record_violation(checked);
     }
 
-    pub(crate) fn note_violation(&mut self, checked: Result<(), Violation>) {
+    pub(crate) fn record_violation(&mut self, checked: Result<(), Violation>) {
         if let (Err(violation), None) = (checked, &self.violation) {
             self.violation = Some(violation);
         }

@@ -61,7 +61,7 @@ impl Cluster {
         while let Some((host, number)) = self.probes.due.pop() {
             if let Some(checked) = self.probe(host, number) {
                 self.probes.next_us = self.now_us + PROBE_GAP_US;
-                self.note_violation(checked);
+                self.record_violation(checked);
             }
         }
     }

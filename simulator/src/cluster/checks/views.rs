@@ -97,12 +97,12 @@ impl Cluster {
     pub(crate) fn check_reads(&mut self, has_other_layouts: bool) {
         let disks = Disks { hosts: &self.hosts, must_run: false };
         let checked = self.ledger.viewed(has_other_layouts, &disks);
-        self.note_violation(checked);
+        self.record_violation(checked);
     }
 
     fn note_decrees(&mut self, host: usize, what: impl FnOnce() -> String) {
         let Some(property) = self.decrees.violated() else { return };
         let why = format!("{} {}", self.hosts[host].member.name, what());
-        self.note_violation(Err(Violation { property, about: None, why }));
+        self.record_violation(Err(Violation { property, about: None, why }));
     }
 }

@@ -28,7 +28,7 @@ use super::{Part, host};
 use crate::{
     Cluster, Cut, Link, Network, Rng, Settings, Span,
     cluster::checks::Known,
-    event::{Event, Parcel},
+    event::{Envelope, Event},
     host::member,
 };
 
@@ -75,7 +75,7 @@ impl Members {
             ..Settings::new(seed, 0)
         };
         (settings.core.rules, settings.disk.sync_us) = (rules, Span::new(1_000, 8_000));
-        let cluster = Cluster::found(settings, Part::Membership(Vec::new())).expect("it forms");
+        let cluster = Cluster::bootstrap(settings, Part::Membership(Vec::new())).expect("it forms");
         let (stuck, nodes, reports, story) = Default::default();
         let mut all = Self { random: Rng::new(seed), stuck, cluster, zones, nodes, reports, story };
         all.cluster.set_seeds(Vec::new());
@@ -303,10 +303,10 @@ impl Members {
             }
             return true;
         };
-        let is_gossip = matches!(&event, Event::Parcel { parcel: Parcel::Member(message), .. }
+        let is_gossip = matches!(&event, Event::Envelope { envelope: Envelope::Member(message), .. }
             if matches!(**message, MemberMessage::GossipOk { .. }));
         let learner = event.receiver().0.filter(|_| is_gossip);
-        self.cluster.happen(event);
+        self.cluster.handle(event);
         // The cluster checks that gossip forgets nothing. Here the steps in between count too.
         if let Some(host) = learner
             && let Some(known) = self.cluster.known(host)

@@ -80,7 +80,7 @@ impl Replicas {
     /// Starts a cluster with one partition, whose preference list is n1, n2, n3 and so on.
     pub fn new(setup: &Setup) -> Self {
         let settings = Settings { core: setup.config.clone(), ..Settings::new(0, 1) };
-        Self::found(Arc::new(setup.view()), settings, false)
+        Self::bootstrap(Arc::new(setup.view()), settings, false)
     }
 
     /// Starts a cluster that goes on by [`Self::tick`]. Each message and each sync takes this long.
@@ -88,11 +88,12 @@ impl Replicas {
         let mut settings = Settings { core, ..Settings::new(0, 1) };
         let latency = Span::new(latency_ms * 1_000, latency_ms * 1_000);
         (settings.network.delay_us, settings.disk.sync_us) = (latency, latency);
-        Self::found(view, settings, true)
+        Self::bootstrap(view, settings, true)
     }
 
-    fn found(view: Arc<View>, settings: Settings, is_timed: bool) -> Self {
-        let cluster = Cluster::found(settings, Part::Shards(Vec::new())).expect("a valid layout");
+    fn bootstrap(view: Arc<View>, settings: Settings, is_timed: bool) -> Self {
+        let cluster =
+            Cluster::bootstrap(settings, Part::Shards(Vec::new())).expect("a valid layout");
         let (net, replies, nodes) = Default::default();
         let mut replicas = Self { view: view.clone(), net, replies, cluster, nodes, is_timed };
         for member in view.layout().members() {
@@ -189,7 +190,7 @@ impl Replicas {
     /// Lets the next event of a timed cluster happen; `None` if there is none up to this time.
     pub fn tick(&mut self, until_ms: u64) -> Option<Vec<NodeEffect>> {
         let event = self.cluster.advance(until_ms * 1_000)?;
-        self.cluster.happen(event);
+        self.cluster.handle(event);
         Some(self.take_effects())
     }
 

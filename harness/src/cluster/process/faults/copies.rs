@@ -70,14 +70,14 @@ impl ProcessCluster {
         let mut process = spec.process(&node, listen, origin);
         process.start()?;
         drop(reserved);
-        self.strangers().entry(number).or_default().push(process);
+        self.foreign_processes().entry(number).or_default().push(process);
         Ok(())
     }
 
     /// Ends the process that serves the copy, and erases the copy. If the node itself ended
     /// meanwhile, the copy may have taken its place.
     pub(super) async fn stop_clone(&self, number: NodeNumber) -> anyhow::Result<()> {
-        self.end_strangers(number).await?;
+        self.kill_foreign_processes(number).await?;
         let mut slots = self.slots.lock().await;
         let Some(slot) = slots.get_mut(&number).filter(|slot| slot.is_in_use()) else {
             return Ok(());

@@ -18,9 +18,9 @@ const CHUNK: usize = 64 << 10;
 ///
 /// # Errors
 /// A file cannot be read or written.
-pub(super) fn apply(damage: &Damage, folder: &Path) -> io::Result<Vec<String>> {
+pub(super) fn apply(damage: &Damage, dir: &Path) -> io::Result<Vec<String>> {
     let mut files = Vec::new();
-    collect(folder, &mut files)?;
+    collect(dir, &mut files)?;
     files.sort_unstable();
     match damage {
         Damage::Flip { at_ppm, bit } => {
@@ -37,8 +37,8 @@ pub(super) fn apply(damage: &Damage, folder: &Path) -> io::Result<Vec<String>> {
 }
 
 /// Collects the files of a folder and its subfolders, each with its number of written bytes.
-fn collect(folder: &Path, files: &mut Vec<(PathBuf, u64)>) -> io::Result<()> {
-    for entry in fs::read_dir(folder)? {
+fn collect(dir: &Path, files: &mut Vec<(PathBuf, u64)>) -> io::Result<()> {
+    for entry in fs::read_dir(dir)? {
         let entry = entry?;
         if entry.file_type()?.is_dir() {
             collect(&entry.path(), files)?;
@@ -113,27 +113,27 @@ mod tests {
     use super::*;
 
     /// Ten bytes of `a`, none of `b/empty`, and in `b/z` ninety zeros around one byte.
-    fn folder() -> tempfile::TempDir {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn dir() -> tempfile::TempDir {
+        let dir = tempfile::tempdir().expect("a folder");
         let write = |name: &str, bytes: &[u8]| {
-            fs::write(folder.path().join(name), bytes).expect("a file");
+            fs::write(dir.path().join(name), bytes).expect("a file");
         };
-        fs::create_dir(folder.path().join("b")).expect("a folder");
+        fs::create_dir(dir.path().join("b")).expect("a folder");
         write("a", &[1; 10]);
         write("b/empty", &[]);
         let mut mostly_zero = vec![0; 90];
         mostly_zero[50] = 0b101;
         write("b/z", &mostly_zero);
-        folder
+        dir
     }
 
-    fn read(folder: &tempfile::TempDir, name: &str) -> Vec<u8> {
-        fs::read(folder.path().join(name)).expect("a file")
+    fn read(dir: &tempfile::TempDir, name: &str) -> Vec<u8> {
+        fs::read(dir.path().join(name)).expect("a file")
     }
 
     #[test]
     fn a_bit_is_flipped_where_something_was_written() {
-        let folder = folder();
+        let dir = dir();
         // In the middle of `a`; in `b/z` before its one byte, and at that.
         for (at_ppm, bit, said) in [
             (90_000, 7, "a flipped bit 7 of byte 5"),
@@ -141,23 +141,23 @@ mod tests {
             (1_000_000, 9, "b/z flipped bit 1 of byte 50"),
         ] {
             let damage = Damage::Flip { at_ppm: vec![at_ppm], bit };
-            let done = apply(&damage, folder.path()).expect("it can be written");
+            let done = apply(&damage, dir.path()).expect("it can be written");
             assert!(done.len() == 1 && done[0].ends_with(said), "{done:?}");
         }
-        assert_eq!(read(&folder, "a"), [1, 1, 1, 1, 1, 0b1000_0001, 1, 1, 1, 1]);
-        assert_eq!(read(&folder, "b/z")[50], 0b110);
-        assert_eq!(read(&folder, "b/z").iter().filter(|byte| **byte != 0).count(), 1);
+        assert_eq!(read(&dir, "a"), [1, 1, 1, 1, 1, 0b1000_0001, 1, 1, 1, 1]);
+        assert_eq!(read(&dir, "b/z")[50], 0b110);
+        assert_eq!(read(&dir, "b/z").iter().filter(|byte| **byte != 0).count(), 1);
     }
 
     #[test]
     fn a_file_is_cut_off_and_the_others_stay() {
-        let folder = folder();
-        apply(&Damage::Truncate { at_ppm: 300_000 }, folder.path()).expect("it can be written");
-        assert_eq!((read(&folder, "a").len(), read(&folder, "b/z").len()), (10, 8));
+        let dir = dir();
+        apply(&Damage::Truncate { at_ppm: 300_000 }, dir.path()).expect("it can be written");
+        assert_eq!((read(&dir, "a").len(), read(&dir, "b/z").len()), (10, 8));
     }
 
     #[test]
-    fn where_there_is_nothing_nothing_is_done() {
+    fn empty_and_zeroed_files_are_left_alone() {
         let empty = tempfile::tempdir().expect("a folder");
         for damage in [Damage::Truncate { at_ppm: 7 }, Damage::Flip { at_ppm: vec![7], bit: 1 }] {
             assert_eq!(apply(&damage, empty.path()).expect("nothing to read"), [""; 0]);

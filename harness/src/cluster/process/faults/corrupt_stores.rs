@@ -12,7 +12,7 @@ use cartwheel_client::{NodeId, members::Members};
 
 use crate::{
     cluster::process::{NodeSlot, Origin, Prepared, ProcessCluster, Role, changes::NodeRun},
-    fault::{Damage, NodeNumber, WayBack},
+    fault::{Damage, NodeNumber, Rejoin},
 };
 
 impl ProcessCluster {
@@ -65,7 +65,7 @@ impl ProcessCluster {
                 } else {
                     tracing::info!("the damaged store of {number} is refused: {why}");
                 }
-                self.wipe(number, WayBack::Replace).await?;
+                self.wipe(number, Rejoin::Replace).await?;
                 continue;
             }
             // One that does not answer, or is not connected to all yet, is asked again.
@@ -81,7 +81,10 @@ impl ProcessCluster {
 
     /// Takes up the nodes that answer in their slots and are not known there, and has them replace
     /// those that were there before.
-    pub(crate) async fn take_up(&self, answers: &[(NodeRun, Members)]) -> anyhow::Result<()> {
+    pub(crate) async fn adopt_new_nodes(
+        &self,
+        answers: &[(NodeRun, Members)],
+    ) -> anyhow::Result<()> {
         for (run, Members { node, .. }) in answers {
             let before = {
                 let slots = self.slots.lock().await;
@@ -102,9 +105,9 @@ impl ProcessCluster {
 }
 
 /// Whether the last words of a node tell of a panic that no damage to its store excuses.
-fn is_bug(last_words: &str) -> bool {
+fn is_bug(log_tail: &str) -> bool {
     let excuses = ["the store cannot be read", "the engine panicked"];
-    last_words.contains(" panicked: ") && !excuses.iter().any(|excuse| last_words.contains(excuse))
+    log_tail.contains(" panicked: ") && !excuses.iter().any(|excuse| log_tail.contains(excuse))
 }
 
 #[cfg(test)]
@@ -112,7 +115,7 @@ mod tests {
     use super::is_bug;
 
     #[test]
-    fn a_damaged_store_excuses_no_panic_but_that_it_cannot_be_read() {
+    fn corruption_excuses_only_read_panics() {
         assert!(is_bug("reason=\"shard 0 panicked: index out of bounds\""));
         assert!(!is_bug("reason=\"shard 0 panicked: the store cannot be read: page 7\""));
         assert!(!is_bug("reason=\"others know a newer run of this very node\""));

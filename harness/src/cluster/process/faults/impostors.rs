@@ -30,7 +30,7 @@ impl ProcessCluster {
         let spec = ClusterSpec {
             data: self.spec.data.join(&name),
             logs: self.spec.logs.join(&name),
-            ..ClusterSpec::in_folder(&self.spec.program, NODES, &self.spec.data)
+            ..ClusterSpec::in_dir(&self.spec.binary, NODES, &self.spec.data)
         };
         let mut prepared = spec.prepare().await?;
         let mut addresses: Vec<_> = prepared.iter().map(|node| node.listen).collect();
@@ -50,13 +50,13 @@ impl ProcessCluster {
             }
             tokio::time::sleep(RETRY_EVERY).await;
         }
-        self.strangers().insert(number, processes);
+        self.foreign_processes().insert(number, processes);
         Ok(())
     }
 
     /// Ends the processes that have the address of this slot, or a copy of its store.
-    pub(super) async fn end_strangers(&self, number: NodeNumber) -> anyhow::Result<()> {
-        let processes = self.strangers().remove(&number).unwrap_or_default();
+    pub(super) async fn kill_foreign_processes(&self, number: NodeNumber) -> anyhow::Result<()> {
+        let processes = self.foreign_processes().remove(&number).unwrap_or_default();
         for mut process in processes {
             process.kill().await?;
         }

@@ -7,7 +7,7 @@ use cartwheel_client::handshake::{Hello, Kind, first_frame};
 use crate::{
     cluster::process::{Prepared, Roster},
     fault::{Connections, Fault, Link, LinkFault},
-    proxy::{Dialler, Identify, Links, Proxy},
+    proxy::{Dialer, Identify, Links, Proxy},
 };
 
 /// Starts a proxy that leads to a node; with port 0 the system chooses one.
@@ -19,22 +19,22 @@ pub(crate) async fn start_proxy(
 ) -> anyhow::Result<Proxy> {
     let identify = identify(Arc::clone(roster));
     let proxy = Proxy::start(port, node.number, Arc::clone(links), identify).await?;
-    proxy.lead_to(Some(node.listen));
+    proxy.set_target(Some(node.listen));
     Ok(proxy)
 }
 
 /// Tells from the handshake which node dials.
 fn identify(roster: Arc<Roster>) -> Identify {
     Arc::new(move |bytes| match first_frame(bytes) {
-        Ok(None) => Dialler::Undecided,
+        Ok(None) => Dialer::Undecided,
         Ok(Some(frame)) => match Hello::decode(frame).map(|hello| hello.kind) {
             Ok(Kind::Peer { node, address, .. } | Kind::Inquiry { node, address, .. }) => {
                 let slot = roster.slot_of_peer(node.0, &address);
-                slot.map_or(Dialler::Stranger, Dialler::Node)
+                slot.map_or(Dialer::Other, Dialer::Node)
             }
-            Ok(Kind::Client | Kind::Bootstrap { .. }) | Err(_) => Dialler::Stranger,
+            Ok(Kind::Client | Kind::Bootstrap { .. }) | Err(_) => Dialer::Other,
         },
-        Err(_) => Dialler::Stranger,
+        Err(_) => Dialer::Other,
     })
 }
 

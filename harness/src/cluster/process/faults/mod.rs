@@ -22,7 +22,7 @@ use crate::{
         process::{ProcessCluster, Role},
         rolling::Job,
     },
-    fault::{Clock, Condition, Fault, NodeNumber, REAP_OLDER_THAN, WayBack, ZoneNumber},
+    fault::{Clock, Condition, Fault, NodeNumber, REAP_OLDER_THAN, Rejoin, ZoneNumber},
     schedule::MIN_MEMBERS,
 };
 
@@ -73,7 +73,7 @@ impl ProcessCluster {
                     self.kill(*node).await?;
                 }
                 for node in &zone.nodes {
-                    self.wipe(*node, WayBack::Replace).await?;
+                    self.wipe(*node, Rejoin::Replace).await?;
                 }
             }
             Fault::Corrupt(corrupt) => return self.damage(corrupt.node, &corrupt.damage).await,
@@ -108,7 +108,7 @@ impl ProcessCluster {
             Fault::Remove(remove) => return self.give_up(remove.node).await,
             Fault::Replace(replace) => return self.give_up(replace.old).await,
             Fault::Corrupt(corrupt) => self.start_by_seeds(corrupt.node, false).await?,
-            Fault::Impostor(impostor) => self.end_strangers(impostor.node).await?,
+            Fault::Impostor(impostor) => self.kill_foreign_processes(impostor.node).await?,
             Fault::Rollback(rollback) => self.roll_back(rollback.node).await?,
             Fault::CloneStore(clone) => self.stop_clone(clone.node).await?,
             Fault::Kill(_)

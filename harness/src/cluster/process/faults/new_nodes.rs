@@ -7,7 +7,7 @@ use cartwheel_client::{members::StagedChange, service::Seat};
 
 use crate::{
     cluster::process::{NodeSlot, Origin, Prepared, ProcessCluster, Role, faults::links},
-    fault::{NodeNumber, WayBack, ZoneNumber},
+    fault::{NodeNumber, Rejoin, ZoneNumber},
     proxy::Proxy,
 };
 
@@ -44,17 +44,17 @@ impl ProcessCluster {
 
     /// Kills a node, erases its disk and starts another one in its slot, which becomes a member in
     /// the given way.
-    pub(super) async fn wipe(&self, number: NodeNumber, way: WayBack) -> anyhow::Result<()> {
+    pub(super) async fn wipe(&self, number: NodeNumber, way: Rejoin) -> anyhow::Result<()> {
         let old = self.node_id(number)?;
         self.kill(number).await?;
-        self.format_anew(number, way != WayBack::Replace).await?;
+        self.reformat(number, way != Rejoin::Replace).await?;
         self.enforce_on_process(number).await?;
-        if way == WayBack::Replace {
+        if way == Rejoin::Replace {
             return self.replace(old, number).await;
         }
         let seat = self.seat(number).await?;
         let mut changes = self.changes();
-        if way == WayBack::Join {
+        if way == Rejoin::Join {
             changes.begin(StagedChange::Remove(old), Some("removals-completed"));
             changes.begin(StagedChange::Forget(old), None);
             changes.expect(StagedChange::Join(seat), "joins-completed");
@@ -66,7 +66,7 @@ impl ProcessCluster {
     }
 
     /// Erases the disk of a slot whose process is down, and formats a new store there.
-    async fn format_anew(&self, number: NodeNumber, joins: bool) -> anyhow::Result<()> {
+    async fn reformat(&self, number: NodeNumber, joins: bool) -> anyhow::Result<()> {
         let seeds = self.seeds(number).await;
         let mut slots = self.slots.lock().await;
         let slot = slots.get_mut(&number).context("there is no such slot")?;
@@ -135,10 +135,10 @@ impl ProcessCluster {
     }
 }
 
-pub(super) fn erase(folder: &Path) -> anyhow::Result<()> {
-    match std::fs::remove_dir_all(folder) {
+pub(super) fn erase(dir: &Path) -> anyhow::Result<()> {
+    match std::fs::remove_dir_all(dir) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(error).with_context(|| format!("{} cannot be erased", folder.display()))
+            Err(error).with_context(|| format!("{} cannot be erased", dir.display()))
         }
         Ok(()) | Err(_) => Ok(()),
     }
