@@ -1,5 +1,5 @@
-//! The history of a campaign, written while it happens. Every event is on its way to the disk
-//! before the next one, so that there is something to check whatever becomes of the campaign.
+//! History recording. Each event is flushed to the file before the next one is recorded, so the
+//! history can be checked even if the campaign crashes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

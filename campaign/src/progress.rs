@@ -1,4 +1,4 @@
-//! Progress for people who wait: a bar on a terminal, a line every few seconds elsewhere.
+//! Progress output: a bar on a terminal, otherwise a line every few seconds.
 
 use std::{
     io::{IsTerminal, Write},

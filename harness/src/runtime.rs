@@ -1,4 +1,4 @@
-//! The async runtime of everything that works on processes.
+//! Tokio runtimes and signal handling for commands that run node processes.
 
 use cartwheel_campaign::driver::Stop;
 use tokio::signal::unix::{SignalKind, signal};

@@ -1,4 +1,4 @@
-//! Disks: what a node has written, of which a crash loses some of the newest.
+//! Simulated disks: stored records, and the unsynced writes that a crash may lose.
 
 use std::{
     collections::{BTreeMap, VecDeque},

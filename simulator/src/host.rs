@@ -1,4 +1,4 @@
-//! Hosts: a place for a node, with its disk, and the process while it runs.
+//! Simulated hosts: a disk, and the volatile state of the process that runs on it.
 
 use std::{
     collections::{BTreeMap, VecDeque},

@@ -1,49 +1,42 @@
-//! Simulated clusters: whole nodes in virtual time.
+//! Deterministic simulation of whole clusters in virtual time.
 //!
-//! A [`Cluster`] is one value. It holds every node with its disk and, while the node runs, its
-//! [`Membership`] and its shards' [`Replica`]s, the links between them, and one queue of events.
-//! Nothing happens between two events, so hours of a cluster's life take seconds. There is no
-//! thread, no clock and no socket. What decides anything is the protocol's core, which the real
-//! node runs too: this crate carries out its effects, as `node` does.
+//! A [`Cluster`] is a single value that holds every node's disk, each running node's
+//! [`Membership`] and shard [`Replica`]s, the network, and one event queue. It uses no threads,
+//! clocks or sockets, and time jumps from one event to the next. All decisions are made by the same
+//! protocol core that real nodes run; this crate only executes its effects.
 //!
-//! # One seed, one trace
+//! Workloads, fault schedules, shrinking and the `simulate` command are in `cartwheel-campaign`.
 //!
-//! Everything random follows from [`Settings::seed`]: delays, losses, what a crash leaves of the
-//! unsynced writes. Each such number is drawn from the seed, its purpose and the moment, and not
-//! from a stream that all share. So an operation that is left out changes what depends on it and
-//! little else: that is what makes a failing run shrink. [`Cluster::trace`] is a running hash of
-//! all events.
+//! # Determinism
+//!
+//! Delays, message losses and the unsynced writes that survive a crash all derive from
+//! [`Settings::seed`]. Each random number is a function of the seed, its purpose and the current
+//! time, not the next value of a shared stream. Removing one operation therefore changes little
+//! else, which lets failing runs shrink. [`Cluster::trace`] is a running hash of all events.
 //!
 //! # Faults
 //!
-//! The network loses, duplicates, delays and reorders messages all the time, as far as
-//! [`Network`] says; [`Cluster::set_link`] cuts links or slows them down. Nodes crash and keep any
-//! prefix of each shard's unsynced steps, are paused, start with another number of shards, lose
-//! their disks, and have damaged records, full disks and wrong clocks. Whoever drives the cluster
-//! keeps to what is promised (`docs/rules.md`): a cluster that loses more disks than a write was
-//! promised on may lose the write. An [`Adversary`] aims its faults at single steps.
+//! The [`Network`] drops, duplicates, delays and reorders messages, and [`Cluster::set_link`] cuts
+//! or throttles links. Nodes can be paused, restarted with a different number of shards, or
+//! crashed, which keeps an arbitrary prefix of each shard's unsynced steps. Disks can be lost,
+//! corrupted or full, and clocks skewed. An [`Adversary`] injects faults at specific protocol
+//! steps. The caller must stay within the fault budget (`docs/rules.md`): a cluster that loses W
+//! disks may lose a write.
 //!
-//! # What is checked
+//! # Invariants
 //!
-//! Each step is checked by what it has touched ([`Ledger`](cartwheel_properties::Ledger)): an
-//! acknowledged write is on as many disks as it was promised on, a strict read that began now would
-//! return every strict write, and a dot names one entry. So are the views that members decide
-//! ([`Decrees`](cartwheel_properties::Decrees)). The cluster stops at the first
-//! [violation](Cluster::violation). [`Cluster::unsettled`] tells what has not ended once the faults
-//! have.
+//! After each step, the [`Ledger`](cartwheel_properties::Ledger) checks the records that the step
+//! touched: an acknowledged write is durable on enough disks, a strict read would return every
+//! strict write, and a dot identifies one entry. [`Decrees`](cartwheel_properties::Decrees) checks
+//! the views that members agree on. Claims such as "this shard has caught up" are verified in the
+//! step that makes them. The simulation stops at the first [violation](Cluster::violation), and
+//! [`Cluster::unsettled`] lists the work that is still pending after the faults have ended.
 //!
-//! Claims are checked in the step that makes them: that a shard has caught up, has mended a record,
-//! has a strict write's quorum, or is fit in a reap round. Writes that wait are probed on a clone
-//! of their coordinator.
+//! # Debugging
 //!
-//! # Why a write is gone
-//!
-//! [`Cluster::watch`] follows one entry of one key: who took it in, when it was durable there,
-//! and which step, caused by what, dropped it. That is its [life line](`EntryEvent`).
-//!
-//! # By hand
-//!
-//! Tests of the core drive the same cluster step by step: see [`scripted`].
+//! [`Cluster::watch`] traces one entry of one key: which nodes stored it, when it became durable,
+//! and which input dropped it ([`EntryEvent`]). Tests of the core drive the same cluster step by
+//! step through [`scripted`].
 //!
 //! [`Membership`]: cartwheel_protocol::membership::Membership
 //! [`Replica`]: cartwheel_protocol::Replica

@@ -64,12 +64,12 @@ pub struct Adversary {
     /// soon after it has written a record: it may look fit by then.
     pub unfit_crash_ppm: u64,
     /// Chance that a record is damaged soon after it was written, while its node runs. It spends
-    /// the promise's whole budget for that key, so nothing else may lose a disk.
+    /// the whole fault budget for that key, so nothing else may lose a disk.
     pub damage_ppm: u64,
     /// Chance that a client's request is followed by a change of some member's weight.
     pub change_ppm: u64,
     /// Whether an operator accepts the loss of every damaged record and removed node at once.
-    /// Within the promise's budget that loses nothing.
+    /// Within the fault budget that loses nothing.
     pub accepts_losses: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Simulated clusters as whoever drives them sees them.
+//! Tests of the simulated cluster's public API.
 
 use cartwheel_protocol::{
     bucket::{Bucket, BucketName, Kind, RestoreId},

@@ -62,7 +62,7 @@ pub(crate) struct FakeCluster {
     repaired: RefCell<BTreeSet<String>>,
     pub(crate) active: RefCell<BTreeSet<usize>>,
     pub(crate) begun: Cell<usize>,
-    /// Changes of the members that are not completed yet.
+    /// Membership changes that are not completed yet.
     changing: Cell<u64>,
     changed: Cell<u64>,
     /// The disks lost since the cluster was last settled, and the highest such number.

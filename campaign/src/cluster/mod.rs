@@ -1,8 +1,9 @@
-//! Clusters: what a campaign runs on, with its clients, its faults and its clock.
+//! The [`Cluster`] trait: the system under test, as the campaign driver sees it.
 //!
-//! There are two kinds: real processes ([`process`]), and whole clusters in virtual time
-//! ([`simulated`]). Whatever a campaign does goes through [`Cluster`], time included: nothing above
-//! this trait starts threads or tasks, reads a clock or sleeps by itself.
+//! It is implemented by [`SimulatedCluster`](crate::simulate::SimulatedCluster) and by the
+//! harness's cluster of real processes. Requests, faults and time all go through it. Code above
+//! this trait never spawns tasks, reads a clock or sleeps by itself, so it also runs in virtual
+//! time.
 
 #[cfg(test)]
 pub(crate) mod fake;
@@ -29,7 +30,7 @@ pub trait Cluster {
     /// How far the wall clocks of some clients are ahead now, in milliseconds; behind if negative.
     fn clients_clock_ms(&self) -> i64;
 
-    /// Carries out one operation for a client. Takes little longer than the call's timeout.
+    /// Executes one operation for a client. Takes little longer than the call's timeout.
     fn call(&self, call: Call) -> LocalBoxFuture<'_, Result<Answer, CallError>>;
 
     /// Begins a fault, known by `id` until it ends. Returns whether it changed anything.
@@ -45,7 +46,7 @@ pub trait Cluster {
     /// The fault could not be healed.
     fn end(&self, id: usize) -> LocalBoxFuture<'_, anyhow::Result<()>>;
 
-    /// Moves on what faults have begun and what takes its time: stages changes of the members until
+    /// Moves on what faults have begun and what takes its time: stages membership changes until
     /// a node takes them, ends nodes that have drained, restarts one node after the other. To be
     /// called again and again.
     ///
@@ -53,16 +54,17 @@ pub trait Cluster {
     /// Something of this could not be done: the campaign cannot go on.
     fn poll(&self) -> LocalBoxFuture<'_, anyhow::Result<()>>;
 
-    /// Waits until the cluster is settled: no change of the members staged or under way, no node
-    /// that drains, one opinion on the layout, no hint owed, no tree that differs. `on_wait` is given
-    /// the reasons for waiting whenever they change. Returns those that are left after `within`.
+    /// Waits until the cluster is settled: no membership change staged or under way, no node
+    /// that drains, one opinion on the layout, no hint owed, no tree that differs. `on_wait` is
+    /// given the reasons for waiting whenever they change. Returns those that are left after
+    /// `within`.
     fn unsettled<'a>(
         &'a self,
         within: Duration,
         on_wait: &'a mut dyn FnMut(&[String]),
     ) -> LocalBoxFuture<'a, Vec<String>>;
 
-    /// The number of completed changes of the members, by name: `joins-completed` and so on.
+    /// The number of completed membership changes, by name: `joins-completed` and so on.
     fn completed(&self) -> BTreeMap<&'static str, u64>;
 
     /// Ends all faults that are active.
@@ -87,7 +89,7 @@ pub trait Cluster {
         key: &'a str,
     ) -> LocalBoxFuture<'a, anyhow::Result<Vec<NodeNumber>>>;
 
-    /// Nodes that ended although no fault ended them, each with its last words.
+    /// Nodes that ended although no fault ended them, each with its last log lines.
     fn mishaps(&self) -> Vec<String>;
 }
 
@@ -184,7 +186,7 @@ pub struct CallError {
 }
 
 impl CallError {
-    /// An error that no newer add_id mends.
+    /// An error that no newer add_id repairs.
     pub fn new(definite: bool, message: impl Into<String>) -> Self {
         Self { definite, floor_ms: None, message: message.into() }
     }

@@ -1,6 +1,7 @@
-//! Evidence: what a campaign must have seen before it says that the promise was kept.
+//! Evidence: the minimum activity that a campaign needs for a valid verdict.
 //!
-//! A cluster that nothing disturbed, or that hardly anybody wrote to, loses nothing either.
+//! A cluster that saw no faults or hardly any writes loses nothing either, so such a run is
+//! unknown.
 
 use std::collections::BTreeMap;
 

@@ -1,14 +1,12 @@
-//! The final phase of a campaign: heal everything, wait for quiet, read everything.
+//! The final phase of a campaign: heal all faults, wait for convergence, read every cart.
 //!
-//! Quiet is what the cluster itself must reach; until then two copies may rightly differ. It is
-//! checked from outside: every cart is read with r = n (which also repairs it), then every node's
-//! own copy. A cart is quiet when the copies of all owners are equal, cancellations included, no
-//! other node holds one, and no node owes one. Only then are the final reads taken that the checker
-//! holds against the cluster.
+//! Replicas may legitimately differ until the cluster is quiet. To test for that, every cart is
+//! read with R = N, which also triggers read repair, and then from each node's local copy. A cart
+//! is quiet when all owners (primary replicas) store the same object and no other node stores a
+//! copy or a hint. Only then are the final reads recorded for the checker.
 //!
-//! Before the first of these reads every node's own copy is read once, to count the acknowledged
-//! additions that had fewer copies than they were acknowledged for. Reads with r = n mend those,
-//! and they would be seen nowhere else.
+//! Before the first read with R = N, the local copies are read once to count under-replicated
+//! additions. Read repair would hide them afterwards.
 
 use std::time::Duration;
 
@@ -30,8 +28,8 @@ use crate::{
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 /// How often a final read is tried.
 const FINAL_TRIES: usize = 5;
-/// How often a cart is checked before an addition counts as thin: a copy may be on its way from a
-/// node that was read last to one that was read first.
+/// How often a cart is checked before an addition counts as under-replicated: a copy may be on its
+/// way from a node that was read last to one that was read first.
 const REPLICATION_CHECKS: usize = 3;
 /// The number of carts that a complaint names.
 const MAX_NAMED: usize = 5;
@@ -143,7 +141,7 @@ impl Campaign<'_> {
 
     /// The number of acknowledged additions that are on fewer nodes than they were acknowledged
     /// for. `None` if a node's own copy cannot be read, or if disks were lost or members changed:
-    /// copies are moved and mended then.
+    /// copies are moved and repaired then.
     async fn count_under_replicated(&self) -> Option<u64> {
         let mut faults = self.plan.schedule.faults.iter().map(|planned| &planned.fault);
         let is_opaque = self.plan.workload == Workload::DynamodbCart;

@@ -1,4 +1,4 @@
-//! The injector: carries out a schedule, fault by fault and quiet point by quiet point.
+//! The injector: applies the faults and quiet points of a schedule in order.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -35,7 +35,7 @@ impl<'a> Injector<'a> {
         Self { campaign, began, injected: Injected::default() }
     }
 
-    /// Carries out the whole schedule, unless it fails or is stopped.
+    /// Executes the whole schedule, unless it fails or is stopped.
     pub(super) async fn run(mut self) -> Injected {
         let Campaign { plan, stop, .. } = *self.campaign;
         for timed in plan.schedule.acts() {

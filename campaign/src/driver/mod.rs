@@ -54,12 +54,12 @@ pub struct Campaign<'a> {
     pub epoch: Duration,
 }
 
-/// The results of driving a cluster.
+/// What the driver observed during one campaign.
 #[derive(Debug)]
 pub struct Run {
     /// How many faults of each nemesis changed something, by its name.
     pub faults: BTreeMap<&'static str, u64>,
-    /// The number of completed changes of the members, by name.
+    /// The number of completed membership changes, by name.
     pub completed: BTreeMap<&'static str, u64>,
     /// The faults that changed something, with their times.
     pub intervals: Vec<FaultInterval>,
@@ -69,7 +69,7 @@ pub struct Run {
     pub final_phase: FinalPhase,
 }
 
-/// A fault while it lasted, as a campaign has seen it.
+/// The time during which a fault was active.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct FaultInterval {
     /// The fault in one line.

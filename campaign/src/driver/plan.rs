@@ -49,7 +49,7 @@ pub struct CampaignPlan {
     pub quiet_within: Duration,
     /// The nemeses that were asked for. Without a fault of each the campaign proves nothing.
     pub nemeses: Vec<&'static Nemesis>,
-    /// The fewest acknowledged additions that prove something.
+    /// The minimum number of acknowledged additions that prove something.
     pub min_additions: u64,
     /// The acknowledged additions with which the campaign's clock keeps step; 0 for none.
     pub awaited_additions: u64,

@@ -35,7 +35,7 @@ pub struct Results {
     pub nodes: usize,
     /// How long clients worked, in seconds.
     pub time_limit_s: u64,
-    /// How many faults of each nemesis changed something, and how many changes of the members were
+    /// How many faults of each nemesis changed something, and how many membership changes were
     /// completed: `joins-completed` and so on.
     pub faults: BTreeMap<&'static str, u64>,
     /// The number of quiet points that were reached.

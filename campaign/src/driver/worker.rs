@@ -1,4 +1,4 @@
-//! A worker: one client of a campaign, which makes one operation after the other.
+//! Workers: each is one client of a campaign and issues one operation at a time.
 
 use std::{sync::Arc, time::Duration};
 
@@ -70,7 +70,7 @@ impl<'a> Worker<'a> {
         }
     }
 
-    /// Carries out the planned operations of this thread, each at its time.
+    /// Executes the planned operations of this thread, each at its time.
     async fn follow(mut self, operations: &[PlannedOperation]) -> u64 {
         let Campaign { cluster, plan, stop, gate, .. } = *self.campaign;
         let thread = self.thread;
@@ -123,7 +123,7 @@ impl<'a> Worker<'a> {
         }
     }
 
-    /// Carries out one operation. Returns what is to be tried instead.
+    /// Executes one operation. Returns what is to be tried instead.
     async fn execute(
         &mut self,
         invocation: &Invocation,
@@ -156,7 +156,7 @@ impl<'a> Worker<'a> {
     /// The node that is asked first, and whether no other is asked after it.
     ///
     /// Half of the workers go where the client library leads them, to an owner. The others each ask
-    /// a node of their own first, which for most keys is no owner. The last ones are stubborn: they
+    /// a node of their own first, which for most keys is no owner. The last ones are pinned: they
     /// ask that node and no other, so that they see failures and unknown outcomes.
     fn route(&self) -> (Option<NodeNumber>, bool) {
         let members = self.campaign.cluster.members();

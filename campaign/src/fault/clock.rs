@@ -1,4 +1,4 @@
-//! `clock`: wall clocks of a node, of clients and of whoever reaps are wrong by days.
+//! `clock`: skews the wall clocks of a node, of some clients and of the operator by days.
 
 use cartwheel_checker::Value;
 use serde::{Deserialize, Serialize};

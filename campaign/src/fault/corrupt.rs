@@ -23,7 +23,7 @@ pub(super) static NEMESIS: Nemesis = Nemesis {
     draw,
 };
 
-/// A process is killed and its files damaged; it starts again at the end. The node may mend its
+/// A process is killed and its files damaged; it starts again at the end. The node may repair its
 /// store, set it aside or refuse it. If it comes up as another node or not at all, it is replaced.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
@@ -34,9 +34,9 @@ pub struct Corrupt {
     pub damage: Damage,
 }
 
-/// One piece of damage. Positions are in parts per million of all written bytes of the folder, its
-/// files in the order of their paths, so that damage can be planned before there is a file. Zeros
-/// at the end of a file were allocated in advance and do not count as written.
+/// One piece of damage. Positions are in parts per million of all written bytes of the directory,
+/// its files in the order of their paths, so that damage can be planned before there is a file.
+/// Zeros at the end of a file were allocated in advance and do not count as written.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case", tag = "how", deny_unknown_fields)]
 pub enum Damage {

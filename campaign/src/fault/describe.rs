@@ -1,4 +1,4 @@
-//! Injection: everything that schedules, clusters and histories ask of a fault.
+//! Fault descriptions: the cost, condition and history events that every kind of fault defines.
 
 use std::{fmt, time::Duration};
 
@@ -6,7 +6,7 @@ use cartwheel_checker::Value;
 
 use crate::fault::{Clock, Connections, Fault, Link, NodeNumber};
 
-/// A kind of fault. Its file implements this. Besides, only the checker's table in
+/// Implemented by every kind of fault, in its own file. Apart from that, only the checker's table in
 /// `checker/src/checkers/writable.rs` knows its events.
 pub(super) trait Describe {
     /// The fault in one line, for people: `kill n2`.
@@ -18,7 +18,7 @@ pub(super) trait Describe {
     /// The nodes that must be there when it begins.
     fn nodes(&self) -> Vec<NodeNumber>;
 
-    /// What it takes of the promise's budget. A schedule never spends more than there is.
+    /// What it takes of the fault budget. A schedule never spends more than there is.
     fn cost(&self) -> Cost<'_> {
         Cost::default()
     }
@@ -55,7 +55,7 @@ impl Cost<'_> {
         self.down.len() + self.down_in_turn
     }
 
-    /// Whether copies are moved or mended because of it: a disk is lost, or members change.
+    /// Whether copies are moved or repaired because of it: a disk is lost, or members change.
     pub fn moves_copies(&self) -> bool {
         self.disks > 0 || self.joins.is_some() || self.leaves.is_some()
     }
@@ -86,7 +86,7 @@ pub struct LinkFault {
     pub cut: Option<Connections>,
     /// Added one-way delay.
     pub delay: Duration,
-    /// Throughput limit of each connection, in bytes a second.
+    /// Throughput limit of each connection, in bytes per second.
     pub bytes_per_s: Option<u64>,
 }
 
@@ -139,7 +139,7 @@ impl Fault {
         self.describe().nodes()
     }
 
-    /// What it takes of the promise's budget.
+    /// What it takes of the fault budget.
     pub fn cost(&self) -> Cost<'_> {
         self.describe().cost()
     }

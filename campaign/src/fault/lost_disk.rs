@@ -1,4 +1,4 @@
-//! Lost disks: what the faults have in common that cost one member its disk, or may.
+//! Shared behaviour of the faults that may destroy one member's disk.
 
 use std::slice::from_ref;
 

@@ -1,10 +1,10 @@
-//! Faults: what a campaign does to a cluster, as data that schedules, flags and histories share.
+//! Faults and nemeses, as data that schedules, flags and histories share.
 //!
-//! A *nemesis* is what `--nemesis` names; it draws one or several kinds of faults. Each nemesis has
-//! one file here and one row in the table below. The file says what the nemesis is called and what
-//! it needs, how a schedule draws its faults, and for each fault what it costs of the promise's
-//! budget, how it begins on a live cluster and how it is healed. CONTRIBUTING.md, *A new nemesis*,
-//! has the steps for adding one.
+//! A *nemesis* is what `--nemesis` names; it generates one or more kinds of [`Fault`]. Each nemesis
+//! has one file here and one row in the table below. The file defines its name and requirements,
+//! how its faults are drawn, what they cost of the fault budget, and the [`Condition`] that holds
+//! while they are active. Each kind of cluster applies the faults in its own `faults` module. See
+//! *A new nemesis* in CONTRIBUTING.md.
 
 #[macro_use]
 mod table;

@@ -5,8 +5,8 @@ use std::{fmt, str::FromStr};
 use serde::{Deserialize, Serialize};
 
 /// A node by its slot, counted from zero; written as its name, `n1` for the first. A slot has a
-/// port and a folder and may see several nodes: a wiped disk makes another node under the old name.
-/// New nodes take new slots.
+/// port and a directory and may see several nodes: a wiped disk makes another node under the old
+/// name. New nodes take new slots.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct NodeNumber(pub usize);

@@ -24,7 +24,7 @@ pub struct Nemesis {
     /// The shortest and the longest time that its faults last, in milliseconds.
     pub lasts_ms: RangeInclusive<u64>,
     /// Draws a fault that may begin at this moment, in milliseconds since the clients began;
-    /// nothing if the budget of the promise has no room for one.
+    /// nothing if the fault budget has no room for one.
     pub(crate) draw: fn(&mut Planner<'_>, u64) -> Option<Drawn>,
 }
 

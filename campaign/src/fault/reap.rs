@@ -1,4 +1,4 @@
-//! `reap`: nodes free what was cancelled and deleted, in reap rounds.
+//! `reap`: nodes garbage-collect tombstones and cancelled additions in reap rounds.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Shapes of partitions, and what becomes of the connections that they cut.
+//! Partition shapes, and their effect on existing connections.
 
 use serde::{Deserialize, Serialize};
 

@@ -14,9 +14,9 @@ use crate::{
 
 /// The longest delay, in milliseconds: longer than a node waits before it asks a fallback.
 const MAX_DELAY_MS: u64 = 300;
-/// The lowest throughput limit, in bytes a second: less than nodes send each other under load.
+/// The lowest throughput limit, in bytes per second: less than nodes send each other under load.
 const MIN_BYTES_PER_S: u64 = 64 << 10;
-/// The highest throughput limit, in bytes a second.
+/// The highest throughput limit, in bytes per second.
 const MAX_BYTES_PER_S: u64 = 1 << 20;
 
 pub(super) static NEMESIS: Nemesis = Nemesis {
@@ -35,7 +35,7 @@ pub(super) static NEMESIS: Nemesis = Nemesis {
 pub struct Slow {
     /// Added one-way delay, in milliseconds.
     pub delay_ms: u32,
-    /// Throughput limit of each connection, in bytes a second; none if missing.
+    /// Throughput limit of each connection, in bytes per second; none if missing.
     pub bytes_per_s: Option<u64>,
     /// The links that are slow.
     pub links: Vec<Link>,

@@ -1,5 +1,5 @@
 //! The macro behind the table in `fault/mod.rs`: rows become [`NEMESES`](super::NEMESES) and the
-//! enum [`Fault`](super::Fault), whose variants pass every question on to the fault's own file.
+//! enum [`Fault`](super::Fault), whose variants delegate to the fault's own file.
 
 macro_rules! nemeses {
     ($($file:ident: $($Fault:ident),+;)+) => {

@@ -1,4 +1,4 @@
-//! Planned members: who is a member at which moment of a schedule that is being drawn.
+//! Planned membership: tracks the members while a schedule is generated.
 
 use std::collections::BTreeMap;
 

@@ -1,12 +1,10 @@
-//! Schedules: the faults of a campaign, drawn from a seed before anything starts, saved, and
-//! replayed.
+//! Fault schedules: generated from a seed before the campaign starts, saved as JSON and replayable.
 //!
-//! A planned fault carries its own end, so what is left of a schedule when faults are taken out is
-//! still a schedule. Whatever the seed, a schedule keeps within the promise's budget: fewer than
-//! half of the nodes are down or paused at any moment, no more disks are lost between two quiet
-//! points than the promise allows, three members stay, and everything is over before the time
-//! limit. At a *quiet point* no fault is active, clients pause, and the campaign's clock stands
-//! still until the cluster is quiet.
+//! Each planned fault includes its duration, so a schedule stays valid when shrinking removes
+//! faults. Every schedule stays within the *fault budget*: fewer than half of the nodes are down or
+//! paused at once, at most W − 1 disks are lost between two quiet points, at least three members
+//! remain, and all faults end before the time limit. At a *quiet point* no fault is active, clients
+//! pause, and the campaign's clock stops until the replicas have converged.
 
 mod members;
 mod planner;
@@ -25,7 +23,7 @@ use crate::fault::{Fault, NEMESES, Nemesis, NodeNumber};
 /// The fewest members that a cluster is left with: as many as a key has owners.
 pub const MIN_MEMBERS: usize = 3;
 
-/// What a schedule is drawn for, and what it has to fit.
+/// The parameters from which a schedule is generated, and against which it is checked.
 #[derive(Clone, Debug)]
 pub struct ScheduleParams {
     /// The number of nodes at the beginning.
@@ -178,7 +176,7 @@ pub enum ScheduleError {
 }
 
 impl Schedule {
-    /// Draws the schedule of a seed: the same for the same pace, everywhere and always.
+    /// Draws the schedule of a seed: the same for the same parameters, everywhere and always.
     ///
     /// Every nemesis is to act. Where the first draw leaves one out, others follow in which faults
     /// come faster, at most one a second; the first with most nemeses is taken.

@@ -1,8 +1,7 @@
-//! The planner: draws a schedule from a seed, and keeps the promise's budget while it does.
+//! The planner: generates a schedule from a seed within the fault budget.
 //!
-//! Which faults there are is none of its business: it asks each [`Nemesis`] in its turn for a
-//! fault, and offers what all of them need: free nodes, room for nodes that are down, disks to
-//! lose.
+//! It knows no specific faults. It asks each [`Nemesis`] in turn for one, and hands out the shared
+//! resources: healthy nodes, the allowance of nodes that may be down, and disks that may be lost.
 
 use crate::{
     fault::{Change, Fault, Nemesis, NodeNumber, ZoneNumber},
@@ -31,7 +30,7 @@ pub(crate) struct Planner<'a> {
     pub(crate) members: PlannedMembers,
     /// Nemeses still to come before every one has had its turn again.
     bag: Vec<&'static Nemesis>,
-    /// The same for kinds of changes of the members.
+    /// The same for kinds of membership changes.
     pub(crate) changes: Vec<Change>,
     faults: Vec<Planned>,
     quiet_at_ms: Vec<u64>,

@@ -1,4 +1,4 @@
-//! Drawn schedules: what is in them, and that they keep within the promise's budget.
+//! Drawn schedules: what is in them, and that they keep within the fault budget.
 
 use std::collections::BTreeSet;
 
@@ -183,7 +183,7 @@ fn schedule_of(faults: &[(u64, Fault)], quiet_at_ms: &[u64]) -> Schedule {
     Schedule { seed: 1, nodes: 5, zones: 1, time_limit_ms: 60_000, faults, quiet_at_ms }
 }
 
-/// What is said of a schedule that does not fit the default pace.
+/// What is said of a schedule that does not fit the default parameters.
 fn refusal(schedule: &Schedule) -> String {
     schedule.check(&default_params()).expect_err("it does not fit").to_string()
 }
@@ -272,7 +272,8 @@ proptest! {
         may_lose in 0_usize..3,
         nemeses in proptest::sample::subsequence(NEMESES.to_vec(), 0..=NEMESES.len()),
     ) {
-        let params = ScheduleParams { nodes, zones, time_limit_ms, nemeses, fault_every_ms, may_lose };
+        let params =
+            ScheduleParams { nodes, zones, time_limit_ms, nemeses, fault_every_ms, may_lose };
         let schedule = Schedule::generate(seed, &params);
         prop_assert_eq!(&schedule, &Schedule::generate(seed, &params));
         let checked = schedule.check(&params);
@@ -300,7 +301,7 @@ fn different_seeds_give_different_schedules() {
     assert_ne!(Schedule::generate(1, &params).faults, Schedule::generate(2, &params).faults);
 }
 
-/// Short campaigns are to prove something too: see `campaign/evidence.rs`.
+/// Short campaigns are to prove something too: see `driver/evidence.rs`.
 #[test]
 fn every_nemesis_acts_however_short_the_time() {
     let all = "kill,pause,partition,membership,wipe,rolling-restart,corrupt,reap,slow";

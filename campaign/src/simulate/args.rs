@@ -23,7 +23,7 @@ use crate::progress::{Progress, say};
 
 /// The time that shrinking takes at most.
 const SHRINK_WITHIN: Duration = Duration::from_secs(60);
-/// The folder of the scenarios that tests play.
+/// The directory of the scenarios that tests play.
 const REGRESSIONS: &str = "simulator/seeds";
 /// The head of the kill table.
 const HEAD: &str = "\
@@ -46,7 +46,8 @@ pub struct SimulateArgs {
     #[arg(long, value_name = "FILE")]
     pub replay: Option<PathBuf>,
     /// No further seed begins after this time: 90s, 10m, 8h
-    #[arg(long, default_value = "60s", value_name = "TIME", value_parser = humantime::parse_duration)]
+    #[arg(long, default_value = "60s", value_name = "TIME",
+        value_parser = humantime::parse_duration)]
     pub within: Duration,
     /// The number of threads [default: one for each processor]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=1_024))]

@@ -1,8 +1,8 @@
-//! Drawing: which scenario a seed stands for.
+//! Scenario generation: maps a seed to a scenario.
 //!
-//! Every seed has faults of its own: which kinds, how often and how bad. Half of the clusters meet
-//! limits that others never come near. The schedule keeps to the promise's budget, so that every
-//! failure is a bug.
+//! Each seed selects its own kinds, frequency and severity of faults (swarm testing), and lowers
+//! some limits of the core so that they are reached. Schedules stay within the fault budget, so
+//! every failure is a bug.
 
 use std::collections::BTreeMap;
 
@@ -176,8 +176,8 @@ fn draw_cluster(n: u8, has_zones: bool, rng: &mut Rng) -> ClusterPlan {
     }
 }
 
-/// The schedule, of the nemeses of these names or, if there are none, of any. `max_interval_ms` is the
-/// longest time between two faults on average.
+/// The schedule, of the nemeses of these names or, if there are none, of any. `max_interval_ms` is
+/// the longest time between two faults on average.
 fn draw_schedule(
     seed: u64,
     [nodes, zones]: [usize; 2],

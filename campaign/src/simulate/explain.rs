@@ -1,5 +1,8 @@
-//! The story of a failure: what is wrong, what happened to the entry that it is about, and the
-//! operations and faults that it takes.
+//! Failure reports: the violated property, the trace of the affected entry, the turning point, and
+//! the operations and faults that remain after shrinking.
+//!
+//! The turning point is found by bisection. The run is forked at some time with different random
+//! delays, losses and crashes; few forks fail before the turning point, and most fail after it.
 
 use std::{fmt::Write as _, time::Duration};
 
@@ -10,14 +13,14 @@ use super::{
     play::{play_in_future, play_watching},
 };
 
-/// The number of lines of a life that are shown.
+/// The number of lines of a trace that are shown.
 const MAX_LINES: usize = 30;
 /// The number of futures that are played from each moment.
 const FUTURES: u64 = 10;
 /// The number of moments that are tried: each halves the time in question.
 const HALVINGS: u32 = 7;
 
-/// Tells the story of a scenario that fails.
+/// Describes a scenario that fails.
 pub fn explain(scenario: &Scenario, failure: &Failure, rules: Rules) -> String {
     let mut story = String::new();
     let mut line = |head: &str, text: &str| {

@@ -1,8 +1,9 @@
-//! Simulated campaigns: thousands of clusters from thousands of seeds.
+//! Simulated campaigns: `cartwheel simulate` runs thousands of clusters, one for each seed.
 //!
-//! A seed stands for a [`Scenario`]: a cluster with its network and disks, clients, and faults. It
-//! is [played](play) by the campaign's own code in virtual time. A scenario that fails is
-//! [shrunk](Shrinking) and [told](tell).
+//! A seed determines a [`Scenario`]: the cluster, its network and disks, the clients and the fault
+//! schedule. [`play()`] runs the ordinary campaign driver on a [`SimulatedCluster`] in virtual
+//! time. A failing scenario is minimized by [`Shrinking`], described by [`explain()`] and saved as
+//! JSON.
 
 mod args;
 mod bench;

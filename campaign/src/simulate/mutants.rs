@@ -1,4 +1,4 @@
-//! The kill table: how many seeds it takes to notice that a rule is left out.
+//! The mutant table: how many seeds it takes to detect each mutant.
 
 use std::{
     path::Path,
@@ -29,8 +29,8 @@ pub struct Kill {
     pub smallest: Option<(Scenario, Failure)>,
 }
 
-/// Tries mutants with up to `max` seeds in each batch, on several threads. `on_progress` is given each
-/// result as it comes.
+/// Tries mutants with up to `max` seeds in each batch, on several threads. `on_progress` is given
+/// each result as it comes.
 pub fn kill_all(
     mutants: &[Mutant],
     max: u64,

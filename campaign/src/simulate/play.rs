@@ -1,4 +1,4 @@
-//! One simulated campaign, from its scenario to what is wrong with it.
+//! Runs one scenario and classifies its failure, if any.
 
 use std::{
     fmt,
@@ -40,7 +40,7 @@ pub struct Played {
     pub history: History,
     /// What each node was about at the end.
     pub nodes: Vec<String>,
-    /// The life of the entry that was watched.
+    /// The trace of the entry that was watched.
     pub entry_events: Vec<EntryEvent>,
     /// The last steps that had to do with its key.
     pub steps: Vec<String>,

@@ -1,7 +1,7 @@
-//! Batches of seeds, played on several threads.
+//! Batches of seeds, run on several threads.
 //!
-//! Where a fault meets a step of the protocol that it hardly ever meets, the same past goes on in a
-//! few other futures: what is rare is looked at more than once.
+//! When a run shows a rare combination of a fault and a replication path, it is forked at that
+//! point and continued a few more times with different random numbers.
 
 use std::{
     collections::BTreeMap,
@@ -197,7 +197,7 @@ impl Summary {
         let cells = nemeses.flat_map(|nemesis| {
             let covered = self.covered.get(nemesis.name).copied().unwrap_or_default();
             let empty = WAYS.iter().zip(covered).filter(|(_, count)| *count == 0);
-            // A zone is destroyed only once everything that was damaged is mended.
+            // A zone is destroyed only once everything that was damaged is repaired.
             let empty =
                 empty.filter(|((way, _), _)| nemesis.name != "zone-destroy" || *way != Way::Mended);
             empty.map(|((_, way), _)| format!("{way} during {}", nemesis.name))

@@ -1,9 +1,8 @@
-//! Shrinking: the fewest operations and faults, and the plainest cluster, that still fail for the
-//! same reason.
+//! Shrinking: finds the fewest operations and faults, and the simplest cluster, that fail in the
+//! same way.
 //!
-//! Every number that the simulator draws depends on its moment, not on what was drawn before. So an
-//! operation that is left out leaves most of the others as they were, and one after the other can
-//! go.
+//! The simulator's random numbers depend on the time, not on earlier draws. Removing one operation
+//! therefore leaves most of the run unchanged.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! Subjects of failures: the entry that one is about, and until when its life tells anything.
+//! Failure subjects: which entry to trace for a failure, and until when.
 
 use cartwheel_checker::{Event, EventType, cart::CartValue};
 use cartwheel_simulator::{

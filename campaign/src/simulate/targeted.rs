@@ -1,7 +1,7 @@
-//! Aimed scenarios: small clusters in which an adversary attacks one part of the protocol.
+//! Targeted scenarios: small clusters in which the adversary attacks one part of the protocol.
 //!
-//! Carts are short-lived there. Every write carries its whole cart, so the next write to a cart
-//! would mend what the last one has left out.
+//! Their carts are short-lived. Every write replicates the whole cart, so a later write would
+//! repair the damage before it is detected.
 
 use cartwheel_simulator::{Adversary, DiskSpeed, Network, Span};
 
@@ -54,7 +54,7 @@ impl Scenario {
         self.clients.removes = rng.between(20, 90) as u8;
     }
 
-    /// The sources of catching up and mending are few: one is enough, or one goes for good.
+    /// The sources of catching up and repairing are few: one is enough, or one goes for good.
     pub(super) fn target_sources(&mut self, rng: &mut Rng) {
         let mut adversary = self.make_small(rng);
         self.plan_faults(1, &[], rng);

@@ -1,6 +1,6 @@
-//! The carts of a campaign. A few are in use at a time, so that clients meet in them. A cart that
-//! has taken its share of additions is left alone and a new one takes its place, so that no cart,
-//! and no read in the history, grows with the length of the campaign.
+//! Cart selection. Only a few carts are active at a time, so that clients contend for them. A cart
+//! is retired after a fixed number of additions, so that carts and reads do not grow with the
+//! length of the campaign.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

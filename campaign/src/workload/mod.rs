@@ -1,7 +1,7 @@
-//! Workloads: the operations of clients, the carts that they work on, and how each is carried out.
+//! Workloads: the operations that clients issue, and how they are executed on a cluster.
 //!
-//! All workloads are about carts and are judged by the same checker. They differ in how a cart is
-//! stored: as the store's own cart type, or in a register whose siblings the client merges.
+//! All workloads modify shopping carts and are verified by the same checker. They differ in how a
+//! cart is stored: as the built-in cart type, or in a register whose siblings the client merges.
 
 mod blob;
 mod carts;
@@ -62,7 +62,7 @@ pub enum Workload {
     DynamodbCart,
 }
 
-/// The circumstances of a client's requests.
+/// The options of a client's requests.
 #[derive(Clone, Copy, Debug)]
 pub struct CallOptions {
     /// The node that is asked first; `None` leaves the choice to the client library.
@@ -112,7 +112,7 @@ impl Workload {
         }
     }
 
-    /// Carries out one operation, and returns the value of its completion.
+    /// Executes one operation, and returns the value of its completion.
     ///
     /// # Errors
     /// It did not happen, or its outcome is unknown: see [`CallError::definite`].
@@ -162,7 +162,7 @@ impl Workload {
 }
 
 impl CallOptions {
-    /// A call in this manner.
+    /// Builds a call with these options.
     pub fn call(&self, bucket: &str, key: &str, action: Action) -> Call {
         let quorum = match &action {
             Action::Read => self.r,

@@ -1,5 +1,5 @@
-//! Lives of additions on real nodes, from the diaries that campaigns have them keep: which node
-//! took an addition in, which one dropped it, and why.
+//! Traces of lost or otherwise anomalous additions, built from the key traces that nodes write
+//! (`serve --diary`): which node stored or dropped the addition, and why.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,10 +13,10 @@ use cartwheel_checker::cart;
 
 /// The number of additions that are followed.
 const MAX_ADDITIONS: usize = 5;
-/// The number of lines of a life: the last ones tell what became of it.
+/// The number of lines of a trace: the last ones tell what became of it.
 const MAX_LINES: usize = 30;
 
-/// An entry that came into a record, or went, as a line of a diary has it.
+/// An entry that came into a record, or went, as a line of a key trace has it.
 struct Line {
     node: String,
     time_us: u64,
@@ -25,8 +25,8 @@ struct Line {
     cause: String,
 }
 
-/// Follows the first additions with which something is wrong through the diaries in a folder. Times
-/// are those of the history, which began at `epoch`, in Unix time.
+/// Follows the first additions with which something is wrong through the key traces in a directory.
+/// Times are those of the history, which began at `epoch`, in Unix time.
 pub(super) fn of_anomalies(check: &cart::Results, nodes: &Path, epoch: Duration) -> AdditionTraces {
     let anomalies = check.anomalies.iter().take(MAX_ADDITIONS);
     let names = names(nodes);
@@ -52,8 +52,8 @@ fn names(nodes: &Path) -> Vec<(String, String)> {
     members.filter_map(name).collect()
 }
 
-/// The lines of all diaries that are about an addition, in the order of time. What cannot be read
-/// tells nothing.
+/// The lines of all key traces that are about an addition, in the order of time. What cannot be
+/// read tells nothing.
 fn lines(nodes: &Path, add_id: &str) -> Vec<Line> {
     let id = add_id.replace('-', "");
     let mut lines = Vec::new();
@@ -104,7 +104,7 @@ fn trace(lines: Vec<Line>, epoch: Duration) -> Vec<String> {
         // A value may take the place of another one that names the addition too: one step.
         let is_amid_step =
             lines.peek().is_some_and(|next| (next.time_us, &next.node) == (time_us, &node));
-        // What had come before the diary began can only be seen to go.
+        // What had come before the key trace began can only be seen to go.
         if is_amid_step || (before == now && (now || came)) {
             continue;
         }

@@ -1,8 +1,9 @@
-//! One campaign from its flags to its exit code.
+//! `cartwheel campaign`: parses the flags, starts the cluster, runs the driver and writes the
+//! results.
 //!
-//! The seed is printed first. The history is on the disk before anything is judged. Whatever
-//! happens (ctrl-c, a node that does not come back, a failure of the harness), the nodes are
-//! stopped and what is known is written.
+//! The seed is printed first, and the history is on disk before it is checked. On ctrl-c, a node
+//! that fails to restart or an error in the harness, the nodes are still stopped and the results so
+//! far are written.
 
 mod args;
 mod key_traces;
@@ -54,7 +55,7 @@ pub struct Outcome {
     pub error: Option<String>,
     /// What was found.
     pub results: Option<Results>,
-    /// The folder with everything.
+    /// The directory with everything.
     pub dir: Option<PathBuf>,
 }
 
@@ -211,7 +212,7 @@ fn unix_time() -> Duration {
 struct Observations<'a> {
     mishaps: Vec<String>,
     violation: Option<String>,
-    /// The folder of the nodes' diaries, and the time at which the history began.
+    /// The directory of the nodes' key traces, and the time at which the history began.
     key_traces: Option<(&'a Path, Duration)>,
 }
 

@@ -1,4 +1,4 @@
-//! Several campaigns in a row, one for each seed, and a table of what became of them.
+//! Series of campaigns: one for each seed in `--seeds`, followed by a summary table.
 
 use std::{fmt::Write as _, path::Path};
 
@@ -8,7 +8,7 @@ use super::{BAD_ARGUMENTS, CRASHED, CampaignArgs, Outcome, run};
 use crate::progress::say;
 
 /// Runs a campaign for each seed that the arguments name, and prints a table at the end; without
-/// such seeds it is [`run`]. The outcome is the worst of all, with the folder of that campaign.
+/// such seeds it is [`run`]. The outcome is the worst of all, with the directory of that campaign.
 pub fn run_series(args: &CampaignArgs, binary: &Path) -> Outcome {
     let Some(SeedRange(seeds)) = args.seeds.clone() else { return run(args, binary) };
     let mut table = String::from("seed  verdict  acknowledged  lost  folder");

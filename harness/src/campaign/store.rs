@@ -1,5 +1,4 @@
-//! The store of campaigns: a folder `store/<name>/<time>/` for each, and the link `store/latest` to
-//! the newest.
+//! Output directories: `store/<workload>/<time>/` for each campaign, and the link `store/latest`.
 
 use std::{
     fs::{self, File},
@@ -12,7 +11,7 @@ use anyhow::Context;
 use cartwheel_checker::{read_history, write_edn};
 use serde::Serialize;
 
-/// The folder of one campaign.
+/// The directory of one campaign.
 #[derive(Clone, Debug)]
 pub struct RunDir {
     path: PathBuf,
@@ -20,15 +19,15 @@ pub struct RunDir {
 }
 
 impl RunDir {
-    /// Makes a new folder under `store` and points `store/latest` at it.
+    /// Makes a new directory under `store` and points `store/latest` at it.
     ///
     /// # Errors
-    /// The folder or the link cannot be made.
+    /// The directory or the link cannot be made.
     pub fn create(store: &Path, name: &str) -> anyhow::Result<Self> {
         let of_name = store.join(name);
         fs::create_dir_all(&of_name).with_context(|| of_name.display().to_string())?;
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        // Two campaigns of one name within a millisecond get two folders.
+        // Two campaigns of one name within a millisecond get two directories.
         for later in 0..1_000 {
             let path = of_name.join(basic_date_time(now + Duration::from_millis(later)));
             match fs::create_dir(&path) {
@@ -45,12 +44,12 @@ impl RunDir {
         anyhow::bail!("{} has no room for another folder", of_name.display())
     }
 
-    /// The folder's path.
+    /// The directory's path.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The path of a file or folder in it.
+    /// The path of a file or directory in it.
     pub fn join(&self, name: &str) -> PathBuf {
         self.path.join(name)
     }

@@ -1,4 +1,5 @@
-//! `cartwheel dev`: a cluster without faults on known ports, until ctrl-c.
+//! `cartwheel dev`: runs a local cluster on fixed ports until ctrl-c, with a web page that injects
+//! faults.
 
 mod page;
 mod temp_dir;

@@ -1,8 +1,8 @@
-//! The page of `cartwheel dev`: the nodes' console, with buttons that break them.
+//! The web page of `cartwheel dev`: the nodes' console, with buttons that inject faults.
 //!
-//! It has a port of its own, so that it goes on when nodes die. Faults are begun and ended by the
-//! thread that started the nodes, for they end with it: requests are passed to that one. What is no
-//! fault goes to the first node that answers.
+//! It has its own port, so it stays available when nodes die. Fault requests are passed to the
+//! thread that started the nodes, because processes die with the thread that spawned them. All
+//! other requests are forwarded to the first node that accepts a connection.
 
 use std::{
     collections::BTreeMap,
@@ -50,7 +50,7 @@ pub(super) enum NodeAction {
     Heal,
 }
 
-/// A deed that somebody wants done.
+/// A request from the page to apply an action.
 pub(super) struct ActionRequest {
     node: NodeNumber,
     action: NodeAction,
@@ -74,7 +74,7 @@ impl NodeStates {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Does what is wished. Called on the thread that started the nodes.
+    /// Applies a requested action. Called on the thread that started the nodes.
     pub(super) async fn apply(&self, request: ActionRequest, cluster: &ProcessCluster) {
         let ActionRequest { node, action, done } = request;
         let done_or_not = async {

@@ -1,5 +1,5 @@
-//! Temporary folder of a local cluster: it goes with its run, or with the next run if that was
-//! killed.
+//! The temporary directory of a development cluster. It is removed on exit or, after a kill, by the
+//! next run.
 
 use std::{
     fs::{self, File},
@@ -12,12 +12,12 @@ use rustix::{
     process::{Pid, test_kill_process},
 };
 
-/// The beginning of the folders' names; the id of the process follows.
+/// The beginning of the directories' names; the id of the process follows.
 const PREFIX: &str = "cartwheel-dev-";
-/// The file that a run holds locked in its folder.
+/// The file that a run holds locked in its directory.
 const LOCK: &str = "lock";
 
-/// A folder of this process, removed when it is dropped.
+/// A directory of this process, removed when it is dropped.
 #[derive(Debug)]
 pub(crate) struct TempDir {
     path: PathBuf,
@@ -25,11 +25,11 @@ pub(crate) struct TempDir {
 }
 
 impl TempDir {
-    /// Makes the folder in `parent`, and removes those that killed runs have left there. Calls
+    /// Makes the directory in `parent`, and removes those that killed runs have left there. Calls
     /// `report` with a sentence for each of them.
     ///
     /// # Errors
-    /// The folder cannot be made, or a leftover of its name cannot be removed.
+    /// The directory cannot be made, or a leftover of its name cannot be removed.
     pub(crate) fn new(parent: &Path, report: impl Fn(&str)) -> io::Result<Self> {
         for left in leftovers(parent)? {
             match fs::remove_dir_all(&left) {
@@ -48,7 +48,7 @@ impl TempDir {
         Ok(Self { path, _lock: lock })
     }
 
-    /// The folder.
+    /// The directory.
     pub(crate) fn path(&self) -> &Path {
         &self.path
     }
@@ -61,7 +61,7 @@ impl Drop for TempDir {
     }
 }
 
-/// The folders of runs that have ended without removing them.
+/// The directories of runs that have ended without removing them.
 fn leftovers(parent: &Path) -> io::Result<Vec<PathBuf>> {
     let mut left = Vec::new();
     for entry in fs::read_dir(parent)? {
@@ -79,8 +79,8 @@ fn leftovers(parent: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(left)
 }
 
-/// Whether the run with this folder has ended. Its lock tells; where there is none, as in the first
-/// moment of a run, the process does.
+/// Whether the run with this directory has ended. Its lock tells; where there is none, as in the
+/// first moment of a run, the process does.
 fn is_over(dir: &Path, process: i32) -> bool {
     match File::open(dir.join(LOCK)) {
         Ok(lock) => lock.try_lock().is_ok(),

@@ -1,4 +1,4 @@
-//! The states of all links, and how running connections learn of changes.
+//! Link states, and change notifications for open connections.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -15,7 +15,7 @@ pub struct LinkState {
     pub refuses: bool,
     /// Added one-way delay.
     pub delay: Duration,
-    /// Throughput limit of each connection, in bytes a second.
+    /// Throughput limit of each connection, in bytes per second.
     pub bytes_per_s: Option<u64>,
     /// Grows whenever the connections over it are lost: those from before are closed.
     pub losses: u64,

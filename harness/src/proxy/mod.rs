@@ -1,10 +1,10 @@
-//! The faulty proxy before each node, which cuts, delays and throttles what peers send.
+//! A fault-injecting TCP proxy in front of each node, which cuts, delays and throttles peer
+//! traffic.
 //!
-//! A node advertises its proxy's address instead of its own, so every peer dials the proxy. The
-//! first frame that the dialler sends says which node it is. From then on the bytes to the node go
-//! by the state of the link to it, and the bytes back by the state of the link back. No privileges
-//! are needed, and nothing but the first frame is understood. A dialler that is no node of the
-//! cluster (a client) gets a sound connection.
+//! Each node advertises its proxy's address, so all peers connect through it. The first frame of a
+//! connection identifies the dialing node; after that, each direction follows the state of its own
+//! link. The proxy needs no privileges and parses nothing else. Connections from clients are not
+//! affected.
 
 mod links;
 mod pump;
@@ -29,13 +29,13 @@ use crate::{
     proxy::links::LinkView,
 };
 
-/// The longest first frame, in bytes. A dialler that sends more without saying who it is counts as
-/// a stranger.
+/// The longest first frame, in bytes. A dialer that sends more without saying who it is counts as
+/// a client.
 const MAX_HELLO: usize = 1 << 16;
 /// The pause after a connection could not be accepted.
 const RETRY_AFTER: Duration = Duration::from_millis(10);
 
-/// The dialler, as far as its first bytes tell.
+/// The dialer, as far as its first bytes tell.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Dialer {
     /// More bytes are needed.
@@ -46,7 +46,7 @@ pub enum Dialer {
     Other,
 }
 
-/// Identifies a dialler by the first bytes of its connection.
+/// Identifies a dialer by the first bytes of its connection.
 pub type Identify = Arc<dyn Fn(&[u8]) -> Dialer + Send + Sync>;
 
 /// The proxy before one node. Dropping it closes its listener and all connections.

@@ -1,4 +1,4 @@
-//! The bytes of one connection, carried as its two links allow.
+//! Forwards the bytes of one connection, subject to the state of its two links.
 
 use std::{io, time::Duration};
 
@@ -31,7 +31,7 @@ pub(super) fn reset(stream: &TcpStream) {
     let _ = stream.set_zero_linger();
 }
 
-/// Carries bytes between the dialler and the node until both ends are done, or one fails. `hello`
+/// Carries bytes between the dialer and the node until both ends are done, or one fails. `hello`
 /// was read already. A direction without a view is sound.
 pub(super) async fn both_ways(
     dialer: TcpStream,

@@ -25,7 +25,7 @@ const SOON: Duration = Duration::from_secs(20);
 /// The time that a test watches when nothing must happen.
 const A_WHILE: Duration = Duration::from_millis(100);
 
-/// The byte `p` introduces the peer, `s` a stranger.
+/// The byte `p` introduces the peer, `s` a client.
 fn identify() -> Identify {
     Arc::new(|bytes| match bytes.first() {
         None => Dialer::Undecided,

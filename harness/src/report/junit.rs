@@ -1,4 +1,4 @@
-//! JUnit XML: one case for each thing that is promised, so that a CI server lists what broke.
+//! JUnit XML: one test case for each checked property.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
-//! Reports: what a campaign found, as a page to look at and as JUnit XML for other programs.
+//! Campaign reports: a self-contained HTML page, and JUnit XML for CI servers.
 //!
-//! The page is one file without outside resources. It shows the verdict, the rate and the latency
-//! of operations under the faults, and for each addition that went wrong what clients did and saw.
+//! The page shows the verdict, throughput and latency with the faults overlaid, and the client
+//! operations around each anomaly.
 
 mod chart;
 mod junit;
@@ -15,7 +15,7 @@ use cartwheel_checker::read_history;
 
 use crate::campaign::RunDir;
 
-/// Writes `report.html` and `junit.xml` into the folder of a campaign, whose history is there.
+/// Writes `report.html` and `junit.xml` into the directory of a campaign, whose history is there.
 ///
 /// # Errors
 /// The history cannot be read, or a file not be written.

@@ -1,4 +1,4 @@
-//! The page: one HTML file that is read on a phone, in the dark and without a network.
+//! The HTML report: one responsive page without external resources.
 
 use std::fmt::Write as _;
 

@@ -1,9 +1,9 @@
-//! The adversary: faults that are aimed at steps of the protocol.
+//! The adversary: injects faults at specific steps of the protocol.
 //!
-//! Many rules matter for a few milliseconds only, while a vote is saved or a record is mended, and
-//! only for a write that one owner lacks. A fault on a schedule hardly ever meets such a moment.
-//! The adversary makes the moments long and frequent, and strikes within them (as FoundationDB's
-//! `BUGGIFY` does, but from outside the core). It rests while the cluster is to become quiet.
+//! Many rules matter only for a few milliseconds, for example while a vote is saved or a record is
+//! repaired. Scheduled faults rarely hit such a window. The adversary makes the windows longer and
+//! more frequent and injects faults inside them, like FoundationDB's `BUGGIFY` but from outside the
+//! core. It pauses while the cluster is expected to become quiet.
 
 use cartwheel_protocol::{
     Way,
@@ -31,7 +31,7 @@ const ACCEPTS_WITHIN_MS: u32 = 2_000;
 const FIRST_CHANGE: u128 = 1 << 100;
 
 impl Cluster {
-    /// Has the adversary rest, until a client writes again.
+    /// Pauses the adversary until a client writes again.
     pub fn pause_adversary(&mut self) {
         if std::mem::replace(&mut self.is_adversary_paused, true)
             || self.settings.adversary.is_none()
@@ -156,7 +156,7 @@ impl Cluster {
         }
         disk.damage(key);
         self.trace_entry(host, || "the record is damaged".to_owned());
-        // Somebody reads it, so that it is mended while its write is still under way.
+        // Somebody reads it, so that it is repaired while its write is still under way.
         let (operation, timeout_ms) = if self.accepts_losses() {
             (Operation::AcceptLoss, ACCEPTS_WITHIN_MS)
         } else {

@@ -1,4 +1,4 @@
-//! Life lines: what became of one entry of one key, at every node.
+//! Entry tracing: records when each node stored, synced or dropped one entry of one key.
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -52,7 +52,7 @@ pub(crate) struct Watch {
 /// The number of steps that are remembered.
 const MAX_STEPS: usize = 60;
 
-/// One event in the life of an entry.
+/// One event in the trace of an entry.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct EntryEvent {
     /// The time, in microseconds.
@@ -89,7 +89,7 @@ impl Cluster {
         });
     }
 
-    /// The life of the watched entry so far.
+    /// The trace of the watched entry so far.
     pub fn entry_events(&self) -> &[EntryEvent] {
         self.watched.as_ref().map_or(&[], |watch| &watch.events)
     }

@@ -1,4 +1,4 @@
-//! Links: what becomes of messages between two hosts.
+//! Network links: delay, loss, duplication and throttling of messages between two hosts.
 
 use cartwheel_protocol::{
     Message, format,
@@ -26,7 +26,7 @@ pub struct Link {
     pub cut: Option<Cut>,
     /// Added one-way delay, in microseconds.
     pub delay_us: u64,
-    /// Throughput limit, in bytes a second.
+    /// Throughput limit, in bytes per second.
     pub bytes_per_s: Option<u64>,
 }
 

@@ -1,4 +1,8 @@
-//! The cluster as one value, and the loop that lets its events happen.
+//! The simulated cluster and its event loop.
+//!
+//! The other modules extend [`Cluster`] by concern: `steps` executes the core's effects, `links`
+//! and `peers` model the network, `nodes` and `adversary` inject faults, `operator` runs
+//! administrative commands, and `checks`, `quiet` and `entry_trace` observe the result.
 
 mod adversary;
 mod checks;
@@ -160,7 +164,7 @@ pub(crate) enum Purpose {
 }
 
 impl Cluster {
-    /// Founds a cluster and starts its nodes.
+    /// Bootstraps a cluster and starts its nodes.
     ///
     /// # Errors
     /// The layout that these members and buckets cannot have.
@@ -170,7 +174,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Founds a cluster in which no node runs yet.
+    /// Bootstraps a cluster in which no node runs yet.
     fn bootstrap(settings: Settings, part: Part) -> Result<Self, LayoutError> {
         let zones = settings.zones.iter().enumerate();
         let members: Vec<Member> = zones.map(|(host, zone)| member(host, 0, *zone)).collect();
@@ -214,7 +218,7 @@ impl Cluster {
         })
     }
 
-    /// The virtual time since the cluster was founded, in microseconds.
+    /// The virtual time since the cluster was bootstrapped, in microseconds.
     pub fn now_us(&self) -> u64 {
         self.now_us
     }
@@ -229,7 +233,7 @@ impl Cluster {
         self.counts
     }
 
-    /// What should never happen: nodes that ended by themselves, or that disagree on the layout.
+    /// What should never happen: nodes that exited unexpectedly, or that disagree on the layout.
     pub fn mishaps(&self) -> &[String] {
         &self.mishaps
     }
@@ -335,7 +339,7 @@ impl Cluster {
         self.settle();
     }
 
-    /// Carries out all inputs that follow from what has just happened.
+    /// Executes all inputs that follow from what has just happened.
     pub(crate) fn settle(&mut self) {
         while let Some(next) = self.follow_ups.pop_front() {
             match next {

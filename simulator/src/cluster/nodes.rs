@@ -1,4 +1,4 @@
-//! Faults of nodes: crashes, pauses, lost and damaged disks, wrong clocks; and their starts.
+//! Node lifecycle and faults: starts, crashes, pauses, lost or corrupt disks, and clock skew.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,4 +1,4 @@
-//! Commands of operators: staged changes, and runs of reap rounds.
+//! Operator commands: staging membership changes and starting reap rounds.
 
 use std::sync::Arc;
 

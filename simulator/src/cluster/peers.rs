@@ -1,4 +1,4 @@
-//! Connections: whom a node dials, and what both learn of each other in the handshake.
+//! Peer connections: dialing, the handshake and seed discovery.
 
 use cartwheel_protocol::{
     id::NodeId,

@@ -1,4 +1,5 @@
-//! Quiet: whether anything is left to do. When the faults have ended, everything must end.
+//! Quiescence: reports the background work that is still pending. After the faults end, all of it
+//! must finish.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,7 @@ use crate::host::{Host, Process};
 
 impl Cluster {
     /// The reasons why the cluster is not quiet, in sentences: a change is under way, a node does
-    /// not run or reaps, somebody owes a copy, a damaged record is not mended, trees differ.
+    /// not run or reaps, somebody owes a copy, a damaged record is not repaired, trees differ.
     pub fn unsettled(&self) -> Vec<String> {
         let Some(view) = self.newest_view().cloned() else {
             return vec!["no node has a view".to_owned()];

@@ -1,4 +1,4 @@
-//! Steps of the core, and its effects.
+//! The driver: passes inputs to the core's state machines and executes their effects.
 
 use cartwheel_protocol::{
     Effect, Fact, Input, ReapEnd,
@@ -17,7 +17,7 @@ use crate::{
 };
 
 impl Cluster {
-    /// Lets a shard take an input, and carries out what follows.
+    /// Lets a shard take an input, and executes what follows.
     pub(super) fn step_shard(&mut self, host: usize, shard: u16, input: Input) {
         let cause = self.watched.is_some().then(|| input.to_string());
         self.note_input(host, shard, &input);
@@ -135,7 +135,7 @@ impl Cluster {
         }
     }
 
-    /// Lets a node's membership take an input, and carries out what follows.
+    /// Lets a node's membership take an input, and executes what follows.
     pub(super) fn step_member(&mut self, host: usize, input: MemberInput) {
         let Some(process) = &mut self.hosts[host].process else { return };
         let run = process.run;

@@ -1,4 +1,4 @@
-//! Seeded walks through scripted clusters. A walk that fails tells its story in named actions.
+//! Seeded random walks through scripted clusters. A failing walk prints its last actions.
 
 mod agreement;
 mod anti_entropy;

@@ -1,4 +1,4 @@
-//! Changes of the members: staged until a node knows them, then followed until they are completed.
+//! Membership changes: staged until a node accepts them, then tracked until they complete.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -73,7 +73,7 @@ impl Changes {
         self.pending.iter().map(sentence).collect()
     }
 
-    /// Strikes off what is completed.
+    /// Removes the completed changes.
     fn remove_completed(&mut self, view: &View) {
         let completed = &mut self.completed;
         self.pending.retain(|change| {

@@ -1,5 +1,5 @@
-//! The client library on a simulated cluster: the same candidates, the same patience, and the
-//! library's own decision on what follows from an attempt ([`Outcome`]).
+//! The simulated client. It orders nodes and backs off like the client library, and shares the
+//! library's retry policy ([`Outcome`]).
 
 use std::{sync::Arc, time::Duration};
 
@@ -35,7 +35,7 @@ const FOREIGN_EVERY: u128 = 50;
 const MAX_PAUSE: Duration = Duration::from_millis(200);
 
 impl SimulatedCluster {
-    /// Carries out one operation as the client library does.
+    /// Executes one operation as the client library does.
     pub(super) async fn execute(&self, call: Call) -> Result<Answer, CallError> {
         let key = key_of(&call.bucket, &call.key);
         let is_cart = call.bucket == CART_BUCKET;

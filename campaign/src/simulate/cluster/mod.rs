@@ -1,8 +1,7 @@
-//! Simulated clusters: a campaign in virtual time, on one thread.
+//! The [`Cluster`] implementation for the simulator: single-threaded and in virtual time.
 //!
-//! The campaign's own code runs, with its clients, its nemesis and its final phase; only what is
-//! behind [`Cluster`] is another one. [`SimulatedCluster::run`] polls the campaign until it waits,
-//! then lets the simulated cluster's events happen until something that it waits for has happened.
+//! [`SimulatedCluster::run`] is a small executor. It polls the campaign until that blocks, then
+//! processes simulator events until a timer expires or a response arrives.
 
 mod changes;
 mod client;
@@ -101,7 +100,7 @@ enum Role {
 }
 
 impl SimulatedCluster {
-    /// Takes a cluster that was just founded.
+    /// Takes a cluster that was just bootstrapped.
     pub fn new(simulation: Simulation) -> Self {
         let members = (0..simulation.hosts()).map(NodeNumber).collect();
         let used = (0..simulation.hosts()).collect();

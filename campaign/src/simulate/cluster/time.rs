@@ -1,4 +1,4 @@
-//! Virtual time for futures: whoever waits for a moment or an answer is woken when it has come.
+//! Virtual time for futures: timers, pending responses and the executor loop.
 
 use std::{
     collections::BTreeMap,

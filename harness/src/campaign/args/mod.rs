@@ -1,4 +1,4 @@
-//! The flags of `cartwheel campaign`, and the plan that follows from them.
+//! The flags of `cartwheel campaign`, their validation, and the plan that they produce.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -139,7 +139,7 @@ pub struct CampaignArgs {
     pub keep_data: bool,
 }
 
-/// The ground on which a campaign takes place.
+/// The kind of cluster that a campaign runs on.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, clap::ValueEnum)]
 pub enum Backend {
     /// Processes of this program on this machine.

@@ -1,8 +1,8 @@
-//! Changes of the members: staged until a node takes them, then followed until they are completed.
+//! Membership changes: staged until a node accepts them, then tracked until they complete.
 //!
-//! A change that a node has taken is the cluster's business. It is staged again only where the
-//! cluster may rightly have lost it, and that is counted. Were it staged again whenever it is slow
-//! to show, a cluster that drops changes would look like one that carries them out.
+//! An accepted change is the cluster's responsibility. It is staged again only if the cluster may
+//! legitimately have lost it, and each such case is counted. Retrying every slow change would hide
+//! a cluster that drops changes.
 
 use std::{
     collections::BTreeMap,
@@ -38,7 +38,7 @@ pub struct NodeRun {
     pub pid: u32,
 }
 
-/// One change of the members.
+/// One membership change.
 #[derive(Debug)]
 struct Change {
     change: StagedChange,
@@ -174,7 +174,7 @@ impl Changes {
         self.pending.iter().map(sentence).collect()
     }
 
-    /// Strikes off what is completed, and returns the changes that are to be staged now. `runs`
+    /// Removes the completed changes, and returns the changes that are to be staged now. `runs`
     /// tells whether a run of a node still goes on.
     pub fn due(
         &mut self,

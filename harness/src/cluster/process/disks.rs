@@ -1,11 +1,8 @@
-//! Disks that can be full: a file system in memory for each node slot.
+//! Disks that can fill up: one tmpfs for each node slot.
 //!
-//! A full disk is one that has become smaller. Its file system is mounted anew with a limit a
-//! little above what is on it, and with the old limit at the end. Nodes get the kernel's own
-//! answers (`statvfs`, and in the end `ENOSPC`). Mounts are made in a namespace of the campaign's
-//! own, so that they end with its last process, however it ends. Without the permission for this
-//! there is no such fault: a folder on the machine's own disk cannot be filled without harm to
-//! others.
+//! To fill a disk, its file system is remounted with a size limit just above its usage, so nodes
+//! get real `statvfs` results and eventually `ENOSPC`. The mounts live in a private namespace and
+//! vanish with the campaign's last process. This requires root.
 
 use std::{
     fs,
@@ -39,7 +36,7 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Makes the folder and mounts a disk there.
+    /// Makes the directory and mounts a disk there.
     ///
     /// # Errors
     /// The system refuses.
@@ -50,7 +47,7 @@ impl Disk {
         Ok(Self { mounted_at: dir.to_owned() })
     }
 
-    /// The folder for the node's store. Unlike the mounted one it can be removed.
+    /// The directory for the node's store. Unlike the mounted one it can be removed.
     pub fn store(&self) -> PathBuf {
         self.mounted_at.join("store")
     }
@@ -68,7 +65,7 @@ impl Disk {
             .with_context(|| format!("the disk at {} keeps its size", at.display()))
     }
 
-    /// Unmounts the disk and leaves a copy of what was on it in its folder.
+    /// Unmounts the disk and leaves a copy of what was on it in its directory.
     ///
     /// # Errors
     /// The system refuses, or a file cannot be copied.
@@ -82,7 +79,7 @@ impl Disk {
     }
 }
 
-/// Copies a folder with all that is in it.
+/// Copies a directory with all that is in it.
 pub(super) fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
     fs::create_dir_all(to)?;
     for entry in fs::read_dir(from)? {

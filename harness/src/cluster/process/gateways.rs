@@ -101,7 +101,7 @@ impl ProcessCluster {
         self.ask_gateway(NodeNumber(0), "CreateTable", Uuid::new_v4(), &request).await.map(drop)
     }
 
-    /// Carries out a call on a cart of [`CART_TABLE`].
+    /// Executes a call on a cart of [`CART_TABLE`].
     pub(super) async fn call_gateway(&self, call: Call) -> Result<Answer, CallError> {
         let unknown = |error: anyhow::Error| CallError::new(false, format!("{error:#}"));
         let copy = match &call.action {

@@ -1,9 +1,9 @@
-//! Real processes on this machine: one `serve` for each node, and a proxy on every link between
-//! them.
+//! A cluster of real processes on this machine: one `serve` for each node, optionally behind a
+//! fault-injecting proxy.
 //!
-//! Nodes come and go: each is in a [`NodeSlot`], and the [`Roster`] knows which. Faults are begun
-//! and healed in `faults.rs`. Whatever takes its time after that (a change of the members, a
-//! rolling restart, reaping) is moved on by [`Cluster::poll`], in `supervise.rs`.
+//! Each node occupies a [`NodeSlot`], and the [`Roster`] maps slots to node ids. `faults` injects
+//! and heals faults. Long-running operations (membership changes, rolling restarts, reaping) are
+//! advanced by [`Cluster::poll`] in `supervise`.
 
 mod changes;
 mod disks;
@@ -168,7 +168,7 @@ impl ProcessCluster {
         }
     }
 
-    /// Copies what is on the nodes' own disks into their folders. To be called after
+    /// Copies what is on the nodes' own disks into their directories. To be called after
     /// [`ProcessCluster::stop`].
     ///
     /// # Errors
@@ -184,7 +184,7 @@ impl ProcessCluster {
         self.active.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The changes of the members that are not completed.
+    /// The membership changes that are not completed.
     pub(crate) fn changes(&self) -> MutexGuard<'_, Changes> {
         self.changes.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -1,4 +1,4 @@
-//! One node's process: started, killed, paused, ended in order.
+//! A node's process: start, kill, pause and graceful stop.
 
 use std::{
     fs::File,
@@ -14,7 +14,7 @@ use tokio::{
     time::timeout,
 };
 
-/// The length of the end of a log that is quoted if a node ends by itself, in bytes.
+/// The length of the end of a log that is quoted if a node exits unexpectedly, in bytes.
 const LOG_TAIL: usize = 600;
 
 /// A node's process, running or not. Dropping it kills the process.
@@ -41,7 +41,7 @@ impl NodeProcess {
     /// outlive it.
     ///
     /// # Errors
-    /// The program or its log cannot be opened.
+    /// The binary or its log cannot be opened.
     pub fn start(&mut self) -> anyhow::Result<()> {
         let open = || File::options().create(true).append(true).open(&self.log);
         let log = open().with_context(|| format!("{}", self.log.display()))?;
@@ -79,7 +79,7 @@ impl NodeProcess {
         self.paused
     }
 
-    /// If the process has ended by itself, returns its exit status and its last words. It tells
+    /// If the process has ended by itself, returns its exit status and its last log lines. It tells
     /// this only once.
     ///
     /// # Errors

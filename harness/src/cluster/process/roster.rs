@@ -1,5 +1,4 @@
-//! The roster: which node is in which slot, and which nodes are members, for callers that cannot
-//! wait.
+//! The roster: maps slots to node ids and lists the members, without an async lock.
 
 use std::{
     collections::BTreeMap,

@@ -1,4 +1,4 @@
-//! The client library's client, as all clients of a campaign share it.
+//! One instance of the client library, shared by all workers of a campaign.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -58,7 +58,7 @@ impl SharedClient {
         connected.client.get_or_try_init(connect).await.cloned()
     }
 
-    /// Carries out one operation.
+    /// Executes one operation.
     ///
     /// # Errors
     /// It did not happen, or its outcome is unknown.

@@ -1,4 +1,5 @@
-//! Node slots: each has a port, a proxy, a folder, and the process of the node that is there now.
+//! Node slots: each has a port, a proxy, a directory, and the process of the node that is there
+//! now.
 
 use std::{net::SocketAddr, path::PathBuf};
 
@@ -22,7 +23,7 @@ pub struct NodeSlot {
     pub listen: SocketAddr,
     /// The address under which others reach it: its proxy's, if it has one.
     pub address: SocketAddr,
-    /// The folder of its store.
+    /// The directory of its store.
     pub data: PathBuf,
     /// The disk of its own on which the store lies, if there is one.
     pub disk: Option<Disk>,

@@ -1,5 +1,5 @@
-//! The specification of a cluster of processes, and all that is made from it before the first
-//! process starts: formatted stores, ports, the cluster file, each node's command line.
+//! Cluster specification and setup: formats the stores, reserves ports, and builds the cluster file
+//! and each node's command line.
 
 use std::{
     io,
@@ -22,15 +22,15 @@ use crate::{
 /// The specification of a cluster of processes.
 #[derive(Clone, Debug)]
 pub struct ClusterSpec {
-    /// The program that formats and serves.
+    /// The binary that formats and serves.
     pub binary: PathBuf,
     /// The number of nodes.
     pub nodes: usize,
     /// The number of zones to which the nodes are dealt out in turn.
     pub zones: usize,
-    /// The folder for the stores.
+    /// The directory for the stores.
     pub data: PathBuf,
-    /// The folder for the logs and the cluster file.
+    /// The directory for the logs and the cluster file.
     pub logs: PathBuf,
     /// The first node's port, which the others follow; `None` lets the system choose.
     pub first_port: Option<u16>,
@@ -43,7 +43,8 @@ pub struct ClusterSpec {
     /// Whether a proxy stands on every link between nodes, so that links can be cut and slowed
     /// down.
     pub has_proxies: bool,
-    /// Whether nodes keep diaries of what becomes of each entry, in folders beside their logs.
+    /// Whether nodes keep key traces of what becomes of each entry, in directories beside their
+    /// logs.
     pub has_key_traces: bool,
     /// Whether each store lies on a [`Disk`] of its own, which can be full.
     pub own_disks: bool,
@@ -60,7 +61,7 @@ pub struct Prepared {
     pub id: String,
     /// The address on which it will listen.
     pub listen: SocketAddr,
-    /// The folder of its store.
+    /// The directory of its store.
     pub data: PathBuf,
     /// The disk of its own on which the store lies, if there is one.
     pub disk: Option<Disk>,
@@ -149,8 +150,8 @@ impl ClusterSpec {
         }
     }
 
-    /// Formats the stores and finds the ports. If these folders hold a cluster already, that one is
-    /// taken.
+    /// Formats the stores and finds the ports. If these directories hold a cluster already, that
+    /// one is taken.
     ///
     /// # Errors
     /// A store cannot be made, or there is no free port.
@@ -199,7 +200,8 @@ impl ClusterSpec {
         Ok(Prepared { number, zone, id, listen, data, disk, reserved: Some(socket) })
     }
 
-    /// The folder for the store of a slot, and the disk on which it lies if it has one of its own.
+    /// The directory for the store of a slot, and the disk on which it lies if it has one of its
+    /// own.
     fn home(&self, number: NodeNumber) -> anyhow::Result<(PathBuf, Option<Disk>)> {
         let dir = self.data.join(number.to_string());
         if !self.own_disks {
@@ -251,7 +253,7 @@ impl ClusterSpec {
         self.logs.join("cluster.toml")
     }
 
-    /// The cluster that these folders hold already, if there is one.
+    /// The cluster that these directories hold already, if there is one.
     fn maybe_known(&self) -> anyhow::Result<Option<ClusterFile>> {
         let path = self.cluster_path();
         let text = match std::fs::read_to_string(&path) {
@@ -267,7 +269,7 @@ impl ClusterSpec {
         Ok(Some(file))
     }
 
-    /// Has the program format a store, and returns its id.
+    /// Has the binary format a store, and returns its id.
     ///
     /// # Errors
     /// It refuses.

@@ -1,5 +1,4 @@
-//! Supervision of what faults have begun and what takes its time: changes of the members, rolling
-//! restarts, and runs of reap rounds.
+//! Supervision of long-running operations: membership changes, rolling restarts and reap rounds.
 
 use std::{
     sync::atomic::Ordering,
@@ -238,7 +237,7 @@ impl ProcessCluster {
         join_all(asked).await.into_iter().flatten().collect()
     }
 
-    /// The changes of the members that are not completed, and the nodes of which it is not known
+    /// The membership changes that are not completed, and the nodes of which it is not known
     /// yet what became of their damaged stores, in sentences.
     pub async fn uncompleted(&self) -> Vec<String> {
         let mut waits = self.changes().waits_for();
@@ -250,7 +249,7 @@ impl ProcessCluster {
         waits
     }
 
-    /// Begins a change of the members and polls it until it is completed.
+    /// Begins a membership change and polls it until it is completed.
     ///
     /// # Errors
     /// It changes nothing, fails, or is not completed in time.

@@ -1,6 +1,6 @@
-//! Checks of claims: that a shard has caught up, that a record is mended, that a strict write has
-//! its quorum. A false claim loses a write only if further faults follow, so each is compared with
-//! the disks and views of the cluster in the step that makes it.
+//! Checks of claims: that a shard has caught up, that a record is repaired, or that a strict write
+//! has its quorum. A false claim loses data only if further faults follow, so each claim is
+//! compared with the cluster's disks and views in the step that makes it.
 
 use cartwheel_properties::{Property, Violation};
 use cartwheel_protocol::{

@@ -1,4 +1,7 @@
-//! Checks of the properties, by what a step has touched.
+//! Invariant checks, run after each step on the records that it touched.
+//!
+//! This file checks durability, and replica convergence once the cluster is quiet. The submodules
+//! check the claims that nodes make, write availability, reap rounds and agreement on views.
 
 mod claims;
 mod quorums;

@@ -1,10 +1,9 @@
-//! Probes of waiting writes: a sloppy write that needs two copies must find its quorum as long as
-//! its coordinator reaches any one other member, of another zone where zones count (rules Q1, Q3,
-//! L4).
+//! Write availability checks: a sloppy write with W = 2 must succeed as long as its coordinator
+//! reaches one other member, in another zone if the bucket is spread by zone (rules Q1, Q3, L4).
 //!
-//! A history hardly shows a write that waits in vain: its client tries another node. So a probe
-//! clones the coordinator's shard, loses all messages in flight, and lets one member answer from
-//! then on. The cluster itself is not touched.
+//! Histories rarely show a stuck write, because the client retries on another node. A probe
+//! therefore clones the coordinator's shard, drops all messages in flight, and lets a single member
+//! respond. It does not affect the cluster.
 
 use std::{
     collections::{BTreeMap, VecDeque},

@@ -1,4 +1,4 @@
-//! Checks of what members decide: the views that shards are given, and what members save and learn.
+//! Membership checks: the views that shards receive, and the state that members persist and gossip.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
-//! Memberships with stubs for shards, in virtual time and with a seed.
+//! Scripted membership: seeded membership state machines with stub shards, in virtual time.
 //!
-//! The stubs adopt the views that they are given, and catch up and drain after a while. A failure
-//! tells its story: the test's last actions, and the votes and views that followed.
+//! The stubs adopt every view, and report after a delay that they have caught up or drained. A
+//! failure prints the test's last actions and the resulting votes and views.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

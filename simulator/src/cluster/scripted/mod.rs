@@ -1,8 +1,8 @@
-//! Scripted clusters: a test runs one half of every node, and plays the other half itself.
+//! Scripted clusters: test fixtures that run one half of every node while the test plays the other.
 //!
-//! Both kinds are a [`Cluster`], with its hosts, disks and links and its way to carry out effects.
-//! [`Replicas`] runs shards, and the test decides on views. [`Members`] runs memberships, whose
-//! shards are stubs. Nodes count from one: n1 is at the first host.
+//! [`Replicas`] runs the shards and lets the test install views. [`Members`] runs the membership
+//! state machines with stub shards. Both use the hosts, disks, links and effect handling of
+//! [`Cluster`]. Nodes are numbered from one: n1 runs on the first host.
 
 pub mod members;
 mod replicas;

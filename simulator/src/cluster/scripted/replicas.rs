@@ -1,4 +1,4 @@
-//! Replicas without memberships: the test decides on views, and on what happens next.
+//! Scripted replicas: the test installs views and chooses which event happens next.
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 

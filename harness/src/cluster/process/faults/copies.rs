@@ -1,4 +1,4 @@
-//! Copied stores: put back later, or served elsewhere while the node runs.
+//! Store copies: restored later (`rollback`), or served next to the original (`clone`).
 
 use std::{
     fs,
@@ -87,7 +87,7 @@ impl ProcessCluster {
     }
 }
 
-/// The folder for the copy of a store.
+/// The directory for the copy of a store.
 fn copy_of(store: &Path) -> PathBuf {
     store.with_extension("copy")
 }

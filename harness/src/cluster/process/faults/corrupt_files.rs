@@ -1,4 +1,4 @@
-//! Damage to the files of a stopped node: flipped bits and cut-off ends.
+//! File corruption: flips bits in, or truncates, the files of a stopped node.
 
 use std::{
     fs::{self, File},
@@ -13,7 +13,7 @@ const MILLION: u64 = 1_000_000;
 /// The number of bytes that are read at once.
 const CHUNK: usize = 64 << 10;
 
-/// Damages the files in a folder. Returns what was done, in words: nothing if no byte was
+/// Damages the files in a directory. Returns what was done, in words: nothing if no byte was
 /// written.
 ///
 /// # Errors
@@ -36,7 +36,7 @@ pub(super) fn apply(damage: &Damage, dir: &Path) -> io::Result<Vec<String>> {
     }
 }
 
-/// Collects the files of a folder and its subfolders, each with its number of written bytes.
+/// Collects the files of a directory and its subdirectories, each with its number of written bytes.
 fn collect(dir: &Path, files: &mut Vec<(PathBuf, u64)>) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let entry = entry?;

@@ -1,11 +1,11 @@
-//! Damaged stores: what is done to them, and what becomes of their nodes.
+//! Nodes with corrupt or rolled-back stores.
 //!
-//! A store from which bits are missing, or that was put back, may serve on, be set aside, so that
-//! the node comes up as another one, or be refused. A node that others cannot reach may serve with
-//! a store that they would refuse: what became of it shows when they are connected again.
+//! Such a node may keep serving, set its store aside and restart under a new id, or refuse to
+//! start. An isolated node may serve from a store that its peers would reject, so the outcome is
+//! known only once it is connected again.
 //!
-//! A node can come up as another one at any start. So whoever answers in a slot is taken up there,
-//! whatever the reason. The node before it has lost its disk, and is replaced as after a wipe.
+//! Whichever node answers in a slot is adopted. Its predecessor counts as a lost disk and is
+//! replaced, as after a wipe.
 
 use anyhow::Context as _;
 use cartwheel_client::{NodeId, members::Members};
@@ -79,7 +79,7 @@ impl ProcessCluster {
         Ok(())
     }
 
-    /// Takes up the nodes that answer in their slots and are not known there, and has them replace
+    /// Adopts the nodes that answer in their slots and are not known there, and has them replace
     /// those that were there before.
     pub(crate) async fn adopt_new_nodes(
         &self,
@@ -104,7 +104,7 @@ impl ProcessCluster {
     }
 }
 
-/// Whether the last words of a node tell of a panic that no damage to its store excuses.
+/// Whether the last log lines of a node tell of a panic that no damage to its store excuses.
 fn is_bug(log_tail: &str) -> bool {
     let excuses = ["the store cannot be read", "the engine panicked"];
     log_tail.contains(" panicked: ") && !excuses.iter().any(|excuse| log_tail.contains(excuse))

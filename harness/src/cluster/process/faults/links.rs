@@ -1,4 +1,4 @@
-//! Links between processes: each node's proxy, and what the active faults make of the links.
+//! Link faults: starts each node's proxy and applies the active faults to its links.
 
 use std::sync::Arc;
 

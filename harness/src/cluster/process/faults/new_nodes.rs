@@ -1,4 +1,4 @@
-//! Fresh nodes: one joins, takes a member's seat, or starts where a disk was erased.
+//! New nodes: they join, replace a member, or start on a wiped disk.
 
 use std::{io, net::SocketAddr, path::Path};
 

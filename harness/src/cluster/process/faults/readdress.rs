@@ -1,4 +1,4 @@
-//! Moves: nodes start again at new addresses.
+//! Address changes: nodes restart on new ports.
 
 use anyhow::Context as _;
 use cartwheel_client::NodeId;
