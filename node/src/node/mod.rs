@@ -19,6 +19,7 @@ use cartwheel_protocol::{
     membership::{MemberConfig, Membership, Saved},
 };
 use cartwheel_rpc::service::Status;
+use futures::FutureExt;
 use tokio::{
     sync::watch,
     task::{JoinError, JoinSet},
@@ -332,15 +333,16 @@ impl Starting {
         let limits = limits(&config);
         let server = Server::start(listener, identity.clone(), limits, handle.clone());
         let thread = thread.spawn(self.fail_stop)?;
+        // Tasks are boxed because tokio compiles its task machinery once per future type.
         if !config.seed.is_empty() {
-            tasks.spawn(watch_seeds(config.seed.clone(), identity.clone(), control));
+            tasks.spawn(watch_seeds(config.seed.clone(), identity.clone(), control).boxed());
         }
         pages.serve(handle.clone(), server.counter());
-        tasks.spawn(isolation::watch(handle.clone(), server.counter(), identity.address));
-        tasks.spawn(http::upkeep());
-        tasks.spawn(space.watch());
-        tasks.spawn(watch_cache(store.engine.clone(), config.cache_mib()));
-        tasks.spawn(throttle.watch(move || router.in_flight()));
+        tasks.spawn(isolation::watch(handle.clone(), server.counter(), identity.address).boxed());
+        tasks.spawn(http::upkeep().boxed());
+        tasks.spawn(space.watch().boxed());
+        tasks.spawn(watch_cache(store.engine.clone(), config.cache_mib()).boxed());
+        tasks.spawn(throttle.watch(move || router.in_flight()).boxed());
         let view = handle.view_text();
         tracing::info!(
             node = %handle.id(), name = handle.name(), %incarnation, %address, %cluster, view,

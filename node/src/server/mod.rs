@@ -46,6 +46,7 @@ use cartwheel_rpc::{
     service::{Directory, RequestError, Status},
     tls::{self, Role},
 };
+use futures::FutureExt;
 use tarpc::{ChannelError, ClientMessage};
 use tokio::{
     net::{TcpListener, TcpStream},
@@ -217,7 +218,7 @@ impl Server {
             overloaded_requests: AtomicU64::new(0),
             overloaded_batches: AtomicU64::new(0),
         });
-        let accepting = tokio::spawn(accept(listener, common.clone(), stages, service));
+        let accepting = tokio::spawn(accept(listener, common.clone(), stages, service).boxed());
         Self { common, stage, accepting }
     }
 
@@ -257,7 +258,7 @@ async fn accept<S: NodeService>(
             Ok((stream, from)) => {
                 let common = common.clone();
                 let service = service.clone();
-                tokio::spawn(serve(stream, from, common, stages.clone(), service));
+                tokio::spawn(serve(stream, from, common, stages.clone(), service).boxed());
             }
             Err(error) => {
                 // Out of file descriptors, most likely: other connections must end first.

@@ -21,7 +21,10 @@ use cartwheel_rpc::{
     connect::inquire,
     handshake::{Answer, Hello, Kind, Refused},
 };
-use futures::future::join_all;
+use futures::{
+    FutureExt,
+    future::{join_all, ready},
+};
 use tokio::time::sleep;
 
 use super::listeners::{Listeners, answer_handshakes};
@@ -119,7 +122,7 @@ impl Claimant {
         let mut identity = self.identity.clone();
         if store.has_served {
             let asked = identity.clone();
-            let decide = move |hello: Hello| std::future::ready(answer(&asked, &hello));
+            let decide = Arc::new(move |hello: Hello| ready(answer(&asked, &hello)).boxed());
             let past = tokio::select! {
                 free = self.ask_until_free(&listeners.pages) => free?,
                 never = answer_handshakes(listeners, decide) => match never {},

@@ -12,6 +12,7 @@ use cartwheel_rpc::{
     handshake::{self, Answer, HandshakeError, Hello},
     tls::{self, Role, Tls},
 };
+use futures::{FutureExt, future::BoxFuture};
 use tokio::{
     net::{TcpListener, TcpStream},
     sync::Semaphore,
@@ -30,6 +31,9 @@ use crate::{
 const CONNECTIONS: usize = 256;
 /// Pause after a connection could not be accepted.
 const PAUSE: Duration = Duration::from_millis(50);
+
+/// Decides how to answer a handshake while the node is not serving.
+pub(crate) type Decide = Arc<dyn Fn(Hello) -> BoxFuture<'static, Answer> + Send + Sync>;
 
 /// The node's bound ports. Dropping this closes them.
 pub(crate) struct Listeners {
@@ -60,7 +64,7 @@ impl Listeners {
         let mut http_address = None;
         if let Some(address) = config.http {
             let (socket, address) = listen(None, address, "http").await?;
-            tasks.spawn(http::serve(socket, tls.clone(), pages.clone()));
+            tasks.spawn(http::serve(socket, tls.clone(), pages.clone()).boxed());
             http_address = Some(address);
         }
         let needs_keys = config.needs_keys();
@@ -107,10 +111,7 @@ async fn listen(
 
 /// Answers each handshake and closes the connection, while the node is not serving yet.
 /// Runs until dropped; calls of `decide` that are in progress then still complete.
-pub(crate) async fn answer_handshakes<A: Future<Output = Answer> + Send>(
-    listeners: &Listeners,
-    decide: impl Fn(Hello) -> A + Clone + Send + 'static,
-) -> Infallible {
+pub(crate) async fn answer_handshakes(listeners: &Listeners, decide: Decide) -> Infallible {
     let room = Arc::new(Semaphore::new(CONNECTIONS));
     loop {
         match listeners.listener.accept().await {
@@ -118,10 +119,11 @@ pub(crate) async fn answer_handshakes<A: Future<Output = Answer> + Send>(
                 let Ok(permit) = room.clone().try_acquire_owned() else { continue };
                 let tls = listeners.tls.clone();
                 let decide = decide.clone();
-                tokio::spawn(async move {
+                let task = async move {
                     answer(stream, from, tls, decide).await;
                     drop(permit);
-                });
+                };
+                tokio::spawn(task.boxed());
             }
             Err(error) => {
                 tracing::warn!(%error, "a connection could not be accepted");
@@ -131,12 +133,7 @@ pub(crate) async fn answer_handshakes<A: Future<Output = Answer> + Send>(
     }
 }
 
-async fn answer<A: Future<Output = Answer>>(
-    stream: TcpStream,
-    from: SocketAddr,
-    tls: Option<Tls>,
-    decide: impl Fn(Hello) -> A,
-) {
+async fn answer(stream: TcpStream, from: SocketAddr, tls: Option<Tls>, decide: Decide) {
     let deadline = Limits::default().handshake;
     let mut stream = match tls::accept(tls.as_ref(), stream, deadline).await {
         Ok(stream) => stream,

@@ -29,6 +29,7 @@ use cartwheel_rpc::{
     stream::Stream,
 };
 use futures::{
+    FutureExt,
     future::Either,
     stream::{FuturesOrdered, StreamExt},
 };
@@ -203,7 +204,7 @@ impl TcpPeers {
         while let Some(ended) = tasks.try_join_next() {
             note_panic(ended);
         }
-        tasks.spawn(dialer.run());
+        tasks.spawn(dialer.run().boxed());
         drop(tasks);
         link
     }

@@ -12,6 +12,7 @@ use std::{
     },
 };
 
+use futures::FutureExt;
 use metrics::counter;
 use tokio::task::JoinHandle;
 
@@ -54,7 +55,7 @@ impl Connections {
             task.abort();
         }
         let caller = Caller::default();
-        self.open.push_back((caller.clone(), tokio::spawn(serve(caller))));
+        self.open.push_back((caller.clone(), tokio::spawn(serve(caller).boxed())));
     }
 }
 

@@ -20,7 +20,7 @@ use cartwheel_rpc::{
     handshake::{Answer, HandshakeError, Refused},
     tls::Tls,
 };
-use futures::future::join_all;
+use futures::{FutureExt, future::join_all};
 use tokio::{
     sync::{mpsc, watch},
     time::timeout,
@@ -70,10 +70,9 @@ impl ClusterWait<'_> {
         let (publish, status) = watch::channel(WaitStatus::default());
         let acceptor = Acceptor { node: self.store.id, status, calls };
         let reporter = StatusReporter { publish, pages: &listeners.pages, logged: None };
+        let decide = Arc::new(move |hello| acceptor.clone().decide(hello).boxed());
         tokio::select! {
-            never = answer_handshakes(listeners, move |hello| acceptor.clone().decide(hello)) => {
-                match never {}
-            }
+            never = answer_handshakes(listeners, decide) => match never {},
             discovery = self.listen(called, reporter) => discovery,
         }
     }
