@@ -93,7 +93,7 @@ fn start(kind: EngineKind, dir: &Path, count: u16, bytes: usize) -> (Committer, 
     (committer, writers)
 }
 
-/// Has each of `writers` write `rounds` times at its own throttle. Returns the time until all are done.
+/// Has each of `writers` write `rounds` times at its own pace. Returns the time until all are done.
 fn timed(writers: &mut [Writer], rounds: u64) -> Duration {
     let began = Instant::now();
     thread::scope(|scope| {

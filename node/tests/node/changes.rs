@@ -284,8 +284,8 @@ async fn a_node_whose_store_cannot_be_opened_takes_its_old_place_as_a_new_node()
 #[tokio::test]
 async fn a_node_that_is_no_member_answers_questions() {
     let mut cluster = Cluster::start(1, EngineKind::Memory).await;
-    let stranger = cluster.join("n2", &[0]).await;
-    assert_eq!(cluster.node(stranger).status().cluster, cluster.node(0).status().cluster);
+    let outsider = cluster.join("n2", &[0]).await;
+    assert_eq!(cluster.node(outsider).status().cluster, cluster.node(0).status().cluster);
 }
 
 #[tokio::test]

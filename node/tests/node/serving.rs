@@ -200,12 +200,12 @@ async fn a_store_that_is_in_use_or_of_no_member_is_refused() {
     assert!(error.contains("in use by another process"), "{error}");
 
     let dir = tempfile::tempdir().expect("a directory");
-    let stranger = cartwheel_node::format_store(dir.path(), "n9").expect("a new store");
+    let outsider = cartwheel_node::format_store(dir.path(), "n9").expect("a new store");
     let mut config = cluster.configs[0].clone();
     config.data = dir.path().to_owned();
     let error = Node::start(config, Options::default()).await.err().expect("it is no member");
     assert!(matches!(error, NodeError::NotMember { .. }) && error.is_configuration());
-    let line = format!("{{ id = \"{}\", name = \"n9\"", stranger.id);
+    let line = format!("{{ id = \"{}\", name = \"n9\"", outsider.id);
     assert!(error.to_string().contains(&line), "{error}");
 }
 
@@ -215,11 +215,11 @@ async fn an_edited_cluster_file_is_refused_until_it_is_as_it_was() {
     cluster.kill(0).await;
     let file = cluster.configs[0].cluster.clone();
     let text = std::fs::read_to_string(&file).expect("the cluster file");
-    let stranger = "  { id = \"n9\", name = \"n9\", address = \"127.0.0.1:9\" },\n]";
+    let outsider = "  { id = \"n9\", name = \"n9\", address = \"127.0.0.1:9\" },\n]";
     for edited in [
         text.replace("partitions = 1024", "partitions = 2048"),
         text.replace("weight = 1", "weight = 2"),
-        text.replace("\n]", &format!("\n{stranger}")),
+        text.replace("\n]", &format!("\n{outsider}")),
     ] {
         assert_ne!(edited, text);
         std::fs::write(&file, &edited).expect("the file is ours");

@@ -1,4 +1,4 @@
-//! Throttle of background work in status and metrics, while requests stall and after.
+//! Throttling of background work in status and metrics, while requests stall and after.
 
 use std::time::{Duration, Instant};
 

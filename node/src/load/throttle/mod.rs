@@ -53,7 +53,7 @@ impl Foreground {
         [(Self::Read, "read"), (Self::Write, "write"), (Self::Copy, "copy")];
 }
 
-/// Throttle of a node, shared by its shards, router and controller.
+/// The node's throttle, shared by its shards, router and controller.
 pub(crate) struct Throttle {
     meters: [Meter; 3],
     /// The allowance, in parts of [`WHOLE`].

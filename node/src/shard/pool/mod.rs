@@ -96,7 +96,7 @@ impl Inboxes {
         Router::new(self.inboxes.clone(), throttle, memory, clock)
     }
 
-    /// Throttle of these shards' background work.
+    /// Returns the throttle for these shards' background work.
     pub(crate) fn throttle(&self) -> Arc<Throttle> {
         self.throttle.clone()
     }
