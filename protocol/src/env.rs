@@ -7,7 +7,10 @@ use crate::{
     key::{Partition, RecordKey, Shard},
     layout::view::View,
     message::{Body, Message},
-    repair::{loss_requests::LossRequests, marks::Marks, trees::Trees},
+    repair::{
+        anti_entropy::trees::Trees,
+        damage::{loss_requests::LossRequests, marks::Marks},
+    },
     requests::{
         reply_to::{Receiver, ReplyTo},
         request::Response,

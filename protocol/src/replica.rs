@@ -13,17 +13,15 @@ use crate::{
     message::Message,
     record::Storage,
     repair::{
-        accept_loss,
-        anti_entropy::AntiEntropy,
+        anti_entropy::{
+            AntiEntropy, tree_scan,
+            trees::{TreeOwners, Trees},
+        },
         catch_up::CatchUp,
         copies::{self, CopyPage, CopyQuery},
-        damage,
+        damage::{self, accept_loss, loss_requests::LossRequests, marks::Marks},
         hints::Handoff,
-        loss_requests::LossRequests,
-        marks::Marks,
         reaping::Reaping,
-        tree_scan,
-        trees::{TreeOwners, Trees},
     },
     requests::{
         coordinate::Actors,

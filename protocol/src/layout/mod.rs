@@ -52,7 +52,6 @@ mod command;
 mod error;
 #[expect(clippy::module_inception, reason = "the file of the type that the folder is about")]
 mod layout;
-mod parts;
 mod plan;
 
 mod staged;
@@ -62,11 +61,7 @@ pub mod reap_page;
 pub mod view;
 
 // The step from one layout to the next, and the order of fallbacks.
-mod balance;
 mod fallback;
-mod order;
-mod seats;
-mod share;
 mod step;
 
 pub use self::{

@@ -26,29 +26,18 @@ mod message;
 mod step;
 
 mod change;
-mod clocks;
 mod paxos;
 mod selection;
 mod settled;
 
-mod adopt;
-mod agreement;
-mod gossip;
 mod machine;
-#[cfg(feature = "mutants")]
-mod mutants;
-mod progress;
-mod raise;
-mod stage;
-mod suspicion;
 
 pub use self::{
     change::{Progress, may_finish, outcome, who_must_catch_up},
-    clocks::CLOCK_MARGIN_MS,
     contacts::Contacts,
     decree::{Ballot, Decree, Proposal, Vote},
     detector::Evidence,
-    machine::{MemberConfig, Membership},
+    machine::{CLOCK_MARGIN_MS, MemberConfig, Membership},
     message::{GossipDigest, MemberMessage},
     roster::{Beat, Label, Row, RowDigest, Status},
     runs::{Claim, Past, Run, Sighting, Sightings, Testimony, judge},

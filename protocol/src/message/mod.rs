@@ -1,8 +1,8 @@
 //! Messages between replicas.
 
-mod forgetful;
+mod delta;
 mod kinds;
-mod unseen;
+mod mutants;
 
 use alloc::{sync::Arc, vec, vec::Vec};
 use core::fmt;
@@ -21,8 +21,8 @@ use crate::{
     versions::object::{Digest, Object},
 };
 
+pub(crate) use self::delta::Unseen;
 pub use self::kinds::MESSAGE_KINDS;
-pub(crate) use self::unseen::Unseen;
 
 /// One message from one replica to another. Any may be lost, delayed or duplicated, but a forwarded
 /// register put, which the transport never duplicates (F1).

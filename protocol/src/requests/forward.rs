@@ -16,10 +16,10 @@ use crate::{
     message::Body,
     record::Storage,
     requests::{
-        placement::Placement,
         reply_to::{Caller, ReplyTo},
         request::{Refusal, Request, Response},
         sizes::Sizes,
+        validate::Placement,
     },
     rules::Mutant,
     step::Timer,

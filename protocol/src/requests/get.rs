@@ -10,8 +10,8 @@ use crate::{
     layout::view::{View, ViewId},
     message::Answer,
     requests::{
-        placement::Placement,
         request::{Refusal, Response},
+        validate::Placement,
     },
     rules::{Mutant, Rules},
     versions::{

@@ -8,7 +8,6 @@ pub(crate) mod coordinate;
 pub(crate) mod forward;
 pub(crate) mod get;
 pub(crate) mod in_flight;
-pub(crate) mod placement;
 pub(crate) mod put;
 pub(crate) mod reply_to;
 pub(crate) mod sizes;

@@ -13,8 +13,8 @@ use crate::{
     layout::view::{View, ViewId},
     message::Sender,
     requests::{
-        placement::Placement,
         request::{Refusal, Response},
+        validate::Placement,
     },
     rules::{Mutant, Rules},
     versions::{delta::Delta, object::Object, version::VersionVector},

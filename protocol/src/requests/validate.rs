@@ -3,6 +3,7 @@
 use crate::{
     bucket::{Bucket, Kind},
     config::Config,
+    key::RecordKey,
     requests::{
         limits::{MAX_KEY, MAX_QUANTITY, MAX_SKU, MAX_VALUE},
         request::{Operation, Refusal, Request},
@@ -135,4 +136,12 @@ pub(crate) fn check_cart(object: &Object, limit: usize) -> Result<(), Refusal> {
         return Err(Refusal::CartFull(limit));
     }
     Ok(())
+}
+
+/// What a valid request is about.
+pub(crate) struct Placement<'a> {
+    pub(crate) key: RecordKey,
+    pub(crate) bucket: &'a Bucket,
+    /// Nodes that must answer a read, or slots that must hold a write.
+    pub(crate) need: u8,
 }

@@ -7,7 +7,7 @@ use crate::{
     id::NodeId,
     layout::{
         fallback::tie,
-        share::{SLOT, Shares, whole_slots},
+        step::share::{SLOT, Shares, whole_slots},
     },
 };
 

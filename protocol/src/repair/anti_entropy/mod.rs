@@ -14,6 +14,11 @@
 //! answer repeats the sums that it is about, and a tree that was written to meanwhile was not found
 //! equal: whoever waits for quiet relies on that.
 
+mod exchange;
+mod leaves;
+pub(crate) mod tree_scan;
+pub(crate) mod trees;
+
 use alloc::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -29,11 +34,11 @@ use crate::{
     record::{Storage, Stored},
     records::{self, Merged},
     repair::{
-        compared::ComparedPairs,
-        exchange::{Exchange, LeftOff, Pair, Stage},
-        leaves::Leaves,
+        anti_entropy::{
+            exchange::{ComparedPairs, Exchange, LeftOff, Pair, Stage},
+            leaves::Leaves,
+        },
         pages::{self, KeyPage, KeyPageReply, PartitionPage},
-        tree_scan,
     },
     rules::Mutant,
     step::{Compared, Timer},

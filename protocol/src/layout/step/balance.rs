@@ -3,7 +3,7 @@
 use alloc::{collections::VecDeque, vec, vec::Vec};
 use core::cmp::Reverse;
 
-use crate::layout::seats::{Link, Seats, VACANT};
+use crate::layout::step::seats::{Link, Seats, VACANT};
 
 /// The number of suitable seats that a taker compares, to take the one with the fewest
 /// acquaintances.

@@ -14,8 +14,8 @@ use crate::{
     record::{Storage, Stored},
     records,
     repair::{
+        anti_entropy::trees::{Scanned, TreeOwners},
         pages,
-        trees::{Scanned, TreeOwners},
     },
     step::Timer,
 };

@@ -7,9 +7,8 @@ use crate::{
     layout::view::ViewId,
     membership::{
         change::Progress,
-        clocks::WantedRound,
         detector::Evidence,
-        machine::{Membership, ShardReport},
+        machine::{Membership, ShardReport, clocks::WantedRound},
         message::MemberMessage,
         step::{MemberEffect, MemberEffects},
     },

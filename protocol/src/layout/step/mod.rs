@@ -1,5 +1,10 @@
 //! Steps from one layout to the next: commands change members and buckets, then seats are balanced.
 
+mod balance;
+mod order;
+mod seats;
+mod share;
+
 use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
 
 use crate::{
@@ -10,7 +15,7 @@ use crate::{
         command::{Command, Member},
         error::LayoutError,
         layout::{Layout, LayoutHash, sizes_of},
-        seats::{SeatedNode, Seats},
+        step::seats::{SeatedNode, Seats},
     },
 };
 

@@ -11,7 +11,7 @@
 //! damage was found enough, a write could be acknowledged afterwards with what the damaged copy had
 //! answered before, and no owner that was merged from would hold it. For the same reason a strict
 //! write counts answers of exactly its view. Where nobody else owns the key nothing can mend it: it
-//! answers an error until its loss is accepted ([`super::accept_loss`]).
+//! answers an error until its loss is accepted ([`accept_loss`]).
 //!
 //! An owner that the operator has named as lost in the change under way (L3) never counts here
 //! either, and is not waited for: where so many are named that no quorum is left, all the others
@@ -21,7 +21,11 @@
 //!
 //! Marks are found by whatever reads a record, and by a search through all records after a start,
 //! in pages. A bounded number is asked about at a time, again and again until each is mended
-//! ([`super::marks`]).
+//! ([`marks`]).
+
+pub(crate) mod accept_loss;
+pub(crate) mod loss_requests;
+pub(crate) mod marks;
 
 use alloc::vec::Vec;
 
@@ -34,7 +38,7 @@ use crate::{
     message::{Answer, Body, Sender},
     record::{Record, Storage, Stored},
     records,
-    repair::{accept_loss, pages},
+    repair::pages,
     rules::Mutant,
     step::{Effect, Fact, Timer},
     versions::object::Object,

@@ -3,7 +3,7 @@
 
 use alloc::{collections::VecDeque, vec, vec::Vec};
 
-use crate::layout::seats::{Link, Seats};
+use crate::layout::step::seats::{Link, Seats};
 
 /// The number of passes over all partitions in search of better second owners.
 const SECOND_PASSES: usize = 8;

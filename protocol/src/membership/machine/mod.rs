@@ -1,7 +1,19 @@
 //! The state machine of membership: one value a node, that takes inputs and gives effects.
 
+mod adopt;
+mod agreement;
+mod clocks;
+mod gossip;
+#[cfg(feature = "mutants")]
+mod mutants;
+mod progress;
+mod raise;
+mod stage;
+mod suspicion;
+
 use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
 
+pub use self::clocks::CLOCK_MARGIN_MS;
 use crate::{
     id::NodeId,
     layout::{
@@ -9,8 +21,8 @@ use crate::{
         view::{Era, View, ViewId},
     },
     membership::{
-        clocks::Clocks,
         detector::{Detector, Evidence},
+        machine::clocks::Clocks,
         message::MemberMessage,
         paxos::{Acceptor, Proposer},
         roster::{Roster, Row, Status},

@@ -30,7 +30,11 @@ use crate::{
         reap_page::Reaped,
         view::{View, ViewId},
     },
-    membership::{clocks::WantedRound, decree::Decree, machine::Membership, step::MemberEffects},
+    membership::{
+        decree::Decree,
+        machine::{Membership, clocks::WantedRound},
+        step::MemberEffects,
+    },
     rules::Mutant,
 };
 

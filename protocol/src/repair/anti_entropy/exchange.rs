@@ -1,11 +1,15 @@
 //! The exchange of one tree with one partner, and how far it has come.
 
-use alloc::{sync::Arc, vec::Vec};
+use alloc::{collections::BTreeSet, sync::Arc, vec::Vec};
 
 use crate::{
+    env::Env,
     id::NodeId,
     key::Key,
     merkle::{Branch, Sum, TreeId},
+    record::Storage,
+    repair::anti_entropy::tree_scan,
+    step::{Compared, Effect, Fact},
 };
 
 /// A tree and the partner that it is compared with.
@@ -52,5 +56,37 @@ impl Exchange {
     pub(super) fn asking_again(self) -> Option<Self> {
         let Stage::Keys { leaves, after, .. } = self.stage else { return None };
         Some(Self { stage: Stage::Keys { leaves, after, asked: false }, ..self })
+    }
+}
+
+/// Trees and the partners with which they were compared, and what differed merged.
+#[derive(Clone, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
+pub(super) struct ComparedPairs(BTreeSet<(TreeId, NodeId)>);
+
+impl ComparedPairs {
+    /// Reports how the exchange of a tree with a partner ended.
+    pub(super) fn report<S>(
+        &mut self,
+        env: &mut Env<'_, S>,
+        tree: TreeId,
+        with: NodeId,
+        outcome: Compared,
+    ) {
+        if outcome != Compared::Missed && !env.view.layout().draining().is_empty() {
+            self.0.insert((tree, with));
+        }
+        env.effects.push(Effect::Report(Fact::Compared { tree, with, outcome }));
+    }
+
+    /// Reports that every tree was compared with every partner, if so.
+    pub(super) fn report_all<S: Storage>(&self, env: &mut Env<'_, S>) {
+        let is_compared = |tree| {
+            let partners = tree_scan::owners(env).partners(tree);
+            partners.into_iter().all(|partner| self.0.contains(&(tree, partner)))
+        };
+        let is_awaited = !env.view.layout().draining().is_empty() && env.trees.is_complete();
+        if is_awaited && env.trees.after(None).all(is_compared) {
+            env.effects.push(Effect::Report(Fact::ComparedAll(env.view.id())));
+        }
     }
 }
