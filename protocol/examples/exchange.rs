@@ -3,7 +3,7 @@
 //!
 //! `cargo run --release -p cartwheel-protocol --example exchange [KEYS]` drives two replicas in
 //! memory. It prints how long the trees take to build, what a rotation (one exchange for each tree)
-//! costs when nothing differs, and what it takes to mend 1 to 10,000 keys: messages, successive
+//! costs when nothing differs, and what it takes to repair 1 to 10,000 keys: messages, successive
 //! round trips, and bytes as format 1 encodes them.
 
 #![expect(clippy::print_stdout, reason = "an example that prints a table")]
@@ -44,7 +44,7 @@ struct Cost {
     exchanges: u64,
     /// Exchanges that found a difference.
     differed: u64,
-    /// Keys that were mended.
+    /// Keys that were repaired.
     repaired: u64,
     messages: u64,
     /// Successive answers to the node that began the exchange.

@@ -7,7 +7,7 @@ use crate::{
     id::{Incarnation, NodeId, RequestId},
     key::{Partition, RecordKey},
     merkle::TreeId,
-    message::{Answer, Body, Message, Sender, Unseen},
+    message::{Answer, Body, DeltaBody, Message, Sender},
     record::Storage,
     records::{self, Merged},
     repair::{
@@ -173,7 +173,7 @@ impl Concerns<'_> {
                 env.send(node, partition, Body::GetOk { request, answer });
             }
             Body::GetOk { request, answer } => self.in_flight.get_ok(env, from, request, answer),
-            Body::Unseen(unseen) => self.unseen(env, from, partition, unseen),
+            Body::Delta(body) => self.receive_delta(env, from, partition, body),
             Body::Repair { key, object } => records::repair(env, &placed(key), &object),
             Body::Handoff { key, object, digest } => {
                 hints::receive(env, node, placed(key), &object, digest);
@@ -231,43 +231,43 @@ impl Concerns<'_> {
         }
     }
 
-    fn unseen<S: Storage>(
+    fn receive_delta<S: Storage>(
         &mut self,
         env: &mut Env<'_, S>,
         from: Sender,
         partition: Partition,
-        unseen: Unseen,
+        body: DeltaBody,
     ) {
         let node = from.node;
         let placed = |key| RecordKey { partition, key };
-        match unseen {
-            Unseen::Put { request, slot, key, delta } => {
+        match body {
+            DeltaBody::Put { request, slot, key, delta } => {
                 match records::merge_delta(env, &placed(key), &delta, Some(slot)) {
                     Some(Merged::Held { changed }) => {
                         let ok = env.message(partition, Body::PutOk { request, slot });
                         env.acknowledge(node, ok, changed);
                     }
                     Some(Merged::UnknownBucket) => {}
-                    None => env.send(node, partition, Unseen::PutLacks { request, slot }.into()),
+                    None => env.send(node, partition, DeltaBody::PutLacks { request, slot }.into()),
                 }
             }
-            Unseen::PutLacks { request, slot } => {
+            DeltaBody::PutLacks { request, slot } => {
                 self.in_flight.put_lacks(env, node, request, slot);
             }
-            Unseen::Get { request, key, seen } => {
+            DeltaBody::Get { request, key, seen } => {
                 let body = match records::answer(env, &placed(key)) {
                     Answer::Found(object) => {
-                        Unseen::GetOk { request, delta: Delta::new(&object, &seen) }.into()
+                        DeltaBody::GetOk { request, delta: Delta::new(&object, &seen) }.into()
                     }
                     answer @ (Answer::Absent | Answer::Damaged) => Body::GetOk { request, answer },
                 };
                 env.send(node, partition, body);
             }
-            Unseen::GetOk { request, delta } => {
-                self.in_flight.get_unseen_ok(env, from, request, &delta);
+            DeltaBody::GetOk { request, delta } => {
+                self.in_flight.get_delta_ok(env, from, request, &delta);
             }
-            Unseen::Repair { key, delta } => {
-                // Where it cannot be merged the copy was damaged or lost since, and is mended by
+            DeltaBody::Repair { key, delta } => {
+                // Where it cannot be merged the copy was damaged or lost since, and is repaired by
                 // other means.
                 let _: Option<Merged> = records::merge_delta(env, &placed(key), &delta, None);
             }

@@ -61,10 +61,10 @@ pub struct Config {
     /// milliseconds: a disk may have lost something silently. 0 for never.
     pub tree_rescan_every_ms: u32,
     /// Damaged records of a shard that other owners are asked about at the same time.
-    pub mend_parallel: usize,
+    pub repair_parallel: usize,
     /// Time after which the next damaged records are asked about, or the same again, in
     /// milliseconds.
-    pub mend_retry_ms: u32,
+    pub repair_retry_ms: u32,
     /// Marks of damaged records that a shard remembers, besides those whose loss is to be accepted.
     /// The others are found again in later searches.
     pub max_marks: usize,
@@ -131,8 +131,8 @@ impl Config {
             tree_depth: 2,
             tree_page: 64,
             tree_rescan_every_ms: 60_000,
-            mend_parallel: 64,
-            mend_retry_ms: 500,
+            repair_parallel: 64,
+            repair_retry_ms: 500,
             max_marks: 4_096,
             max_loss_requests: 64,
             max_siblings: MAX_SIBLINGS,
@@ -164,7 +164,7 @@ impl Config {
             "tree-page" => Some(&mut self.tree_page),
             "reap-page" => Some(&mut self.reap_page),
             "max-marks" => Some(&mut self.max_marks),
-            "mend-parallel" => Some(&mut self.mend_parallel),
+            "mend-parallel" => Some(&mut self.repair_parallel),
             "max-pending" => Some(&mut self.max_pending),
             "max-replied" => Some(&mut self.max_replied),
             "max-object-bytes" => Some(&mut self.max_object_bytes),

@@ -145,8 +145,8 @@
 //! # Damaged records
 //!
 //! A record whose checksum fails is not "not found". It is marked, answers readers with an error,
-//! takes writes beside its mark, and is mended from other owners once the view has been raised: the
-//! same layouts under a new number, in which the other owners must answer (W1). Nothing in the
+//! takes writes beside its mark, and is repaired from other owners once the view has been raised:
+//! the same layouts under a new number, in which the other owners must answer (W1). Nothing in the
 //! paper corresponds to it.
 //!
 //! # Tombstones and old clock entries

@@ -2,7 +2,7 @@
 //!
 //! Whoever changes a record, a coordinator or a peer's copy, does it here in one step: the object
 //! is merged (V5), a node that owns no copy notes whom it owes the record (H1), a mark of damage
-//! stays until the record is mended (W1), and the trees follow. A damaged record is found by
+//! stays until the record is repaired (W1), and the trees follow. A damaged record is found by
 //! whoever reads it: an owner puts a *mark* in its place, which answers readers with an error,
 //! never with "not found". A node that does not own the key removes the damaged record: that copy
 //! is lost.
@@ -144,7 +144,7 @@ pub(crate) fn store<S: Storage>(
 ) -> bool {
     let OwnCopy { key, bucket, record: before } = before;
     let owed = owed::after(env, key, bucket, before, slot);
-    // Taking something in does not mend a record. A node that does not own it needs no mark.
+    // Taking something in does not repair a record. A node that does not own it needs no mark.
     let keeps_mark = |_: &_| env.owns(key, bucket) && !env.mutant(Mutant::WriteClearsMark);
     let damaged = before.damaged.filter(keeps_mark);
     let record = Record { object, own: own.or(before.own), owed, damaged };
@@ -163,7 +163,7 @@ pub(crate) fn write<S: Storage>(
     before: &Object,
     record: Option<Record>,
 ) {
-    // What is left when a damaged record is mended that a reap round has taken from the others.
+    // What is left when a damaged record is repaired that a reap round has taken from the others.
     let holds_nothing = |record: &Record| {
         record.object.is_new() && record.damaged.is_none() && record.owed.is_none()
     };
@@ -198,7 +198,7 @@ fn mark_damage<S: Storage>(env: &mut Env<'_, S>, key: &RecordKey) -> Stored {
     env.rebuild_trees(key.partition);
     env.marks.want_view();
     env.effects.push(Effect::Report(Fact::Damaged(found)));
-    schedule_mending(env, env.config.mend_retry_ms);
+    schedule_repair(env, env.config.repair_retry_ms);
     Stored::Found(record)
 }
 
@@ -208,12 +208,12 @@ fn remember_mark<S: Storage>(env: &mut Env<'_, S>, key: &RecordKey) {
     let owns = env.bucket(key).is_some_and(|bucket| env.owns(key, bucket));
     if owns && !env.marks.contains(key) && !env.mutant(Mutant::RestartForgetsMarks) {
         env.marks.remember(key, env.loss_requests.awaits(key), env.config.max_marks);
-        schedule_mending(env, env.config.mend_retry_ms);
+        schedule_repair(env, env.config.repair_retry_ms);
     }
 }
 
 /// Sets the timer after which other owners are asked about marked records, unless it is set.
-pub(crate) fn schedule_mending<S: Storage>(env: &mut Env<'_, S>, after_ms: u32) {
+pub(crate) fn schedule_repair<S: Storage>(env: &mut Env<'_, S>, after_ms: u32) {
     if env.marks.arm_timer() {
         env.set_timer(Timer::Mend, after_ms);
     }

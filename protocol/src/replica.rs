@@ -133,8 +133,8 @@ impl Replica {
         self.in_flight.object_bytes() + self.forwards.object_bytes()
     }
 
-    /// The number of damaged records that this shard remembers and that are not mended yet.
-    pub fn unmended(&self) -> usize {
+    /// The number of damaged records that this shard remembers and that are not repaired yet.
+    pub fn unrepaired(&self) -> usize {
         self.marks.len()
     }
 
@@ -306,7 +306,7 @@ impl Replica {
             Timer::CatchUp => concerns.catch_up.timeout(&mut env),
             Timer::Trees => tree_scan::scan_page(&mut env),
             Timer::AntiEntropy => concerns.anti_entropy.timeout(&mut env),
-            Timer::Mend => damage::mend_some(&mut env),
+            Timer::Mend => damage::repair_some(&mut env),
             Timer::Reap => concerns.reaping.timeout(&mut env),
             Timer::Deadline(id) => {
                 concerns.in_flight.deadline(&mut env, id);

@@ -166,23 +166,23 @@ mutants! {
     WipedDiskKeepsIdentity = "wiped-disk-keeps-identity" of "W1",
     /// A disk that was put back to an earlier state serves under its old id.
     RolledBackKeepsIdentity = "rolled-back-keeps-identity" of "W1",
-    /// A damaged record is mended from what fallbacks hold as if they were owners.
+    /// A damaged record is repaired from what fallbacks hold as if they were owners.
     RepairFromFallback = "repair-from-fallback" of "W1",
     /// A damaged record answers "not found".
     DamagedAnswersNotfound = "damaged-answers-notfound" of "W1",
-    /// A damaged record is mended in the view in which it was found.
+    /// A damaged record is repaired in the view in which it was found.
     MendWithoutRaise = "mend-without-raise" of "W1",
-    /// It is mended from owners that have not come to the raised view.
+    /// It is repaired from owners that have not come to the raised view.
     MendCountsOlderView = "mend-counts-older-view" of "W1",
-    /// It is mended from one other owner, however many a write needs.
+    /// It is repaired from one other owner, however many a write needs.
     MendFromOne = "mend-from-one" of "W1",
-    /// An owner whose own copy is damaged counts among those that it is mended from.
+    /// An owner whose own copy is damaged counts among those that it is repaired from.
     DamagedSourceCounts = "damaged-source-counts" of "W1",
     /// A page of catching up leaves damaged records out.
     PageSkipsDamaged = "page-skips-damaged" of "W1",
     /// What is written to a damaged record takes its mark away.
     WriteClearsMark = "write-clears-mark" of "W1",
-    /// The other owners are asked once what mends a mark.
+    /// The other owners are asked once what repairs a mark.
     MarkAskedOnce = "mark-asked-once" of "W1",
     /// Marks that are on disk at a start are not looked for.
     RestartForgetsMarks = "restart-forgets-marks" of "W1",

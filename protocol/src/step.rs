@@ -178,7 +178,7 @@ pub enum Fact {
     /// The shard has compared every tree with every other owner in this view, and merged what
     /// differed. It is told only while a former member drains.
     ComparedAll(ViewId),
-    /// The shard has found damage in this view, or before it, that can only be mended in a newer
+    /// The shard has found damage in this view, or before it, that can only be repaired in a newer
     /// one (W1).
     Damaged(ViewId),
     /// The shard wants to begin a reap round (T1).

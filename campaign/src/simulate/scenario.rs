@@ -193,7 +193,7 @@ impl Scenario {
         core.handoff_every_ms = cluster.handoff_every_ms;
         core.anti_entropy_rest_ms = cluster.anti_entropy_rest_ms;
         if let Some(ms) = cluster.retry_ms {
-            (core.mend_retry_ms, core.catch_up_retry_ms, core.reap_retry_ms) = (ms, ms, ms);
+            (core.repair_retry_ms, core.catch_up_retry_ms, core.reap_retry_ms) = (ms, ms, ms);
         }
         for (name, value) in &cluster.limits {
             if let Some(limit) = core.limit_mut(name) {

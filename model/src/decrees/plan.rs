@@ -9,7 +9,7 @@ use cartwheel_protocol::{
     layout::{Command, Layout, Member},
     membership::{MemberConfig, Staged, StagedChange},
     object::Digest,
-    reap_page::{Goes, ReapPage, Reapable},
+    reap_page::{ReapPage, ReapScope, Reapable},
     rules::Rules,
     view::View,
 };
@@ -118,7 +118,7 @@ impl DecreePlan {
         let partitions = Partitions::new(count).expect("a power of two");
         let members = nodes.iter().map(|node| member(*node));
         let key = Key::new(name, *b"k");
-        let item = Reapable { key, digest: Digest(0), goes: Goes::Whole };
+        let item = Reapable { key, digest: Digest(0), scope: ReapScope::Whole };
         let page = ReapPage { partition: Partition(0), items: [item].into() };
         let layout = Layout::form(members, partitions, [bucket]).expect("the layout forms");
         let config = |node: &NodeId| {

@@ -478,7 +478,7 @@ impl<O: Outbound> Shard<O> {
         if let Some(permille) = self.parts.replica.reaped_permille() {
             status.reaps_at.store(permille, Ordering::Relaxed);
         }
-        status.unrepaired.store(self.parts.replica.unmended(), Ordering::Relaxed);
+        status.unrepaired.store(self.parts.replica.unrepaired(), Ordering::Relaxed);
         let looks = self.parts.replica.is_looking_for_damage();
         status.looks_for_damage.store(looks, Ordering::Relaxed);
         status.unsynced.store(self.barriers.len(), Ordering::Relaxed);

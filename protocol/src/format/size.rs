@@ -1,8 +1,8 @@
 //! Size estimates, which size output buffers and let drivers bound their queues in bytes.
 
 use crate::{
-    layout::reap_page::{Goes, Reapable},
-    message::{Answer, Body, Message, Unseen},
+    layout::reap_page::{ReapScope, Reapable},
+    message::{Answer, Body, DeltaBody, Message},
     requests::request::{Operation, Request, Response},
     versions::delta::Delta,
 };
@@ -15,7 +15,7 @@ pub fn message_size_hint(message: &Message) -> usize {
         | Body::Repair { key, object }
         | Body::Handoff { key, object, .. } => key.name.len() + object.size_hint(),
         Body::GetOk { answer: Answer::Found(object), .. } => object.size_hint(),
-        Body::Unseen(unseen) => unseen_size_hint(unseen),
+        Body::Delta(body) => delta_size_hint(body),
         Body::MendOk { key, answer: Answer::Found(object) } => key.name.len() + object.size_hint(),
         Body::Get { key, .. }
         | Body::HandoffOk { key, .. }
@@ -76,22 +76,22 @@ pub fn response_size_hint(response: &Response) -> usize {
     }
 }
 
-fn unseen_size_hint(unseen: &Unseen) -> usize {
+fn delta_size_hint(body: &DeltaBody) -> usize {
     let of = |delta: &Delta| delta.object.size_hint() + 20 * delta.known.len();
-    match unseen {
-        Unseen::Get { key, seen, .. } => key.name.len() + 20 * seen.len(),
-        Unseen::GetOk { delta, .. } => of(delta),
-        Unseen::Put { key, delta, .. } | Unseen::Repair { key, delta } => {
+    match body {
+        DeltaBody::Get { key, seen, .. } => key.name.len() + 20 * seen.len(),
+        DeltaBody::GetOk { delta, .. } => of(delta),
+        DeltaBody::Put { key, delta, .. } | DeltaBody::Repair { key, delta } => {
             key.name.len() + of(delta)
         }
-        Unseen::PutLacks { .. } => 0,
+        DeltaBody::PutLacks { .. } => 0,
     }
 }
 
 fn items_size_hint(items: &[Reapable]) -> usize {
-    let actors = |item: &Reapable| match &item.goes {
-        Goes::Whole => 0,
-        Goes::Spent(actors) => 16 * actors.len(),
+    let actors = |item: &Reapable| match &item.scope {
+        ReapScope::Whole => 0,
+        ReapScope::Spent(actors) => 16 * actors.len(),
     };
     items.iter().map(|item| 40 + item.key.name.len() + actors(item)).sum()
 }

@@ -92,17 +92,20 @@ impl Plan {
     /// fewer than `max(1, h - min(Rs, Ws) + 1)` of their h owners, where Rs and Ws are the smallest
     /// of the buckets with that `n` (rule L3). To change the owners of such a partition needs
     /// `accept_loss`. An `n` without such partitions is left out.
-    pub fn thin(layout: &Layout, dead: &[NodeId]) -> Vec<PartitionCount> {
-        let thin_for = |n: u8| {
+    pub fn below_quorum(layout: &Layout, dead: &[NodeId]) -> Vec<PartitionCount> {
+        let count_for = |n: u8| {
             let quorum = layout.least_quorum(n, |bucket| bucket.strict_r.min(bucket.strict_w));
-            let is_thin = |partition: &Partition| {
+            let is_below_quorum = |partition: &Partition| {
                 let owners = layout.owners(*partition).take(usize::from(n));
                 let needed = (owners.len() + 1).saturating_sub(quorum);
                 owners.filter(|owner| !dead.contains(owner)).count() < needed.max(1)
             };
-            PartitionCount { n, partitions: layout.partitions().iter().filter(is_thin).count() }
+            PartitionCount {
+                n,
+                partitions: layout.partitions().iter().filter(is_below_quorum).count(),
+            }
         };
-        layout.sizes().into_iter().map(thin_for).filter(|count| count.partitions > 0).collect()
+        layout.sizes().into_iter().map(count_for).filter(|count| count.partitions > 0).collect()
     }
 }
 

@@ -35,12 +35,12 @@ pub struct Reapable {
     /// The digest of the object that its owners must hold.
     pub digest: Digest,
     /// The part of the object that is dropped.
-    pub goes: Goes,
+    pub scope: ReapScope,
 }
 
 /// The part of an object that a reap round drops.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
-pub enum Goes {
+pub enum ReapScope {
     /// The whole object: nothing in it is live, or its bucket is deleted.
     Whole,
     /// The cancelled add_ids at or below the floor, and these actors' entries in `seen`, ascending,
@@ -60,7 +60,7 @@ pub struct Reaped {
     pub floor: Option<AddId>,
 }
 
-impl Goes {
+impl ReapScope {
     /// Finds what a round may drop of an object: cancelled add_ids up to `bound`, and the clock
     /// entries of actors that `has_ended` names. Returns it with the newest add_id that is dropped,
     /// or `None` if everything must stay.
@@ -119,7 +119,7 @@ impl fmt::Display for ReapPage {
 impl fmt::Display for Reapable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.key, self.digest)?;
-        let Goes::Spent(actors) = &self.goes else { return Ok(()) };
+        let ReapScope::Spent(actors) = &self.scope else { return Ok(()) };
         f.write_str(" spent [")?;
         for (at, actor) in actors.iter().enumerate() {
             write!(f, "{}{actor}", if at == 0 { "" } else { " " })?;
@@ -144,7 +144,7 @@ mod tests {
         let actor = Actor { incarnation: Incarnation(1), n: 1 };
         let seen = VersionVector::from_dots([Dot { actor, counter: 1 }]);
         let object = Object::from_parts(seen, Vec::new(), Vec::from([AddId(5)]));
-        let spent = Goes::Spent([actor].into());
+        let spent = ReapScope::Spent([actor].into());
         assert_eq!(spent.leaves(&object, Some(AddId(5))), None);
         assert!(spent.leaves(&object, Some(AddId(4))).is_some(), "a cancellation is left");
     }

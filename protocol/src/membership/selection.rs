@@ -55,7 +55,7 @@ pub struct ChangePreview {
     /// up to date.
     pub orphaned: Vec<PartitionCount>,
     /// The partitions that have too few living owners for their owners to change (L3).
-    pub thin: Vec<PartitionCount>,
+    pub below_quorum: Vec<PartitionCount>,
 }
 
 /// The commands that are carried out next, and the disposition of every staged change.
@@ -75,7 +75,7 @@ struct Circumstances<'a> {
     /// The nodes that are thought to be dead.
     suspected: &'a [NodeId],
     /// The partitions with too few living owners for their owners to change (L3).
-    thin: Vec<PartitionCount>,
+    below_quorum: Vec<PartitionCount>,
 }
 
 impl ChangePreview {
@@ -89,7 +89,7 @@ impl ChangePreview {
             dispositions,
             plan: Plan::new(present, &next),
             orphaned: orphaned(present, &next, suspected),
-            thin: Plan::thin(present, suspected),
+            below_quorum: Plan::below_quorum(present, suspected),
             next,
         }
     }
@@ -127,7 +127,7 @@ pub(crate) fn next_change(view: &View, staged: &[Staged], suspected: &[NodeId]) 
 
 impl<'a> Circumstances<'a> {
     fn new(view: &'a View, layout: &'a Layout, suspected: &'a [NodeId]) -> Self {
-        Self { view, layout, suspected, thin: Plan::thin(layout, suspected) }
+        Self { view, layout, suspected, below_quorum: Plan::below_quorum(layout, suspected) }
     }
 
     /// Tries the changes one after the other, the older first.
@@ -174,8 +174,8 @@ impl<'a> Circumstances<'a> {
         if let Some(old) = evicted {
             return Disposition::Lives(old);
         }
-        if !accept_loss && !self.thin.is_empty() && command.dead_node().is_some() {
-            return Disposition::Blocked(self.thin.clone());
+        if !accept_loss && !self.below_quorum.is_empty() && command.dead_node().is_some() {
+            return Disposition::Blocked(self.below_quorum.clone());
         }
         if selection.commands.len() == MAX_COMMANDS {
             return Disposition::Later;
@@ -218,12 +218,12 @@ pub(crate) fn amendment(view: &View, staged: &[Staged], suspected: &[NodeId]) ->
         .filter_map(|staged| Some((staged.id, staged.withdrawn()?)))
         .filter(|(_, id)| is_under_way(*id));
     let (withdrawals, withdrawn): (Vec<u128>, Vec<u128>) = withdrawals.unzip();
-    let thin = Plan::thin(view.layout(), suspected);
+    let below_quorum = Plan::below_quorum(view.layout(), suspected);
     let additions = unsettled().filter(|staged| {
         let StagedChange::Change { command, accept_loss } = &staged.change else { return false };
         let is_dead = |node: &NodeId| suspected.contains(node) && next.member(*node).is_some();
-        let removes =
-            command.dead_node().filter(is_dead).is_some() && (*accept_loss || thin.is_empty());
+        let removes = command.dead_node().filter(is_dead).is_some()
+            && (*accept_loss || below_quorum.is_empty());
         (removes || names_leaver(view, staged, suspected)) && !is_withdrawn(staged.id)
     });
     let additions: Vec<&Staged> = additions.collect();
@@ -259,9 +259,9 @@ impl fmt::Display for Disposition {
         match self {
             Self::Next => f.write_str("is carried out next"),
             Self::Later => f.write_str("waits for the next change"),
-            Self::Blocked(thin) => {
+            Self::Blocked(below_quorum) => {
                 f.write_str("blocked: too few living owners of")?;
-                for (at, PartitionCount { n, partitions }) in thin.iter().enumerate() {
+                for (at, PartitionCount { n, partitions }) in below_quorum.iter().enumerate() {
                     let and = if at > 0 { " and" } else { "" };
                     write!(f, "{and} {partitions} partitions with n={n}")?;
                 }

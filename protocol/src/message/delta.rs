@@ -14,7 +14,7 @@ use crate::{
 /// The bodies of messages about large objects. Each has a counterpart in [`Body`] that carries the
 /// whole object.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
-pub(crate) enum Unseen {
+pub(crate) enum DeltaBody {
     /// Send of your copy of this key what this does not cover.
     Get { request: RequestId, key: Key, seen: VersionVector },
     /// The sender's copy, for who has seen what the question named.
@@ -28,7 +28,7 @@ pub(crate) enum Unseen {
     Repair { key: Key, delta: Delta },
 }
 
-impl Unseen {
+impl DeltaBody {
     pub(super) fn key(&self) -> Option<&Key> {
         match self {
             Self::Get { key, .. } | Self::Put { key, .. } | Self::Repair { key, .. } => Some(key),
@@ -60,13 +60,13 @@ impl Unseen {
     }
 }
 
-impl From<Unseen> for Body {
-    fn from(unseen: Unseen) -> Self {
-        Self::Unseen(unseen)
+impl From<DeltaBody> for Body {
+    fn from(body: DeltaBody) -> Self {
+        Self::Delta(body)
     }
 }
 
-impl fmt::Display for Unseen {
+impl fmt::Display for DeltaBody {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Get { request, key, seen } => {

@@ -1,6 +1,6 @@
 //! Kinds of messages, for who counts what has come in which order.
 
-use super::{Body, Message, Unseen};
+use super::{Body, DeltaBody, Message};
 
 /// The names of all kinds, as messages are written.
 pub const MESSAGE_KINDS: [&str; 26] = [
@@ -57,11 +57,11 @@ impl Message {
             Body::JudgeOk { .. } => 18,
             Body::Reap { .. } => 19,
             Body::Outdated => 20,
-            Body::Unseen(Unseen::Get { .. }) => 21,
-            Body::Unseen(Unseen::GetOk { .. }) => 22,
-            Body::Unseen(Unseen::Put { .. }) => 23,
-            Body::Unseen(Unseen::PutLacks { .. }) => 24,
-            Body::Unseen(Unseen::Repair { .. }) => 25,
+            Body::Delta(DeltaBody::Get { .. }) => 21,
+            Body::Delta(DeltaBody::GetOk { .. }) => 22,
+            Body::Delta(DeltaBody::Put { .. }) => 23,
+            Body::Delta(DeltaBody::PutLacks { .. }) => 24,
+            Body::Delta(DeltaBody::Repair { .. }) => 25,
         }
     }
 }
@@ -87,7 +87,7 @@ mod tests {
             Body::Sync { n: 1, after: None },
             Body::Judge,
             Body::Outdated,
-            Body::Unseen(Unseen::PutLacks { request, slot: NodeId(1) }),
+            Body::Delta(DeltaBody::PutLacks { request, slot: NodeId(1) }),
         ] {
             let message = Message { view: ViewId::of_layout(1), partition: Partition(0), body };
             let text = message.to_string();

@@ -21,7 +21,7 @@ use crate::{
     versions::object::{Digest, Object},
 };
 
-pub(crate) use self::delta::Unseen;
+pub(crate) use self::delta::DeltaBody;
 pub use self::kinds::MESSAGE_KINDS;
 
 /// One message from one replica to another. Any may be lost, delayed or duplicated, but a forwarded
@@ -103,7 +103,7 @@ pub(crate) enum Body {
     /// and send again.
     Outdated,
     /// About a large object, of which only what is new is sent.
-    Unseen(Unseen),
+    Delta(DeltaBody),
 }
 
 /// The sender of a message, and the view that its shard had then.
@@ -128,7 +128,7 @@ pub enum Way {
     Exchanged,
     /// A new owner catches up.
     CaughtUp,
-    /// An owner's damaged record is mended.
+    /// An owner's damaged record is repaired.
     Mended,
 }
 
@@ -166,7 +166,7 @@ impl Body {
             | Self::HandoffOk { key, .. }
             | Self::Mend { key }
             | Self::MendOk { key, .. } => Some(key),
-            Self::Unseen(unseen) => unseen.key(),
+            Self::Delta(body) => body.key(),
             Self::Forward { asked, .. } => Some(&asked.key),
             Self::PutOk { .. }
             | Self::GetOk { .. }
@@ -211,7 +211,7 @@ impl Body {
             | Self::Forward { .. } => false,
             // A question to former members too.
             Self::Judge => true,
-            Self::Unseen(unseen) => unseen.is_answer(),
+            Self::Delta(body) => body.is_answer(),
         }
     }
 
@@ -225,7 +225,7 @@ impl Body {
             | Self::SyncPage { .. }
             | Self::KeysOk { .. }
             | Self::MendOk { .. } => true,
-            Self::Unseen(unseen) => unseen.brings_object(),
+            Self::Delta(body) => body.brings_object(),
             Self::PutOk { .. }
             | Self::Get { .. }
             | Self::HandoffOk { .. }
@@ -296,7 +296,7 @@ impl Message {
             | Body::JudgeOk { .. }
             | Body::Reap { .. }
             | Body::Outdated
-            | Body::Unseen(_) => None,
+            | Body::Delta(_) => None,
         }
     }
 
@@ -324,7 +324,7 @@ impl Message {
             | Body::GetOk { .. }
             | Body::Forward { .. }
             | Body::ForwardOk { .. } => Priority::Request,
-            Body::Unseen(unseen) => unseen.priority(),
+            Body::Delta(body) => body.priority(),
             Body::Sync { .. } | Body::Keys { .. } => Priority::Page,
             Body::Repair { .. }
             | Body::Handoff { .. }
@@ -365,7 +365,7 @@ impl Message {
             | Body::JudgeOk { .. }
             | Body::Reap { .. }
             | Body::Outdated
-            | Body::Unseen(_)
+            | Body::Delta(_)
             | Body::ForwardOk { .. } => true,
         }
     }
@@ -439,7 +439,7 @@ impl fmt::Display for Message {
             }
             Body::Reap { floor, items } => write_items(f, self.partition, items, *floor),
             Body::Outdated => f.write_str("Outdated"),
-            Body::Unseen(unseen) => write!(f, "{unseen}"),
+            Body::Delta(unseen) => write!(f, "{unseen}"),
         }
     }
 }

@@ -373,7 +373,7 @@ pub(crate) fn send_page<S: Storage>(
     let mut is_damaged = false;
     for (key, stored) in found {
         let key = RecordKey { partition, key };
-        // All damage of the page is found now, so that one newer view is enough to mend it.
+        // All damage of the page is found now, so that one newer view is enough to repair it.
         match records::inspect(env, &key, stored) {
             Stored::Found(Record { damaged: Some(_), .. }) | Stored::Damaged => is_damaged = true,
             Stored::Found(record)

@@ -26,7 +26,7 @@ use crate::{
     id::{AddId, Incarnation, NodeId},
     key::{Partition, RecordKey},
     layout::{
-        reap_page::{Goes, ReapPage, Reapable},
+        reap_page::{ReapPage, ReapScope, Reapable},
         view::ViewId,
     },
     message::{Body, Sender},
@@ -349,15 +349,15 @@ impl Run {
             let has_ended = |incarnation| {
                 incarnation != me && !running.values().any(|other| *other == incarnation)
             };
-            let goes = if bucket.is_deleted() {
-                Some((Goes::Whole, None))
+            let scope = if bucket.is_deleted() {
+                Some((ReapScope::Whole, None))
             } else {
-                Goes::of(&object, self.bound, |actor| has_ended(actor.incarnation))
+                ReapScope::of(&object, self.bound, |actor| has_ended(actor.incarnation))
             };
-            let Some((goes, newest)) = goes else { continue };
+            let Some((scope, newest)) = scope else { continue };
             floor = floor.max(newest);
             let digest = object.digest(&place.key);
-            items.push(Reapable { key: place.key.clone(), digest, goes });
+            items.push(Reapable { key: place.key.clone(), digest, scope });
             if items.len() == env.config.reap_page {
                 self.next = Some(place.successor());
                 break;
@@ -414,9 +414,9 @@ fn next_first_owned<S>(env: &Env<'_, S>, from: Partition) -> Option<Partition> {
 fn is_fit<S: Storage>(env: &mut Env<'_, S>, partition: Partition, item: &Reapable) -> bool {
     let key = RecordKey { partition, key: item.key.clone() };
     let Some(bucket) = env.bucket(&key) else { return false };
-    let has_own_actor = match &item.goes {
-        Goes::Whole => false,
-        Goes::Spent(actors) => actors.iter().any(|actor| actor.incarnation == env.incarnation),
+    let has_own_actor = match &item.scope {
+        ReapScope::Whole => false,
+        ReapScope::Spent(actors) => actors.iter().any(|actor| actor.incarnation == env.incarnation),
     };
     if has_own_actor || env.view.partitions().of(&item.key) != partition {
         return false;
@@ -425,7 +425,7 @@ fn is_fit<S: Storage>(env: &mut Env<'_, S>, partition: Partition, item: &Reapabl
         Stored::Absent => !env.owns(&key, bucket),
         Stored::Found(Record { object, damaged: None, .. }) => {
             let is_named = object.digest(&item.key) == item.digest
-                || (env.mutant(Mutant::PruneWhenCovered) && is_covered(&object, &item.goes));
+                || (env.mutant(Mutant::PruneWhenCovered) && is_covered(&object, &item.scope));
             env.owns(&key, bucket) && is_named
         }
         Stored::Found(Record { damaged: Some(_), .. }) | Stored::Damaged => false,
@@ -434,11 +434,11 @@ fn is_fit<S: Storage>(env: &mut Env<'_, S>, partition: Partition, item: &Reapabl
 
 /// Whether the clock of an object has all the entries that are to go. The object may still have an
 /// entry that another copy has replaced.
-fn is_covered(object: &Object, goes: &Goes) -> bool {
+fn is_covered(object: &Object, scope: &ReapScope) -> bool {
     let has = |actor: &Actor| object.seen().dots().iter().any(|dot| dot.actor == *actor);
-    match goes {
-        Goes::Whole => false,
-        Goes::Spent(actors) => actors.iter().all(has),
+    match scope {
+        ReapScope::Whole => false,
+        ReapScope::Spent(actors) => actors.iter().all(has),
     }
 }
 
@@ -463,7 +463,7 @@ pub(crate) fn drop_items<S: Storage>(
         if record.damaged.is_some() || (has_changed && !env.mutant(Mutant::ReapsWhatChanged)) {
             continue;
         }
-        let left = item.goes.leaves(&before, floor);
+        let left = item.scope.leaves(&before, floor);
         freed.add(&item.key, &before, left.as_ref());
         records::write(env, &key, &before, left.map(|object| Record { object, ..record }));
     }

@@ -98,12 +98,12 @@ impl Forwards {
         env.cancel_timer(Timer::Fallback(id));
         env.cancel_timer(Timer::Deadline(id));
         match response {
-            Response::Refused(refusal) if refusal.is_the_nodes() => {
+            Response::Refused(refusal) if refusal.is_node_specific() => {
                 // The network may have delivered the request twice, and this be the answer to the
                 // later one.
                 let operation = &request.operation;
                 let twice = operation.is_repeatable() && !operation.is_read();
-                let reply_to = if twice { reply_to.unsure(need) } else { reply_to };
+                let reply_to = if twice { reply_to.maybe_started(need) } else { reply_to };
                 if !env.config.fallbacks && !operation.is_read() {
                     // Only an owner may carry it out: the client finds another.
                     env.reply(reply_to, &key, response);
@@ -114,7 +114,7 @@ impl Forwards {
             // Here too it may be the answer to the later one: before the floor rose the request was
             // valid.
             Response::Refused(Refusal::TooOld(_)) => {
-                env.reply(reply_to.unsure(need), &key, response);
+                env.reply(reply_to.maybe_started(need), &key, response);
                 None
             }
             Response::Found { .. }
@@ -146,7 +146,7 @@ impl Forwards {
         let Forwarded { reply_to, request, need, .. } = self.remove(id)?;
         env.cancel_timer(Timer::Deadline(id));
         let is_as_new = env.mutant(Mutant::TakenBackIsAsNew);
-        let reply_to = if is_as_new { reply_to } else { reply_to.unsure(need) };
+        let reply_to = if is_as_new { reply_to } else { reply_to.maybe_started(need) };
         Some(TakenBack { caller: Caller { id, reply_to }, request })
     }
 

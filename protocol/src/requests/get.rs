@@ -289,7 +289,7 @@ impl Get {
     }
 
     /// The merged object and the owners that answered with less (paper §5, read repair). Fallbacks
-    /// are never repaired, and a damaged copy is not mended by a single read (W1).
+    /// are never repaired, and a damaged copy is not repaired by a single read (W1).
     pub(crate) fn repair(&self, merging: Merging) -> (Object, Vec<NodeId>) {
         let merged = self.merged(merging);
         let is_stale = |answer: &Answer| match answer {

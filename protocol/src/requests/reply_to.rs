@@ -48,7 +48,7 @@ impl ReplyTo {
     }
 
     /// The same receiver, for a request of quorum `need` that a silent node may have carried out.
-    pub(crate) fn unsure(self, need: u8) -> Self {
+    pub(crate) fn maybe_started(self, need: u8) -> Self {
         Self { started_elsewhere: Some(need), ..self }
     }
 

@@ -285,7 +285,7 @@ impl Refusal {
     }
 
     /// Whether another node may well do what this one refused, before anything was started.
-    pub fn is_the_nodes(self) -> bool {
+    pub fn is_node_specific(self) -> bool {
         // Another node may have heard already that the bucket was opened, or closed.
         let of_view = matches!(self, Self::Closed | Self::OtherRestore);
         of_view

@@ -77,7 +77,7 @@ impl Outcome {
             return self.record_ambiguity(ambiguity, Failure::Unavailable { have, need });
         }
         self.last = Failure::Refused(refusal);
-        (!refusal.is_the_nodes()).then(|| Err(self.give_up()))
+        (!refusal.is_node_specific()).then(|| Err(self.give_up()))
     }
 
     /// Records that the request was not sent. Another node may always be tried.

@@ -416,14 +416,14 @@ fn plan_says_what_moves_and_who_is_short() {
 #[test]
 fn partitions_with_too_few_living_owners_are_counted() {
     let layout = five();
-    assert_eq!(Plan::thin(&layout, &[NodeId(1)]), []);
+    assert_eq!(Plan::below_quorum(&layout, &[NodeId(1)]), []);
     let hit = |p: &Partition| {
         layout.owners(*p).filter(|owner| [NodeId(1), NodeId(3)].contains(owner)).count() == 2
     };
     let both = layout.partitions().iter().filter(hit).count();
     assert!(both > 0);
     assert_eq!(
-        Plan::thin(&layout, &[NodeId(1), NodeId(3)]),
+        Plan::below_quorum(&layout, &[NodeId(1), NodeId(3)]),
         [PartitionCount { n: 3, partitions: both }]
     );
 }

@@ -190,7 +190,7 @@ fn a_dead_owner_blocks_its_removal_until_the_loss_is_accepted() {
         cluster.run(10_000)?;
         assert_eq!(cluster.members(1), set([1, 2, 3]), "the removal waits");
         let preview = cluster.membership(1).preview(&[remove]).expect("it has a view");
-        assert_eq!(preview.thin, [PartitionCount { n: 3, partitions: 4 }]);
+        assert_eq!(preview.below_quorum, [PartitionCount { n: 3, partitions: 4 }]);
         assert!(
             preview.dispositions[0].1.to_string().starts_with("blocked"),
             "{}",

@@ -10,7 +10,7 @@ use cartwheel_protocol::{
         Ballot, Decree, MemberEffect, MemberInput, MemberMessage, Membership, Proposal, Saved, Vote,
     },
     object::Digest,
-    reap_page::{Goes, ReapPage, Reapable, Reaped},
+    reap_page::{ReapPage, ReapScope, Reapable, Reaped},
     view::{Raise, View, ViewId},
 };
 use cartwheel_simulator::scripted::members::{Members, bucket, change, with_seeds};
@@ -22,7 +22,7 @@ const FLOOR: Option<AddId> = Some(AddId(7));
 /// A page with any key: which one does not matter here.
 fn page() -> Arc<ReapPage> {
     let key = Key::new(bucket(2, 2).name, &b"k"[..]);
-    let item = Reapable { key, digest: Digest(1), goes: Goes::Whole };
+    let item = Reapable { key, digest: Digest(1), scope: ReapScope::Whole };
     Arc::new(ReapPage { partition: Partition(0), items: [item].into() })
 }
 

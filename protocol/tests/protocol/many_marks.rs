@@ -1,5 +1,5 @@
-//! Marks of more damaged records than a shard remembers: records that nothing can mend keep no
-//! other record from being mended.
+//! Marks of more damaged records than a shard remembers: records that nothing can repair keep no
+//! other record from being repaired.
 
 use cartwheel_protocol::{
     Config, Effect, Fact, Timer,
@@ -20,7 +20,7 @@ const FEW: usize = 100;
 
 /// Starts two owners and writes all records. The keys are in the order in which a shard scans them.
 fn filled() -> (Replicas, Vec<RecordKey>) {
-    let config = Config { mend_parallel: 256, ..Config::new(ClusterId(7)) };
+    let config = Config { repair_parallel: 256, ..Config::new(ClusterId(7)) };
     let mut cluster = Replicas::new(&Setup { nodes: 2, n: 2, config, ..Setup::default() });
     let mut keys = Vec::new();
     for number in 0..(MANY + FEW) as u128 {
@@ -47,18 +47,18 @@ fn damage_and_restart(cluster: &mut Replicas, all: &[RecordKey], lost: &[RecordK
     cluster.adopt_own(N1);
 }
 
-fn is_mended(cluster: &Replicas, key: &RecordKey) -> bool {
+fn is_repaired(cluster: &Replicas, key: &RecordKey) -> bool {
     matches!(cluster.stored(N1, key), Stored::Found(record) if record.damaged.is_none())
 }
 
-/// Whether a shard has found damage that is mended in a newer view only.
+/// Whether a shard has found damage that is repaired in a newer view only.
 fn wants_newer_view(cluster: &Replicas, effects: &[NodeEffect]) -> bool {
     let found = Effect::Report(Fact::Damaged(cluster.view.id()));
     effects.iter().any(|by| by.effect == found)
 }
 
 /// Fires n1's timer for damage once, and raises the view if n1 wants that.
-fn mend_some(cluster: &mut Replicas) {
+fn repair_some(cluster: &mut Replicas) {
     let mut effects = cluster.fire(N1, Timer::Mend);
     effects.extend(cluster.run_until_idle());
     if wants_newer_view(cluster, &effects) {
@@ -68,39 +68,39 @@ fn mend_some(cluster: &mut Replicas) {
     }
 }
 
-fn mend_all(cluster: &mut Replicas, mendable: &[RecordKey]) {
+fn repair_all(cluster: &mut Replicas, repairable: &[RecordKey]) {
     let mut turns = 0;
-    while !mendable.iter().all(|key| is_mended(cluster, key)) {
+    while !repairable.iter().all(|key| is_repaired(cluster, key)) {
         turns += 1;
-        let left = mendable.iter().filter(|key| !is_mended(cluster, key)).count();
-        assert!(turns < 1_000, "{left} records that can be mended still wait");
-        mend_some(cluster);
+        let left = repairable.iter().filter(|key| !is_repaired(cluster, key)).count();
+        assert!(turns < 1_000, "{left} records that can be repaired still wait");
+        repair_some(cluster);
     }
 }
 
 #[test]
-fn records_that_nothing_can_mend_hold_up_no_other() {
+fn records_that_nothing_can_repair_hold_up_no_other() {
     let (mut cluster, keys) = filled();
-    let (lost, mendable) = keys.split_at(MANY);
+    let (lost, repairable) = keys.split_at(MANY);
     damage_and_restart(&mut cluster, &keys, lost);
-    mend_all(&mut cluster, mendable);
-    assert!(lost.iter().all(|key| !is_mended(&cluster, key)));
+    repair_all(&mut cluster, repairable);
+    assert!(lost.iter().all(|key| !is_repaired(&cluster, key)));
 }
 
 /// Records behind those that wait for good are not passed over because they were asked about last,
 /// and a view that comes while the others have their turn starts nothing again.
 #[test]
-fn records_that_wait_for_a_silent_owner_are_mended_when_it_answers() {
+fn records_that_wait_for_a_silent_owner_are_repaired_when_it_answers() {
     let (mut cluster, keys) = filled();
-    let (mendable, lost) = keys.split_at(MANY - FEW);
+    let (repairable, lost) = keys.split_at(MANY - FEW);
     damage_and_restart(&mut cluster, &keys, lost);
     cluster.set_silent(N2, true);
     for _ in 0..200 {
-        mend_some(&mut cluster);
+        repair_some(&mut cluster);
     }
-    assert!(mendable.iter().all(|key| !is_mended(&cluster, key)), "n2 is down");
+    assert!(repairable.iter().all(|key| !is_repaired(&cluster, key)), "n2 is down");
     cluster.set_silent(N2, false);
     cluster.adopt(N2);
-    mend_all(&mut cluster, mendable);
-    assert!(lost.iter().all(|key| !is_mended(&cluster, key)));
+    repair_all(&mut cluster, repairable);
+    assert!(lost.iter().all(|key| !is_repaired(&cluster, key)));
 }

@@ -16,7 +16,7 @@
 //!   the messages that are in flight now.
 //! * `sync [n1]` makes writes durable and hands the tickets back.
 //! * `settle` delivers and syncs until nothing is left to do.
-//! * `fire n1 fallback|deadline|handoff|mend|reap [r1]` fires a timer that is set.
+//! * `fire n1 fallback|deadline|handoff|repair|reap [r1]` fires a timer that is set.
 //! * `crash n1 [keep=N]` ends a process. `restart n1` starts it with the view that it had, and
 //!   `restart n1 blind` without a view. `view n1` gives it the newest one.
 //! * `layout join=n6 leave=n3 remove=n3 replace=n3/n6 forget=n3 [zone=a] [lost=n3]` has the members

@@ -80,15 +80,15 @@ fn a_mark_is_found_again_by_a_node_that_owns_its_record_again() {
     let mut replica = Replica::new(ME, Incarnation(1), Config::new(ClusterId(7)));
     step(&mut replica, &mut disk, Input::View(first));
     step(&mut replica, &mut disk, Input::Timeout(Timer::Mend));
-    assert_eq!(replica.unmended(), 1, "the mark is found after the start");
+    assert_eq!(replica.unrepaired(), 1, "the mark is found after the start");
     step(&mut replica, &mut disk, Input::View(second));
     step(&mut replica, &mut disk, Input::Timeout(Timer::Mend));
-    assert_eq!(replica.unmended(), 0, "another node's record is not this node's to mend");
+    assert_eq!(replica.unrepaired(), 0, "another node's record is not this node's to repair");
     let is_kept = matches!(disk.get(&record_key), Some(Record { damaged: Some(_), .. }));
     assert!(is_kept, "the mark stays in the record");
 
     step(&mut replica, &mut disk, Input::View(third));
     let request = sloppy(numbered_key(number), Operation::GetLocal);
     let effects = step(&mut replica, &mut disk, Input::Request { number: 1, request });
-    assert_eq!(replica.unmended(), 1, "a read finds the mark again: {effects:?}");
+    assert_eq!(replica.unrepaired(), 1, "a read finds the mark again: {effects:?}");
 }

@@ -105,7 +105,7 @@ impl ChangePreview {
                 loads: loads.collect(),
                 zones_short: short.collect(),
                 orphaned: count(&preview.orphaned, size.n),
-                thin: count(&preview.thin, size.n),
+                thin: count(&preview.below_quorum, size.n),
             }
         });
         Self {

@@ -107,7 +107,8 @@ fn is_unsettled(host: &Host, process: &Process, newest: &View) -> Option<String>
         Some(format!("{name} has requests under way"))
     } else if replicas().any(|replica| replica.catching_up() > 0) {
         Some(format!("{name} catches up"))
-    } else if replicas().any(|replica| replica.unmended() > 0 || replica.is_looking_for_damage()) {
+    } else if replicas().any(|replica| replica.unrepaired() > 0 || replica.is_looking_for_damage())
+    {
         Some(format!("{name} has damaged records, or looks for them"))
     } else if replicas().any(|replica| replica.trees_left() > 0) {
         Some(format!("{name} builds its trees"))

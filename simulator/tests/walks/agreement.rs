@@ -10,7 +10,7 @@ use cartwheel_protocol::{
     layout::Command,
     membership::{Staged, StagedChange},
     object::Digest,
-    reap_page::{Goes, ReapPage, Reapable},
+    reap_page::{ReapPage, ReapScope, Reapable},
     rules::Rules,
 };
 use cartwheel_simulator::scripted::{
@@ -225,7 +225,7 @@ fn find_damage(cluster: &mut Members, node: u64) {
 /// Has a shard of the node ask for a round. Its key does not matter.
 fn want_round(cluster: &mut Members, node: u64) {
     let Some(view) = cluster.view_id(node) else { return };
-    let item = Reapable { key: key("default", "k"), digest: Digest(1), goes: Goes::Whole };
+    let item = Reapable { key: key("default", "k"), digest: Digest(1), scope: ReapScope::Whole };
     let page = ReapPage { partition: Partition(0), items: [item].into() }.into();
     let floor = Some(AddId(cluster.random.below(1_000).into()));
     cluster.report(node, Fact::Reap { view, page, floor });

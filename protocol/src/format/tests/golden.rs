@@ -112,11 +112,7 @@ fn every_variant_has_a_golden_sample() {
     let bodies = || samples::messages().into_iter().map(|(_, message)| message.body);
     assert_all_variants(bodies());
     assert_all_variants(
-        bodies().filter_map(
-            |body| {
-                if let Body::Unseen(unseen) = body { Some(unseen) } else { None }
-            },
-        ),
+        bodies().filter_map(|body| if let Body::Delta(body) = body { Some(body) } else { None }),
     );
     assert_all_variants(bodies().filter_map(|body| {
         if let Body::GetOk { answer, .. } = body { Some(answer) } else { None }

@@ -20,9 +20,9 @@ use super::*;
 use crate::{
     id::{Incarnation, RequestId},
     key::{Key, Partition, RecordKey},
-    layout::reap_page::{Goes, Reapable},
+    layout::reap_page::{ReapScope, Reapable},
     merkle::{Branch, MAX_DEPTH, Sum},
-    message::{Body, Unseen},
+    message::{Body, DeltaBody},
     versions::{delta::Delta, version::VersionVector},
 };
 
@@ -267,13 +267,13 @@ fn invalid_message_is_rejected() {
 
     let items = reapable().iter().rev().cloned().collect();
     assert!(rejected(Body::Reap { floor: None, items }).contains("keys of a reap round"));
-    let goes = Goes::Spent([dot(1, 1, 1).actor; 2].into());
-    let items = [Reapable { goes, ..reapable()[0].clone() }].into();
+    let scope = ReapScope::Spent([dot(1, 1, 1).actor; 2].into());
+    let items = [Reapable { scope, ..reapable()[0].clone() }].into();
     assert!(rejected(Body::Reap { floor: None, items }).contains("actors of a reap round"));
 
     let request = RequestId { coordinator: Incarnation(1), caller: Incarnation(1), number: 1 };
     let delta = Delta { object: cart(), known: [dot(2, 1, 1), dot(1, 1, 1)].into() };
-    assert!(rejected(Unseen::GetOk { request, delta }.into()).contains("dots of a delta"));
+    assert!(rejected(DeltaBody::GetOk { request, delta }.into()).contains("dots of a delta"));
 }
 
 #[test]

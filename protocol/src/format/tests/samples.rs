@@ -7,11 +7,11 @@ use crate::{
     id::{AddId, ClusterId, Incarnation, NodeId, PutId, RequestId},
     key::{Key, Partition},
     layout::{
-        reap_page::{Goes, Reapable},
+        reap_page::{ReapScope, Reapable},
         view::{Raise, ViewId},
     },
     merkle::{Branch, KeptTrees, Sum, Tree, TreeId},
-    message::{Answer, Body, Message, Unseen},
+    message::{Answer, Body, DeltaBody, Message},
     record::{Owed, Record},
     requests::request::{Operation, Refusal, Request, Response},
     versions::{
@@ -183,10 +183,10 @@ pub(super) fn messages() -> Vec<(&'static str, Message)> {
 /// The keys that a reap round names.
 pub(super) fn reapable() -> Arc<[Reapable]> {
     let actor = |incarnation| dot(incarnation, 300, 1).actor;
-    let spent = Goes::Spent([actor(5), actor(u64::MAX)].into());
+    let spent = ReapScope::Spent([actor(5), actor(u64::MAX)].into());
     let item =
-        |name, goes| Reapable { key: key("carts", name), digest: Digest(u128::MAX / 5), goes };
-    [item("alice", Goes::Whole), item("bob", spent)].into()
+        |name, scope| Reapable { key: key("carts", name), digest: Digest(u128::MAX / 5), scope };
+    [item("alice", ReapScope::Whole), item("bob", spent)].into()
 }
 
 /// The messages of a reap round.
@@ -238,13 +238,13 @@ fn deltas() -> Vec<(&'static str, Body)> {
     let seen = VersionVector::from_dots([dot(1, 1, 3)]);
     let delta = Delta::new(&siblings(), &seen);
     let deltas = [
-        ("get unseen", Unseen::Get { request, key: key.clone(), seen }),
-        ("get unseen ok", Unseen::GetOk { request, delta: delta.clone() }),
-        ("put unseen", Unseen::Put { request, slot, key: key.clone(), delta: delta.clone() }),
-        ("put lacks", Unseen::PutLacks { request, slot }),
-        ("repair unseen", Unseen::Repair { key, delta }),
+        ("get unseen", DeltaBody::Get { request, key: key.clone(), seen }),
+        ("get unseen ok", DeltaBody::GetOk { request, delta: delta.clone() }),
+        ("put unseen", DeltaBody::Put { request, slot, key: key.clone(), delta: delta.clone() }),
+        ("put lacks", DeltaBody::PutLacks { request, slot }),
+        ("repair unseen", DeltaBody::Repair { key, delta }),
     ];
-    deltas.map(|(name, unseen)| (name, unseen.into())).into()
+    deltas.map(|(name, body)| (name, body.into())).into()
 }
 
 pub(super) fn trees() -> KeptTrees {

@@ -14,11 +14,11 @@ use crate::{
     id::{AddId, ClusterId, Incarnation, NodeId, PutId, RequestId},
     key::{Key, Partition, RecordKey},
     layout::{
-        reap_page::{Goes, Reapable},
+        reap_page::{ReapScope, Reapable},
         view::{Raise, ViewId},
     },
     merkle::{Branch, MAX_DEPTH, Sum},
-    message::{Answer, Body, Message, Unseen},
+    message::{Answer, Body, DeltaBody, Message},
     record::{Owed, Record},
     requests::request::{Operation, Request, Response},
     versions::{
@@ -35,11 +35,11 @@ fn any_round() -> impl Strategy<Value = Body> {
     let actors = vec_of(any_actor(), 0..4).prop_map(|mut actors| {
         actors.sort_unstable();
         actors.dedup();
-        Goes::Spent(actors.into())
+        ReapScope::Spent(actors.into())
     });
-    let goes = prop_oneof![Just(Goes::Whole), actors];
-    let item = (any_key(), any::<u128>().prop_map(Digest), goes);
-    let items = vec_of(item.prop_map(|(key, digest, goes)| Reapable { key, digest, goes }), 0..4);
+    let scope = prop_oneof![Just(ReapScope::Whole), actors];
+    let item = (any_key(), any::<u128>().prop_map(Digest), scope);
+    let items = vec_of(item.prop_map(|(key, digest, scope)| Reapable { key, digest, scope }), 0..4);
     prop_oneof![
         Just(Body::Judge),
         Just(Body::Outdated),
@@ -282,13 +282,13 @@ pub(super) fn any_delta() -> impl Strategy<Value = Body> {
     let slot = NodeId(u64::MAX);
     (any_key(), any_object(), any_seen(), 0..5).prop_map(move |(key, object, seen, kind)| {
         let delta = Delta::new(&object, &seen);
-        let unseen = match kind {
-            0 => Unseen::Get { request, key, seen },
-            1 => Unseen::GetOk { request, delta },
-            2 => Unseen::Put { request, slot, key, delta },
-            3 => Unseen::PutLacks { request, slot },
-            _ => Unseen::Repair { key, delta },
+        let body = match kind {
+            0 => DeltaBody::Get { request, key, seen },
+            1 => DeltaBody::GetOk { request, delta },
+            2 => DeltaBody::Put { request, slot, key, delta },
+            3 => DeltaBody::PutLacks { request, slot },
+            _ => DeltaBody::Repair { key, delta },
         };
-        unseen.into()
+        body.into()
     })
 }

@@ -120,7 +120,7 @@ impl Seats {
 
     fn best_for(&self, partition: u32, rank: usize, level: usize) -> Option<u16> {
         let mut best: Option<(u16, _)> = None;
-        let detail = |node| (self.acquaintance(partition, rank, node), self.tie(partition, node));
+        let detail = |node| (self.co_ownership(partition, rank, node), self.tie(partition, node));
         for node in 0..self.node_count() as u16 {
             let want = self.want(level, node);
             if best.as_ref().is_some_and(|(_, most)| *most < want) {
@@ -246,7 +246,7 @@ impl Seats {
         let helps = |other: &usize| *other > level || self.is_short(*other, taker);
         let others = (0..self.levels.len()).filter(|&other| other != level).filter(helps);
         let rank = self.rank_of(partition, donor).unwrap_or(0);
-        let known = |node| i64::from(self.acquaintance(partition, rank, node));
+        let known = |node| i64::from(self.co_ownership(partition, rank, node));
         (is_new, others.map(easiest).sum(), known(taker) - known(donor))
     }
 
@@ -402,7 +402,7 @@ impl Seats {
     fn is_over(&self, level: usize, node: u16) -> bool {
         let load = self.levels[level].loads[usize::from(node)];
         load > self.levels[level].most[usize::from(node)]
-            && (self.may_even_out(level) || load > self.bearable(level, node))
+            && (self.may_even_out(level) || load > self.max_load(level, node))
     }
 
     fn has_room(&self, level: usize, node: u16) -> bool {

@@ -56,9 +56,9 @@ impl Layout {
     /// `n` owners of some partition, for an `n` in use, would span fewer zones than both `n` and
     /// the zones of this layout, or fewer than a bucket with spread `zone` has to write to (rule
     /// L0). Which nodes are dead is not known here: whether partitions have enough living owners,
-    /// [`Plan::thin`] tells.
+    /// [`Plan::below_quorum`] tells.
     ///
-    /// [`Plan::thin`]: crate::layout::Plan::thin
+    /// [`Plan::below_quorum`]: crate::layout::Plan::below_quorum
     pub fn step(&self, commands: &[Command], accept_loss: bool) -> Result<Self, LayoutError> {
         let mut draft = Draft::of(self);
         for command in commands {
@@ -70,7 +70,7 @@ impl Layout {
     /// Refuses a layout whose owners span fewer zones than the members of `before` lie in, or than
     /// a bucket with spread `zone` needs. A bucket that was short of zones before and is no shorter
     /// now is no reason to refuse: otherwise an accepted loss would hold up every later command,
-    /// those that mend it included.
+    /// those that repair it included.
     pub(crate) fn check_zones(&self, before: &Self) -> Result<(), LayoutError> {
         for n in self.sizes() {
             let spans = || self.partitions.iter().map(|partition| self.zones_spanned(partition, n));

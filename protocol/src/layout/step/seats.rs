@@ -173,7 +173,7 @@ impl Seats {
 
     /// The number of circles that a node shares with the other owners whom it would meet at this
     /// rank. The fewer the better: the work of a dead node is then spread over many.
-    pub(super) fn acquaintance(&self, partition: u32, rank: usize, node: u16) -> u32 {
+    pub(super) fn co_ownership(&self, partition: u32, rank: usize, node: u16) -> u32 {
         if rank >= self.circle {
             return 0;
         }
@@ -235,9 +235,9 @@ impl Seats {
         let seat = self.rank_of(partition, node);
         let start = partition as usize * self.width;
         if rank < self.circle && seat.is_none_or(|seat| seat >= self.circle) {
-            self.acquaint(partition, holder, -1);
+            self.update_co_ownership(partition, holder, -1);
             self.rows[start + rank] = node;
-            self.acquaint(partition, node, 1);
+            self.update_co_ownership(partition, node, 1);
         }
         self.rows[start + rank] = node;
         if let Some(seat) = seat {
@@ -260,7 +260,7 @@ impl Seats {
         self.rows.swap(start + rank, start + other);
     }
 
-    fn acquaint(&mut self, partition: u32, node: u16, change: i32) {
+    fn update_co_ownership(&mut self, partition: u32, node: u16, change: i32) {
         if node == VACANT {
             return;
         }
@@ -301,7 +301,7 @@ impl Seats {
 
     /// The number of slots that a node may be left with at a level: its share rounded up, or a
     /// little more than its share (a fifth more where weights differ over several zones).
-    pub(super) fn bearable(&self, level: usize, node: u16) -> u32 {
+    pub(super) fn max_load(&self, level: usize, node: u16) -> u32 {
         let percent = if self.is_uneven { 120 } else { 104 };
         let level = &self.levels[level];
         let node = usize::from(node);

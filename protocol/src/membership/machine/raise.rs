@@ -1,10 +1,10 @@
 //! Raises of a view: the same layouts go on under the next number, without a decree.
 //!
 //! A node that goes by the raised view has heard of it after it was raised. That is what the
-//! mending of damaged records waits for (W1): an answer from such a node was given after the damage
-//! was found. Raising settles nothing, so one node does it alone; two that raise at once make two
-//! views, and all nodes come to go by the newer one. A node raises once a period at most, for all
-//! of its shards that wait.
+//! repairing of damaged records waits for (W1): an answer from such a node was given after the
+//! damage was found. Raising settles nothing, so one node does it alone; two that raise at once
+//! make two views, and all nodes come to go by the newer one. A node raises once a period at most,
+//! for all of its shards that wait.
 //!
 //! A reap round (T1) begins with a raised view too, one that names a page. It leaves behind a fence
 //! and a floor, which every later view must carry. The next decree is made of a view of this era

@@ -101,9 +101,9 @@ impl Membership {
     }
 
     /// Stages that the node whose place this one took is forgotten, since it cannot drain: it had
-    /// this node's name and address and is silent, so its disk is lost. What it held is mended once
-    /// this node has caught up, which it must before it is a member alone, and has compared all its
-    /// trees with all other owners since.
+    /// this node's name and address and is silent, so its disk is lost. What it held is repaired
+    /// once this node has caught up, which it must before it is a member alone, and has compared
+    /// all its trees with all other owners since.
     pub(super) fn stage_forget_of_predecessor(&mut self) {
         let Some(view) = self.view.clone().filter(|view| view.next().is_none()) else { return };
         let compared = self.shards.iter().map(|shard| shard.compared_all).min().flatten();

@@ -22,7 +22,7 @@ pub(super) struct Pair {
 /// A comparison of keys whose next page did not come: the next exchange of the pair goes on there.
 /// One that began anew might never get through many pages where some are late.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
-pub(super) struct LeftOff {
+pub(super) struct ResumePoint {
     pub(super) pair: Pair,
     pub(super) after: Key,
     pub(super) found: u32,

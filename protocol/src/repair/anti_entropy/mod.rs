@@ -35,7 +35,7 @@ use crate::{
     records::{self, Merged},
     repair::{
         anti_entropy::{
-            exchange::{ComparedPairs, Exchange, LeftOff, Pair, Stage},
+            exchange::{ComparedPairs, Exchange, Pair, ResumePoint, Stage},
             leaves::Leaves,
         },
         pages::{self, KeyPage, KeyPageReply, PartitionPage},
@@ -57,7 +57,7 @@ pub(crate) struct AntiEntropy {
     /// The tree that is descended.
     open: Option<Exchange>,
     /// The comparison of keys that was given up last.
-    left_off: Option<LeftOff>,
+    resume: Option<ResumePoint>,
     /// Pages of objects in a row that came too late or never.
     late: u8,
     compared: ComparedPairs,
@@ -77,8 +77,8 @@ impl AntiEntropy {
             && self.asked.is_empty()
             && self.differing.is_empty();
         let open = self.open.take().filter(|_| is_raised).and_then(Exchange::asking_again);
-        let left_off = self.left_off.take().filter(|_| is_raised);
-        *self = Self { last: self.last, open, left_off, ..Self::default() };
+        let resume = self.resume.take().filter(|_| is_raised);
+        *self = Self { last: self.last, open, resume, ..Self::default() };
         let every_ms = env.config.anti_entropy_every_ms;
         if every_ms > 0 && !(is_raised && rests) {
             env.pause(Timer::AntiEntropy, every_ms);
@@ -96,8 +96,8 @@ impl AntiEntropy {
             return self.send_keys(env, leaves, after);
         }
         if let Some(Exchange { pair, found, stage: Stage::Keys { after, .. }, .. }) = &self.open {
-            let left_off = |after| LeftOff { pair: *pair, after, found: *found };
-            self.left_off = after.clone().map(left_off);
+            let resume = |after| ResumePoint { pair: *pair, after, found: *found };
+            self.resume = after.clone().map(resume);
             self.late = env.config.anti_entropy_doublings.min(self.late + 1);
         }
         let silent = core::mem::take(&mut self.asked).into_keys();
@@ -253,9 +253,9 @@ impl AntiEntropy {
             if depth + 1 == full { leaves.extend(differs) } else { deeper.extend(differs) }
         }
         if deeper.is_empty() {
-            let left_off = self.left_off.take_if(|left_off| left_off.pair == pair);
-            exchange.found = left_off.as_ref().map_or(0, |left_off| left_off.found);
-            return self.send_keys(env, leaves.into(), left_off.map(|left_off| left_off.after));
+            let resume = self.resume.take_if(|resume| resume.pair == pair);
+            exchange.found = resume.as_ref().map_or(0, |resume| resume.found);
+            return self.send_keys(env, leaves.into(), resume.map(|resume| resume.after));
         }
         let sums: Arc<[_]> =
             deeper.iter().map(|branch| (*branch, tree.sum(*branch, full))).collect();

@@ -1,16 +1,16 @@
 //! Accepting the loss of a single record (rule W1).
 //!
-//! A record that more owners have lost than leave enough to mend it from stays marked: strict reads
-//! of it are answered *unavailable* for good. An operator may end that at one owner, who gives up
-//! what only damaged copies held. That owner asks all other owners in the present layout and waits
-//! until each has told what it holds, or that its own copy is damaged too, in a view newer than the
-//! one in which the damage was found here, as when a record is mended. So all that is left anywhere
-//! is in its record when the mark goes, and no write is acknowledged later that counted what the
-//! damaged copy had answered before. The other owners mend theirs from it.
+//! A record that more owners have lost than leave enough to repair it from stays marked: strict
+//! reads of it are answered *unavailable* for good. An operator may end that at one owner, who
+//! gives up what only damaged copies held. That owner asks all other owners in the present layout
+//! and waits until each has told what it holds, or that its own copy is damaged too, in a view
+//! newer than the one in which the damage was found here, as when a record is repaired. So all that
+//! is left anywhere is in its record when the mark goes, and no write is acknowledged later that
+//! counted what the damaged copy had answered before. The other owners repair theirs from it.
 //!
 //! While an owner is silent nothing is given up: it may hold what all others have lost. One that is
 //! lost for good is replaced first, or named as lost in the change that takes it out (L3). When
-//! enough owners turn out to hold the record, it is mended, and there is no loss to accept.
+//! enough owners turn out to hold the record, it is repaired, and there is no loss to accept.
 
 use alloc::vec::Vec;
 

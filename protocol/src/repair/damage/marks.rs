@@ -5,7 +5,7 @@
 //! through all records and remembers the marks that it meets; those of each page are asked about at
 //! once. When it ends, or the table is full, the marks are asked about in turn, one after the
 //! other, as often as it takes. A search that waits for room goes on when every mark has had its
-//! turn: those that are still not mended may wait for good, and make room; another search finds
+//! turn: those that are still not repaired may wait for good, and make room; another search finds
 //! them again.
 
 use alloc::{collections::BTreeMap, vec::Vec};
@@ -114,7 +114,7 @@ impl Marks {
         Some(merged.len())
     }
 
-    /// Notes that a mark can only be mended in a newer view.
+    /// Notes that a mark can only be repaired in a newer view.
     pub(crate) fn want_view(&mut self) {
         self.wants_view = true;
     }

@@ -1,17 +1,17 @@
-//! Damaged records: how a marked record is mended from other owners (rule W1).
+//! Damaged records: how a marked record is repaired from other owners (rule W1).
 //!
 //! Whoever reads a record whose checksum fails puts a mark in its place, in the same step
 //! (`records.rs`): a record that holds nothing and says in which view the damage was found. While
 //! it is marked, a record answers readers and pages with an error. What it takes meanwhile is
 //! merged into it and acknowledged as ever.
 //!
-//! A mark asks for a newer view. In that view the record is mended by merging the copies of enough
-//! other undamaged owners in the present layout, as they answer in such a view too, that every
-//! strict write which counted the damaged copy is among them. Were answers of the view in which the
-//! damage was found enough, a write could be acknowledged afterwards with what the damaged copy had
-//! answered before, and no owner that was merged from would hold it. For the same reason a strict
-//! write counts answers of exactly its view. Where nobody else owns the key nothing can mend it: it
-//! answers an error until its loss is accepted ([`accept_loss`]).
+//! A mark asks for a newer view. In that view the record is repaired by merging the copies of
+//! enough other undamaged owners in the present layout, as they answer in such a view too, that
+//! every strict write which counted the damaged copy is among them. Were answers of the view in
+//! which the damage was found enough, a write could be acknowledged afterwards with what the
+//! damaged copy had answered before, and no owner that was merged from would hold it. For the same
+//! reason a strict write counts answers of exactly its view. Where nobody else owns the key nothing
+//! can repair it: it answers an error until its loss is accepted ([`accept_loss`]).
 //!
 //! An owner that the operator has named as lost in the change under way (L3) never counts here
 //! either, and is not waited for: where so many are named that no quorum is left, all the others
@@ -20,7 +20,7 @@
 //! for the dead one.
 //!
 //! Marks are found by whatever reads a record, and by a search through all records after a start,
-//! in pages. A bounded number is asked about at a time, again and again until each is mended
+//! in pages. A bounded number is asked about at a time, again and again until each is repaired
 //! ([`marks`]).
 
 pub(crate) mod accept_loss;
@@ -47,7 +47,7 @@ use crate::{
 /// The pause between two pages of a search, in milliseconds: foreground requests come in between.
 const PAGE_GAP_MS: u32 = 5;
 
-/// A marked record and what mends it.
+/// A marked record and what repairs it.
 pub(crate) struct Marked<'a> {
     pub(crate) record: Record,
     /// The view in which the damage was found.
@@ -59,8 +59,8 @@ pub(crate) struct Marked<'a> {
     need: usize,
 }
 
-/// Asks about marks anew in a new view, in which they may be mended. After a start all records are
-/// searched.
+/// Asks about marks anew in a new view, in which they may be repaired. After a start all records
+/// are searched.
 pub(crate) fn adopt<S: Storage>(env: &mut Env<'_, S>, is_first: bool) {
     if is_first {
         env.marks.search();
@@ -73,21 +73,21 @@ pub(crate) fn adopt<S: Storage>(env: &mut Env<'_, S>, is_first: bool) {
     }
     if env.marks.has_more() || env.marks.len() > 0 {
         env.marks.disarm_timer();
-        records::schedule_mending(env, 0);
+        records::schedule_repair(env, 0);
     }
 }
 
 /// Searches a page of records, and asks about some of the marks.
-pub(crate) fn mend_some<S: Storage>(env: &mut Env<'_, S>) {
+pub(crate) fn repair_some<S: Storage>(env: &mut Env<'_, S>) {
     env.marks.disarm_timer();
     search_page(env);
     let was_searching = env.marks.is_searching();
-    let mut marks = env.marks.take_turn(env.config.mend_parallel, env.config.max_marks);
+    let mut marks = env.marks.take_turn(env.config.repair_parallel, env.config.max_marks);
     if env.marks.is_searching() && !was_searching {
-        // Others that read a record which cannot be mended remember its mark again. The room that
+        // Others that read a record which cannot be repaired remember its mark again. The room that
         // was made is for the marks that the search meets.
         search_page(env);
-        marks = env.marks.take_turn(env.config.mend_parallel, env.config.max_marks);
+        marks = env.marks.take_turn(env.config.repair_parallel, env.config.max_marks);
     }
     // The pages of a search come soon after each other.
     if !env.marks.is_searching() {
@@ -101,7 +101,7 @@ pub(crate) fn mend_some<S: Storage>(env: &mut Env<'_, S>) {
         env.marks.arm_timer();
         env.pause(Timer::Mend, PAGE_GAP_MS);
     } else if again || env.marks.has_more() {
-        records::schedule_mending(env, env.config.mend_retry_ms);
+        records::schedule_repair(env, env.config.repair_retry_ms);
     }
 }
 
@@ -125,7 +125,7 @@ fn search_page<S: Storage>(env: &mut Env<'_, S>) {
         let stored = records::inspect(env, &key, stored);
         let is_marked = matches!(&stored, Stored::Found(record) if record.damaged.is_some());
         // The search goes on with the first mark that there was no room for, and not after its
-        // page: marks that cannot be mended would keep the others of that page from their turn.
+        // page: marks that cannot be repaired would keep the others of that page from their turn.
         if is_marked && env.marks.is_full(max) && !env.marks.contains(&key) {
             next = Some(key);
             break;
@@ -134,7 +134,7 @@ fn search_page<S: Storage>(env: &mut Env<'_, S>) {
     env.marks.end_page(next, max);
 }
 
-/// A record if it is marked, and what mends it. A mark that is gone is forgotten.
+/// A record if it is marked, and what repairs it. A mark that is gone is forgotten.
 pub(crate) fn marked<'a, S: Storage>(env: &mut Env<'a, S>, key: &RecordKey) -> Option<Marked<'a>> {
     let stored = records::read(env, key);
     let bucket = env.bucket(key).filter(|bucket| env.owns(key, bucket));
@@ -195,11 +195,11 @@ pub(crate) fn merge_copy<S: Storage>(
     env.marks.remember(key, env.loss_requests.awaits(key), env.config.max_marks);
     let Some(merged) = env.marks.add_merged(key, from.node) else { return };
     let need = if env.mutant(Mutant::MendFromOne) { need.min(1) } else { need };
-    let is_mended = merged >= need;
+    let is_repaired = merged >= need;
     let before = record.object.clone();
     let object = before.merge(&copy, env.merging(bucket));
-    let damaged = record.damaged.filter(|_| !is_mended);
-    if is_mended {
+    let damaged = record.damaged.filter(|_| !is_repaired);
+    if is_repaired {
         env.marks.forget(key);
     }
     records::write(env, key, &before, Some(Record { object, damaged, ..record }));

@@ -6,7 +6,7 @@ use crate::{
     bucket::Bucket,
     env::Env,
     id::{NodeId, RequestId},
-    message::{Body, Unseen},
+    message::{Body, DeltaBody},
     record::Storage,
     records,
     requests::{get::Get, put::Put},
@@ -93,7 +93,7 @@ pub(super) fn send_get<S: Storage>(env: &mut Env<'_, S>, to: NodeId, id: Request
     let request = id;
     let key = get.key.key.clone();
     let body = if get.bytes() >= env.config.large_object_bytes {
-        Unseen::Get { request, key, seen: get.seen() }.into()
+        DeltaBody::Get { request, key, seen: get.seen() }.into()
     } else {
         Body::Get { request, key }
     };
@@ -113,7 +113,7 @@ pub(super) fn send_put<S: Storage>(
         return send_whole(env, to, slot, request, put);
     };
     let key = put.key.key.clone();
-    env.send(to, put.key.partition, Unseen::Put { request, slot, key, delta }.into());
+    env.send(to, put.key.partition, DeltaBody::Put { request, slot, key, delta }.into());
 }
 
 /// Sends the whole object of a put.
@@ -139,7 +139,7 @@ pub(super) fn repair_stale_owners<S: Storage>(env: &mut Env<'_, S>, get: &Get, b
             let key = get.key.key.clone();
             let is_large = merged.size_hint() >= env.config.large_object_bytes;
             let body = match get.seen_by(owner).filter(|_| is_large) {
-                Some(seen) => Unseen::Repair { key, delta: Delta::new(&merged, seen) }.into(),
+                Some(seen) => DeltaBody::Repair { key, delta: Delta::new(&merged, seen) }.into(),
                 None => Body::Repair { key, object: merged.clone() },
             };
             env.send(owner, get.key.partition, body);

@@ -207,7 +207,7 @@ impl InFlight {
     }
 
     /// Counts a peer's answer to a get that told what the coordinator has seen.
-    pub(crate) fn get_unseen_ok<S: Storage>(
+    pub(crate) fn get_delta_ok<S: Storage>(
         &mut self,
         env: &mut Env<'_, S>,
         from: Sender,
@@ -474,7 +474,7 @@ fn count_own_copy_when_durable<S: Storage>(
 }
 
 /// Merges the object into the coordinator's own copy again after a view change, as every owner
-/// does: what it wrote before may have been damaged since, and the record mended from others that
+/// does: what it wrote before may have been damaged since, and the record repaired from others that
 /// never heard of the write (W1). In a strict write the copy of a coordinator that is no owner does
 /// not count.
 fn merge_again<S: Storage>(env: &mut Env<'_, S>, put: &Put, bucket: &Bucket) -> Merged {
