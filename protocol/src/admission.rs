@@ -1,4 +1,4 @@
-//! Admission of messages: which messages of peers are handled at all.
+//! Message admission: filters the peer messages that a replica handles.
 
 use crate::{
     env::Env,

@@ -1,4 +1,4 @@
-//! Buckets: namespaces that fix how their keys are replicated and what they hold.
+//! Buckets: namespaces that set the replication factor, quorums and data type of their keys.
 
 use alloc::{sync::Arc, vec::Vec};
 use core::{fmt, num::NonZeroU32};

@@ -1,4 +1,4 @@
-//! Concerns: where a replica's step hands a request or a message on. This file only routes.
+//! Dispatch: routes each request and message of a step to the module that handles it.
 
 use crate::{
     admission,

@@ -1,4 +1,4 @@
-//! The environment of one step: what every concern of a replica is handed beside its own table.
+//! The environment of one step: the view, storage and effect list that every handler receives.
 
 use crate::{
     bucket::Bucket,

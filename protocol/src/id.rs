@@ -1,5 +1,4 @@
-//! Names of nodes, runs, requests and writes: newtypes, so that no two kinds of number are mixed
-//! up.
+//! Identifiers of nodes, process runs, requests and writes.
 
 use alloc::sync::Arc;
 use core::fmt;

@@ -1,4 +1,5 @@
-//! The protocol core of Cartwheel: a Dynamo-style, always-writable key-value store as pure code.
+//! The protocol core of Cartwheel: an always-writable, eventually consistent key-value store in the
+//! style of Dynamo, as pure code.
 //!
 //! This is the essay to read before the code. It explains Dynamo (DeCandia et al., *Dynamo:
 //! Amazon's Highly Available Key-value Store*, SOSP 2007) as it is built here, and says where it
@@ -8,11 +9,11 @@
 //! # The promise
 //!
 //! A shopping cart must take an addition whatever is broken, and an addition that was acknowledged
-//! must never be lost. Both together rule out waiting for a majority, and so rule out agreement:
-//! two halves of a partitioned cluster both go on writing the same cart. What is left is to *keep
-//! everything* that was written and to merge it later, in such a way that no order of messages,
-//! crashes and retries can make a merge forget. Nearly all rules below exist because some plausible
-//! shortcut forgets.
+//! must never be lost. Both together rule out waiting for a majority, and so rule out consensus:
+//! two halves of a partitioned cluster both go on writing the same cart. What is left is *eventual
+//! consistency*: to *keep everything* that was written and to merge it later, in such a way that no
+//! order of messages, crashes and retries can make a merge forget. Nearly all rules below exist
+//! because some plausible shortcut forgets.
 //!
 //! # No I/O, no clock, no threads, no randomness
 //!
@@ -36,11 +37,12 @@
 //!
 //! # Where a key lives
 //!
-//! A key hashes into one of Q fixed [`key::Partition`]s (the paper's strategy 3, §6.2). A
-//! [`layout::Layout`] names an ordered list of owners for each partition; the first n of a bucket
-//! hold the key. They are the head of the *preference list* (§4.3); all other members follow as
-//! *fallbacks*, in an order that differs from partition to partition, so that the load of a dead
-//! node spreads. A layout is not computed from the member set: it is a step from the layout before,
+//! By consistent hashing a key maps to one of Q fixed [`key::Partition`]s (the paper's strategy 3,
+//! §6.2). A [`layout::Layout`] names an ordered list of *owners* (primary replicas) for each
+//! partition; the first n hold the key, where n is the bucket's replication factor. They are the
+//! head of the *preference list* (§4.3); all other members follow as *fallbacks* (fallback
+//! replicas), in an order that differs from partition to partition, so that the load of a dead node
+//! spreads. A layout is not computed from the member set: it is a step from the layout before,
 //! which moves as little as possible. Each replica has adopted a [`view::View`], whose number every
 //! message carries: a layout, or two while the cluster changes.
 //!
@@ -75,8 +77,8 @@
 //!
 //! Any node takes any request. One that owns the key *coordinates* it: in one atomic step it reads
 //! its own record, applies the operation under a fresh *dot*, writes the record, and sends the
-//! **whole merged object** to the other owners (V3). The write succeeds when w *slots* hold it
-//! durably.
+//! **whole merged object** to the other owners (V3). The write succeeds when w *slots* (the write
+//! quorum) hold it durably.
 //!
 //! A key has one slot for each owner. The slot is filled by its owner or, if that one is suspected
 //! or silent, by a fallback: a *sloppy quorum* (§4.6). It is filled once, and all slots by
@@ -90,11 +92,11 @@
 //!
 //! # Versions
 //!
-//! A *dot* names one write: (actor, counter). A *version vector* says for each actor up to which
-//! counter writes were seen; it has no gaps (V2). An [`object::Object`] is `seen`, the live entries
-//! by dot and, for carts, the add_ids that were cancelled. [`object::Object::merge`] keeps an entry
-//! if both copies hold it, or if one holds it and the other has not seen it. What one has seen and
-//! no longer holds was replaced or removed there.
+//! A *dot* names one write: (actor, counter). A *version vector* (the paper's vector clock) says
+//! for each actor up to which counter writes were seen; it has no gaps (V2). An [`object::Object`]
+//! is `seen`, the live entries by dot and, for carts, the add_ids that were cancelled.
+//! [`object::Object::merge`] keeps an entry if both copies hold it, or if one holds it and the
+//! other has not seen it. What one has seen and no longer holds was replaced or removed there.
 //!
 //! **When exactly does one version cover another?** A vector covers another if all its counters are
 //! at least as high; it *descends* from it if, besides, one is higher. If neither covers the other
@@ -116,20 +118,21 @@
 //! A register's values are opaque; concurrent puts become siblings and the client resolves them
 //! (§4.4). The paper's carts are such registers, which is why "deleted items may resurface". Here a
 //! cart is a kind of its own: each addition carries a client-made add_id, the same in every retry,
-//! and a removal names the add_ids that the client saw. So a retry adds nothing twice, a removal
-//! works on any copy, even one that has not got the addition yet, and it never touches an addition
-//! that its client did not see (C1). A cart never joins a client's context into `seen`: at a copy
-//! that lacks an entry this would delete it everywhere.
+//! and a removal names the add_ids that the client saw. So a cart is a CRDT, an observed-remove
+//! set: a retry is idempotent, a removal works on any copy, even one that has not got the addition
+//! yet, and it never touches an addition that its client did not see (C1). A cart never joins a
+//! client's context into `seen`: at a copy that lacks an entry this would delete it everywhere.
 //!
 //! # Reading
 //!
-//! The coordinator asks all owners, answers at r, merges what came, and afterwards repairs the
-//! owners that answered with less (*read repair*, §5). A strict read counts owners only: a
-//! fallback's "not found" is no evidence of absence (Q2). With Rs + Ws > n a strict read sees every
-//! strict write acknowledged before it began. Most reads of a real node ask only r owners at first
-//! ([`Config::read_all_one_in`]), which to the protocol is the same as slow questions to the rest.
+//! The coordinator asks all owners, answers at r (the read quorum), merges what came, and
+//! afterwards repairs the owners that answered with less (*read repair*, §5). A strict read counts
+//! owners only: a fallback's "not found" is no evidence of absence (Q2). With Rs + Ws > n a strict
+//! read sees every strict write acknowledged before it began. Most reads of a real node ask only r
+//! owners at first ([`Config::read_all_one_in`]), which to the protocol is the same as slow
+//! questions to the rest.
 //!
-//! # Hints
+//! # Hinted handoff
 //!
 //! A record that a node holds without owning the key is *owed* to owners, which the node notes in
 //! the step that writes it. Such a record is a *hint* (§4.6). It is handed over until the owner's
@@ -142,30 +145,30 @@
 //! others are at owners, or are hints themselves. Nothing replaces the lost copy at once; read
 //! repair and anti-entropy bring it back to its owner.
 //!
-//! # Damaged records
+//! # Corrupt records
 //!
 //! A record whose checksum fails is not "not found". It is marked, answers readers with an error,
 //! takes writes beside its mark, and is repaired from other owners once the view has been raised:
 //! the same layouts under a new number, in which the other owners must answer (W1). Nothing in the
 //! paper corresponds to it.
 //!
-//! # Tombstones and old clock entries
+//! # Garbage collection of tombstones and vector-clock entries
 //!
 //! A deleted value leaves its version vector behind, a cancelled addition its id, and every run of
-//! a node that ever coordinated a key an entry in its clock. They hide what may still be somewhere:
-//! in a hint, in a message, in the memory of a read. So they are kept until a *reap round* has made
-//! certain that it is nowhere: in the step in which a node adopts a raised view it forgets the
-//! objects that it holds in memory, and tells whether it stores exactly the tombstone or nothing;
-//! from then on it refuses objects that were sent in an older view (T1).
+//! a node that ever coordinated a key an entry in its vector clock. They hide what may still be
+//! somewhere: in a hint, in a message, in the memory of a read. So they are kept until a *reap
+//! round* has made certain that it is nowhere: in the step in which a node adopts a raised view it
+//! forgets the objects that it holds in memory, and tells whether it stores exactly the tombstone
+//! or nothing; from then on it refuses objects that were sent in an older view (T1).
 //!
 //! # Forwarding
 //!
 //! A node that owns no copy passes the request on to an owner, once. A cart operation may be
-//! carried out anywhere any number of times, its ids make it count once. A register put may not: if
+//! carried out anywhere any number of times: its ids make it idempotent. A register put may not: if
 //! the forwarder coordinated it again after a silence, a second dot of the same put could bring
 //! back what a later put had replaced. So its silence is an *unknown outcome* (F1).
 //!
-//! # Comparing trees
+//! # Anti-entropy
 //!
 //! What no read and no hint brings together, anti-entropy does (§4.7): owners compare Merkle trees
 //! over a partition's keys, descend to where they differ, and merge. Every write goes through one
@@ -189,19 +192,19 @@
 //! bounded in records and in bytes, with a pause in between that grows with what was moved. The
 //! core knows no time, so it cannot see that requests suffer: it marks those pauses
 //! ([`Effect::SetTimer`]) and the messages that ask for a page ([`Priority::Page`]), and the
-//! driver's controller makes both wait (§6.5). To the protocol that is nothing but a slow timer and
-//! a slow network.
+//! driver's controller delays both (admission control, §6.5). To the protocol that is nothing but a
+//! slow timer and a slow network.
 //!
 //! # Caveats: where this departs from the paper
 //!
-//! * §4.4: clocks are truncated to ten entries there. Dropping an entry brings back what was
+//! * §4.4: vector clocks are truncated to ten entries there. Dropping an entry brings back what was
 //!   replaced, so they go in reap rounds only; [`Config::clock_entries`] truncates as the paper
 //!   does.
 //! * §4.5: the coordinator is "typically the first among the top N nodes". Here any owner may
 //!   coordinate.
 //! * §4.6: an acknowledged hint is deleted there. Here only if the acknowledgement is of exactly
 //!   what is held.
-//! * §4.8.3: failure detection is local opinion, as there; here it never bears on safety, only on
+//! * §4.8.3: failure detection is local opinion, as there; here it never affects safety, only on
 //!   the choice of fallbacks.
 //! * §6.2: of the three strategies only the third, with owners from a stepwise layout instead of
 //!   random tokens.

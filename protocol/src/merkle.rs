@@ -1,4 +1,4 @@
-//! Merkle trees as values: sums of digests, the branches they belong to, and one tree (paper §4.7).
+//! Merkle trees: sums of digests, branches, and the tree of one partition (paper §4.7).
 //!
 //! A leaf holds the sum of the digests of all objects whose keys' hashes begin with the same
 //! digits; an inner node's sum is the sum of its children. So a write changes a tree without

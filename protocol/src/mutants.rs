@@ -1,4 +1,4 @@
-//! Mutants that need more than a line: the wrong ways beside the sound functions that call them.
+//! Mutants: the deliberately broken variants of the protocol that need more than one line.
 //!
 //! Only a build with the feature `mutants` has this file. Each function asks for its mutants
 //! itself, and says by its result whether one of them has taken over.

@@ -1,4 +1,4 @@
-//! Records: what a node stores for a key, and the storage that keeps them.
+//! Records, which a node stores for each key, and the storage interface.
 
 use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
 use core::fmt;

@@ -1,4 +1,4 @@
-//! Inputs and effects: the alphabet of a replica.
+//! The inputs and effects of a replica.
 
 use alloc::{sync::Arc, vec::Vec};
 use core::fmt;

@@ -1,4 +1,4 @@
-//! Commands of an operator that make the next layout, and the members that they are about.
+//! Members, and the operator commands that change a layout.
 
 use alloc::sync::Arc;
 use core::fmt;

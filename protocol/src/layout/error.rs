@@ -1,5 +1,4 @@
-//! Errors of a step from one layout to the next: each names what the operator asked for and what is
-//! allowed.
+//! Errors of a layout change. Each names the rejected command and what is allowed.
 
 use core::fmt;
 

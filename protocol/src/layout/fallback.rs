@@ -1,4 +1,5 @@
-//! Fallbacks: the nodes that hold a silent owner's slot, in weighted rendezvous order.
+//! Fallback order: the replicas that stand in for unreachable owners, by weighted rendezvous
+//! hashing.
 //!
 //! A node's score for a partition is `-log2(h) / weight`, where `h` in (0, 1] is a hash of both,
 //! and the lowest score comes first. So each partition draws its order anew, fairly in proportion

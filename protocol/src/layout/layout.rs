@@ -1,4 +1,5 @@
-//! A layout: one numbered state of the cluster's members, buckets and owners.
+//! The layout type: one numbered state of the cluster's members, buckets and owners, and its
+//! validation when decoded.
 
 use alloc::{sync::Arc, vec::Vec};
 use core::fmt;

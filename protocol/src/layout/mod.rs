@@ -1,26 +1,27 @@
-//! Layouts: who owns what (paper §4.2, §4.3, §4.7 and §6.2, strategy 3).
+//! Layouts: partitioning and replica placement (paper §4.2, §4.3, §4.7 and §6.2, strategy 3).
 //!
-//! # What a layout is
+//! # Contents of a layout
 //!
-//! A [`Layout`] is an immutable, numbered value: the members with their zones and weights, the
-//! buckets, and for every partition an ordered list of owners as long as the largest `n` in use. A
-//! bucket takes the first `n` of the list. All other members are *fallbacks* of the partition, in
-//! an order of its own, so that the slots of a dead node go to many others
+//! A [`Layout`] is the equivalent of Riak's ring: an immutable, numbered value with the members,
+//! their zones and weights, the buckets, and an ordered list of *owners* (primary replicas) for
+//! every partition. The list is as long as the largest replication factor `n` in use, and a bucket
+//! uses its first `n` entries. All other members are the partition's *fallbacks*. Their order
+//! differs between partitions, so the load of a dead node spreads over many others
 //! ([`Layout::preference_list`]).
 //!
-//! # How layouts follow each other
+//! # Rebalancing
 //!
-//! The owners are not a function of the members: such rings either move far too much when a node
-//! leaves, or load the members unevenly. Layout `k + 1` is a step from layout `k` and a list of
-//! commands ([`Layout::step`]): a seat that need not move stays. Layout 1 is the step from nothing
-//! ([`Layout::form`]). The step is deterministic: members decide on the commands, and each computes
-//! the same layout.
+//! Ownership is not a function of the member set: such rings either move far too much data when a
+//! node leaves, or balance poorly. Layout `k + 1` is computed from layout `k` and a list of
+//! commands ([`Layout::step`]), and moves only the replicas that must move. [`Layout::form`]
+//! bootstraps layout 1. The computation is deterministic, so members agree on the commands and each
+//! derives the same layout.
 //!
-//! A step works on seats (a partition and a rank) and on *levels*, one for each `n` in use, from
-//! the smallest upwards. A node's load at a level is the number of partitions that have it among
-//! their first `n` owners. Its *share* is the load that it should have: in proportion to the
-//! weights, but at most one slot a partition for a node, at most one for a zone while there are at
-//! least `n` zones, and at least one for each zone when there are fewer. For each level:
+//! The algorithm assigns *seats* (a position in a partition's owner list) in *levels*, one for each
+//! `n` in use, smallest first. A node's load at a level is the number of partitions that have it
+//! among their first `n` owners. Its *share* is its target load: proportional to its weight, with
+//! at most one replica of a partition per node, at most one per zone if there are at least `n`
+//! zones, and at least one per zone otherwise. For each level:
 //!
 //! 1. partitions that span too few zones get an owner of a missing zone;
 //! 2. empty seats go to the relatively least loaded nodes;
@@ -30,11 +31,11 @@
 //! 5. what is still uneven is settled by chains of moves (`a` gives to `b`, which gives to `c`).
 //!
 //! Two owners of a partition that belong to different levels can swap seats, which moves no data
-//! for the larger size; such swaps are tried before a new owner is. At last the order within each
+//! for the larger size; such swaps are tried before a new owner is. Finally the order within each
 //! level is settled, which moves no data at all: first owners (they coordinate) become even too,
 //! and stay so when a node dies. Ties are broken by hash.
 //!
-//! # What this reaches
+//! # Measured balance
 //!
 //! Measured with Q = 1024, n = 3 and equal nodes, through joins from 3 to 100 and leaves back: no
 //! node has more than its share rounded up, a join moves the joiner's share and nothing else, and
@@ -50,7 +51,7 @@
 
 mod command;
 mod error;
-#[expect(clippy::module_inception, reason = "the file of the type that the folder is about")]
+#[expect(clippy::module_inception, reason = "the file defines the type that the directory is named after")]
 mod layout;
 mod plan;
 
@@ -60,7 +61,6 @@ mod view_id;
 pub mod reap_page;
 pub mod view;
 
-// The step from one layout to the next, and the order of fallbacks.
 mod fallback;
 mod step;
 

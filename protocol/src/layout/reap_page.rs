@@ -1,5 +1,5 @@
-//! Pages of reap rounds: the keys that a round names, what of them is dropped, and what every later
-//! view carries of the round (rules T1 and V6).
+//! Reap pages: the keys that one garbage-collection round covers, what it removes from each, and
+//! the fence that later views inherit (rules T1 and V6).
 
 use alloc::sync::Arc;
 use core::fmt;

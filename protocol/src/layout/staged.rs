@@ -1,4 +1,4 @@
-//! Staged changes: what operators ask for, and nodes for themselves, until a decree settles it.
+//! Staged changes: layout commands that are waiting for a decree.
 
 use core::fmt;
 

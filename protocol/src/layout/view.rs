@@ -1,5 +1,5 @@
-//! Views: the layout that a node goes by, or two while the cluster changes, with a number and with
-//! the preference lists computed beforehand.
+//! Views: the layout that a node currently uses, or two during a change, with a number and
+//! precomputed preference lists.
 
 use alloc::{boxed::Box, sync::Arc, vec::Vec};
 

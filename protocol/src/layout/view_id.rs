@@ -1,5 +1,4 @@
-//! Numbers of views: how a node tells whether another goes by a newer view, an older one, or its
-//! own.
+//! View numbers: totally ordered, so that a node can tell whether a peer's view is newer or older.
 
 use core::fmt;
 

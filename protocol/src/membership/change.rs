@@ -1,4 +1,4 @@
-//! Layout changes: the view that a decree makes of the one before, and when a change may finish
+//! Layout changes: the view that results from a decree, and the conditions for finishing a change
 //! (rules L0 and L3).
 
 use alloc::{sync::Arc, vec::Vec};

@@ -1,4 +1,4 @@
-//! Contacts: the nodes that a node dials, and where.
+//! Contacts: the peers that a node connects to, and their addresses.
 //!
 //! Membership knows where its nodes are (rule I2). A node that is no member yet, or none any more,
 //! is found in no layout and in no gossip. It tells its address when it dials, and is dialled back

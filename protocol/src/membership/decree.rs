@@ -1,5 +1,4 @@
-//! Decrees: what the members of the present layout decide, one after the other, and the ballots in
-//! which they vote.
+//! Decrees, ballots and votes: the values of Paxos.
 
 use alloc::sync::Arc;
 use core::fmt;

@@ -1,20 +1,18 @@
-//! Membership: who belongs to the cluster, who owns what, and who is thought to be down (paper
-//! §4.8).
+//! Cluster membership: gossip, failure detection and agreement on layout changes (paper §4.8).
 //!
-//! Each node has one [`Membership`], beside its shards. Its knowledge spreads by *gossip*: rows
-//! about every node (`roster.rs`) and the changes that operators staged. *Decrees* settle what
-//! comes next (`paxos.rs`): first a joint view of the present and the next layout, then, when the
-//! owners of the next one have caught up, that one alone (`change.rs`). A view is on disk before
-//! any shard goes by it. *Failure detection* is a local opinion and has no part in any of this
-//! (`detector.rs`). Which run of a store may speak for a node, and where it is reached, follows
-//! from the runs that the store lists and those that others remember (`runs.rs`).
+//! Each node runs one [`Membership`] state machine (`machine/`) beside its shards. *Gossip* spreads
+//! a row of status for every node (`roster.rs`) and the changes that operators have staged. A
+//! *decree* is one Paxos decision (`paxos.rs`). A layout change takes two: the first installs a
+//! joint view of the present and the next layout, and the second, once the new owners have caught
+//! up, the next layout alone (`change.rs`). A view is durable before any shard uses it.
 //!
-//! A node without a view is no member yet: it asks its seeds for one, and stages its own join if it
-//! is to be a member. A node that the present layout does not list any more drains, and is
-//! forgotten when it has.
+//! *Failure detection* is local to each node and does not affect safety (`detector.rs`). A node
+//! compares its store's history of process runs with what its peers remember, to detect a cloned or
+//! rolled-back disk (`runs.rs`).
 //!
-//! The state machine is in `machine.rs`. Its parts have files of their own: `gossip.rs`,
-//! `suspicion.rs`, `stage.rs`, `agreement.rs`, `adopt.rs`, `raise.rs` and `progress.rs`.
+//! A node without a view is not yet a member: it fetches one from its seeds, and stages its own
+//! join if it is configured to. A node that is no longer a member hands off its data, and is then
+//! removed from the layout.
 
 mod contacts;
 mod decree;

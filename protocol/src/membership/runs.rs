@@ -1,4 +1,5 @@
-//! Runs of a store: which past a node claims, and which one others remember (rule I3).
+//! Process runs: detects a cloned or rolled-back store by comparing its history with what peers
+//! remember (rule I3).
 //!
 //! A node is its disk, and a disk can be copied, or put back to an earlier state. So a store lists
 //! its runs with the number of durable commits at the end of each, and peers remember the last run

@@ -1,4 +1,4 @@
-//! Settled changes: when nothing is to be done for a staged change any more.
+//! Settled changes: decides when a staged change needs no further action.
 //!
 //! A staged change ends in one of three ways. A decree *settles* it: it is carried out or given up,
 //! and the view remembers its id. The layout makes it *moot*: what it asks for is so already, or

@@ -1,4 +1,5 @@
-//! Messages about large objects: they carry what the receiver has not seen, and no more.
+//! Delta messages for large objects, which carry only the entries that the receiver has not seen.
+//! Traces print them as `GetUnseen`, `PutUnseen` and so on.
 
 use core::fmt;
 

@@ -1,4 +1,4 @@
-//! Kinds of messages, for who counts what has come in which order.
+//! Message kinds, for coverage statistics.
 
 use super::{Body, DeltaBody, Message};
 

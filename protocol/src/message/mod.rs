@@ -1,4 +1,7 @@
-//! Messages between replicas.
+//! Messages between replicas: replication, reads, hinted handoff, anti-entropy and repair.
+//!
+//! A [`Message`] is opaque outside this crate. Drivers route it by partition and priority and never
+//! inspect its body, so a protocol change does not affect them.
 
 mod delta;
 mod kinds;
@@ -102,7 +105,7 @@ pub(crate) enum Body {
     /// The sender is in a reap round's view, above the one in which you sent an object: adopt it,
     /// and send again.
     Outdated,
-    /// About a large object, of which only what is new is sent.
+    /// A message about a large object, which carries only the entries that the receiver lacks.
     Delta(DeltaBody),
 }
 

@@ -1,11 +1,11 @@
-//! Mutants of C1: a copy on its way leaves out the add_ids that were cancelled.
+//! Mutants of rule C1: a replicated write or a handed-off hint omits the cancelled add_ids.
 //!
-//! It would save up to 32 KB a message, and entries that were cancelled are gone all the same. But
-//! an addition that was retried elsewhere is at some owner under another dot, and only its add_id
-//! says that it was cancelled.
+//! Omitting them looks safe, since the cancelled entries are gone anyway, and saves up to 32 KB per
+//! message. But a retried addition may exist at another owner under a different dot, and only its
+//! add_id shows that it was cancelled.
 //!
-//! What an owner is sent in read repair, while trees are compared or while it catches up reaches it
-//! a second time by other ways, so such a mutant is slow and not wrong.
+//! Read repair, anti-entropy and catch-up have no such mutant: their data also arrives by other
+//! paths, so the omission would only delay convergence.
 
 use super::Body;
 use crate::{

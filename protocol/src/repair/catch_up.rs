@@ -1,5 +1,5 @@
-//! Catching up: before a change of layout may finish, nodes that own more than before merge what
-//! the owners in the present layout hold (rule L3).
+//! Catch-up: before a layout change finishes, new owners fetch their partitions from the present
+//! owners (rule L3).
 //!
 //! An owner of a partition in the next layout that was none must have merged it, durably, from
 //! enough owners in the present layout that every strict write acknowledged before is among what

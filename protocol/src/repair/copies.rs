@@ -1,4 +1,4 @@
-//! Copies for a backup: pages of whatever a node holds of a partition, hints included (rule I5).
+//! Backup scans: pages of all records that a node stores for a partition, hints included (rule I5).
 //!
 //! Who merges the pages of all nodes has every acknowledged write, if it reads them in the right
 //! order. Records move, from nodes that own no copy to owners, and the giver drops its own only

@@ -1,4 +1,5 @@
-//! Hinted handoff: how a node hands over what it holds for owners (paper §4.6; rules H1 to H3).
+//! Hinted handoff: a node delivers the writes that it stores on behalf of their owners (paper §4.6;
+//! rules H1 to H3).
 //!
 //! A record that is owed to somebody is a *hint*. What a node that owns no copy takes in, it owes
 //! in the same step (`owed.rs`), also when the object did not change: a coordinator may have

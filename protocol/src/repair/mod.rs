@@ -1,5 +1,15 @@
-//! Repair: how copies that differ come together again, and how what nobody needs goes (paper §4.6,
-//! §4.7).
+//! Replica synchronisation and garbage collection: the background work that makes the store
+//! eventually consistent (paper §4.6 and §4.7).
+//!
+//! * `hints.rs` and `owed.rs`: hinted handoff from fallbacks and former owners.
+//! * `anti_entropy/`: Merkle-tree exchange between owners.
+//! * `catch_up.rs`: data transfer to new owners during a layout change.
+//! * `damage/`: repair of corrupt records from other owners.
+//! * `reaping.rs`: garbage collection of tombstones and old version-vector entries.
+//! * `copies.rs`: scans for backups.
+//! * `pages.rs`: paging and rate limiting for all of these.
+//!
+//! Read repair belongs to the read path, in `requests/get.rs`.
 
 pub(crate) mod anti_entropy;
 pub(crate) mod catch_up;

@@ -1,5 +1,4 @@
-//! Owed copies: the owners that a node which owns no copy must still hand a record over to (rules
-//! H1, Q3).
+//! Hint targets: the owners to which a non-owner must still hand off a record (rules H1, Q3).
 
 use alloc::vec::Vec;
 

@@ -1,4 +1,4 @@
-//! Pages of background work: how much is read in one step, and the pause before the next (paper
+//! Paging of background work: bounds the data read per step and sets the pause between steps (paper
 //! §6.5).
 //!
 //! A page is bounded in records, and in bytes because an object may be large. Between two pages

@@ -1,4 +1,5 @@
-//! Reap rounds: how tombstones, spent cancellations and old entries of clocks go (rules T1 and V6).
+//! Reap rounds: garbage collection of tombstones, removed cart items and old version-vector entries
+//! (rules T1 and V6).
 //!
 //! What nobody needs any more is kept until it is certain that what it hides is nowhere: on no
 //! disk, in no message and in no memory. A round makes that certain for one page of keys. The first

@@ -1,4 +1,10 @@
-//! Requests: what clients ask, and how a node coordinates or forwards it (paper §4.5 and §4.6).
+//! Client requests: validation, coordination and forwarding (paper §4.5 and §4.6).
+//!
+//! [`request`] defines the API and [`limits`] its bounds. A node validates a request
+//! (`validate.rs`) and either forwards it to an owner (`forward.rs`) or coordinates it. The
+//! coordinator applies a write to its own replica (`coordinate.rs`) and tracks the request
+//! (`in_flight/`) until the read or write quorum is reached (`get.rs`, `put.rs`). [`retry`] is the
+//! client's retry policy.
 
 pub mod limits;
 pub mod request;

@@ -1,5 +1,4 @@
-//! Replies: who waits for the answer to a request, a client of this node or the node that forwarded
-//! it.
+//! Reply addresses: a local client, or the node that forwarded the request.
 
 use crate::{
     id::{NodeId, RequestId},

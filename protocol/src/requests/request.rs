@@ -1,4 +1,4 @@
-//! Requests and responses: what clients ask of a node, and what they are told.
+//! The client API: requests, responses and refusals.
 
 use alloc::sync::Arc;
 use core::fmt;

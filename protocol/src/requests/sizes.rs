@@ -1,4 +1,4 @@
-//! Sizes of the objects that requests in flight hold.
+//! Memory accounting for the objects of in-flight requests, used for backpressure.
 
 use alloc::collections::BTreeMap;
 

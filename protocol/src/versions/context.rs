@@ -1,5 +1,4 @@
-//! Contexts: what a client has seen of a key, handed out by a read and handed back by a write
-//! (paper §4.4).
+//! Contexts: the version vector that a read returns and the next write passes back (paper §4.4).
 //!
 //! A forged or foreign context would silently discard later writes: it covers dots that nobody
 //! showed the client. So a context is bound to its cluster, bucket and key and is checksummed (rule

@@ -1,4 +1,4 @@
-//! The replicated object and its merge: the heart of the promise.
+//! The replicated object and its merge.
 //!
 //! An object is what was written to a key, as far as one copy knows: the entries that are live,
 //! each under the dot of the write that made it; `seen`, a version vector of every write that the

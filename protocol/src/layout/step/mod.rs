@@ -1,4 +1,9 @@
-//! Steps from one layout to the next: commands change members and buckets, then seats are balanced.
+//! Rebalancing: computes the next layout from the present one and a list of commands.
+//!
+//! The commands change the members and buckets. Then each node's fair share is computed
+//! (`share.rs`), replicas are moved until the load matches it (`balance.rs`, on the table in
+//! `seats.rs`), and each partition's owners are ordered (`order.rs`). The parent module describes
+//! the algorithm.
 
 mod balance;
 mod order;

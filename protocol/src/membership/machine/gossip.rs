@@ -1,5 +1,5 @@
-//! Gossip: in each period a node tells a random partner in digest what it knows, and both learn
-//! what they lack (paper §4.8.1).
+//! Gossip: in each period a node sends a digest of its state to a random peer, and the two exchange
+//! what the other lacks (paper §4.8.1).
 
 use alloc::{sync::Arc, vec::Vec};
 

@@ -1,4 +1,7 @@
-//! The state machine of membership: one value a node, that takes inputs and gives effects.
+//! The membership state machine: one [`Membership`] per node, which turns inputs into effects.
+//!
+//! This file holds the state and dispatches inputs. The other files each implement one concern:
+//! gossip, suspicion, staging, agreement, adopting and raising views, clock bounds and progress.
 
 mod adopt;
 mod agreement;

@@ -1,4 +1,4 @@
-//! Mutants of membership: the wrong ways that are longer than a line.
+//! Mutants of membership that need more than one line.
 
 use crate::membership::roster::{News, Row};
 

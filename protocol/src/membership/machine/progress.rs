@@ -1,4 +1,4 @@
-//! Progress of the shards: which views they go by, and how far they have caught up or drained.
+//! Shard progress: the view that each shard uses, and whether it has caught up or drained.
 
 use alloc::{sync::Arc, vec::Vec};
 

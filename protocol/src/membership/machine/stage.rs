@@ -1,4 +1,5 @@
-//! Staging: the changes that operators and this node itself ask for, until they are settled.
+//! Staging: accepts changes from operators and from this node, and keeps them until they are
+//! settled.
 
 use crate::{
     id::NodeId,

@@ -1,5 +1,5 @@
-//! Suspicion: the events after which a node suspects a peer, or takes it back (paper §4.8.3). How
-//! they are weighed against each other is in `detector.rs`.
+//! Suspicion: the events that make a node suspect a peer or clear the suspicion (paper §4.8.3).
+//! `detector.rs` weighs them against each other.
 
 use alloc::vec::Vec;
 

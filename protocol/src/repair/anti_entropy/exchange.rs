@@ -1,4 +1,5 @@
-//! The exchange of one tree with one partner, and how far it has come.
+//! Exchange state: the progress of comparing one tree with one partner, and the pairs completed in
+//! the current view.
 
 use alloc::{collections::BTreeSet, sync::Arc, vec::Vec};
 
@@ -59,7 +60,8 @@ impl Exchange {
     }
 }
 
-/// Trees and the partners with which they were compared, and what differed merged.
+/// The trees and partners whose exchange has completed in this view. They are tracked only while a
+/// former member drains: its replacement has it forgotten once all owners have converged (H3).
 #[derive(Clone, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub(super) struct ComparedPairs(BTreeSet<(TreeId, NodeId)>);
 

@@ -1,4 +1,4 @@
-//! Reads of the records under some leaves of a Merkle tree (paper §4.7).
+//! Range reads of the records under selected Merkle leaves (paper §4.7).
 //!
 //! In each bucket the keys of a leaf are one range. A scan goes on while it meets keys of the
 //! leaves, and from any other key it seeks to the next range. Every seek reads a record, which

@@ -1,18 +1,16 @@
-//! Anti-entropy: owners compare their trees and merge what differs (paper §4.7).
+//! Anti-entropy: owners compare their Merkle trees and merge the keys that differ (paper §4.7).
 //!
-//! Every tree is compared with every partner in rotation, and there is a rest after each rotation.
-//! A node begins by sending the sums of some roots, with a pause between one batch and the next.
-//! Where the partner's is the same, a small answer ends it. Trees whose roots differ are descended
-//! one at a time: the sums of the children come back, those that differ are compared in turn, and
-//! the keys under leaves that differ are compared in order, page by page: the asker tells what it
-//! holds by digests, and gets the objects that it lacks and the names of those that the partner
-//! lacks. Both sides merge (V5), so an exchange is safe between any views; only owners take part,
-//! for a fallback's copies are hints.
+//! A node compares every tree with every other owner in rotation, and pauses after each rotation.
+//! It sends root hashes in batches; if the partner's are equal, a short reply ends the exchange. It
+//! descends into differing trees one at a time, level by level. Under the differing leaves it
+//! compares keys in order, page by page: the initiator sends its digests, and receives the objects
+//! that it lacks and the keys that the partner lacks. Both sides merge (V5), so an exchange is safe
+//! between any two views. Only owners take part, because a fallback's copies are hints.
 //!
-//! The partner remembers nothing of an exchange. Trees that differ where no key does are wrong,
-//! here or there: the own ones are built again, and the partner finds the same when it begins. An
-//! answer repeats the sums that it is about, and a tree that was written to meanwhile was not found
-//! equal: whoever waits for quiet relies on that.
+//! The partner keeps no state for an exchange. If two trees differ but no key does, one of them is
+//! wrong: the initiator rebuilds its own, and the partner does the same when it initiates. A reply
+//! echoes the sums that it refers to, and a tree that was written to during the exchange is not
+//! reported as equal. The check that a cluster has converged relies on that.
 
 mod exchange;
 mod leaves;

@@ -1,4 +1,4 @@
-//! Merkle trees over what an owner holds, in memory and current with every write (paper §4.7).
+//! An owner's Merkle trees, kept in memory and updated by every write (paper §4.7).
 //!
 //! An owner has a tree for each partition and each replication factor for which it owns the
 //! partition in some layout of its view. New and empty, absent and damaged records count nothing,

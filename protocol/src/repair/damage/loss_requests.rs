@@ -1,4 +1,4 @@
-//! Losses to accept: the requests of operators to give up what only damaged copies held (rule W1).
+//! Pending operator requests to accept the loss of a corrupt record (rule W1).
 
 use alloc::{
     collections::{BTreeMap, BTreeSet},

@@ -1,5 +1,4 @@
-//! Marks of damaged records that a shard remembers, and which of them other owners are asked about
-//! next.
+//! The table of corrupt records that a shard knows of, and the order in which it repairs them.
 //!
 //! The number is bounded: marks that are not remembered are on disk all the same. A *search* goes
 //! through all records and remembers the marks that it meets; those of each page are asked about at

@@ -1,27 +1,24 @@
-//! Damaged records: how a marked record is repaired from other owners (rule W1).
+//! Corrupt records: detection, and repair from other owners (rule W1).
 //!
-//! Whoever reads a record whose checksum fails puts a mark in its place, in the same step
-//! (`records.rs`): a record that holds nothing and says in which view the damage was found. While
-//! it is marked, a record answers readers and pages with an error. What it takes meanwhile is
-//! merged into it and acknowledged as ever.
+//! The step that reads a record with a checksum mismatch replaces it with a *mark* (`records.rs`):
+//! an empty record that names the view in which the corruption was found. A marked record answers
+//! reads and scans with an error. Writes are still merged into it and acknowledged.
 //!
-//! A mark asks for a newer view. In that view the record is repaired by merging the copies of
-//! enough other undamaged owners in the present layout, as they answer in such a view too, that
-//! every strict write which counted the damaged copy is among them. Were answers of the view in
-//! which the damage was found enough, a write could be acknowledged afterwards with what the
-//! damaged copy had answered before, and no owner that was merged from would hold it. For the same
-//! reason a strict write counts answers of exactly its view. Where nobody else owns the key nothing
-//! can repair it: it answers an error until its loss is accepted ([`accept_loss`]).
+//! A mark requests a newer view. In that view the node merges the copies of enough other intact
+//! owners of the present layout to intersect every strict write quorum that included the corrupt
+//! copy. Their answers must come from a newer view too. Otherwise a write could still be
+//! acknowledged with an earlier answer of the corrupt copy, although none of the merged owners
+//! stores it. For the same reason a strict write counts only answers from exactly its view. A key
+//! without another owner cannot be repaired: it returns an error until an operator accepts the loss
+//! ([`accept_loss`]).
 //!
-//! An owner that the operator has named as lost in the change under way (L3) never counts here
-//! either, and is not waited for: where so many are named that no quorum is left, all the others
-//! together are enough, as they are for a node that catches up. Otherwise the two would wait for
-//! each other: a node that takes the dead one's place asks the damaged owner, whose record waits
-//! for the dead one.
+//! An owner that the operator has declared lost in the current layout change (L3) is neither
+//! counted nor waited for. If that leaves no quorum, all remaining owners suffice, as they do for a
+//! node that catches up. Otherwise the change would deadlock: the dead node's replacement waits for
+//! the corrupt owner, which waits for the dead node.
 //!
-//! Marks are found by whatever reads a record, and by a search through all records after a start,
-//! in pages. A bounded number is asked about at a time, again and again until each is repaired
-//! ([`marks`]).
+//! Marks are discovered by reads and by a paged scan of all records after startup. A bounded number
+//! of them is retried until each is repaired ([`marks`]).
 
 pub(crate) mod accept_loss;
 pub(crate) mod loss_requests;

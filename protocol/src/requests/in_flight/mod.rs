@@ -1,4 +1,8 @@
-//! Requests in flight: the puts and gets that this node coordinates (paper §4.5).
+//! In-flight requests: the puts and gets that this node coordinates (paper §4.5).
+//!
+//! The table sends each request to its replicas, feeds their answers and timeouts to the request's
+//! [`Put`] or [`Get`], and replies to the client when the quorum is reached. A request stays in the
+//! table after the reply, to finish replication and read repair.
 
 use alloc::{
     collections::{BTreeMap, VecDeque},

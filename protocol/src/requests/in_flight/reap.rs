@@ -1,4 +1,5 @@
-//! Reap rounds and requests in flight: what puts and gets forget when a round begins (rule T1).
+//! Reap rounds and in-flight requests: puts and gets discard their objects when a round begins
+//! (rule T1).
 
 use alloc::vec::Vec;
 
