@@ -204,7 +204,7 @@
 //!   coordinate.
 //! * §4.6: an acknowledged hint is deleted there. Here only if the acknowledgement is of exactly
 //!   what is held.
-//! * §4.8.3: failure detection is local opinion, as there; here it never affects safety, only on
+//! * §4.8.3: failure detection is local opinion, as there; here it never affects safety, only
 //!   the choice of fallbacks.
 //! * §6.2: of the three strategies only the third, with owners from a stepwise layout instead of
 //!   random tokens.

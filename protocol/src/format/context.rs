@@ -16,7 +16,8 @@ const FORMAT: u8 = 1;
 const CHECKSUM_BYTES: usize = 8;
 
 impl Context {
-    /// Encodes the context: format, binding, version vector, checksum. The bytes are opaque to clients.
+    /// Encodes the context: format, binding, version vector, checksum. The bytes are opaque to
+    /// clients.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(1 + 8 + 1 + 20 * self.seen().len() + CHECKSUM_BYTES);
         bytes.push(FORMAT);

@@ -51,7 +51,7 @@
 
 mod command;
 mod error;
-#[expect(clippy::module_inception, reason = "the file defines the type that the directory is named after")]
+#[expect(clippy::module_inception, reason = "it defines the type that the directory is about")]
 mod layout;
 mod plan;
 

@@ -442,7 +442,7 @@ impl fmt::Display for Message {
             }
             Body::Reap { floor, items } => write_items(f, self.partition, items, *floor),
             Body::Outdated => f.write_str("Outdated"),
-            Body::Delta(unseen) => write!(f, "{unseen}"),
+            Body::Delta(body) => body.fmt(f),
         }
     }
 }

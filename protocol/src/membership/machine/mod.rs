@@ -64,53 +64,53 @@ pub struct MemberConfig {
 /// A node's knowledge of the cluster. A crash loses all of it that was not [`Saved`].
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Membership {
-    pub(super) me: NodeId,
-    pub(super) config: Arc<MemberConfig>,
-    pub(super) view: Option<Arc<View>>,
+    me: NodeId,
+    config: Arc<MemberConfig>,
+    view: Option<Arc<View>>,
     /// A view that is being saved. Until it is, a vote is given only on a decree that follows it as
     /// well.
-    pub(super) adopting: Option<Arc<View>>,
-    pub(super) roster: Roster,
+    adopting: Option<Arc<View>>,
+    roster: Roster,
     /// For each member the number of periods in which its heartbeat has not advanced.
-    pub(super) still: BTreeMap<NodeId, u32>,
-    pub(super) detector: Detector,
+    still: BTreeMap<NodeId, u32>,
+    detector: Detector,
     /// The suspected peer that was probed last.
-    pub(super) probed: Option<NodeId>,
+    probed: Option<NodeId>,
     /// The staged changes, by id.
-    pub(super) staged: BTreeMap<u128, Staged>,
-    pub(super) acceptor: Acceptor,
-    pub(super) proposer: Option<Proposer>,
+    staged: BTreeMap<u128, Staged>,
+    acceptor: Acceptor,
+    proposer: Option<Proposer>,
     /// The nodes that must catch up before the change under way may finish.
-    pub(super) must_catch_up: Vec<NodeId>,
-    pub(super) seeds: Vec<NodeId>,
+    must_catch_up: Vec<NodeId>,
+    seeds: Vec<NodeId>,
     /// The nodes of which a handshake told a newer run than gossip has.
-    pub(super) met: BTreeMap<NodeId, Sighting>,
+    met: BTreeMap<NodeId, Sighting>,
     /// The last report of each shard.
-    pub(super) shards: Vec<ShardReport>,
+    shards: Vec<ShardReport>,
     /// Whether a proposal is planned: its timer is set, or its pause is being chosen.
-    pub(super) will_propose: bool,
+    will_propose: bool,
     /// Whether in this period a peer that goes by a newer view was asked for it.
-    pub(super) has_asked: bool,
+    has_asked: bool,
     /// The newest view that a shard of this node wants one above (W1).
-    pub(super) wants_above: Option<ViewId>,
+    wants_above: Option<ViewId>,
     /// Whether in this period this node has raised the view.
-    pub(super) has_raised: bool,
+    has_raised: bool,
     /// Whether a layout that the node went by listed it: its id does not join again.
-    pub(super) was_member: bool,
-    pub(super) clocks: Clocks,
+    was_member: bool,
+    clocks: Clocks,
 }
 
 /// The newest views that a shard has reported.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub(super) struct ShardReport {
     /// The view that it goes by.
-    pub(super) view: Option<ViewId>,
+    view: Option<ViewId>,
     /// The view in which it had caught up.
-    pub(super) caught_up: Option<ViewId>,
+    caught_up: Option<ViewId>,
     /// The view in which it was drained.
-    pub(super) drained: Option<ViewId>,
+    drained: Option<ViewId>,
     /// The view in which it had compared all trees with all other owners.
-    pub(super) compared_all: Option<ViewId>,
+    compared_all: Option<ViewId>,
 }
 
 impl MemberConfig {
@@ -263,12 +263,7 @@ impl Membership {
     }
 
     /// Handles a message of another node, or this node's own answer to its own proposal.
-    pub(super) fn receive(
-        &mut self,
-        from: NodeId,
-        message: MemberMessage,
-        effects: &mut MemberEffects,
-    ) {
+    fn receive(&mut self, from: NodeId, message: MemberMessage, effects: &mut MemberEffects) {
         match message {
             MemberMessage::Gossip { digest, view } => {
                 self.answer_gossip(from, &digest, Some(self.digest()), effects);
@@ -304,21 +299,21 @@ impl Membership {
         }
     }
 
-    pub(super) fn view_id(&self) -> Option<ViewId> {
+    fn view_id(&self) -> Option<ViewId> {
         self.view.as_ref().map(|view| view.id())
     }
 
-    pub(super) fn era(&self) -> Option<Era> {
+    fn era(&self) -> Option<Era> {
         self.view_id().map(ViewId::era)
     }
 
     /// The newest view that this node has: the one that is being saved, or the one that it goes by.
-    pub(super) fn newest(&self) -> Option<&Arc<View>> {
+    fn newest(&self) -> Option<&Arc<View>> {
         self.adopting.as_ref().or(self.view.as_ref())
     }
 
     /// Whether the node is a member of the present layout.
-    pub(super) fn is_member(&self) -> bool {
+    fn is_member(&self) -> bool {
         self.view.as_ref().is_some_and(|view| view.layout().member(self.me).is_some())
     }
 }
