@@ -29,6 +29,8 @@ mod selection;
 mod settled;
 
 mod machine;
+#[cfg(feature = "mutants")]
+mod mutants;
 
 pub use self::{
     change::{Progress, may_finish, outcome, who_must_catch_up},

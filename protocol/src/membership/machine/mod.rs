@@ -7,8 +7,6 @@ mod adopt;
 mod agreement;
 mod clocks;
 mod gossip;
-#[cfg(feature = "mutants")]
-mod mutants;
 mod progress;
 mod raise;
 mod stage;
