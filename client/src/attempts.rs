@@ -111,7 +111,7 @@ impl<'a> Attempts<'a> {
 
     /// Fetches the directory again while the attempts go on. If that fails the known one stays.
     async fn refresh(&mut self) -> Option<OperationResult> {
-        let mut fetching = Box::pin(timeout(self.left(), self.routes().refresh(self.left())));
+        let mut fetching = pin!(timeout(self.left(), self.routes().refresh(self.left())));
         loop {
             tokio::select! {
                 _ = &mut fetching => return None,

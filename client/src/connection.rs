@@ -16,6 +16,7 @@ use cartwheel_rpc::{
     service::ClientApiClient,
     tls::Tls,
 };
+use futures::future::BoxFuture;
 use tarpc::{
     client::{self, RpcError},
     context,
@@ -88,22 +89,28 @@ impl Connection {
     ///
     /// # Errors
     /// Returns [`Closed`] if the node is unreachable, or TLS or the handshake fails or times out.
-    pub async fn open(address: &str, how: &Connecting) -> Result<Self, Closed> {
-        let hello =
-            Hello { kind: Kind::Client, cluster: how.cluster, formats: how.formats, layout: None };
-        let (stream, welcome) =
-            dial(address, &hello, how.tls.as_ref(), how.connect, how.handshake).await?;
-        let received = Received::default();
-        let frames = Frames::of_dialler(welcome.format).counting(received.clone());
-        let transport = frames.over(stream);
-        let client::NewClient { client, dispatch } =
-            ClientApiClient::new(client::Config::default(), transport);
-        let dispatching = tokio::spawn(async move {
-            if let Err(error) = dispatch.await {
-                tracing::debug!(%error, "a connection to a node broke");
-            }
-        });
-        Ok(Self { api: client, welcome, received, dispatching })
+    pub fn open<'a>(address: &'a str, how: &'a Connecting) -> BoxFuture<'a, Result<Self, Closed>> {
+        Box::pin(async move {
+            let hello = Hello {
+                kind: Kind::Client,
+                cluster: how.cluster,
+                formats: how.formats,
+                layout: None,
+            };
+            let (stream, welcome) =
+                dial(address, &hello, how.tls.as_ref(), how.connect, how.handshake).await?;
+            let received = Received::default();
+            let frames = Frames::of_dialler(welcome.format).counting(received.clone());
+            let transport = frames.over(stream);
+            let client::NewClient { client, dispatch } =
+                ClientApiClient::new(client::Config::default(), transport);
+            let dispatching = tokio::spawn(async move {
+                if let Err(error) = dispatch.await {
+                    tracing::debug!(%error, "a connection to a node broke");
+                }
+            });
+            Ok(Self { api: client, welcome, received, dispatching })
+        })
     }
 
     /// Returns the id of the connected node.
@@ -154,27 +161,24 @@ impl Connection {
     ///
     /// # Errors
     /// Returns [`Closed`] if the connection is lost or the call times out.
-    pub async fn directory(&self, within: Duration) -> Result<Option<Directory>, Closed> {
-        let answered = call_within(within, |context| self.api.directory(context)).await;
-        answered.map_err(|error| closed(&error, within))
+    pub fn directory(&self, within: Duration) -> BoxFuture<'_, Result<Option<Directory>, Closed>> {
+        boxed_call(within, |context| self.api.directory(context))
     }
 
     /// Returns the node's status and counters.
     ///
     /// # Errors
     /// Returns [`Closed`] if the connection is lost or the call times out.
-    pub async fn status(&self, within: Duration) -> Result<Status, Closed> {
-        let answered = call_within(within, |context| self.api.status(context)).await;
-        answered.map_err(|error| closed(&error, within))
+    pub fn status(&self, within: Duration) -> BoxFuture<'_, Result<Status, Closed>> {
+        boxed_call(within, |context| self.api.status(context))
     }
 
     /// Returns the cluster state as this node sees it.
     ///
     /// # Errors
     /// Returns [`Closed`] if the connection is lost or the call times out.
-    pub async fn members(&self, within: Duration) -> Result<Members, Closed> {
-        let answered = call_within(within, |context| self.api.members(context)).await;
-        answered.map_err(|error| closed(&error, within))
+    pub fn members(&self, within: Duration) -> BoxFuture<'_, Result<Members, Closed>> {
+        boxed_call(within, |context| self.api.members(context))
     }
 
     /// Stages layout changes through this node; see [`Client::stage`](crate::Client::stage).
@@ -182,15 +186,14 @@ impl Connection {
     /// # Errors
     /// Returns [`Closed`] if the connection is lost or the call times out. The changes may have
     /// been staged; staging them again is idempotent.
-    pub async fn stage(
+    pub fn stage(
         &self,
         changes: Vec<NewChange>,
         only_plan: bool,
         within: Duration,
-    ) -> Result<Result<ChangePreview, StageError>, Closed> {
-        let stage = |context| self.api.stage(context, changes, only_plan);
-        let answered = call_within(within, stage).await;
-        answered.map_err(|error| closed(&error, within))
+    ) -> BoxFuture<'_, Result<Result<ChangePreview, StageError>, Closed>> {
+        let stage = move |context| self.api.stage(context, changes, only_plan);
+        boxed_call(within, stage)
     }
 
     /// Starts reaping on this node; see [`Client::reap_at`](crate::Client::reap_at).
@@ -198,23 +201,21 @@ impl Connection {
     /// # Errors
     /// Returns [`Closed`] if the connection is lost or the call times out. The run may have
     /// started.
-    pub async fn reap(
+    pub fn reap(
         &self,
         up_to: Option<AddId>,
         within: Duration,
-    ) -> Result<Result<(), ReapError>, Closed> {
-        let reap = |context| self.api.reap(context, up_to.map(|up_to| up_to.0));
-        let answered = call_within(within, reap).await;
-        answered.map_err(|error| closed(&error, within))
+    ) -> BoxFuture<'_, Result<Result<(), ReapError>, Closed>> {
+        let reap = move |context| self.api.reap(context, up_to.map(|up_to| up_to.0));
+        boxed_call(within, reap)
     }
 
     /// Returns the progress of reaping on this node.
     ///
     /// # Errors
     /// Returns [`Closed`] if the connection is lost or the call times out.
-    pub async fn reaping(&self, within: Duration) -> Result<ReapSeen, Closed> {
-        let answered = call_within(within, |context| self.api.reaping(context)).await;
-        answered.map_err(|error| closed(&error, within))
+    pub fn reaping(&self, within: Duration) -> BoxFuture<'_, Result<ReapSeen, Closed>> {
+        boxed_call(within, |context| self.api.reaping(context))
     }
 
     /// Returns one page of this node's records; see
@@ -222,13 +223,12 @@ impl Connection {
     ///
     /// # Errors
     /// Returns [`Closed`] if the connection is lost or the call times out.
-    pub async fn copies(
+    pub fn copies(
         &self,
         query: CopyQuery,
         within: Duration,
-    ) -> Result<Result<CopyPage, CopyError>, Closed> {
-        let answered = call_within(within, |context| self.api.copies(context, query)).await;
-        answered.map_err(|error| closed(&error, within))
+    ) -> BoxFuture<'_, Result<Result<CopyPage, CopyError>, Closed>> {
+        boxed_call(within, |context| self.api.copies(context, query))
     }
 }
 
@@ -250,6 +250,15 @@ async fn call_within<T, F: Future<Output = Result<T, RpcError>>>(
     let mut context = context::current();
     context.deadline = Instant::now() + within;
     timeout(within, call(context)).await.unwrap_or(Err(RpcError::DeadlineExceeded))
+}
+
+/// Makes an administrative call. An `async fn` is compiled again in every crate that awaits it, so
+/// the callers return this boxed future instead, which keeps tarpc's code in this crate.
+fn boxed_call<'a, T, F: Future<Output = Result<T, RpcError>> + Send>(
+    within: Duration,
+    call: impl FnOnce(context::Context) -> F + Send + 'a,
+) -> BoxFuture<'a, Result<T, Closed>> {
+    Box::pin(async move { call_within(within, call).await.map_err(|error| closed(&error, within)) })
 }
 
 fn closed(error: &RpcError, within: Duration) -> Closed {

@@ -12,7 +12,7 @@ use cartwheel_protocol::{
     version::{Dot, VersionVector},
 };
 use cartwheel_rpc::copies::{CopyError, CopyPage, CopyQuery};
-use futures::{StreamExt, stream::FuturesUnordered};
+use futures::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
 
 use crate::{admin::left, client::Client, error::Error};
 
@@ -45,43 +45,46 @@ impl Client {
     /// Returns [`Error::Unavailable`] if too few owners respond before the timeout `within`,
     /// [`Error::BucketName`] if the bucket does not exist, [`Error::Refused`] while it is being
     /// restored, and [`Error::Forbidden`] without an admin certificate. It is safe to retry.
-    pub async fn keys_in(
-        &self,
-        bucket: &str,
+    pub fn keys_in<'a>(
+        &'a self,
+        bucket: &'a str,
         partition: u32,
         within: Duration,
-    ) -> Result<BTreeSet<Vec<u8>>, Error> {
-        let deadline = Instant::now() + within;
-        let directory = match self.directory() {
-            Some(directory) => directory,
-            None => self.refresh().await?,
-        };
-        let entry = directory.bucket(bucket).ok_or_else(|| Error::BucketName(bucket.to_owned()))?;
-        if entry.is_closed() {
-            return Err(Error::Refused(Refusal::Closed));
-        }
-        let owners = directory.owners_in(bucket, Partition(partition));
-        let need = (entry.n + 1).saturating_sub(entry.w).max(1);
-        let mut have = 0;
-        // All are asked, so that one that hangs keeps nobody waiting.
-        let mut asked = FuturesUnordered::new();
-        for owner in owners {
-            asked.push(self.keys_at(&owner.address, bucket, partition, deadline));
-        }
-        let mut keys: BTreeMap<Vec<u8>, Vec<Versions>> = BTreeMap::new();
-        while have < need {
-            match asked.next().await.ok_or(Error::Unavailable { have, need })? {
-                Ok(found) => {
-                    found
-                        .into_iter()
-                        .for_each(|(key, copy)| keys.entry(key).or_default().push(copy));
-                    have += 1;
-                }
-                Err(Error::Forbidden) => return Err(Error::Forbidden),
-                Err(error) => tracing::debug!(%error, partition, "an owner lists nothing"),
+    ) -> BoxFuture<'a, Result<BTreeSet<Vec<u8>>, Error>> {
+        Box::pin(async move {
+            let deadline = Instant::now() + within;
+            let directory = match self.directory() {
+                Some(directory) => directory,
+                None => self.refresh().await?,
+            };
+            let entry =
+                directory.bucket(bucket).ok_or_else(|| Error::BucketName(bucket.to_owned()))?;
+            if entry.is_closed() {
+                return Err(Error::Refused(Refusal::Closed));
             }
-        }
-        Ok(keys.into_iter().filter(|(_, copies)| is_live(copies)).map(|(key, _)| key).collect())
+            let owners = directory.owners_in(bucket, Partition(partition));
+            let need = (entry.n + 1).saturating_sub(entry.w).max(1);
+            let mut have = 0;
+            // All are asked, so that one that hangs keeps nobody waiting.
+            let mut asked = FuturesUnordered::new();
+            for owner in owners {
+                asked.push(self.keys_at(&owner.address, bucket, partition, deadline));
+            }
+            let mut keys: BTreeMap<Vec<u8>, Vec<Versions>> = BTreeMap::new();
+            while have < need {
+                match asked.next().await.ok_or(Error::Unavailable { have, need })? {
+                    Ok(found) => {
+                        found
+                            .into_iter()
+                            .for_each(|(key, copy)| keys.entry(key).or_default().push(copy));
+                        have += 1;
+                    }
+                    Err(Error::Forbidden) => return Err(Error::Forbidden),
+                    Err(error) => tracing::debug!(%error, partition, "an owner lists nothing"),
+                }
+            }
+            Ok(keys.into_iter().filter(|(_, copies)| is_live(copies)).map(|(key, _)| key).collect())
+        })
     }
 
     async fn keys_at(

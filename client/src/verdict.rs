@@ -7,6 +7,7 @@ use cartwheel_rpc::{
     members::{Members, RowSeen, ShardSeen},
     service::Status,
 };
+use futures::future::BoxFuture;
 use tokio::time::timeout;
 
 use crate::{
@@ -18,6 +19,9 @@ use crate::{
 /// One node's status and view of the cluster, or the reason why it did not respond.
 pub type Answer = Result<(Status, Members), String>;
 
+/// The cluster's membership, and each node with its answer.
+pub type States = (Members, Vec<(RowSeen, Answer)>);
+
 /// The number of nodes that a reason names.
 const MAX_NAMED: usize = 3;
 
@@ -27,18 +31,17 @@ impl Client {
     ///
     /// # Errors
     /// Returns [`Error::Unreachable`] if no node responds.
-    pub async fn states(
-        &self,
-        within: Duration,
-    ) -> Result<(Members, Vec<(RowSeen, Answer)>), Error> {
-        let members = self.members(within).await?;
-        let rows = members.rows.iter().filter(|row| row.status != "removed").cloned();
-        let asking = rows.map(async |row| {
-            let answer = state_of(&row, &self.config.connecting, within).await;
-            (row, answer)
-        });
-        let answers = futures::future::join_all(asking).await;
-        Ok((members, answers))
+    pub fn states(&self, within: Duration) -> BoxFuture<'_, Result<States, Error>> {
+        Box::pin(async move {
+            let members = self.members(within).await?;
+            let rows = members.rows.iter().filter(|row| row.status != "removed").cloned();
+            let asking = rows.map(async |row| {
+                let answer = state_of(&row, &self.config.connecting, within).await;
+                (row, answer)
+            });
+            let answers = futures::future::join_all(asking).await;
+            Ok((members, answers))
+        })
     }
 }
 

@@ -132,7 +132,7 @@ impl Gateway {
             let connecting = Connecting { tls: self.tls.clone(), ..Connecting::default() };
             let config =
                 ClientConfig { connecting, local: self.local.clone(), ..ClientConfig::default() };
-            Box::pin(Client::connect_with([self.node.to_string()], config))
+            Client::connect_with([self.node.to_string()], config)
         };
         Ok(self.client.get_or_try_init(connect).await?)
     }

@@ -277,35 +277,40 @@ impl Routes {
 
     /// Fetches the directory from the first node that answers, and keeps it if it is not older than
     /// the known one.
-    pub(crate) async fn refresh(&self, within: Duration) -> Result<Arc<Directory>, String> {
-        let known = self.directory();
-        let mut addresses: Vec<String> = self.seeds.clone();
-        if let Some(directory) = &known {
-            addresses.extend(directory.members.iter().map(|seat| seat.address.clone()));
-        }
-        let now = Instant::now();
-        *lock(&self.refreshed) = Some(now);
-        addresses.sort_by_key(|address| self.has_failed_recently(address, now));
-        addresses.dedup();
-        let mut why = "no address is known".to_owned();
-        for address in addresses {
-            if now.elapsed() >= within {
-                break;
+    pub(crate) fn refresh(
+        &self,
+        within: Duration,
+    ) -> BoxFuture<'_, Result<Arc<Directory>, String>> {
+        Box::pin(async move {
+            let known = self.directory();
+            let mut addresses: Vec<String> = self.seeds.clone();
+            if let Some(directory) = &known {
+                addresses.extend(directory.members.iter().map(|seat| seat.address.clone()));
             }
-            match self.directory_of(&address, within.saturating_sub(now.elapsed())).await {
-                Ok(directory) => {
-                    let mut known = lock(&self.directory);
-                    if known.as_ref().is_none_or(|known| known.layout <= directory.layout) {
-                        *known = Some(Arc::new(directory));
-                    }
-                    if let Some(known) = &*known {
-                        return Ok(known.clone());
-                    }
+            let now = Instant::now();
+            *lock(&self.refreshed) = Some(now);
+            addresses.sort_by_key(|address| self.has_failed_recently(address, now));
+            addresses.dedup();
+            let mut why = "no address is known".to_owned();
+            for address in addresses {
+                if now.elapsed() >= within {
+                    break;
                 }
-                Err(error) => why = format!("{address}: {error}"),
+                match self.directory_of(&address, within.saturating_sub(now.elapsed())).await {
+                    Ok(directory) => {
+                        let mut known = lock(&self.directory);
+                        if known.as_ref().is_none_or(|known| known.layout <= directory.layout) {
+                            *known = Some(Arc::new(directory));
+                        }
+                        if let Some(known) = &*known {
+                            return Ok(known.clone());
+                        }
+                    }
+                    Err(error) => why = format!("{address}: {error}"),
+                }
             }
-        }
-        Err(why)
+            Err(why)
+        })
     }
 
     /// Returns every known address: the members', those that failed lately after the others, then

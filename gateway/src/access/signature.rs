@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use axum::http::{HeaderMap, Method, Uri};
 use ring::{digest, hmac};
-use time::{PrimitiveDateTime, format_description};
+use time::{Date, Month};
 
 /// The only algorithm.
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
@@ -145,10 +145,20 @@ fn from_hex(text: &str) -> Option<Vec<u8>> {
 
 /// The seconds since 1970 of a date such as `20260131T235959Z`.
 fn seconds(date: &str) -> Option<u64> {
-    let format =
-        format_description::parse_borrowed::<2>("[year][month][day]T[hour][minute][second]Z");
-    let date = PrimitiveDateTime::parse(date, &format.ok()?).ok()?;
+    let (day, time) = date.strip_suffix('Z')?.split_once('T')?;
+    let [year, month, day] = fields(day, 8)?;
+    let [hour, minute, second] = fields(time, 6)?;
+    let month = Month::try_from(month as u8).ok()?;
+    let day = Date::from_calendar_date(year.into(), month, day as u8).ok()?;
+    let date = day.with_hms(hour as u8, minute as u8, second as u8).ok()?;
     date.assume_utc().unix_timestamp().try_into().ok()
+}
+
+/// Splits a number of exactly `digits` digits into three fields; the last two have two digits each.
+fn fields(text: &str, digits: usize) -> Option<[u16; 3]> {
+    let is_valid = text.len() == digits && text.bytes().all(|byte| byte.is_ascii_digit());
+    let number: u32 = text.parse().ok().filter(|_| is_valid)?;
+    Some([number / 10_000, number / 100 % 100, number % 100].map(|field| field as u16))
 }
 
 #[cfg(test)]
@@ -192,6 +202,16 @@ mod tests {
         assert!(check(sound, SECRET, b"more", 0).is_err());
         assert!(check("/?Param2=value2&Param1=value3", SECRET, b"", 0).is_err());
         assert!(check("/else?Param2=value2&Param1=value1", SECRET, b"", 0).is_err());
+    }
+
+    #[test]
+    fn only_valid_dates_are_parsed() {
+        assert_eq!(seconds(MOMENT), Some(1_440_938_160));
+        let invalid =
+            ["20150230T123600Z", "20150830T243600Z", "+0150830T123600Z", "20150830T1236Z", ""];
+        for date in invalid {
+            assert_eq!(seconds(date), None, "{date}");
+        }
     }
 
     #[test]
