@@ -3,15 +3,16 @@
 use cartwheel_harness::bench::{self, BenchArgs};
 
 use crate::{
+    binary,
     exit::{Exit, Failure},
-    output, program, serve,
+    output, serve,
 };
 
 /// Measures, and prints the report.
 pub(crate) fn run(args: &BenchArgs) -> Result<Exit, Failure> {
     serve::check_node_options(&args.node_option)?;
     args.check().map_err(Failure::arguments)?;
-    let report = bench::run(args, &program::path()?)
+    let report = bench::run(args, &binary::path()?)
         .map_err(|error| Failure::crashed(format!("{error:#}")))?;
     if args.json {
         output::json(&report)?;

@@ -4,15 +4,16 @@
 use cartwheel_harness::campaign::{self, CampaignArgs};
 
 use crate::{
+    binary,
     exit::{Exit, Failure},
-    program, serve,
+    serve,
 };
 
 /// Runs the campaign, which prints its progress and verdict.
 pub(crate) fn run(args: &CampaignArgs) -> Result<Exit, Failure> {
-    program::check_mutant(args.mutant.as_deref())?;
+    binary::check_mutant(args.mutant.as_deref())?;
     serve::check_node_options(&args.node_options())?;
-    let outcome = campaign::run_series(args, &program::path()?);
+    let outcome = campaign::run_series(args, &binary::path()?);
     let exit = Exit::of_code(outcome.exit_code);
     match outcome.error {
         Some(error) => Err(Failure::new(exit, error)),

@@ -5,9 +5,10 @@ use std::net::SocketAddr;
 use cartwheel_harness::dev::{self, DevArgs, DevError};
 
 use crate::{
+    binary,
     connect::DEFAULT_NODE,
     exit::{Exit, Failure},
-    program, serve,
+    serve,
 };
 
 /// The text once the cluster serves: commands to try.
@@ -35,7 +36,7 @@ Ctrl-c ends the cluster."
 /// Runs the cluster until ctrl-c.
 pub(crate) fn run(args: &DevArgs) -> Result<Exit, Failure> {
     serve::check_node_options(&args.node_option)?;
-    let ended = dev::run(args, &program::path()?, &greeting);
+    let ended = dev::run(args, &binary::path()?, &greeting);
     ended.map(|()| Exit::Done).map_err(|error| match error {
         DevError::PortTaken { .. } => Failure::arguments(error),
         DevError::Failed(_) => Failure::crashed(error),

@@ -13,7 +13,7 @@ pub(crate) enum Exit {
     Unknown,
     /// 254: the arguments or a configuration are wrong.
     BadArguments,
-    /// 255: a failure of the program or of the machine.
+    /// 255: a failure of the binary or of the machine.
     Crashed,
 }
 
@@ -34,7 +34,7 @@ impl Failure {
         Self::new(Exit::BadArguments, message)
     }
 
-    /// A failure of the program or of the machine.
+    /// A failure of the binary or of the machine.
     pub(crate) fn crashed(message: impl fmt::Display) -> Self {
         Self::new(Exit::Crashed, message)
     }

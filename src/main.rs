@@ -6,6 +6,7 @@
 
 mod backup;
 mod bench;
+mod binary;
 mod campaign;
 mod cart;
 mod cert;
@@ -20,7 +21,6 @@ mod list;
 mod member;
 mod model;
 mod output;
-mod program;
 mod progress;
 mod quiet;
 mod reap;

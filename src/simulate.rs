@@ -3,13 +3,13 @@
 use cartwheel_campaign::simulate::{self, SimulateArgs};
 
 use crate::{
+    binary,
     exit::{Exit, Failure},
-    program,
 };
 
 /// Plays seeds, and prints what became of them.
 pub(crate) fn run(args: &SimulateArgs) -> Result<Exit, Failure> {
-    program::check_mutant(args.mutant.as_deref())?;
+    binary::check_mutant(args.mutant.as_deref())?;
     let code = simulate::run(args).map_err(|error| Failure::arguments(format!("{error:#}")))?;
     Ok(Exit::of_code(code))
 }

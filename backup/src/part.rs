@@ -1,11 +1,11 @@
-//! Part: one file of a backup, with the records of a range of partitions. A reader relies on no
-//! order within a partition.
+//! Part files: each holds the records of a range of partitions. Readers do not rely on the order of
+//! records within a partition.
 //!
-//! A part begins with [`MAGIC`] and the number of its format. Frames follow: a length (four bytes,
-//! little-endian), the content, and the xxh3 of the content under the frame's number. So a flipped
-//! bit is found, and a frame that is missing or out of its place. A record's frame has the key's
-//! length (two bytes), the key and the record, both in the protocol's [format](mod@format). An empty
-//! frame is the last.
+//! A part starts with [`MAGIC`] and its format version, followed by frames: a four-byte
+//! little-endian length, the payload, and the payload's xxh3 seeded with the frame's index. This
+//! detects bit flips as well as missing or reordered frames. A record's payload is the key's length
+//! (two bytes), the key and the record, both in the protocol's [format](mod@format). An empty frame
+//! ends the file.
 
 use std::{
     fs::File,

@@ -27,8 +27,8 @@ pub trait Store {
     fn damaged(&self) -> u64;
 }
 
-/// Backs up stores into a directory; goes on with a backup that was interrupted. `missing` names the
-/// nodes whose stores are not among them. `on_progress` is called with each partition.
+/// Backs up stores into a directory; resumes an interrupted backup. `missing` names
+/// the nodes whose stores are not among them. `on_progress` is called with each partition.
 ///
 /// # Errors
 /// [`BackupError`]. What was finished before stays, and the next call goes on from there.

@@ -8,7 +8,7 @@ use cartwheel_protocol::{
     key::Key,
     object::{Entry, Object},
     request::{Operation, Refusal, Request, Response},
-    requests::retry::{Ambiguity, GRACE, PATIENCE},
+    requests::retry::{Ambiguity, GRACE, HEDGE_DELAY},
 };
 use cartwheel_rpc::ids::new_put_id;
 use futures::{FutureExt, future::BoxFuture};
@@ -40,7 +40,12 @@ pub struct ClientConfig {
 
 impl Default for ClientConfig {
     fn default() -> Self {
-        Self { connecting: Connecting::default(), hedge_delay: PATIENCE, grace: GRACE, local: None }
+        Self {
+            connecting: Connecting::default(),
+            hedge_delay: HEDGE_DELAY,
+            grace: GRACE,
+            local: None,
+        }
     }
 }
 

@@ -122,8 +122,8 @@ impl BackupDir {
         PartReader::open(&self.path, part)
     }
 
-    /// Reads every part to its end, and compares what is there with what is listed. `on_progress` is
-    /// called with each sound part.
+    /// Reads every part to its end, and compares what is there with what is listed. `on_progress`
+    /// is called with each sound part.
     ///
     /// # Errors
     /// The first file that is missing, cut short, damaged or another one.

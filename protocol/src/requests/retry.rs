@@ -10,7 +10,7 @@ use core::{fmt, time::Duration};
 use crate::request::{Refusal, Request, Response};
 
 /// Default time that a client waits for a silent node before it also asks the next one.
-pub const PATIENCE: Duration = Duration::from_millis(100);
+pub const HEDGE_DELAY: Duration = Duration::from_millis(100);
 /// Default time that a client waits beyond the timeout, at which a node answers *unavailable*.
 pub const GRACE: Duration = Duration::from_millis(250);
 

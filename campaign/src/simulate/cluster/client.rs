@@ -11,7 +11,7 @@ use cartwheel_simulator::{
         key::Key,
         object::{Addition, Object},
         request::{Operation, Refusal, Request, Response},
-        requests::retry::{Failure, GRACE, Outcome, PATIENCE},
+        requests::retry::{Failure, GRACE, HEDGE_DELAY, Outcome},
         view::View,
     },
 };
@@ -137,7 +137,7 @@ impl SimulatedCluster {
         only: bool,
         timeout: Duration,
     ) -> Result<Response, Failure> {
-        let mut patience = PATIENCE;
+        let mut hedge_delay = HEDGE_DELAY;
         let deadline = self.now() + timeout;
         let mut pause = Duration::from_millis(5);
         let mut outcome = Outcome::new(&request, only && node.is_some());
@@ -152,7 +152,7 @@ impl SimulatedCluster {
                 let reply = self.ask(host.0, Request { timeout_ms, ..request.clone() });
                 asked.push(reply.map(move |reply| (host, reply)));
                 let until =
-                    if outcome.may_repeat() { self.now() + patience } else { deadline + GRACE };
+                    if outcome.may_repeat() { self.now() + hedge_delay } else { deadline + GRACE };
                 match self.by(until, asked.next()).await {
                     Some(Some((host, reply))) => {
                         self.note_attempt(host, &reply);
@@ -161,7 +161,7 @@ impl SimulatedCluster {
                         }
                     }
                     Some(None) | None => {
-                        outcome.record_silence(format!("not within {patience:?}"));
+                        outcome.record_silence(format!("not within {hedge_delay:?}"));
                     }
                 }
             }
@@ -170,7 +170,7 @@ impl SimulatedCluster {
             }
             self.sleep((self.now() + pause).min(deadline)).await;
             pause = (pause * 2).min(MAX_PAUSE);
-            patience = (patience * 2).min(timeout);
+            hedge_delay = (hedge_delay * 2).min(timeout);
         }
         while let Some(Some((host, reply))) = self.by(deadline + GRACE, asked.next()).await {
             if let Some(end) = record(&mut outcome, host, reply) {

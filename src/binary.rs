@@ -1,4 +1,4 @@
-//! This program, which also runs the nodes of campaigns, `dev` and `bench`.
+//! The running binary, which campaigns, `dev` and `bench` also start as their nodes.
 
 use std::path::PathBuf;
 
@@ -6,7 +6,7 @@ use cartwheel_protocol::rules::{Mutant, Rules};
 
 use crate::exit::Failure;
 
-/// The path of this program.
+/// The path of this binary.
 pub(crate) fn path() -> Result<PathBuf, Failure> {
     let unknown = |error| Failure::crashed(format!("this program's path is not known: {error}"));
     std::env::current_exe().map_err(unknown)
