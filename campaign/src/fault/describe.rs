@@ -6,7 +6,7 @@ use cartwheel_checker::Value;
 
 use crate::fault::{Clock, Connections, Fault, Link, NodeNumber};
 
-/// Implemented by every kind of fault, in its own file. Apart from that, only the checker's table in
+/// Implemented by every kind of fault, in its own file. Otherwise only the checker's table in
 /// `checker/src/checkers/writable.rs` knows its events.
 pub(super) trait Describe {
     /// The fault in one line, for people: `kill n2`.

@@ -46,6 +46,14 @@ fn a_seed_and_its_operations_give_the_same_run_again() {
     assert_ne!(one.trace, play(&Scenario::draw(4), Rules::sound()).trace);
 }
 
+/// Clients that waited at a quiet point used to resume in random order.
+#[test]
+fn a_run_with_a_quiet_point_is_deterministic() {
+    let scenario = Scenario::draw(13);
+    assert!(!scenario.schedule.quiet_at_ms.is_empty());
+    assert_eq!(play(&scenario, Rules::sound()).trace, play(&scenario, Rules::sound()).trace);
+}
+
 /// The harness went on beginning runs while it waited for their end.
 #[test]
 fn a_quiet_point_is_reached_although_nodes_reap_on_a_close_schedule() {
