@@ -173,7 +173,7 @@ async fn serve_client(mut stream: TcpStream, welcome: Welcome, node: Arc<Node>) 
     if node.is_slow.load(Ordering::Relaxed) {
         stream = slow(stream).await;
     }
-    let channel = BaseChannel::with_defaults(Frames::of_acceptor(2).over(stream));
+    let channel = BaseChannel::with_defaults(Frames::of_acceptor(welcome.format).over(stream));
     let requests = channel.requests().take_while(|next| std::future::ready(next.is_ok()));
     let serving = requests.for_each_concurrent(None, |request| {
         let serve = Link(node.clone()).serve();
