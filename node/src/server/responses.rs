@@ -98,7 +98,7 @@ mod tests {
     async fn connect() -> (Responses, TcpListener) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let stream = TcpStream::connect(listener.local_addr().expect("its address")).await;
-        let frames = cartwheel_rpc::codec::Frames::of_acceptor(2);
+        let frames = cartwheel_rpc::codec::Frames::of_acceptor(1);
         (Responses::over(frames.over(stream.expect("a connection"))), listener)
     }
 

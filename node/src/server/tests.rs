@@ -123,7 +123,7 @@ async fn invalid_frame_closes_only_its_connection() {
     let counts = || cluster.servers[0].as_ref().unwrap().counter().counts();
     let too_long = (MAX_FRAME as u32 + 1).to_be_bytes().to_vec();
     let other_format = vec![0, 0, 0, 3, 9, 0, 0];
-    let garbage = vec![0, 0, 0, 5, 2, 255, 255, 255, 255];
+    let garbage = vec![0, 0, 0, 5, 1, 255, 255, 255, 255];
     let mut closed = 0;
     for kind in [peer(), Kind::Client] {
         for bytes in [&too_long, &other_format, &garbage] {
@@ -183,7 +183,7 @@ async fn a_batch_that_cannot_be_decoded_is_refused_and_the_connection_ends() {
     ];
     for batch in parts {
         let stream = greet(&cluster.addresses[0], peer()).await;
-        let peer = PeerClient::new(client::Config::default(), Frames::of_dialler(2).over(stream));
+        let peer = PeerClient::new(client::Config::default(), Frames::of_dialler(1).over(stream));
         let peer = peer.spawn();
         let refused = peer.deliver(context::current(), batch).await;
         // Either the refusal arrives or the connection has ended before it.
@@ -200,7 +200,7 @@ async fn a_batch_that_cannot_be_decoded_is_refused_and_the_connection_ends() {
 async fn damaged_requests_are_refused_by_the_node_and_never_reach_it() {
     let cluster = Cluster::start(&Limits::default()).await;
     let stream = greet(&cluster.addresses[0], Kind::Client).await;
-    let api = ClientApiClient::new(client::Config::default(), Frames::of_dialler(2).over(stream));
+    let api = ClientApiClient::new(client::Config::default(), Frames::of_dialler(1).over(stream));
     let api = api.spawn();
     let mut request = get(5_000);
     let binding = Binding::new(CLUSTER, &request.key);
@@ -319,7 +319,7 @@ async fn extreme_deadlines_are_clamped_or_refused() {
     let cluster = Cluster::start(&Limits::default()).await;
     let counts = || cluster.servers[0].as_ref().unwrap().counter().counts();
     let stream = greet(&cluster.addresses[0], Kind::Client).await;
-    let frames = Frames::<tarpc::Response<ClientApiResponse>, _>::of_dialler(2);
+    let frames = Frames::<tarpc::Response<ClientApiResponse>, _>::of_dialler(1);
     let mut wire = frames.over(stream);
     let mut context = context::current();
     context.deadline += Duration::from_secs(100 * 365 * 24 * 3_600);
