@@ -40,7 +40,8 @@ const KEYS_PER_CLIENT: u64 = 16;
 const VALUE: [u8; 100] = [0x5a; 100];
 
 const CART_CLIENTS: u64 = 4;
-const CART_ITEMS: [usize; 3] = [1, 100, 900];
+/// An unoptimized build only tests that the benchmarks work; it needs minutes to fill large carts.
+const CART_ITEMS: [usize; 3] = if cfg!(debug_assertions) { [1, 5, 20] } else { [1, 100, 900] };
 
 #[derive(Clone, Copy)]
 struct Quorum {
