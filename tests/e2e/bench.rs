@@ -69,14 +69,14 @@ fn a_put_takes_as_many_messages_in_a_larger_cluster() {
 #[test]
 fn during_reports_latencies_and_write_gap_of_each_phase() {
     for nemesis in ["kill", "partition"] {
-        let report = bench(&["--during", nemesis, "--time", "2", "--rate", "200"]);
+        let report = bench(&["--during", nemesis, "--time", "2"]);
         let during = &report["during"];
         assert!(during["fault"].as_str().is_some_and(|name| name.starts_with(nemesis)), "{report}");
         let phases = during["phases"].as_array().expect("phases");
         assert!(phases.iter().map(|row| &row["phase"]).eq(["before", "during", "after"]));
         for row in phases {
             assert_eq!(row["operation"], "cart-add", "{row}");
-            for figure in ["ok-count", "p999-ms", "longest-gap-ms"] {
+            for figure in ["per-s", "p999-ms", "longest-gap-ms"] {
                 assert!(row[figure].as_f64() > Some(0.0), "{figure}: {row}");
             }
         }
@@ -86,7 +86,7 @@ fn during_reports_latencies_and_write_gap_of_each_phase() {
 
 #[test]
 fn write_gap_shows_an_outage() {
-    let report = bench(&["--during", "pause", "--time", "2", "--rate", "200", "-w", "3"]);
+    let report = bench(&["--during", "pause", "--time", "2", "-w", "3"]);
     let gap = &report["during"]["phases"][1]["longest-gap-ms"];
     assert!(gap.as_f64() > Some(1_000.0), "W=3 is unreachable while a node is paused: {report}");
 }

@@ -3,7 +3,8 @@
 //! The load runs without interruption through three phases of `--time` each. The nemesis draws its
 //! fault from `--seed`, as in a campaign; the fault is injected when the second phase starts and
 //! healed when it ends. The third phase shows the cost of recovery (restart, hinted handoff,
-//! anti-entropy). A request belongs to the phase in which it was due.
+//! anti-entropy). Latencies and failures count in the phase in which a request was due;
+//! throughput counts in the phase in which it completed.
 
 use std::{
     cell::RefCell,
@@ -149,12 +150,16 @@ pub(super) async fn measure(
         bail!("{mishap}");
     }
 
+    let successes = successes.borrow();
+    let measured = measured.borrow();
     let phase = |index: usize| {
-        let gap = longest_gap(&successes.borrow(), bounds[index], bounds[index + 1]);
+        let span = bounds[index]..bounds[index + 1];
+        let completed = successes.iter().filter(|at| span.contains(at)).count();
+        let row = Row::new(args, operation, &measured[index], ServerWork::default());
         Phase {
             phase: PHASES[index],
-            row: Row::new(args, operation, &measured.borrow()[index], ServerWork::default()),
-            longest_gap_ms: gap.as_secs_f64() * 1e3,
+            row: Row { per_s: completed as f64 / time.as_secs_f64(), ..row },
+            longest_gap_ms: longest_gap(&successes, span.start, span.end).as_secs_f64() * 1e3,
         }
     };
     Ok(FaultReport { fault: fault.to_string(), phases: (0..PHASES.len()).map(phase).collect() })
