@@ -12,9 +12,9 @@ use crate::{config::NodeConfig, engine::Engine, sync::Gate};
 
 /// It stands here because the command's own crate is not optimized, and every allocation would pass
 /// through that.
-#[cfg(feature = "jemalloc")]
+#[cfg(feature = "mimalloc")]
 #[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// What waits in memory.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
