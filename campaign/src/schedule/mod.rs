@@ -42,8 +42,9 @@ pub struct ScheduleParams {
 
 /// The shortest mean time between faults that a schedule takes by itself, in milliseconds.
 const DENSEST_MS: u64 = 1_000;
-/// How often a schedule is drawn again in which a nemesis has no fault.
-const MAX_DRAWS: u64 = 6;
+/// How often a schedule is redrawn if it leaves out a nemesis. Those that destroy disks compete for
+/// a few turns, so a campaign with all of them needs many draws.
+const MAX_DRAWS: u64 = 60;
 
 /// Faults in the order of their beginning.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]

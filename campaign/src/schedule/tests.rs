@@ -317,6 +317,17 @@ fn every_nemesis_acts_however_short_the_time() {
 }
 
 #[test]
+fn all_nemeses_fit_into_ninety_seconds() {
+    let nemeses = NEMESES.to_vec();
+    let params =
+        ScheduleParams { nodes: 6, zones: 3, time_limit_ms: 90_000, nemeses, ..default_params() };
+    for seed in 0..50 {
+        let schedule = Schedule::generate(seed, &params);
+        assert_eq!(schedule.nemeses(), params.nemeses, "seed {seed}: {:?}", schedule.counts());
+    }
+}
+
+#[test]
 fn a_second_has_no_room_for_a_fault() {
     let params =
         ScheduleParams { nemeses: nemeses("kill"), time_limit_ms: 1_000, ..default_params() };
