@@ -13,10 +13,10 @@ impl ProcessCluster {
     /// Kills these nodes and starts them at new addresses. Returns whether there was any. If all
     /// that run have moved, clients are told where to.
     pub(super) async fn readdress(&self, nodes: &[NodeNumber]) -> anyhow::Result<bool> {
+        let serves = |slot: &NodeSlot| slot.role == Role::Serves && !slot.damaged;
         let mut moved = Vec::new();
         {
             let mut slots = self.slots.lock().await;
-            let serves = |slot: &NodeSlot| slot.role == Role::Serves && !slot.damaged;
             for number in nodes {
                 let Some(slot) = slots.get_mut(number).filter(|slot| serves(slot)) else {
                     continue;
@@ -35,8 +35,9 @@ impl ProcessCluster {
             self.enforce_on_process(*number).await?;
         }
         let slots = self.slots.lock().await;
-        let has_stayed = |slot: &NodeSlot| slot.is_running() && !moved.contains(&slot.number);
-        // A member that is dead or damaged tells nobody where the others are.
+        // Clients cannot learn the new addresses from a node that is dead, corrupt or leaving.
+        let has_stayed =
+            |slot: &NodeSlot| serves(slot) && slot.is_running() && !moved.contains(&slot.number);
         if !slots.values().any(has_stayed) {
             let addresses = moved.iter().filter_map(|number| slots.get(number));
             self.client.reconnect(addresses.map(|slot| slot.address.to_string()).collect());
