@@ -171,7 +171,9 @@ fn check_reached(sources: &[Source]) -> Vec<Complaint> {
             [format!("{parent}/lib.rs"), format!("{parent}/main.rs"), format!("{parent}/mod.rs")];
         let declared = |text: &str| {
             text.lines().any(|line| {
-                let line = line.trim().trim_start_matches("pub ").trim_start_matches("pub(crate) ");
+                let line = line.trim();
+                let visibility = line.split_once(' ').filter(|(word, _)| word.starts_with("pub"));
+                let line = visibility.map_or(line, |(_, rest)| rest);
                 line.strip_prefix("mod ")
                     .is_some_and(|rest| rest.trim_end_matches([';', '{', ' ']) == name)
             })
@@ -311,7 +313,7 @@ fn a_file_that_nothing_reaches_is_found() {
     let tree = [
         lib,
         source("a/src/one.rs", ""),
-        source("a/src/two/mod.rs", "mod three;\n"),
+        source("a/src/two/mod.rs", "pub(super) mod three;\n"),
         source("a/src/two/three.rs", ""),
         source("a/src/dead.rs", ""),
     ];
