@@ -2,6 +2,7 @@
 
 use std::{
     fs::File,
+    os::unix::process::ExitStatusExt,
     path::{Path, PathBuf},
     process::{ExitStatus, Stdio},
     time::Duration,
@@ -24,6 +25,8 @@ pub struct NodeProcess {
     binary: PathBuf,
     arguments: Vec<String>,
     log: PathBuf,
+    /// The length of the log when the process was last started, in bytes.
+    log_start: u64,
     /// How far the node's wall clock is ahead, in milliseconds.
     clock_ms: i64,
     child: Option<Child>,
@@ -34,7 +37,7 @@ impl NodeProcess {
     /// A node that is not started yet. Its output is appended to `log`.
     pub fn new(name: String, binary: &Path, arguments: Vec<String>, log: PathBuf) -> Self {
         let binary = binary.to_owned();
-        Self { name, binary, arguments, log, clock_ms: 0, child: None, paused: false }
+        Self { name, binary, arguments, log, log_start: 0, clock_ms: 0, child: None, paused: false }
     }
 
     /// Starts the process. The system kills it when the calling *thread* ends, so this thread must
@@ -45,6 +48,7 @@ impl NodeProcess {
     pub fn start(&mut self) -> anyhow::Result<()> {
         let open = || File::options().create(true).append(true).open(&self.log);
         let log = open().with_context(|| format!("{}", self.log.display()))?;
+        self.log_start = log.metadata()?.len();
         let child = Command::new(&self.binary)
             .args(&self.arguments)
             .args((self.clock_ms != 0).then(|| format!("--clock-offset-ms={}", self.clock_ms)))
@@ -128,7 +132,10 @@ impl NodeProcess {
             Ok(status) => {
                 let status = status?;
                 self.child = None;
-                Ok((!status.success()).then(|| self.mishap(status)))
+                // A process that has not logged yet may not have installed its signal handler.
+                let was_starting = status.signal() == Some(Signal::TERM.as_raw())
+                    && self.log.metadata()?.len() == self.log_start;
+                Ok((!status.success() && !was_starting).then(|| self.mishap(status)))
             }
             Err(_) => {
                 self.kill().await?;
@@ -216,6 +223,20 @@ mod tests {
         let mishap = mishap.expect("it has ended");
         assert!(mishap.contains("n1 ended by itself") && mishap.contains("alas"), "{mishap}");
         assert!(!node.is_up());
+    }
+
+    #[tokio::test]
+    async fn dying_of_sigterm_is_reported_only_after_startup() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let patience = Duration::from_secs(20);
+        let mut started = shell("echo started; exec sleep 60", dir.path());
+        started.start().expect("a shell");
+        let log = dir.path().join("log");
+        until("it has logged", || log.metadata().is_ok_and(|log| log.len() > 0)).await;
+        assert!(started.stop(patience).await.expect("stopped").is_some());
+        let mut starting = shell("exec sleep 60", dir.path());
+        starting.start().expect("a shell");
+        assert_eq!(starting.stop(patience).await.expect("stopped"), None);
     }
 
     #[tokio::test]
