@@ -15,7 +15,8 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        stage: [simulator, mutants, campaigns, clients, memory, gossip, fuzz, benchmarks, dist]
+        stage:
+          [simulator, mutants, campaigns, clients, memory, gossip, fuzz, benchmarks, docs, dist]
     steps:
       - uses: actions/checkout@v4
       - uses: dtolnay/rust-toolchain@stable
