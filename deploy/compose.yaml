@@ -9,7 +9,7 @@ x-node: &node
   build: { context: .., dockerfile: deploy/Containerfile }
   restart: unless-stopped
   healthcheck:
-    test: ["CMD-SHELL", "cartwheel status --node localhost:7400 --timeout 2000"]
+    test: ["CMD-SHELL", "cartwheel status --node localhost:7400 --timeout 2s"]
     interval: 10s
 
 services:
@@ -34,11 +34,11 @@ services:
       --seed n1:7400 --seed n2:7400 --seed n3:7400 --join
     ports: ["127.0.0.1:7482:7480"]
     volumes: ["n3:/var/lib/cartwheel"]
-  # Founds the cluster once. Later it is told that there is one, which is fine.
+  # Bootstraps the cluster. On later starts init is refused, and status confirms that a cluster exists.
   init:
     image: cartwheel
     depends_on: [n1, n2, n3]
     restart: "no"
-    entrypoint: ["sh", "-c", "until cartwheel init n1:7400 2>&1 | tee /tmp/said | grep -q 'is founded'; do grep -q 'already' /tmp/said && exit 0; sleep 1; done"]
+    entrypoint: ["sh", "-c", "cartwheel init n1:7400 --timeout 2m || cartwheel status --node n1:7400"]
 
 volumes: { n1: {}, n2: {}, n3: {} }

@@ -1,4 +1,4 @@
-# Three nodes under Kubernetes: all start by one template, and a job founds the cluster once.
+# Three nodes under Kubernetes: all start from one template, and a job bootstraps the cluster.
 #
 #   cartwheel cert node cartwheel --host '*.cartwheel' --host cartwheel
 #   cartwheel cert admin operator
@@ -72,6 +72,6 @@ spec:
       containers:
         - name: init
           image: cartwheel
-          args: [init, "cartwheel-0.cartwheel:7400", --tls=/etc/cartwheel/tls]
+          args: [init, "cartwheel-0.cartwheel:7400", --timeout=5m, --tls=/etc/cartwheel/tls]
           volumeMounts: [{ name: tls, mountPath: /etc/cartwheel/tls, readOnly: true }]
       volumes: [{ name: tls, secret: { secretName: cartwheel-operator } }]

@@ -8,7 +8,7 @@ use crate::exit::Failure;
 
 /// The path of this binary.
 pub(crate) fn path() -> Result<PathBuf, Failure> {
-    let unknown = |error| Failure::crashed(format!("this program's path is not known: {error}"));
+    let unknown = |error| Failure::crashed(format!("cannot find this binary's path: {error}"));
     std::env::current_exe().map_err(unknown)
 }
 
@@ -17,7 +17,7 @@ pub(crate) fn check_mutant(name: Option<&str>) -> Result<(), Failure> {
     let Some(name) = name else { return Ok(()) };
     let mutant = Mutant::named(name).ok_or_else(|| {
         let names: Vec<&str> = Mutant::ALL.iter().map(|mutant| mutant.name()).collect();
-        Failure::arguments(format!("mutant is {name}; allowed is one of {}", names.join(", ")))
+        Failure::arguments(cartwheel_args::unknown_name("mutant", name, &names))
     })?;
     Rules::with_mutant(Some(mutant)).map(|_| ()).map_err(Failure::arguments)
 }

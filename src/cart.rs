@@ -1,11 +1,11 @@
 //! `cartwheel cart`: shopping carts.
 
-use cartwheel_client::{Cart, Shown, Written, add_id_text, new_add_id, parse_add_id};
+use cartwheel_client::{Cart, Error, Shown, Written, add_id_text, new_add_id, parse_add_id};
 use cartwheel_protocol::{id::AddId, object::Addition};
 use serde_json::json;
 
 use crate::{
-    connect::{KeyFormat, Quorum, Target, block_on, failure},
+    connect::{KeyFormat, Quorum, Target, block_on, failure_in},
     exit::{Exit, Failure},
     output,
     register::{copies_json, print_written},
@@ -17,7 +17,9 @@ use crate::{
   cartwheel cart add ann milk 2
   cartwheel cart show ann
   cartwheel cart remove ann milk
-  cartwheel cart change ann --cancel 0198… --add tea --quantity 1")]
+  cartwheel cart change ann --cancel 0198… --add tea --quantity 1
+
+Every addition has a unique add_id, which makes retries idempotent and which `show` prints.")]
 pub(crate) struct Args {
     #[command(subcommand)]
     command: Command,
@@ -25,47 +27,47 @@ pub(crate) struct Args {
 
 #[derive(clap::Subcommand)]
 enum Command {
-    /// Add articles to a cart
+    /// Add an item to a cart
     #[command(after_help = "Example:\n  cartwheel cart add ann milk 2")]
     Add {
         #[command(flatten)]
         at: CartFlags,
-        /// The article
+        /// Item (stock-keeping unit)
         sku: String,
-        /// How many
+        /// Quantity
         #[arg(default_value_t = 1)]
         quantity: u32,
-        /// The add_id of an addition whose outcome is unknown: to make it again, once in all
+        /// Retry an addition whose outcome is unknown; with the same add_id it counts only once
         #[arg(long, value_name = "ADD_ID")]
         again: Option<String>,
     },
-    /// Remove an article: cancel the additions of it that the cart shows now
+    /// Remove an item by cancelling the additions of it that a read returns
     #[command(after_help = "Example:\n  cartwheel cart remove ann milk")]
     Remove {
         #[command(flatten)]
         at: CartFlags,
-        /// The article
+        /// Item (stock-keeping unit)
         sku: String,
     },
-    /// Cancel additions and make one, in one write
+    /// Cancel additions and add an item in one atomic write
     #[command(after_help = "Example:\n  cartwheel cart change ann --cancel 0198… --add tea")]
     Change {
         #[command(flatten)]
         at: CartFlags,
-        /// The add_id of an addition to cancel; may be repeated
+        /// Addition to cancel; may be repeated
         #[arg(long, value_name = "ADD_ID")]
         cancel: Vec<String>,
-        /// The article to add
+        /// Item to add
         #[arg(long, value_name = "SKU")]
         add: Option<String>,
-        /// How many of it
+        /// Quantity to add
         #[arg(long, default_value_t = 1)]
         quantity: u32,
-        /// The add_id of a change whose outcome is unknown: to make it again, once in all
+        /// Retry a change whose outcome is unknown; with the same add_id it counts only once
         #[arg(long, value_name = "ADD_ID", requires = "add")]
         again: Option<String>,
     },
-    /// Show what is in a cart
+    /// Show the contents of a cart
     #[command(after_help = "Example:\n  cartwheel cart show ann --strict --json")]
     Show {
         #[command(flatten)]
@@ -76,12 +78,12 @@ enum Command {
 /// Flags of all cart operations.
 #[derive(clap::Args)]
 struct CartFlags {
-    /// The cart: its key
+    /// Key of the cart
     cart: String,
     #[command(flatten)]
     format: KeyFormat,
-    /// The bucket
-    #[arg(long, default_value = "carts")]
+    /// Bucket
+    #[arg(long, default_value = "carts", value_name = "NAME")]
     bucket: String,
     #[command(flatten)]
     quorum: Quorum,
@@ -90,11 +92,16 @@ struct CartFlags {
 }
 
 impl CartFlags {
-    async fn open(&self) -> Result<Cart, Failure> {
+    /// Connects, and applies one operation to the cart.
+    async fn apply<T>(
+        &self,
+        operation: impl AsyncFnOnce(Cart) -> Result<T, Error>,
+    ) -> Result<T, Failure> {
         let key = self.format.bytes(&self.cart)?;
         let client = self.target.connect().await?;
         let options = self.target.options(&self.bucket, &self.quorum);
-        Ok(client.cart_with(key, options))
+        let result = operation(client.cart_with(key, options)).await;
+        result.map_err(|error| failure_in(&client, &self.bucket, error))
     }
 }
 
@@ -122,12 +129,12 @@ fn addition(sku: &str, quantity: u32, again: Option<&str>) -> Result<Addition, F
 }
 
 fn parsed(text: &str) -> Result<AddId, Failure> {
-    let wrong = || Failure::arguments(format!("{text} is no add_id; `cart show` prints them"));
+    let wrong = || Failure::arguments(format!("invalid add_id '{text}'; see `cart show`"));
     parse_add_id(text).ok_or_else(wrong)
 }
 
 async fn remove(at: &CartFlags, sku: &str) -> Result<Exit, Failure> {
-    let removed = at.open().await?.remove(sku).await.map_err(failure)?;
+    let removed = at.apply(async |cart| cart.remove(sku).await).await?;
     let ids: Vec<String> = removed.cancelled.iter().map(|id| add_id_text(*id)).collect();
     match removed.written {
         Some(written_to) if at.target.json => print_json(&json!({ "cancelled": ids }), &written_to),
@@ -159,16 +166,13 @@ fn print_json(result: &serde_json::Value, written_to: &Written) -> Result<Exit, 
 async fn change(at: &CartFlags, cancel: &[String], add: Option<Addition>) -> Result<Exit, Failure> {
     let cancel: Vec<AddId> = cancel.iter().map(|id| parsed(id)).collect::<Result<_, _>>()?;
     let id = add.as_ref().map(|add| add_id_text(add.add_id));
-    let changed = at.open().await?.change(&cancel, add).await;
-    let written_to = changed.map_err(|error| {
-        let Failure { exit, message } = failure(error);
-        match &id {
-            Some(id) if exit == Exit::Unknown => {
-                let how = format!("{message}; to do the same again: --again {id}");
-                Failure::new(exit, how)
-            }
-            Some(_) | None => Failure::new(exit, message),
+    let changed = at.apply(async |cart| cart.change(&cancel, add).await).await;
+    let written_to = changed.map_err(|Failure { exit, message }| match &id {
+        Some(id) if exit == Exit::Unknown => {
+            let how = format!("{message}; to retry safely, add --again {id}");
+            Failure::new(exit, how)
         }
+        Some(_) | None => Failure::new(exit, message),
     })?;
     match id {
         Some(id) if at.target.json => print_json(&json!({ "add_id": id }), &written_to),
@@ -181,7 +185,7 @@ async fn change(at: &CartFlags, cancel: &[String], add: Option<Addition>) -> Res
 }
 
 async fn show(at: &CartFlags) -> Result<Exit, Failure> {
-    let shown = at.open().await?.show().await.map_err(failure)?;
+    let shown = at.apply(async |cart| cart.show().await).await?;
     if at.target.json {
         output::json(&json!({ "items": items(&shown), "owners": shown.owners,
             "fallbacks": shown.fallbacks }))?;

@@ -7,6 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use cartwheel_args::{duration_in, format_duration};
 use cartwheel_client::Role;
 use clap::ValueEnum;
 use rcgen::{
@@ -28,23 +29,26 @@ use crate::{
   cartwheel cert admin ann
   cartwheel status --node n1.shop.example:7400 --tls certs/ann
 
-The first call makes an authority, ca.crt and ca.key. Keep ca.key off the nodes: whoever has it can
-make certificates. Nodes and commands read new files by themselves, so certificates can be renewed
-by the same call.")]
+The first call creates a certificate authority (ca.crt and ca.key). Keep ca.key off the nodes:
+anyone who has it can issue certificates. To renew a certificate, repeat its command; nodes reload
+the files without a restart.")]
 pub(crate) struct Args {
-    /// What the holder may do
+    /// Role: node (full access), admin (membership, buckets, access keys, backups) or client (reads
+    /// and writes)
+    #[arg(hide_possible_values = true)]
     role: Holder,
-    /// The name of the holder, and of the folder for its files
+    /// Name of the certificate, and of the subdirectory for its files
     name: String,
-    /// A name or IP address at which browsers and SDKs reach the node; may be repeated
+    /// DNS name or IP address at which browsers and SDKs reach the node; may be repeated
     #[arg(long, value_name = "HOST")]
     host: Vec<String>,
-    /// The folder for all certificates
+    /// Directory for the certificate authority and all certificates
     #[arg(long, default_value = "certs")]
     dir: PathBuf,
-    /// How long the certificate is valid, in days
-    #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u16).range(1..=3_650))]
-    days: u16,
+    /// Time until the certificate expires
+    #[arg(long, default_value = "365d", value_name = "DURATION",
+        value_parser = duration_in("1s", "3650d"))]
+    valid_for: std::time::Duration,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -69,11 +73,11 @@ impl Holder {
 
 /// Makes a certificate, and the authority if there is none.
 pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
-    let Args { role, name, host, dir, days } = args;
+    let Args { role, name, host, dir, valid_for } = args;
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     if name.is_empty() || name.starts_with('.') || !name.chars().all(is_plain) {
-        let allowed = "allowed are letters, digits, -, _ and ., which is not first";
-        return Err(Failure::arguments(format!("the name is {name:?}; {allowed}")));
+        let allowed = "expected letters, digits, -, _ and ., not starting with a dot";
+        return Err(Failure::arguments(format!("invalid name '{name}': {allowed}")));
     }
     create_dir(dir)?;
     let authority = authority(dir)?;
@@ -83,7 +87,7 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
     let params = CertificateParams::new(names);
     let mut params = params
         .map_err(|error| Failure::arguments(format!("--host {}: {error}", host.join(", "))))?;
-    describe(&mut params, name, Duration::days((*days).into()));
+    describe(&mut params, name, Duration::seconds(valid_for.as_secs() as i64));
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages =
         vec![ExtendedKeyUsagePurpose::ClientAuth, ExtendedKeyUsagePurpose::ServerAuth];
@@ -96,14 +100,18 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
     write(&holder_dir.join("tls.crt"), &certificate.pem(), 0o644)?;
     let root = fs::read_to_string(dir.join(ROOT)).map_err(Failure::crashed)?;
     write(&holder_dir.join(ROOT), &root, 0o644)?;
-    output::line(format_args!("{} has a certificate for {days} days", holder_dir.display()));
+    let valid_for = format_duration(*valid_for);
+    output::line(format!(
+        "created a certificate in {}, valid for {valid_for}",
+        holder_dir.display()
+    ));
     Ok(Exit::Done)
 }
 
 const ROOT: &str = "ca.crt";
 
-/// The authority in a folder. Its certificate is always described in the same words, so its key is
-/// enough to sign.
+/// Loads or creates the authority in a directory. Its subject is constant, so its key is enough to
+/// sign.
 fn authority(dir: &Path) -> Result<Issuer<'static, KeyPair>, Failure> {
     let path = dir.join("ca.key");
     let mut params = CertificateParams::default();

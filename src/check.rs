@@ -1,6 +1,6 @@
 //! `cartwheel check`: the verdict on a history file.
 
-use std::path::PathBuf;
+use std::{io::ErrorKind, path::PathBuf};
 
 use cartwheel_checker::{Checker, Judgement};
 
@@ -17,9 +17,9 @@ use crate::{
 
 Exit codes: 0 valid, 1 invalid, 2 unknown, 254 bad arguments.")]
 pub(crate) struct Args {
-    /// The history: JSON lines or EDN
+    /// History file, in JSON lines or EDN
     file: PathBuf,
-    /// Which checker judges it: cart, writable, set, set-full or set-full-linearizable
+    /// Checker: cart, writable, set, set-full or set-full-linearizable
     #[arg(long, default_value = "cart", value_parser = parse_checker)]
     checker: Checker,
     /// Print the checker's whole result as JSON
@@ -28,11 +28,15 @@ pub(crate) struct Args {
 }
 
 fn parse_checker(name: &str) -> Result<Checker, String> {
-    name.parse()
+    name.parse().map_err(|_| cartwheel_args::unknown_name("checker", name, &Checker::NAMES))
 }
 
 /// Has the checker judge the file, and prints the result.
 pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
+    let metadata = args.file.metadata().map_err(|error| Failure::unreadable(&args.file, &error))?;
+    if metadata.is_dir() {
+        return Err(Failure::unreadable(&args.file, &ErrorKind::IsADirectory.into()));
+    }
     let judgement = args.checker.check_file(&args.file).map_err(Failure::crashed)?;
     if args.json {
         output::json(&judgement.results)?;

@@ -2,28 +2,35 @@
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
-use cartwheel_client::{Client, ClientConfig, Connecting, Error, Options, Tls, service::Directory};
+use cartwheel_args::{duration_in, unknown_name};
+use cartwheel_client::{
+    Client, ClientConfig, Connecting, Error, Options, Refusal, Tls, service::Directory,
+};
 
 use crate::exit::{Exit, Failure};
 
-/// The default node: the first one of `cartwheel dev`.
+/// The first node of `cartwheel dev`, and the default address of `cartwheel serve`.
 pub(crate) const DEFAULT_NODE: &str = "127.0.0.1:7400";
-
-/// The longest time that a command may be told to wait, in seconds: a month.
-pub(crate) const MAX_WAIT_S: u64 = 31 * 24 * 3_600;
+/// All nodes of `cartwheel dev`, so that commands keep working while some of them are down.
+const DEV_NODES: [&str; 5] =
+    [DEFAULT_NODE, "127.0.0.1:7401", "127.0.0.1:7402", "127.0.0.1:7403", "127.0.0.1:7404"];
+/// The environment variable that replaces `--node`.
+pub(crate) const NODE_VARIABLE: &str = "CARTWHEEL_NODE";
 
 /// Flags of every client command.
 #[derive(clap::Args)]
 pub(crate) struct Target {
-    /// A node of the cluster, HOST:PORT; may be repeated
-    #[arg(long, default_value = DEFAULT_NODE, value_name = "HOST:PORT")]
+    /// Comma-separated nodes to try, in order [default: 127.0.0.1:7400 to 7404, as in `dev`]
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', value_parser = parse_address,
+        env = NODE_VARIABLE, hide_env_values = true, default_values = DEV_NODES,
+        hide_default_value = true, help_heading = "Connection")]
     pub(crate) node: Vec<String>,
     #[command(flatten)]
     pub(crate) certificate: Certificate,
-    /// How long to wait for an answer once connected, in milliseconds
-    #[arg(long, default_value_t = 5_000, value_name = "MS",
-        value_parser = clap::value_parser!(u64).range(1..=600_000))]
-    pub(crate) timeout: u64,
+    /// Timeout of each request
+    #[arg(long, default_value = "5s", value_name = "DURATION",
+        value_parser = duration_in("1ms", "10m"), help_heading = "Connection")]
+    pub(crate) timeout: Duration,
     /// Print JSON
     #[arg(long)]
     pub(crate) json: bool,
@@ -32,9 +39,24 @@ pub(crate) struct Target {
 /// The flag of every command that connects to nodes.
 #[derive(clap::Args)]
 pub(crate) struct Certificate {
-    /// A folder with tls.crt, tls.key and ca.crt, if the nodes have certificates
-    #[arg(long, value_name = "DIR", env = "CARTWHEEL_TLS", hide_env_values = true)]
+    /// Directory with tls.crt, tls.key and ca.crt, if the cluster uses TLS
+    #[arg(
+        long,
+        value_name = "DIR",
+        env = "CARTWHEEL_TLS",
+        hide_env_values = true,
+        help_heading = "Connection"
+    )]
     tls: Option<PathBuf>,
+}
+
+/// Checks that text has the form `HOST:PORT`.
+pub(crate) fn parse_address(text: &str) -> Result<String, String> {
+    let text = text.trim();
+    match text.rsplit_once(':') {
+        Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok() => Ok(text.into()),
+        Some(_) | None => Err(format!("expected HOST:PORT, such as {DEFAULT_NODE}")),
+    }
 }
 
 impl Certificate {
@@ -48,21 +70,21 @@ impl Certificate {
 /// Flags of the commands on keys.
 #[derive(clap::Args)]
 pub(crate) struct Quorum {
-    /// How many nodes must answer a read [default: the bucket's]
-    #[arg(short = 'r', value_name = "NODES")]
+    /// Read quorum: replicas that must respond [default: the bucket's]
+    #[arg(short = 'r', help_heading = "Consistency")]
     r: Option<u8>,
-    /// How many slots must hold a write [default: the bucket's]
-    #[arg(short = 'w', value_name = "SLOTS")]
+    /// Write quorum: replicas that must acknowledge [default: the bucket's]
+    #[arg(short = 'w', help_heading = "Consistency")]
     w: Option<u8>,
-    /// Count owners only
-    #[arg(long)]
+    /// Use a strict quorum, in which fallback replicas do not count
+    #[arg(long, help_heading = "Consistency")]
     strict: bool,
 }
 
 /// Flag of every command that takes a key.
 #[derive(clap::Args)]
 pub(crate) struct KeyFormat {
-    /// Keys are given and listed in hexadecimal digits: for keys that are no plain text
+    /// Read and print keys in hexadecimal, for binary keys
     #[arg(long)]
     key_hex: bool,
 }
@@ -87,18 +109,13 @@ impl KeyFormat {
         let pairs = digits.filter(|digits| digits.len().is_multiple_of(2));
         let bytes = |digits: Vec<u8>| digits.chunks(2).map(|pair| pair[0] << 4 | pair[1]).collect();
         pairs.map(bytes).ok_or_else(|| {
-            let allowed = "with --key-hex allowed are pairs of hexadecimal digits, such as ff00";
-            Failure::arguments(format!("the key is {key}; {allowed}"))
+            let expected = "--key-hex expects pairs of hexadecimal digits, such as ff00";
+            Failure::arguments(format!("invalid key '{key}': {expected}"))
         })
     }
 }
 
 impl Target {
-    /// The timeout of each question; for `quiet` that of the whole wait.
-    pub(crate) fn within(&self) -> Duration {
-        Duration::from_millis(self.timeout)
-    }
-
     /// How to connect to nodes.
     pub(crate) fn connecting(&self) -> Result<Connecting, Failure> {
         Ok(Connecting { tls: self.certificate.read()?, ..Connecting::default() })
@@ -111,8 +128,8 @@ impl Target {
             if error.to_string().contains("TLS") {
                 return Failure::crashed(format!("{error} (--tls DIR, or CARTWHEEL_TLS)"));
             }
-            let hint = "is a cluster running? `cartwheel dev` starts one";
-            Failure::crashed(format!("no answer, {hint}: {error}"))
+            let hint = "is a cluster running? Start one with `cartwheel dev`, or use --node";
+            Failure::crashed(format!("{error}; {hint}"))
         })
     }
 
@@ -125,7 +142,7 @@ impl Target {
     /// The options of an operation in a bucket.
     pub(crate) fn options(&self, bucket: &str, quorum: &Quorum) -> Options {
         let options = Options::bucket(bucket).with_quorums(quorum.r, quorum.w);
-        let options = options.within(self.within());
+        let options = options.within(self.timeout);
         if quorum.strict { options.strict() } else { options }
     }
 }
@@ -144,6 +161,23 @@ pub(crate) fn failure(error: Error) -> Failure {
     Failure::new(exit, error)
 }
 
+/// Like [`failure`], but suggests a name if the bucket does not exist.
+pub(crate) fn failure_in(client: &Client, bucket: &str, error: Error) -> Failure {
+    let directory = client.directory().filter(|directory| directory.bucket(bucket).is_none());
+    match directory {
+        Some(directory) if error == Error::Refused(Refusal::UnknownBucket) => {
+            Failure::new(Exit::Failed, no_bucket(&directory, bucket))
+        }
+        Some(_) | None => failure(error),
+    }
+}
+
+/// The failure for a bucket that does not exist.
+pub(crate) fn no_bucket(directory: &Directory, name: &str) -> Failure {
+    let names: Vec<&str> = directory.buckets.iter().map(|bucket| bucket.name.as_str()).collect();
+    Failure::arguments(unknown_name("bucket", name, &names))
+}
+
 /// Runs a client command to its end.
 pub(crate) fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -153,6 +187,14 @@ pub(crate) fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Res
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn all_nodes_of_dev_are_the_default() {
+        let command = <Target as clap::Args>::augment_args(clap::Command::new("status"));
+        let node = command.get_arguments().find(|flag| flag.get_id() == "node").expect("a flag");
+        let defaults = node.get_default_values().iter().map(|node| node.to_string_lossy());
+        assert!(defaults.eq((7400..=7404).map(|port| format!("127.0.0.1:{port}"))));
+    }
 
     #[test]
     fn a_key_is_its_text_or_in_hexadecimal() {

@@ -1,6 +1,6 @@
 //! Exit codes, and the failures that lead to them.
 
-use std::{fmt, process::ExitCode};
+use std::{fmt, io, path::Path, process::ExitCode};
 
 /// The exit codes, as Jepsen has them.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -32,6 +32,16 @@ impl Failure {
     /// A failure because the arguments are wrong.
     pub(crate) fn arguments(message: impl fmt::Display) -> Self {
         Self::new(Exit::BadArguments, message)
+    }
+
+    /// A failure because an input file or directory is missing or cannot be read.
+    pub(crate) fn unreadable(path: &Path, error: &io::Error) -> Self {
+        let why = if error.kind() == io::ErrorKind::NotFound {
+            "no such file or directory".to_owned()
+        } else {
+            error.to_string()
+        };
+        Self::arguments(format!("cannot read {}: {why}", path.display()))
     }
 
     /// A failure of the binary or of the machine.

@@ -1,77 +1,228 @@
-//! `cartwheel init`: bootstraps a new cluster on a node with an empty store.
+//! `cartwheel init`: bootstraps a new cluster, and waits until it can serve requests.
 
-use std::time::Duration;
-
-use cartwheel_client::{
-    Closed, bootstrap_cluster,
-    handshake::{HandshakeError, Welcome},
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
 };
+
+use cartwheel_args::duration_in;
+use cartwheel_client::{
+    Client, ClientConfig, Closed, Connecting, Connection, Error, NodeId, bootstrap_cluster,
+    handshake::{HandshakeError, Refused, Welcome},
+    members::{Disposition, Members},
+};
+use futures::future::join_all;
 use serde_json::json;
+use tokio::time::sleep;
 
 use crate::{
-    connect::{Certificate, DEFAULT_NODE, block_on},
+    connect::{Certificate, DEFAULT_NODE, NODE_VARIABLE, block_on, parse_address},
     exit::{Exit, Failure},
     output,
 };
 
+const POLL_EVERY: Duration = Duration::from_millis(250);
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// Retries are silent for this long, because nodes are often started just before `init`.
+const WARN_AFTER: Duration = Duration::from_secs(2);
+/// How long to wait for more nodes while there are too few for a quorum. A node that is not a seed
+/// is unknown to the cluster until it asks to join.
+const DISCOVERY: Duration = Duration::from_secs(3);
+
 /// Arguments of `cartwheel init`.
 #[derive(clap::Args)]
-#[command(after_help = "Examples:
-  cartwheel serve --data n1 --name n1 --seed 127.0.0.1:7400 --seed 127.0.0.1:7401 --join
+#[command(after_help = "Example:
+  cartwheel serve --data n1 --name n1 --listen 127.0.0.1:7400 --seed 127.0.0.1:7401 --join &
+  cartwheel serve --data n2 --name n2 --listen 127.0.0.1:7401 --seed 127.0.0.1:7400 --join &
   cartwheel init 127.0.0.1:7400
 
-A cluster is founded once in its life. All nodes start by the same command line, with the same
-seeds; those with an empty store wait. This command makes one of them the first member, and the
-others join it. So a node that has lost its disk waits too, and joins its old cluster again.")]
+A node with an empty store waits for a cluster. Run init once, against one node, to make it the
+first member. The command retries until that node and its seeds are up, then waits until the seeds
+have joined. Nodes never bootstrap on their own, so one that loses its disk rejoins its old cluster.
+
+Exit codes: 0 done, 1 refused, 2 timed out, 254 bad arguments, 255 the node is unreachable.")]
 pub(crate) struct Args {
-    /// The node that is to be the first member, HOST:PORT
-    #[arg(default_value = DEFAULT_NODE, value_name = "HOST:PORT")]
-    node: String,
-    /// Found a cluster although some of the node's seeds do not answer
+    /// The node that becomes the first member [default: 127.0.0.1:7400]
+    #[arg(value_name = "HOST:PORT", conflicts_with = "node")]
+    address: Option<String>,
+    /// Bootstrap even if some of the node's seeds are unreachable
     #[arg(long)]
     despite_silence: bool,
+    /// The same node, given as a flag [env: CARTWHEEL_NODE]
+    #[arg(long, value_name = "HOST:PORT", help_heading = "Connection")]
+    node: Option<String>,
     #[command(flatten)]
     certificate: Certificate,
-    /// How long to wait for the answer once connected, in milliseconds
-    #[arg(long, default_value_t = 30_000, value_name = "MS",
-        value_parser = clap::value_parser!(u64).range(1..=600_000))]
-    timeout: u64,
+    /// How long to retry the node, and then how long to wait for its seeds to join
+    #[arg(long, default_value = "30s", value_name = "DURATION",
+        value_parser = duration_in("1ms", "10m"), help_heading = "Connection")]
+    timeout: Duration,
     /// Print JSON
     #[arg(long)]
     json: bool,
 }
 
+impl Args {
+    /// Returns the node to bootstrap. Failing over to another one could create two clusters.
+    fn address(&self) -> Result<String, Failure> {
+        let given = self.address.clone().or_else(|| self.node.clone());
+        let given = given.or_else(|| std::env::var(NODE_VARIABLE).ok());
+        let address = given.unwrap_or_else(|| DEFAULT_NODE.to_owned());
+        if let Some((first, _)) = address.split_once(',') {
+            return Err(Failure::arguments(format!(
+                "init takes exactly one node, not {address}; try `cartwheel init {first}`"
+            )));
+        }
+        parse_address(&address)
+            .map_err(|why| Failure::arguments(format!("invalid node '{address}': {why}")))
+    }
+}
+
+/// A new cluster whose nodes agree on its membership.
+struct Formed {
+    members: Vec<String>,
+    /// The largest default quorum of any bucket.
+    quorum: usize,
+}
+
 /// Bootstraps a cluster.
 pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
-    let Args { node: address, despite_silence, certificate, timeout, json: as_json } = args;
-    let within = Duration::from_millis(*timeout);
-    let tls = certificate.read()?;
-    let result = block_on(async {
-        let result = bootstrap_cluster(address, *despite_silence, tls.as_ref(), within).await;
-        result.map_err(|why| failure(address, &why))
-    });
-    let Welcome { cluster, node, .. } = result?;
-    if *as_json {
-        output::json(&json!({ "cluster": cluster.to_string(), "node": node.to_string() }))?;
-    } else {
+    let address = args.address()?;
+    let connecting = Connecting { tls: args.certificate.read()?, ..Connecting::default() };
+    let Welcome { cluster, node, .. } = block_on(bootstrap(args, &address, &connecting))?;
+    let Formed { members, quorum } = block_on(async {
+        wait_for_members(&address, &connecting, args.timeout).await.map_err(|why| {
+            let message = format!("cluster {cluster} was bootstrapped, but is not ready: {why}");
+            Failure::new(Exit::Unknown, message)
+        })
+    })?;
+    let has_quorum = members.len() >= quorum;
+    if args.json {
+        output::json(&json!({ "cluster": cluster.to_string(), "node": node.to_string(),
+            "members": members, "has_quorum": has_quorum }))?;
+        return Ok(Exit::Done);
+    }
+    output::line(format!("bootstrapped cluster {cluster}; members: {}", members.join(", ")));
+    if !has_quorum {
         output::line(format!(
-            "cluster {cluster} is founded, and {node} at {address} is its first member; nodes that \
-             were started with --join and know it become members now"
+            "too few members for the default quorums, which need {quorum}; start more nodes with \
+             --seed {address} --join"
         ));
     }
     Ok(Exit::Done)
+}
+
+/// Asks the node to bootstrap, retrying while it or its seeds are still starting.
+async fn bootstrap(args: &Args, address: &str, how: &Connecting) -> Result<Welcome, Failure> {
+    let began = Instant::now();
+    let mut reported = String::new();
+    loop {
+        let result =
+            bootstrap_cluster(address, args.despite_silence, how.tls.as_ref(), args.timeout).await;
+        let why = match result {
+            Ok(welcome) => return Ok(welcome),
+            Err(why) if is_starting(&why) && began.elapsed() < args.timeout => why.to_string(),
+            Err(why) => return Err(failure(address, &why)),
+        };
+        if why != reported && began.elapsed() >= WARN_AFTER {
+            output::warning(format!("{why}; retrying"));
+            reported = why;
+        }
+        sleep(POLL_EVERY).await;
+    }
+}
+
+fn is_starting(why: &Closed) -> bool {
+    matches!(
+        why,
+        Closed::Unreachable { .. }
+            | Closed::Handshake(HandshakeError::Refused(
+                Refused::NoCluster { .. } | Refused::NotServing(_)
+            ))
+    )
+}
+
+/// Polls the new cluster until it has formed. On a timeout, returns what is still pending.
+async fn wait_for_members(
+    address: &str,
+    how: &Connecting,
+    timeout: Duration,
+) -> Result<Formed, String> {
+    let began = Instant::now();
+    let mut seeds = BTreeMap::new();
+    loop {
+        let formed = poll(address, how, &mut seeds).await;
+        let is_final =
+            |formed: &Formed| formed.members.len() >= formed.quorum || began.elapsed() >= DISCOVERY;
+        if formed.as_ref().is_ok_and(is_final) || began.elapsed() >= timeout {
+            return formed;
+        }
+        sleep(POLL_EVERY).await;
+    }
+}
+
+/// Returns the cluster if it has formed, and otherwise what is pending. `seeds` accumulates the
+/// address of every seed that has ever answered.
+async fn poll(
+    address: &str,
+    how: &Connecting,
+    seeds: &mut BTreeMap<NodeId, String>,
+) -> Result<Formed, String> {
+    let connection = Connection::open(address, how).await.map_err(|why| why.to_string())?;
+    let status = connection.status(CALL_TIMEOUT).await.map_err(|why| why.to_string())?;
+    let probes =
+        status.seeds.into_iter().map(async |seed| Some((identify(&seed, how).await?, seed)));
+    seeds.extend(join_all(probes).await.into_iter().flatten());
+
+    let text = |error: Error| error.to_string();
+    let config = ClientConfig { connecting: how.clone(), ..ClientConfig::default() };
+    let client = Client::connect_with([address], config).await.map_err(text)?;
+    let first = client.members_at(address, CALL_TIMEOUT).await.map_err(text)?;
+    if let Some((_, seed)) = seeds.iter().find(|(node, _)| !first.lists(node.0)) {
+        return Err(format!("seed {seed} has not joined (was it started with --join?)"));
+    }
+    for report in client.survey(CALL_TIMEOUT).await.map_err(text)? {
+        let name = report.row.name;
+        let seen = report.members.map_err(|why| format!("{name}: {why}"))?;
+        if stable_layout(&seen).is_none_or(|layout| Some(layout) != stable_layout(&first)) {
+            return Err(format!("a membership change is still in progress on {name}"));
+        }
+    }
+    let members = first.rows.iter().filter(|row| first.lists(row.node));
+    let directory = client.refresh().await.map_err(text)?;
+    let quorum = directory.buckets.iter().map(|bucket| bucket.r.max(bucket.w)).max();
+    Ok(Formed {
+        members: members.map(|row| row.name.clone()).collect(),
+        quorum: quorum.map_or(1, usize::from),
+    })
+}
+
+/// Returns the id of the node at `address`, whether or not it has a cluster yet.
+async fn identify(address: &str, how: &Connecting) -> Option<NodeId> {
+    match Connection::open(address, how).await {
+        Ok(connection) => Some(connection.node()),
+        Err(Closed::Handshake(HandshakeError::Refused(
+            Refused::NoCluster { node, .. } | Refused::NotServing(node),
+        ))) => Some(node),
+        Err(_) => None,
+    }
+}
+
+/// Returns a node's layout number, unless a change is staged or in progress.
+fn stable_layout(members: &Members) -> Option<u64> {
+    let view = members.view.as_ref()?;
+    let is_staged = members.staged.iter().any(|change| change.disposition != Disposition::Done);
+    (view.next.is_none() && !is_staged).then_some(view.layout)
 }
 
 fn failure(address: &str, why: &Closed) -> Failure {
     let exit = match why {
         Closed::Handshake(HandshakeError::Refused(_)) => Exit::Failed,
         Closed::Handshake(HandshakeError::Timeout(_)) => Exit::Unknown,
-        Closed::Unreachable { .. }
-        | Closed::Insecure { .. }
-        | Closed::Handshake(_)
-        | Closed::Ended
-        | Closed::Silent(_)
-        | Closed::Undecodable(_) => Exit::Crashed,
+        Closed::Unreachable { .. } | Closed::Insecure { .. } => return Failure::crashed(why),
+        Closed::Handshake(_) | Closed::Ended | Closed::Silent(_) | Closed::Undecodable(_) => {
+            Exit::Crashed
+        }
     };
     Failure::new(exit, format!("{address}: {why}"))
 }

@@ -4,9 +4,8 @@ use futures::{StreamExt, TryStreamExt, stream};
 use serde_json::json;
 
 use crate::{
-    connect::{KeyFormat, Target, block_on, failure},
+    connect::{KeyFormat, Target, block_on, failure, no_bucket},
     exit::{Exit, Failure},
-    member::no_bucket,
     output,
 };
 
@@ -17,18 +16,18 @@ const MAX_CONCURRENCY: usize = 16;
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
   cartwheel list --bucket carts
-  cartwheel list --limit 100 --after colour      (the page after the key colour)
+  cartwheel list --limit 100 --after colour    # the next page
 
-Keys come in the order of their partitions. Those that only fallbacks hold yet are missing.
-Keys with \\x00 in them belong to the tables of DynamoDB's API.")]
+Keys are listed in partition order. A key that so far exists only as a hint is not listed. Keys that
+contain \\x00 belong to tables of the DynamoDB API.")]
 pub(crate) struct Args {
-    /// The bucket
-    #[arg(long, default_value = "default")]
+    /// Bucket
+    #[arg(long, default_value = "default", value_name = "NAME")]
     bucket: String,
-    /// The most keys to print
+    /// Maximum number of keys to print
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..))]
     limit: u32,
-    /// Begin after this key: the last one of the page before
+    /// Start after this key, the last one of the previous page
     #[arg(long, value_name = "KEY")]
     after: Option<String>,
     #[command(flatten)]
@@ -50,7 +49,7 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
     }
     if let Some((key, text)) = keys.last().zip(texts.last()).filter(|_| has_more) {
         let is_exact = args.format.bytes(text).is_ok_and(|bytes| bytes == *key);
-        let how = if is_exact { "give the last one as --after" } else { "page with --key-hex" };
+        let how = if is_exact { "pass the last one to --after" } else { "page with --key-hex" };
         output::warning(format_args!("there are more keys: {how}"));
     }
     Ok(Exit::Done)
@@ -59,7 +58,7 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
 /// Lists partitions until there are more keys than the limit.
 async fn page(args: &Args) -> Result<Vec<Vec<u8>>, Failure> {
     if args.after.as_ref().is_some_and(|key| key.contains('\\')) {
-        return Err(Failure::arguments("--after looks escaped; page such keys with --key-hex"));
+        return Err(Failure::arguments("--after looks escaped; use --key-hex for binary keys"));
     }
     let after = args.after.as_deref().map(|key| args.format.bytes(key)).transpose()?;
     let client = &args.target.connect().await?;
@@ -68,7 +67,7 @@ async fn page(args: &Args) -> Result<Vec<Vec<u8>>, Failure> {
         return Err(no_bucket(&known, bucket));
     }
     let first = after.as_ref().and_then(|key| client.partition_of(bucket, key)).unwrap_or(0);
-    let list = |partition| client.keys_in(bucket, partition, args.target.within());
+    let list = |partition| client.keys_in(bucket, partition, args.target.timeout);
     let mut partitions =
         stream::iter(first..client.partitions()).map(list).buffered(MAX_CONCURRENCY);
     let mut keys = Vec::new();

@@ -4,6 +4,7 @@
 //! Exit codes follow Jepsen's: 0 valid or done, 1 invalid or refused, 2 unknown, 254 bad arguments,
 //! 255 crashed. `serve` exits with 74 when its store fails.
 
+mod access_key;
 mod backup;
 mod bench;
 mod binary;
@@ -14,22 +15,23 @@ mod check;
 mod connect;
 mod dev;
 mod exit;
+mod help;
 mod init;
-mod inspect;
-mod key;
 mod list;
 mod member;
 mod model;
 mod output;
 mod progress;
-mod quiet;
 mod reap;
 mod record;
 mod register;
 mod restore;
+mod ring;
 mod serve;
 mod simulate;
+mod status;
 mod sweep;
+mod wait;
 
 use std::process::ExitCode;
 
@@ -39,7 +41,7 @@ use crate::exit::Exit;
 
 /// A Dynamo-style, always-writable key-value store whose protocol core is model-checked.
 #[derive(Parser)]
-#[command(name = "cartwheel", max_term_width = 100, disable_help_subcommand = true)]
+#[command(name = "cartwheel", max_term_width = 100)]
 struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -47,18 +49,18 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Break a live cluster on a seeded schedule and judge what its clients saw
+    /// Inject faults into a live cluster and check that no acknowledged addition is lost
     Campaign(cartwheel_harness::campaign::CampaignArgs),
-    /// Play whole clusters in virtual time, each from a seed, and judge them as campaigns are
+    /// Run campaigns in a deterministic simulator, one cluster per seed
     #[command(after_help = "Examples:
-  cartwheel simulate                                  (fresh seeds for a minute)
-  cartwheel simulate --seeds 1..10000 --within 10m --fail-fast
-  cartwheel simulate --seed 4711                      (the same cluster again, and its story)
+  cartwheel simulate                                  # random seeds for one minute
+  cartwheel simulate --seeds 1..10000 --within 10m
+  cartwheel simulate --seed 4711                      # reproduce one run exactly
   cartwheel simulate --replay store/simulated/seed-4711.json
 
-Exit codes: 0 nothing failed, 1 something did, 2 nothing was played.")]
+Exit codes: 0 no failures, 1 a seed failed, 2 no seed was run, 254 bad arguments.")]
     Simulate(cartwheel_campaign::simulate::SimulateArgs),
-    /// Explore the protocol in every order of messages, crashes and retries
+    /// Model-check the protocol under every interleaving of messages, crashes and retries
     #[command(after_help = "Examples:
   cartwheel model list
   cartwheel model check
@@ -72,51 +74,51 @@ Exit codes: 0 all properties hold (with --mutant: it is caught), 1 not, 2 incomp
     Model(cartwheel_model::cli::Args),
     /// Measure throughput and latency
     Bench(cartwheel_harness::bench::BenchArgs),
-    /// Run a local cluster until ctrl-c
+    /// Check a recorded history for consistency anomalies
+    Check(check::Args),
+    /// Run a local cluster with a web console
     Dev(cartwheel_harness::dev::DevArgs),
-    /// Put a value into a register
-    Put(register::PutArgs),
-    /// Get the values of a register, and the context that a put hands back
-    Get(register::GetArgs),
-    /// Delete what a read has shown
-    Delete(register::DeleteArgs),
-    /// List the keys of a bucket, in pages
-    List(list::Args),
-    /// Add to, remove from, change or show a shopping cart
+    /// Show or change a shopping cart
     Cart(cart::Args),
-    /// Ask every node how it is
-    Status(inspect::StatusArgs),
-    /// Show who owns what, or one key's owners
-    Ring(inspect::RingArgs),
-    /// List and change the members
-    Member(member::MemberArgs),
-    /// List, create, change and delete buckets
-    Bucket(member::BucketArgs),
-    /// Give up what is lost of a single damaged record
-    Record(record::RecordArgs),
-    /// Wait until nothing is under way: one layout, no hint owed, nobody catching up
-    Quiet(quiet::QuietArgs),
-    /// Free what tombstones, cancelled additions and old clocks take, where nobody needs it any
-    /// more
-    Reap(reap::ReapArgs),
-    /// Delete expired items and deleted tables of DynamoDB's API now
-    Sweep(sweep::Args),
-    /// Back up a live cluster, or verify a backup
-    Backup(backup::Args),
-    /// Write a backup into new buckets of a cluster
-    Restore(restore::Args),
+    /// Write a value
+    Put(register::PutArgs),
+    /// Read a key's values and causal context
+    Get(register::GetArgs),
+    /// Delete a key
+    Delete(register::DeleteArgs),
+    /// List the keys in a bucket
+    List(list::Args),
     /// Run one node
     Serve(serve::Args),
-    /// Found a cluster, once, at one of the nodes that wait for it
+    /// Bootstrap a new cluster
     Init(init::Args),
-    /// Make certificates for nodes, operators and applications
+    /// Show the health of the cluster and of each node
+    Status(status::Args),
+    /// Show partition ownership, or the replicas of one key
+    Ring(ring::Args),
+    /// List, add, remove or replace nodes
+    Member(member::MemberArgs),
+    /// List, create, change or delete buckets
+    Bucket(member::BucketArgs),
+    /// Wait until the cluster has converged
+    Wait(wait::Args),
+    /// Back up a cluster, or verify a backup
+    Backup(backup::Args),
+    /// Restore a backup into new or empty buckets
+    Restore(restore::Args),
+    /// Garbage-collect tombstones, removed cart items and old vector-clock entries
+    Reap(reap::ReapArgs),
+    /// Delete expired items and dropped tables of the DynamoDB API
+    Sweep(sweep::Args),
+    /// Recover a record that is corrupt on too many replicas
+    Record(record::RecordArgs),
+    /// Create TLS certificates for nodes, operators and applications
     Cert(cert::Args),
-    /// Make, list and revoke access keys for the HTTP port
-    Key(key::Args),
-    /// Make a node's store and print its line of the cluster file
+    /// Create, list or revoke access keys for the HTTP port
+    AccessKey(access_key::Args),
+    /// Create an empty store and print its entry for a cluster file
+    #[command(hide = true)]
     Format(serve::FormatArgs),
-    /// Judge a history file
-    Check(check::Args),
 }
 
 fn main() -> ExitCode {
@@ -134,11 +136,11 @@ fn parse() -> Result<Cli, Exit> {
     } else {
         env!("CARGO_PKG_VERSION")
     };
-    let matches = Cli::command().version(version).try_get_matches();
+    let matches = help::group_commands(Cli::command()).version(version).try_get_matches();
     matches.and_then(|matches| Cli::from_arg_matches(&matches)).map_err(|error| {
         let asked = matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion);
         // Nothing can be done if even the error cannot be printed.
-        let _ = error.print();
+        let _ = help::did_you_mean(error).print();
         if asked { Exit::Done } else { Exit::BadArguments }
     })
 }
@@ -156,19 +158,19 @@ fn run(cli: Cli) -> Exit {
         Command::List(args) => list::run(&args),
         Command::Sweep(args) => sweep::run(&args),
         Command::Cart(args) => cart::run(&args),
-        Command::Status(args) => inspect::status(&args),
-        Command::Ring(args) => inspect::ring(&args),
+        Command::Status(args) => status::run(&args),
+        Command::Ring(args) => ring::run(&args),
         Command::Member(args) => member::member(&args),
         Command::Bucket(args) => member::bucket(&args),
         Command::Record(args) => record::run(&args),
-        Command::Quiet(args) => quiet::run(&args),
+        Command::Wait(args) => wait::run(&args),
         Command::Reap(args) => reap::run(&args),
         Command::Backup(args) => backup::run(&args),
         Command::Restore(args) => restore::run(&args),
         Command::Serve(args) => serve::run(args),
         Command::Init(args) => init::run(&args),
         Command::Cert(args) => cert::run(&args),
-        Command::Key(args) => key::run(&args),
+        Command::AccessKey(args) => access_key::run(&args),
         Command::Format(args) => serve::format(&args),
         Command::Check(args) => check::run(&args),
     };

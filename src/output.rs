@@ -18,6 +18,16 @@ pub(crate) fn json(value: &impl Serialize) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Formats a size for people, with one decimal: `1.5MiB`.
+pub(crate) fn size(bytes: u64) -> String {
+    let units: [(&str, u64); 4] =
+        [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
+    match units.into_iter().find(|(_, size)| bytes >= *size) {
+        Some((unit, size)) => format!("{:.1}{unit}", bytes as f64 / size as f64),
+        None => format!("{bytes}B"),
+    }
+}
+
 /// Whether standard error gets colours: it is a terminal, and `NO_COLOR` is not set.
 pub(crate) fn colours_stderr() -> bool {
     stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none()

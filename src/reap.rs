@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
+use cartwheel_args::{duration_in, format_duration};
 use cartwheel_client::{
     Client, Error,
     members::{Members, RowSeen},
@@ -10,7 +11,7 @@ use cartwheel_client::{
 use serde_json::{Value, json};
 
 use crate::{
-    connect::{MAX_WAIT_S, Target, block_on, failure},
+    connect::{Target, block_on, failure},
     exit::{Exit, Failure},
     member::find,
     output,
@@ -24,36 +25,34 @@ const PRINT_EVERY: Duration = Duration::from_secs(2);
 /// Arguments of `cartwheel reap`.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
-  cartwheel reap                              (all nodes in turn, what was cancelled a day ago)
-  cartwheel reap --older-than 3600 --at n2    (of what n2 is the first owner, older than an hour)
-  cartwheel reap --show                       (how far every node is, and what was freed so far)
+  cartwheel reap                            # all nodes, one at a time
+  cartwheel reap --older-than 1h --at n2    # only partitions whose first replica is n2
+  cartwheel reap --show                     # progress, and the space freed so far
 
-A deleted register, a cancelled addition and the clock entries of ended runs of nodes are kept
-until a reap round has made certain that what they hide is nowhere: on no disk, in no message, in
-no node's memory. For that every member must answer, and every removed node that is not drained
-yet: a node that is away may hold an old copy, and would bring back what was removed. So a run
-ends at a node that is away. Bring it back, or take it out: `member remove`, and `member forget`
-for a node that drains.
+Tombstones, removed cart items and the vector-clock entries of past incarnations can be dropped only
+once no replica or message still has the data that they supersede. Every member and every draining
+node must therefore respond, and reaping stops at a node that is down. Restart that node, or take it
+out with `member remove` (`member forget` if it is draining).
 
-An addition whose id is older than what was reaped is refused from then on: let --older-than be
-longer than any client may hold on to an addition that it retries. `serve --reap-every-s` does the
-same on a schedule.
+Additions older than the reaped ones are refused afterwards, so --older-than must exceed the time
+for which clients retry. `serve --reap-every` reaps on a schedule.
 
-Exit codes: 0 every node has come through, 1 one has not, 2 it took too long.")]
+Exit codes: 0 done, 1 a node did not finish, 2 timed out.")]
 pub(crate) struct ReapArgs {
-    /// How old cancelled additions must be, in seconds
-    #[arg(long, default_value_t = 86_400, value_name = "SECONDS")]
-    older_than: u64,
-    /// Only at this node, by name or id; may be repeated
+    /// Minimum age of the removed cart items to drop
+    #[arg(long, default_value = "1d", value_name = "DURATION",
+        value_parser = duration_in("0s", "3650d"))]
+    older_than: Duration,
+    /// Reap only on this node, by name or id; may be repeated
     #[arg(long, value_name = "NODE")]
     at: Vec<String>,
-    /// Begin nothing: say how far every node is
+    /// Show each node's progress instead of starting a run
     #[arg(long)]
     show: bool,
-    /// How long to wait until all is done, in seconds
-    #[arg(long, default_value_t = 3_600, value_name = "SECONDS",
-        value_parser = clap::value_parser!(u64).range(..=MAX_WAIT_S))]
-    wait: u64,
+    /// How long to wait for completion
+    #[arg(long, default_value = "1h", value_name = "DURATION",
+        value_parser = duration_in("0s", "31d"))]
+    wait: Duration,
     #[command(flatten)]
     target: Target,
 }
@@ -62,7 +61,7 @@ pub(crate) struct ReapArgs {
 pub(crate) fn run(args: &ReapArgs) -> Result<Exit, Failure> {
     block_on(async {
         let client = args.target.connect().await?;
-        let members = client.members(args.target.within()).await.map_err(failure)?;
+        let members = client.members(args.target.timeout).await.map_err(failure)?;
         let rows = reapers(&members, &args.at)?;
         let reaper = Reaper { client, members: &members, args };
         let before = reaper.progress(members.rows.iter().filter(|row| row.is_member())).await;
@@ -72,12 +71,11 @@ pub(crate) fn run(args: &ReapArgs) -> Result<Exit, Failure> {
         for NodeProgress { row, seen } in &before {
             if seen.as_ref().is_some_and(|seen| seen.permille.is_some()) {
                 let name = &row.name;
-                let why =
-                    format!("{name} reaps already; `cartwheel reap --show` says how far it is");
+                let why = format!("{name} is already reaping; see `cartwheel reap --show`");
                 return Err(Failure::new(Exit::Failed, why));
             }
         }
-        let deadline = Instant::now() + Duration::from_secs(args.wait);
+        let deadline = Instant::now() + args.wait;
         let mut runs = Vec::new();
         for row in rows {
             let seen = reaper.run_to_completion(row, deadline).await?;
@@ -123,7 +121,7 @@ impl Reaper<'_> {
     async fn progress<'b>(&self, rows: impl Iterator<Item = &'b RowSeen>) -> Vec<NodeProgress<'b>> {
         let mut nodes = Vec::new();
         for row in rows {
-            let seen = self.client.reaping_at(&row.address, self.args.target.within()).await;
+            let seen = self.client.reaping_at(&row.address, self.args.target.timeout).await;
             nodes.push(NodeProgress { row, seen: seen.ok() });
         }
         nodes
@@ -135,17 +133,16 @@ impl Reaper<'_> {
         row: &RowSeen,
         deadline: Instant,
     ) -> Result<ReapSeen, Failure> {
-        let within = self.args.target.within();
+        let within = self.args.target.timeout;
         let name = &row.name;
-        let older_than = Duration::from_secs(self.args.older_than);
-        let up_to = made_before(SystemTime::now(), older_than);
+        let up_to = made_before(SystemTime::now(), self.args.older_than);
         // The nodes before it may have had nothing to reap, and then have not found out that it is
         // away.
         let away = ReapSeen { end: Some(ReapEnd::Away(row.node)), ..ReapSeen::default() };
         match self.client.reap_at(&row.address, Some(up_to), within).await {
             Err(Error::Unreachable(_)) => return Ok(away),
             begun => begun.map_err(failure)?.map_err(|why| {
-                Failure::new(Exit::Failed, format!("{name} did not begin to reap: {why}"))
+                Failure::new(Exit::Failed, format!("{name} could not start reaping: {why}"))
             })?,
         }
         let mut said = Instant::now();
@@ -169,8 +166,8 @@ impl Reaper<'_> {
             };
             if Instant::now() >= deadline {
                 let why = format!(
-                    "{name} has not come through within {} s; it goes on: `cartwheel reap --show`",
-                    self.args.wait
+                    "{name} is still reaping after {}; see `cartwheel reap --show`",
+                    format_duration(self.args.wait)
                 );
                 return Err(Failure::new(Exit::Unknown, why));
             }
@@ -190,8 +187,8 @@ impl Reaper<'_> {
 
     fn summary(&self, seen: &ReapSeen) -> String {
         let ReapSeen { rounds, given_up, .. } = seen;
-        let end = seen.end.map_or("not begun".to_owned(), |end| self.end_text(end));
-        format!("{end}; {rounds} rounds, {given_up} pages given up")
+        let end = seen.end.map_or("not started".to_owned(), |end| self.end_text(end));
+        format!("{end}; {rounds} rounds, {given_up} pages skipped")
     }
 
     fn end_text(&self, end: ReapEnd) -> String {
@@ -200,7 +197,7 @@ impl Reaper<'_> {
             return self.members.draining_text(node);
         }
         let row = self.members.rows.iter().find(|row| row.node == node);
-        row.map_or_else(|| end.to_string(), |row| format!("{} is away", row.name))
+        row.map_or_else(|| end.to_string(), |row| format!("{} is unreachable", row.name))
     }
 
     /// Prints how far every node is.
@@ -212,11 +209,11 @@ impl Reaper<'_> {
         }
         for NodeProgress { row, seen } in nodes {
             self.print(|| match seen {
-                None => format!("{}: does not answer", row.name),
+                None => format!("{}: unreachable", row.name),
                 Some(seen) => {
                     let how = seen.permille.map_or_else(
                         || self.summary(seen),
-                        |permille| format!("reaps, {} % of the partitions", permille / 10),
+                        |permille| format!("reaping, {} % of the partitions", permille / 10),
                     );
                     format!("{}: {how}; freed {}", row.name, seen.freed)
                 }
@@ -241,17 +238,16 @@ impl Reaper<'_> {
             output::line(format!("freed on all nodes: {freed}"));
             if runs.iter().any(|(_, seen)| seen.given_up > 0) {
                 output::line(
-                    "pages are given up where owners differ or a client writes: try again after \
-                     `cartwheel quiet`",
+                    "pages are skipped when replicas differ or a client writes; retry after \
+                     `cartwheel wait`",
                 );
             }
         }
         match stopped {
             None => Ok(Exit::Done),
             Some((row, seen)) => {
-                let end = seen.end.map_or("not begun".to_owned(), |end| self.end_text(end));
-                let why =
-                    format!("stopped at {}: {end} (`cartwheel reap --help` says why)", row.name);
+                let end = seen.end.map_or("not started".to_owned(), |end| self.end_text(end));
+                let why = format!("stopped at {}: {end} (see `cartwheel help reap`)", row.name);
                 Err(Failure::new(Exit::Failed, why))
             }
         }

@@ -16,10 +16,10 @@ use crate::{
 #[command(after_help = "Example:
   cartwheel record accept-loss carts ann --at n3
 
-A damaged record is mended by itself while enough other owners hold it. If too many have lost it, it
-stays damaged, strict reads of it are unavailable, and `status` and `quiet` go on counting it at its
-nodes. Accepting the loss at one of them keeps all that some owner still holds or has taken since;
-what only the damaged copies held is lost for good.")]
+A corrupt record is repaired automatically as long as enough other replicas have it. Otherwise it
+stays corrupt: strict reads of it fail, and `status` and `wait` keep reporting it. Accepting the
+loss keeps everything that any replica still has. Data that existed only in the corrupt copies is
+lost permanently.")]
 pub(crate) struct RecordArgs {
     #[command(subcommand)]
     command: RecordCommand,
@@ -27,15 +27,15 @@ pub(crate) struct RecordArgs {
 
 #[derive(clap::Subcommand)]
 enum RecordCommand {
-    /// Give up what only damaged copies of a record held
+    /// Accept the loss of data that existed only in the corrupt copies of a record
     AcceptLoss {
-        /// The record's bucket
+        /// Bucket of the record
         bucket: String,
-        /// The record's key
+        /// Key of the record
         key: String,
         #[command(flatten)]
         format: KeyFormat,
-        /// The owner whose copy is damaged, by name or id
+        /// Node whose copy is corrupt, by name or id
         #[arg(long, value_name = "NODE")]
         at: String,
         #[command(flatten)]
@@ -49,22 +49,20 @@ pub(crate) fn run(args: &RecordArgs) -> Result<Exit, Failure> {
     let key_bytes = format.bytes(key)?;
     block_on(async {
         let client = target.connect().await?;
-        let members = client.members(target.within()).await.map_err(failure)?;
+        let members = client.members(target.timeout).await.map_err(failure)?;
         let row = find(&members, at)?;
         let owner = Coordinator::Only(NodeId(row.node));
-        let options = Options::bucket(bucket).within(target.within()).at(owner);
+        let options = Options::bucket(bucket).within(target.timeout).at(owner);
         let held = client.accept_loss(&key_bytes, &options).await.map_err(failure)?;
         let name = &row.name;
         let left = held.content;
         if target.json {
             output::json(&json!({ "node": name, "entries": left }))?;
         } else {
+            output::line(format!("accepted the loss of the corrupt copies of {bucket}/{key}"));
             output::line(format!(
-                "accepted: what only damaged copies of {bucket}/{key} held is lost for good"
-            ));
-            output::line(format!(
-                "{name} keeps the {left} values or additions that some owner still held; the \
-                 other owners mend theirs from it"
+                "{name} keeps {left} surviving values or additions, and the other replicas repair \
+                 from it"
             ));
         }
         Ok(Exit::Done)

@@ -11,7 +11,7 @@ use cartwheel_protocol::limits::MAX_VALUE;
 use serde_json::json;
 
 use crate::{
-    connect::{KeyFormat, Quorum, Target, block_on, failure},
+    connect::{KeyFormat, Quorum, Target, block_on, failure, failure_in},
     exit::{Exit, Failure},
     output,
 };
@@ -20,27 +20,27 @@ use crate::{
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
   cartwheel put colour red
-  cartwheel put colour blue --context 01…      (replaces what that read showed)
-  cartwheel put colour green -w 1 --node 127.0.0.1:7401
-  cartwheel put photo --file photo.png          (- is standard input)
+  cartwheel put colour blue --context 01…    # replace the values that a get returned
+  cartwheel put colour green -w 1
+  cartwheel put photo --file photo.png
 
-Without a context nothing is replaced: the value becomes a sibling.")]
+Without --context the write is concurrent with existing values, so it becomes a sibling.")]
 pub(crate) struct PutArgs {
-    /// The key
+    /// Key
     key: String,
     #[command(flatten)]
     format: KeyFormat,
-    /// The value, at most 1 MiB
+    /// Value, at most 1MiB
     #[arg(required_unless_present = "file", conflicts_with = "file")]
     value: Option<String>,
-    /// A file with the value, byte for byte; - is standard input
+    /// Read the value from a file, or from standard input with -
     #[arg(long, value_name = "PATH")]
     file: Option<PathBuf>,
-    /// What `get` printed: exactly what it showed is replaced
+    /// Causal context from `get`; the values of that read are replaced
     #[arg(long, value_name = "HEX")]
     context: Option<String>,
-    /// The bucket
-    #[arg(long, default_value = "default")]
+    /// Bucket
+    #[arg(long, default_value = "default", value_name = "NAME")]
     bucket: String,
     #[command(flatten)]
     quorum: Quorum,
@@ -54,17 +54,17 @@ pub(crate) struct PutArgs {
   cartwheel get colour
   cartwheel get colour --strict --json
   cartwheel get photo --raw > photo.png
-  cartwheel get ff00 --key-hex                  (a key that is no UTF-8)")]
+  cartwheel get ff00 --key-hex")]
 pub(crate) struct GetArgs {
-    /// The key
+    /// Key
     key: String,
     #[command(flatten)]
     format: KeyFormat,
-    /// Write the only value as it is, byte for byte, and no context
+    /// Print only the value's bytes; fails if the key has siblings or no value
     #[arg(long, conflicts_with = "json")]
     raw: bool,
-    /// The bucket
-    #[arg(long, default_value = "default")]
+    /// Bucket
+    #[arg(long, default_value = "default", value_name = "NAME")]
     bucket: String,
     #[command(flatten)]
     quorum: Quorum,
@@ -75,18 +75,18 @@ pub(crate) struct GetArgs {
 /// Arguments of `cartwheel delete`.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
-  cartwheel delete colour                       (reads first, then removes what it was shown)
+  cartwheel delete colour                    # read the key, then delete the values found
   cartwheel delete colour --context 01…")]
 pub(crate) struct DeleteArgs {
-    /// The key
+    /// Key
     key: String,
     #[command(flatten)]
     format: KeyFormat,
-    /// What `get` printed: exactly what it showed is removed
+    /// Causal context from `get`; only the values of that read are deleted
     #[arg(long, value_name = "HEX")]
     context: Option<String>,
-    /// The bucket
-    #[arg(long, default_value = "default")]
+    /// Bucket
+    #[arg(long, default_value = "default", value_name = "NAME")]
     bucket: String,
     #[command(flatten)]
     quorum: Quorum,
@@ -103,7 +103,10 @@ pub(crate) fn put(args: &PutArgs) -> Result<Exit, Failure> {
         let client = args.target.connect().await?;
         let options = args.target.options(&args.bucket, &args.quorum);
         let put = client.put(&key, context.as_ref(), &value, &options).await;
-        print_written(&put.map_err(failure)?, args.target.json)
+        print_written(
+            &put.map_err(|error| failure_in(&client, &args.bucket, error))?,
+            args.target.json,
+        )
     })
 }
 
@@ -113,7 +116,8 @@ pub(crate) fn get(args: &GetArgs) -> Result<Exit, Failure> {
     block_on(async {
         let client = args.target.connect().await?;
         let options = args.target.options(&args.bucket, &args.quorum);
-        let found = client.get(&key, &options).await.map_err(failure)?;
+        let found = client.get(&key, &options).await;
+        let found = found.map_err(|error| failure_in(&client, &args.bucket, error))?;
         if args.raw { show_raw(&found) } else { show(&found, args.target.json) }
     })
 }
@@ -125,6 +129,7 @@ pub(crate) fn delete(args: &DeleteArgs) -> Result<Exit, Failure> {
     block_on(async {
         let client = args.target.connect().await?;
         let options = args.target.options(&args.bucket, &args.quorum);
+        let failure = |error| failure_in(&client, &args.bucket, error);
         let context = match context {
             Some(context) => context,
             None => client.get(&key, &options).await.map_err(failure)?.context,
@@ -152,8 +157,8 @@ fn value(args: &PutArgs) -> Result<Vec<u8>, Failure> {
     } else {
         File::open(path).and_then(|file| file.take(most).read_to_end(&mut bytes))
     };
-    let cannot = |why| Failure::arguments(format!("{} cannot be read: {why}", path.display()));
-    read.map_err(cannot).map(|_| bytes)
+
+    read.map_err(|error| Failure::unreadable(path, &error)).map(|_| bytes)
 }
 
 /// Writes the only value, byte for byte. Siblings are refused: a pipe cannot choose among them.
@@ -162,7 +167,7 @@ fn show_raw(found: &Found) -> Result<Exit, Failure> {
         let count = found.values.len();
         return Err(Failure::new(
             Exit::Failed,
-            format!("there are {count} values; --raw writes one, and without it all are shown"),
+            format!("there are {count} values, and --raw needs exactly one"),
         ));
     };
     let mut out = std::io::stdout().lock();
@@ -189,7 +194,7 @@ fn hex(bytes: &[u8]) -> String {
 fn as_text(value: &[u8]) -> String {
     match std::str::from_utf8(value) {
         Ok(text) => text.to_owned(),
-        Err(_) => format!("{} bytes that are no text", value.len()),
+        Err(_) => format!("{} bytes of binary data", value.len()),
     }
 }
 
@@ -228,7 +233,7 @@ pub(crate) fn print_written(written: &Written, as_json: bool) -> Result<Exit, Fa
         output::json(&copies_json(written))?;
     } else {
         let Written { slots, nodes, zones } = written;
-        output::line(format!("written: {slots} slots, {nodes} nodes, {zones} zones hold it"));
+        output::line(format!("written: replicas {slots}, nodes {nodes}, zones {zones}"));
     }
     Ok(Exit::Done)
 }

@@ -2,11 +2,11 @@
 
 use std::path::PathBuf;
 
-use cartwheel_backup::{BackupDir, restore};
+use cartwheel_backup::restore;
 use serde_json::json;
 
 use crate::{
-    backup::{failure, show},
+    backup::{failure, open, show},
     connect::{Target, block_on},
     exit::{Exit, Failure},
     output,
@@ -16,22 +16,21 @@ use crate::{
 /// Arguments of `cartwheel restore`.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
-  cartwheel restore /backups/monday                                (into an empty cluster)
+  cartwheel restore /backups/monday
   cartwheel restore /backups/monday --bucket carts --as carts-monday
 
-It writes only into buckets that hold nothing: new ones, and empty ones with the same definition.
-They are closed to clients until all is written. If it is interrupted, the same command goes on.
-Nothing of what is there changes: where a bucket was emptied by mistake, restore it under another
-name beside it, and take from there what is missing.
+A restore never overwrites data. It writes only to new buckets, or to empty ones with the same
+definition, and closes them to clients until it completes. Repeat the command to resume after an
+interruption. To recover deleted keys, restore the bucket under another name and copy them from it.
 
-Exit codes: 0 done, 1 refused or damaged, 255 the cluster did not answer.")]
+Exit codes: 0 done, 1 refused or corrupt, 254 bad arguments, 255 the cluster is unreachable.")]
 pub(crate) struct Args {
-    /// The backup's folder
+    /// Backup directory
     dir: PathBuf,
-    /// Only this bucket
+    /// Restore only this bucket
     #[arg(long)]
     bucket: Option<String>,
-    /// The bucket's name in the cluster [default: as in the backup]
+    /// Restore the bucket under this name [default: its name in the backup]
     #[arg(long = "as", value_name = "NAME", requires = "bucket")]
     as_name: Option<String>,
     #[command(flatten)]
@@ -41,12 +40,12 @@ pub(crate) struct Args {
 /// Runs `cartwheel restore`.
 pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
     block_on(async {
-        let dir = BackupDir::open(&args.dir).map_err(failure)?;
+        let dir = open(&args.dir)?;
         let client = args.target.connect().await?;
         let mut shown = Progress::new("partitions");
         let only = args.bucket.as_deref();
         let as_name = args.as_name.as_deref();
-        let within = args.target.within();
+        let within = args.target.timeout;
         let on_progress = |at| show(&mut shown, at);
         let restored = restore(&client, &dir, only, as_name, within, on_progress).await;
         drop(shown);

@@ -5,7 +5,7 @@ use std::{path::PathBuf, sync::Arc};
 use cartwheel_client::TARPC_LOG_FILTER;
 use cartwheel_node::{
     Router, Site,
-    config::{Allowed, Audience, Flags, NodeConfig, NodeOption, member_line},
+    config::{Allowed, Audience, Flags, NodeConfig, NodeOption, Unit, member_line},
 };
 use cartwheel_protocol::{id::Zone, layout::Member};
 use clap::{Arg, ArgAction, ArgMatches, Command, FromArgMatches, error::ErrorKind};
@@ -39,23 +39,23 @@ impl clap::Args for Args {
             .long("config")
             .value_name("FILE")
             .value_parser(clap::value_parser!(PathBuf))
-            .help("TOML file with options, such as memory_mib = 1024; flags replace its values");
+            .help("TOML file with options, such as memory = \"1GiB\"; flags override it");
         let option = Arg::new("option")
             .long("option")
             .value_name("NAME=VALUE")
             .action(ArgAction::Append)
-            .help("Any option of --list-options; may be repeated");
+            .help("Set any option from --list-options; may be repeated");
         let list = Arg::new("list-options")
             .long("list-options")
             .action(ArgAction::SetTrue)
-            .help("List all options with their defaults and meanings, and exit");
+            .help("List all options, including those for tuning and testing, and exit");
         let command = command.args([config, option, list]).after_help(
             "Examples:
-  cartwheel format --data n1 --name n1
-  cartwheel serve --data n1 --cluster cluster.toml --listen 127.0.0.1:7400 --http 127.0.0.1:7480
-  cartwheel serve --config node.toml --option gossip_every_ms=500
+  cartwheel serve --data n1 --name n1 --seed 127.0.0.1:7400,127.0.0.1:7401 --join
+  cartwheel serve --config node.toml --memory 2GiB --option gossip_every=500ms
 
-Beyond loopback a node needs a certificate: see `cartwheel cert --help`.",
+A new cluster is bootstrapped once with `cartwheel init`. To listen on a non-loopback address, a
+node needs a certificate: see `cartwheel help cert`. CARTWHEEL_LOG sets the log level.",
         );
         command.args(NodeOption::ALL.iter().map(flag))
     }
@@ -80,7 +80,7 @@ impl FromArgMatches for Args {
         }
         for text in texts("option") {
             let (name, value) = text.split_once('=').ok_or_else(|| {
-                let why = format!("--option is {text}; allowed is NAME=VALUE\n");
+                let why = format!("invalid value '{text}' for --option: expected NAME=VALUE\n");
                 clap::Error::raw(ErrorKind::ValueValidation, why)
             })?;
             given.push(Given { name: name.to_owned(), value: value.to_owned() });
@@ -98,23 +98,31 @@ impl FromArgMatches for Args {
 /// The flag of an option.
 fn flag(option: &NodeOption) -> Arg {
     let mut help = option.meaning.trim_end_matches('.').to_owned();
-    if let Some(default) = option.default_value().filter(|_| !is_switch(option)) {
+    let shows_default = !is_switch(option) && !option.default_depends_on_machine();
+    if let Some(default) = option.default_value().filter(|_| shows_default) {
         help += &format!(" [default: {default}]");
     }
     let flag = Arg::new(option.name)
         .long(option.name.replace('_', "-"))
         .help(help)
+        .help_heading(option.section)
         .hide(option.audience != Audience::Operators);
     match option.allowed {
         _ if is_switch(option) => flag.action(ArgAction::SetTrue),
-        Allowed::Addresses => flag.value_name("HOST:PORT").action(ArgAction::Append),
+        Allowed::Addresses => {
+            flag.value_name("HOST:PORT").action(ArgAction::Append).value_delimiter(',')
+        }
         Allowed::Address | Allowed::SocketAddress => flag.value_name("HOST:PORT"),
-        Allowed::Number(..)
-        | Allowed::AnyNumber
-        | Allowed::Switch
-        | Allowed::Text
-        | Allowed::TextOfUpTo(_)
-        | Allowed::OneOf(_) => flag.value_name("VALUE").allow_negative_numbers(true),
+        Allowed::Number(..) => flag.value_name("N").allow_negative_numbers(true),
+        Allowed::Amount(unit, min, _) => flag.allow_hyphen_values(min < 0).value_name(match unit {
+            Unit::Millis | Unit::Seconds => "DURATION",
+            Unit::Mib => "SIZE",
+            Unit::MibPerSecond => "SIZE/s",
+            Unit::Percent => "PERCENT",
+        }),
+        Allowed::Switch | Allowed::Text | Allowed::TextOfUpTo(_) | Allowed::OneOf(_) => {
+            flag.value_name("VALUE")
+        }
     }
 }
 
@@ -159,7 +167,7 @@ pub(crate) fn check_node_options(options: &[(String, String)]) -> Result<(), Fai
         let refused =
             |why: String| Failure::arguments(format!("node option {name}={value}: {why}"));
         if SET_FOR_EACH_NODE.contains(&name.replace('-', "_").as_str()) {
-            return Err(refused("each node is given its own".to_owned()));
+            return Err(refused("it is set for each node automatically".to_owned()));
         }
         all.add(name, value).map_err(|error| refused(error.to_string()))?;
         NodeConfig::from_layers(None, all.clone()).map_err(|error| refused(error.to_string()))?;
@@ -175,8 +183,8 @@ fn log_levels() -> Result<Targets, Failure> {
         .unwrap_or_else(|| format!("info,{TARPC_LOG_FILTER},sled=warn,fjall=warn,lsm_tree=warn"));
     levels.parse().map_err(|error| {
         Failure::arguments(format!(
-            "CARTWHEEL_LOG `{levels}`: {error}; allowed are off, error, warn, info, debug and \
-             trace, alone or for a module, separated by commas: info,cartwheel_node=debug"
+            "invalid CARTWHEEL_LOG '{levels}': {error}; expected comma-separated levels (off, \
+             error, warn, info, debug, trace), such as info,cartwheel_node=debug"
         ))
     })
 }
@@ -222,13 +230,13 @@ fn gateway(site: Site) -> Router {
 #[command(after_help = "Examples:
   cartwheel format --data /var/lib/cartwheel --name n1")]
 pub(crate) struct FormatArgs {
-    /// The folder of the store; it must be empty or not exist
+    /// Data directory; it must be empty or not exist
     #[arg(long)]
     data: PathBuf,
-    /// The node's name: a label; its id is random
+    /// Name of the node; its id is random
     #[arg(long)]
     name: String,
-    /// The address that the member line carries
+    /// Address to print in the cluster file entry
     #[arg(long, default_value = "127.0.0.1:7400")]
     address: String,
     /// Print the store's id as JSON
@@ -271,18 +279,15 @@ mod tests {
 
     #[test]
     fn options_that_a_node_would_refuse_are_named() {
-        assert_eq!(
-            check(&[("shards", "1"), ("handoff-every-ms", "20"), ("drain_ms", "0")]),
-            Ok(())
-        );
-        assert_eq!(check(&[("clock-offset-ms", "-5"), ("engine", "memory")]), Ok(()));
+        assert_eq!(check(&[("shards", "1"), ("handoff-every", "20ms"), ("drain", "0s")]), Ok(()));
+        assert_eq!(check(&[("clock-offset", "-5ms"), ("engine", "memory")]), Ok(()));
         for (options, word) in [
-            (&[("sharts", "1")][..], "there is no option sharts"),
-            (&[("shards", "0")], "node option shards=0: shards is 0; allowed is 1 to 64"),
-            (&[("shards", "many")], "shards is \"many\""),
-            (&[("listen", "127.0.0.1:1")], "listen=127.0.0.1:1: each node is given its own"),
-            (&[("die-with-parent", "true")], "each node is given its own"),
-            (&[("drain-ms", "1"), ("drain_ms", "2")], "drain_ms=2: drain_ms is given twice"),
+            (&[("sharts", "1")][..], "did you mean 'shards'?"),
+            (&[("shards", "0")], "node option shards=0: invalid value 0 for shards"),
+            (&[("shards", "many")], "invalid value \"many\" for shards"),
+            (&[("listen", "127.0.0.1:1")], "listen=127.0.0.1:1: it is set for each node"),
+            (&[("die-with-parent", "true")], "it is set for each node automatically"),
+            (&[("io-threads", "1"), ("io_threads", "2")], "io_threads is given twice"),
         ] {
             let said = check(options).expect_err(word);
             assert!(said.contains(word) && said.starts_with("node option "), "{said}");

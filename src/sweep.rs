@@ -15,8 +15,8 @@ use crate::{
 #[command(after_help = "Example:
   cartwheel sweep && cartwheel reap
 
-Every node with an HTTP port does the same by itself, slowly, once a day. An item is deleted an
-hour after it has expired at the earliest, by the clock of whoever sweeps.")]
+Nodes with an HTTP port also sweep in the background once a day. An item is deleted no earlier than
+one hour after it expires, according to the clock of the machine that sweeps.")]
 pub(crate) struct Args {
     #[command(flatten)]
     target: Target,
@@ -40,7 +40,7 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
         output::json(&json!({ "expired": expired, "of_deleted_tables": of_deleted_tables }))?;
     } else {
         output::line(format!(
-            "{expired} expired items, {of_deleted_tables} keys of deleted tables"
+            "deleted {expired} expired items and {of_deleted_tables} keys of dropped tables"
         ));
     }
     Ok(Exit::Done)

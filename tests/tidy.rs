@@ -21,8 +21,9 @@ type Complaint = String;
 /// Allowed dependencies between crates (ARCHITECTURE.md):
 /// `model, simulator → properties → protocol ← rpc ← client, node`, `gateway, backup → client`,
 /// `campaign → checker, simulator`, `harness → campaign, client` and those two, the command → all.
-/// The checker depends on none of ours.
+/// The checker depends on none of ours, and whatever parses user input may use `args`.
 const ARROWS: &[(&str, &[&str])] = &[
+    ("args", &[]),
     ("protocol", &[]),
     ("checker", &[]),
     ("properties", &["protocol"]),
@@ -30,11 +31,11 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("simulator", &["properties", "protocol"]),
     ("rpc", &["protocol"]),
     ("client", &["protocol", "rpc"]),
-    ("node", &["protocol", "rpc"]),
+    ("node", &["args", "protocol", "rpc"]),
     ("gateway", &["client"]),
     ("backup", &["client", "protocol"]),
-    ("campaign", &["checker", "simulator"]),
-    ("harness", &["campaign", "checker", "client", "simulator"]),
+    ("campaign", &["args", "checker", "simulator"]),
+    ("harness", &["args", "campaign", "checker", "client", "simulator"]),
 ];
 
 /// Dependencies that tests may have beside [`ARROWS`]: the node is tested through the client, and

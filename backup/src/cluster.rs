@@ -118,7 +118,7 @@ async fn first_key_in<N: Nodes>(
     loop {
         let range = collector.range(&query, merger).await?;
         if let Some(node) = range.away.first() {
-            let why = format!("{node} is away: it is not known whether the buckets are empty");
+            let why = format!("cannot check that the buckets are empty: {node} is unreachable");
             return Err(BackupError::Refused(why));
         }
         if let Some(place) = range.merged.into_keys().next() {
@@ -201,6 +201,6 @@ impl Nodes for Cluster {
         let page = answer.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
         // An address proves nothing (I1).
         let found = NodeId(page.node);
-        if page.node == node.id { Ok(page) } else { Err(format!("{found} answers there")) }
+        if page.node == node.id { Ok(page) } else { Err(format!("node {found} has that address")) }
     }
 }

@@ -41,22 +41,22 @@ pub enum BackupError {
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum Fault {
     /// The file begins with other bytes.
-    #[error("no file of a backup")]
+    #[error("not a backup file")]
     NotABackup,
     /// The file was written by a newer program.
-    #[error("format {0} of backups; this build reads {reads}", reads = crate::part::FORMAT)]
+    #[error("backup format {0}; this build reads {reads}", reads = crate::part::FORMAT)]
     Format(u32),
     /// The file ends too early.
-    #[error("cut short after {0} bytes")]
+    #[error("truncated after {0} bytes")]
     Truncated(u64),
     /// A checksum does not fit.
-    #[error("damaged at byte {0}")]
+    #[error("corrupt at byte {0}")]
     Damaged(u64),
     /// The file is sound, and not the one that the backup lists.
-    #[error("another file than the one that backup.json lists")]
+    #[error("does not match the entry in backup.json")]
     Other,
     /// The checksum of `backup.json` does not fit.
-    #[error("damaged or edited: its checksum does not fit")]
+    #[error("checksum mismatch: corrupt or edited")]
     Edited,
     /// The bytes decode to nothing.
     #[error("cannot be decoded: {0}")]

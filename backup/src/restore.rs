@@ -188,7 +188,7 @@ async fn close(
     if !must_be_empty.is_empty()
         && let Some(key) = first_key(client, directory, &must_be_empty, within).await?
     {
-        let why = format!("bucket {} is not empty: it holds {key}, for instance", key.bucket);
+        let why = format!("bucket {} is not empty: it contains {key}", key.bucket);
         return Err(BackupError::Refused(format!("{why}; {ANOTHER_NAME}")));
     }
     let is_done = |bucket: &BucketEntry| bucket.is_closed();
@@ -207,7 +207,7 @@ fn check_definition(known: &BucketEntry, wanted: &BucketEntry) -> Result<(), Bac
     if *known == (BucketEntry { r: known.r, w: known.w, ..wanted.clone() }) {
         return Ok(());
     }
-    let why = format!("the cluster has a bucket {} that is defined otherwise", known.name);
+    let why = format!("bucket {} already exists with a different definition", known.name);
     Err(BackupError::Refused(format!("{why}; {ANOTHER_NAME}")))
 }
 
@@ -247,7 +247,7 @@ async fn change(
             }
         }
         if began.elapsed() >= CHANGE_TIMEOUT {
-            let why = "the layout does not change; `cartwheel member list` says what it waits for";
+            let why = "the layout change is not progressing; see `cartwheel member list`";
             return Err(BackupError::Cluster(why.to_owned()));
         }
         tokio::time::sleep(POLL_EVERY).await;
@@ -292,7 +292,7 @@ async fn write(
             Err(error) => {
                 let name = &bucket.name;
                 let key = key.escape_ascii();
-                let hint = "the same command goes on";
+                let hint = "repeat the command to resume";
                 let why = format!("{name}/{key} was not written: {error}; {hint}");
                 return Err(BackupError::Cluster(why));
             }

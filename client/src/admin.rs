@@ -72,7 +72,7 @@ impl Client {
         };
         let answered = tokio::time::timeout(within, calling).await;
         let answered = answered.unwrap_or_else(|_| {
-            let why = format!("no answer within {within:?}");
+            let why = format!("no response within {within:?}");
             self.routes().mark_failed(address, &why);
             Err(why)
         });
@@ -96,7 +96,7 @@ impl Client {
             let members = answer.and_then(|members| {
                 let answers = NodeId(members.node);
                 let is_it = members.node == row.node;
-                if is_it { Ok(members) } else { Err(format!("{answers} answers there")) }
+                if is_it { Ok(members) } else { Err(format!("node {answers} has that address")) }
             });
             NodeReport { row, members }
         });

@@ -220,7 +220,7 @@ impl<'a> Attempts<'a> {
 
     /// Notes that no node has answered in time. Whatever others say, a write may take effect there.
     fn note_silence(&mut self) {
-        let why = format!("not within {:?}", self.hedge_delay);
+        let why = format!("timed out after {:?}", self.hedge_delay);
         for address in &self.asked {
             self.routes().mark_failed(address, &why);
         }
@@ -311,7 +311,7 @@ async fn request_local(local: &dyn LocalNode, request: &Request, within: Duratio
     match timeout(within, local.request(request.clone())).await {
         Ok(Ok(response)) => Attempt::Answered(response),
         Ok(Err(rejected)) => Attempt::Rejected(rejected),
-        Err(_) => Attempt::Silent(format!("not within {within:?}")),
+        Err(_) => Attempt::Silent(format!("timed out after {within:?}")),
     }
 }
 

@@ -25,7 +25,7 @@ use tokio::{task::JoinHandle, time::timeout};
 
 use crate::{
     copies::{CopyError, CopyPage, CopyQuery},
-    members::{ChangePreview, Members, NewChange, StageError},
+    members::{ChangePreview, Members, NewChange, StageError, name_order},
     reaping::{ReapError, ReapSeen},
     service::{Directory, RequestError, Status},
 };
@@ -146,11 +146,13 @@ impl Connection {
         match call_within(within, |context| self.api.request(context, Bytes(bytes))).await {
             Ok(Ok(answer)) => match format::decode_response(&answer.bytes) {
                 Ok(response) => Attempt::Answered(response),
-                Err(error) => Attempt::Silent(format!("the answer cannot be decoded: {error}")),
+                Err(error) => Attempt::Silent(format!("cannot decode the response: {error}")),
             },
             Ok(Err(rejected)) => Attempt::Rejected(rejected),
             Err(RpcError::Send(why)) => Attempt::NotSent(why.to_string()),
-            Err(RpcError::DeadlineExceeded) => Attempt::Silent(format!("not within {within:?}")),
+            Err(RpcError::DeadlineExceeded) => {
+                Attempt::Silent(format!("timed out after {within:?}"))
+            }
             Err(lost @ (RpcError::Shutdown | RpcError::Channel(_) | RpcError::Server(_))) => {
                 Attempt::Silent(lost.to_string())
             }
@@ -178,7 +180,12 @@ impl Connection {
     /// # Errors
     /// Returns [`Closed`] if the connection is lost or the call times out.
     pub fn members(&self, within: Duration) -> BoxFuture<'_, Result<Members, Closed>> {
-        boxed_call(within, |context| self.api.members(context))
+        let call = boxed_call(within, |context| self.api.members(context));
+        Box::pin(async move {
+            let mut members = call.await?;
+            members.rows.sort_by(|a, b| name_order(&a.name, &b.name));
+            Ok(members)
+        })
     }
 
     /// Stages layout changes through this node; see [`Client::stage`](crate::Client::stage).

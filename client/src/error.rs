@@ -17,7 +17,7 @@ pub enum Error {
     #[error("refused: {0}")]
     Refused(Refusal),
     /// A read did not reach its quorum in time. It is safe to retry.
-    #[error("unavailable: {have} of {need} answered in time")]
+    #[error("unavailable: {have} of {need} replicas responded in time")]
     Unavailable {
         /// The number of replicas that responded.
         have: u8,
@@ -34,19 +34,19 @@ pub enum Error {
     #[error("no node could be reached: {0}")]
     Unreachable(String),
     /// The causal context is corrupt. Read the key again to get a valid one.
-    #[error("the context is damaged; read the key again and use the context of that read")]
+    #[error("the causal context is corrupt; read the key again to get a valid one")]
     DamagedContext,
     /// The client's certificate does not authorize the operation. Nothing has changed.
-    #[error("forbidden: that needs a certificate for admin.cartwheel.internal")]
+    #[error("forbidden: this requires a certificate for admin.cartwheel.internal")]
     Forbidden,
     /// The bucket name is invalid: it must be 1 to 64 characters of `a-z`, `0-9`, `-` and `_`.
-    #[error("{0:?} is no bucket's name: 1 to 64 characters of a-z, 0-9, - and _")]
+    #[error("invalid bucket name {0:?}: expected 1 to 64 characters of a-z, 0-9, - and _")]
     BucketName(String),
     /// The node could not decode the request, or its response does not match the request.
-    #[error("unexpected answer: {0}")]
+    #[error("unexpected response: {0}")]
     Unexpected(String),
     /// A [`Resolver`](crate::Resolver) failed to decode a stored value.
-    #[error("a value cannot be decoded: {0}")]
+    #[error("cannot decode a value: {0}")]
     BadValue(String),
 }
 

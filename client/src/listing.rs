@@ -80,7 +80,9 @@ impl Client {
                         have += 1;
                     }
                     Err(Error::Forbidden) => return Err(Error::Forbidden),
-                    Err(error) => tracing::debug!(%error, partition, "an owner lists nothing"),
+                    Err(error) => {
+                        tracing::debug!(%error, partition, "a replica returned no listing")
+                    }
                 }
             }
             Ok(keys.into_iter().filter(|(_, copies)| is_live(copies)).map(|(key, _)| key).collect())

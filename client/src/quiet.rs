@@ -21,7 +21,7 @@ const QUIET_PASSES: u64 = 2;
 
 /// The error of [`Client::quiet`]: the cluster did not converge in time.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
-#[error("not quiet within {within:?}: {}", waits_for.join("; "))]
+#[error("not converged within {within:?}: {}", waits_for.join("; "))]
 pub struct NotQuiet {
     /// The timeout that expired.
     pub within: Duration,
@@ -82,7 +82,7 @@ fn waits_for(reports: &[NodeReport], passes: &mut BTreeMap<(u64, usize), u64>) -
         let members = match members {
             Ok(members) => members,
             Err(why) => {
-                waits.push(format!("{name} does not answer ({why})"));
+                waits.push(format!("{name} is unreachable ({why})"));
                 continue;
             }
         };
@@ -105,17 +105,17 @@ fn waits_for(reports: &[NodeReport], passes: &mut BTreeMap<(u64, usize), u64>) -
         }
         let own = members.rows.iter().find(|row| row.node == members.node);
         if own.is_some_and(|own| own.view.as_ref() != Some(&view.id)) {
-            waits.push(format!("a shard of {name} does not go by {} yet", view.id));
+            waits.push(format!("a shard of {name} has not adopted {} yet", view.id));
         }
         if members.reaps {
-            waits.push(format!("{name} carries through its reap rounds"));
+            waits.push(format!("{name} is reaping"));
         }
         waits.extend(busy(name, &members.shards));
     }
     views.sort_unstable();
     views.dedup();
     if views.len() > 1 {
-        waits.push(format!("nodes go by {}", views.join(" and ")));
+        waits.push(format!("nodes disagree on the view: {}", views.join(" and ")));
     }
     waits.sort_unstable();
     waits.dedup();
@@ -133,16 +133,16 @@ fn waits_for(reports: &[NodeReport], passes: &mut BTreeMap<(u64, usize), u64>) -
 fn busy(name: &str, shards: &[ShardSeen]) -> Vec<String> {
     let sum = |of: fn(&ShardSeen) -> u64| shards.iter().map(of).sum::<u64>();
     let counts = [
-        (sum(|shard| shard.pending), "has", "requests under way"),
-        (sum(|shard| shard.unsynced), "has", "steps that are not on disk"),
-        (sum(|shard| shard.catching_up), "catches up with", "partitions"),
-        (sum(|shard| shard.unmended), "has", "damaged records to mend"),
+        (sum(|shard| shard.pending), "has", "requests in flight"),
+        (sum(|shard| shard.unsynced), "has", "steps not yet durable"),
+        (sum(|shard| shard.catching_up), "is catching up on", "partitions"),
+        (sum(|shard| shard.unmended), "has", "corrupt records to repair"),
     ];
     let counts = counts.into_iter().filter(|(count, ..)| *count > 0);
     let mut waits: Vec<_> =
         counts.map(|(count, has, what)| format!("{name} {has} {count} {what}")).collect();
     if shards.iter().any(|shard| shard.looks_for_damage) {
-        waits.push(format!("{name} looks for damaged records"));
+        waits.push(format!("{name} is scanning for corrupt records"));
     }
     waits
 }
@@ -157,9 +157,12 @@ fn trees(reports: &[NodeReport]) -> Vec<String> {
         let equal = sum(|shard| shard.equal);
         let exchanges = sum(|shard| shard.exchanges);
         if left > 0 {
-            waits.push(format!("{} builds the trees of {left} partitions", row.name));
+            waits.push(format!("{} is building the Merkle trees of {left} partitions", row.name));
         } else if equal < exchanges {
-            waits.push(format!("{} compares trees: {equal} of {exchanges} are equal", row.name));
+            waits.push(format!(
+                "{} is comparing Merkle trees: {equal} of {exchanges} are equal",
+                row.name
+            ));
         }
     }
     waits
@@ -179,9 +182,9 @@ fn hints(reports: &[NodeReport], passes: &mut BTreeMap<(u64, usize), u64>) -> Ve
             looks_through |= shard.passes - *begun < QUIET_PASSES;
         }
         if hints > 0 {
-            waits.push(format!("{} holds {hints} hints for others", row.name));
+            waits.push(format!("{} holds {hints} undelivered hints", row.name));
         } else if looks_through {
-            waits.push(format!("{} looks through what it holds", row.name));
+            waits.push(format!("{} is scanning for hints", row.name));
         }
     }
     waits
@@ -220,13 +223,13 @@ mod tests {
     fn a_cluster_is_quiet_after_two_passes_without_a_hint() {
         let mut passes = BTreeMap::new();
         let mut reports = [quiet(1), quiet(2)];
-        let looks_through = ["n1 looks through what it holds", "n2 looks through what it holds"];
+        let looks_through = ["n1 is scanning for hints", "n2 is scanning for hints"];
         assert_eq!(waits_for(&reports, &mut passes), looks_through);
         for report in &mut reports {
             answer(report).shards.iter_mut().for_each(|shard| shard.passes += QUIET_PASSES);
         }
         answer(&mut reports[1]).shards[1].handed_over = 4;
-        assert_eq!(waits_for(&reports, &mut passes), ["n2 holds 4 hints for others"]);
+        assert_eq!(waits_for(&reports, &mut passes), ["n2 holds 4 undelivered hints"]);
         answer(&mut reports[1]).shards[1].handed_over = 0;
         assert_eq!(waits_for(&reports, &mut passes), Vec::<String>::new());
     }
@@ -243,10 +246,13 @@ mod tests {
             ..ShardSeen::default()
         };
         answer(&mut reports[0]).shards = vec![with(2, 0), with(1, 6)];
-        let builds = ["n1 builds the trees of 3 partitions"];
+        let builds = ["n1 is building the Merkle trees of 3 partitions"];
         assert_eq!(waits_for(&reports, &mut passes), builds);
         answer(&mut reports[0]).shards = vec![with(0, 5), with(0, 6)];
-        assert_eq!(waits_for(&reports, &mut passes), ["n1 compares trees: 11 of 12 are equal"]);
+        assert_eq!(
+            waits_for(&reports, &mut passes),
+            ["n1 is comparing Merkle trees: 11 of 12 are equal"]
+        );
         answer(&mut reports[0]).shards = vec![with(0, 6), with(0, 6)];
         assert_eq!(waits_for(&reports, &mut passes), Vec::<String>::new());
     }
@@ -255,23 +261,29 @@ mod tests {
     fn each_pending_activity_is_named_and_restarts_the_passes() {
         type Break = fn(&mut NodeReport);
         let cases: [(Break, &str); 11] = [
-            (|report| report.members = Err("gone".into()), "n1 does not answer (gone)"),
+            (|report| report.members = Err("gone".into()), "n1 is unreachable (gone)"),
             (|report| answer(report).view = None, "n1 has no view"),
-            (|report| answer(report).shards[0].pending = 2, "n1 has 2 requests under way"),
-            (|report| answer(report).shards[1].unsynced = 5, "n1 has 5 steps that are not on disk"),
-            (|report| answer(report).shards[1].catching_up = 9, "n1 catches up with 9 partitions"),
-            (|report| answer(report).shards[0].unmended = 3, "n1 has 3 damaged records to mend"),
+            (|report| answer(report).shards[0].pending = 2, "n1 has 2 requests in flight"),
+            (|report| answer(report).shards[1].unsynced = 5, "n1 has 5 steps not yet durable"),
+            (
+                |report| answer(report).shards[1].catching_up = 9,
+                "n1 is catching up on 9 partitions",
+            ),
+            (|report| answer(report).shards[0].unmended = 3, "n1 has 3 corrupt records to repair"),
             (
                 |report| answer(report).shards[1].looks_for_damage = true,
-                "n1 looks for damaged records",
+                "n1 is scanning for corrupt records",
             ),
-            (|report| answer(report).view.as_mut().expect("a view").draining.push(7), "n7 drains"),
+            (
+                |report| answer(report).view.as_mut().expect("a view").draining.push(7),
+                "n7 is draining",
+            ),
             (
                 |report| answer(report).view.as_mut().expect("a view").next = Some(4),
                 "change to layout 4: 0 of 0 nodes have caught up",
             ),
-            (|report| answer(report).reaps = true, "n1 carries through its reap rounds"),
-            (|report| answer(report).rows[0].view = None, "a shard of n1 does not go by v3 yet"),
+            (|report| answer(report).reaps = true, "n1 is reaping"),
+            (|report| answer(report).rows[0].view = None, "a shard of n1 has not adopted v3 yet"),
         ];
         for (spoil, expected) in cases {
             let mut passes = BTreeMap::from([((1, 0), 0), ((1, 1), 0)]);
@@ -285,6 +297,6 @@ mod tests {
         answer(&mut other).view.as_mut().expect("a view").id = "v2".into();
         answer(&mut other).rows[0].view = Some("v2".into());
         let waits = waits_for(&[quiet(1), other], &mut BTreeMap::new());
-        assert_eq!(waits, ["nodes go by v2 and v3"]);
+        assert_eq!(waits, ["nodes disagree on the view: v2 and v3"]);
     }
 }

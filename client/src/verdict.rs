@@ -55,20 +55,20 @@ pub async fn state_of(row: &RowSeen, how: &Connecting, within: Duration) -> Answ
         let open = Connection::open(&row.address, how).await;
         let connection = open.map_err(|error| error.to_string())?;
         if connection.node().0 != row.node {
-            return Err(format!("{} answers there", connection.node()));
+            return Err(format!("node {} has that address", connection.node()));
         }
         let status = connection.status(within).await.map_err(|error| error.to_string())?;
         let members = connection.members(within).await.map_err(|error| error.to_string())?;
         Ok((status, members))
     };
-    timeout(within, asking).await.unwrap_or_else(|_| Err("no answer in time".to_owned()))
+    timeout(within, asking).await.unwrap_or_else(|_| Err("timed out".to_owned()))
 }
 
 /// Summarizes the result of [`Client::states`] in one line, which starts with `healthy` or with
 /// `not healthy` and the problems found.
 pub fn verdict(members: &Members, answers: &[(RowSeen, Answer)]) -> String {
     let Some(view) = &members.view else {
-        return format!("not healthy: {} knows no layout yet", members.name);
+        return format!("not healthy: {} has no layout yet", members.name);
     };
     let named = |is_so: &dyn Fn(&Answer) -> bool| {
         let rows = answers.iter().filter(|(_, answer)| is_so(answer)).map(|(row, _)| row);
@@ -86,7 +86,7 @@ pub fn verdict(members: &Members, answers: &[(RowSeen, Answer)]) -> String {
         (named(&|answer| answer.is_err()), "no answer from"),
         (answered(is_isolated), "connected to no other node:"),
         (answered(|status, _| status.count("short-of-space") > Some(0)), "short of disk space:"),
-        (answered(|_, members| sum(members, |shard| shard.unmended) > 0), "damaged records at"),
+        (answered(|_, members| sum(members, |shard| shard.unmended) > 0), "corrupt records on"),
     ];
     let reasons =
         reasons.into_iter().filter_map(|(nodes, what)| Some(format!("{what} {}", nodes?)));
@@ -100,7 +100,7 @@ pub fn verdict(members: &Members, answers: &[(RowSeen, Answer)]) -> String {
         .filter_map(|(_, answer)| answer.as_ref().ok())
         .map(|(_, members)| sum(members, |shard| shard.handed_over))
         .sum();
-    under_way.extend((owed > 0).then(|| format!("{owed} hints owed")));
+    under_way.extend((owed > 0).then(|| format!("{owed} hints pending")));
     let health = match answers.len() {
         _ if !reasons.is_empty() => format!("not healthy: {}", reasons.join("; ")),
         1 => "healthy: the only node answers".to_owned(),
@@ -170,18 +170,18 @@ mod tests {
                 members.shards[1].handed_over = 4;
             }
         });
-        assert_eq!(said, "healthy: all 5 nodes answer; layout 2; 4 hints owed");
+        assert_eq!(said, "healthy: all 5 nodes answer; layout 2; 4 hints pending");
         let said = judged(|node, answer| match (node, answer) {
             (1, Ok((status, _))) => status.connected.clear(),
             (2, Ok((_, members))) => members.shards[0].unmended = 1,
             (_, answer) => *answer = Err("silence".into()),
         });
         let expected = "not healthy: no answer from n3, n4, n5; connected to no other node: n1; \
-                        damaged records at n2; layout 2";
+                        corrupt records on n2; layout 2";
         assert_eq!(said, expected);
         let said = judged(|_, answer| *answer = Err("silence".into()));
         assert!(said.contains("no answer from n1, n2, n3 and 2 more"), "{said}");
         let newcomer = Members { name: "n9".into(), ..Members::default() };
-        assert_eq!(verdict(&newcomer, &[]), "not healthy: n9 knows no layout yet");
+        assert_eq!(verdict(&newcomer, &[]), "not healthy: n9 has no layout yet");
     }
 }

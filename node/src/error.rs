@@ -20,12 +20,12 @@ pub enum NodeError {
     #[error(transparent)]
     Store(#[from] StoreError),
     /// The cluster file describes an impossible layout.
-    #[error("the cluster file describes no layout: {0}")]
+    #[error("invalid layout in the cluster file: {0}")]
     Layout(#[from] LayoutError),
     /// The cluster file does not list this node.
     #[error(
-        "{} does not list this node: {name} is {id}; a wiped or new store is a new node, \
-         its member line is {line}",
+        "{} does not list this node: {name} has the id {id}, because a new or wiped store is a \
+         new node; its entry is {line}",
         cluster.display()
     )]
     NotMember {
@@ -40,11 +40,11 @@ pub enum NodeError {
     },
     /// Others remember more of the node than its store has.
     #[error(
-        "the store is behind: others have seen {known}, and it lacks that. It was put back to an \
-         earlier state, or is an old copy, and as {node} it would deny what it has acknowledged; \
-         nothing in it was changed. Have a new node take its place: move the folder away and start \
-         with --name, --seed and --join. Only if the store that had more is lost everywhere, as \
-         after a loss of power that all disks met, serve it as it is, once, with --accept-rollback"
+        "the store is behind: other nodes have seen {known}, which it lacks. It was rolled back \
+         or is an old copy, so as {node} it would lose acknowledged writes; nothing was changed. \
+         To replace the node, move the data directory away and start with --name, --seed and \
+         --join. Only if the newer state is lost everywhere, such as after a power failure on all \
+         disks, start once with --accept-rollback"
     )]
     Behind {
         /// Id of the node.
@@ -54,9 +54,9 @@ pub enum NodeError {
     },
     /// The store cannot serve, and the other nodes cannot do without it.
     #[error(
-        "no new node may take the place of {node} yet, so its store stays where it is and this \
-         process ends: {why}. Start the other nodes first; if their stores cannot serve either, \
-         keep all of them: together they may still hold what was acknowledged"
+        "cannot replace {node} yet, so its store was left in place: {why}. Start the other nodes \
+         first. If their stores are unusable too, keep all of them: together they may still \
+         contain every acknowledged write"
     )]
     NoReplacement {
         /// Id of the node.

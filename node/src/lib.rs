@@ -42,6 +42,7 @@ pub mod sync;
 mod system;
 mod transport;
 
+pub use self::metrics::{METRICS, MetricGroup};
 pub use axum::Router;
 pub use config::{ClusterFile, ConfigError, NodeConfig};
 pub use engine::EngineKind;

@@ -42,15 +42,30 @@ fn suffix(text: &str) -> metrics_exporter_prometheus::Matcher {
     metrics_exporter_prometheus::Matcher::Suffix(text.to_owned())
 }
 
-/// Counters and their help texts.
+/// Metrics of one Prometheus type.
+#[derive(Clone, Copy, Debug)]
+pub struct MetricGroup {
+    /// The type, as a heading.
+    pub title: &'static str,
+    /// The name and help text of each metric.
+    pub metrics: &'static [(&'static str, &'static str)],
+}
+
+/// All metrics that a node exports.
+pub const METRICS: [MetricGroup; 3] = [
+    MetricGroup { title: "Counters", metrics: COUNTERS },
+    MetricGroup { title: "Gauges", metrics: GAUGES },
+    MetricGroup { title: "Histograms", metrics: HISTOGRAMS },
+];
+
 const COUNTERS: &[(&str, &str)] = &[
     ("cartwheel_requests_total", "Client requests answered, by kind and outcome"),
-    ("cartwheel_steps_total", "Inputs that replicas have processed"),
-    ("cartwheel_commit_steps_total", "Steps that the committer made durable"),
-    ("cartwheel_commit_bytes_total", "Bytes that the committer made durable"),
-    ("cartwheel_messages_sent_total", "Messages handed to the transport"),
-    ("cartwheel_messages_received_total", "Messages of peers that shards took"),
-    ("cartwheel_gossip_sent_total", "Messages of membership handed to the transport"),
+    ("cartwheel_steps_total", "Inputs processed by the protocol state machines"),
+    ("cartwheel_commit_steps_total", "Protocol steps made durable by group commit"),
+    ("cartwheel_commit_bytes_total", "Bytes made durable by group commit"),
+    ("cartwheel_messages_sent_total", "Replication messages sent to peers"),
+    ("cartwheel_messages_received_total", "Replication messages received from peers"),
+    ("cartwheel_gossip_sent_total", "Gossip and other membership messages sent"),
     (
         "cartwheel_dropped_total",
         "Requests, messages and pages dropped because a queue was full, by queue",
@@ -59,76 +74,70 @@ const COUNTERS: &[(&str, &str)] = &[
         "cartwheel_unconnected_total",
         "Messages dropped because the peer was not connected, by queue",
     ),
-    ("cartwheel_suspicions_total", "Times that a peer became suspected"),
+    ("cartwheel_suspicions_total", "Times the failure detector suspected a peer"),
     ("cartwheel_false_suspicions_total", "Suspicions of a peer whose connection was never lost"),
     (
         "cartwheel_layout_disagreements_total",
-        "Gossip of a peer that has another layout under the same number",
+        "Gossip messages with a different layout under the same layout number",
     ),
     (
         "cartwheel_mistaken_peers_total",
-        "Connections hung up because another node, or an older run of it, answered",
+        "Connections closed because the wrong node or an older incarnation answered",
     ),
-    ("cartwheel_damaged_records_total", "Records whose checksum failed"),
-    ("cartwheel_exchanges_total", "Exchanges of trees, by outcome"),
-    ("cartwheel_repaired_keys_total", "Keys that exchanges of trees found to differ"),
-    ("cartwheel_reap_rounds_total", "Reap rounds that this node carried through"),
-    ("cartwheel_reap_given_up_total", "Reap rounds that were given up"),
-    ("cartwheel_reaped_total", "Data that reap rounds have freed on this node, by kind"),
-    ("cartwheel_undecodable_total", "Connections closed for undecodable bytes"),
-    ("cartwheel_connections_refused_total", "Connections refused at the limit"),
-    ("cartwheel_overloaded_requests_total", "Requests refused as overloaded"),
-    ("cartwheel_overloaded_batches_total", "Batches of peers that were dropped"),
-    ("cartwheel_background_pages_total", "Pages of background work"),
+    ("cartwheel_damaged_records_total", "Records with a checksum mismatch"),
+    ("cartwheel_exchanges_total", "Anti-entropy exchanges of Merkle trees, by outcome"),
+    ("cartwheel_repaired_keys_total", "Keys that anti-entropy found to differ between replicas"),
+    ("cartwheel_reap_rounds_total", "Garbage collection rounds completed by this node"),
+    ("cartwheel_reap_given_up_total", "Garbage collection rounds abandoned"),
+    ("cartwheel_reaped_total", "Data freed on this node by garbage collection, by kind"),
+    ("cartwheel_undecodable_total", "Connections closed because of undecodable data"),
+    ("cartwheel_connections_refused_total", "RPC connections refused at the connection limit"),
     (
-        "cartwheel_background_pages_held_total",
-        "Pages of background work whose pause was lengthened",
+        "cartwheel_http_connections_refused_total",
+        "HTTP connections refused at the connection limit",
     ),
+    ("cartwheel_overloaded_requests_total", "Client requests refused as overloaded"),
+    ("cartwheel_overloaded_batches_total", "Batches of peer messages dropped as overloaded"),
+    ("cartwheel_background_pages_total", "Pages of background work processed"),
+    ("cartwheel_background_pages_held_total", "Pages of background work delayed by throttling"),
 ];
 
-/// Gauges and their help texts.
 const GAUGES: &[(&str, &str)] = &[
-    ("cartwheel_tree_partitions_left", "Partitions whose trees are being built"),
+    ("cartwheel_tree_partitions_left", "Partitions whose Merkle trees are still being built"),
     (
         "cartwheel_most_clock_entries",
-        "Most entries of a version vector written since the start, of 24 bytes each in memory; \
-         reap rounds prune them",
+        "Entries in the largest vector clock written since the node started",
     ),
-    (
-        "cartwheel_hints",
-        "Copies that the last whole pass over the node's hints found owed to other nodes",
-    ),
-    ("cartwheel_members", "Members of the newest layout that the node knows"),
-    ("cartwheel_layout", "Number of the newest layout that the node knows"),
-    ("cartwheel_build_info", "Always 1; the label has the version"),
-    ("cartwheel_connections", "Connections of peers and clients that are open"),
-    ("cartwheel_suspected", "Peers that are suspected now"),
+    ("cartwheel_hints", "Hints for other nodes found by the last complete handoff pass"),
+    ("cartwheel_members", "Members in the newest layout known to the node"),
+    ("cartwheel_layout", "Number of the newest layout known to the node"),
+    ("cartwheel_build_info", "Always 1; the version is in the label"),
+    ("cartwheel_connections", "Open connections from peers and clients"),
+    ("cartwheel_suspected", "Peers currently suspected by the failure detector"),
     ("cartwheel_pending", "Requests in flight"),
-    ("cartwheel_background_allowance", "Speed of background work, as a share of its full speed"),
+    ("cartwheel_background_allowance", "Speed of background work, as a fraction of full speed"),
     ("cartwheel_foreground_seconds", "95th percentile of recent latency, by kind"),
-    ("cartwheel_foreground_usual_seconds", "95th percentile of usual latency, by kind"),
-    ("cartwheel_store_bytes", "Size of the store on the disk"),
-    ("cartwheel_free_bytes", "Free space of the disk"),
-    ("cartwheel_free_space_reserve_bytes", "Free space below which clients' writes are refused"),
-    ("cartwheel_memory_budget_bytes", "Memory that the node may take, --memory-mib"),
+    ("cartwheel_foreground_usual_seconds", "95th percentile of baseline latency, by kind"),
+    ("cartwheel_store_bytes", "Size of the store on disk"),
+    ("cartwheel_free_bytes", "Free disk space"),
+    ("cartwheel_free_space_reserve_bytes", "Free disk space below which client writes are refused"),
+    ("cartwheel_memory_budget_bytes", "Memory budget of the node (--memory)"),
     (
         "cartwheel_memory_waiting_limit_bytes",
-        "Bytes that may wait, all parts but the cache together; above it clients' requests are \
-         refused as overloaded",
+        "Limit on queued bytes, above which client requests are refused as overloaded",
     ),
     (
         "cartwheel_memory_bytes",
-        "Memory by part: the engine's cache as reserved, all else as it waits now",
+        "Memory by part: reserved for the cache, in use for all other parts",
     ),
-    ("cartwheel_commit_running_seconds", "Age of the running commit"),
-    ("cartwheel_short_of_space", "1 while clients' writes are refused for lack of space"),
+    ("cartwheel_commit_running_seconds", "Age of the commit in progress"),
+    ("cartwheel_short_of_space", "1 while client writes are refused for lack of disk space"),
 ];
 
-/// Histograms and their help texts.
 const HISTOGRAMS: &[(&str, &str)] = &[
-    ("cartwheel_request_seconds", "From inbox to reply, by kind"),
-    ("cartwheel_turn_size", "Inputs in one turn of a shard"),
-    ("cartwheel_commit_seconds", "Time of one commit of the engine"),
+    ("cartwheel_request_seconds", "Request latency from a shard's inbox to the reply, by kind"),
+    ("cartwheel_turn_size", "Inputs processed in one iteration of a shard's event loop"),
+    ("cartwheel_commit_seconds", "Duration of one storage engine commit"),
 ];
 
 fn describe() {

@@ -32,7 +32,7 @@ pub enum Closed {
         why: std::io::Error,
     },
     /// The TLS handshake failed.
-    #[error("no TLS with {address}: {why}")]
+    #[error("TLS handshake with {address} failed: {why}")]
     Insecure {
         /// The address that was dialled.
         address: Arc<str>,
@@ -43,13 +43,13 @@ pub enum Closed {
     #[error(transparent)]
     Handshake(#[from] HandshakeError),
     /// The connection was lost. A call in flight may have been executed.
-    #[error("the connection ended")]
+    #[error("the connection was closed")]
     Ended,
     /// The call timed out after this duration. It may have been executed.
-    #[error("no answer within {0:?}")]
+    #[error("no response within {0:?}")]
     Silent(Duration),
     /// The other side could not decode a message.
-    #[error("the peer cannot decode what it was sent: {0}")]
+    #[error("the peer could not decode the request: {0}")]
     Undecodable(String),
 }
 

@@ -50,16 +50,16 @@ pub struct CopyPage {
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize, thiserror::Error)]
 pub enum CopyError {
     /// The node has not received a layout yet.
-    #[error("the node has no view yet: it waits for its seeds")]
+    #[error("the node has no layout yet; it is waiting for its seeds")]
     NoView,
     /// The partition, bucket name or cursor is invalid.
     #[error("{0}")]
     Invalid(String),
     /// The node is shutting down.
-    #[error("the node does not answer now; ask again")]
+    #[error("the node is busy; retry later")]
     Busy,
     /// The call requires an admin certificate.
-    #[error("that needs a certificate for admin.cartwheel.internal")]
+    #[error("this requires a certificate for admin.cartwheel.internal")]
     Forbidden,
 }
 
@@ -73,7 +73,7 @@ impl CopyQuery {
             None => None,
             Some(name) => Some(
                 BucketName::new(name)
-                    .ok_or_else(|| CopyError::Invalid(format!("{name:?} is no bucket's name")))?,
+                    .ok_or_else(|| CopyError::Invalid(format!("invalid bucket name {name:?}")))?,
             ),
         };
         let after = match &self.after {

@@ -19,16 +19,16 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize, thiserror::Error)]
 pub enum ReapError {
     /// The node is not a member, so it owns no partitions.
-    #[error("the node is no member of the cluster: there is nothing for it to reap")]
+    #[error("the node is not a member, so it has nothing to reap")]
     NoMember,
     /// A run is already in progress on the node.
-    #[error("the node has a run of reap rounds under way already")]
+    #[error("the node is already reaping")]
     UnderWay,
     /// The node is shutting down or temporarily unresponsive. It is safe to retry.
-    #[error("the node does not take it now; ask again")]
+    #[error("the node is busy; retry later")]
     Busy,
     /// The call requires an admin certificate.
-    #[error("that needs a certificate for admin.cartwheel.internal")]
+    #[error("this requires a certificate for admin.cartwheel.internal")]
     Forbidden,
 }
 
@@ -141,8 +141,8 @@ impl fmt::Display for ReapEnd {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Done => f.write_str("done"),
-            Self::Away(node) => write!(f, "{} is away", NodeId(*node)),
-            Self::Changing => f.write_str("the layout changes"),
+            Self::Away(node) => write!(f, "{} is unreachable", NodeId(*node)),
+            Self::Changing => f.write_str("the layout is changing"),
             Self::NotRaised => f.write_str("the view was not raised"),
         }
     }

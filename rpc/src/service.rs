@@ -120,22 +120,22 @@ pub enum DeliverError {
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize, thiserror::Error)]
 pub enum RequestError {
     /// The node's limit of requests in flight is reached. Retry later or at another node.
-    #[error("overloaded: nothing was started; try again later")]
+    #[error("overloaded: the request had no effect; try again later")]
     Overloaded,
     /// The node is shutting down. Retry at another node.
-    #[error("the node is shutting down: nothing was started")]
+    #[error("the node is shutting down: the request had no effect")]
     ShuttingDown,
     /// The request's causal context is corrupt.
-    #[error("the context is damaged; read the key again and use the context of that read")]
+    #[error("the causal context is corrupt; read the key again to get a valid one")]
     DamagedContext,
     /// The request could not be decoded.
     #[error("undecodable request: {0}")]
     Undecodable(String),
     /// The node has been removed from the cluster. Retry at another node.
-    #[error("the node was removed from the cluster: nothing was started")]
+    #[error("the node was removed from the cluster: the request had no effect")]
     Removed,
     /// The client's certificate does not authorize this operation or this key.
-    #[error("that needs a certificate for admin.cartwheel.internal: nothing was started")]
+    #[error("this requires a certificate for admin.cartwheel.internal")]
     Forbidden,
 }
 
@@ -228,6 +228,8 @@ pub struct Status {
     pub connected: Vec<u64>,
     /// Counters by name. Later versions may add more.
     pub counts: Vec<(String, u64)>,
+    /// The addresses of the seeds that the node was started with.
+    pub seeds: Vec<String>,
 }
 
 impl Status {

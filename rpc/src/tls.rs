@@ -150,7 +150,7 @@ impl Tls {
         if first != [TLS_HANDSHAKE] {
             handshake::answer(&mut stream, &Answer::Refused(Refused::NeedsTls)).await?;
             stream.shutdown().await?;
-            return Err(io::Error::other("the caller speaks without TLS"));
+            return Err(io::Error::other("the caller did not use TLS"));
         }
         let stream = TlsAcceptor::from(self.configs().acceptor).accept(stream).await?;
         Ok(Stream::Tls(Box::new(stream.into())))
@@ -267,7 +267,7 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let wrong = |why: String| TlsError { path: path.to_owned(), why };
     let read = CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
     match read {
-        Ok(found) if found.is_empty() => Err(wrong("there is no certificate in it".to_owned())),
+        Ok(found) if found.is_empty() => Err(wrong("it contains no certificate".to_owned())),
         Ok(found) => Ok(found),
         Err(error) => Err(wrong(error.to_string())),
     }

@@ -23,29 +23,27 @@ use crate::{
   cartwheel backup --to /backups/monday
   cartwheel backup --to /backups/orders --bucket orders
   cartwheel backup verify /backups/monday
-  cartwheel backup --to /backups/rest --from-stores /disks/n1 /disks/n2 /disks/n3
-  cartwheel restore --help
+  cartwheel backup --to /backups/rescue --from-stores /disks/n1 /disks/n2 /disks/n3
 
-It reads every node that answers, hints included, while the cluster goes on. What was acknowledged
-before it began, and not removed since, is in it, unless as many nodes were away as hold a write
-(w). If it is interrupted, the same command goes on with it.
+A backup reads all reachable nodes, including their hints, while the cluster keeps serving. It
+contains every write that was acknowledged before it started and not removed since, provided that
+fewer than W nodes were unreachable. Repeat the command to resume after an interruption.
 
-Where no cluster is left, --from-stores reads the data folders of its nodes, in whatever state they
-are. It reads copies, which it makes beside the backup, and changes nothing in them.
+If the cluster cannot start, --from-stores reads its data directories, even corrupt ones. It works
+on temporary copies next to the backup and never modifies the originals.
 
-Exit codes: 0 done, 1 refused or damaged, 2 done, and so many nodes were away that acknowledged
-writes may be missing."
+Exit codes: 0 done, 1 refused or corrupt, 2 done but acknowledged writes may be missing."
 )]
 pub(crate) struct Args {
     #[command(subcommand)]
     command: Option<Command>,
-    /// The folder: a new or empty one, or that of an interrupted backup
+    /// Backup directory: new, empty, or that of an interrupted backup
     #[arg(long, value_name = "DIR", required = true)]
     to: Option<PathBuf>,
-    /// Only this bucket
+    /// Back up only this bucket
     #[arg(long)]
     bucket: Option<String>,
-    /// Read these data folders of stopped nodes, or copies of them, and no cluster
+    /// Read these data directories of stopped nodes instead of a live cluster
     #[arg(long, value_name = "DIR", num_args = 1..)]
     from_stores: Vec<PathBuf>,
     #[command(flatten)]
@@ -54,9 +52,9 @@ pub(crate) struct Args {
 
 #[derive(clap::Subcommand)]
 enum Command {
-    /// Read a backup to its end, and compare every checksum
+    /// Verify every checksum of a backup
     Verify {
-        /// The backup's folder
+        /// Backup directory
         dir: PathBuf,
         /// Print JSON
         #[arg(long)]
@@ -70,7 +68,7 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
         (Some(Command::Verify { dir, json }), _) => verify(dir.clone(), *json),
         (None, Some(to)) if !args.from_stores.is_empty() => stores::run(args, to),
         (None, Some(to)) => back_up_cluster(args, to),
-        (None, None) => Err(Failure::arguments("name a folder: --to DIR")),
+        (None, None) => Err(Failure::arguments("--to DIR is required")),
     }
 }
 
@@ -79,7 +77,7 @@ fn back_up_cluster(args: &Args, to: &Path) -> Result<Exit, Failure> {
         let client = args.target.connect().await?;
         let mut shown = Progress::new("partitions");
         let only = args.bucket.as_deref();
-        let within = args.target.within();
+        let within = args.target.timeout;
         let dir = back_up(&client, to, only, within, |at| show(&mut shown, at)).await;
         let dir = dir.map_err(failure)?;
         drop(shown);
@@ -89,12 +87,12 @@ fn back_up_cluster(args: &Args, to: &Path) -> Result<Exit, Failure> {
 
 /// Shows how far a backup or a restore is.
 pub(crate) fn show(shown: &mut Progress, at: Done) {
-    let message = || format!("{} records, {}", at.records, megabytes(at.bytes));
+    let message = || format!("{} records, {}", at.records, output::size(at.bytes));
     shown.at(at.partitions.into(), at.of.into(), message);
 }
 
 fn verify(path: PathBuf, as_json: bool) -> Result<Exit, Failure> {
-    let dir = BackupDir::open(&path).map_err(failure)?;
+    let dir = open(&path)?;
     let mut shown = Progress::new("files");
     let mut done = 0;
     let of = dir.manifest().parts.len() as u64;
@@ -128,21 +126,24 @@ fn report(dir: &BackupDir, as_json: bool) -> Result<Exit, Failure> {
         "{}: {} records, {}, of {}",
         dir.path().display(),
         manifest.records(),
-        megabytes(manifest.bytes()),
+        output::size(manifest.bytes()),
         buckets.join(", ")
     ));
     let of = manifest.origin.partitions;
     for node in &away {
-        output::line(format!("away: {}, for {} of {of} partitions", node.node, node.partitions));
+        output::line(format!(
+            "unavailable: {}, for {} of {of} partitions",
+            node.node, node.partitions
+        ));
     }
     if manifest.damaged() > 0 {
-        output::line(format!("damaged copies met on nodes: {}", manifest.damaged()));
+        output::line(format!("corrupt copies found on nodes: {}", manifest.damaged()));
     }
     if manifest.unsettled() > 0 {
-        output::line("the nodes did not agree on the layout for long: take another backup");
+        output::line("the nodes did not agree on the layout in time; take another backup");
     }
     if may_miss {
-        let why = "so many nodes were away that acknowledged writes may be missing";
+        let why = "too many nodes were unavailable; acknowledged writes may be missing";
         return Err(Failure::new(Exit::Unknown, why));
     }
     Ok(Exit::Done)
@@ -154,8 +155,10 @@ fn may_miss_writes(manifest: &Manifest) -> bool {
     manifest.unsettled() > 0 || manifest.parts.iter().any(|part| part.most_away >= least_w)
 }
 
-fn megabytes(bytes: u64) -> String {
-    format!("{:.1} MB", bytes as f64 / 1e6)
+/// Opens an existing backup.
+pub(crate) fn open(path: &Path) -> Result<BackupDir, Failure> {
+    path.read_dir().map_err(|error| Failure::unreadable(path, &error))?;
+    BackupDir::open(path).map_err(failure)
 }
 
 /// The failure for an error of a backup.

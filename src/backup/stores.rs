@@ -39,13 +39,16 @@ impl Store for Source {
     }
 }
 
-/// Backs up the stores in these folders.
+/// Backs up the stores in these directories.
 pub(super) fn run(args: &Args, to: &Path) -> Result<Exit, Failure> {
+    for dir in &args.from_stores {
+        dir.metadata().map_err(|error| Failure::unreadable(dir, &error))?;
+    }
     let mut copies = OsString::from(to);
     copies.push(".stores");
     let copies = PathBuf::from(copies);
     fs::create_dir_all(&copies).map_err(|error| {
-        Failure::crashed(format!("{}, for copies of the stores: {error}", copies.display()))
+        Failure::crashed(format!("cannot create {}: {error}", copies.display()))
     })?;
     let backed_up = back_up(args, to, &copies);
     // Each store removes its copy; what a crash left stays, and is named if it is in the way.
@@ -58,7 +61,7 @@ fn back_up(args: &Args, to: &Path, copies: &Path) -> Result<Exit, Failure> {
     let cluster = one_cluster(&stores)?;
     let views = stores.iter().filter_map(|Source(store)| store.view());
     let view = views.max_by_key(|view| view.id()).ok_or_else(|| {
-        let why = "no store tells the layout any more: add another one of the same cluster";
+        let why = "none of the stores has a readable layout; add another from the same cluster";
         Failure::new(Exit::Failed, why)
     })?;
     let buckets = Directory::new(cluster, view.layout()).buckets.into_iter();
@@ -101,7 +104,7 @@ fn one_cluster(stores: &[Source]) -> Result<ClusterId, Failure> {
     match clusters.find(|cluster| *cluster != first) {
         None => Ok(first),
         Some(other) => Err(Failure::arguments(format!(
-            "the stores belong to different clusters, {first} and {other}: back up each by itself"
+            "the stores belong to different clusters, {first} and {other}; back them up separately"
         ))),
     }
 }

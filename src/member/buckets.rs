@@ -1,15 +1,12 @@
 //! `cartwheel bucket`: bucket definitions are part of the layout, so they are staged like
 //! membership changes.
 
-use cartwheel_client::{
-    members::StagedChange,
-    service::{BucketEntry, Directory},
-};
+use cartwheel_client::{members::StagedChange, service::BucketEntry};
 use cartwheel_protocol::bucket::Bucket;
 
 use super::{ChangeFlags, apply};
 use crate::{
-    connect::{Target, block_on, failure},
+    connect::{Target, block_on, failure, no_bucket},
     exit::{Exit, Failure},
     output,
 };
@@ -34,55 +31,55 @@ enum BucketCommand {
         #[command(flatten)]
         target: Target,
     },
-    /// Create a bucket: all but r and w is fixed from then on
+    /// Create a bucket; only R and W can be changed later
     Create {
-        /// Its name
+        /// Bucket name
         name: String,
-        /// register or cart
+        /// Data type of the values
         #[arg(long, default_value = "register", value_parser = ["register", "cart"])]
         kind: String,
-        /// siblings or last-write-wins
+        /// Conflict resolution for concurrent writes
         #[arg(long, default_value = "siblings", value_parser = ["siblings", "last-write-wins"])]
         conflict: String,
-        /// Whether copies are spread over nodes or over zones
+        /// Place each replica on a different node or in a different zone
         #[arg(long, default_value = "node", value_parser = ["node", "zone"])]
         spread: String,
-        /// How many owners a key has
+        /// Replication factor
         #[arg(short = 'n', default_value_t = 3)]
         n: u8,
-        /// The least r of a strict read [default: a majority]
+        /// Minimum R of strict reads [default: a majority]
         #[arg(long)]
         strict_r: Option<u8>,
-        /// The least w of a strict write [default: a majority]
+        /// Minimum W of strict writes [default: a majority]
         #[arg(long)]
         strict_w: Option<u8>,
-        /// How many nodes must answer a read [default: a majority]
+        /// Default read quorum [default: a majority]
         #[arg(short = 'r')]
         r: Option<u8>,
-        /// How many slots must hold a write [default: a majority]
+        /// Default write quorum [default: a majority]
         #[arg(short = 'w')]
         w: Option<u8>,
         #[command(flatten)]
         flags: ChangeFlags,
     },
-    /// Delete a bucket for good: reaping frees its space, and its name cannot be used again
+    /// Delete a bucket permanently; `reap` frees its space, and its name cannot be reused
     Delete {
-        /// The bucket
+        /// Bucket name
         name: String,
-        /// Confirm that all its keys are given up
+        /// Confirm that all keys in the bucket will be lost
         #[arg(long, required_unless_present = "plan")]
         with_all_keys: bool,
         #[command(flatten)]
         flags: ChangeFlags,
     },
-    /// Change the defaults of r and w
+    /// Change a bucket's default R and W
     Set {
-        /// The bucket
+        /// Bucket name
         name: String,
-        /// How many nodes must answer a read
+        /// Default read quorum
         #[arg(short = 'r')]
         r: Option<u8>,
-        /// How many slots must hold a write
+        /// Default write quorum
         #[arg(short = 'w')]
         w: Option<u8>,
         #[command(flatten)]
@@ -124,7 +121,9 @@ pub(crate) fn bucket(args: &BucketArgs) -> Result<Exit, Failure> {
             }
             BucketCommand::Delete { name, flags, .. } => {
                 if Bucket::built_in().iter().any(|bucket| bucket.name.as_str() == name) {
-                    return Err(Failure::arguments(format!("{name} is built in, and stays")));
+                    return Err(Failure::arguments(format!(
+                        "cannot delete built-in bucket {name}"
+                    )));
                 }
                 let directory = flags.target.directory().await?;
                 directory.bucket(name).ok_or_else(|| no_bucket(&directory, name))?;
@@ -139,15 +138,9 @@ pub(crate) fn bucket(args: &BucketArgs) -> Result<Exit, Failure> {
             }
         };
         let client = flags.target.connect().await?;
-        let members = client.members(flags.target.within()).await.map_err(failure)?;
+        let members = client.members(flags.target.timeout).await.map_err(failure)?;
         apply(&client, &members, change, flags).await
     })
-}
-
-/// The failure if there is no such bucket.
-pub(crate) fn no_bucket(directory: &Directory, name: &str) -> Failure {
-    let names: Vec<&str> = directory.buckets.iter().map(|bucket| bucket.name.as_str()).collect();
-    Failure::arguments(format!("there is no bucket {name}; there are {}", names.join(", ")))
 }
 
 async fn buckets(target: &Target) -> Result<Exit, Failure> {
@@ -161,7 +154,7 @@ async fn buckets(target: &Target) -> Result<Exit, Failure> {
         let conflict = if bucket.is_last_write_wins { "last-write-wins" } else { "siblings" };
         let spread = if bucket.is_spread_over_zones { "zone" } else { "node" };
         let BucketEntry { name, n, r, w, strict_r, strict_w, .. } = bucket;
-        let closed = if bucket.is_closed() { " closed: a restore fills it" } else { "" };
+        let closed = if bucket.is_closed() { " (closed for a restore)" } else { "" };
         output::line(format!(
             "{name:<16} {kind:<8} {conflict:<15} spread {spread} n={n} r={r} w={w} \
              strict r={strict_r} w={strict_w}{closed}"

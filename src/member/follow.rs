@@ -28,7 +28,7 @@ pub(super) async fn follow(
     let mut unknown_since = None;
     let mut shown = String::new();
     loop {
-        let progress = match client.progress(change, flags.target.within()).await {
+        let progress = match client.progress(change, flags.target.timeout).await {
             Ok(progress) => progress,
             Err(error) => Progress::Staged(error.to_string()),
         };
@@ -58,9 +58,9 @@ pub(super) async fn follow(
             | Progress::Settled { .. }
             | Progress::Draining => {}
         }
-        if began.elapsed() >= Duration::from_secs(flags.wait) {
-            let why = "it goes on by itself; `cartwheel member list` shows how far it is";
-            return Err(Failure::new(Exit::Unknown, format!("not done in time: {shown}; {why}")));
+        if began.elapsed() >= flags.wait {
+            let why = "the change continues in the background; see `cartwheel member list`";
+            return Err(Failure::new(Exit::Unknown, format!("timed out: {shown}; {why}")));
         }
         tokio::time::sleep(POLL_EVERY).await;
     }
@@ -73,12 +73,11 @@ async fn unknown(
     change: &NewChange,
     flags: &ChangeFlags,
 ) -> Result<Exit, Failure> {
-    if client.fulfils(change, flags.target.within()).await.map_err(failure)? {
+    if client.fulfils(change, flags.target.timeout).await.map_err(failure)? {
         output::line("nothing is left to do");
         return Ok(Exit::Done);
     }
-    let why = "the asked node does not know the change, and the layout does not show it: the node \
-               that staged it may have ended before it told another; `cartwheel member list` shows \
-               what waits";
+    let why = "the change is neither staged nor part of the layout; the node that staged it may have \
+         stopped before gossiping it; see `cartwheel member list`";
     Err(Failure::new(Exit::Unknown, why))
 }

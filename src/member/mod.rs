@@ -7,8 +7,9 @@ mod buckets;
 mod follow;
 mod show;
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
+use cartwheel_args::{duration_in, unknown_name};
 use cartwheel_client::{
     Client, Error,
     members::{Disposition, Members, NewChange, RowSeen, StageError, StagedChange},
@@ -16,9 +17,9 @@ use cartwheel_client::{
     verdict::state_of,
 };
 
-pub(crate) use self::buckets::{BucketArgs, bucket, no_bucket};
+pub(crate) use self::buckets::{BucketArgs, bucket};
 use crate::{
-    connect::{MAX_WAIT_S, Target, block_on, failure},
+    connect::{Target, block_on, failure},
     exit::{Exit, Failure},
     output,
 };
@@ -31,13 +32,12 @@ pub(crate) use show::{members_json, row_line};
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
   cartwheel member list
-  cartwheel member leave n3 --plan         (what would move; nothing is changed)
-  cartwheel member leave n3                (waits until n3 has handed everything off)
+  cartwheel member leave n3 --plan    # show what would move
+  cartwheel member leave n3           # wait until n3 has handed off its data
   cartwheel member replace n3 n5
   cartwheel member remove n3 --accept-loss
 
-NODE is a name (n3) or an id (n3fa77…). A node that was started with --seed and --join joins by
-itself.")]
+A node that is started with --seed and --join joins automatically.")]
 pub(crate) struct MemberArgs {
     #[command(subcommand)]
     command: MemberCommand,
@@ -45,78 +45,79 @@ pub(crate) struct MemberArgs {
 
 #[derive(clap::Subcommand)]
 enum MemberCommand {
-    /// List the nodes, and the changes that wait
+    /// List the nodes and staged changes
     List {
         #[command(flatten)]
         target: Target,
     },
-    /// Make a node that was started with --seed a member
+    /// Add a node that was started with --seed but without --join
     Join {
-        /// The node, by name or id
+        /// Node name or id
         #[arg(value_name = "NODE")]
         member: String,
-        /// Its zone
+        /// Zone
         #[arg(long, default_value = "z1")]
         zone: String,
         #[command(flatten)]
         flags: ChangeFlags,
     },
-    /// Let a living member go: it hands everything off
+    /// Decommission a live member, which hands off its data first
     Leave {
-        /// The node, by name or id
+        /// Node name or id
         #[arg(value_name = "NODE")]
         member: String,
         #[command(flatten)]
         flags: ChangeFlags,
     },
-    /// Take out a dead member
+    /// Remove a dead member
     Remove {
-        /// The node, by name or id
+        /// Node name or id
         #[arg(value_name = "NODE")]
         member: String,
         #[command(flatten)]
         flags: ChangeFlags,
     },
-    /// Let a new node of the same zone take a member's place
+    /// Replace a member with a new node in the same zone
     Replace {
-        /// The member that goes
+        /// Member to replace
         old: String,
-        /// The node that takes its place
+        /// New node
         new: String,
         #[command(flatten)]
         flags: ChangeFlags,
     },
-    /// Change a member's weight: its share is in proportion
+    /// Change a member's weight, which determines its share of the data
     Weight {
-        /// The node, by name or id
+        /// Node name or id
         #[arg(value_name = "NODE")]
         member: String,
-        /// Its weight
+        /// New weight
         weight: u32,
         #[command(flatten)]
         flags: ChangeFlags,
     },
     /// Change a member's zone
     Zone {
-        /// The node, by name or id
+        /// Node name or id
         #[arg(value_name = "NODE")]
         member: String,
-        /// Its zone
+        /// Zone
         zone: String,
         #[command(flatten)]
         flags: ChangeFlags,
     },
-    /// Give up a former member that drains: its disk is lost, what it holds is refused from now on
+    /// Stop waiting for a draining former member whose disk is lost; its data is refused from then
+    /// on
     Forget {
-        /// The node, by name or id
+        /// Node name or id
         #[arg(value_name = "NODE")]
         member: String,
         #[command(flatten)]
         flags: ChangeFlags,
     },
-    /// Take a staged change back, also one under way
+    /// Cancel a change that is staged or in progress
     Withdraw {
-        /// The change's id as `member list` shows it
+        /// Id of the change, or a prefix of it (see `member list`)
         id: String,
         #[command(flatten)]
         flags: ChangeFlags,
@@ -126,16 +127,16 @@ enum MemberCommand {
 /// Flags of every change.
 #[derive(clap::Args)]
 struct ChangeFlags {
-    /// Show what would happen, and change nothing
+    /// Show which partitions would move, and change nothing
     #[arg(long)]
     plan: bool,
-    /// Give up what only dead owners hold, and accept fewer zones
+    /// Proceed even if data on dead replicas is lost, or replicas span fewer zones
     #[arg(long)]
     accept_loss: bool,
-    /// How long to wait until it is done, in seconds
-    #[arg(long, default_value_t = 600, value_name = "SECONDS",
-        value_parser = clap::value_parser!(u64).range(..=MAX_WAIT_S))]
-    wait: u64,
+    /// How long to wait for completion
+    #[arg(long, default_value = "10m", value_name = "DURATION",
+        value_parser = duration_in("0s", "31d"))]
+    wait: Duration,
     #[command(flatten)]
     target: Target,
 }
@@ -190,7 +191,7 @@ pub(crate) fn member(args: &MemberArgs) -> Result<Exit, Failure> {
             Err(target) => return list(target).await,
         };
         let client = flags.target.connect().await?;
-        let members = client.members(flags.target.within()).await.map_err(failure)?;
+        let members = client.members(flags.target.timeout).await.map_err(failure)?;
         match args.command.change(&members)? {
             Some(change) => apply(&client, &members, change, flags).await,
             None => Ok(Exit::Done),
@@ -203,8 +204,8 @@ pub(crate) fn find<'a>(members: &'a Members, node: &str) -> Result<&'a RowSeen, 
     members.node(node).ok_or_else(|| {
         let known = members.rows.iter().filter(|row| row.status != "removed");
         let mut names: Vec<&str> = known.map(|row| row.name.as_str()).collect();
-        names.sort_unstable();
-        Failure::arguments(format!("there is no node {node}; there are {}", names.join(", ")))
+        names.dedup();
+        Failure::arguments(unknown_name("node", node, &names))
     })
 }
 
@@ -239,8 +240,8 @@ fn change_id(all: &Members, text: &str) -> Result<u128, Failure> {
     let meant: Vec<&u128> = known.iter().filter(is_meant).collect();
     match meant[..] {
         [id] if !text.is_empty() => Ok(*id),
-        [] => Err(Failure::arguments(format!("no change with the id {text} waits or runs"))),
-        [..] => Err(Failure::arguments(format!("{text} is the beginning of several ids"))),
+        [] => Err(Failure::arguments(format!("no change with id {text} is pending"))),
+        [..] => Err(Failure::arguments(format!("id prefix '{text}' matches several changes"))),
     }
 }
 
@@ -251,7 +252,7 @@ async fn stores(members: &Members, target: &Target) -> BTreeMap<u64, u64> {
     let answers = |row: &&RowSeen| row.status != "removed" && !row.is_suspected;
     for row in members.rows.iter().filter(answers) {
         // The plan is shown without the nodes that do not answer.
-        let asked = state_of(row, &connecting, target.within()).await;
+        let asked = state_of(row, &connecting, target.timeout).await;
         let status = asked.ok().map(|(status, _)| status);
         stores.extend(status.and_then(|s| Some((row.node, s.count(Status::STORE_BYTES)?))));
     }
@@ -268,12 +269,12 @@ async fn apply(
     let new = NewChange::new(change, flags.accept_loss);
     let id = new.id;
     let followed = new.clone();
-    let within = flags.target.within();
+    let within = flags.target.timeout;
     let staged = client.stage(vec![new], flags.plan, within).await.map_err(|error| {
         if flags.plan || !matches!(error, Error::Unreachable(_)) {
             return failure(error);
         }
-        let hint = "it may be staged all the same: see `cartwheel member list`";
+        let hint = "the change may still have been staged; check `cartwheel member list`";
         Failure::new(Exit::Unknown, format!("{error}; {hint} for {id:032x}"))
     })?;
     let stores = stores(members, &flags.target).await;
@@ -308,13 +309,13 @@ async fn apply(
 
 async fn list(target: &Target) -> Result<Exit, Failure> {
     let client = target.connect().await?;
-    let members = client.members(target.within()).await.map_err(failure)?;
+    let members = client.members(target.timeout).await.map_err(failure)?;
     if target.json {
         output::json(&members_json(&members))?;
         return Ok(Exit::Done);
     }
     let view = members.view.as_ref().map_or("none", |view| view.id.as_str());
-    output::line(format!("view {view}, as {} sees it", members.name));
+    output::line(format!("view {view}, as seen by {}", members.name));
     for row in &members.rows {
         output::line(row_line(row));
     }
@@ -322,7 +323,7 @@ async fn list(target: &Target) -> Result<Exit, Failure> {
         output::line(format!("staged {:032x} {}: {}", change.id, change.text, change.why));
     }
     for id in members.view.iter().flat_map(|view| &view.under_way) {
-        output::line(format!("under way {id:032x}"));
+        output::line(format!("in progress {id:032x}"));
     }
     Ok(Exit::Done)
 }

@@ -38,7 +38,7 @@ pub(super) fn show_plan(
         let n = size.n;
         let moves = size.moves;
         let bytes = bytes.unwrap_or_default();
-        output::line(format!("n={n}: {moves} of {total} copies of partitions move{bytes}"));
+        output::line(format!("n={n}: {moves} of {total} partition replicas move{bytes}"));
         for load in &size.loads {
             let node = members.name_of(load.node);
             let before = load.before;
@@ -46,7 +46,7 @@ pub(super) fn show_plan(
             let gets = load.gets.len();
             let which = ranges(&load.gets);
             output::line(format!(
-                "  {node:<10} {before:>5} to {after:>5}, {gets:>5} copied to it{which}"
+                "  {node:<10} {before:>5} to {after:>5}, {gets:>5} to receive{which}"
             ));
         }
         if !size.zones_short.is_empty() {
@@ -57,8 +57,8 @@ pub(super) fn show_plan(
             output::line(format!("  {count} partitions span fewer zones than they could{which}"));
         }
         let counted = [
-            (size.thin, "have too few living owners to change without --accept-loss"),
-            (size.orphaned, "keep no owner that is alive: what only the others hold is lost"),
+            (size.thin, "have too few live replicas to change without --accept-loss"),
+            (size.orphaned, "keep no live replica, so their data is lost"),
         ];
         for (count, what) in counted.iter().filter(|(count, _)| *count > 0) {
             output::line(format!("  {count} partitions {what}"));

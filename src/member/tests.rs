@@ -37,8 +37,10 @@ fn names_prefer_members_and_ids_match_any_node() {
     assert_eq!(find(&all, "n2").map(|row| row.node).ok(), Some(2));
     assert_eq!(find(&all, "nb").map(|row| row.node).ok(), Some(0xb));
     let unknown = find(&all, "n9").expect_err("there is none");
+    let mistyped = find(&all, "N1").expect_err("names are case-sensitive");
+    assert_eq!(mistyped.message, "unknown node 'N1'; did you mean 'n1'?");
     assert_eq!(unknown.exit, Exit::BadArguments);
-    assert!(unknown.message.contains("there is no node n9"), "{}", unknown.message);
+    assert!(unknown.message.contains("unknown node 'n9'"), "{}", unknown.message);
 }
 
 #[test]
@@ -57,7 +59,7 @@ fn forget_resolves_a_name_to_the_draining_node() {
     assert_eq!(find(&all, "n2").map(|row| row.node).ok(), Some(2), "all else is for the member");
     let said = all.draining_text(8);
     assert!(said.contains("n8") && said.contains("`cartwheel member forget n2`"), "{said}");
-    assert_eq!(all.draining_text(7), "n2 drains");
+    assert_eq!(all.draining_text(7), "n2 is draining");
 }
 
 #[test]

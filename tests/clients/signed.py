@@ -1,5 +1,5 @@
 """boto3 against nodes that ask for access keys, over TLS. Arguments: an HTTP port, the authority's certificate, and an
-access key as `cartwheel key create --json` prints it."""
+access key as `cartwheel access-key create --json` prints it."""
 
 import json
 import sys

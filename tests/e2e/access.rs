@@ -28,7 +28,7 @@ use crate::{
 /// Makes an access key with these arguments. Returns its id and secret, as curl takes them.
 pub(crate) fn key(node: &str, arguments: &[&str]) -> (String, String) {
     let (code, said) =
-        cartwheel(&[&["key", "create", "--json", "--node", node][..], arguments].concat());
+        cartwheel(&[&["access-key", "create", "--json", "--node", node][..], arguments].concat());
     assert_eq!(code, 0, "{said}");
     let made: Value = serde_json::from_str(&said).expect("JSON");
     let field = |name: &str| made[name].as_str().expect("a text").to_owned();
@@ -77,7 +77,7 @@ async fn each_access_key_does_what_it_is_for_and_no_more() {
     let kind = answer["__type"].to_string();
     assert!(status == 400 && kind.contains("MissingAuthenticationToken"), "{answer}");
 
-    let (code, said) = cartwheel(&["key", "revoke", &all.0, "--node", &node]);
+    let (code, said) = cartwheel(&["access-key", "revoke", &all.0, "--node", &node]);
     assert_eq!(code, 0, "{said}");
     until_refused(|| ask(&read, "GET", cart, "").0);
 }
@@ -155,17 +155,17 @@ fn tls_node_authorizes_certificates_of_its_ca_by_role() {
     let (web, _too) = reserve();
     let data = dir.path().join("n1").display().to_string();
     let serve = ["serve", "--data", &data, "--name", "n1", "--tls", &node, "--join"];
-    let places = ["--listen", &address, "--http", &web, "--free-space-reserve-mib", "0"];
+    let places = ["--listen", &address, "--http", &web, "--free-space-reserve", "0B"];
     let _node = Running::start(&[&serve[..], &places].concat(), dir.path());
 
-    until(&["init", &address], "takes connections with TLS alone");
+    until(&["init", &address], "requires TLS");
     let as_who = |tls: &str, arguments: &[&str]| {
-        cartwheel(&[arguments, &["--tls", tls, "--timeout", "3000"]].concat())
+        cartwheel(&[arguments, &["--tls", tls, "--timeout", "3s"]].concat())
     };
     let (code, said) = as_who(&client, &["init", &address]);
     assert!(code == 1 && said.contains("admin.cartwheel.internal"), "{code}: {said}");
     let (code, said) = as_who(&stranger, &["init", &address]);
-    assert!(code == 255 && said.contains("no TLS with"), "{code}: {said}");
+    assert!(code == 255 && said.contains("TLS handshake with"), "{code}: {said}");
     let (code, said) = as_who(&admin, &["init", &address]);
     assert_eq!(code, 0, "{said}");
 
@@ -176,7 +176,7 @@ fn tls_node_authorizes_certificates_of_its_ca_by_role() {
     let (code, said) = as_who(&client, &weight);
     assert!(code == 1 && said.contains("admin.cartwheel.internal"), "{code}: {said}");
     assert_eq!(as_who(&admin, &weight).0, 0);
-    let (code, said) = as_who(&client, &["key", "list", "--node", &address]);
+    let (code, said) = as_who(&client, &["access-key", "list", "--node", &address]);
     assert!(code == 1 && said.contains("forbidden"), "{code}: {said}");
 
     let authority = dir.path().join("certs/ca.crt");
@@ -197,15 +197,13 @@ fn nodes_replicate_within_tls_and_take_new_certificates_without_a_restart() {
         let data = dir.join(name);
         let data = data.display().to_string();
         let node = ["serve", "--data", &data, "--name", name, "--tls", &tls, "--join"];
-        let places = ["--listen", address, "--seed", first, "--free-space-reserve-mib", "0"];
+        let places = ["--listen", address, "--seed", first, "--free-space-reserve", "0B"];
         Running::start(&[&node[..], &places].concat(), dir)
     };
     let _nodes = [serve("n1", first), serve("n2", second)];
     let admin = certificate(dir, "admin", "ann");
-    until(&["init", first, "--tls", &admin], "is founded");
-    for node in [first, second] {
-        until(&["status", "--node", node, "--tls", &admin], "all 2 nodes answer; layout 2");
-    }
+    let (code, said) = cartwheel(&["init", first, "--tls", &admin]);
+    assert!(code == 0 && said.contains("members: n1, n2"), "{code}: {said}");
     let (code, said) = cartwheel(&["put", "colour", "red", "--node", first, "--tls", &admin]);
     assert_eq!(code, 0, "both hold it: {said}");
 
@@ -243,7 +241,7 @@ fn without_a_certificate_a_node_listens_on_loopback_alone() {
     for place in ["--listen", "--http"] {
         let exposed = ["serve", "--data", &data, "--name", "x", place, "0.0.0.0:0"];
         let (code, said) = cartwheel(&exposed);
-        assert!(code == 254 && said.contains("allowed is a loopback address"), "{code}: {said}");
+        assert!(code == 254 && said.contains("expected a loopback address"), "{code}: {said}");
     }
     let (code, said) = cartwheel(&["serve", "--data", &data, "--name", "x", "--tls", "nowhere"]);
     assert!(code == 254 && said.contains("nowhere/tls.crt"), "{code}: {said}");

@@ -71,7 +71,7 @@ async fn back_up_under_load(client: &Client, node: &str, to: &str) -> Additions 
         () = load => unreachable!("it adds for ever"),
     };
     assert_eq!(code, 0, "{said}");
-    assert!(said.contains("records") && !said.contains("away"), "{said}");
+    assert!(said.contains("records") && !said.contains("unavailable"), "{said}");
     before
 }
 
@@ -143,7 +143,7 @@ fn backup_under_load_restores_into_another_cluster_and_under_a_new_name() {
         let stores = [old.store(0), old.store(2)].map(|store| store.display().to_string());
         let [first, third] = &stores;
         let (code, said) = cartwheel(&["backup", "--to", rest, "--from-stores", first, third]);
-        assert!(code == 0 && said.contains("away: n2 "), "{code}: {said}");
+        assert!(code == 0 && said.contains("unavailable: n2 "), "{code}: {said}");
         let arguments = ["restore", rest, "--bucket", "carts", "--as", "rest", "--node", &into];
         let (code, said) = cartwheel(&arguments);
         assert_eq!(code, 0, "{said}");

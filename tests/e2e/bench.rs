@@ -24,7 +24,7 @@ fn bench(arguments: &[&str]) -> Value {
 
 #[test]
 fn a_short_benchmark_prints_all_its_figures_as_json() {
-    let report = bench(&["--time", "1"]);
+    let report = bench(&["--time", "1s"]);
     for (key, value) in [("nodes", 3.into()), ("keys", 200.into())] {
         let value: Value = value;
         assert_eq!(report[key], value, "{key}: {report}");
@@ -49,10 +49,10 @@ fn a_short_benchmark_prints_all_its_figures_as_json() {
 fn messages(nodes: &str) -> f64 {
     // No background messages that grow with the time, and none to a fallback if the machine stands
     // still.
-    let quiet = ["anti-entropy-every-ms=0", "fallback-after-ms=10000"];
+    let quiet = ["anti-entropy-every=0s", "fallback-after=10s"];
     let quiet = quiet.map(|option| ["--node-option", option]).concat();
     let report =
-        bench(&[&["--operation", "put", "--time", "2", "--nodes", nodes], &quiet[..]].concat());
+        bench(&[&["--operation", "put", "--time", "2s", "--nodes", nodes], &quiet[..]].concat());
     let row = &report["rows"][0];
     row["messages"].as_f64().unwrap_or_else(|| panic!("they are not counted: {report}"))
 }
@@ -69,7 +69,7 @@ fn a_put_takes_as_many_messages_in_a_larger_cluster() {
 #[test]
 fn during_reports_latencies_and_write_gap_of_each_phase() {
     for nemesis in ["kill", "partition"] {
-        let report = bench(&["--during", nemesis, "--time", "2"]);
+        let report = bench(&["--during", nemesis, "--time", "2s"]);
         let during = &report["during"];
         assert!(during["fault"].as_str().is_some_and(|name| name.starts_with(nemesis)), "{report}");
         let phases = during["phases"].as_array().expect("phases");
@@ -86,7 +86,7 @@ fn during_reports_latencies_and_write_gap_of_each_phase() {
 
 #[test]
 fn write_gap_shows_an_outage() {
-    let report = bench(&["--during", "pause", "--time", "2", "-w", "3"]);
+    let report = bench(&["--during", "pause", "--time", "2s", "-w", "3"]);
     let gap = &report["during"]["phases"][1]["longest-gap-ms"];
     assert!(gap.as_f64() > Some(1_000.0), "W=3 is unreachable while a node is paused: {report}");
 }
@@ -94,7 +94,7 @@ fn write_gap_shows_an_outage() {
 #[test]
 fn during_rejects_impossible_faults() {
     for (arguments, reason) in [
-        (&["flood"][..], "no such nemesis; choose one of kill, pause"),
+        (&["flood"][..], "unknown nemesis 'flood'; expected one of kill, pause"),
         (&["zone"], "needs several zones"),
         (&["partition", "--nodes", "1"], "needs more than --nodes 1"),
         (&["wipe", "--nodes", "2"], "needs more than --nodes 2"),

@@ -1,6 +1,10 @@
 //! `cartwheel init`: a node with an empty store waits for it, and bootstraps a cluster only once.
 
-use std::time::{Duration, Instant};
+use std::{
+    io::{BufRead, BufReader},
+    process::{Command, Stdio},
+    time::{Duration, Instant},
+};
 
 use tokio::net::TcpSocket;
 
@@ -35,19 +39,19 @@ pub(crate) fn until(arguments: &[&str], word: &str) -> i32 {
 fn node_waits_for_init_and_bootstraps_only_once() {
     let dir = tempfile::tempdir().expect("a directory");
     let (address, _reserved) = reserve();
-    let (code, said) = cartwheel(&["init", &address]);
+    let (code, said) = cartwheel(&["init", "--node", &address, "--timeout", "300ms"]);
     assert_eq!(code, 255, "nobody listens: {said}");
 
     let data = dir.path().join("n1").display().to_string();
     let serve = ["serve", "--data", &data, "--name", "n1", "--listen", &address, "--join"];
-    let no_reserve = ["--free-space-reserve-mib", "0"];
+    let no_reserve = ["--free-space-reserve", "0B"];
     let _node = Running::start(&[&serve[..], &no_reserve].concat(), dir.path());
     let ask = ["get", "colour", "--node", &address];
     assert_eq!(until(&ask, &format!("cartwheel init {address}")), 255, "clients are told");
     let (code, said) = cartwheel(&["init", &address]);
-    assert!(code == 0 && said.contains("is founded"), "{code}: {said}");
+    assert!(code == 0 && said.contains("too few members"), "{code}: {said}");
     let (code, said) = cartwheel(&["init", &address]);
-    assert!(code == 1 && said.contains("already; nothing was founded"), "{code}: {said}");
+    assert!(code == 1 && said.contains("already belongs to cluster"), "{code}: {said}");
 
     json(&address, &["put", "ff00", "red", "--key-hex", "-w", "1"]);
     let read =
@@ -56,4 +60,40 @@ fn node_waits_for_init_and_bootstraps_only_once() {
     assert_eq!(read(&["ff00"]), serde_json::json!([]), "the text is another key");
     let (code, said) = cartwheel(&["status", "--node", &address]);
     assert!(code == 0 && said.starts_with("healthy: the only node answers"), "{code}: {said}");
+}
+
+#[test]
+fn init_retries_until_the_nodes_are_up_and_returns_when_the_cluster_serves() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let ports = [reserve(), reserve(), reserve()];
+    let addresses = ports.each_ref().map(|(address, _)| address.as_str());
+    let mut init = Command::new(env!("CARGO_BIN_EXE_cartwheel"))
+        .args(["init", addresses[0], "--timeout", "60s"])
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .expect("it starts");
+    let mut warnings = BufReader::new(init.stderr.take().expect("it is piped")).lines();
+    let mut await_warning = |words: &str| {
+        let mut lines = warnings.by_ref().map_while(Result::ok);
+        assert!(lines.any(|line| line.contains(words)), "init never warned: {words}");
+    };
+    let seeds = addresses.join(",");
+    let serve = |number: usize| {
+        let name = format!("n{number}");
+        let data = dir.path().join(&name).display().to_string();
+        let node = ["serve", "--data", &data, "--name", &name, "--listen", addresses[number - 1]];
+        let cluster = ["--seed", &seeds, "--join", "--free-space-reserve", "0B"];
+        Running::start(&[&node[..], &cluster].concat(), dir.path())
+    };
+
+    await_warning("cannot connect");
+    let _first = serve(1);
+    await_warning("is unreachable");
+    let _others = [serve(2), serve(3)];
+    let output = init.wait_with_output().expect("it ends");
+    let said = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && said.ends_with("members: n1, n2, n3\n"), "{output:?}");
+    let written = json(addresses[2], &["put", "colour", "red", "-w", "3", "--strict"]);
+    assert_eq!(written["nodes"], 3, "{written}");
 }

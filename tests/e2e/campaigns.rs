@@ -12,7 +12,7 @@ use crate::{command::cartwheel, running::Running};
 /// make it unknown, so the schedule waits for them. At this rate several campaigns fit on two
 /// processors.
 pub(crate) const RELAXED_TIMEOUTS: [&str; 6] =
-    ["--rate", "100", "--timeout-ms", "10000", "--wait-for-additions", "200"];
+    ["--rate", "100", "--timeout", "10s", "--wait-for-additions", "200"];
 
 /// Runs a campaign in a directory of its own. Returns its exit code, its results and its output.
 pub(crate) fn campaign(store: &Path, arguments: &[&str]) -> (i32, Value, String) {
@@ -35,8 +35,7 @@ pub(crate) fn campaign(store: &Path, arguments: &[&str]) -> (i32, Value, String)
 #[test]
 fn short_campaign_with_faults_is_valid_and_writes_all_its_files() {
     let store = tempfile::tempdir().expect("a directory");
-    let arguments =
-        ["--time-limit", "12", "--nodes", "5", "--seed", "11", "--fault-every-ms", "1000"];
+    let arguments = ["--time-limit", "12s", "--nodes", "5", "--seed", "11", "--fault-every", "1s"];
     let (code, results, said) =
         campaign(store.path(), &[&arguments[..], &RELAXED_TIMEOUTS].concat());
     assert_eq!((code, &results["valid?"]), (0, &Value::Bool(true)), "{said}");
@@ -68,7 +67,7 @@ fn short_campaign_with_faults_is_valid_and_writes_all_its_files() {
 #[test]
 fn a_campaign_in_which_nothing_happened_proves_nothing() {
     let store = tempfile::tempdir().expect("a directory");
-    let arguments = ["--nemesis", "kill", "--time-limit", "1", "--seed", "1"];
+    let arguments = ["--nemesis", "kill", "--time-limit", "1s", "--seed", "1"];
     let (code, results, said) =
         campaign(store.path(), &[&arguments[..], &RELAXED_TIMEOUTS].concat());
     assert_eq!((code, &results["valid?"]), (2, &Value::String("unknown".into())), "{said}");
@@ -79,7 +78,7 @@ fn a_campaign_in_which_nothing_happened_proves_nothing() {
 fn the_control_that_must_fail_fails_without_any_fault() {
     let store = tempfile::tempdir().expect("a directory");
     let arguments =
-        ["--workload", "lww-cart", "--nemesis", "none", "--time-limit", "5", "--seed", "3"];
+        ["--workload", "lww-cart", "--nemesis", "none", "--time-limit", "5s", "--seed", "3"];
     let enough = ["--wait-for-additions", "500"];
     let (code, results, said) = campaign(store.path(), &[&arguments[..], &enough].concat());
     assert_eq!((code, &results["valid?"]), (1, &Value::Bool(false)), "{said}");
@@ -91,8 +90,8 @@ fn the_control_that_must_fail_fails_without_any_fault() {
 #[test]
 fn the_papers_cart_loses_no_addition_and_at_most_brings_removed_ones_back() {
     let store = tempfile::tempdir().expect("a directory");
-    let arguments = ["--workload", "paper-cart", "--nemesis", "kill,pause", "--time-limit", "8"];
-    let more = ["--seed", "5", "--fault-every-ms", "1500", "--wait-for-additions", "100"];
+    let arguments = ["--workload", "paper-cart", "--nemesis", "kill,pause", "--time-limit", "8s"];
+    let more = ["--seed", "5", "--fault-every", "1500ms", "--wait-for-additions", "100"];
     let (code, results, said) = campaign(store.path(), &[&arguments[..], &more].concat());
     assert_eq!(results["workload"], "paper-cart");
     assert!(results["acknowledged-count"].as_u64() > Some(30), "too little was tried: {said}");
@@ -114,7 +113,7 @@ fn the_papers_cart_loses_no_addition_and_at_most_brings_removed_ones_back() {
 fn ctrl_c_ends_a_campaign_with_verdict_unknown_and_keeps_its_files() {
     let store = tempfile::tempdir().expect("a directory");
     let at = store.path().to_str().expect("a name of letters");
-    let arguments = ["campaign", "--time-limit", "600", "--seed", "9", "--store", at];
+    let arguments = ["campaign", "--time-limit", "600s", "--seed", "9", "--store", at];
     let campaign = Running::start(&arguments, store.path());
     assert_eq!(campaign.until("seed"), ["seed 9"], "the seed comes first");
     campaign.until("additions acknowledged");
@@ -142,7 +141,7 @@ fn ctrl_c_ends_a_campaign_with_verdict_unknown_and_keeps_its_files() {
 fn a_campaign_that_cannot_write_what_it_finds_has_crashed() {
     let store = tempfile::NamedTempFile::new().expect("a file");
     let at = store.path().to_str().expect("a name of letters");
-    let (code, said) = cartwheel(&["campaign", "--time-limit", "1", "--store", at]);
+    let (code, said) = cartwheel(&["campaign", "--time-limit", "1s", "--store", at]);
     assert_eq!(code, 255, "{said}");
     assert!(said.contains(at), "{said} does not name {at}");
 }

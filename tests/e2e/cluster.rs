@@ -62,7 +62,7 @@ impl TestCluster {
     ) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         // The disk of temporary directories may be small.
-        let no_reserve = ("free-space-reserve-mib", "0");
+        let no_reserve = ("free-space-reserve", "0B");
         let sets_its_own = options.iter().any(|(name, _)| *name == no_reserve.0);
         let default = (!sets_its_own).then_some(&no_reserve);
         let options = default.into_iter().chain(options);

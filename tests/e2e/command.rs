@@ -4,9 +4,12 @@ use std::net::TcpListener;
 
 use assert_cmd::Command;
 
+use crate::reference::{Help, all_help};
+
 /// Runs the command. Returns its exit code and its output.
 pub(crate) fn cartwheel(arguments: &[&str]) -> (i32, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_cartwheel"));
+    command.env_remove("CARTWHEEL_NODE");
     let output = command.args(arguments).timeout(std::time::Duration::from_secs(120)).output();
     let output = output.expect("it runs");
     let said = format!(
@@ -26,19 +29,21 @@ fn bad_arguments_exit_254_and_name_what_is_allowed() {
         (&["campaign", "--nodes", "0"], "1..=32"),
         (&["campaign", "--workload", "tea"], "lww-cart"),
         (&["campaign", "--nemesis", "flood"], "partition"),
-        (&["campaign", "--node-option", "sharts=1"], "node option sharts=1: there is no option"),
-        (&["campaign", "--node-option", "shards=0"], "shards is 0; allowed is 1 to 64"),
-        (&["campaign", "--node-option", "listen=[::1]:1"], "each node is given its own"),
-        (&["campaign", "--seed", "1", "--node-option", "engine=memory"], "cannot be started again"),
-        (&["dev", "--node-option", "sharts=1"], "there is no option sharts"),
-        (&["bench", "--node-option", "sharts=1"], "there is no option sharts"),
+        (&["campaign", "--node-option", "sharts=1"], "node option sharts=1: unknown option"),
+        (&["campaign", "--node-option", "shards=0"], "0 for shards: expected 1 to 64"),
+        (&["campaign", "--node-option", "listen=[::1]:1"], "set for each node"),
+        (&["campaign", "--seed", "1", "--node-option", "engine=memory"], "cannot restart"),
+        (&["dev", "--node-option", "sharts=1"], "did you mean 'shards'?"),
+        (&["bench", "--node-option", "sharts=1"], "did you mean 'shards'?"),
         (&["check", "history.jsonl", "--checker", "tea"], "set-full"),
+        (&["status", "--node", "n1"], "expected HOST:PORT"),
+        (&["init", "--node", "a:1,b:2"], "exactly one node"),
         (&["dev", "--port", "65001"], "0..=65000"),
-        (&["serve", "--data", "x", "--cluster", "y", "--shards", "0"], "shards is 0"),
+        (&["serve", "--data", "x", "--cluster", "y", "--shards", "0"], "0 for shards"),
         (&["serve", "--data", "x", "--cluster", "y", "--engine", "paper"], "engine"),
-        (&["serve", "--option", "sharts=1"], "there is no option sharts (its value is 1)"),
-        (&["serve", "--option", "suspect-after=1"], "suspect_after is 1; allowed is 2 to 1000"),
-        (&["serve", "--option", "suspect_after"], "suspect_after; allowed is NAME=VALUE"),
+        (&["serve", "--option", "sharts=1"], "did you mean 'shards'?"),
+        (&["serve", "--option", "suspect-after=1"], "1 for suspect_after: expected 2 to 1000"),
+        (&["serve", "--option", "suspect_after"], "expected NAME=VALUE"),
         (&["serve", "--shards", "1", "--option", "shards=2"], "shards is given twice"),
     ];
     for (arguments, word) in cases {
@@ -49,21 +54,83 @@ fn bad_arguments_exit_254_and_name_what_is_allowed() {
 }
 
 #[test]
-fn help_and_version_exit_0_and_every_subcommand_has_examples() {
+fn mistyped_names_get_a_suggestion() {
+    let cases: &[(&[&str], &str)] = &[
+        (&["campain"], "campaign"),
+        (&["cart", "shwo", "ann"], "show"),
+        (&["campaign", "--time-limt", "1s"], "--time-limit"),
+        (&["campaign", "--on", "simulater"], "simulator"),
+        (&["campaign", "--nemesis", "kill,partiton"], "partition"),
+        (&["campaign", "--workload", "lww-carts"], "lww-cart"),
+        (&["campaign", "--mutant", "expire-hint"], "expire-hints"),
+        (&["bench", "--during", "paus"], "pause"),
+        (&["check", "history.jsonl", "--checker", "set-ful"], "set-full"),
+        (&["serve", "--option", "gossip-every-ms=500"], "gossip_every"),
+    ];
+    for (arguments, name) in cases {
+        let (code, said) = cartwheel(arguments);
+        let suggestion = format!("did you mean '{name}'?");
+        assert!(code == 254 && said.contains(&suggestion), "{arguments:?}: {code}: {said}");
+    }
+}
+
+#[test]
+fn missing_files_are_one_line_and_exit_254() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let missing = dir.path().join("missing").display().to_string();
+    let backup = dir.path().join("backup").display().to_string();
+    let cases: &[&[&str]] = &[
+        &["check"],
+        &["restore"],
+        &["backup", "verify"],
+        &["backup", "--to", &backup, "--from-stores"],
+        &["put", "key", "--file"],
+        &["simulate", "--replay"],
+        &["campaign", "--store", &backup, "--schedule"],
+        &["serve", "--config"],
+        &["status", "--tls"],
+    ];
+    for arguments in cases {
+        let (code, said) = cartwheel(&[*arguments, &[&missing]].concat());
+        let is_one_line = said.lines().count() == 1 && said.contains(&missing);
+        assert!(code == 254 && is_one_line, "{arguments:?}: {code}: {said}");
+    }
+}
+
+#[test]
+fn help_lists_commands_in_three_groups_and_each_has_examples() {
+    let all = all_help();
     let (code, said) = cartwheel(&["--help"]);
-    assert_eq!(code, 0);
-    let names = said.lines().skip_while(|line| *line != "Commands:").skip(1);
-    let names: Vec<&str> = names
-        .take_while(|line| line.starts_with("  "))
-        .filter_map(|l| l.split(' ').nth(2))
-        .collect();
-    assert!(names.len() > 8, "{said}");
-    for name in names.iter().filter(|name| !name.is_empty()) {
-        let (code, said) = cartwheel(&[name, "--help"]);
-        assert_eq!(code, 0, "{name}");
-        assert!(said.contains("Example"), "{name} --help has no examples:\n{said}");
+    assert_eq!((code, &said), (0, &all[0].text));
+    for group in ["\nTest:\n  campaign ", "\nUse:\n  dev ", "\nOperate:\n  serve "] {
+        assert!(said.contains(group), "{said}");
+    }
+    assert!(!said.contains("  format "), "{said}");
+    for Help { path, text } in all.iter().filter(|help| help.path.len() == 1) {
+        assert!(text.contains("Example"), "{path:?} has no examples:\n{text}");
     }
     assert_eq!(cartwheel(&["--version"]).0, 0);
+}
+
+#[test]
+fn no_flag_names_a_unit_and_every_duration_or_size_needs_one() {
+    let mut checked = 0;
+    for Help { path, text } in all_help() {
+        let flags = text.lines().map(str::trim_start).filter(|line| line.starts_with("--"));
+        for line in flags {
+            let mut words = line.split(' ');
+            let flag = words.next().expect("a flag");
+            let units = ["-ms", "-s", "-mib", "-bytes", "-days"];
+            assert!(!units.iter().any(|unit| flag.ends_with(unit)), "{path:?} {flag}");
+            if let Some("<DURATION>" | "<SIZE>") = words.next() {
+                let arguments = path.iter().map(String::as_str).chain([flag, "30"]);
+                let (code, said) = cartwheel(&arguments.collect::<Vec<_>>());
+                assert!(code == 254 && said.contains("such as"), "{path:?} {flag}: {said}");
+                checked += 1;
+            }
+        }
+    }
+    assert!(checked > 30, "only {checked} flags were found");
 }
 
 #[cfg(not(feature = "mutants"))]
@@ -169,7 +236,7 @@ fn serve_shows_what_an_operator_sets_and_lists_the_rest() {
     }
     // Its flag goes on working, as an option and a field of the file do.
     let (code, said) = cartwheel(&["serve", "--suspect-after", "1"]);
-    assert!(code == 254 && said.contains("suspect_after is 1; allowed is 2 to 1000"), "{said}");
+    assert!(code == 254 && said.contains("1 for suspect_after: expected 2 to 1000"), "{said}");
 }
 
 #[test]
@@ -178,19 +245,20 @@ fn a_bad_field_of_a_configuration_file_is_named_with_its_value_and_what_is_allow
     let file = dir.path().join("node.toml");
     let config = file.to_str().expect("a path in UTF-8");
     for (text, flags, words) in [
-        ("shards = 0", &[][..], &["shards is 0; allowed is 1 to 64"][..]),
-        ("shards = \"many\"", &[], &["shards is \"many\"; allowed is 1 to 64"]),
-        ("engine = \"paper\"", &[], &["engine is \"paper\"", "sled", "memory"]),
+        ("shards = 0", &[][..], &["0 for shards: expected 1 to 64"][..]),
+        ("shards = \"many\"", &[], &["\"many\" for shards: expected 1 to 64"]),
+        ("engine = \"paper\"", &[], &["\"paper\" for engine", "sled", "memory"]),
         (
             "listen = \"nowhere\"",
             &[],
-            &["listen is \"nowhere\"; allowed is an IP address and a port"],
+            &["\"nowhere\" for listen: expected an IP address and a port"],
         ),
-        ("sharts = 1", &[], &["no option sharts", "its value is 1", "allowed are data, name"]),
+        ("sharts = 1", &[], &["unknown option 'sharts'; did you mean 'shards'?"]),
+        ("drain = 500", &[], &["500 for drain", "such as 500ms"]),
         ("shards = ", &[], &["node.toml", "line 2"]),
         // A flag goes over the file and is judged the same; the file's sound fields stay.
-        ("shards = 2", &["--shards", "65"], &["shards is 65; allowed is 1 to 64"]),
-        ("shards = 65", &["--io-threads", "1"], &["shards is 65; allowed is 1 to 64"]),
+        ("shards = 2", &["--shards", "65"], &["65 for shards: expected 1 to 64"]),
+        ("shards = 65", &["--io-threads", "1"], &["65 for shards: expected 1 to 64"]),
     ] {
         std::fs::write(&file, format!("data = \"x\"\n{text}\n")).expect("a file");
         let (code, said) = cartwheel(&[&["serve", "--config", config], flags].concat());

@@ -103,6 +103,6 @@ fn a_local_cluster_serves_commands_and_examples_and_ends_at_ctrl_c() {
     assert_eq!(code, Some(0), "{said}");
     assert!(said.contains("stopping"), "{said}");
     assert_eq!(left(), 0, "a temporary cluster leaves nothing behind");
-    let (code, said) = cartwheel(&["status", "--timeout", "500", "--node", nodes[0]]);
+    let (code, said) = cartwheel(&["status", "--timeout", "500ms", "--node", nodes[0]]);
     assert!(code == 255 && said.contains("is a cluster running?"), "{code}: {said}");
 }

@@ -46,8 +46,8 @@ struct Stage {
 
 impl Stage {
     async fn start() -> Self {
-        let memory = MEMORY_MIB.to_string();
-        let cluster = TestCluster::start_linked(3, &[("memory-mib", &memory)]).await;
+        let memory = format!("{MEMORY_MIB}MiB");
+        let cluster = TestCluster::start_linked(3, &[("memory", &memory)]).await;
         let addresses = cluster.nodes.addresses().iter().map(ToString::to_string);
         let client = Client::connect(addresses).await.expect("the nodes answer");
         let pids = cluster.nodes.pids().await;

@@ -81,13 +81,13 @@ fn member_list_plan_weight_and_leave() {
         let are_three = |ring: &Value| ring["members"].as_array().map(Vec::len) == Some(3);
         let ring = until("three members are left", || json(&node, &["ring"]), are_three).await;
         assert_eq!(json(&node, &["cart", "show", "ann"])["items"][0]["sku"], "milk");
-        assert_eq!(json(&node, &["quiet", "--timeout", "60000"])["quiet"], true);
+        assert_eq!(json(&node, &["wait", "--timeout", "60s"])["quiet"], true);
 
         let rows: &[Row<'_>] = &[
-            (&["member", "leave", "n9"], 254, "there is no node n9; there are n1, n2, n3"),
+            (&["member", "leave", "n9"], 254, "unknown node 'n9'; expected one of n1, n2, n3"),
             (&["member", "weight", "n2", "0"], 1, "allowed is 1 to 1000000"),
             (&["member", "weight", "n2", "heavy"], 254, "invalid digit"),
-            (&["member", "withdraw", "abc"], 254, "no change with the id abc"),
+            (&["member", "withdraw", "abc"], 254, "no change with id abc"),
             (&["member", "zone", "n1", ""], 254, "zone"),
         ];
         check(&node, rows);
@@ -157,14 +157,14 @@ fn newcomers_join_and_replace_and_the_dead_are_removed_and_forgotten() {
         done(&node, &["member", "forget", "n3"]);
         done(&node, &["member", "zone", "n4", "z2"]);
         until("n4 is in z2", || ring_field(&node, "n4", "zone"), |zone| *zone == "z2").await;
-        let said = done(&node, &["status"]);
+        let said = done(&node, &["status", "--verbose"]);
         assert!(said.contains("2 zones"), "status says how many zones hold a partition:\n{said}");
-        assert_eq!(json(&node, &["quiet", "--timeout", "60000"])["quiet"], true);
+        assert_eq!(json(&node, &["wait", "--timeout", "60s"])["quiet"], true);
         assert_eq!(json(&node, &["cart", "show", "ann"])["items"][0]["sku"], "milk");
 
         let rows: &[Row<'_>] = &[
-            (&["member", "join", "n9"], 254, "there is no node n9"),
-            (&["member", "replace", "n1", "n9"], 254, "there is no node n9"),
+            (&["member", "join", "n9"], 254, "unknown node 'n9'"),
+            (&["member", "replace", "n1", "n9"], 254, "unknown node 'n9'"),
             (&["member", "replace", "n1", "n4"], 254, "n4 is a member already"),
             (&["member", "forget", "n1"], 1, "n1"),
         ];
@@ -182,7 +182,7 @@ async fn first_addition(node: &str, bucket: &str) {
         if code == 0 {
             return;
         }
-        assert!(code == 1 && said.contains("no bucket"), "{code}: {said}");
+        assert!(code == 1 && said.contains("unknown bucket"), "{code}: {said}");
         assert!(began.elapsed() < MAX_WAIT, "{bucket} stays unknown: {said}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
@@ -209,7 +209,7 @@ fn buckets_are_created_listed_and_set() {
             (&["bucket", "create", "x", "--kind", "list"], 254, "register, cart"),
             (&["bucket", "create", "x", "-n", "0"], 254, "n"),
             (&["bucket", "create", "x", "--strict-r", "1", "--strict-w", "1"], 254, "strict"),
-            (&["bucket", "set", "nowhere", "-r", "1"], 254, "there is no bucket nowhere"),
+            (&["bucket", "set", "nowhere", "-r", "1"], 254, "unknown bucket 'nowhere'"),
             (&["bucket", "set", "orders", "-w", "4"], 1, "allowed is 1 to n"),
         ];
         check(&node, rows);
@@ -245,7 +245,7 @@ fn change_withdrawn_in_progress_is_not_reported_as_done() {
         assert!(said.contains("done: layout"), "{said}");
         let (code, said) = weigh.join().expect("the command ends");
         assert_eq!(code, 1, "{said}");
-        assert!(said.contains("not carried out"), "{said}");
+        assert!(said.contains("not applied"), "{said}");
         assert_eq!(ring_field(&node, "n4", "weight"), 1);
         cluster.nodes.stop().await;
     });
@@ -257,7 +257,7 @@ fn quiet_says_what_it_waits_for() {
         let cluster = TestCluster::start(3).await;
         let node = cluster.nodes.addresses()[0].to_string();
         cluster.kill(2).await;
-        let (code, said) = cartwheel(&["quiet", "--timeout", "1000", "--node", &node]);
+        let (code, said) = cartwheel(&["wait", "--timeout", "1s", "--node", &node]);
         assert_eq!(code, 2, "{said}");
         assert!(said.contains("n3"), "it does not name n3:\n{said}");
         cluster.nodes.stop().await;

@@ -30,7 +30,7 @@ fn reaped(node: &str, arguments: &[&str]) -> u64 {
         if code == 0 {
             return freed;
         }
-        assert!(code == 1 && said.contains("is away"), "{code}: {said}");
+        assert!(code == 1 && said.contains("is unreachable"), "{code}: {said}");
         assert!(began.elapsed() < MAX_WAIT, "no run comes through:\n{said}");
     }
 }
@@ -46,7 +46,7 @@ fn tombstones_are_reaped_unless_a_node_is_down() {
             assert_eq!(code, 0, "{arguments:?} said:\n{said}");
         }
         let rows: &[Row<'_>] = &[
-            (&["reap", "--at", "n9"], 254, "there is no node n9; there are n1, n2, n3"),
+            (&["reap", "--at", "n9"], 254, "unknown node 'n9'; expected one of n1, n2, n3"),
             (&["reap", "--older-than", "long"], 254, "--older-than"),
         ];
         check(&node, rows);
@@ -56,7 +56,7 @@ fn tombstones_are_reaped_unless_a_node_is_down() {
         for _ in 0..10 {
             // The first run learns which runs of the nodes go on, and may give up pages for the
             // next one.
-            freed += reaped(&node, &["--older-than", "0"]);
+            freed += reaped(&node, &["--older-than", "0s"]);
             if freed > 0 {
                 break;
             }
@@ -68,10 +68,10 @@ fn tombstones_are_reaped_unless_a_node_is_down() {
         cluster.kill(2).await;
         let (code, said) = cartwheel(&["reap", "--node", &node]);
         assert_eq!(code, 1, "{said}");
-        assert!(said.contains("n3 is away"), "it does not name n3:\n{said}");
+        assert!(said.contains("n3 is unreachable"), "it does not name n3:\n{said}");
         // Of the dead node alone: no other one can have noticed for it.
         let (code, said) = cartwheel(&["reap", "--at", "n3", "--node", &node]);
-        assert!(code == 1 && said.contains("stopped at n3: n3 is away"), "{code}: {said}");
+        assert!(code == 1 && said.contains("stopped at n3: n3 is unreachable"), "{code}: {said}");
         cluster.nodes.stop().await;
     });
 }

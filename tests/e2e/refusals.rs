@@ -22,7 +22,7 @@ pub(crate) fn check(node: &str, rows: &[Row<'_>]) {
         let at = [*arguments, &["--node", node]].concat();
         let (mut exited, mut said) = cartwheel(&at);
         for _ in 1..TRIES {
-            let is_late = exited == 2 || exited == 255 && said.contains("not within");
+            let is_late = exited == 2 || exited == 255 && said.contains("timed out after");
             if exited == *code || !is_late {
                 break;
             }
@@ -49,7 +49,11 @@ fn out_of_bounds_input_is_refused_and_stores_nothing() {
         let rows: &[Row<'_>] = &[
             (&["put", "", "v"], 1, "1 to 1024 bytes"),
             (&["put", &long, "v"], 1, "1025 bytes"),
-            (&["put", "k", "v", "--bucket", "nowhere"], 1, "no bucket"),
+            (&["put", "k", "v", "--bucket", "nowhere"], 1, "unknown bucket 'nowhere'"),
+            (&["get", "k", "--bucket", "defualt"], 1, "did you mean 'default'?"),
+            (&["cart", "show", "k", "--bucket", "cart"], 1, "did you mean 'carts'?"),
+            (&["list", "--bucket", "cart"], 254, "did you mean 'carts'?"),
+            (&["member", "leave", "N2"], 254, "did you mean 'n2'?"),
             (&["put", "k", "v", "--bucket", "Bad Name"], 254, "1 to 64"),
             (&["put", "k", "v", "--bucket", "carts"], 1, "kind cart"),
             (&["cart", "add", "k", "milk", "--bucket", "default"], 1, "kind register"),
@@ -60,13 +64,13 @@ fn out_of_bounds_input_is_refused_and_stores_nothing() {
             (&["put", "k", "v", "-w", "0"], 1, "n = 3"),
             (&["put", "k", "v", "-w", "1", "--strict"], 1, "at least 2"),
             (&["get", "k", "-r", "1", "--strict"], 1, "at least 2"),
-            (&["put", "k", "v", "--context", "zz"], 254, "damaged"),
-            (&["put", "k", "v", "--context", "0102030405"], 254, "damaged"),
+            (&["put", "k", "v", "--context", "zz"], 254, "corrupt"),
+            (&["put", "k", "v", "--context", "0102030405"], 254, "corrupt"),
             (&["cart", "change", "k", "--cancel", "tea"], 254, "add_id"),
             (&["cart", "add", "k", "milk", "--again", "tea"], 254, "add_id"),
-            (&["reap", "--wait", "18446744073709551615"], 254, "2678400"),
+            (&["reap", "--wait", "32d"], 254, "0s to 31d"),
             (&["record", "accept-loss", "default", "k", "--at", "n1"], 1, "not damaged"),
-            (&["record", "accept-loss", "default", "k", "--at", "n9"], 254, "no node n9"),
+            (&["record", "accept-loss", "default", "k", "--at", "n9"], 254, "unknown node 'n9'"),
             (&["record", "accept-loss", "nowhere", "k", "--at", "n1"], 1, "no bucket"),
         ];
         check(&node, rows);
@@ -91,7 +95,7 @@ fn a_context_of_another_key_is_refused_and_the_value_stays() {
         let rows: &[Row<'_>] = &[
             (&["put", "two", "3", "--context", foreign], 1, "another cluster, bucket or key"),
             (&["delete", "two", "--context", foreign], 1, "another cluster, bucket or key"),
-            (&["put", "one", "3", "--context", &damaged], 254, "damaged"),
+            (&["put", "one", "3", "--context", &damaged], 254, "corrupt"),
         ];
         check(&node, rows);
         assert_eq!(json(&node, &["get", "two"])["values"], serde_json::json!(["2"]));
@@ -109,7 +113,7 @@ fn too_few_slots_in_time_is_an_unknown_outcome_that_says_how_many() {
         let node = cluster.nodes.addresses()[0].to_string();
         cluster.kill(1).await;
         cluster.kill(2).await;
-        let at = ["put", "k", "v", "-w", "2", "--timeout", "700", "--node", &node];
+        let at = ["put", "k", "v", "-w", "2", "--timeout", "700ms", "--node", &node];
         let (code, said) = cartwheel(&at);
         assert_eq!(code, 2, "{said}");
         assert!(said.contains("unknown") && said.contains("of 2"), "{said}");
@@ -124,11 +128,11 @@ fn too_few_slots_in_time_is_an_unknown_outcome_that_says_how_many() {
 fn below_the_reserve_of_free_space_writes_are_refused_and_reads_go_on() {
     run(async {
         // No disk is as large as this reserve: all nodes are short from the start.
-        let reserve = [("free-space-reserve-mib", "1073741824")];
+        let reserve = [("free-space-reserve", "1PiB")];
         let cluster = TestCluster::start_with(3, &reserve).await;
         let node = cluster.nodes.addresses()[0].to_string();
         // All of this time passes, because another node might have space.
-        let in_time = ["--timeout", "1500"];
+        let in_time = ["--timeout", "1500ms"];
         let id = add_id();
         let rows: &[&[&str]] = &[
             &["put", "k", "v"],
@@ -142,7 +146,7 @@ fn below_the_reserve_of_free_space_writes_are_refused_and_reads_go_on() {
         check(&node, &rows);
         assert_eq!(json(&node, &["get", "k", "-r", "3"])["values"], Value::Array(Vec::new()));
         assert_eq!(json(&node, &["cart", "show", "k"])["items"], Value::Array(Vec::new()));
-        let (code, said) = cartwheel(&["status", "--node", &node]);
+        let (code, said) = cartwheel(&["status", "--verbose", "--node", &node]);
         assert!(code == 0 && said.contains("1  short-of-space"), "{said}");
         cluster.nodes.stop().await;
     });

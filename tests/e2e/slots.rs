@@ -60,7 +60,7 @@ async fn settle(cluster: &TestCluster) {
 #[test]
 fn harness_tracks_a_node_whose_id_changes_long_after_a_rollback() {
     run(async {
-        let cluster = TestCluster::start_linked(3, &[("gossip-every-ms", "200")]).await;
+        let cluster = TestCluster::start_linked(3, &[("gossip-every", "200ms")]).await;
         for is_restarted in [true, false] {
             roll_back_unnoticed(&cluster).await;
             if is_restarted {

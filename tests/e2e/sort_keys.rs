@@ -41,7 +41,7 @@ fn lines(to: SocketAddr, operation: &str, mut request: Value) -> Vec<i32> {
 
 /// Runs a command that must succeed, and returns its output.
 fn run(cluster: &TestCluster, command: &str) -> String {
-    let command = format!("{command} --timeout 60000 --node {}", cluster.nodes.addresses()[0]);
+    let command = format!("{command} --timeout 60s --node {}", cluster.nodes.addresses()[0]);
     let (code, said) = cartwheel(&command.split(' ').collect::<Vec<_>>());
     assert_eq!(code, 0, "{command}: {said}");
     said
@@ -111,7 +111,7 @@ async fn a_sweep_deletes_what_has_long_expired_and_deleted_tables_and_nothing_el
 async fn a_bucket_is_listed_in_pages_deleted_and_reaped() {
     let cluster = TestCluster::start_with_few_partitions(3).await;
     run(&cluster, "bucket create notes");
-    run(&cluster, "quiet");
+    run(&cluster, "wait");
     run(&cluster, "put kept yes");
     ["a", "b", "c"]
         .iter()
@@ -121,7 +121,7 @@ async fn a_bucket_is_listed_in_pages_deleted_and_reaped() {
     let page = run(&cluster, &format!("list --bucket notes --limit 1 --after {}", all[0]));
     assert!(all.len() == 3 && page.starts_with(all[1]) && page.contains("more keys"), "{page}");
     run(&cluster, "bucket delete notes --with-all-keys");
-    run(&cluster, "quiet");
+    run(&cluster, "wait");
     assert!(!run(&cluster, "bucket list").contains("notes"));
     let reaped = run(&cluster, "reap");
     assert!(reaped.contains("9 records"), "three keys at three owners: {reaped}");
@@ -131,7 +131,8 @@ async fn a_bucket_is_listed_in_pages_deleted_and_reaped() {
 #[test]
 fn a_campaign_whose_answers_get_lost_loses_and_doubles_nothing() {
     let store = tempfile::tempdir().expect("a directory");
-    let flags = "--client dynamodb --nodes 3 --time-limit 15 --seed 3 --nemesis kill --cart-size 9";
+    let flags =
+        "--client dynamodb --nodes 3 --time-limit 15s --seed 3 --nemesis kill --cart-size 9";
     let flags: Vec<&str> = flags.split(' ').chain(RELAXED_TIMEOUTS).collect();
     let (code, results, said) = campaign(store.path(), &flags);
     assert_eq!((code, &results["workload"]), (0, &json!("dynamodb-cart")), "{said}");

@@ -149,7 +149,7 @@ impl<N: Nodes> Collector<N> {
                 self.unsettled = None;
             }
             if pages.is_empty() {
-                let why = "no node answers; the same command goes on with the backup";
+                let why = "no node is reachable; repeat the command to resume the backup";
                 return Err(BackupError::Cluster(why.to_owned()));
             }
             let silent = self.table.iter().filter(|row| row.silence.is_some());

@@ -33,7 +33,7 @@ impl BackupDir {
     pub fn open(path: &Path) -> Result<Self, BackupError> {
         match read_manifest(path)? {
             Some(manifest) => Ok(Self { path: path.to_owned(), manifest, _lock: None }),
-            None => Err(refused(path, "there is no backup: it has no backup.json")),
+            None => Err(refused(path, "not a backup: it has no backup.json")),
         }
     }
 
@@ -54,12 +54,12 @@ impl BackupDir {
                 Manifest::new(origin, buckets)
             }
             Some(manifest) if manifest.is_complete() => {
-                let why = "holds a complete backup; name a new folder, or empty this one first";
+                let why = "already contains a complete backup; use a new or empty directory";
                 return Err(refused(path, why));
             }
             Some(manifest) if manifest.origin != origin => {
-                let why = "holds the beginning of a backup of another cluster or bucket; name a \
-                           new folder, or empty this one first";
+                let why = "contains a partial backup of another cluster or bucket; use a new or \
+                           empty directory";
                 return Err(refused(path, why));
             }
             Some(manifest) => manifest,
@@ -108,8 +108,8 @@ impl BackupDir {
         let next = self.manifest.next_partition();
         let all = self.manifest.origin.partitions;
         let why = format!(
-            "the backup is not complete: it has {next} of {all} partitions; the command that began \
-             it goes on with it"
+            "the backup is incomplete ({next} of {all} partitions); repeat the backup command to \
+             resume it"
         );
         Err(refused(&self.path, &why))
     }
@@ -180,7 +180,9 @@ fn lock(path: &Path) -> Result<File, BackupError> {
     let file = File::create(&name).map_err(io_error(&name))?;
     match file.try_lock() {
         Ok(()) => Ok(file),
-        Err(TryLockError::WouldBlock) => Err(refused(path, "another process writes a backup here")),
+        Err(TryLockError::WouldBlock) => {
+            Err(refused(path, "another process is writing a backup here"))
+        }
         Err(TryLockError::Error(error)) => Err(io_error(&name)(error)),
     }
 }
@@ -191,7 +193,8 @@ fn check_empty(path: &Path) -> Result<(), BackupError> {
     for entry in fs::read_dir(path).map_err(io_error(path))? {
         let name = entry.map_err(io_error(path))?.file_name();
         if name != LOCK {
-            let why = format!("holds {}; a backup needs an empty folder", name.to_string_lossy());
+            let why =
+                format!("contains {}; a backup needs an empty directory", name.to_string_lossy());
             return Err(refused(path, &why));
         }
     }

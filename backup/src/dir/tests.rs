@@ -161,7 +161,7 @@ fn directory_with_other_files_is_refused() {
     let temporary = tempfile::tempdir().expect("a directory");
     fs::write(temporary.path().join("letters"), b"dear").expect("room");
     let why = BackupDir::begin(temporary.path(), origin(), buckets()).expect_err("not empty");
-    assert!(why.to_string().contains("holds letters"), "{why}");
+    assert!(why.to_string().contains("contains letters"), "{why}");
     let why = BackupDir::open(temporary.path()).expect_err("no backup");
     assert!(why.to_string().contains("no backup.json"), "{why}");
 }

@@ -22,7 +22,7 @@ pub(super) fn missing_evidence(
         .map(|name| match planned.get(name) {
             None => format!(
                 "{name} was asked for and never acted: {} s have no room for it, so let \
-                 --time-limit be longer or --fault-every-ms shorter",
+                 --time-limit be longer or --fault-every shorter",
                 plan.time_limit.as_secs()
             ),
             Some(count) => format!(

@@ -15,7 +15,7 @@ const DAY_S: i64 = 86_400;
 
 pub(super) static NEMESIS: Nemesis = Nemesis {
     name: "clock",
-    about: "wall clocks of a node, of clients and of who reaps are days off",
+    about: "skew the wall clocks of nodes, clients and garbage collection by days",
     needs: &[],
     costs_disks: false,
     restarts_nodes: true,

@@ -11,7 +11,7 @@ use crate::{
 };
 
 pub(super) static NEMESIS: Nemesis =
-    nemesis("clone", "a copy of a member's store is started elsewhere while the member runs", draw);
+    nemesis("clone", "start a copy of a running member's store at another address", draw);
 
 /// A store is copied while its node is stopped for a moment, and a process serves the copy at an
 /// address of its own until the end. What goes there is lost.

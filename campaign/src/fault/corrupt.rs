@@ -15,7 +15,7 @@ const MAX_FLIPS: u64 = 32;
 
 pub(super) static NEMESIS: Nemesis = Nemesis {
     name: "corrupt",
-    about: "files are damaged",
+    about: "corrupt a node's data files",
     needs: &[Need::SecondCopy],
     costs_disks: true,
     restarts_nodes: true,

@@ -11,7 +11,7 @@ use crate::{
 
 pub(super) static NEMESIS: Nemesis = Nemesis {
     name: "disk-full",
-    about: "needs root",
+    about: "fill a node's disk (requires root)",
     needs: &[Need::OwnDisks],
     costs_disks: false,
     restarts_nodes: true,

@@ -11,7 +11,7 @@ use crate::{
 
 pub(super) static NEMESIS: Nemesis = Nemesis {
     name: "impostor",
-    about: "a node of another cluster has the address of a member that is down",
+    about: "start a node of another cluster at the address of a stopped member",
     needs: &[Need::Links, Need::Processes],
     costs_disks: false,
     restarts_nodes: true,

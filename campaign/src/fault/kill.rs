@@ -11,7 +11,7 @@ use crate::{
 
 pub(super) static NEMESIS: Nemesis = Nemesis {
     name: "kill",
-    about: "",
+    about: "kill nodes with SIGKILL and restart them",
     needs: &[],
     costs_disks: false,
     restarts_nodes: true,

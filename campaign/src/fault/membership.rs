@@ -19,7 +19,7 @@ const MAX_WEIGHT: u64 = 3;
 
 pub(super) static NEMESIS: Nemesis = Nemesis {
     name: "membership",
-    about: "nodes join, leave, are removed and replaced, get other weights",
+    about: "add, decommission, remove, replace and reweight nodes",
     needs: &[],
     costs_disks: true,
     restarts_nodes: true,

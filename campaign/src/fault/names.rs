@@ -77,7 +77,7 @@ impl FromStr for NodeNumber {
     fn from_str(name: &str) -> Result<Self, String> {
         number('n', name)
             .map(Self)
-            .ok_or_else(|| format!("{name} is no node: they are called n1, n2, …"))
+            .ok_or_else(|| format!("invalid node '{name}'; expected n1, n2, …"))
     }
 }
 
@@ -99,7 +99,7 @@ impl TryFrom<String> for ZoneNumber {
     fn try_from(name: String) -> Result<Self, String> {
         number('z', &name)
             .map(Self)
-            .ok_or_else(|| format!("{name} is no zone: they are called z1, z2, …"))
+            .ok_or_else(|| format!("invalid zone '{name}'; expected z1, z2, …"))
     }
 }
 

@@ -12,7 +12,7 @@ use crate::{
 pub struct Nemesis {
     /// The name in flags and results.
     pub name: &'static str,
-    /// What it does, for `--help`; empty where the name says it.
+    /// What it does, for `--help`.
     pub about: &'static str,
     /// What it cannot do without.
     pub needs: &'static [Need],
@@ -73,7 +73,7 @@ impl FromStr for &'static Nemesis {
     fn from_str(name: &str) -> Result<Self, String> {
         NEMESES.iter().copied().find(|nemesis| nemesis.name == name).ok_or_else(|| {
             let names: Vec<_> = NEMESES.iter().map(|nemesis| nemesis.name).collect();
-            format!("{name} is no nemesis; allowed are {}, or none alone", names.join(", "))
+            cartwheel_args::unknown_name("nemesis", name, &names)
         })
     }
 }

@@ -12,7 +12,7 @@ use crate::{
 
 pub(super) static NEMESIS: Nemesis = Nemesis {
     name: "partition",
-    about: "",
+    about: "partition the network",
     needs: &[Need::Links],
     costs_disks: false,
     restarts_nodes: false,

@@ -11,7 +11,7 @@ use crate::{
 
 pub(super) static NEMESIS: Nemesis = Nemesis {
     name: "pause",
-    about: "",
+    about: "pause nodes with SIGSTOP",
     needs: &[],
     costs_disks: false,
     restarts_nodes: false,

@@ -12,7 +12,7 @@ use crate::{
 
 pub(super) static NEMESIS: Nemesis = Nemesis {
     name: "readdress",
-    about: "one node or all nodes are started at new addresses",
+    about: "restart one node or all nodes at new addresses",
     needs: &[Need::Links],
     costs_disks: false,
     restarts_nodes: true,

@@ -20,7 +20,7 @@ pub const OLDER_THAN: Duration = Duration::from_secs(OLDER_THAN_S as u64);
 
 pub(super) static NEMESIS: Nemesis = Nemesis {
     name: "reap",
-    about: "nodes free what was cancelled",
+    about: "garbage-collect removed cart items",
     needs: &[],
     costs_disks: false,
     restarts_nodes: false,

@@ -11,7 +11,7 @@ use crate::{
 };
 
 pub(super) static NEMESIS: Nemesis =
-    nemesis("rollback", "an older copy of a store is put back", draw);
+    nemesis("rollback", "replace a node's store with an older copy", draw);
 
 /// A store is copied while its node is stopped for a moment. At the end the node is killed, the
 /// copy takes the place of the store, and the node starts: it has forgotten what it acknowledged

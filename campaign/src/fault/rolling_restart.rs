@@ -12,7 +12,7 @@ use crate::{
 
 pub(super) static NEMESIS: Nemesis = Nemesis {
     name: "rolling-restart",
-    about: "",
+    about: "restart the nodes gracefully, one at a time",
     needs: &[],
     costs_disks: false,
     restarts_nodes: true,

@@ -21,7 +21,7 @@ const MAX_BYTES_PER_S: u64 = 1 << 20;
 
 pub(super) static NEMESIS: Nemesis = Nemesis {
     name: "slow",
-    about: "links delay and throttle",
+    about: "add latency to links and limit their bandwidth",
     needs: &[Need::Links],
     costs_disks: false,
     restarts_nodes: false,

@@ -14,7 +14,7 @@ use crate::{
 /// with the defaults of `serve`, and a little longer.
 const SILENT_FOR_MS: u64 = 12_000;
 
-pub(super) static NEMESIS: Nemesis = nemesis("wipe", "disks are erased", draw);
+pub(super) static NEMESIS: Nemesis = nemesis("wipe", "erase a node's disk", draw);
 
 /// A process is killed and its disk erased. A new store starts under the old name and address, and
 /// becomes a member in the given way. The end undoes nothing.

@@ -14,7 +14,7 @@ use crate::{
 
 pub(super) static NEMESIS: Nemesis = Nemesis {
     name: "zone",
-    about: "a whole zone is cut off or killed; needs --zones 2 or more",
+    about: "isolate or kill a whole zone (requires --zones 2 or more)",
     needs: &[Need::Zones],
     costs_disks: false,
     restarts_nodes: true,

@@ -13,7 +13,7 @@ use crate::{
 
 pub(super) static NEMESIS: Nemesis = Nemesis {
     name: "zone-destroy",
-    about: "the disks of a whole zone are erased; needs --zones 2 or more",
+    about: "erase the disks of a whole zone (requires --zones 2 or more)",
     needs: &[Need::Zones, Need::SecondCopy],
     costs_disks: true,
     restarts_nodes: true,

@@ -25,6 +25,7 @@ use crate::progress::{Progress, say};
 const SHRINK_WITHIN: Duration = Duration::from_secs(60);
 /// The directory of the scenarios that tests play.
 const REGRESSIONS: &str = "simulator/seeds";
+const MUTANTS_HEADING: &str = "Mutants (require a build with --features mutants)";
 /// The head of the kill table.
 const HEAD: &str = "\
 | rule | mutant                           | seeds | by                            | actions |
@@ -33,50 +34,59 @@ const HEAD: &str = "\
 /// Arguments of `cartwheel simulate`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct SimulateArgs {
-    /// Play these seeds, the last one excluded: 1..10000 [default: fresh ones]
+    /// Run the seeds in this range (TO is excluded) [default: random seeds]
     #[arg(long, value_name = "FROM..TO", conflicts_with_all = ["seed", "replay"])]
     pub seeds: Option<SeedRange>,
-    /// Play one seed, and tell the story if it fails
-    #[arg(long, conflicts_with = "replay")]
-    pub seed: Option<u64>,
-    /// Play the seed in another future from a moment on, as failures name it
-    #[arg(long, value_name = "US:NUMBER", requires = "seed")]
-    pub future: Option<Fork>,
-    /// Play a saved scenario again, whatever a seed stands for by now
-    #[arg(long, value_name = "FILE")]
-    pub replay: Option<PathBuf>,
-    /// No further seed begins after this time: 90s, 10m, 8h
-    #[arg(long, default_value = "60s", value_name = "TIME",
-        value_parser = humantime::parse_duration)]
+    /// Start no more seeds after this time
+    #[arg(long, default_value = "60s", value_name = "DURATION",
+        value_parser = cartwheel_args::parse_duration)]
     pub within: Duration,
-    /// The number of threads [default: one for each processor]
-    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=1_024))]
+    /// Number of threads [default: one per CPU core]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1_024))]
     pub jobs: Option<u16>,
-    /// Play every N-th seed, from the I-th on: for N machines that share the seeds
+    /// Run only the I-th of every N seeds, to split a range across N machines
     #[arg(long, value_name = "I/N", default_value = "1/1", value_parser = parse_shard)]
     pub shard: (u64, u64),
-    /// Fail if some kind of fault never met some way of copies: for thousands of seeds
+    /// Fail unless every kind of fault coincided with every replication path (needs thousands of
+    /// seeds)
     #[arg(long)]
     pub must_cover: bool,
-    /// The folder for scenarios that fail
-    #[arg(long, default_value = "store/simulated", value_name = "DIR")]
-    pub save: PathBuf,
-    /// Keep what fails as a regression that `cargo test --test seeds` plays: a name for it
-    #[arg(long, value_name = "NAME", value_parser = parse_name)]
-    pub as_test: Option<String>,
-    /// Run nodes that break this rule of the protocol (needs a build with mutants)
-    #[arg(long, value_name = "MUTANT")]
-    pub mutant: Option<String>,
-    /// Print how many seeds it takes to notice each mutant, or the one that --mutant names, and
-    /// save the smallest scenario for each (needs a build with mutants)
-    #[arg(long, conflicts_with_all = ["seed", "replay", "seeds", "bench"])]
-    pub mutants: bool,
-    /// The number of seeds that a mutant is tried with at most
-    #[arg(long, default_value_t = 1_000, value_name = "SEEDS", requires = "mutants")]
-    pub most: u64,
-    /// Measure how much faster than real time one thread is, with five nodes that do everything
+    /// Measure the simulator's speed relative to real time, with five nodes on one thread
     #[arg(long, conflicts_with_all = ["seed", "replay", "seeds"])]
     pub bench: bool,
+    /// Run one seed; if it fails, shrink and explain the failure
+    #[arg(long, conflicts_with = "replay", help_heading = "Reproducing failures")]
+    pub seed: Option<u64>,
+    /// Fork the seed's randomness at a point in time; copy the value from a failure message
+    #[arg(long, value_name = "FORK", requires = "seed", help_heading = "Reproducing failures")]
+    pub future: Option<Fork>,
+    /// Replay a saved scenario
+    #[arg(long, value_name = "FILE", help_heading = "Reproducing failures")]
+    pub replay: Option<PathBuf>,
+    /// Directory for failing scenarios
+    #[arg(
+        long,
+        default_value = "store/simulated",
+        value_name = "DIR",
+        help_heading = "Reproducing failures"
+    )]
+    pub save: PathBuf,
+    /// Also save a failing scenario under this name as a regression test in simulator/seeds
+    #[arg(long, value_name = "NAME", value_parser = parse_name,
+        help_heading = "Reproducing failures")]
+    pub as_test: Option<String>,
+    /// Break this protocol rule on purpose
+    #[arg(long, value_name = "NAME", help_heading = MUTANTS_HEADING)]
+    pub mutant: Option<String>,
+    /// Print how many seeds it takes to catch each mutant (or just --mutant), and save the smallest
+    /// scenario for each
+    #[arg(long, conflicts_with_all = ["seed", "replay", "seeds", "bench"],
+        help_heading = MUTANTS_HEADING)]
+    pub mutants: bool,
+    /// Maximum number of seeds to try per mutant
+    #[arg(long, default_value_t = 1_000, value_name = "N", requires = "mutants",
+        help_heading = MUTANTS_HEADING)]
+    pub max_seeds: u64,
 }
 
 /// Seeds as `1..10000`.
@@ -91,14 +101,14 @@ impl FromStr for SeedRange {
             Some(Range { start: from.parse().ok()?, end: to.parse().ok()? })
         });
         let range = bounds.filter(|range| !range.is_empty());
-        range.map(Self).ok_or_else(|| "allowed is FROM..TO with FROM below TO".to_owned())
+        range.map(Self).ok_or_else(|| "expected FROM..TO with FROM below TO".to_owned())
     }
 }
 
 fn parse_name(text: &str) -> Result<String, String> {
     let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
     let is_name = !text.is_empty() && text.chars().all(is_plain);
-    is_name.then(|| text.to_owned()).ok_or_else(|| "allowed are a to z, 0 to 9 and -".to_owned())
+    is_name.then(|| text.to_owned()).ok_or_else(|| "expected only a-z, 0-9 and -".to_owned())
 }
 
 /// Parses `3/8` as the third of eight, counted from zero.
@@ -107,7 +117,7 @@ fn parse_shard(text: &str) -> Result<(u64, u64), String> {
         Some((shard.parse::<u64>().ok()?.checked_sub(1)?, shards.parse::<u64>().ok()?))
     });
     let shard = parts.filter(|(shard, shards)| shard < shards);
-    shard.ok_or_else(|| "allowed is I/N with I from 1 to N".to_owned())
+    shard.ok_or_else(|| "expected I/N with I from 1 to N".to_owned())
 }
 
 /// Plays what the arguments ask for, and prints what became of it. Returns Jepsen's exit code: 0 if
@@ -174,7 +184,10 @@ impl SimulateArgs {
     fn rules(&self) -> anyhow::Result<Rules> {
         let mutant = match &self.mutant {
             None => None,
-            Some(name) => Some(Mutant::named(name).context("there is no such mutant")?),
+            Some(name) => Some(Mutant::named(name).with_context(|| {
+                let names: Vec<&str> = Mutant::ALL.iter().map(|mutant| mutant.name()).collect();
+                cartwheel_args::unknown_name("mutant", name, &names)
+            })?),
         };
         Ok(Rules::with_mutant(mutant)?)
     }
@@ -185,10 +198,10 @@ impl SimulateArgs {
         let mutants = rules.broken().map_or_else(|| Mutant::ALL.to_vec(), |one| vec![one]);
         let jobs = self.jobs.map_or_else(processors, usize::from);
         say(HEAD);
-        let kills = kill_all(&mutants, self.most, jobs, |kill| {
+        let kills = kill_all(&mutants, self.max_seeds, jobs, |kill| {
             say(&kill.row());
             if let Err(error) = kill.save(&self.save) {
-                say(&format!("its scenario is not saved: {error:#}"));
+                say(&format!("cannot save the scenario: {error:#}"));
             }
         });
         let noticed = kills.iter().filter(|kill| kill.seeds.is_some()).count();

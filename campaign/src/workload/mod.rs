@@ -207,7 +207,11 @@ impl FromStr for Workload {
 
     fn from_str(name: &str) -> Result<Self, String> {
         Self::ALL.into_iter().find(|workload| workload.name() == name).ok_or_else(|| {
-            format!("{name} is no workload; allowed are cart, paper-cart and lww-cart")
+            cartwheel_args::unknown_name(
+                "workload",
+                name,
+                &Self::ALL.map(|workload| workload.name()),
+            )
         })
     }
 }

@@ -226,7 +226,9 @@ impl Routes {
         let connecting = Connecting { cluster, ..self.connecting.clone() };
         let connection = endpoint.dial(address, connecting).await?;
         // The dial may have begun before the cluster was known.
-        Some(connection).filter(is_ours).ok_or_else(|| "another cluster answers there".to_owned())
+        Some(connection)
+            .filter(is_ours)
+            .ok_or_else(|| "the node belongs to another cluster".to_owned())
     }
 
     /// Records a failure: for a while the other nodes are tried first.
@@ -291,7 +293,7 @@ impl Routes {
             *lock(&self.refreshed) = Some(now);
             addresses.sort_by_key(|address| self.has_failed_recently(address, now));
             addresses.dedup();
-            let mut why = "no address is known".to_owned();
+            let mut first_error = None;
             for address in addresses {
                 if now.elapsed() >= within {
                     break;
@@ -306,10 +308,12 @@ impl Routes {
                             return Ok(known.clone());
                         }
                     }
-                    Err(error) => why = format!("{address}: {error}"),
+                    Err(error) => {
+                        first_error.get_or_insert_with(|| format!("{address}: {error}"));
+                    }
                 }
             }
-            Err(why)
+            Err(first_error.unwrap_or_else(|| "no address is known".to_owned()))
         })
     }
 

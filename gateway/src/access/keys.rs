@@ -63,7 +63,7 @@ impl Resolver for KeysResolver {
     type Value = Keys;
 
     fn decode(&self, bytes: &[u8]) -> Result<Keys, String> {
-        serde_json::from_slice(bytes).map_err(|error| format!("these are no access keys: {error}"))
+        serde_json::from_slice(bytes).map_err(|error| format!("invalid access keys: {error}"))
     }
 
     fn encode(&self, keys: &Keys) -> Vec<u8> {
@@ -147,7 +147,7 @@ impl FromStr for Right {
     fn from_str(text: &str) -> Result<Self, String> {
         let all = [Self::Read, Self::Write, Self::Admin];
         let named = all.into_iter().find(|right| right.to_string() == text);
-        named.ok_or_else(|| "allowed are read, write and admin".to_owned())
+        named.ok_or_else(|| "expected read, write or admin".to_owned())
     }
 }
 

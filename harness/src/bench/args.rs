@@ -1,5 +1,8 @@
 //! The flags of `cartwheel bench`.
 
+use std::time::Duration;
+
+use cartwheel_args::{duration_in, size_in};
 use clap::{Args, ValueEnum};
 
 use crate::{bench::during, fault::Nemesis, progress::say, workload::LWW_BUCKET};
@@ -7,73 +10,90 @@ use crate::{bench::during, fault::Nemesis, progress::say, workload::LWW_BUCKET};
 /// Arguments of `cartwheel bench`.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
-  cartwheel bench                                   (puts with 64 clients and with one, gets)
-  cartwheel bench --operation get --clients 64
-  cartwheel bench --operation put --rate 2000       (open loop: latency from when each was due)
-  cartwheel bench --against-peers --gateway         (compare with etcd, Redis and the DynamoDB API)
-  cartwheel bench --during kill                     (latencies and write gap around a fault)
+  cartwheel bench                                # puts with 64 clients and with one, then gets
+  cartwheel bench --operation get --clients 64 --time 30s
+  cartwheel bench --operation put --rate 2000    # open loop, free of coordinated omission
+  cartwheel bench --against-peers --gateway      # compare with etcd, Redis and the DynamoDB API
+  cartwheel bench --during kill                  # latency and write gap around a fault
   cartwheel bench --against 127.0.0.1:7400 --json")]
 pub struct BenchArgs {
-    /// A node of a running cluster, host:port [default: a cluster of its own]
-    #[arg(long, value_name = "ADDRESS")]
-    pub against: Option<String>,
-    /// That cluster has the keys from an earlier run: gets need not write them first
-    #[arg(long, requires = "against")]
-    pub filled: bool,
-    /// Take turns with etcd and Redis, as far as they are on the PATH, and print ratios
-    #[arg(long, conflicts_with = "against")]
-    pub against_peers: bool,
-    /// Take turns with PutItem and GetItem of DynamoDB's API, on the same nodes
-    #[arg(long, conflicts_with = "against")]
-    pub gateway: bool,
-    /// The number of nodes of a cluster of its own
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=32))]
-    pub nodes: u16,
-    /// What is measured [default: put with all clients, put with one, get with all; with
-    /// --during, cart-add]
-    #[arg(long, value_enum)]
-    pub operation: Option<Operation>,
-    #[arg(long, value_name = "FAULT", value_parser = during::parse,
-        conflicts_with_all = ["against", "against_peers", "gateway"],
-        help = format!("Measure before, during and after one fault of this nemesis, for --time \
-            each: {}", during::supported()))]
-    pub(super) during: Option<&'static Nemesis>,
-    /// The number of clients that work at the same time
-    #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u64).range(1..=10_000))]
-    pub clients: u64,
-    /// Operations due per second, whatever the cluster does (open loop) [default: closed loop]
-    #[arg(long, value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
-    pub rate: Option<u64>,
-    /// How long each measurement takes, in seconds
-    #[arg(long, default_value_t = 10, value_name = "SECONDS",
-        value_parser = clap::value_parser!(u64).range(1..=3_600))]
-    pub time: u64,
-    /// The number of keys
-    #[arg(long, default_value_t = 100_000,
-        value_parser = clap::value_parser!(u64).range(1..=10_000_000))]
-    pub keys: u64,
-    /// The length of values, in bytes
-    #[arg(long, default_value_t = 100, value_name = "BYTES",
-        value_parser = clap::value_parser!(u64).range(1..=1_048_576))]
-    pub value_bytes: u64,
-    /// The bucket. In one with siblings, puts pile up siblings: use update there
-    #[arg(long, default_value = LWW_BUCKET)]
-    pub bucket: String,
-    /// The quorum of reads [default: the bucket's]
-    #[arg(short, long)]
-    pub r: Option<u8>,
-    /// The quorum of writes [default: the bucket's]
-    #[arg(short, long)]
-    pub w: Option<u8>,
-    /// The seed from which keys and the fault are drawn
+    /// Duration of each measurement
+    #[arg(long, default_value = "10s", value_name = "DURATION",
+        value_parser = duration_in("1s", "1h"))]
+    pub time: Duration,
+    /// Seed for choosing keys and the fault
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
     /// Print the report as JSON
     #[arg(long)]
     pub json: bool,
-    /// Any option of `serve`, as NAME=VALUE; may be repeated
-    #[arg(long, value_name = "NAME=VALUE", value_parser = crate::options::parse)]
+    /// Operation to measure: put, get, update (get, then put) or cart-add [default: put and get;
+    /// cart-add with --during]
+    #[arg(
+        long,
+        value_enum,
+        value_name = "NAME",
+        hide_possible_values = true,
+        help_heading = "Workload"
+    )]
+    pub operation: Option<Operation>,
+    /// Number of concurrent clients
+    #[arg(long, default_value_t = 64, value_name = "N",
+        value_parser = clap::value_parser!(u64).range(1..=10_000), help_heading = "Workload")]
+    pub clients: u64,
+    /// Start this many operations per second (open loop) [default: closed loop]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1_000_000),
+        help_heading = "Workload")]
+    pub rate: Option<u64>,
+    /// Number of keys
+    #[arg(long, default_value_t = 100_000, value_name = "N",
+        value_parser = clap::value_parser!(u64).range(1..=10_000_000), help_heading = "Workload")]
+    pub keys: u64,
+    /// Size of each value
+    #[arg(long, default_value = "100B", value_name = "SIZE", value_parser = size_in("1B", "1MiB"),
+        help_heading = "Workload")]
+    pub value_size: u64,
+    /// Bucket. Blind puts accumulate in a bucket that keeps siblings, so use update there
+    #[arg(long, default_value = LWW_BUCKET, value_name = "NAME", help_heading = "Workload")]
+    pub bucket: String,
+    /// Read quorum [default: the bucket's]
+    #[arg(short, long, help_heading = "Workload")]
+    pub r: Option<u8>,
+    /// Write quorum [default: the bucket's]
+    #[arg(short, long, help_heading = "Workload")]
+    pub w: Option<u8>,
+    /// Number of nodes to start
+    #[arg(long, default_value_t = 3, value_name = "N",
+        value_parser = clap::value_parser!(u16).range(1..=32), help_heading = "Cluster")]
+    pub nodes: u16,
+    /// Set an option of `serve` on every node; may be repeated
+    #[arg(long, value_name = "NAME=VALUE", value_parser = crate::options::parse,
+        help_heading = "Cluster")]
     pub node_option: Vec<(String, String)>,
+    /// Measure the running cluster at these comma-separated addresses instead of starting one
+    // CARTWHEEL_NODE is ignored on purpose: a benchmark writes to the cluster that it measures.
+    #[arg(
+        long,
+        visible_alias = "node",
+        value_name = "HOST:PORT",
+        value_delimiter = ',',
+        help_heading = "Cluster"
+    )]
+    pub against: Vec<String>,
+    /// Do not write the keys before measuring gets, because an earlier run has written them
+    #[arg(long, requires = "against", help_heading = "Cluster")]
+    pub skip_fill: bool,
+    /// Also measure etcd and Redis, if they are on the PATH, and print ratios
+    #[arg(long, conflicts_with = "against", help_heading = "Comparisons")]
+    pub against_peers: bool,
+    /// Also measure PutItem and GetItem of the DynamoDB API on the same nodes
+    #[arg(long, conflicts_with = "against", help_heading = "Comparisons")]
+    pub gateway: bool,
+    #[arg(long, value_name = "NEMESIS", value_parser = during::parse, help_heading = "Comparisons",
+        conflicts_with_all = ["against", "against_peers", "gateway"],
+        help = format!("Measure before, during and after one fault, for --time each: {}",
+            during::supported()))]
+    pub(super) during: Option<&'static Nemesis>,
 }
 
 impl BenchArgs {

@@ -151,7 +151,7 @@ impl Side<'_> {
     async fn measure(&self, args: &BenchArgs, operation: Operation) -> Row {
         let sampler = Sampler::new(args);
         let before = Cell::new(None);
-        let load = Load::new(args, Duration::from_millis(500), Duration::from_secs(args.time));
+        let load = Load::new(args, Duration::from_millis(500), args.time);
         let operate = |client, _| {
             let (key, number) = sampler.next(client);
             self.operate(args, operation, key, number)
@@ -176,7 +176,7 @@ impl Side<'_> {
             }
             Backend::Gateways(http, all) => {
                 let id = format!(r#""id":{{"S":"key-{key}"}}"#);
-                let width = args.value_bytes as usize;
+                let width = args.value_size as usize;
                 let (name, field) = if operation.writes() {
                     ("PutItem", format!(r#""Item":{{{id},"v":{{"S":"{}"}}}}"#, "z".repeat(width)))
                 } else {

@@ -71,11 +71,11 @@ pub(super) fn supported() -> String {
 
 /// Parses the name of a supported nemesis.
 pub(super) fn parse(name: &str) -> Result<&'static Nemesis, String> {
-    let reason = match name.parse::<&'static Nemesis>() {
-        Ok(nemesis) if is_supported(nemesis) => return Ok(nemesis),
-        Ok(_) => "it needs several zones or mounted disks, which only `campaign` sets up",
-        Err(_) => "there is no such nemesis",
-    };
+    let nemesis = name.parse::<&'static Nemesis>()?;
+    if is_supported(nemesis) {
+        return Ok(nemesis);
+    }
+    let reason = "it needs several zones or mounted disks, which only `campaign` sets up";
     Err(format!("{reason}; choose one of {}", supported()))
 }
 
@@ -114,7 +114,7 @@ pub(super) async fn measure(
     }
     args.progress(&format!("{} before, during and after {fault} …", operation.name()));
 
-    let time = Duration::from_secs(args.time);
+    let time = args.time;
     let warm_up = time.min(WARM_UP);
     let load = Load::new(args, warm_up, time * PHASES.len() as u32);
     let sampler = Sampler::new(args);

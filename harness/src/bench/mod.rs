@@ -17,7 +17,6 @@ mod requests;
 use std::{
     cell::{Cell, RefCell},
     path::Path,
-    time::Duration,
 };
 
 use anyhow::Context;
@@ -76,7 +75,7 @@ fn measure(args: &BenchArgs, binary: &Path, dir: &Path) -> anyhow::Result<Report
     let target = runtime.block_on(Target::start(args, binary, dir))?;
     let mut rows = Vec::new();
     for (operation, clients) in args.plan() {
-        args.progress(&format!("{} with {clients} clients, {} s …", operation.name(), args.time));
+        args.progress(&format!("{} with {clients} clients, {:?} …", operation.name(), args.time));
         let args = BenchArgs { clients, ..args.clone() };
         rows.push(runtime.block_on(target.measure(&args, operation))?);
     }
@@ -98,17 +97,17 @@ struct Target {
 
 impl Target {
     async fn start(args: &BenchArgs, binary: &Path, dir: &Path) -> anyhow::Result<Self> {
-        let own = match args.against {
-            Some(_) => None,
-            None => Some(ProcessCluster::start(&cluster_spec(args, binary, dir)).await?),
+        let own = if args.against.is_empty() {
+            Some(ProcessCluster::start(&cluster_spec(args, binary, dir)).await?)
+        } else {
+            None
         };
-        let addresses = match (&args.against, &own) {
-            (Some(address), _) => vec![address.clone()],
-            (None, Some(own)) => own.addresses().iter().map(ToString::to_string).collect(),
-            (None, None) => Vec::new(),
+        let addresses = match &own {
+            Some(own) => own.addresses().iter().map(ToString::to_string).collect(),
+            None => args.against.clone(),
         };
         let client = SharedClient::new(addresses);
-        client.connect().await.context("no node answers")?;
+        client.connect().await.context("no node is reachable")?;
         Ok(Self { own, client })
     }
 
@@ -129,11 +128,11 @@ impl Target {
     async fn measure(&self, args: &BenchArgs, operation: Operation) -> anyhow::Result<Row> {
         let sampler = Sampler::new(args);
         let requests = Requests { args, operation, client: &self.client };
-        if operation == Operation::Get && !args.filled {
+        if operation == Operation::Get && !args.skip_fill {
             requests.fill().await?;
         }
         let pids = self.pids().await;
-        let time = Duration::from_secs(args.time);
+        let time = args.time;
         let load = Load::new(args, time.min(WARM_UP), time);
         let messages = Messages::of(&self.client).await;
         let sent = async || messages.as_ref()?.sent().await;

@@ -65,9 +65,9 @@ impl Report {
     /// A report without measurements.
     pub(super) fn new(args: &BenchArgs) -> Self {
         Self {
-            nodes: args.against.is_none().then_some(args.nodes),
+            nodes: args.against.is_empty().then_some(args.nodes),
             keys: args.keys,
-            value_bytes: args.value_bytes,
+            value_bytes: args.value_size,
             processors: std::thread::available_parallelism().map_or(1, usize::from),
             rows: Vec::new(),
             comparisons: Vec::new(),

@@ -1,5 +1,5 @@
 //! Traces of lost or otherwise anomalous additions, built from the key traces that nodes write
-//! (`serve --diary`): which node stored or dropped the addition, and why.
+//! (`serve --key-trace`): which node stored or dropped the addition, and why.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -58,7 +58,7 @@ fn lines(nodes: &Path, add_id: &str) -> Vec<Line> {
     let id = add_id.replace('-', "");
     let mut lines = Vec::new();
     let dirs = fs::read_dir(nodes).into_iter().flatten().flatten();
-    for dir in dirs.filter(|file| file.path().extension().is_some_and(|of| of == "diary")) {
+    for dir in dirs.filter(|file| file.path().extension().is_some_and(|of| of == "trace")) {
         let node = dir.path().file_stem().map(|name| name.to_string_lossy().into_owned());
         let files = fs::read_dir(dir.path()).into_iter().flatten().flatten();
         for file in files {
@@ -123,7 +123,7 @@ mod tests {
     const ADD_ID: &str = "019b76da-ab93-7ea2-85e8-1eef41b81485";
 
     fn write(nodes: &Path, node: &str, lines: &[&str]) {
-        let dir = nodes.join(format!("{node}.diary"));
+        let dir = nodes.join(format!("{node}.trace"));
         fs::create_dir_all(&dir).expect("a folder");
         let lines = lines.iter().map(|line| line.replace(' ', "\t") + "\tn1: Put\n");
         fs::write(dir.join("shard-0"), lines.collect::<String>()).expect("it can be written");

@@ -128,7 +128,7 @@ async fn run_on_processes(
         spec.nodes,
         plan.schedule.faults.len(),
         plan.workload,
-        args.time_limit,
+        args.time_limit.as_secs(),
         dir.path().display()
     ));
     let history = dir.join("history.jsonl");

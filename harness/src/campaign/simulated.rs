@@ -112,14 +112,18 @@ fn settings(args: &CampaignArgs, plan: &CampaignPlan) -> anyhow::Result<Settings
     let core = &mut settings.core;
     for (name, value) in args.node_options() {
         let number = || value.parse::<u32>().with_context(|| format!("{name} is {value}"));
+        let millis = || -> anyhow::Result<u32> {
+            let duration = cartwheel_args::parse_duration(&value).map_err(anyhow::Error::msg)?;
+            Ok(duration.as_millis().try_into()?)
+        };
         match name.as_str() {
             "mutant" => core.rules = Rules::with_mutant(Mutant::named(&value))?,
             "fallbacks" => core.fallbacks = value == "on",
-            "fallback-after-ms" => core.fallback_after_ms = number()?,
-            "handoff-every-ms" => core.handoff_every_ms = number()?,
+            "fallback-after" => core.fallback_after_ms = millis()?,
+            "handoff-every" => core.handoff_every_ms = millis()?,
             _ => match core.limit_mut(&name) {
                 Some(limit) => *limit = number()? as usize,
-                None => bail!("--node-option: simulated nodes have no {name}"),
+                None => bail!("--node-option: simulated nodes do not support {name}"),
             },
         }
     }

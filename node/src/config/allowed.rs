@@ -7,13 +7,15 @@ use std::{
 
 use toml::Value;
 
+use super::Unit;
+
 /// Values that an option may have.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Allowed {
     /// A whole number within these bounds, both included.
     Number(i64, i64),
-    /// A whole number.
-    AnyNumber,
+    /// Text with a unit, which amounts to a whole number within these bounds, both included.
+    Amount(Unit, i64, i64),
     /// True or false; on a command line also on or off.
     Switch,
     /// Text.
@@ -37,7 +39,9 @@ impl Allowed {
         let text = value.as_str();
         match self {
             Self::Number(min, max) => number.is_some_and(|n| (*min..=*max).contains(&n)),
-            Self::AnyNumber => number.is_some(),
+            Self::Amount(unit, min, max) => {
+                text.and_then(|text| unit.parse(text)).is_some_and(|n| (*min..=*max).contains(&n))
+            }
             Self::Switch => value.is_bool(),
             Self::Text => text.is_some(),
             Self::TextOfUpTo(max) => text.is_some_and(|text| (1..=*max).contains(&text.len())),
@@ -55,16 +59,15 @@ impl Allowed {
     /// [`Allowed::allows`] to refuse.
     pub(super) fn parse(&self, text: &str) -> Value {
         match self {
-            Self::Number(..) | Self::AnyNumber => {
-                text.parse::<i64>().map_or_else(|_| text.into(), Value::from)
-            }
+            Self::Number(..) => text.parse::<i64>().map_or_else(|_| text.into(), Value::from),
             Self::Switch => match text {
                 "on" | "true" => true.into(),
                 "off" | "false" => false.into(),
                 _ => text.into(),
             },
             Self::Addresses => vec![text].into(),
-            Self::Text
+            Self::Amount(..)
+            | Self::Text
             | Self::TextOfUpTo(_)
             | Self::Address
             | Self::SocketAddress
@@ -78,15 +81,15 @@ impl fmt::Display for Allowed {
         match self {
             Self::Number(min, max) if min == max => write!(f, "{min}"),
             Self::Number(min, max) => write!(f, "{min} to {max}"),
-            Self::AnyNumber => f.write_str("a whole number"),
+            Self::Amount(unit, min, max) => f.write_str(&unit.describe(*min, *max)),
             Self::Switch => f.write_str("true or false"),
             Self::Text => f.write_str("text"),
             Self::TextOfUpTo(max) => write!(f, "text of 1 to {max} bytes"),
             Self::Address => f.write_str(
-                "HOST:PORT that others can dial, such as 10.0.0.1:7400, so neither 0.0.0.0 nor \
-                 [::] nor port 0",
+                "HOST:PORT that other nodes can connect to, such as 10.0.0.1:7400 (not 0.0.0.0, \
+                 [::] or port 0)",
             ),
-            Self::Addresses => f.write_str("a list of HOST:PORT that can be dialled"),
+            Self::Addresses => f.write_str("a list of HOST:PORT addresses"),
             Self::SocketAddress => f.write_str("an IP address and a port, such as 127.0.0.1:7400"),
             Self::OneOf(words) => f.write_str(&words.join(" or ")),
         }
@@ -133,6 +136,6 @@ mod tests {
         ] {
             assert!(!is_address(bad), "{bad}");
         }
-        assert!(Allowed::Address.to_string().contains("neither 0.0.0.0 nor [::] nor port 0"));
+        assert!(Allowed::Address.to_string().contains("not 0.0.0.0, [::] or port 0"));
     }
 }

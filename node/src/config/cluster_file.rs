@@ -67,14 +67,8 @@ impl ClusterFile {
     /// # Errors
     /// The first field that is wrong.
     pub fn parse(text: &str) -> Result<Self, ConfigError> {
-        let raw: RawFile = toml::from_str(text).map_err(|error| {
-            let line = error.span().map_or(0, |span| text[..span.start].matches('\n').count() + 1);
-            ConfigError::not_allowed(
-                format!("line {line}"),
-                "not as expected",
-                super::read::one_line_message(&error),
-            )
-        })?;
+        let raw: RawFile = toml::from_str(text)
+            .map_err(|error| ConfigError::Invalid(super::read::with_line_number(text, &error)))?;
         let cluster = u64::from_str_radix(&raw.cluster, 16).map_err(|_| {
             ConfigError::not_allowed("cluster", &raw.cluster, "16 hexadecimal digits, as a string")
         })?;
@@ -88,8 +82,7 @@ impl ClusterFile {
             members: raw.members.into_iter().map(RawMember::check).collect::<Result<_, _>>()?,
             buckets: raw.buckets.into_iter().map(RawBucket::check).collect::<Result<_, _>>()?,
         };
-        file.layout()
-            .map_err(|error| ConfigError::not_allowed("the layout", "impossible", error))?;
+        file.layout().map_err(|error| ConfigError::Invalid(format!("invalid layout: {error}")))?;
         Ok(file)
     }
 
@@ -294,9 +287,9 @@ impl RawBucket {
             w: self.w.unwrap_or(majorities.w),
             ..majorities
         };
-        bucket.check().map_err(|error| {
-            ConfigError::not_allowed(format!("bucket {}", self.name), "refused", error)
-        })?;
+        bucket
+            .check()
+            .map_err(|error| ConfigError::Invalid(format!("bucket {}: {error}", self.name)))?;
         Ok(bucket)
     }
 }
@@ -356,15 +349,15 @@ mod tests {
     #[test]
     fn invalid_field_error_names_value_and_allowed_values() {
         let cases = [
-            (("00ff000000000001", "xyz"), "cluster is xyz; allowed is 16 hexadecimal digits"),
-            (("1024", "1000"), "partitions is 1000; allowed is a power of two"),
-            (("\"na\"", "\"12\""), "id of a member is 12; allowed is n and 1 to 16 hexadecimal"),
-            ((":7403", ""), "address of n3 \"quoted\" is 127.0.0.1; allowed is host:port"),
-            (("\"register\"", "\"box\""), "kind of bucket last-write-wins is box; allowed is"),
+            (("00ff000000000001", "xyz"), "xyz for cluster: expected 16 hexadecimal digits"),
+            (("1024", "1000"), "1000 for partitions: expected a power of two"),
+            (("\"na\"", "\"12\""), "12 for id of a member: expected n and 1 to 16 hexadecimal"),
+            ((":7403", ""), "127.0.0.1 for address of n3 \"quoted\": expected host:port"),
+            (("\"register\"", "\"box\""), "box for kind of bucket last-write-wins: expected"),
             (("r = 2", "r = 4"), "r is 4; allowed is 1 to n"),
             (
                 ("\"node\"", "\"rack\""),
-                "spread of bucket last-write-wins is rack; allowed is node or zone",
+                "rack for spread of bucket last-write-wins: expected node or zone",
             ),
             (("zone =", "zoned ="), "zoned"),
             (("\"nffffffffffffffff\"", "\"na\""), "na is a member already"),

@@ -8,9 +8,11 @@ mod allowed;
 mod cluster_file;
 mod options;
 mod read;
+mod unit;
 
 use std::{fmt, path::PathBuf};
 
+use cartwheel_args::unknown_name;
 use cartwheel_protocol::{
     Config as CoreConfig,
     id::ClusterId,
@@ -23,6 +25,7 @@ pub use self::{
     cluster_file::{ClusterFile, member_line},
     options::{Audience, NodeConfig, NodeOption},
     read::Flags,
+    unit::Unit,
 };
 
 /// One read in this many asks all replicas, for read repair. The others ask R replicas, and the
@@ -41,17 +44,21 @@ pub enum ConfigError {
         reason: String,
     },
     /// An option that does not exist.
-    #[error("there is no option {name} (its value is {value}); allowed are {allowed}")]
+    #[error("unknown option '{name}'; {}", similar.map_or_else(
+        || "see `cartwheel serve --list-options`".to_owned(),
+        |similar| format!("did you mean '{similar}'?"),
+    ))]
     Unknown {
         /// Name that was given.
         name: String,
-        /// Value that was given.
-        value: String,
-        /// Names that exist.
-        allowed: String,
+        /// An existing option with a similar name.
+        similar: Option<&'static str>,
     },
+    /// Any other mistake, described in a sentence.
+    #[error("{0}")]
+    Invalid(String),
     /// A value that is not allowed.
-    #[error("{name} is {value}; allowed is {allowed}")]
+    #[error("invalid value {value} for {name}: expected {allowed}")]
     NotAllowed {
         /// Name of the option or field.
         name: String,
@@ -61,7 +68,7 @@ pub enum ConfigError {
         allowed: String,
     },
     /// A flag that is given twice and is no list.
-    #[error("{name} is given twice, the second time as {value}; allowed is once")]
+    #[error("{name} is given twice, the second time as {value}")]
     Twice {
         /// Name of the option.
         name: String,
@@ -69,7 +76,7 @@ pub enum ConfigError {
         value: String,
     },
     /// An option that is needed.
-    #[error("{name} is missing: {what}")]
+    #[error("--{name} is required: {what}")]
     Missing {
         /// Name of the option.
         name: &'static str,
@@ -102,7 +109,7 @@ impl NodeConfig {
         let Some(name) = &self.mutant else { return Ok(Rules::sound()) };
         let mutant = Mutant::named(name).ok_or_else(|| {
             let names: Vec<&str> = Mutant::ALL.iter().map(|mutant| mutant.name()).collect();
-            ConfigError::not_allowed("mutant", name, names.join(", "))
+            ConfigError::Invalid(unknown_name("mutant", name, &names))
         })?;
         Ok(Rules::with_mutant(Some(mutant))?)
     }
@@ -116,8 +123,8 @@ impl NodeConfig {
             return Ok(None);
         }
         let read = Tls::read(&self.tls);
-        let allowed = "a folder with tls.crt, tls.key and ca.crt; `cartwheel cert` makes one";
-        let refused = |error| ConfigError::not_allowed("tls", error, allowed);
+        let hint = "`cartwheel cert` creates a directory with tls.crt, tls.key and ca.crt";
+        let refused = |error| ConfigError::Invalid(format!("--tls: {error}; {hint}"));
         read.map(Some).map_err(refused)
     }
 

@@ -1,15 +1,19 @@
 //! A node's options: one row each, with its meaning, type, default and allowed values.
 //!
 //! The flags of `cartwheel serve`, the fields of its configuration file, `--list-options` and the
-//! checks of all values come from these rows. To add an option, add a row.
+//! checks of all values come from these rows. To add an option, add a row. A field whose name ends
+//! in a unit gives the option's name with `as`.
 
 use std::{net::SocketAddr, path::PathBuf, thread::available_parallelism};
 
 use cartwheel_protocol::{Config as CoreConfig, MAX_TREE_DEPTH, id::ClusterId, layout::Member};
 use serde::{Deserialize, Serialize};
 
-use super::allowed::Allowed::{
-    self, Address, Addresses, AnyNumber, Number, OneOf, SocketAddress, Switch, Text, TextOfUpTo,
+use super::{
+    Unit::{Mib, MibPerSecond, Millis, Percent, Seconds},
+    allowed::Allowed::{
+        self, Address, Addresses, Amount, Number, OneOf, SocketAddress, Switch, Text, TextOfUpTo,
+    },
 };
 use crate::engine::EngineKind;
 
@@ -22,6 +26,8 @@ pub struct NodeOption {
     pub meaning: &'static str,
     /// Values that the option may have.
     pub allowed: Allowed,
+    /// Heading under which the option is listed.
+    pub section: &'static str,
     /// Who sets the option.
     pub audience: Audience,
 }
@@ -38,145 +44,180 @@ pub enum Audience {
 /// Makes [`NodeConfig`], its defaults and [`NodeOption::ALL`] from the rows below. The doc comment
 /// of a row is the option's meaning.
 macro_rules! node_options {
-    ($($audience:ident {$(
+    ($($audience:ident $section:literal {$(
         $(#[doc = $meaning:literal])+
-        $name:ident: $type:ty = $default:expr, $allowed:expr;
+        $field:ident $(as $name:literal)?: $type:ty = $default:expr, $allowed:expr;
     )+})+) => {
-        /// Configuration of a node: a value for every option.
+        /// Configuration of a node: a value for every option. Use [`NodeConfig::from_table`] and
+        /// [`NodeConfig::to_table`] for the format of configuration files, which has units.
         #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
         #[serde(default, deny_unknown_fields)]
         pub struct NodeConfig {$($(
             $(#[doc = $meaning])+
             #[doc = concat!("\n\nDefault: `", stringify!($default), "`.")]
             #[doc = concat!("Allowed: `", stringify!($allowed), "`.")]
-            pub $name: $type,
+            $(#[serde(rename = $name)])?
+            pub $field: $type,
         )+)+}
 
         impl Default for NodeConfig {
             fn default() -> Self {
-                Self {$($($name: $default,)+)+}
+                Self {$($($field: $default,)+)+}
             }
         }
 
         impl NodeOption {
             /// All options, in the order in which they are listed.
             pub const ALL: &[Self] = &[$($(Self {
-                name: stringify!($name),
+                name: [$($name,)? stringify!($field)][0],
                 meaning: concat!($($meaning),+).trim_ascii(),
                 allowed: $allowed,
+                section: $section,
                 audience: Audience::$audience,
             },)+)+];
         }
     };
 }
 
+const MINUTE_MS: i64 = 60_000;
+const HOUR_MS: i64 = 60 * MINUTE_MS;
+const YEAR_S: i64 = 365 * 86_400;
+
 node_options! {
-    Operators {
-        /// Folder of the node's store.
+    Operators "Storage" {
+        /// Data directory.
         data: PathBuf = PathBuf::new(), Text;
-        /// Name of the node. A folder without a store gets one of this name; with a seed, so does
-        /// one whose store cannot be opened any more.
+        /// Name of the node. Required to create a store in an empty data directory, or to replace a
+        /// corrupt store automatically.
         name: Option<String> = None, Text;
-        /// Cluster file: the first layout's members, buckets and partitions. It has no effect once
-        /// the store has a view.
-        cluster: PathBuf = PathBuf::new(), Text;
-        /// Address of another node, from which a new store learns the layout; may be repeated, and
-        /// may be the same list at all nodes. A new store waits until a seed or a member that dials
-        /// it has a cluster, or until `cartwheel init` founds one.
-        seed: Vec<String> = Vec::new(), Addresses;
-        /// Become a member. A suspected member of the same name is replaced.
-        join: bool = false, Switch;
-        /// Zone in which the node joins.
-        zone: String = "z1".to_owned(), TextOfUpTo(64);
-        /// Weight with which the node joins: its share of the data relative to other members.
-        weight: u32 = 1, Number(1, Member::MAX_WEIGHT as i64);
-        /// Address on which peers and clients connect. With port 0 the system chooses a port.
-        listen: SocketAddr = SocketAddr::from(([127, 0, 0, 1], 7400)), SocketAddress;
-        /// Address under which others reach the node. By default the one in the layout or the
-        /// cluster file, else the one it listens on.
-        advertise: Option<String> = None, Address;
-        /// Folder with tls.crt, tls.key and ca.crt: all ports then speak TLS alone, and the HTTP
-        /// port asks for access keys.
-        tls: PathBuf = PathBuf::new(), Text;
-        /// Ask for access keys at the HTTP port without TLS too: behind a proxy that has it.
-        require_keys: bool = false, Switch;
-        /// Listen beyond loopback without TLS: whoever reaches the node may do everything.
-        insecure: bool = false, Switch;
-        /// Address of the HTTP port: DynamoDB's API, the console, /metrics and /health. By default
-        /// there is none.
-        http: Option<SocketAddr> = None, SocketAddress;
-        /// Number of shards: threads that share the partitions.
-        shards: u16 = half_the_cores(), Number(1, 64);
-        /// Storage engine: sled, fjall or memory. By default the store's own, and fjall for a new
-        /// one. With memory all data is gone when the process ends, and its store cannot serve
-        /// again.
+        /// Storage engine: fjall, sled or memory. Defaults to the engine of the existing store, or
+        /// fjall for a new one. A node that used memory cannot restart with the same store.
         engine: Option<EngineKind> = None, OneOf(&["sled", "fjall", "memory"]);
-        /// Memory for the whole node, in MiB: its caches and all that waits.
-        /// Clients' requests beyond it are refused as overloaded. By default an eighth of the
-        /// machine's or the container's, and at least 512.
-        memory_mib: u64 = share_of_memory_mib(), Number(64, 1 << 20);
-        /// Part of it for the caches of records and of the engine, in MiB. By default 45 %.
-        cache_mib: Option<u64> = None, Number(1, 1 << 20);
-        /// Free disk space below which clients' writes are refused, in MiB. By default 256, or an
-        /// eighth of a disk below 2 GiB.
-        free_space_reserve_mib: Option<u64> = None, Number(0, 1 << 30);
-        /// Interval of the node's own runs of reap rounds, in seconds; 0 for none.
-        reap_every_s: u32 = 0, Number(0, 31_536_000);
-        /// Age from which such a run forgets cancelled additions, in seconds. An addition that is
-        /// retried after that is refused.
-        reap_older_than_s: u32 = 86_400, Number(1, 315_360_000);
-        /// Rate limit of each kind of background transfer, in MiB a second.
-        move_mib_per_s: u32 = core().move_bytes_per_s >> 20, Number(1, 1_000_000);
     }
-    Experts {
-        /// Limit of open connections; one more is refused.
+    Operators "Cluster" {
+        /// Address of a node to discover the cluster from; may be repeated, and all nodes may use
+        /// the same list. A new node waits until it finds a cluster or `cartwheel init` bootstraps
+        /// one.
+        seed: Vec<String> = Vec::new(), Addresses;
+        /// Join the cluster automatically, replacing a suspected member of the same name.
+        join: bool = false, Switch;
+        /// Zone (rack or data centre) to join in.
+        zone: String = "z1".to_owned(), TextOfUpTo(64);
+        /// Share of the data to store, relative to the other members.
+        weight: u32 = 1, Number(1, Member::MAX_WEIGHT as i64);
+        /// Cluster file with the initial members, buckets and partition count, as an alternative to
+        /// seeds and `cartwheel init`. Later changes are made with `cartwheel member`.
+        cluster: PathBuf = PathBuf::new(), Text;
+    }
+    Operators "Network" {
+        /// Address for peers and clients. Port 0 picks a free port.
+        listen: SocketAddr = SocketAddr::from(([127, 0, 0, 1], 7400)), SocketAddress;
+        /// Address at which others reach this node. Defaults to its address in the layout or the
+        /// cluster file, or else the listen address.
+        advertise: Option<String> = None, Address;
+        /// Address for the DynamoDB API, the HTTP API, the console, /metrics and /health. Disabled
+        /// by default.
+        http: Option<SocketAddr> = None, SocketAddress;
+    }
+    Operators "Security" {
+        /// Directory with tls.crt, tls.key and ca.crt. All ports then require TLS, and the HTTP
+        /// port requires access keys.
+        tls: PathBuf = PathBuf::new(), Text;
+        /// Require access keys on the HTTP port even without TLS, for use behind a TLS proxy.
+        require_keys: bool = false, Switch;
+        /// Allow listening on non-loopback addresses without TLS. Anyone who can connect has full
+        /// access.
+        insecure: bool = false, Switch;
+    }
+    Operators "Resources" {
+        /// Number of replica threads, which divide the partitions among them. Defaults to half the
+        /// CPU cores, at most 8.
+        shards: u16 = half_the_cores(), Number(1, 64);
+        /// Memory budget for caches and queues; beyond it, requests are refused as overloaded.
+        /// Defaults to an eighth of the machine's or container's memory, at least 512MiB.
+        memory_mib as "memory": u64 = share_of_memory_mib(), Amount(Mib, 64, 1 << 20);
+        /// Part of the memory budget used for caches, at most half. Defaults to 45%.
+        cache_mib as "cache": Option<u64> = None, Amount(Mib, 1, 1 << 20);
+        /// Refuse client writes when free disk space falls below this. Defaults to 256MiB, or an
+        /// eighth of a disk smaller than 2GiB.
+        free_space_reserve_mib as "free_space_reserve": Option<u64> = None, Amount(Mib, 0, 1 << 30);
+        /// Rate limit for each kind of background transfer.
+        move_mib_per_s as "transfer_rate": u32 = core().move_bytes_per_s >> 20,
+            Amount(MibPerSecond, 1, 1 << 20);
+    }
+    Operators "Garbage collection" {
+        /// Interval of automatic garbage collection (see `cartwheel reap`); 0s disables it.
+        reap_every_s as "reap_every": u32 = 0, Amount(Seconds, 0, YEAR_S);
+        /// Minimum age of the removed cart items that automatic garbage collection drops. Retries
+        /// of older additions are then refused.
+        reap_older_than_s as "reap_older_than": u32 = 86_400, Amount(Seconds, 1, 10 * YEAR_S);
+    }
+    Experts "Tuning" {
+        /// Maximum number of open connections.
         connections: usize = 4_096, Number(1, 1_000_000);
-        /// Time that a clean shutdown waits for requests in flight, in milliseconds.
-        drain_ms: u32 = 2_000, Number(0, 600_000);
-        /// Number of threads that move bytes between the network and the shards.
+        /// How long a graceful shutdown waits for requests in flight.
+        drain_ms as "drain": u32 = 2_000, Amount(Millis, 0, 10 * MINUTE_MS);
+        /// Number of network I/O threads. Defaults to half the CPU cores, at most 8.
         io_threads: u16 = half_the_cores(), Number(1, 64);
-        /// Silence of an owner after which a fallback gets its copy, in milliseconds.
-        fallback_after_ms: u32 = core().fallback_after_ms, Number(1, 60_000);
-        /// Let fallbacks stand in for suspected or silent owners. Without them a write fails where
-        /// too few owners answer, and no hints are kept: for campaigns.
-        fallbacks: bool = core().fallbacks, Switch;
-        /// Number of entries to which a key's version vector is truncated when it is written, as in
-        /// the paper; by default all are kept. Values that were replaced may come back.
-        clock_entries: Option<usize> = core().clock_entries, Number(1, 1_000_000);
-        /// Longest timeout of a request, in milliseconds.
-        max_timeout_ms: u32 = core().max_timeout_ms, Number(1, 600_000);
-        /// Interval of gossip, in milliseconds.
-        gossip_every_ms: u32 = 1_000, Number(10, 60_000);
+        /// How long to wait for a primary replica before writing to a fallback replica.
+        fallback_after_ms as "fallback_after": u32 = core().fallback_after_ms,
+            Amount(Millis, 1, MINUTE_MS);
+        /// Maximum timeout that a request may ask for.
+        max_timeout_ms as "max_timeout": u32 = core().max_timeout_ms,
+            Amount(Millis, 1, 10 * MINUTE_MS);
+        /// Gossip interval.
+        gossip_every_ms as "gossip_every": u32 = 1_000, Amount(Millis, 10, MINUTE_MS);
         /// Number of gossip intervals without a heartbeat after which a node is suspected.
         suspect_after: u32 = 10, Number(2, 1_000);
-        /// Pause between two passes over the hints, in milliseconds.
-        handoff_every_ms: u32 = core().handoff_every_ms, Number(1, 3_600_000);
-        /// Pause between two batches of anti-entropy exchanges, in milliseconds; 0 for no
-        /// anti-entropy.
-        anti_entropy_every_ms: u32 = core().anti_entropy_every_ms, Number(0, 3_600_000);
-        /// Pause after every tree was compared with every other owner's, in milliseconds.
-        anti_entropy_rest_ms: u32 = core().anti_entropy_rest_ms, Number(1, 3_600_000);
-        /// Levels of a Merkle tree below its root; each node has 16 children.
+        /// Pause between passes of hinted handoff.
+        handoff_every_ms as "handoff_every": u32 = core().handoff_every_ms,
+            Amount(Millis, 1, HOUR_MS);
+        /// Pause between batches of anti-entropy exchanges; 0s disables anti-entropy.
+        anti_entropy_every_ms as "anti_entropy_every": u32 = core().anti_entropy_every_ms,
+            Amount(Millis, 0, HOUR_MS);
+        /// Pause after all Merkle trees have been compared with all other replicas.
+        anti_entropy_rest_ms as "anti_entropy_rest": u32 = core().anti_entropy_rest_ms,
+            Amount(Millis, 1, HOUR_MS);
+        /// Depth of the Merkle trees below the root, with a fan-out of 16.
         tree_depth: u8 = core().tree_depth, Number(0, MAX_TREE_DEPTH as i64);
-        /// Pause between rebuilding the trees of two partitions once all are complete, in
-        /// milliseconds; 0 for never.
-        tree_rescan_every_ms: u32 = core().tree_rescan_every_ms, Number(0, 3_600_000);
-        /// Speed below which background work is never slowed, in percent; with 100 it never yields.
-        background_least_percent: u32 = 10, Number(1, 100);
-        /// Limit of peers' messages queued for a shard; one more is dropped.
+        /// Pause between periodic rebuilds of one partition's Merkle trees; 0s disables them.
+        tree_rescan_every_ms as "tree_rescan_every": u32 = core().tree_rescan_every_ms,
+            Amount(Millis, 0, HOUR_MS);
+        /// Minimum speed of background work when it yields to client requests; 100% disables
+        /// throttling.
+        background_least_percent as "background_min_speed": u32 = 10, Amount(Percent, 1, 100);
+        /// Maximum number of peer messages queued for a shard; further messages are dropped.
         message_queue: usize = 65_536, Number(1, 1_000_000);
-        /// Folder of a diary that says which entries came into each record, which went, and why;
-        /// none by default: for campaigns.
-        diary: Option<PathBuf> = None, Text;
-        /// Offset of the node's wall clock, in milliseconds: for campaigns.
-        clock_offset_ms: i64 = 0, AnyNumber;
-        /// Kill the process when the one that started it ends (Linux only).
-        die_with_parent: bool = false, Switch;
-        /// Serve a store that lacks what other nodes remember of it, because it was put back to an
-        /// earlier state. What it had acknowledged since then may be lost. For one start.
+    }
+    Experts "Recovery" {
+        /// Serve a store that was rolled back to an earlier state, for one start. Writes that it
+        /// acknowledged after that state may be lost.
         accept_rollback: bool = false, Switch;
-        /// Rule of the protocol to break, in a build with mutants: the mutant's name.
+    }
+    Experts "Testing" {
+        /// Use sloppy quorums and hinted handoff. If false, a write fails when too few primary
+        /// replicas respond.
+        fallbacks: bool = core().fallbacks, Switch;
+        /// Truncate vector clocks to this many entries, as in the Dynamo paper. Overwritten values
+        /// may then reappear. By default clocks are not truncated.
+        clock_entries: Option<usize> = core().clock_entries, Number(1, 1_000_000);
+        /// Directory for a trace of every entry added to or removed from a record, with the reason.
+        key_trace: Option<PathBuf> = None, Text;
+        /// Offset added to the node's wall clock; may be negative.
+        clock_offset_ms as "clock_offset": i64 = 0,
+            Amount(Millis, -100_000 * YEAR_S, 100_000 * YEAR_S);
+        /// Exit when the parent process exits (Linux only).
+        die_with_parent: bool = false, Switch;
+        /// Name of a protocol rule to break on purpose (requires a build with mutants).
         mutant: Option<String> = None, Text;
+    }
+}
+
+impl NodeOption {
+    /// Whether the default is computed from the machine's cores or memory.
+    #[must_use]
+    pub fn default_depends_on_machine(&self) -> bool {
+        matches!(self.name, "shards" | "io_threads" | "memory")
     }
 }
 

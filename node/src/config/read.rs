@@ -1,10 +1,11 @@
 //! Reading a configuration: a TOML file, and over it the options of a command line.
 
-use std::{fmt, path::Path, sync::LazyLock};
+use std::{path::Path, sync::LazyLock};
 
+use cartwheel_args::{format_size, suggest};
 use toml::{Table, Value};
 
-use super::{ConfigError, NodeConfig, NodeOption};
+use super::{Allowed, ConfigError, NodeConfig, NodeOption, Unit};
 
 impl NodeConfig {
     /// Reads the options in `file`, if any, and replaces those that `flags` has too.
@@ -25,13 +26,24 @@ impl NodeConfig {
     ///
     /// # Errors
     /// The first option that does not exist or has a value that is not allowed.
-    pub fn from_table(table: Table) -> Result<Self, ConfigError> {
+    pub fn from_table(mut table: Table) -> Result<Self, ConfigError> {
         check_values(&table)?;
-        let config: Self = table.try_into().map_err(|error| {
-            ConfigError::not_allowed("the configuration", "invalid", one_line_message(&error))
-        })?;
+        convert_amounts(&mut table, |unit, value| Some(unit.parse(value.as_str()?)?.into()));
+        let config: Self =
+            table.try_into().map_err(|error| ConfigError::Invalid(one_line_message(&error)))?;
         config.check_together()?;
         Ok(config)
+    }
+
+    /// Returns the options as a configuration file has them.
+    ///
+    /// # Errors
+    /// A value that TOML cannot represent, such as a path that is not UTF-8.
+    pub fn to_table(&self) -> Result<Table, ConfigError> {
+        let mut table =
+            Table::try_from(self).map_err(|error| ConfigError::Invalid(error.to_string()))?;
+        convert_amounts(&mut table, |unit, value| Some(unit.format(value.as_integer()?).into()));
+        Ok(table)
     }
 
     /// Checks all values.
@@ -39,9 +51,7 @@ impl NodeConfig {
     /// # Errors
     /// The first value that is not allowed.
     pub fn check(&self) -> Result<(), ConfigError> {
-        let table = Table::try_from(self)
-            .map_err(|error| ConfigError::not_allowed("the configuration", "no TOML", error))?;
-        check_values(&table)?;
+        check_values(&self.to_table()?)?;
         self.check_together()
     }
 
@@ -50,15 +60,16 @@ impl NodeConfig {
         self.rules()?;
         self.certificate()?;
         if self.cache_mib() > self.memory_mib / 2 {
-            let allowed = format!("at most half of memory_mib, which is {}", self.memory_mib);
-            return Err(ConfigError::not_allowed("cache_mib", self.cache_mib(), allowed));
+            let size = |mib: u64| format_size(mib << 20);
+            let allowed = format!("at most half of memory, which is {}", size(self.memory_mib));
+            return Err(ConfigError::not_allowed("cache", size(self.cache_mib()), allowed));
         }
         let listens = [("listen", Some(self.listen)), ("http", self.http)];
         for (name, address) in listens {
             let is_exposed = address.is_some_and(|address| !address.ip().is_loopback());
             if is_exposed && self.tls.as_os_str().is_empty() && !self.insecure {
-                let allowed = "a loopback address, or any with --tls DIR (`cartwheel cert` makes \
-                               one), or with --insecure, which lets everybody do everything";
+                let allowed = "a loopback address, unless --tls DIR (see `cartwheel cert`) or \
+                               --insecure (no authentication or encryption) is given";
                 let address = address.map(|address| address.to_string()).unwrap_or_default();
                 return Err(ConfigError::not_allowed(name, address, allowed));
             }
@@ -73,9 +84,21 @@ impl NodeConfig {
 /// Checks that the options of a table exist and that their values are allowed.
 fn check_values(table: &Table) -> Result<(), ConfigError> {
     for (name, value) in table {
-        NodeOption::named(name, value)?.check(value)?;
+        NodeOption::named(name)?.check(value)?;
     }
     Ok(())
+}
+
+/// Converts the values of all options that have a unit, between text and numbers.
+fn convert_amounts(table: &mut Table, convert: impl Fn(Unit, &Value) -> Option<Value>) {
+    for option in NodeOption::ALL {
+        if let Allowed::Amount(unit, ..) = option.allowed
+            && let Some(value) = table.get_mut(option.name)
+            && let Some(converted) = convert(unit, value)
+        {
+            *value = converted;
+        }
+    }
 }
 
 impl NodeOption {
@@ -87,22 +110,19 @@ impl NodeOption {
         Err(ConfigError::not_allowed(self.name, value, self.allowed))
     }
 
-    /// Finds the option of a name. Its value is for the error.
-    fn named(name: &str, value: impl fmt::Display) -> Result<&'static Self, ConfigError> {
+    /// Finds an option by name.
+    fn named(name: &str) -> Result<&'static Self, ConfigError> {
         Self::ALL.iter().find(|option| option.name == name).ok_or_else(|| {
             let names: Vec<&str> = Self::ALL.iter().map(|option| option.name).collect();
-            let name = name.to_owned();
-            let value = value.to_string();
-            ConfigError::Unknown { name, value, allowed: names.join(", ") }
+            ConfigError::Unknown { name: name.to_owned(), similar: suggest(name, &names) }
         })
     }
 
     /// The default, as a configuration file has it; `None` where the option is unset by default.
     #[must_use]
     pub fn default_value(&self) -> Option<String> {
-        static DEFAULTS: LazyLock<Table> = LazyLock::new(|| {
-            Table::try_from(NodeConfig::default()).expect("the defaults are TOML")
-        });
+        static DEFAULTS: LazyLock<Table> =
+            LazyLock::new(|| NodeConfig::default().to_table().expect("the defaults are TOML"));
         let default = DEFAULTS.get(self.name)?;
         let is_empty =
             default.as_str() == Some("") || default.as_array().is_some_and(Vec::is_empty);
@@ -121,7 +141,7 @@ impl Flags {
     /// When the option does not exist, has a value that is not allowed, or is given twice.
     pub fn add(&mut self, name: &str, text: &str) -> Result<(), ConfigError> {
         let name = name.replace('-', "_");
-        let option = NodeOption::named(&name, text)?;
+        let option = NodeOption::named(&name)?;
         let mut value = option.allowed.parse(text);
         option.check(&value)?;
         if let Some(before) = self.0.get(&name) {
@@ -140,10 +160,16 @@ impl Flags {
 fn read_table(path: &Path) -> Result<Table, ConfigError> {
     let failed = |reason: String| ConfigError::File { path: path.to_owned(), reason };
     let text = std::fs::read_to_string(path).map_err(|error| failed(error.to_string()))?;
-    text.parse().map_err(|error: toml::de::Error| failed(error.to_string()))
+    text.parse().map_err(|error| failed(with_line_number(&text, &error)))
+}
+
+/// Describes a TOML error in one line, with its position in `text`.
+pub(super) fn with_line_number(text: &str, error: &toml::de::Error) -> String {
+    let line = error.span().map_or(0, |span| text[..span.start].matches('\n').count() + 1);
+    format!("line {line}: {}", one_line_message(error))
 }
 
 /// A message of the TOML library, in one line.
-pub(super) fn one_line_message(error: &toml::de::Error) -> String {
+fn one_line_message(error: &toml::de::Error) -> String {
     error.message().replace('\n', " ")
 }

@@ -16,21 +16,29 @@ fn refused(text: &str) -> String {
 #[test]
 fn invalid_value_error_names_option_and_allowed_values() {
     for (text, message) in [
-        ("shards = 0", "shards is 0; allowed is 1 to 64"),
-        ("shards = 70000", "shards is 70000; allowed is 1 to 64"),
-        ("shards = \"many\"", "shards is \"many\"; allowed is 1 to 64"),
-        ("tree_depth = -1", "tree_depth is -1; allowed is 0 to 3"),
-        ("drain_ms = 1.5", "drain_ms is 1.5; allowed is 0 to 600000"),
-        ("clock_offset_ms = \"x\"", "clock_offset_ms is \"x\"; allowed is a whole number"),
-        ("join = 1", "join is 1; allowed is true or false"),
-        ("data = 1", "data is 1; allowed is text"),
-        ("zone = \"\"", "zone is \"\"; allowed is text of 1 to 64 bytes"),
-        ("seed = \"a:1\"", "seed is \"a:1\"; allowed is a list of HOST:PORT that can be dialled"),
-        ("seed = [\"n1\"]", "seed is [\"n1\"]; allowed is a list of HOST:PORT that can be dialled"),
-        ("engine = \"paper\"", "engine is \"paper\"; allowed is sled or fjall or memory"),
+        ("shards = 0", "invalid value 0 for shards: expected 1 to 64"),
+        ("shards = 70000", "invalid value 70000 for shards: expected 1 to 64"),
+        ("shards = \"many\"", "invalid value \"many\" for shards: expected 1 to 64"),
+        ("tree_depth = -1", "invalid value -1 for tree_depth: expected 0 to 3"),
+        ("join = 1", "invalid value 1 for join: expected true or false"),
+        ("data = 1", "invalid value 1 for data: expected text"),
+        ("zone = \"\"", "invalid value \"\" for zone: expected text of 1 to 64 bytes"),
+        (
+            "seed = \"a:1\"",
+            "invalid value \"a:1\" for seed: expected a list of HOST:PORT addresses",
+        ),
+        (
+            "seed = [\"n1\"]",
+            "invalid value [\"n1\"] for seed: expected a list of HOST:PORT addresses",
+        ),
+        (
+            "engine = \"paper\"",
+            "invalid value \"paper\" for engine: expected sled or fjall or memory",
+        ),
         (
             "listen = \"nowhere\"",
-            "listen is \"nowhere\"; allowed is an IP address and a port, such as 127.0.0.1:7400",
+            "invalid value \"nowhere\" for listen: expected an IP address and a port, such as \
+             127.0.0.1:7400",
         ),
     ] {
         assert_eq!(refused(text), message);
@@ -38,9 +46,45 @@ fn invalid_value_error_names_option_and_allowed_values() {
 }
 
 #[test]
-fn an_unknown_option_is_named_with_its_value_and_the_known_ones() {
-    let message = refused("sharts = 3");
-    assert!(message.starts_with("there is no option sharts (its value is 3); allowed are data, "));
+fn unknown_option_gets_a_suggestion() {
+    assert_eq!(refused("sharts = 3"), "unknown option 'sharts'; did you mean 'shards'?");
+    assert_eq!(refused("memory_mib = 3"), "unknown option 'memory_mib'; did you mean 'memory'?");
+    assert!(refused("colour = 3").contains("--list-options"));
+}
+
+#[test]
+fn durations_and_sizes_are_converted_to_the_unit_of_their_field() {
+    let text = r#"
+        drain = "2m"
+        reap_every = "12h"
+        memory = "2GiB"
+        transfer_rate = "8MiB/s"
+        background_min_speed = "25%"
+    "#;
+    let expected = NodeConfig {
+        drain_ms: 120_000,
+        reap_every_s: 43_200,
+        memory_mib: 2_048,
+        move_mib_per_s: 8,
+        background_least_percent: 25,
+        ..NodeConfig::default()
+    };
+    assert_eq!(parse(text).ok(), Some(expected));
+}
+
+#[test]
+fn bare_numbers_and_inexact_amounts_are_refused_with_an_example() {
+    for (text, expected) in [
+        ("drain = 500", "a duration from 0s to 10m, such as 500ms"),
+        ("drain = \"0\"", "such as 500ms"),
+        ("drain = \"-1s\"", "from 0s to 10m"),
+        ("drain = \"11m\"", "from 0s to 10m"),
+        ("reap_every = \"1500ms\"", "in whole seconds"),
+        ("memory = 512", "a size from 64MiB to 1TiB in whole MiB, such as 512MiB"),
+    ] {
+        let message = refused(text);
+        assert!(message.contains(expected), "{text}: {message}");
+    }
 }
 
 #[test]
@@ -52,7 +96,7 @@ fn every_row_allows_its_own_default() {
         option.expect("there is such an option").default_value()
     };
     assert_eq!(default("listen").as_deref(), Some("127.0.0.1:7400"));
-    assert_eq!(default("reap_older_than_s").as_deref(), Some("86400"));
+    assert_eq!(default("reap_older_than").as_deref(), Some("1d"));
     for unset in ["data", "seed", "http", "mutant"] {
         assert_eq!(default(unset), None, "{unset}");
     }
@@ -67,7 +111,7 @@ fn every_value_is_written_and_read_back() {
         clock_offset_ms: -40,
         ..NodeConfig::default()
     };
-    let text = toml::to_string(&config).expect("a configuration is TOML");
+    let text = config.to_table().expect("a configuration is TOML").to_string();
     assert_eq!(parse(&text).ok(), Some(config));
     for kind in [EngineKind::Sled, EngineKind::Fjall, EngineKind::Memory] {
         let config = parse(&format!("engine = \"{kind}\"")).expect("it is allowed");
@@ -79,7 +123,7 @@ fn every_value_is_written_and_read_back() {
 fn flags_replace_the_options_of_the_file() {
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("node.toml");
-    std::fs::write(&file, "shards = 3\ndrain_ms = 7\n").expect("a file");
+    std::fs::write(&file, "shards = 3\ndrain = \"7ms\"\n").expect("a file");
     let mut flags = Flags::default();
     flags.add("shards", "5").expect("it is allowed");
     let config = NodeConfig::from_layers(Some(&file), flags).expect("both are in order");
@@ -91,7 +135,7 @@ fn flags_are_read_by_the_kind_of_their_option() {
     let mut flags = Flags::default();
     for (name, text) in [
         ("name", "12"),
-        ("clock-offset-ms", "-5"),
+        ("clock-offset", "-5ms"),
         ("fallbacks", "off"),
         ("seed", "a:1"),
         ("seed", "b:2"),
@@ -104,9 +148,9 @@ fn flags_are_read_by_the_kind_of_their_option() {
     assert!(config.join && !config.fallbacks);
     assert_eq!(config.seed, ["a:1", "b:2"]);
     for (name, text, message) in [
-        ("name", "n1", "name is given twice, the second time as n1; allowed is once"),
-        ("shards", "many", "shards is \"many\"; allowed is 1 to 64"),
-        ("sharts", "3", "there is no option sharts (its value is 3); allowed are data, "),
+        ("name", "n1", "name is given twice, the second time as n1"),
+        ("shards", "many", "invalid value \"many\" for shards: expected 1 to 64"),
+        ("sharts", "3", "unknown option 'sharts'"),
     ] {
         let error = flags.add(name, text).expect_err("it is refused").to_string();
         assert!(error.starts_with(message), "{error}");

@@ -12,7 +12,7 @@ pub const SEAL_BYTES: usize = size_of::<u64>();
 
 /// Error of a value that was not sealed like this under this key.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
-#[error("the stored value is damaged: its checksum does not fit")]
+#[error("the stored value is damaged: checksum mismatch")]
 pub struct Damaged;
 
 /// Seals `value`, to be stored under `key`: appends its checksum.

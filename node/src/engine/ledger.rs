@@ -39,16 +39,16 @@ impl Ledger {
         let cannot_open = |reason| EngineError::CannotOpen { path: path.to_owned(), reason };
         let unknown = |is: &str| {
             cannot_open(format!(
-                "the file that tells how many commits were durable is {is}, so nobody can tell \
-                 whether its log is whole"
+                "the file with the number of durable commits is {is}, so the log cannot be \
+                 verified"
             ))
         };
         let ledger = Self::open(path)?.ok_or_else(|| unknown("gone"))?;
         let noted = ledger.noted()?.ok_or_else(|| unknown("damaged"))?;
         if commits < noted {
             return Err(cannot_open(format!(
-                "its log ends with commit {commits} and commit {noted} was durable: what came \
-                 after is damaged or gone"
+                "its log ends at commit {commits}, but commit {noted} was durable: the rest is \
+                 corrupt or missing"
             )));
         }
         Ok(ledger)

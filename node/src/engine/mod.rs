@@ -241,7 +241,7 @@ pub enum EngineError {
     #[error("the store is damaged: {0}")]
     Damaged(String),
     /// A value is sound and has a format that this build does not know.
-    #[error("{0}; a later build wrote it, and only such a one can read it")]
+    #[error("{0}; it was written by a newer version, which is needed to read it")]
     Newer(String),
     /// Error of the operating system.
     #[error("the store's disk failed: {0}")]

@@ -129,7 +129,7 @@ pub(crate) async fn watch_cache(engine: Arc<dyn Engine>, cache_mib: u64) {
         if let Ok(Ok(bytes)) = tokio::task::spawn_blocking(move || engine.size_bytes()).await
             && bytes >> 20 > ON_DISK_PER_CACHED * cache_mib
         {
-            let why = "the store has outgrown its cache; with more --memory-mib reads are faster";
+            let why = "the store has outgrown its cache; a larger --memory makes reads faster";
             return tracing::warn!(store_mib = bytes >> 20, cache_mib, "{why}");
         }
     }

@@ -324,6 +324,7 @@ impl Starting {
             space: space.clone(),
             throttle: throttle.clone(),
             mutant: core.rules.broken(),
+            seeds: config.seed.clone(),
             router: router.clone(),
             snapshot: snapshot_now,
             control: control.clone(),

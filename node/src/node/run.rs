@@ -56,9 +56,9 @@ pub fn run(config: NodeConfig, routes: Option<Routes>) -> Result<ExitReason, Nod
             .enable_all()
             .build(),
     };
-    let runtime = runtime.map_err(system("no threads for the network"))?;
+    let runtime = runtime.map_err(system("cannot start the network threads"))?;
     let ended = runtime.block_on(async {
-        let failed = system("no handler for signals");
+        let failed = system("cannot install signal handlers");
         let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
         let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
         let starting = start(config, routes);
@@ -74,7 +74,7 @@ pub fn run(config: NodeConfig, routes: Option<Routes>) -> Result<ExitReason, Nod
         };
         tracing::info!(
             signal,
-            "shutting down; a signal from now on ends the node at once, but for the next second"
+            "shutting down; after one second, another signal stops the node immediately"
         );
         let drained = tokio::select! {
             drained = node.shutdown() => drained?,
@@ -94,7 +94,7 @@ async fn start(config: NodeConfig, routes: Option<Routes>) -> Result<Node, NodeE
     match Node::start(config.clone(), options()).await {
         Err(behind @ NodeError::Behind { .. }) if can_auto_replace(&config) => {
             let old = store_id(&config.data)?;
-            tracing::warn!(%behind, "may a new node take the place of this one?");
+            tracing::warn!(%behind, "asking the cluster whether this node can be replaced");
             let Some(cluster) = served_cluster(&config.data)? else { return Err(behind) };
             await_successor(&config, cluster, &old).await?;
             set_aside(&config.data, &behind)?;

@@ -54,6 +54,7 @@ pub(crate) struct NodeHandle {
     pub(crate) space: Arc<Space>,
     pub(crate) throttle: Arc<Throttle>,
     pub(crate) mutant: Option<Mutant>,
+    pub(crate) seeds: Vec<String>,
     pub(crate) router: Arc<Router>,
     pub(crate) snapshot: watch::Receiver<Snapshot>,
     pub(crate) control: ControlInbox,
@@ -282,6 +283,7 @@ impl NodeService for NodeHandle {
             suspected: ids(&self.snapshot.borrow().suspected),
             connected: ids(&self.peers.connected()),
             counts: self.counts(),
+            seeds: self.seeds.clone(),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Key trace (the `--diary` option): logs which entries were added to or removed from each record,
+//! Key trace (`--key-trace`): logs which entries were added to or removed from each record,
 //! when, and by which input.
 //!
 //! Campaigns use it to explain what happened to a cart addition. Each line describes one entry, in

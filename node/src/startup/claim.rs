@@ -194,9 +194,9 @@ impl Claimant {
 fn wait_reason(identity: &Identity, other: &Sighting) -> String {
     let Identity { node, address, .. } = identity;
     format!(
-        "{other} runs as node {node} too: this process, at {address}, waits until that one has \
-         ended, and serves nothing. If both are to run, one has a copy of the other's store: stop \
-         it, and start it with a new folder"
+        "{other} is also running as node {node}; this process, at {address}, will not serve until \
+         that one stops. If one store is a copy of the other, stop that node and restart it with \
+         an empty data directory"
     )
 }
 

@@ -77,7 +77,7 @@ pub(crate) async fn prepare(
     let (mut config, file, id, served) = read_disk(move || {
         config.check()?;
         if config.data.as_os_str().is_empty() {
-            let what = "the folder of a formatted store";
+            let what = "the node's data directory";
             return Err(ConfigError::Missing { name: "data", what }.into());
         }
         let id = find_store(&config)?;
@@ -128,7 +128,7 @@ async fn open_store(
     let open = move || Ok(open_checked(&data, binding, cache_mib)?);
     match read_disk(open.clone()).await {
         Err(NodeError::Store(StoreError::Unusable { why, .. })) if can_auto_replace(config) => {
-            tracing::warn!(%why, "the store cannot serve again; may a new node take its place?");
+            tracing::warn!(%why, "the store is unusable; asking to replace this node");
             await_successor(config, binding.cluster, id).await?;
             let data = config.data.clone();
             read_disk(move || Ok(set_aside(&data, &why)?)).await?;
@@ -155,7 +155,7 @@ fn find_store(config: &NodeConfig) -> Result<StoreId, NodeError> {
     match (store_id(&config.data), &config.name) {
         (Err(StoreError::NotFormatted { .. }), Some(name)) => {
             let store = format_store(&config.data, name)?;
-            tracing::info!(node = %store.id, name, "a new store was made");
+            tracing::info!(node = %store.id, name, "created a new store");
             Ok(store)
         }
         (found, _) => Ok(found?),
@@ -216,7 +216,7 @@ fn own_address(config: &NodeConfig, listens: SocketAddr) -> Result<Arc<str>, Nod
         return Ok(address.as_str().into());
     }
     if listens.ip().is_unspecified() {
-        let what = "the address under which others reach this node, since it listens on all";
+        let what = "the node listens on all interfaces, so its own address is unknown";
         return Err(ConfigError::Missing { name: "advertise", what }.into());
     }
     Ok(listens.to_string().into())
@@ -270,8 +270,8 @@ impl Prepared {
         {
             let address = &member.address;
             if has_moved {
-                let why = "the node listens elsewhere than before, and tells others its old \
-                           address; if that is wrong, say --advertise HOST:PORT";
+                let why = "the listen address has changed, but the old one is still advertised; \
+                           use --advertise HOST:PORT to change it";
                 tracing::warn!(%listens, %address, "{why}");
             }
             return Ok(address.clone());

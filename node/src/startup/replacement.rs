@@ -99,7 +99,7 @@ impl Replacement<'_> {
         let staged = staged.map_err(|error| error.to_string())?;
         staged.map_err(|refused| refused.to_string())?;
         self.changes = changes;
-        Err("the replacement is staged, and not decreed yet".to_owned())
+        Err("the replacement is staged but not decided yet".to_owned())
     }
 
     /// The changes that give the new node the place of the old one, which is where this process is:
@@ -129,7 +129,7 @@ impl Replacement<'_> {
         let all = listed().count();
         let living = listed().filter(|row| !row.is_suspected).count();
         if 2 * living <= all {
-            return Err(format!("{living} of {all} members live, and a majority must decide"));
+            return Err(format!("{living} of {all} members are up, and a majority is required"));
         }
         let row = listed().find(|row| row.node == self.old.0 && row.is_suspected);
         let row = row.ok_or("the node is not suspected yet")?;
@@ -184,6 +184,6 @@ mod tests {
         let asked = |suspected: &[u64]| replacement.seat(&members(suspected)).map(|seat| seat.zone);
         assert_eq!(asked(&[1, 2]), Ok("z1".to_owned()));
         assert!(asked(&[2]).expect_err("it seems to live").contains("not suspected yet"));
-        assert!(asked(&[1, 2, 3]).expect_err("no majority").contains("2 of 5 members live"));
+        assert!(asked(&[1, 2, 3]).expect_err("no majority").contains("2 of 5 members are up"));
     }
 }

@@ -64,9 +64,8 @@ pub(crate) fn read_identity(data: &Path) -> Result<(StoreId, Option<Binding>), S
     if identity.checksum.as_ref() != Some(&computed) {
         let stored = identity.checksum.as_deref().unwrap_or("missing");
         return Err(bad(format!(
-            "its checksum is {stored} and that of its content {computed}: it is damaged or was \
-             edited, and under another id the node would deny what it acknowledged; restore the \
-             file, or format a new store, which is a new node"
+            "checksum mismatch (stored {stored}, computed {computed}): the file is corrupt or was \
+             edited; restore it, or format a new store, which is a new node"
         )));
     }
     if identity.format != FORMAT {
@@ -74,24 +73,24 @@ pub(crate) fn read_identity(data: &Path) -> Result<(StoreId, Option<Binding>), S
         return Err(StoreError::OtherFormat { path: data.to_owned(), found });
     }
     let id = parse_node_id(&identity.id).ok_or_else(|| {
-        bad(format!("id is {}; allowed is n and 1 to 16 hexadecimal digits", identity.id))
+        bad(format!("invalid id {}: expected n and 1 to 16 hexadecimal digits", identity.id))
     })?;
     let served = match (&identity.cluster, &identity.layout, identity.engine) {
         (None, None, None) => None,
         (Some(cluster), layout, Some(engine)) => {
             let cluster = u64::from_str_radix(cluster, 16).map_err(|_| {
-                bad(format!("cluster is {cluster}; allowed are 16 hexadecimal digits"))
+                bad(format!("invalid cluster {cluster}: expected 16 hexadecimal digits"))
             })?;
             let layout = layout.as_ref().map(|layout| {
                 u128::from_str_radix(layout, 16).map(LayoutHash).map_err(|_| {
-                    bad(format!("layout is {layout}; allowed are 32 hexadecimal digits"))
+                    bad(format!("invalid layout {layout}: expected 32 hexadecimal digits"))
                 })
             });
             let layout = layout.transpose()?;
             Some(Binding { cluster: ClusterId(cluster), layout, engine })
         }
         (_, _, _) => {
-            return Err(bad("cluster and engine come together or not at all".to_owned()));
+            return Err(bad("cluster and engine must both be present or both absent".to_owned()));
         }
     };
     Ok((StoreId { id, name: identity.name }, served))

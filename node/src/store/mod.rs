@@ -68,7 +68,7 @@ pub struct StoreId {
 pub enum StoreError {
     /// The directory holds no store.
     #[error(
-        "{} is not a store; make one with `cartwheel format --data {} --name NAME`",
+        "{} is not a store; pass --name to create one, or use `cartwheel format --data {}`",
         path.display(), path.display()
     )]
     NotFormatted {
@@ -84,7 +84,7 @@ pub enum StoreError {
         found: String,
     },
     /// The name for a new store is not allowed.
-    #[error("the name is {0:?}; allowed are 1 to 64 of a-z, A-Z, 0-9, . - and _")]
+    #[error("invalid node name {0:?}: expected 1 to 64 of a-z, A-Z, 0-9, ., - and _")]
     Name(String),
     /// The store belongs to another cluster.
     #[error("the store in {} belongs to cluster {stored}, not to {asked}", path.display())]
@@ -98,10 +98,9 @@ pub enum StoreError {
     },
     /// The cluster file describes another first layout than the store's.
     #[error(
-        "the store in {} began with layout {stored}, and the cluster file describes layout \
-         {asked}: the file was edited (members, addresses, buckets or partitions), which changes \
-         nothing in a cluster that runs; restore the file or leave it out, and use `cartwheel \
-         member` and `cartwheel bucket`",
+        "the store in {} was created with layout {stored}, but the cluster file describes layout \
+         {asked}: the file was edited. Restore or omit the file, and change a running cluster \
+         with `cartwheel member` and `cartwheel bucket`",
         path.display()
     )]
     OtherLayout {
@@ -114,8 +113,8 @@ pub enum StoreError {
     },
     /// The store belongs to another engine.
     #[error(
-        "the store in {} is kept by the engine {stored}, not by {asked}; give --engine {stored}, \
-         or replace the node to change its engine",
+        "the store in {} uses the engine {stored}, not {asked}; use --engine {stored}, or replace \
+         the node to change its engine",
         path.display()
     )]
     OtherEngine {
@@ -139,7 +138,7 @@ pub enum StoreError {
     },
     /// The store has served, and its records are gone.
     #[error(
-        "the store in {} has served and its folder {} is gone",
+        "the store in {} has been used, but its directory {} is missing",
         path.display(), records.display()
     )]
     Lost {
@@ -150,9 +149,9 @@ pub enum StoreError {
     },
     /// The store has served, and cannot serve any more.
     #[error(
-        "{why}; under its old id the node would deny what it acknowledged (rule W1). Started with \
-         --name, --seed and --join it sets the folder {} aside by itself and takes its old place \
-         as a new node; or move the folder away and format a new store",
+        "{why}; keeping its old id would lose acknowledged writes (rule W1). Start with --name, \
+         --seed and --join to quarantine {} and rejoin as a new node, or move the directory away \
+         and format a new store",
         path.display()
     )]
     Unusable {
@@ -163,9 +162,9 @@ pub enum StoreError {
     },
     /// The store has served with the memory engine.
     #[error(
-        "the store in {} has served with the engine memory, and its records went with that \
-         process: under its old id it would deny what it acknowledged (rule W1); remove the folder \
-         and format it again, which makes a new node",
+        "the store in {} used the memory engine, so its data is gone and keeping its old id would \
+         lose acknowledged writes (rule W1); remove the directory and format it again, which \
+         creates a new node",
         path.display()
     )]
     Forgotten {

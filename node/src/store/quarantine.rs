@@ -88,7 +88,7 @@ pub(crate) fn set_aside(data: &Path, why: &dyn fmt::Display) -> Result<(), Store
     let new = format_store_of(data, StoreId { id: new, name: old.name })?;
     tracing::warn!(
         %why, old = %old.id, new = %new.id, name = new.name, aside = %aside.display(),
-        "the store cannot serve again: it was set aside, and this is a new node under the old name"
+        "the store is unusable and was quarantined; starting as a new node with the same name"
     );
     Ok(())
 }
@@ -271,7 +271,7 @@ mod tests {
         store.engine.commit(batch).expect("it is written");
         drop(store);
         let message = reopen(&data, HOME).err().expect("it is refused").to_string();
-        assert!(message.contains("format 255; a later build wrote it"), "{message}");
+        assert!(message.contains("format 255; it was written by a newer"), "{message}");
         assert!(data.join("sled").join("db").exists(), "it is left where it was");
     }
 

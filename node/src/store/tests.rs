@@ -119,7 +119,7 @@ fn a_store_that_has_served_and_lost_its_records_is_refused() {
     drop(on_disk().expect("a first run"));
     drop(on_disk().expect("a second run"));
     let message = refused(open(dir.path(), Binding { engine: EngineKind::Memory, ..HOME }));
-    assert!(message.contains("engine sled, not by memory"), "{message}");
+    assert!(message.contains("engine sled, not memory"), "{message}");
     fs::remove_dir_all(dir.path().join("sled")).expect("its records go");
     let error = on_disk().err().expect("it is refused");
     assert!(matches!(error, StoreError::Lost { .. }), "{error}");

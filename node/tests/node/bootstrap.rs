@@ -124,7 +124,7 @@ async fn five_nodes_wait_until_one_is_bootstrapped() {
     assert!(nodes.iter().all(|node| node.status().cluster == cluster));
     for number in [3, 0] {
         let why = refused(template.bootstrap(number).await);
-        assert!(why.contains("already; nothing was founded"), "{why}");
+        assert!(why.contains("already belongs to cluster"), "{why}");
     }
 }
 

@@ -120,7 +120,7 @@ pub struct Welcome {
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum Refused {
     /// The dialler belongs to another cluster.
-    #[error("this node is of cluster {ours}, the dialler of {theirs}")]
+    #[error("the node belongs to cluster {ours}, the caller to {theirs}")]
     WrongCluster {
         /// The cluster of the refusing node.
         ours: ClusterId,
@@ -129,7 +129,7 @@ pub enum Refused {
     },
     /// The two nodes' cluster files describe different initial layouts.
     #[error(
-        "this node's first layout is {ours}, the dialler's {}: their cluster files differ",
+        "the node's first layout is {ours}, the caller's {}: their cluster files differ",
         theirs.map_or_else(|| "none".to_owned(), |layout| layout.to_string())
     )]
     OtherLayout {
@@ -142,7 +142,7 @@ pub enum Refused {
     #[error(transparent)]
     Formats(#[from] DisjointFormats),
     /// The node's connection limit is reached.
-    #[error("the node has as many connections as it takes: {0}")]
+    #[error("the node is at its limit of {0} connections")]
     TooManyConnections(u32),
     /// The node does not belong to a cluster yet.
     #[error("{why}")]
@@ -155,7 +155,7 @@ pub enum Refused {
         why: String,
     },
     /// The node cannot bootstrap a cluster, because it already belongs to one.
-    #[error("node {node} is of cluster {cluster} already; nothing was founded")]
+    #[error("node {node} already belongs to cluster {cluster}; nothing was changed")]
     HasCluster {
         /// Its cluster.
         cluster: ClusterId,
@@ -164,16 +164,16 @@ pub enum Refused {
     },
     /// The dialler's store was rolled back or cloned: it lacks writes that another run of that node
     /// made durable (rule I3).
-    #[error("the store is behind what is known of it: {0}")]
+    #[error("the store is behind what other nodes have seen: {0}")]
     Behind(Sighting),
     /// The node is starting and does not serve yet.
-    #[error("node {0} does not serve yet")]
+    #[error("node {0} is still starting")]
     NotServing(NodeId),
     /// The node requires TLS, and the dialler connected without it.
-    #[error("the node takes connections with TLS alone: name a folder with certificates")]
+    #[error("the node requires TLS, so a certificate directory must be given")]
     NeedsTls,
     /// The dialler's certificate lacks the named role.
-    #[error("that needs a certificate for {0}")]
+    #[error("this requires a certificate for {0}")]
     Forbidden(String),
 }
 
@@ -181,23 +181,23 @@ pub enum Refused {
 #[derive(Debug, thiserror::Error)]
 pub enum HandshakeError {
     /// An I/O error occurred.
-    #[error("the connection broke in the handshake: {0}")]
+    #[error("connection lost during the handshake: {0}")]
     Io(#[from] io::Error),
     /// The other side did not send its frame in time.
     #[error("no handshake within {0:?}")]
     Timeout(Duration),
     /// The other side sent an invalid frame.
-    #[error("not a handshake of ours: {0}")]
+    #[error("invalid handshake: {0}")]
     Malformed(&'static str),
     /// The other side refused the connection.
     #[error("refused: {0}")]
     Refused(#[from] Refused),
     /// The node that answered is in an older run than the latest one known, so it may be a stale
     /// clone.
-    #[error("an older run of {0} answers there")]
+    #[error("an older incarnation of {0} has that address")]
     OlderRun(NodeId),
     /// The node at the address is not the one that the layout lists there.
-    #[error("node {found} answers where {expected} should be")]
+    #[error("expected node {expected}, found {found}")]
     WrongNode {
         /// The node that was dialled.
         expected: NodeId,

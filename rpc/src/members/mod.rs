@@ -12,7 +12,7 @@ mod preview;
 mod progress;
 mod staged;
 
-use std::fmt;
+use std::{cmp::Ordering, fmt};
 
 use cartwheel_protocol::{id::NodeId, layout::Layout};
 use serde::{Deserialize, Serialize};
@@ -195,7 +195,7 @@ impl Members {
     pub fn draining_text(&self, node: u64) -> String {
         let name = self.name_of(node);
         let Some(row) = self.row(node).filter(|row| row.is_suspected) else {
-            return format!("{name} drains");
+            return format!("{name} is draining");
         };
         let has_its_place = |other: &RowSeen| {
             self.lists(other.node) && (&other.name, &other.address) == (&row.name, &row.address)
@@ -203,13 +203,12 @@ impl Members {
         let id = NodeId(node);
         if self.rows.iter().any(has_its_place) {
             return format!(
-                "the former {name} ({id}) is away, and is forgotten when the new one has compared \
-                 its copies with all other owners; to do so now, type `cartwheel member forget \
-                 {name}`"
+                "the former {name} ({id}) is down, and will be forgotten once its replacement has \
+                 completed anti-entropy; to forget it now, run `cartwheel member forget {name}`"
             );
         }
         format!(
-            "{name} ({id}) drains and is away: start it again, or if its disk is lost, type \
+            "{name} ({id}) is draining but down; restart it or, if its disk is lost, run \
              `cartwheel member forget {name}`"
         )
     }
@@ -228,6 +227,14 @@ impl Members {
     pub fn drains(&self, node: u64) -> bool {
         self.view.as_ref().is_some_and(|view| view.draining.contains(&node))
     }
+}
+
+/// Orders node names alphabetically, and by the number at their end: n2 comes before n10.
+pub fn name_order(a: &str, b: &str) -> Ordering {
+    fn key(name: &str) -> (&str, usize, &str) {
+        (name.trim_end_matches(|c: char| c.is_ascii_digit()), name.len(), name)
+    }
+    key(a).cmp(&key(b))
 }
 
 impl RowSeen {
@@ -267,5 +274,17 @@ impl fmt::Display for Standing {
             Self::Draining => "draining",
             Self::Removed => "removed",
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_ordered_by_their_trailing_number() {
+        let mut names = ["n10", "west-1", "n2", "east-1", "n1"];
+        names.sort_by(|a, b| name_order(a, b));
+        assert_eq!(names, ["east-1", "n1", "n2", "n10", "west-1"]);
     }
 }

@@ -148,22 +148,22 @@ fn withdraws(change: &StagedChange) -> Option<u128> {
 impl fmt::Display for Progress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Unknown => f.write_str("not known there"),
+            Self::Unknown => f.write_str("unknown to this node"),
             Self::Staged(why) => write!(f, "staged: {why}"),
             Self::UnderWay { next, caught_up, must } => {
                 write!(f, "changing to layout {next}: {caught_up} of {must} nodes have caught up")
             }
             Self::Settled { next } => {
-                write!(f, "settled; whether it was carried out shows with layout {next}")
+                write!(f, "decided; waiting for layout {next}")
             }
             Self::Draining => {
-                f.write_str("the layout is in force, and the node hands off its records")
+                f.write_str("the new layout is active, and the node is handing off its data")
             }
             Self::Done { layout } => write!(f, "done: layout {layout}"),
             Self::GivenUp { layout } => write!(
                 f,
-                "not carried out: layout {layout} does not show it; it was withdrawn, given up by \
-                 an amended change, or undone by a later one"
+                "not applied in layout {layout}: the change was withdrawn, amended or undone by a \
+                 later one"
             ),
         }
     }

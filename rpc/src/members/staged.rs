@@ -78,10 +78,10 @@ pub struct NewChange {
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize, thiserror::Error)]
 pub enum StageError {
     /// The node has not received a layout yet. Retry at another node.
-    #[error("the node has no view yet: it waits for its seeds")]
+    #[error("the node has no layout yet; it is waiting for its seeds")]
     NoView,
     /// The node has been removed from the cluster. Retry at another node.
-    #[error("the node was removed from the cluster: ask another")]
+    #[error("the node was removed from the cluster; use another node")]
     Removed,
     /// A change has an invalid field.
     #[error("{0}")]
@@ -95,13 +95,13 @@ pub enum StageError {
         preview: Box<ChangePreview>,
     },
     /// The limit of staged changes is reached; the value is their number.
-    #[error("{0} changes are staged already, and no more are taken")]
+    #[error("the limit of {0} staged changes is reached")]
     Full(u32),
     /// The node is shutting down or temporarily unresponsive. Retry later or at another node.
-    #[error("the node does not take it now; ask again or ask another")]
+    #[error("the node is busy; retry or use another node")]
     Busy,
     /// The call requires an admin certificate.
-    #[error("that needs a certificate for admin.cartwheel.internal")]
+    #[error("this requires a certificate for admin.cartwheel.internal")]
     Forbidden,
 }
 
@@ -164,7 +164,7 @@ impl StagedChange {
 fn member(seat: &Seat) -> Result<Member, String> {
     let is_name = |name: &str| (1..=64).contains(&name.len()) && !name.contains(char::is_control);
     if !is_name(&seat.name) {
-        return Err(format!("{:?} is no node's name: 1 to 64 bytes", seat.name));
+        return Err(format!("invalid node name {:?}: expected 1 to 64 bytes", seat.name));
     }
     Ok(Member {
         id: NodeId(seat.node),
@@ -179,7 +179,7 @@ fn address(text: &str) -> Result<Arc<str>, String> {
     let port = text.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
     match port {
         Some(_) if text.len() <= 255 => Ok(text.into()),
-        Some(_) | None => Err(format!("{text:?} is no address; allowed is HOST:PORT")),
+        Some(_) | None => Err(format!("invalid address {text:?}: expected HOST:PORT")),
     }
 }
 
@@ -187,13 +187,14 @@ fn zone(text: &str) -> Result<Zone, String> {
     if (1..=64).contains(&text.len()) {
         Ok(Zone(text.into()))
     } else {
-        Err(format!("{text:?} is no zone's name: 1 to 64 bytes"))
+        Err(format!("invalid zone {text:?}: expected 1 to 64 bytes"))
     }
 }
 
 fn bucket_name(name: &str) -> Result<BucketName, String> {
-    BucketName::new(name)
-        .ok_or_else(|| format!("{name:?} is no bucket's name: 1 to 64 of a-z, 0-9, - and _"))
+    BucketName::new(name).ok_or_else(|| {
+        format!("invalid bucket name {name:?}: expected 1 to 64 of a-z, 0-9, - and _")
+    })
 }
 
 impl BucketEntry {

@@ -2,6 +2,7 @@
 
 use std::{path::PathBuf, time::Duration};
 
+use cartwheel_args::{duration_in, format_duration};
 use cartwheel_campaign::{
     driver::{CampaignPlan, majority},
     simulate::SeedRange,
@@ -23,119 +24,131 @@ const MAJORITY: u8 = majority(N);
 /// The minimum number of acknowledged additions in a valid campaign.
 const MIN_ADDITIONS: u64 = 100;
 
+const EXAMPLES: &str = "Examples:
+  cartwheel campaign
+  cartwheel campaign --time-limit 10s --nemesis kill --seed 7
+  cartwheel campaign --nodes 6 --time-limit 2m --nemesis kill,pause,partition,membership,wipe
+  cartwheel campaign --nodes 6 --zones 3 --nemesis kill,zone,zone-destroy
+  cartwheel campaign --workload lww-cart --nemesis none      # a control that must fail
+  cartwheel campaign --seeds 1..20 --time-limit 30s
+  cartwheel campaign --schedule store/latest/schedule.json
+  cartwheel campaign --w 1 --carts 2 --node-option gossip-every=200ms
+
+Exit codes: 0 valid, 1 invalid, 2 unknown, 254 bad arguments, 255 crashed.";
+
 /// Arguments of `cartwheel campaign`.
 #[derive(Args, Clone, Debug)]
-#[command(after_help = "Examples:
-  cartwheel campaign
-  cartwheel campaign --time-limit 10 --nemesis kill --seed 7
-  cartwheel campaign --nodes 6 --time-limit 120 --nemesis kill,pause,partition,membership,wipe
-  cartwheel campaign --nodes 5 --nemesis pause,membership,rolling-restart
-  cartwheel campaign --nodes 6 --zones 3 --nemesis kill,zone,zone-destroy
-  cartwheel campaign --nodes 5 --nemesis kill,partition,disk-full      (as root)
-  cartwheel campaign --workload lww-cart --nemesis none      (the control that must fail)
-  cartwheel campaign --client dynamodb
-  cartwheel campaign --seeds 1..20 --time-limit 30
-  cartwheel campaign --schedule store/latest/schedule.json
-  cartwheel campaign --w 1 --carts 2 --node-option handoff-every-ms=20
-
-Exit codes: 0 valid, 1 invalid, 2 unknown, 254 bad arguments, 255 crashed.")]
+#[command(after_help = format!("{}\n\n{EXAMPLES}", nemeses_help()))]
 pub struct CampaignArgs {
-    /// The ground on which it takes place: processes, or simulator, where time is virtual
-    #[arg(long, value_enum, default_value_t = Backend::Processes, value_name = "GROUND")]
-    pub on: Backend,
-    /// The clients' API: rust, or dynamodb, where the first answer to each addition is lost
-    #[arg(long, value_enum, default_value_t = Api::Rust, value_name = "API")]
-    pub client: Api,
-    /// The number of nodes at the beginning
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=32))]
-    pub nodes: u16,
-    /// The number of zones; with more than one, carts lie in a bucket whose copies are spread over
-    /// zones
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=9))]
-    pub zones: u16,
-    /// The seed of schedule and workload; drawn and printed if not given
+    /// How long the workload runs
+    #[arg(long, default_value = "60s", value_name = "DURATION",
+        value_parser = duration_in("1s", "1d"))]
+    pub time_limit: Duration,
+    /// Seed of the fault schedule and the workload [default: random]
     #[arg(long)]
     pub seed: Option<u64>,
-    /// Run a campaign for each of these seeds, the last one excluded, and sum up
+    /// Run one campaign per seed in this range (TO is excluded), and print a summary
     #[arg(long, value_name = "FROM..TO", conflicts_with = "seed")]
     pub seeds: Option<SeedRange>,
-    /// How long clients work, in seconds
-    #[arg(long, default_value_t = 60, value_name = "SECONDS",
-        value_parser = clap::value_parser!(u64).range(1..=86_400))]
-    pub time_limit: u64,
-    /// What clients do: cart, paper-cart or lww-cart (the control that must fail)
-    #[arg(long, default_value = "cart")]
-    pub workload: Workload,
-    /// The nemeses that draw faults.
-    #[arg(long, default_value_t = Nemeses(Nemesis::DEFAULT.to_vec()), value_name = "FAULTS",
-        value_parser = parse_nemeses, help = nemeses_help())]
+    /// Comma-separated nemeses (listed below), or none
+    #[arg(long, default_value_t = Nemeses(Nemesis::DEFAULT.to_vec()), value_name = "NAMES",
+        value_parser = parse_nemeses, help_heading = "Faults")]
     pub nemesis: Nemeses,
-    /// The mean time from one fault to the next, in milliseconds
-    #[arg(long, default_value_t = 3_000, value_name = "MS",
-        value_parser = clap::value_parser!(u64).range(100..=3_600_000))]
-    pub fault_every_ms: u64,
-    /// Apply the faults of this file, as an earlier campaign saved it, instead of drawing them
-    #[arg(long, value_name = "FILE")]
+    /// Mean time between faults
+    #[arg(long, default_value = "3s", value_name = "DURATION",
+        value_parser = duration_in("100ms", "1h"), help_heading = "Faults")]
+    pub fault_every: Duration,
+    /// Replay the schedule.json of an earlier campaign instead of generating faults
+    #[arg(long, value_name = "FILE", help_heading = "Faults")]
     pub schedule: Option<PathBuf>,
-    /// The number of clients
-    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=1_000))]
-    pub concurrency: u64,
-    /// The number of operations that all clients together begin in a second
-    #[arg(long, default_value_t = 400, value_parser = clap::value_parser!(u64).range(1..=100_000))]
-    pub rate: u64,
-    /// For slow or busy machines: between faults and at the end, wait while clients lag behind
-    /// this many acknowledged additions, for at most --quiet-within in all
-    #[arg(long, default_value_t = 0, value_name = "ADDITIONS")]
-    pub wait_for_additions: u64,
-    /// How long a client waits for one operation, in milliseconds
-    #[arg(long, default_value_t = 2_000, value_name = "MS",
-        value_parser = clap::value_parser!(u64).range(10..=60_000))]
-    pub timeout_ms: u64,
-    /// How many of the clients ask one node and no other, whatever happens to it
-    #[arg(long, default_value_t = 1, value_name = "CLIENTS")]
-    pub stubborn: u64,
-    /// How many carts are in use at a time
-    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..=100_000))]
-    pub carts: u64,
-    /// How many additions a cart takes before another takes its place
-    #[arg(long, default_value_t = 40, value_parser = clap::value_parser!(u64).range(1..=900))]
-    pub cart_size: u64,
-    /// The part of all operations that are additions, 0 to 1
-    #[arg(long, default_value_t = 0.5, value_name = "FRACTION", value_parser = parse_fraction)]
-    pub add_fraction: f64,
-    /// The part of all operations that are strict, 0 to 1
-    #[arg(long, default_value_t = 0.3, value_name = "FRACTION", value_parser = parse_fraction)]
-    pub strict_fraction: f64,
-    /// The quorum of sloppy reads [default: the bucket's]
-    #[arg(long, value_parser = clap::value_parser!(u8).range(1..=3))]
-    pub r: Option<u8>,
-    /// The quorum of sloppy writes [default: the bucket's]
-    #[arg(long, value_parser = clap::value_parser!(u8).range(1..=3))]
-    pub w: Option<u8>,
-    /// How long the cluster may take to become quiet at the end, in seconds
-    #[arg(long, default_value_t = 60, value_name = "SECONDS",
-        value_parser = clap::value_parser!(u64).range(1..=3_600))]
-    pub quiet_within: u64,
-    /// The folder for results
-    #[arg(long, default_value = "store", value_name = "DIR")]
-    pub store: PathBuf,
-    /// Run nodes that break this rule of the protocol (needs a build with mutants)
-    #[arg(long, value_name = "MUTANT")]
-    pub mutant: Option<String>,
-    /// How long a node waits for an owner before it asks a fallback, in milliseconds
-    #[arg(long, value_name = "MS")]
-    pub fallback_after_ms: Option<u32>,
-    /// How often a node hands over hints, in milliseconds
-    #[arg(long, value_name = "MS")]
-    pub handoff_every_ms: Option<u32>,
-    /// Whether fallbacks stand in for owners, on or off [default: on]
-    #[arg(long, value_name = "ON_OR_OFF", value_parser = ["on", "off"])]
+    /// Where to run: processes, or simulator (virtual time)
+    #[arg(long, value_enum, default_value_t = Backend::Processes, value_name = "BACKEND",
+        hide_possible_values = true, help_heading = "Cluster")]
+    pub on: Backend,
+    /// Initial number of nodes
+    #[arg(long, default_value_t = 5, value_name = "N",
+        value_parser = clap::value_parser!(u16).range(1..=32), help_heading = "Cluster")]
+    pub nodes: u16,
+    /// Number of zones; with more than one, each cart's replicas are spread across zones
+    #[arg(long, default_value_t = 1, value_name = "N",
+        value_parser = clap::value_parser!(u16).range(1..=9), help_heading = "Cluster")]
+    pub zones: u16,
+    /// Sloppy quorums and hinted handoff [default: on]
+    #[arg(long, value_name = "on|off", value_parser = ["on", "off"], hide_possible_values = true,
+        help_heading = "Cluster")]
     pub fallbacks: Option<String>,
-    /// Any other option of `serve`, as NAME=VALUE; may be repeated
-    #[arg(long, value_name = "NAME=VALUE", value_parser = crate::options::parse)]
+    /// How long a node waits for a primary replica before it uses a fallback
+    #[arg(long, value_name = "DURATION", value_parser = duration_in("1ms", "1m"),
+        help_heading = "Cluster")]
+    pub fallback_after: Option<Duration>,
+    /// Pause between passes of hinted handoff
+    #[arg(long, value_name = "DURATION", value_parser = duration_in("1ms", "1h"),
+        help_heading = "Cluster")]
+    pub handoff_every: Option<Duration>,
+    /// Break this protocol rule on purpose (requires a build with mutants)
+    #[arg(long, value_name = "NAME", help_heading = "Cluster")]
+    pub mutant: Option<String>,
+    /// Set an option of `serve` on every node; may be repeated
+    #[arg(long, value_name = "NAME=VALUE", value_parser = crate::options::parse,
+        help_heading = "Cluster")]
     pub node_option: Vec<(String, String)>,
-    /// Keep the nodes' stores even if the verdict is valid
-    #[arg(long)]
+    /// Workload: cart, paper-cart (the paper's merge) or lww-cart (last-write-wins, which must
+    /// fail)
+    #[arg(long, default_value = "cart", value_name = "NAME", help_heading = "Workload")]
+    pub workload: Workload,
+    /// Client API: rust, or dynamodb (drops the first response to each addition to force a retry)
+    #[arg(long, value_enum, default_value_t = Api::Rust, value_name = "API",
+        hide_possible_values = true, help_heading = "Workload")]
+    pub client: Api,
+    /// Number of clients
+    #[arg(long, default_value_t = 10, value_name = "N",
+        value_parser = clap::value_parser!(u64).range(1..=1_000), help_heading = "Workload")]
+    pub concurrency: u64,
+    /// Number of clients that stay with one node and never fail over
+    #[arg(long, default_value_t = 1, value_name = "N", help_heading = "Workload")]
+    pub pinned_clients: u64,
+    /// Operations per second, across all clients
+    #[arg(long, default_value_t = 400, value_name = "N",
+        value_parser = clap::value_parser!(u64).range(1..=100_000), help_heading = "Workload")]
+    pub rate: u64,
+    /// Timeout of each operation
+    #[arg(long, default_value = "2s", value_name = "DURATION",
+        value_parser = duration_in("10ms", "1m"), help_heading = "Workload")]
+    pub timeout: Duration,
+    /// Number of carts in use at a time
+    #[arg(long, default_value_t = 20, value_name = "N",
+        value_parser = clap::value_parser!(u64).range(1..=100_000), help_heading = "Workload")]
+    pub carts: u64,
+    /// Additions to a cart before a new cart replaces it
+    #[arg(long, default_value_t = 40, value_name = "N",
+        value_parser = clap::value_parser!(u64).range(1..=900), help_heading = "Workload")]
+    pub cart_size: u64,
+    /// Fraction of operations that are additions, 0 to 1
+    #[arg(long, default_value_t = 0.5, value_name = "FRACTION", value_parser = parse_fraction,
+        help_heading = "Workload")]
+    pub add_fraction: f64,
+    /// Fraction of operations that use strict quorums, 0 to 1
+    #[arg(long, default_value_t = 0.3, value_name = "FRACTION", value_parser = parse_fraction,
+        help_heading = "Workload")]
+    pub strict_fraction: f64,
+    /// Read quorum of sloppy reads [default: the bucket's]
+    #[arg(long, value_parser = clap::value_parser!(u8).range(1..=3), help_heading = "Workload")]
+    pub r: Option<u8>,
+    /// Write quorum of sloppy writes [default: the bucket's]
+    #[arg(long, value_parser = clap::value_parser!(u8).range(1..=3), help_heading = "Workload")]
+    pub w: Option<u8>,
+    /// How long the cluster may take to converge after the faults end
+    #[arg(long, default_value = "60s", value_name = "DURATION",
+        value_parser = duration_in("1s", "1h"), help_heading = "Slow machines")]
+    pub quiet_within: Duration,
+    /// Slow the schedule down until this many additions are acknowledged, by at most --quiet-within
+    #[arg(long, default_value_t = 0, value_name = "N", help_heading = "Slow machines")]
+    pub wait_for_additions: u64,
+    /// Directory for histories, logs and reports
+    #[arg(long, default_value = "store", value_name = "DIR", help_heading = "Output")]
+    pub store: PathBuf,
+    /// Keep the nodes' data directories even if the verdict is valid
+    #[arg(long, help_heading = "Output")]
     pub keep_data: bool,
 }
 
@@ -168,7 +181,7 @@ const IN_MEMORY: (&str, &str) = ("engine", "memory");
 #[derive(Debug, thiserror::Error)]
 pub enum BadArguments {
     /// A flag's value does not fit the others, or the cluster.
-    #[error("{field} is {value}; allowed is {allowed}")]
+    #[error("invalid value '{value}' for {field}: expected {allowed}")]
     Field {
         /// The flag.
         field: &'static str,
@@ -190,7 +203,6 @@ impl CampaignArgs {
     /// # Errors
     /// A flag whose value does not fit the others, or a schedule that cannot be used.
     pub fn plan(&self, seed: u64) -> Result<CampaignPlan, BadArguments> {
-        let time_limit = Duration::from_secs(self.time_limit);
         self.check_quorum()?;
         let workload = self.workload_of_client()?;
         self.check_nemesis()?;
@@ -205,21 +217,21 @@ impl CampaignArgs {
             workload,
             concurrency: self.concurrency,
             rate: self.rate as f64,
-            time_limit,
+            time_limit: self.time_limit,
             mix: Mix {
                 adds: self.add_fraction,
                 strict: if self.client == Api::Rust { self.strict_fraction } else { 0.0 },
                 ..Mix::default()
             },
-            pinned_clients: self.stubborn,
+            pinned_clients: self.pinned_clients,
             carts: self.carts as usize,
             cart_size: self.cart_size,
             operations: None,
             n: N,
             r: self.r,
             w: self.w,
-            timeout: Duration::from_millis(self.timeout_ms),
-            quiet_within: Duration::from_secs(self.quiet_within),
+            timeout: self.timeout,
+            quiet_within: self.quiet_within,
             nemeses,
             min_additions: MIN_ADDITIONS,
             awaited_additions: self.wait_for_additions,
@@ -234,7 +246,7 @@ impl CampaignArgs {
             (Api::Dynamodb, ..) => Err(BadArguments::Field {
                 field: "--client",
                 value: "dynamodb".to_owned(),
-                allowed: "rust, where --on, --workload, --r or --w is given".to_owned(),
+                allowed: "rust, because --on, --workload, --r or --w is given".to_owned(),
             }),
         }
     }
@@ -251,7 +263,7 @@ impl CampaignArgs {
         Err(BadArguments::Field {
             field: "--w",
             value: w.to_string(),
-            allowed: format!("1 to {places}: there are {places} {what}"),
+            allowed: format!("1 to {places}, because there are {places} {what}"),
         })
     }
 
@@ -261,17 +273,17 @@ impl CampaignArgs {
         let needs = |need| self.nemesis.0.iter().any(|nemesis| nemesis.needs(need));
         let without = |need| {
             let names = NEMESES.iter().filter(|nemesis| nemesis.needs(need)).map(|n| n.name);
-            format!("one without {}", names.collect::<Vec<_>>().join(" and "))
+            format!("a list without {}", names.collect::<Vec<_>>().join(" and "))
         };
         let allowed = if self.nodes < 2 && needs(Need::Links) {
-            "kill, pause or none: one node has no links to others".to_owned()
+            "kill, pause or none, because a single node has no network links".to_owned()
         } else if self.zones < 2 && needs(Need::Zones) {
             format!("{}, or --zones 2 or more", without(Need::Zones))
         } else if self.on == Backend::Simulator && needs(Need::Processes) {
             format!("{}, or --on processes", without(Need::Processes))
         } else if self.may_lose() == 0 && needs(Need::SecondCopy) {
-            let why = "what is on one disk only is lost with it";
-            format!("{}, or --w 2 or more: {why}", without(Need::SecondCopy))
+            let why = "a write on a single disk is lost with that disk";
+            format!("{}, or --w 2 or more, because {why}", without(Need::SecondCopy))
         } else {
             return Ok(());
         };
@@ -288,11 +300,11 @@ impl CampaignArgs {
         }
         let keep = NEMESES.iter().filter(|nemesis| !nemesis.restarts_nodes).map(|n| n.name);
         let keep = keep.collect::<Vec<_>>().join(", ");
-        let why = "a node that kept its records in memory cannot be started again";
+        let why = "a node with in-memory storage cannot restart";
         Err(BadArguments::Field {
             field: "--node-option",
             value: format!("{}={}", IN_MEMORY.0, IN_MEMORY.1),
-            allowed: format!("one with a disk, or a nemesis of {keep}: {why}"),
+            allowed: format!("an engine with a disk, or only the nemeses {keep}, because {why}"),
         })
     }
 
@@ -307,16 +319,16 @@ impl CampaignArgs {
         let params = ScheduleParams {
             nodes: self.nodes.into(),
             zones: self.zones.into(),
-            time_limit_ms: self.time_limit * 1_000,
+            time_limit_ms: self.time_limit.as_millis() as u64,
             nemeses: self.nemesis.0.clone(),
-            fault_every_ms: self.fault_every_ms,
+            fault_every_ms: self.fault_every.as_millis() as u64,
             may_lose: self.may_lose(),
         };
         let Some(path) = &self.schedule else { return Ok(Schedule::generate(seed, &params)) };
         let bad = |why: String| BadArguments::Field {
             field: "--schedule",
             value: path.display().to_string(),
-            allowed: format!("a schedule.json of such a cluster ({why})"),
+            allowed: format!("a readable schedule.json that fits this cluster ({why})"),
         };
         let text = std::fs::read_to_string(path).map_err(|error| bad(error.to_string()))?;
         let schedule: Schedule =
@@ -335,8 +347,8 @@ impl CampaignArgs {
     pub fn node_options(&self) -> Vec<(String, String)> {
         let named = [
             ("mutant", self.mutant.clone()),
-            ("fallback-after-ms", self.fallback_after_ms.map(|ms| ms.to_string())),
-            ("handoff-every-ms", self.handoff_every_ms.map(|ms| ms.to_string())),
+            ("fallback-after", self.fallback_after.map(format_duration)),
+            ("handoff-every", self.handoff_every.map(format_duration)),
             ("fallbacks", self.fallbacks.clone()),
         ];
         let named = named.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
@@ -347,9 +359,9 @@ impl CampaignArgs {
     pub fn options_on_disks(&self, own_disks: bool) -> Vec<(String, String)> {
         let mut options = self.node_options();
         let is_reserve =
-            |(name, _): &(String, String)| name.replace('_', "-") == "free-space-reserve-mib";
+            |(name, _): &(String, String)| name.replace('_', "-") == "free-space-reserve";
         if own_disks && !options.iter().any(is_reserve) {
-            options.push(("free-space-reserve-mib".to_owned(), RESERVE_MIB.to_string()));
+            options.push(("free-space-reserve".to_owned(), format!("{RESERVE_MIB}MiB")));
         }
         options
     }
@@ -369,21 +381,21 @@ impl CampaignArgs {
         if self.zones > 1 {
             flag("zones", self.zones.to_string());
         }
-        flag("time-limit", self.time_limit.to_string());
+        flag("time-limit", format_duration(self.time_limit));
         flag("workload", self.workload.to_string());
         // With a schedule nothing is drawn, but the nemeses' needs are still checked.
         flag("nemesis", self.nemesis.to_string());
         match &self.schedule {
             Some(path) => flag("schedule", quoted(&path.display().to_string())),
-            None => flag("fault-every-ms", self.fault_every_ms.to_string()),
+            None => flag("fault-every", format_duration(self.fault_every)),
         }
         flag("concurrency", self.concurrency.to_string());
         flag("rate", self.rate.to_string());
         if self.wait_for_additions > 0 {
             flag("wait-for-additions", self.wait_for_additions.to_string());
         }
-        flag("timeout-ms", self.timeout_ms.to_string());
-        flag("stubborn", self.stubborn.to_string());
+        flag("timeout", format_duration(self.timeout));
+        flag("pinned-clients", self.pinned_clients.to_string());
         flag("carts", self.carts.to_string());
         flag("cart-size", self.cart_size.to_string());
         flag("add-fraction", self.add_fraction.to_string());
@@ -392,9 +404,9 @@ impl CampaignArgs {
         quorums.into_iter().for_each(|(name, value)| {
             value.into_iter().for_each(|value| flag(name, value.to_string()));
         });
-        flag("quiet-within", self.quiet_within.to_string());
+        flag("quiet-within", format_duration(self.quiet_within));
         options.iter().for_each(|(name, value)| match name.as_str() {
-            "mutant" | "fallback-after-ms" | "handoff-every-ms" | "fallbacks" => {
+            "mutant" | "fallback-after" | "handoff-every" | "fallbacks" => {
                 flag(name, value.clone())
             }
             _ => flag("node-option", quoted(&format!("{name}={value}"))),
@@ -421,23 +433,15 @@ fn parse_nemeses(text: &str) -> Result<Nemeses, String> {
     Ok(Nemeses(NEMESES.iter().copied().filter(|nemesis| named.contains(nemesis)).collect()))
 }
 
-/// The help of `--nemesis`, from the table of nemeses.
+/// Lists the nemeses for `--help`.
 fn nemeses_help() -> String {
-    let entry = |nemesis: &&Nemesis| match nemesis.about {
-        "" => nemesis.name.to_owned(),
-        about => format!("{} ({about})", nemesis.name),
-    };
-    let entries: Vec<_> = NEMESES.iter().map(entry).collect();
-    format!("Which faults happen, between commas: {}; or none", entries.join(", "))
+    let row = |nemesis: &&Nemesis| format!("\n  {:<16} {}", nemesis.name, nemesis.about);
+    format!("Nemeses:{}", NEMESES.iter().map(row).collect::<String>())
 }
 
 fn parse_fraction(text: &str) -> Result<f64, String> {
-    let number: f64 = text.parse().map_err(|_| "allowed is a number from 0 to 1".to_owned())?;
-    if (0.0..=1.0).contains(&number) {
-        Ok(number)
-    } else {
-        Err("allowed is a number from 0 to 1".to_owned())
-    }
+    let fraction = text.parse().ok().filter(|number: &f64| (0.0..=1.0).contains(number));
+    fraction.ok_or_else(|| "expected a number from 0 to 1".to_owned())
 }
 
 impl std::fmt::Display for Nemeses {

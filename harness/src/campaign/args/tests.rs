@@ -29,14 +29,14 @@ fn run(args: &CampaignArgs) -> String {
 
 #[test]
 fn the_printed_command_reproduces_all_flags() {
-    let drawn = "--on simulator --nodes 3 --zones 3 --time-limit 7 --workload paper-cart \
+    let drawn = "--on simulator --nodes 3 --zones 3 --time-limit 7s --workload paper-cart \
         --nemesis kill,zone \
-        --fault-every-ms 700 --concurrency 3 --rate 50 --timeout-ms 900 --stubborn 2 --carts 2 \
+        --fault-every 700ms --concurrency 3 --rate 50 --timeout 900ms --pinned-clients 2 --carts 2 \
         --wait-for-additions 70 \
         --cart-size 9 --add-fraction 0.7 --strict-fraction 0.2 \
-        --r 2 --w 1 --quiet-within 120 \
-        --mutant expire-hints --fallback-after-ms 30 --handoff-every-ms 40 --fallbacks off \
-        --node-option shards=1 --node-option gossip-every-ms=300";
+        --r 2 --w 1 --quiet-within 2m \
+        --mutant expire-hints --fallback-after 30ms --handoff-every 40ms --fallbacks off \
+        --node-option shards=1 --node-option gossip-every=300ms";
     let scheduled = "--nodes 1 --nemesis none --schedule s.json --node-option mutant=expire-hints";
     let dir = "--store elsewhere --keep-data";
     for words in ["", drawn, scheduled] {
@@ -83,10 +83,12 @@ fn bad_values_are_named_with_what_is_allowed() {
     for (words, named) in [
         ("--nodes 0", "1..=32"),
         ("--zones 0", "1..=9"),
-        ("--workload carts", "allowed are cart, paper-cart and lww-cart"),
-        ("--nemesis kill,flood", "flood is no nemesis; allowed are kill, pause, partition"),
-        ("--strict-fraction 1.5", "allowed is a number from 0 to 1"),
-        ("--node-option shards", "allowed is NAME=VALUE"),
+        ("--workload carts", "did you mean 'cart'?"),
+        ("--nemesis kill,flood", "unknown nemesis 'flood'; expected one of kill, pause"),
+        ("--nemesis kill,partiton", "did you mean 'partition'?"),
+        ("--time-limit 30", "needs a unit, such as 30ms, 30s or 30m"),
+        ("--strict-fraction 1.5", "expected a number from 0 to 1"),
+        ("--node-option shards", "expected NAME=VALUE"),
     ] {
         let said = parse(words).expect_err(words);
         assert!(said.contains(named), "{words}: {said}");
@@ -98,14 +100,14 @@ fn bad_values_are_named_with_what_is_allowed() {
     assert!(said("--nemesis wipe --w 1").contains("--w 2 or more"));
     assert!(said("--nemesis zone").contains("--zones 2 or more"));
     let alone = said("--nodes 1 --w 1");
-    assert!(alone.contains("--nemesis is kill,pause,partition; allowed is kill"), "{alone}");
+    assert!(alone.contains("'kill,pause,partition' for --nemesis: expected kill"), "{alone}");
     let quorums = ["--nodes 1 --nemesis none", "--nodes 2 --w 3", "--zones 2 --w 3"];
     for (words, allowed) in quorums.into_iter().zip(["1 to 1", "1 to 2", "1 to 2"]) {
         let said = said(words);
-        assert!(said.contains("--w is ") && said.contains(allowed), "{words}: {said}");
+        assert!(said.contains("for --w: ") && said.contains(allowed), "{words}: {said}");
     }
     assert!(said("--schedule /nowhere.json").contains("/nowhere.json"));
-    assert!(said("--node-option engine=memory").contains("cannot be started again"));
+    assert!(said("--node-option engine=memory").contains("cannot restart"));
     let paused = parse("--node-option engine=memory --nemesis pause").expect("good arguments");
     assert!(paused.plan(1).is_ok(), "nobody is killed");
 }

@@ -51,7 +51,7 @@ impl NodeProcess {
         self.log_start = log.metadata()?.len();
         let child = Command::new(&self.binary)
             .args(&self.arguments)
-            .args((self.clock_ms != 0).then(|| format!("--clock-offset-ms={}", self.clock_ms)))
+            .args((self.clock_ms != 0).then(|| format!("--clock-offset={}ms", self.clock_ms)))
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log)

@@ -327,8 +327,8 @@ impl ClusterSpec {
             arguments.extend(["--http".to_owned(), http]);
         }
         if self.has_key_traces {
-            let dir = self.logs.join(format!("{}.diary", node.number));
-            arguments.extend(["--diary".to_owned(), dir.display().to_string()]);
+            let dir = self.logs.join(format!("{}.trace", node.number));
+            arguments.extend(["--key-trace".to_owned(), dir.display().to_string()]);
         }
         for (name, value) in &self.options {
             // The flags of switches have no values.
@@ -420,7 +420,7 @@ mod tests {
         let spec = ClusterSpec {
             first_port: Some(7400),
             first_http_port: Some(7480),
-            options: vec![("handoff_every_ms".to_owned(), "10".to_owned())],
+            options: vec![("handoff_every".to_owned(), "10ms".to_owned())],
             ..ClusterSpec::in_dir(Path::new("cartwheel"), 1, Path::new("here"))
         };
         let listen = "127.0.0.1:7400".parse().expect("an address");
@@ -438,7 +438,7 @@ mod tests {
             spec.arguments(&node(ZoneNumber(0)), address, Origin::File).join(" "),
             "serve --data here/data/n1 --listen 127.0.0.1:7400 --advertise 127.0.0.1:9 --zone z1 \
              --die-with-parent --cluster here/nodes/cluster.toml --http 127.0.0.1:7480 \
-             --option handoff_every_ms=10"
+             --option handoff_every=10ms"
         );
         let fresh = Origin::Seeds { addresses: &[listen, address], joins: true };
         let fresh = spec.arguments(&node(ZoneNumber(0)), address, fresh).join(" ");

@@ -153,7 +153,7 @@ impl Inboxes {
         for ((id, receiver), durable) in ids.into_iter().zip(self.receivers).zip(durable) {
             let overlay = Overlay::new(engine.clone(), id, durable);
             let damaged = counter!("cartwheel_damaged_records_total");
-            let trace = config.diary.as_ref().map(|dir| KeyTrace::open(dir, id)).transpose();
+            let trace = config.key_trace.as_ref().map(|dir| KeyTrace::open(dir, id)).transpose();
             let what = "cannot open the key trace";
             let trace = trace.map_err(|source| NodeError::System { what, source })?;
             let status = Arc::new(ShardStatus::default());

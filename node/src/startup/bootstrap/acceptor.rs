@@ -79,8 +79,8 @@ impl Acceptor {
                 if is_queued && let Ok(answer) = answer.await {
                     return answer;
                 }
-                let why = "the node has not answered: another call was first, or it did not \
-                           start; ask it again, and see its log";
+                let why = "another bootstrap request came first, or the node failed to start; \
+                           retry, and check its log";
                 return self.refusal(false, why.to_owned());
             }
         }

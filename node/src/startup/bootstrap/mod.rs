@@ -89,7 +89,7 @@ impl ClusterWait<'_> {
             callers.retain(|_, called: &mut Instant| called.elapsed() < CALLERS_FOR);
             let probes = self.ask(&callers).await;
             if let Some((cluster, mut nodes)) = probes.cluster() {
-                tracing::info!(%cluster, nodes = nodes.join(" "), "the node has found a cluster");
+                tracing::info!(%cluster, nodes = nodes.join(" "), "discovered a cluster");
                 nodes.retain(|node| !self.seeds.contains(node));
                 if let Some(bootstrap) = bootstrap {
                     self.refuse(bootstrap, &probes.to_string());
@@ -99,7 +99,7 @@ impl ClusterWait<'_> {
             if let Some(bootstrap) = bootstrap.take() {
                 let Some(why) = probes.bootstrap_objection(bootstrap.despite_silence) else {
                     let cluster = ClusterId(rand::random_range(1..=u64::MAX));
-                    tracing::info!(%cluster, "the node founds a cluster, as an operator has asked");
+                    tracing::info!(%cluster, "bootstrapping a new cluster");
                     return Discovery { cluster, nodes: Vec::new(), bootstrap: Some(bootstrap) };
                 };
                 self.refuse(bootstrap, &why);
@@ -156,16 +156,16 @@ impl ClusterWait<'_> {
     fn reason(&self, probes: &Probes) -> String {
         let name = &self.store.name;
         let address = &self.address;
-        let reason = format!("{name} has an empty store and waits for a cluster: {probes}");
+        let reason = format!("{name} has an empty store and is waiting for a cluster: {probes}");
         if probes.bootstrap_objection(true).is_some() {
             return reason;
         }
-        format!("{reason}. To found a new cluster, run once, at one node: cartwheel init {address}")
+        format!("{reason}. To bootstrap a new cluster, run once: cartwheel init {address}")
     }
 
     fn refuse(&self, bootstrap: BootstrapRequest, why: &str) {
-        let why = format!("nothing was founded: {why}");
-        tracing::warn!(why, "an operator has asked for a cluster");
+        let why = format!("cannot bootstrap: {why}");
+        tracing::warn!(why, "refused a bootstrap request");
         let node = self.store.id;
         let refused = Refused::NoCluster { node, is_bootstrapping: false, why };
         bootstrap.answer(Answer::Refused(refused));

@@ -15,7 +15,7 @@ const MAX_LISTED: usize = 4;
 pub(super) enum ProbeResult {
     /// A node of this cluster answers.
     Cluster(ClusterId),
-    /// A node answers that waits too.
+    /// A node answers that is also waiting.
     Waits,
     /// A node answers that is about to bootstrap a cluster.
     Bootstrapping,
@@ -71,10 +71,10 @@ impl Probes {
             return Some(self.to_string());
         }
         self.0.iter().find_map(|(target, result)| match result {
-            ProbeResult::Bootstrapping => Some(format!("{target} is about to found one itself")),
+            ProbeResult::Bootstrapping => Some(format!("{target} is bootstrapping one")),
             ProbeResult::Silent(why) if !despite_silence => Some(format!(
-                "{target} does not answer ({why}), and may have a cluster; start it first, or \
-                     found one without it with --despite-silence"
+                "{target} is unreachable ({why}) and may already have a cluster; start it, or \
+                 override with --despite-silence"
             )),
             ProbeResult::Cluster(_)
             | ProbeResult::Waits
@@ -89,24 +89,24 @@ impl fmt::Display for Probes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let clusters = self.clusters();
         if clusters.len() > 1 {
-            f.write_str("the nodes that it knows belong to different clusters:")?;
+            f.write_str("its seeds and peers belong to different clusters:")?;
             for (number, (cluster, nodes)) in clusters.iter().enumerate() {
                 let comma = if number > 0 { "," } else { "" };
                 let nodes: Vec<&str> = nodes.iter().take(MAX_LISTED).copied().collect();
                 write!(f, "{comma} {} to {cluster}", nodes.join(" and "))?;
             }
-            return f.write_str("; it joins when they agree");
+            return f.write_str("; it will join when they agree");
         }
         let others = self.0.iter().filter(|(_, result)| *result != ProbeResult::Itself);
         let mut message = others.clone().take(MAX_LISTED).map(|(target, result)| match result {
-            ProbeResult::Cluster(cluster) => format!("{target} is of cluster {cluster}"),
-            ProbeResult::Waits => format!("{target} waits too"),
-            ProbeResult::Bootstrapping => format!("{target} is about to found one"),
-            ProbeResult::Silent(why) => format!("{target} does not answer ({why})"),
+            ProbeResult::Cluster(cluster) => format!("{target} belongs to cluster {cluster}"),
+            ProbeResult::Waits => format!("{target} is also waiting"),
+            ProbeResult::Bootstrapping => format!("{target} is bootstrapping one"),
+            ProbeResult::Silent(why) => format!("{target} is unreachable ({why})"),
             ProbeResult::Itself => String::new(),
         });
         match message.next() {
-            None => f.write_str("it knows no other node, and no member has dialled it")?,
+            None => f.write_str("it knows no other node, and no member has contacted it")?,
             Some(first) => f.write_str(&first)?,
         }
         message.try_for_each(|next| write!(f, "; {next}"))?;
@@ -174,10 +174,11 @@ mod tests {
     #[test]
     fn wait_reason_lists_a_bounded_number_of_other_nodes() {
         let message = probes(&[ProbeResult::Itself, ProbeResult::Waits, silent()]).to_string();
-        let expected = "seed n1:7400 waits too; seed n2:7400 does not answer (connection refused)";
+        let expected =
+            "seed n1:7400 is also waiting; seed n2:7400 is unreachable (connection refused)";
         assert_eq!(message, expected);
         assert!(probes(&[ProbeResult::Itself]).to_string().contains("knows no other node"));
         let message = probes(&vec![ProbeResult::Waits; 9]).to_string();
-        assert!(message.ends_with("n3:7400 waits too; and 5 more"), "{message}");
+        assert!(message.ends_with("n3:7400 is also waiting; and 5 more"), "{message}");
     }
 }

@@ -1,7 +1,8 @@
-//! `cartwheel key`: access keys for the HTTP port.
+//! `cartwheel access-key`: access keys for the HTTP port.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use cartwheel_args::duration_in;
 use cartwheel_gateway::{Right, create_key, list_keys, revoke_key};
 use clap::Subcommand;
 use serde_json::json;
@@ -12,14 +13,14 @@ use crate::{
     output,
 };
 
-/// Arguments of `cartwheel key`.
+/// Arguments of `cartwheel access-key`.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
-  cartwheel key create --right write --prefix shop-
-  cartwheel key revoke CW0123456789ABCDEF01
+  cartwheel access-key create --right write --prefix shop- --valid-for 90d
+  cartwheel access-key revoke CW0123456789ABCDEF01
 
-SDKs take the id and the secret as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; curl as
--u ID:SECRET. Nodes ask for keys where they have a certificate, or run with --require-keys.")]
+AWS SDKs read the key from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; with curl, use -u ID:SECRET.
+Nodes require access keys when they run with --tls or --require-keys.")]
 pub(crate) struct Args {
     #[command(subcommand)]
     action: Action,
@@ -27,42 +28,41 @@ pub(crate) struct Args {
 
 #[derive(Subcommand)]
 enum Action {
-    /// Make a key, and show its secret this once
+    /// Create an access key and print its secret, which is shown only once
     Create {
-        /// What it allows: read, write, or admin, which also creates and deletes tables
+        /// Permission: read, write, or admin (which can also create and delete tables)
         #[arg(long, default_value_t = Right::Write)]
         right: Right,
-        /// How the names of tables and buckets begin for which it is valid [default: all]
+        /// Restrict the key to tables and buckets whose names start with this [default: all]
         #[arg(long, default_value = "", hide_default_value = true)]
         prefix: String,
-        /// After how many days it ends [default: never]
-        #[arg(long, value_parser = clap::value_parser!(u32).range(1..=36_500))]
-        days: Option<u32>,
+        /// Time until the key expires, such as 90d [default: never]
+        #[arg(long, value_name = "DURATION", value_parser = duration_in("1s", "36500d"))]
+        valid_for: Option<Duration>,
         #[command(flatten)]
         target: Target,
     },
-    /// Show all keys, without their secrets
+    /// List access keys, without their secrets
     List {
         #[command(flatten)]
         target: Target,
     },
-    /// End a key
+    /// Revoke an access key
     Revoke {
-        /// Its id
+        /// Id of the key
         id: String,
         #[command(flatten)]
         target: Target,
     },
 }
 
-/// Makes, lists or ends keys.
+/// Creates, lists or revokes access keys.
 pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
     block_on(async {
         match &args.action {
-            Action::Create { right, prefix, days, target } => {
+            Action::Create { right, prefix, valid_for, target } => {
                 let client = target.connect().await?;
-                let lives_for = days.map(|days| Duration::from_secs(u64::from(days) * 86_400));
-                let made = create_key(&client, *right, prefix.clone(), lives_for).await;
+                let made = create_key(&client, *right, prefix.clone(), *valid_for).await;
                 let (id, secret) = made.map_err(failure)?;
                 if target.json {
                     output::json(&json!({ "id": id, "secret": secret }))?;
@@ -76,10 +76,10 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
             Action::Revoke { id, target } => {
                 let client = target.connect().await?;
                 if revoke_key(&client, id).await.map_err(failure)? {
-                    output::line(format_args!("{id} is revoked; nodes know it within two seconds"));
+                    output::line(format_args!("revoked {id}; this takes effect within 2s"));
                     return Ok(Exit::Done);
                 }
-                Err(Failure::new(Exit::Failed, format!("there is no access key {id}")))
+                Err(Failure::new(Exit::Failed, format!("unknown access key '{id}'")))
             }
         }
     })
@@ -97,9 +97,9 @@ async fn list(target: &Target) -> Result<Exit, Failure> {
         return Ok(Exit::Done);
     }
     for (id, key) in &keys {
-        let state = if key.is_valid(now_s) { "valid" } else { "ended" };
+        let state = if key.is_valid(now_s) { "valid" } else { "invalid" };
         let names = if key.prefix.is_empty() { "all names" } else { &key.prefix };
-        output::line(format_args!("{id}  {state}  {:5}  {names}", key.right));
+        output::line(format_args!("{id}  {state:7}  {:5}  {names}", key.right));
     }
     Ok(Exit::Done)
 }

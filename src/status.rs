@@ -1,0 +1,179 @@
+//! `cartwheel status`: the health of the cluster, and one row per node.
+
+use cartwheel_client::{
+    NodeId,
+    members::{Members, RowSeen, TreeRange, ZoneRange},
+    service::Status,
+    verdict::{Answer, verdict},
+};
+use serde_json::{Value, json};
+
+use crate::{
+    connect::{Target, block_on, failure},
+    exit::{Exit, Failure},
+    member::{members_json, row_line},
+    output,
+};
+
+/// The number of partition ranges that `--verbose` shows.
+const RANGES: usize = 12;
+const COLUMNS: [&str; 7] = ["name", "state", "zone", "address", "hints", "disk", "version"];
+
+/// Arguments of `cartwheel status`.
+#[derive(clap::Args)]
+#[command(after_help = "Examples:
+  cartwheel status
+  cartwheel status --json --node 10.0.0.1:7400,10.0.0.2:7400
+
+Exit codes: 0 every node responded, 1 some did not, 255 none did.")]
+pub(crate) struct Args {
+    /// Also show the layout, staged changes, and each node's counters and Merkle trees
+    #[arg(short, long)]
+    verbose: bool,
+    #[command(flatten)]
+    target: Target,
+}
+
+/// Prints the state of every node.
+pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
+    let (members, answers) = block_on(async {
+        let client = args.target.connect().await?;
+        client.states(args.target.timeout).await.map_err(failure)
+    })?;
+    if args.target.json {
+        output::json(&answers.iter().map(node_json).collect::<Vec<_>>())?;
+    } else {
+        output::line(verdict(&members, &answers));
+        print_table(&answers);
+        if args.verbose {
+            print_details(&members, &answers);
+        }
+    }
+    let all_responded = answers.iter().all(|(_, answer)| answer.is_ok());
+    Ok(if all_responded { Exit::Done } else { Exit::Failed })
+}
+
+fn node_json((row, answer): &(RowSeen, Answer)) -> Value {
+    match answer {
+        Ok((status, seen)) => {
+            let mut node = json!(status);
+            node["membership"] = members_json(seen);
+            node
+        }
+        Err(why) => json!({ "name": row.name, "error": why }),
+    }
+}
+
+fn print_table(answers: &[(RowSeen, Answer)]) {
+    let mut rows = vec![COLUMNS.map(str::to_owned)];
+    rows.extend(answers.iter().map(|(row, answer)| cells(row, answer)));
+    let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
+    let widths: Vec<usize> = (0..COLUMNS.len()).map(width).collect();
+    for row in &rows {
+        let cells = row.iter().zip(&widths).map(|(cell, &width)| format!("{cell:width$}  "));
+        output::line(cells.collect::<String>().trim_end());
+    }
+}
+
+fn cells(row: &RowSeen, answer: &Answer) -> [String; COLUMNS.len()] {
+    let status = answer.as_ref().ok().map(|(status, _)| status);
+    let count = |name: &str| status.and_then(|status| status.count(name));
+    let or_dash = |cell: Option<String>| cell.unwrap_or_else(|| "-".to_owned());
+    let version = |status: &Status| match &status.mutant {
+        Some(mutant) => format!("{} ({mutant})", status.version),
+        None => status.version.clone(),
+    };
+    [
+        row.name.clone(),
+        if status.is_some() { row.status.clone() } else { "unreachable".to_owned() },
+        or_dash(row.zone.clone()),
+        row.address.clone(),
+        or_dash(count("hints").map(|hints| hints.to_string())),
+        or_dash(count(Status::STORE_BYTES).map(output::size)),
+        or_dash(status.map(version)),
+    ]
+}
+
+fn print_details(members: &Members, answers: &[(RowSeen, Answer)]) {
+    output::line("");
+    print_cluster(members);
+    for (row, answer) in answers {
+        output::line("");
+        match answer {
+            Ok((status, seen)) => {
+                print_status(members, status);
+                print_trees(seen);
+            }
+            Err(why) => output::line(format!("{} {}: {why}", row.name, NodeId(row.node))),
+        }
+    }
+}
+
+/// Prints the cluster as one node knows it.
+fn print_cluster(members: &Members) {
+    let Some(view) = &members.view else {
+        return output::line(format!("{} has no view yet", members.name));
+    };
+    match view.next {
+        None => output::line(format!("layout {}", view.layout)),
+        Some(next) => {
+            output::line(format!("layout {}, changing to {next}", view.layout));
+        }
+    }
+    members.rows.iter().for_each(|row| output::line(format!("  {}", row_line(row))));
+    for node in &view.draining {
+        output::line(format!("  waiting: {}", members.draining_text(*node)));
+    }
+    for change in &members.staged {
+        output::line(format!("  staged {:032x} {}: {}", change.id, change.text, change.why));
+    }
+    for range in view.zones.iter().take(RANGES) {
+        let ZoneRange { n, first, last, zones } = range;
+        output::line(format!("  n={n} partitions {first} to {last}: in {zones} zones"));
+    }
+    if let Some(more) = view.zones.len().checked_sub(RANGES).filter(|more| *more > 0) {
+        output::line(format!("  and {more} more ranges (--json shows all)"));
+    }
+}
+
+/// Prints the state of a node.
+fn print_status(members: &Members, status: &Status) {
+    let name = |node: &u64| members.name_of(*node);
+    let names = |nodes: &[u64]| nodes.iter().map(name).collect::<Vec<_>>().join(" ");
+    output::line(format!("{} {}", status.name, NodeId(status.node)));
+    output::line(format!("  version    {}", status.version));
+    if let Some(mutant) = &status.mutant {
+        output::line(format!("  MUTANT     {mutant}"));
+    }
+    output::line(format!("  view       {}, engine {}", status.view, status.engine));
+    output::line(format!("  connected  {}", names(&status.connected)));
+    if !status.suspected.is_empty() {
+        output::line(format!("  suspects   {}", names(&status.suspected)));
+    }
+    for (what, count) in &status.counts {
+        output::line(format!("  {count:>9}  {what}"));
+    }
+}
+
+/// Prints the node's trees, and its exchanges with other owners.
+fn print_trees(members: &Members) {
+    let left: u64 = members.shards.iter().map(|shard| shard.trees_left).sum();
+    if left > 0 {
+        output::line(format!("  building the Merkle trees of {left} partitions"));
+    }
+    for TreeRange { first, last, trees, compared, oldest_ms, repaired } in &members.trees {
+        let seconds = *oldest_ms as f64 / 1_000.0;
+        let when = match (trees, compared) {
+            (0, _) => continue,
+            (_, 0) => "never".to_owned(),
+            (trees, compared) if compared < trees => {
+                format!("{compared} of them, {seconds:.1} s ago")
+            }
+            _ => format!("at most {seconds:.1} s ago"),
+        };
+        output::line(format!(
+            "  partitions {first} to {last}: {trees} trees, full exchange {when}, \
+             {repaired} keys repaired"
+        ));
+    }
+}
