@@ -11,6 +11,9 @@ use crate::{
 
 /// Runs the campaign, which prints its progress and verdict.
 pub(crate) fn run(args: &CampaignArgs) -> Result<Exit, Failure> {
+    if let Some(path) = &args.schedule {
+        path.metadata().map_err(|error| Failure::unreadable(path, &error))?;
+    }
     binary::check_mutant(args.mutant.as_deref())?;
     serve::check_node_options(&args.node_options())?;
     let outcome = campaign::run_series(args, &binary::path()?);

@@ -120,9 +120,12 @@ fn flag(option: &NodeOption) -> Arg {
             Unit::MibPerSecond => "SIZE/s",
             Unit::Percent => "PERCENT",
         }),
-        Allowed::Switch | Allowed::Text | Allowed::TextOfUpTo(_) | Allowed::OneOf(_) => {
-            flag.value_name("VALUE")
-        }
+        Allowed::Switch | Allowed::Text | Allowed::TextOfUpTo(_) | Allowed::OneOf(_) => flag
+            .value_name(match option.name {
+                "data" | "tls" => "DIR",
+                "cluster" => "FILE",
+                _ => "NAME",
+            }),
     }
 }
 

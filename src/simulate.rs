@@ -9,6 +9,9 @@ use crate::{
 
 /// Plays seeds, and prints what became of them.
 pub(crate) fn run(args: &SimulateArgs) -> Result<Exit, Failure> {
+    if let Some(path) = &args.replay {
+        path.metadata().map_err(|error| Failure::unreadable(path, &error))?;
+    }
     binary::check_mutant(args.mutant.as_deref())?;
     let code = simulate::run(args).map_err(|error| Failure::arguments(format!("{error:#}")))?;
     Ok(Exit::of_code(code))
