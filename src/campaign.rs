@@ -16,7 +16,8 @@ pub(crate) fn run(args: &CampaignArgs) -> Result<Exit, Failure> {
     }
     binary::check_mutant(args.mutant.as_deref())?;
     serve::check_node_options(&args.node_options())?;
-    let outcome = campaign::run_series(args, &binary::path()?);
+    let args = args.clone().with_command_line(std::env::args_os()).map_err(Failure::arguments)?;
+    let outcome = campaign::run_series(&args, &binary::path()?);
     let exit = Exit::of_code(outcome.exit_code);
     match outcome.error {
         Some(error) => Err(Failure::new(exit, error)),

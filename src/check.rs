@@ -2,7 +2,8 @@
 
 use std::{io::ErrorKind, path::PathBuf};
 
-use cartwheel_checker::{Checker, Judgement};
+use cartwheel_checker::Checker;
+use cartwheel_harness::report::Summary;
 
 use crate::{
     exit::{Exit, Failure},
@@ -25,6 +26,9 @@ pub(crate) struct Args {
     /// Print the checker's whole result as JSON
     #[arg(long)]
     json: bool,
+    /// Print all statistics and explain more anomalies
+    #[arg(short, long, conflicts_with = "json")]
+    verbose: bool,
 }
 
 fn parse_checker(name: &str) -> Result<Checker, String> {
@@ -37,29 +41,14 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
     if metadata.is_dir() {
         return Err(Failure::unreadable(&args.file, &ErrorKind::IsADirectory.into()));
     }
-    let judgement = args.checker.check_file(&args.file).map_err(Failure::crashed)?;
-    if args.json {
+    let verdict = if args.json {
+        let judgement = args.checker.check_file(&args.file).map_err(Failure::crashed)?;
         output::json(&judgement.results)?;
+        judgement.verdict
     } else {
-        table(&judgement);
-    }
-    Ok(Exit::of_code(judgement.verdict.exit_code()))
-}
-
-/// Prints a line for each key. Of long lists only the beginning is shown.
-fn table(judgement: &Judgement) {
-    const WIDTH: usize = 100;
-    output::line(format!("verdict: {}", judgement.verdict));
-    for (key, value) in judgement.results.as_object().into_iter().flatten() {
-        let value = value.to_string();
-        if value.chars().count() <= WIDTH {
-            output::line(format!("{key:>24}  {value}"));
-        } else {
-            let beginning: String = value.chars().take(WIDTH).collect();
-            output::line(format!("{key:>24}  {beginning}… (--json shows all)"));
-        }
-    }
-    if let Some(duplicates) = &judgement.duplicates {
-        output::line(format!("{:>24}  {}", "shown twice", serde_json::json!(duplicates)));
-    }
+        let summary = Summary::of_file(args.checker, &args.file).map_err(Failure::crashed)?;
+        summary.print(args.verbose);
+        summary.verdict()
+    };
+    Ok(Exit::of_code(verdict.exit_code()))
 }

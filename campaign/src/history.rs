@@ -15,6 +15,8 @@ use cartwheel_checker::{
     cart::{self, CartValue},
 };
 
+use crate::fault::Fault;
+
 /// The history being written, and what the campaign needs to know of it. Shared by all clients.
 #[derive(Debug)]
 pub struct Recorder {
@@ -29,8 +31,8 @@ struct Log {
     next_index: u64,
     carts: BTreeMap<String, Additions>,
     acknowledged: u64,
-    unknown: u64,
-    faults: u64,
+    /// The faults that took effect, by their number in the schedule.
+    faults: BTreeMap<usize, FaultInterval>,
 }
 
 /// Where events go.
@@ -104,15 +106,15 @@ pub struct LiveAddition {
     pub strict: bool,
 }
 
-/// Counts of the history so far.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub struct Tally {
-    /// Acknowledged additions.
-    pub acknowledged: u64,
-    /// Operations of unknown outcome.
-    pub unknown: u64,
-    /// Faults that changed something.
-    pub faults: u64,
+/// The time during which a fault was active.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct FaultInterval {
+    /// The fault.
+    pub fault: Fault,
+    /// When it began.
+    pub from: Duration,
+    /// When it ended; `None` if it has not.
+    pub to: Option<Duration>,
 }
 
 impl Recorder {
@@ -136,8 +138,7 @@ impl Recorder {
             next_index: 0,
             carts: BTreeMap::new(),
             acknowledged: 0,
-            unknown: 0,
-            faults: 0,
+            faults: BTreeMap::new(),
         };
         Self { log: Mutex::new(log) }
     }
@@ -189,11 +190,9 @@ impl Recorder {
         why: &str,
         definite: bool,
     ) {
-        let mut log = self.log();
-        log.unknown += u64::from(!definite);
         let event_type = if definite { EventType::Fail } else { EventType::Info };
         let event = invocation.event(event_type, &value).with_error(why);
-        log.append(now, event, Some(value));
+        self.log().append(now, event, Some(value));
     }
 
     /// Records an event of the nemesis.
@@ -201,9 +200,19 @@ impl Recorder {
         self.log().append(now, Event::nemesis(f, value), None);
     }
 
-    /// Counts a fault that changed something.
-    pub fn applied(&self) {
-        self.log().faults += 1;
+    /// Records that fault `id` of the schedule took effect.
+    pub fn fault_began(&self, id: usize, fault: Fault, from: Duration) {
+        self.log().faults.insert(id, FaultInterval { fault, from, to: None });
+    }
+
+    /// Records the end of fault `id`, if it took effect.
+    pub fn fault_ended(&self, id: usize, now: Duration) {
+        self.log().faults.entry(id).and_modify(|interval| interval.to = Some(now));
+    }
+
+    /// The faults that have taken effect so far, in the order of the schedule.
+    pub fn faults(&self) -> Vec<FaultInterval> {
+        self.log().faults.values().cloned().collect()
     }
 
     /// The carts of the history so far, in order.
@@ -220,10 +229,9 @@ impl Recorder {
         kept.map(|(id, strict)| LiveAddition { add_id: id.clone(), strict: *strict }).collect()
     }
 
-    /// Counts of the history so far.
-    pub fn tally(&self) -> Tally {
-        let log = self.log();
-        Tally { acknowledged: log.acknowledged, unknown: log.unknown, faults: log.faults }
+    /// The number of additions that have been acknowledged so far.
+    pub fn acknowledged(&self) -> u64 {
+        self.log().acknowledged
     }
 
     /// Ends the file and syncs it to the disk.
@@ -346,7 +354,7 @@ mod tests {
     fn an_acknowledged_addition_that_is_gone_is_lost() {
         let results = history(|recorder, invocation| {
             recorder.ok(Duration::from_millis(2), invocation, add("a"));
-            assert_eq!(recorder.tally().acknowledged, 1);
+            assert_eq!(recorder.acknowledged(), 1);
         });
         assert_eq!((results.valid, results.lost), (Verdict::Invalid, vec!["a".to_owned()]));
     }
@@ -362,7 +370,7 @@ mod tests {
                     "timeout",
                     definite,
                 );
-                assert_eq!(recorder.tally().unknown, u64::from(!definite));
+                assert_eq!(recorder.acknowledged(), 0);
             });
             assert_eq!((results.lost_count, results.acknowledged_count), (0, 0));
         }

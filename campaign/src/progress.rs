@@ -23,7 +23,7 @@ impl Progress {
     pub fn new(length: Duration) -> Self {
         let bar = std::io::stderr().is_terminal().then(|| {
             let bar = ProgressBar::new(length.as_secs());
-            let style = ProgressStyle::with_template("{bar:40} {pos:>3}/{len} s  {msg}");
+            let style = ProgressStyle::with_template("{bar:20} {pos:>3}/{len} s  {wide_msg}");
             bar.with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
         });
         Self { bar, length, next_line: LINE_EVERY }

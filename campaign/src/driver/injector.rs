@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use crate::{
-    driver::{Campaign, FaultInterval},
+    driver::Campaign,
     fault::Fault,
     schedule::{Act, TimedAct},
 };
@@ -20,8 +20,6 @@ pub(super) struct Injector<'a> {
 pub(super) struct Injected {
     /// How many faults of each nemesis changed something, by its name.
     pub(super) faults: BTreeMap<&'static str, u64>,
-    /// The faults that changed something, with their times.
-    pub(super) intervals: BTreeMap<usize, FaultInterval>,
     /// The number of quiet points that were reached.
     pub(super) quiet_points: u64,
     /// What was not quiet at quiet points.
@@ -54,8 +52,8 @@ impl<'a> Injector<'a> {
     /// Waits for an act's time. Nothing waits for clients while a fault lasts: it may be what holds
     /// them up.
     async fn until_due(&self, after: Duration) {
-        let Campaign { cluster, gate, .. } = *self.campaign;
-        if self.injected.intervals.values().any(|interval| interval.to.is_none()) {
+        let Campaign { cluster, gate, recorder, .. } = *self.campaign;
+        if recorder.faults().iter().any(|interval| interval.to.is_none()) {
             return cluster.sleep_until(self.began + after + gate.paused_for()).await;
         }
         let mut reached = None;
@@ -96,22 +94,19 @@ impl<'a> Injector<'a> {
         recorder.nemesis(cluster.now(), events.begin, events.value.clone());
         let from = cluster.now();
         if cluster.begin(id, fault).await? {
-            recorder.applied();
-            self.injected
-                .intervals
-                .insert(id, FaultInterval { fault: fault.to_string(), from, to: None });
+            recorder.fault_began(id, fault.clone(), from);
             *self.injected.faults.entry(fault.nemesis().name).or_default() += 1;
         }
         recorder.nemesis(cluster.now(), events.begin, events.value);
         Ok(())
     }
 
-    async fn end(&mut self, id: usize, fault: &Fault) -> anyhow::Result<()> {
+    async fn end(&self, id: usize, fault: &Fault) -> anyhow::Result<()> {
         let Campaign { cluster, recorder, .. } = *self.campaign;
         let events = fault.events();
         recorder.nemesis(cluster.now(), events.end, events.value.clone());
         cluster.end(id).await?;
-        self.injected.intervals.entry(id).and_modify(|interval| interval.to = Some(cluster.now()));
+        recorder.fault_ended(id, cluster.now());
         recorder.nemesis(cluster.now(), events.end, events.value);
         Ok(())
     }

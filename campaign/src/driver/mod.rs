@@ -29,7 +29,7 @@ pub use final_phase::FinalPhase;
 pub use gate::Gate;
 pub use operations::PlannedOperation;
 pub use plan::{CampaignPlan, majority};
-pub use results::{AdditionTraces, Findings, Results};
+pub use results::{AdditionTraces, Findings, Results, TraceStep};
 pub use stop::Stop;
 
 use self::{injector::Injector, worker::Worker};
@@ -61,23 +61,10 @@ pub struct Run {
     pub faults: BTreeMap<&'static str, u64>,
     /// The number of completed membership changes, by name.
     pub completed: BTreeMap<&'static str, u64>,
-    /// The faults that changed something, with their times.
-    pub intervals: Vec<FaultInterval>,
     /// The number of quiet points that were reached.
     pub quiet_points: u64,
     /// The final phase.
     pub final_phase: FinalPhase,
-}
-
-/// The time during which a fault was active.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub struct FaultInterval {
-    /// The fault in one line.
-    pub fault: String,
-    /// When it began.
-    pub from: Duration,
-    /// When it ended; `None` if it did not.
-    pub to: Option<Duration>,
 }
 
 impl Run {
@@ -85,7 +72,7 @@ impl Run {
     pub fn nothing(final_phase: FinalPhase) -> Self {
         let faults = BTreeMap::new();
         let completed = BTreeMap::new();
-        Self { faults, completed, intervals: Vec::new(), quiet_points: 0, final_phase }
+        Self { faults, completed, quiet_points: 0, final_phase }
     }
 }
 
@@ -128,8 +115,7 @@ impl Campaign<'_> {
         final_phase.missing.extend(injected.unsettled);
         let completed = self.cluster.completed();
         let quiet_points = injected.quiet_points;
-        let intervals = injected.intervals.into_values().collect();
-        Run { faults: injected.faults, completed, intervals, quiet_points, final_phase }
+        Run { faults: injected.faults, completed, quiet_points, final_phase }
     }
 
     /// The cluster's time at which something is due that was planned for `after` the beginning. If
@@ -139,7 +125,7 @@ impl Campaign<'_> {
         let due = || began + after + gate.paused_for();
         let share = after.div_duration_f64(plan.time_limit).min(1.0);
         let awaited = (plan.awaited_additions as f64 * share) as u64;
-        if now >= due() && recorder.tally().acknowledged < awaited {
+        if now >= due() && recorder.acknowledged() < awaited {
             gate.add_lag(now - due() + POLL_EVERY, plan.quiet_within);
         }
         due()

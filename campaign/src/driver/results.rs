@@ -1,6 +1,6 @@
-//! The results of a campaign, as `results.json` and as a table.
+//! The results of a campaign, as `results.json` contains them.
 
-use std::{collections::BTreeMap, fmt::Write as _, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 use cartwheel_checker::{Verdict, cart, writable::Writable};
 use serde::Serialize;
@@ -10,11 +10,26 @@ use crate::{
     fault::NEMESES,
 };
 
-/// The number of items that the table names of a list.
-const MAX_NAMED: usize = 3;
-
 /// Per-node traces of additions, by add_id.
-pub type AdditionTraces = BTreeMap<String, Vec<String>>;
+pub type AdditionTraces = BTreeMap<String, Vec<TraceStep>>;
+
+/// One step of a trace: a node stored or dropped the addition.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct TraceStep {
+    /// The time on the history's clock.
+    pub time_ns: i64,
+    /// The node's name.
+    pub node: String,
+    /// Whether the node stored the addition; otherwise it dropped it.
+    pub stored: bool,
+    /// The number of nodes that store the addition after this step.
+    pub copies: usize,
+    /// The input that caused the step, in a few words: `Put from n2`.
+    pub cause: String,
+    /// That input as the node logged it.
+    pub input: String,
+}
 
 /// The contents of `results.json`: the checker's results and the campaign that they are about.
 #[derive(Debug, Serialize)]
@@ -27,6 +42,8 @@ pub struct Results {
     /// Whether writes were taken whenever there was a quorum for them; missing if that was not
     /// judged. It is part of the verdict.
     pub always_writable: Option<Writable>,
+    /// The version of Cartwheel that was tested.
+    pub version: &'static str,
     /// The seed from which everything random followed.
     pub seed: u64,
     /// The workload of the clients.
@@ -109,6 +126,7 @@ impl Results {
         Self {
             check,
             always_writable,
+            version: env!("CARGO_PKG_VERSION"),
             seed: plan.seed,
             workload: plan.workload.name(),
             nodes: plan.schedule.nodes,
@@ -131,107 +149,4 @@ impl Results {
             command,
         }
     }
-
-    /// The verdict and what it rests on, one line each.
-    pub fn table(&self) -> String {
-        let check = &self.check;
-        let mut table = String::new();
-        let mut row = |name: &str, value: String| {
-            // Writing to a string cannot fail.
-            let _ = writeln!(table, "  {name:<14} {value}");
-        };
-        row("verdict", check.valid.to_string().to_uppercase());
-        row("additions", {
-            let acknowledged = check.acknowledged_count;
-            let attempts = check.attempt_count;
-            format!(
-                "{acknowledged} acknowledged of {attempts} attempted, {} carts",
-                check.cart_count
-            )
-        });
-        for (name, count, list) in [
-            ("lost", check.lost_count, &check.lost),
-            ("resurrected", check.resurrected_count, &check.resurrected),
-            ("duplicated", check.duplicated_count, &check.duplicated),
-            ("phantom", check.phantom_count, &check.phantom),
-            ("denied", check.denied_count, &check.denied),
-            ("stale strict", check.stale_strict_count, &check.stale_strict),
-        ] {
-            row(name, named(count, list));
-        }
-        let diverged: Vec<_> = check.diverged.iter().map(|cart| cart.cart.clone()).collect();
-        row("diverged", named(check.diverged_count, &diverged));
-        row("stale", {
-            let worst = check.worst_stale_latency_ms;
-            format!("{} in sloppy reads, the worst for {worst} ms (allowed)", check.stale_count)
-        });
-        row("sessions", {
-            let written = check.read_your_writes_count;
-            let seen = check.monotonic_reads_count;
-            format!("{written} missed by who wrote them, {seen} by who had seen them (allowed)")
-        });
-        row("recovered", format!("{} of unknown outcome (allowed)", check.recovered_count));
-        let faults: Vec<_> = self
-            .faults
-            .iter()
-            .filter(|(_, n)| **n > 0)
-            .map(|(name, n)| format!("{n} {name}"))
-            .collect();
-        row("faults", if faults.is_empty() { "none".to_owned() } else { faults.join(", ") });
-        if self.quiet_points > 0 {
-            row("quiet points", self.quiet_points.to_string());
-        }
-        row("availability", {
-            let fraction = check.availability.ok_fraction.unwrap_or(0.0) * 100.0;
-            let gap = check.availability.longest_gap_ms.unwrap_or(0.0);
-            format!("{fraction:.2} % of writes acknowledged, longest gap {gap:.0} ms")
-        });
-        if let Some(Writable { judged_count, refused_count, .. }) = &self.always_writable {
-            let quorum = "writes for which a quorum was there";
-            row("refused", format!("{refused_count} of {judged_count} {quorum}"));
-        }
-        if let Some(ms) = self.quiet_after_ms {
-            row("quiet after", format!("{ms} ms"));
-        }
-        if let Some(under_replicated) = self.under_replicated_count {
-            row(
-                "thin",
-                format!(
-                    "{under_replicated} on fewer nodes than their quorum before quiet (allowed)"
-                ),
-            );
-        }
-        self.reasons(&mut row);
-        row("again", self.command.clone());
-        table
-    }
-
-    /// Why the verdict is what it is, and how the failure comes about.
-    fn reasons(&self, row: &mut impl FnMut(&str, String)) {
-        if let Some(violation) = &self.violation {
-            row("violation", violation.clone());
-        }
-        if let Some(error) = &self.check.error {
-            row("because", error.clone());
-        }
-        if let Some((add_id, entry_events)) = self.lives.first_key_value() {
-            row("life", format!("of {add_id}, node by node"));
-            entry_events.iter().for_each(|line| row("", line.clone()));
-        }
-        if let Some(simulated) = &self.simulated {
-            row("simulated", simulated.clone());
-        }
-    }
-}
-
-/// A count with the first items that it is of.
-fn named(count: u64, list: &[String]) -> String {
-    if count == 0 {
-        return "0".to_owned();
-    }
-    let more = if list.len() > MAX_NAMED { ", …" } else { "" };
-    format!(
-        "{count}: {}{more}",
-        list.iter().take(MAX_NAMED).cloned().collect::<Vec<_>>().join(", ")
-    )
 }

@@ -213,7 +213,6 @@ async fn results_have_the_keys_that_others_rely_on() {
     assert_eq!(json["workload"], "cart");
     assert!(json["faults"]["kill"].is_u64() && json["faults"]["pause"].is_u64());
     assert!(json["availability"]["longest-gap-ms"].is_f64(), "{}", json["availability"]);
-    assert!(results.table().contains("VALID"));
 }
 
 /// A plan with quiet points, and with faults that begin at the given times and last for a tenth of
@@ -245,7 +244,6 @@ async fn disks_are_lost_only_with_quiet_points_in_between() {
     assert_eq!((results.quiet_points, results.faults["wipe"]), (1, 2));
     assert_eq!(cluster.max_lost.get(), 1, "the cluster was settled before the second");
     assert!(results.faults["changes-completed"] == 2, "{:?}", results.faults);
-    assert!(results.table().contains("quiet points"));
 }
 
 #[tokio::test]
@@ -298,7 +296,7 @@ async fn an_unexpected_node_exit_makes_the_verdict_unknown() {
     let results = Results::new(&plan, run, Findings { mishaps, ..found(check, None) });
     assert_eq!(results.check.valid, Verdict::Unknown);
     assert_eq!(results.faults["wipe"], 0, "every nemesis is listed");
-    assert!(results.table().contains("n2 ended by itself"));
+    assert!(results.check.error.is_some_and(|error| error.contains("n2 ended by itself")));
 }
 
 #[tokio::test]

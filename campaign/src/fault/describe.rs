@@ -12,6 +12,11 @@ pub(super) trait Describe {
     /// The fault in one line, for people: `kill n2`.
     fn text(&self) -> String;
 
+    /// A shorter text for progress lines and charts, without the list of links.
+    fn label(&self) -> String {
+        spaced(&self.text().split(' ').filter(|word| !word.contains('→')).collect::<Vec<_>>())
+    }
+
     /// Its two events in a history.
     fn events(&self) -> Events;
 
@@ -129,6 +134,11 @@ pub(super) fn spaced(names: &[impl fmt::Display]) -> String {
 }
 
 impl Fault {
+    /// Its short name for progress lines and charts: `kill n2`, `partition n1 n2 | n3 n4 n5`.
+    pub fn label(&self) -> String {
+        self.describe().label()
+    }
+
     /// Its two events in a history.
     pub fn events(&self) -> Events {
         self.describe().events()

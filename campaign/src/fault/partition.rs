@@ -20,6 +20,9 @@ pub(super) static NEMESIS: Nemesis = Nemesis {
     draw,
 };
 
+/// The maximum number of nodes that a label lists.
+const MAX_LISTED: usize = 7;
+
 /// Some links carry nothing.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
@@ -47,6 +50,28 @@ impl Describe for Partition {
         format!("partition {} {}", self.shape.name(), spaced(&self.cut))
     }
 
+    fn label(&self) -> String {
+        let shape = self.shape.name();
+        // Except in a ring, the ends of any one link identify the two sides.
+        let first = self.cut.first();
+        let to_same = self.cut.iter().filter(|link| first.is_some_and(|f| f.to == link.to));
+        let from_same = self.cut.iter().filter(|link| first.is_some_and(|f| f.from == link.from));
+        let senders: Vec<_> = to_same.map(|link| link.from).collect();
+        let receivers: Vec<_> = from_same.map(|link| link.to).collect();
+        let mut sides = [&senders, &receivers];
+        sides.sort_by_key(|side| side.len());
+        let pairs = senders.len() * receivers.len();
+        let is_short = senders.len() + receivers.len() <= MAX_LISTED;
+        match self.shape {
+            Shape::Halves | Shape::Isolate if is_short && self.cut.len() == 2 * pairs => {
+                format!("partition {} | {}", spaced(sides[0]), spaced(sides[1]))
+            }
+            Shape::Halves | Shape::Isolate | Shape::Ring | Shape::Bridge | Shape::OneWay => {
+                format!("{shape} partition")
+            }
+        }
+    }
+
     fn events(&self) -> Events {
         let value = link_map(self.shape.name(), &self.cut);
         Events::new("start-partition", "stop-partition", value)
@@ -59,5 +84,24 @@ impl Describe for Partition {
     fn condition(&self) -> Condition<'_> {
         let link_fault = LinkFault { cut: Some(self.connections), ..LinkFault::default() };
         Condition { links: &self.cut, link_fault, ..Condition::default() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn label_lists_both_sides_or_names_the_shape() {
+        let label = |shape, pairs: &[(usize, usize)]| {
+            let link = |&(from, to)| Link { from: NodeNumber(from), to: NodeNumber(to) };
+            let cut = pairs.iter().map(link).collect();
+            Partition { shape, connections: Connections::Stall, cut }.label()
+        };
+        assert_eq!(
+            label(Shape::Isolate, &[(0, 1), (1, 0), (1, 2), (2, 1)]),
+            "partition n2 | n1 n3"
+        );
+        assert_eq!(label(Shape::OneWay, &[(0, 1), (0, 2)]), "one-way partition");
     }
 }

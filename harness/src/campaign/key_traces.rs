@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use cartwheel_campaign::driver::AdditionTraces;
+use cartwheel_campaign::driver::{AdditionTraces, TraceStep};
 use cartwheel_checker::cart;
 
 /// The number of additions that are followed.
@@ -31,10 +31,11 @@ pub(super) fn of_anomalies(check: &cart::Results, nodes: &Path, epoch: Duration)
     let anomalies = check.anomalies.iter().take(MAX_ADDITIONS);
     let names = names(nodes);
     let trace = |anomaly: &cart::Anomaly| {
-        let mut trace = trace(lines(nodes, &anomaly.add_id), epoch);
-        for line in &mut trace {
-            names.iter().for_each(|(id, name)| *line = line.replace(id, name));
+        let mut lines = lines(nodes, &anomaly.add_id);
+        for line in &mut lines {
+            names.iter().for_each(|(id, name)| line.cause = line.cause.replace(id, name));
         }
+        let trace = trace(lines, epoch);
         (!trace.is_empty()).then(|| (anomaly.add_id.clone(), trace))
     };
     anomalies.filter_map(trace).collect()
@@ -87,8 +88,8 @@ fn parse(line: &str, id: &str, add_id: &str, node: String) -> Option<Line> {
     is_it.then(|| Line { node, time_us, came: sign == "+", entry: entry.to_owned(), cause })
 }
 
-/// When each node took the addition in and dropped it, in words.
-fn trace(lines: Vec<Line>, epoch: Duration) -> Vec<String> {
+/// Returns when each node stored and dropped the addition.
+fn trace(lines: Vec<Line>, epoch: Duration) -> Vec<TraceStep> {
     let mut holds: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     let mut trace = Vec::new();
     let mut lines = lines.into_iter().peekable();
@@ -108,12 +109,28 @@ fn trace(lines: Vec<Line>, epoch: Duration) -> Vec<String> {
         if is_amid_step || (before == now && (now || came)) {
             continue;
         }
-        let holders = holds.values().filter(|held| !held.is_empty()).count();
-        let what = if now { "takes it in" } else { "drops it" };
-        let at = Duration::from_micros(time_us).saturating_sub(epoch).as_secs_f64();
-        trace.push(format!("{at:.3} s {node} {what} ({holders} hold it): {cause}"));
+        trace.push(TraceStep {
+            time_ns: Duration::from_micros(time_us).saturating_sub(epoch).as_nanos() as i64,
+            node,
+            stored: now,
+            copies: holds.values().filter(|held| !held.is_empty()).count(),
+            cause: abbreviate(&cause),
+            input: cause,
+        });
     }
     trace.split_off(trace.len().saturating_sub(MAX_LINES))
+}
+
+/// Shortens a node's input to its kind and its sender, without keys, ids and vector clocks.
+fn abbreviate(input: &str) -> String {
+    match input.split_whitespace().collect::<Vec<_>>()[..] {
+        ["request", _, operation, ..] => format!("a client's {operation}"),
+        [sender, message, ..] if sender.ends_with(':') => {
+            format!("{message} from {}", sender.trim_end_matches(':'))
+        }
+        [first, ..] => first.to_owned(),
+        [] => String::new(),
+    }
 }
 
 #[cfg(test)]
@@ -142,11 +159,17 @@ mod tests {
         let replaced = format!("7000000 b/c - 01 {ADD_ID}");
         write(nodes.path(), "n2", &[&first, &second, &replaced]);
         let trace = trace(lines(nodes.path(), ADD_ID), Duration::from_secs(4));
-        let expected = [
-            "1.000 s n1 takes it in (1 hold it): n1: Put",
-            "2.000 s n2 takes it in (2 hold it): n1: Put",
-            "5.000 s n1 drops it (1 hold it): n1: Put",
-        ];
-        assert_eq!(trace, expected);
+        let steps: Vec<_> =
+            trace.iter().map(|s| (s.time_ns / 1_000_000, &*s.node, s.stored, s.copies)).collect();
+        assert_eq!(
+            steps,
+            [(1_000, "n1", true, 1), (2_000, "n2", true, 2), (5_000, "n1", false, 1)]
+        );
+    }
+
+    #[test]
+    fn causes_have_no_ids() {
+        assert_eq!(abbreviate("request r2 put lww/c p1a2b2007c4f=x context []"), "a client's put");
+        assert_eq!(abbreviate("n3: Put lww/c r2@iea1d2853cfd401dd for n1"), "Put from n3");
     }
 }

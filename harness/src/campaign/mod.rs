@@ -33,7 +33,7 @@ use crate::{
         Cluster,
         process::{ClusterSpec, ProcessCluster, gateway_option, make_private},
     },
-    history::Recorder,
+    history::{FaultInterval, Recorder},
     progress::{Progress, say},
     report, runtime,
     workload::{CART_TABLE, Workload},
@@ -129,7 +129,7 @@ async fn run_on_processes(
         plan.schedule.faults.len(),
         plan.workload,
         args.time_limit.as_secs(),
-        dir.path().display()
+        report::relative(dir.path()).display()
     ));
     let history = dir.join("history.jsonl");
     let recorder = Recorder::create(&history).with_context(|| history.display().to_string())?;
@@ -153,15 +153,15 @@ async fn run_on_processes(
             (run, mishaps)
         }
     };
+    let faults = recorder.faults();
     recorder.finish().with_context(|| history.display().to_string())?;
     interrupts.abort();
-    let judged = Observations { mishaps, violation: None, key_traces: Some((&spec.logs, epoch)) };
+    let key_traces = Some((spec.logs.as_path(), epoch));
+    let judged = Observations { faults, mishaps, violation: None, key_traces };
     let results = check_history(args, plan, &dir, run, judged)?;
     if results.check.valid == Verdict::Valid && !args.keep_data {
         std::fs::remove_dir_all(&spec.data).context("the nodes' stores cannot be removed")?;
     }
-    say(&results.table());
-    say(&format!("  everything is in {}", dir.path().display()));
     Ok((results, dir.path().to_owned()))
 }
 
@@ -180,26 +180,34 @@ async fn drive(
     let mut run = campaign.drive();
     let mut shows = tokio::time::interval(SHOW_EVERY);
     let mut is_final = false;
+    let mut last_shown = began;
     let run = loop {
         tokio::select! {
             run = &mut run => break run,
             _ = shows.tick() => {
                 let passed = cluster.now().saturating_sub(began + gate.paused_for());
                 if passed < plan.time_limit && !stop.is_requested() {
-                    let tally = recorder.tally();
-                    progress.at(passed, || format!(
-                        "{} additions acknowledged, {} unknown outcomes, {} faults",
-                        tally.acknowledged, tally.unknown, tally.faults,
-                    ));
+                    progress.at(passed, || {
+                        progress_line(recorder, std::mem::replace(&mut last_shown, cluster.now()))
+                    });
                 } else if !is_final {
                     is_final = true;
-                    progress.part("healing, waiting for quiet, reading everything");
+                    progress.part("healing the faults, waiting for convergence, reading every cart");
                 }
             }
         }
     };
     progress.finish();
     run
+}
+
+/// Describes the progress: the acknowledged additions, and the faults that were active after `since`.
+fn progress_line(recorder: &Recorder, since: Duration) -> String {
+    let faults = recorder.faults().into_iter();
+    let recent = faults.filter(|interval| interval.to.is_none_or(|to| to > since));
+    let labels: Vec<_> = recent.map(|interval| interval.fault.label()).collect();
+    let faults = if labels.is_empty() { "no faults".to_owned() } else { labels.join(", ") };
+    format!("{} acknowledged; {faults}", report::counted(recorder.acknowledged(), "addition"))
 }
 
 /// The time since 1970.
@@ -210,13 +218,14 @@ fn unix_time() -> Duration {
 /// What is known beside the history.
 #[derive(Debug, Default)]
 struct Observations<'a> {
+    faults: Vec<FaultInterval>,
     mishaps: Vec<String>,
     violation: Option<String>,
     /// The directory of the nodes' key traces, and the time at which the history began.
     key_traces: Option<(&'a Path, Duration)>,
 }
 
-/// Has the checkers judge the history on the disk, and writes what they found.
+/// Checks the history on disk, writes the reports and prints the verdict.
 fn check_history(
     args: &CampaignArgs,
     plan: &CampaignPlan,
@@ -224,12 +233,12 @@ fn check_history(
     run: Run,
     judged: Observations<'_>,
 ) -> anyhow::Result<Results> {
-    let Observations { mishaps, violation, key_traces } = judged;
+    let Observations { faults, mishaps, violation, key_traces } = judged;
     let history = dir.join("history.jsonl");
     let check = cart::check_file(&history);
     let always_writable = plan.may_miss().map(|may_miss| writable::check_file(&history, may_miss));
     // The file that was given may be another by then (through store/latest): name the copy of it.
-    let schedule = args.schedule.as_ref().map(|_| dir.join("schedule.json"));
+    let schedule = args.schedule.as_ref().map(|_| report::relative(&dir.join("schedule.json")));
     let lives = key_traces.map(|(nodes, epoch)| key_traces::of_anomalies(&check, nodes, epoch));
     let found = Findings {
         check,
@@ -240,17 +249,35 @@ fn check_history(
         mutant: args.mutant(),
         command: CampaignArgs { schedule, ..args.clone() }.command(plan.seed),
     };
-    let intervals = run.intervals.clone();
     let mut results = Results::new(plan, run, found);
     if key_traces.is_some()
         && args.client == args::Api::Rust
         && results.check.valid == Verdict::Invalid
     {
-        say("trying the same flags on simulated clusters");
+        say("trying to reproduce the failure in the simulator");
         results.simulated = Some(simulated::also_fails(args, plan.seed));
     }
     dir.write_json("results.json", &results)?;
-    report::write(dir, &results, &intervals)?;
+    let summary = report::write(dir, &results, args.on, &faults)?;
     dir.write_edn()?;
+    say("");
+    summary.print(args.verbose);
     Ok(results)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fault::{Kill, NodeNumber, Pause};
+
+    #[test]
+    fn progress_names_the_faults_since_the_previous_line() {
+        let at = Duration::from_secs;
+        let recorder = Recorder::in_memory();
+        recorder.fault_began(0, Kill { node: NodeNumber(1) }.into(), at(1));
+        recorder.fault_began(1, Pause { node: NodeNumber(2) }.into(), at(2));
+        recorder.fault_ended(0, at(3));
+        assert_eq!(progress_line(&recorder, at(0)), "0 additions acknowledged; kill n2, pause n3");
+        assert_eq!(progress_line(&recorder, at(5)), "0 additions acknowledged; pause n3");
+    }
 }

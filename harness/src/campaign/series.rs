@@ -5,13 +5,13 @@ use std::{fmt::Write as _, path::Path};
 use cartwheel_campaign::simulate::SeedRange;
 
 use super::{BAD_ARGUMENTS, CRASHED, CampaignArgs, Outcome, run};
-use crate::progress::say;
+use crate::{progress::say, report::relative};
 
 /// Runs a campaign for each seed that the arguments name, and prints a table at the end; without
 /// such seeds it is [`run`]. The outcome is the worst of all, with the directory of that campaign.
 pub fn run_series(args: &CampaignArgs, binary: &Path) -> Outcome {
     let Some(SeedRange(seeds)) = args.seeds.clone() else { return run(args, binary) };
-    let mut table = String::from("seed  verdict  acknowledged  lost  folder");
+    let mut table = String::from("\nseed  verdict  acknowledged  lost  directory");
     let mut worst = None;
     for seed in seeds {
         let args = CampaignArgs { seed: Some(seed), seeds: None, ..args.clone() };
@@ -34,7 +34,8 @@ pub fn run_series(args: &CampaignArgs, binary: &Path) -> Outcome {
 }
 
 fn row(seed: u64, outcome: &Outcome) -> String {
-    let dir = outcome.dir.as_deref().unwrap_or(Path::new("")).display();
+    let dir = outcome.dir.as_deref().map(relative).unwrap_or_default();
+    let dir = dir.display();
     match &outcome.results {
         Some(results) => {
             let check = &results.check;

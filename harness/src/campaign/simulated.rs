@@ -20,7 +20,7 @@ use cartwheel_simulator::{
 use crate::{
     campaign::{Backend, CampaignArgs, Observations, RunDir, args::N, check_history},
     history::Recorder,
-    progress::say,
+    report::counted,
     workload::buckets,
 };
 
@@ -41,11 +41,10 @@ pub(super) fn run(args: &CampaignArgs, plan: &CampaignPlan) -> anyhow::Result<(R
     let history = dir.join("history.jsonl");
     let recorder = Recorder::create(&history).with_context(|| history.display().to_string())?;
     let Played { run, mishaps, violation } = play(args, plan, &recorder)?;
+    let faults = recorder.faults();
     recorder.finish().with_context(|| history.display().to_string())?;
-    let judged = Observations { mishaps, violation, key_traces: None };
+    let judged = Observations { faults, mishaps, violation, key_traces: None };
     let results = check_history(args, plan, &dir, run, judged)?;
-    say(&results.table());
-    say(&format!("  everything is in {}", dir.path().display()));
     Ok((results, dir.path().to_owned()))
 }
 
@@ -64,7 +63,7 @@ fn play(args: &CampaignArgs, plan: &CampaignPlan, recorder: &Recorder) -> anyhow
         format!("{property}: {violation}, after {seconds} s")
     });
     let ended = || {
-        let why = "it ended at a violation, before the final reads".to_owned();
+        let why = "the run stopped at the violation, before the final reads".to_owned();
         Run::nothing(FinalPhase::unknown(vec![why]))
     };
     let mishaps = simulation.mishaps().to_vec();
@@ -87,10 +86,10 @@ fn try_seeds(args: &CampaignArgs, seed: u64) -> String {
         match fails(&args, seed) {
             Ok(true) => return format!("fails too: {}", args.command(seed)),
             Ok(false) => tried += 1,
-            Err(why) => return format!("not possible with these flags: {why:#}"),
+            Err(why) => return format!("cannot run these flags: {why:#}"),
         }
     }
-    format!("none of {tried} campaigns failed: the time that real nodes take has a part in it")
+    format!("did not reproduce the failure with {}", counted(tried, "seed"))
 }
 
 fn fails(args: &CampaignArgs, seed: u64) -> anyhow::Result<bool> {

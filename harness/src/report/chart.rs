@@ -1,180 +1,356 @@
-//! Charts of a campaign as SVG: operations a second by their outcome, and latencies, with the
-//! faults behind them.
+//! The charts of a campaign, as SVG on one time axis: a lane of faults for each node, throughput
+//! and latency. Red is reserved for anomalies.
 
-use std::{collections::BTreeMap, fmt::Write as _};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Write as _,
+};
 
-use cartwheel_checker::{Event, EventType, Process};
+use cartwheel_campaign::{
+    fault::{Fault, NodeNumber},
+    history::FaultInterval,
+};
+use cartwheel_checker::EventType;
 
-use super::FaultInterval;
+use super::{
+    history::{History, quantile},
+    words::{escape, thousands},
+};
 
-/// The width of a chart, in its own units.
-const WIDTH: f64 = 960.0;
-/// The height of the part with the data.
-const HEIGHT: f64 = 150.0;
-/// The space at the left for labels.
-const LEFT: f64 = 46.0;
-/// The most columns.
-const COLUMNS: usize = 160;
-/// The height of a fault's line.
-const LANE: f64 = 6.0;
-/// The most lines of faults above each other.
-const LANES: usize = 8;
+const WIDTH: f64 = 1_136.0;
+/// The left and right ends of the time axis.
+const LEFT: f64 = 68.0;
+const RIGHT: f64 = WIDTH - 16.0;
+/// The height of the throughput and latency charts.
+const HEIGHT: f64 = 112.0;
+/// The height of one row of faults. A lane has several if its faults or their labels overlap.
+const ROW: f64 = 20.0;
+/// The approximate width of one character of a label.
+const CHARACTER: f64 = 6.2;
+/// The maximum number of columns into which the time axis is divided.
+const MAX_COLUMNS: usize = 120;
+/// The width of an anomaly's mark.
+const MARK: f64 = 3.0;
+/// The minimum average number of operations in a column.
+const MIN_PER_COLUMN: usize = 10;
 
-/// Operations by the time at which they ended.
+/// The operations and anomalies of a campaign, by time.
 pub(super) struct Timeline {
-    /// The length of the campaign, in seconds.
-    pub(super) seconds: f64,
+    /// The length of the time axis.
+    seconds: f64,
     columns: Vec<Column>,
+    anomalies_ns: Vec<i64>,
 }
 
-/// The operations that ended within one column of the chart.
+/// The operations that completed within one column.
 #[derive(Clone, Debug, Default)]
 struct Column {
     ok: u32,
     failed: u32,
     unknown: u32,
-    /// Latencies of those that happened, in milliseconds.
-    latencies: Vec<f64>,
+    /// The sorted latencies of the successful operations.
+    latencies_ms: Vec<f64>,
 }
 
 impl Timeline {
-    /// Sorts the operations of a history into columns, without those that only judge it.
-    pub(super) fn new(events: &[Event]) -> Self {
-        let worked = || events.iter().filter(|event| !event.final_read);
-        let last = worked().map(|event| event.time).max().unwrap_or(0).max(1);
-        let seconds = last as f64 / 1e9;
-        let mut columns = vec![Column::default(); COLUMNS];
-        let mut begun: BTreeMap<u64, i64> = BTreeMap::new();
-        for event in worked() {
-            let Process::Client(process) = event.process else { continue };
-            if event.event_type == EventType::Invoke {
-                begun.insert(process, event.time);
-                continue;
-            }
-            let at = (event.time.max(0) as f64 / last as f64 * COLUMNS as f64) as usize;
-            let column = &mut columns[at.min(COLUMNS - 1)];
-            let took = begun.remove(&process).map(|begun| (event.time - begun) as f64 / 1e6);
-            match event.event_type {
+    /// Sorts the operations into columns, without the final reads. An anomaly that is later than
+    /// all of them is drawn at the end of the axis.
+    pub(super) fn new(history: &History, anomalies_ns: Vec<i64>) -> Self {
+        let operations = || history.operations.iter().filter(|operation| !operation.is_final);
+        let last = operations().map(|operation| operation.completed.time_ns).max();
+        let seconds = (last.unwrap_or(0) as f64 / 1e9).max(1.0);
+        let count = (operations().count() / MIN_PER_COLUMN).clamp(10, MAX_COLUMNS);
+        let mut columns = vec![Column::default(); count];
+        let at = |ns: i64| ((ns as f64 / 1e9 / seconds * count as f64) as usize).min(count - 1);
+        for operation in operations() {
+            let column = &mut columns[at(operation.completed.time_ns)];
+            match operation.outcome {
                 EventType::Ok => {
                     column.ok += 1;
-                    column.latencies.extend(took);
+                    column.latencies_ms.extend(operation.latency_ms());
                 }
                 EventType::Fail => column.failed += 1,
                 EventType::Info | EventType::Invoke => column.unknown += 1,
             }
         }
-        columns.iter_mut().for_each(|column| column.latencies.sort_by(f64::total_cmp));
-        Self { seconds, columns }
+        for column in &mut columns {
+            column.latencies_ms.sort_by(f64::total_cmp);
+        }
+        Self { seconds, columns, anomalies_ns }
     }
 
-    /// The chart of operations a second.
-    pub(super) fn rates(&self, intervals: &[FaultInterval]) -> String {
-        let per_second = COLUMNS as f64 / self.seconds;
-        let totals = self.columns.iter().map(|c| f64::from(c.ok + c.failed + c.unknown));
-        let most = (totals.fold(1.0, f64::max) * per_second).max(1.0);
-        let mut bars = String::new();
-        let width = (WIDTH - LEFT) / COLUMNS as f64;
-        for (at, column) in self.columns.iter().enumerate() {
-            let x = LEFT + at as f64 * width;
-            let mut below = HEIGHT;
-            for (class, count) in
-                [("ok", column.ok), ("fail", column.failed), ("info", column.unknown)]
-            {
-                let height = f64::from(count) * per_second / most * HEIGHT;
-                below -= height;
-                if count > 0 {
-                    let _ = write!(
-                        bars,
-                        r#"<rect class="{class}" x="{x:.1}" y="{below:.1}"
- width="{width:.1}" height="{height:.1}"/>"#
-                    );
-                }
+    /// Draws a lane for each node, one for the network, and one for anomalies if there are any.
+    pub(super) fn faults(&self, nodes: usize, faults: &[FaultInterval]) -> String {
+        let mut lanes: BTreeMap<_, Vec<_>> = (0..nodes).map(|n| (NodeNumber(n), vec![])).collect();
+        for interval in faults {
+            for node in affected_nodes(&interval.fault) {
+                lanes.entry(node).or_default().push(interval);
             }
         }
-        let labels = [(HEIGHT, "0".to_owned()), (10.0, format!("{most:.0}/s"))];
-        self.frame("Operations a second", intervals, &labels, &bars)
+        let mut svg = String::new();
+        let mut top = 0.0;
+        if self.has_anomalies() {
+            svg += &lane_frame("anomalies", top, ROW);
+            svg += &self.anomalies("anomaly", 3.0, ROW - 6.0);
+            top += ROW;
+        }
+        for (node, faults) in lanes {
+            let (links, own): (Vec<_>, Vec<_>) =
+                faults.into_iter().partition(|interval| is_network(&interval.fault));
+            top += self.lane(&mut svg, &node.to_string(), top, &own, &links);
+        }
+        let network: Vec<_> = faults.iter().filter(|i| is_network(&i.fault)).collect();
+        if !network.is_empty() {
+            top += self.lane(&mut svg, "network", top, &network, &[]);
+        }
+        let mut keys = vec![
+            ("kill", "killed"),
+            ("pause", "paused"),
+            ("other", "other fault"),
+            ("network", "partitioned or slow links"),
+        ];
+        keys.retain(|(class, _)| faults.iter().any(|interval| style(&interval.fault) == *class));
+        keys.extend((!network.is_empty()).then_some(("network shade", "nodes most affected")));
+        keys.extend(self.has_anomalies().then_some(("anomaly", "write with an anomaly")));
+        self.figure("Faults", &keys, top, &svg)
     }
 
-    /// The chart of latencies, on a logarithmic scale from 0.1 ms to 10 s.
-    pub(super) fn latencies(&self, intervals: &[FaultInterval]) -> String {
-        let y = |ms: f64| HEIGHT * (1.0 - (ms.clamp(0.1, 10_000.0).log10() + 1.0) / 5.0);
-        let mut lines = String::new();
-        for (class, quantile) in [("p50", 0.5), ("p99", 0.99)] {
-            let point = |(at, column): (usize, &Column)| {
-                let last = column.latencies.len().checked_sub(1)?;
-                let ms = column.latencies[(last as f64 * quantile).round() as usize];
-                let x = LEFT + (at as f64 + 0.5) * (WIDTH - LEFT) / COLUMNS as f64;
-                Some(format!("{x:.1},{:.1} ", y(ms)))
+    /// Draws one lane with labelled bars and unlabelled shading, and returns its height.
+    fn lane(
+        &self,
+        svg: &mut String,
+        name: &str,
+        top: f64,
+        faults: &[&FaultInterval],
+        shaded: &[&FaultInterval],
+    ) -> f64 {
+        let mut bars = String::new();
+        let mut row_ends: Vec<f64> = Vec::new();
+        for interval in faults {
+            let (left, right) = self.span(interval);
+            let label = bar_label(&interval.fault);
+            let length = label.chars().count() as f64 * CHARACTER + 8.0;
+            let (class, start) = if length <= right - left {
+                ("inside", left)
+            } else if right + length <= WIDTH {
+                ("label", right)
+            } else {
+                ("label", left - length)
             };
-            let points: Vec<Option<String>> = self.columns.iter().enumerate().map(point).collect();
-            // Where nothing happened there is no line.
+            let free = row_ends.iter().position(|end| *end <= left.min(start));
+            let row = free.unwrap_or(row_ends.len());
+            row_ends.resize(row_ends.len().max(row + 1), 0.0);
+            row_ends[row] = right.max(start + length);
+            let y = top + row as f64 * ROW;
+            let _ = write!(
+                bars,
+                r#"<g class="{}"><title>{}</title>
+<rect x="{left:.1}" y="{}" width="{:.1}" height="{}" rx="3"/>
+<text class="{class}" x="{:.1}" y="{}">{}</text></g>"#,
+                style(&interval.fault),
+                self.tooltip(interval),
+                y + 2.0,
+                right - left,
+                ROW - 4.0,
+                start + 4.0,
+                y + 14.0,
+                escape(&label),
+            );
+        }
+        let height = row_ends.len().max(1) as f64 * ROW;
+        *svg += &lane_frame(name, top, height);
+        for interval in shaded {
+            let (left, right) = self.span(interval);
+            let _ = write!(
+                svg,
+                r#"<rect class="network shade" x="{left:.1}" y="{top}" width="{:.1}"
+ height="{height}"><title>{}</title></rect>"#,
+                right - left,
+                self.tooltip(interval),
+            );
+        }
+        *svg += &bars;
+        height
+    }
+
+    /// Draws operations per second, stacked by outcome.
+    pub(super) fn throughput(&self) -> String {
+        let per_second = self.columns.len() as f64 / self.seconds;
+        let totals = self.columns.iter().map(|c| f64::from(c.ok + c.failed + c.unknown));
+        let peak = totals.fold(0.0, f64::max) * per_second;
+        let step = round_step(peak / 4.0);
+        let max = (peak * 1.1).max(step);
+        let mut svg = self.anomalies("anomaly shade", 0.0, HEIGHT);
+        for rate in (0..).map(|n| f64::from(n) * step).take_while(|rate| *rate <= max) {
+            svg += &grid_line(HEIGHT * (1.0 - rate / max), &thousands(rate as u64));
+        }
+        for (at, column) in self.columns.iter().enumerate() {
+            let mut y = HEIGHT;
+            let parts = [("ok", column.ok), ("failed", column.failed), ("unknown", column.unknown)];
+            for (class, count) in parts.into_iter().filter(|(_, count)| *count > 0) {
+                let height = f64::from(count) * per_second / max * HEIGHT;
+                y -= height;
+                svg += &self.column(at, class, y, height);
+            }
+        }
+        let mut keys = vec![("ok", "ok"), ("failed", "failed"), ("unknown", "outcome unknown")];
+        keys.extend(self.has_anomalies().then_some(("anomaly shade", "anomalies")));
+        self.figure("Operations per second", &keys, HEIGHT, &svg)
+    }
+
+    /// Draws the latency of successful operations on a logarithmic scale.
+    pub(super) fn latency(&self) -> String {
+        let of = |share| self.columns.iter().map(move |c| quantile(&c.latencies_ms, share));
+        let low = of(0.5).flatten().fold(10.0, f64::min).max(0.1).log10().floor();
+        let high = of(0.99).flatten().fold(10.0, f64::max).log10().ceil().max(low + 1.0);
+        let y = |ms: f64| HEIGHT * (1.0 - (ms.log10().max(low) - low) / (high - low));
+        let mut svg = self.anomalies("anomaly shade", 0.0, HEIGHT);
+        for ms in (low as i32..=high as i32).map(|exponent| 10_f64.powi(exponent)) {
+            let label = if ms < 1_000.0 { format!("{ms} ms") } else { format!("{} s", ms / 1e3) };
+            svg += &grid_line(y(ms), &label);
+        }
+        let width = (RIGHT - LEFT) / self.columns.len() as f64;
+        for (class, share) in [("p99", 0.99), ("ok", 0.5)] {
+            let point = |(at, ms): (usize, Option<f64>)| {
+                Some(format!("{:.1},{:.1} ", LEFT + (at as f64 + 0.5) * width, y(ms?)))
+            };
+            let points: Vec<_> = of(share).enumerate().map(point).collect();
+            // The line has a gap where no operation succeeded.
             for part in points.split(Option::is_none).filter(|part| !part.is_empty()) {
                 let points: String = part.iter().flatten().map(String::as_str).collect();
-                let _ =
-                    write!(lines, r#"<polyline class="{class}" points="{}"/>"#, points.trim_end());
+                let _ = write!(svg, r#"<polyline class="{class}" points="{points}"/>"#);
             }
         }
-        let scale = [(1.0, "1 ms"), (10.0, "10 ms"), (100.0, "100 ms"), (1_000.0, "1 s")];
-        let labels = scale.map(|(ms, text)| (y(ms), text.to_owned()));
-        self.frame("Latency: median and 99th percentile", intervals, &labels, &lines)
+        let mut keys = vec![("ok", "median"), ("p99", "99th percentile")];
+        keys.extend(self.has_anomalies().then_some(("anomaly shade", "anomalies")));
+        self.figure("Latency of successful operations", &keys, HEIGHT, &svg)
     }
 
-    /// A chart with its faults, its scale and its seconds.
-    fn frame(
-        &self,
-        title: &str,
-        intervals: &[FaultInterval],
-        labels: &[(f64, String)],
-        data: &str,
-    ) -> String {
-        let x = |seconds: f64| LEFT + (seconds / self.seconds).clamp(0.0, 1.0) * (WIDTH - LEFT);
-        let top = LANES as f64 * LANE + 4.0;
-        let mut faults = String::new();
-        let mut free_from = [0.0; LANES];
-        for interval in intervals {
-            let from = interval.from.as_secs_f64();
-            let to = interval.to.map_or(self.seconds, |to| to.as_secs_f64());
-            let lane = free_from.iter().position(|free| *free <= from).unwrap_or(LANES - 1);
-            free_from[lane] = to;
-            let left = x(from);
-            let width = (x(to) - x(from)).max(1.5);
-            let y = lane as f64 * LANE;
-            let text = super::page::escape(&interval.fault);
+    /// Wraps a chart in its title, its legend and the time axis.
+    fn figure(&self, title: &str, keys: &[(&str, &str)], height: f64, chart: &str) -> String {
+        let step = round_step(self.seconds / 14.0);
+        let mut axis = String::new();
+        for at in (0..).map(|n| f64::from(n) * step).take_while(|at| *at <= self.seconds) {
             let _ = write!(
-                faults,
-                r#"<g class="fault"><title>{text}, {from:.1} to {to:.1} s</title>
-<rect x="{left:.1}" y="{y:.1}" width="{width:.1}" height="{:.1}"/>
-<rect class="shade" x="{left:.1}" y="{top}" width="{width:.1}" height="{HEIGHT}"/></g>"#,
-                LANE - 1.0
-            );
-        }
-        let mut scale = String::new();
-        for (y, text) in labels {
-            let _ = write!(
-                scale,
-                r#"<line x1="{LEFT}" x2="{WIDTH}" y1="{y:.1}" y2="{y:.1}"/>
-<text x="{:.1}" y="{:.1}" text-anchor="end">{text}</text>"#,
-                LEFT - 5.0,
-                y + 3.0
-            );
-        }
-        let bottom = top + HEIGHT + 16.0;
-        let mut seconds = String::new();
-        for part in 0..=4 {
-            let at = self.seconds * f64::from(part) / 4.0;
-            let anchor = if part == 4 { "end" } else { "middle" };
-            let _ = write!(
-                seconds,
-                r#"<text x="{:.1}" y="{bottom:.1}" text-anchor="{anchor}">{at:.0} s</text>"#,
-                x(at)
+                axis,
+                r#"<line x1="{x:.1}" x2="{x:.1}" y2="{height}"/>
+<text x="{x:.1}" y="{}" text-anchor="middle">{at} s</text>"#,
+                height + 14.0,
+                x = self.x(at),
             );
         }
         format!(
-            r#"<figure><figcaption>{title}</figcaption><div class="scroll">
-<svg viewBox="0 0 {WIDTH} {:.0}" role="img" aria-label="{title}">{faults}
-<g transform="translate(0 {top})"><g class="scale">{scale}</g>{data}</g>
-<g class="scale">{seconds}</g></svg></div></figure>"#,
-            bottom + 4.0
+            r#"<figure><figcaption><b>{title}</b>{}</figcaption>
+<svg viewBox="0 -6 {WIDTH} {}" role="img" aria-label="{title}">{axis}{chart}</svg></figure>"#,
+            legend(keys),
+            height + 24.0,
         )
+    }
+
+    fn has_anomalies(&self) -> bool {
+        !self.anomalies_ns.is_empty()
+    }
+
+    /// Draws a mark for each anomaly. Those that would overlap share one.
+    fn anomalies(&self, class: &str, y: f64, height: f64) -> String {
+        let slot = |time_ns: &i64| (self.x(*time_ns as f64 / 1e9) / MARK) as u32;
+        let slots: BTreeSet<_> = self.anomalies_ns.iter().map(slot).collect();
+        let mark = |slot| {
+            let x = f64::from(slot) * MARK;
+            format!(r#"<rect class="{class}" x="{x}" y="{y}" width="{MARK}" height="{height}"/>"#)
+        };
+        slots.into_iter().map(mark).collect()
+    }
+
+    fn column(&self, at: usize, class: &str, y: f64, height: f64) -> String {
+        let width = (RIGHT - LEFT) / self.columns.len() as f64;
+        format!(
+            r#"<rect class="{class}" x="{:.1}" y="{y:.1}" width="{:.1}" height="{height:.1}"/>"#,
+            LEFT + at as f64 * width,
+            width - 1.0,
+        )
+    }
+
+    fn x(&self, seconds: f64) -> f64 {
+        LEFT + (seconds / self.seconds).min(1.0) * (RIGHT - LEFT)
+    }
+
+    /// The left and right ends of a fault's bar.
+    fn span(&self, interval: &FaultInterval) -> (f64, f64) {
+        let left = self.x(interval.from.as_secs_f64());
+        (left, interval.to.map_or(RIGHT, |to| self.x(to.as_secs_f64())).max(left + 3.0))
+    }
+
+    fn tooltip(&self, interval: &FaultInterval) -> String {
+        let from = interval.from.as_secs_f64();
+        let to = interval.to.map_or(self.seconds.max(from), |to| to.as_secs_f64());
+        escape(&format!("{}, {from:.1} to {to:.1} s", interval.fault))
+    }
+}
+
+/// Renders a legend from CSS classes and their meanings.
+pub(super) fn legend(keys: &[(&str, &str)]) -> String {
+    let key =
+        |(class, text): &(&str, &str)| format!(r#"<span><i class="{class}"></i>{text}</span>"#);
+    keys.iter().map(key).collect()
+}
+
+fn lane_frame(name: &str, top: f64, height: f64) -> String {
+    format!(
+        r#"<rect class="lane" x="{LEFT}" y="{top}" width="{}" height="{height}"/>
+<text class="label" x="{}" y="{}" text-anchor="end">{name}</text>"#,
+        RIGHT - LEFT,
+        LEFT - 8.0,
+        top + height / 2.0 + 4.0,
+    )
+}
+
+fn grid_line(y: f64, label: &str) -> String {
+    format!(
+        r#"<line x1="{LEFT}" x2="{RIGHT}" y1="{y:.1}" y2="{y:.1}"/>
+<text x="{}" y="{:.1}" text-anchor="end">{label}</text>"#,
+        LEFT - 8.0,
+        y + 4.0,
+    )
+}
+
+/// Returns the first of 1, 2, 5, 10, 20, … that is at least `min`.
+fn round_step(min: f64) -> f64 {
+    let power = 10_f64.powf(min.max(1.0).log10().floor());
+    [power, 2.0 * power, 5.0 * power].into_iter().find(|step| *step >= min).unwrap_or(10.0 * power)
+}
+
+fn is_network(fault: &Fault) -> bool {
+    !fault.condition().links.is_empty()
+}
+
+/// The nodes in whose lanes a fault appears. For a network fault, these are the nodes with the most
+/// affected links, such as the minority side of a partition.
+fn affected_nodes(fault: &Fault) -> Vec<NodeNumber> {
+    let mut counts: BTreeMap<NodeNumber, usize> = BTreeMap::new();
+    // A network fault names a node once for each of its links.
+    for node in fault.nodes().into_iter().chain(fault.cost().joins) {
+        *counts.entry(node).or_default() += usize::from(is_network(fault));
+    }
+    let max = counts.values().copied().max();
+    counts.into_iter().filter(|(_, count)| Some(*count) == max).map(|(node, _)| node).collect()
+}
+
+/// The text on a fault's bar, without what the lane already says.
+fn bar_label(fault: &Fault) -> String {
+    let label = fault.label();
+    if is_network(fault) {
+        label.trim_start_matches("partition ").to_owned()
+    } else {
+        label.split(' ').next().unwrap_or_default().to_owned()
+    }
+}
+
+/// A fault's CSS class.
+fn style(fault: &Fault) -> &'static str {
+    match fault.nemesis().name {
+        _ if is_network(fault) => "network",
+        name @ ("kill" | "pause") => name,
+        _ => "other",
     }
 }

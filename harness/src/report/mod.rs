@@ -1,35 +1,67 @@
-//! Campaign reports: a self-contained HTML page, and JUnit XML for CI servers.
+//! Reports: the verdict for the terminal, a self-contained HTML page, and JUnit XML for CI servers.
 //!
-//! The page shows the verdict, throughput and latency with the faults overlaid, and the client
-//! operations around each anomaly.
+//! All three show the same list of properties. The checkers decide the verdict; this module only
+//! explains it, from their results and from the history.
 
 mod chart;
+mod diagram;
+mod history;
 mod junit;
 mod page;
+mod property;
+mod story;
+mod summary;
+mod words;
 
 use std::fs;
 
 use anyhow::Context as _;
-use cartwheel_campaign::driver::{FaultInterval, Results};
-use cartwheel_checker::read_history;
+use cartwheel_campaign::{driver::Results, history::FaultInterval};
 
-use crate::campaign::RunDir;
+pub use summary::Summary;
+pub(crate) use words::{counted, relative};
 
-/// Writes `report.html` and `junit.xml` into the directory of a campaign, whose history is there.
+use self::history::History;
+use crate::campaign::{Backend, RunDir};
+
+/// A finished campaign: everything that its reports are made from.
+struct Finished<'a> {
+    results: &'a Results,
+    backend: Backend,
+    faults: &'a [FaultInterval],
+    history: &'a History,
+}
+
+/// Writes `report.html` and `junit.xml` into a campaign's directory, which contains its history.
+/// Returns the summary to print.
 ///
 /// # Errors
-/// The history cannot be read, or a file not be written.
+/// The history cannot be read, or a file cannot be written.
 pub(crate) fn write(
     dir: &RunDir,
     results: &Results,
-    intervals: &[FaultInterval],
-) -> anyhow::Result<()> {
-    let events = read_history(dir.join("history.jsonl"))?;
+    backend: Backend,
+    faults: &[FaultInterval],
+) -> anyhow::Result<Summary> {
+    let history = History::read(&dir.join("history.jsonl"), |_| true)?;
+    let campaign = Finished { results, backend, faults, history: &history };
     let page = dir.join("report.html");
-    fs::write(&page, page::render(results, &events, intervals))
+    let summary = Summary::of_campaign(&campaign, &relative(&page));
+    fs::write(&page, page::render(&campaign, &summary, &logs(dir)))
         .with_context(|| page.display().to_string())?;
     let xml = dir.join("junit.xml");
-    fs::write(&xml, junit::render(results)?).with_context(|| xml.display().to_string())
+    fs::write(&xml, junit::render(results, &summary.properties)?)
+        .with_context(|| xml.display().to_string())?;
+    Ok(summary)
+}
+
+/// The names of the nodes' log files, in the order of the nodes. Simulated nodes have none.
+fn logs(dir: &RunDir) -> Vec<String> {
+    let files = fs::read_dir(dir.join("nodes")).into_iter().flatten().flatten();
+    let names = files.map(|file| file.file_name().to_string_lossy().into_owned());
+    let mut logs: Vec<_> = names.filter(|name| name.ends_with(".log")).collect();
+    logs.sort_by_key(|name| (name.len(), name.clone()));
+    logs
 }
 
 #[cfg(test)]

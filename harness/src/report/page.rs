@@ -1,158 +1,139 @@
-//! The HTML report: one responsive page without external resources.
+//! The HTML report: one page without scripts or external resources. It shows the totals and the
+//! properties first, then the charts, the anomalies and the details.
 
 use std::fmt::Write as _;
 
-use cartwheel_campaign::driver::Results;
-use cartwheel_checker::{
-    Event, EventType, Process,
-    cart::{Anomaly, CartValue},
+use super::{
+    Finished,
+    chart::Timeline,
+    diagram,
+    property::{Property, Status},
+    story::{self, Story},
+    summary::Summary,
+    words::{escape, millis, percent, thousands},
 };
 
-use super::{FaultInterval, chart::Timeline};
-
-/// The number of additions whose story is told.
-const MAX_STORIES: usize = 10;
-/// The number of events in each story.
-const MAX_EVENTS: usize = 60;
-
 const STYLE: &str = include_str!("style.css");
+/// The files that every campaign writes beside the page.
+const FILES: [&str; 5] =
+    ["history.jsonl", "history.edn", "results.json", "schedule.json", "junit.xml"];
 
-/// Renders the page.
-pub(super) fn render(results: &Results, events: &[Event], intervals: &[FaultInterval]) -> String {
-    let verdict = results.check.valid.to_string();
-    let timeline = Timeline::new(events);
-    let mut stories = String::new();
-    for anomaly in results.check.anomalies.iter().take(MAX_STORIES) {
-        story(&mut stories, anomaly, events, results.lives.get(&anomaly.add_id));
+/// Renders the page. `logs` are the names of the log files in the directory `nodes`.
+pub(super) fn render(campaign: &Finished<'_>, summary: &Summary, logs: &[String]) -> String {
+    let Finished { results, faults, history, .. } = *campaign;
+    let refused = results.always_writable.as_ref().map_or(&[][..], |found| &found.refused);
+    let mut anomalies = story::times_ns(&results.check, refused, history);
+    // A simulation stops at the step that violates an invariant.
+    anomalies.extend(results.violation.as_ref().map(|_| i64::MAX));
+    let timeline = Timeline::new(history, anomalies);
+    let mut reasons = String::new();
+    for (label, text) in &summary.reasons {
+        let _ = write!(reasons, r#"<p class="reason"><b>{label}</b> {}</p>"#, escape(text));
     }
-    if !stories.is_empty() {
-        stories.insert_str(0, "<h2>What went wrong</h2>");
-    }
-    let command = escape(&results.command);
-    let table = escape(results.table().trim_end());
     format!(
         r#"<!doctype html>
 <html lang="en">
 <head>
 <meta charset="utf-8">
 <meta name="viewport" content="width=device-width, initial-scale=1">
-<title>{verdict}: campaign {workload}, seed {seed}</title>
+<title>{verdict}: {subject}</title>
 <style>{STYLE}</style>
 </head>
 <body>
-<header class="{verdict}">
-<h1>{verdict}</h1>
-<p>{acknowledged} additions acknowledged, {lost} lost ·
-{nodes} nodes · {seconds:.0} s · seed {seed}</p>
-</header>
-<main>
-{reason}
-<h2>Again</h2>
-<pre><code>{command}</code></pre>
-<h2>Operations and faults</h2>
-{rates}
-{latencies}
-<p class="key"><span class="ok">happened</span> <span class="fail">did not happen</span>
-<span class="info">outcome unknown</span> <span class="fault">a fault (point at it)</span></p>
+<header><h1 class="{class}">{verdict}</h1><p>{subject}</p><small>Cartwheel {version}</small></header>
+<dl class="totals">{totals}</dl>
+<ul class="properties">{properties}</ul>
+{reasons}
+{faults}
+{throughput}
+{latency}
 {stories}
-<h2>Results</h2>
-<pre>{table}</pre>
-</main>
+<h2>Details</h2>
+<table>{details}</table>
 </body>
 </html>
 "#,
-        workload = results.workload,
-        seed = results.seed,
-        acknowledged = results.check.acknowledged_count,
-        lost = results.check.lost_count,
-        nodes = results.nodes,
-        seconds = timeline.seconds,
-        reason = reason(results),
-        rates = timeline.rates(intervals),
-        latencies = timeline.latencies(intervals),
+        class = summary.verdict,
+        verdict = summary.verdict.to_string().to_uppercase(),
+        subject = escape(&summary.subject),
+        version = results.version,
+        totals = totals(campaign),
+        properties = summary.properties.iter().map(property).collect::<String>(),
+        faults = timeline.faults(results.nodes, faults),
+        throughput = timeline.throughput(),
+        latency = timeline.latency(),
+        stories = stories(&summary.stories),
+        details = details(campaign, summary, logs),
     )
 }
 
-/// Why the campaign is not valid.
-fn reason(results: &Results) -> String {
-    let reasons = results.violation.iter().chain(&results.check.error);
-    reasons.fold(String::new(), |mut all, reason| {
-        let _ = write!(all, "<p class=\"reason\">{}</p>", escape(reason));
-        all
-    })
-}
-
-/// What clients did with one addition, and what they saw of it.
-fn story(out: &mut String, anomaly: &Anomaly, events: &[Event], trace: Option<&Vec<String>>) {
-    let Anomaly { class, cart, add_id, .. } = anomaly;
-    let class = format!("{class:?}").to_lowercase();
-    let _ = write!(
-        out,
-        "<details open><summary><b>{class}</b> {} in {}</summary>",
-        escape(add_id),
-        escape(cart)
-    );
-    if let Some(trace) = trace {
-        let trace = escape(&trace.join("\n"));
-        let _ = write!(out, "<p>What became of it, node by node:</p><pre>{trace}</pre>");
-    }
-    out.push_str(
-        "<p>What clients did and saw:</p><div class=\"scroll\"><table>\
-         <tr><th>time</th><th>client</th><th>what</th><th>node</th><th></th></tr>",
-    );
-    let about = events.iter().filter(|event| is_about(event, cart, add_id));
-    // Reads from before the addition tell nothing.
-    let about = about.skip_while(|event| event.f == "read");
-    for event in about.take(MAX_EVENTS) {
-        let client = match &event.process {
-            Process::Client(number) => number.to_string(),
-            Process::Named(name) => name.clone(),
-        };
-        let is_promise = [anomaly.promised_index, anomaly.read_index].contains(&Some(event.index));
-        let _ = write!(
-            out,
-            "<tr class=\"{}\"><td>{:.3} s</td><td>{}</td><td>{}</td><td>{}</td><td>{}</td></tr>",
-            if is_promise { "promise" } else { "" },
-            event.time as f64 / 1e9,
-            escape(&client),
-            what(event, add_id),
-            escape(event.node.as_deref().unwrap_or("")),
-            escape(&event.error.as_ref().map(ToString::to_string).unwrap_or_default()),
-        );
-    }
-    out.push_str("</table></div></details>");
-}
-
-/// What an event tells of an addition, in words.
-fn what(event: &Event, add_id: &str) -> String {
-    if let Ok(CartValue::Read { items: Some(items), .. }) = CartValue::from_event(event) {
-        let is_there = items.iter().any(|item| item.add_id == add_id);
-        let how = if event.local { "own copy" } else { "read" };
-        return format!("{how}: {}", if is_there { "there" } else { "not there" });
-    }
-    let outcome = match event.event_type {
-        EventType::Invoke => "begins",
-        EventType::Ok => "acknowledged",
-        EventType::Fail => "did not happen",
-        EventType::Info => "outcome unknown",
+fn totals(campaign: &Finished<'_>) -> String {
+    let check = &campaign.results.check;
+    let writes = check.availability;
+    let unknown = || "?".to_owned();
+    let (class, lost) = match (check.lost_count, &check.error) {
+        (0, None) => ("valid", "0".to_owned()),
+        (0, Some(_)) => ("unknown", unknown()),
+        (lost, _) => ("invalid", thousands(lost)),
     };
-    format!("{}: {outcome}", escape(&event.f))
+    let available = writes.ok_fraction.map(|_| percent(writes.ok_count, writes.attempt_count));
+    let totals = [
+        ("", thousands(check.acknowledged_count), "additions acknowledged"),
+        (class, lost, "lost"),
+        ("", campaign.faults.len().to_string(), "faults injected"),
+        ("", available.unwrap_or_else(unknown), "of writes acknowledged"),
+        ("", campaign.history.latency_ms(0.999).map_or_else(unknown, millis), "p99.9 latency"),
+    ];
+    let tile = |(class, value, name)| {
+        format!(r#"<div><dt class="{class}">{value}</dt><dd>{name}</dd></div>"#)
+    };
+    totals.map(tile).concat()
 }
 
-/// Whether an event names an addition, or is the outcome of a read of its cart.
-fn is_about(event: &Event, cart: &str, add_id: &str) -> bool {
-    match CartValue::from_event(event) {
-        Ok(CartValue::Add { item, .. }) => item.add_id == add_id,
-        Ok(CartValue::Cancel { add_ids, .. }) => add_ids.iter().any(|id| id == add_id),
-        Ok(CartValue::Change { cancel, add, .. }) => {
-            cancel.iter().any(|id| id == add_id) || add.is_some_and(|item| item.add_id == add_id)
-        }
-        Ok(CartValue::Read { cart: read, items }) => read == cart && items.is_some(),
-        Err(_) => false,
+fn property(property: &Property) -> String {
+    let class = match property.status {
+        Status::Holds => "valid",
+        Status::Violated => "invalid",
+        Status::Unknown => "unknown",
+        Status::NotChecked => "unchecked",
+    };
+    let mark = property.status.mark();
+    format!(r#"<li class="{class}"><b>{mark}</b><span>{}</span></li>"#, escape(&property.sentence))
+}
+
+/// Renders the anomalies: the first one open, the others folded.
+fn stories(stories: &[Story]) -> String {
+    if stories.is_empty() {
+        return String::new();
     }
+    let mut html = "<h2>Anomalies <small>the first of each kind; <a href=\"results.json\">\
+        results.json</a> lists more</small></h2>"
+        .to_owned();
+    for (at, story) in stories.iter().enumerate() {
+        let open = if at == 0 { " open" } else { "" };
+        let text = escape(&story.text);
+        let _ = write!(html, "<details{open}><summary><b>{}</b> {text}</summary>", story.class);
+        if !story.steps.is_empty() {
+            html += &diagram::render(&story.steps);
+        }
+        if let Some(add_id) = &story.add_id {
+            let _ = write!(html, "<p>add_id in the history: <code>{}</code></p>", escape(add_id));
+        }
+        html += "</details>";
+    }
+    html
 }
 
-/// A text as HTML shows it.
-pub(super) fn escape(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
+fn details(campaign: &Finished<'_>, summary: &Summary, logs: &[String]) -> String {
+    let link = |dir: &str, name: &str| format!(r#"<a href="{dir}{0}">{0}</a> "#, escape(name));
+    let results = campaign.results;
+    let mut rows = vec![("reproduce", format!("<code>{}</code>", escape(&results.command)))];
+    rows.extend(results.simulated.as_ref().map(|text| ("simulator", escape(text))));
+    if !logs.is_empty() {
+        rows.push(("logs", logs.iter().map(|log| link("nodes/", log)).collect()));
+    }
+    rows.push(("files", FILES.map(|file| link("", file)).concat()));
+    rows.extend(summary.details.iter().map(|(label, text)| (*label, escape(text))));
+    let row = |(label, html): (&str, String)| format!("<tr><th>{label}</th><td>{html}</td></tr>");
+    rows.into_iter().map(row).collect()
 }

@@ -1,67 +1,210 @@
-use std::time::Duration;
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use cartwheel_campaign::{
-    driver::{CampaignPlan, FinalPhase, Findings, Run},
+    driver::{AdditionTraces, FinalPhase, Findings, Run, TraceStep},
+    fault::{Kill, NodeNumber},
     simulate::Scenario,
 };
 use cartwheel_checker::{
-    Event, EventType, cart,
-    cart::{CartValue, Item},
+    Checker, Event, EventType, Verdict,
+    cart::{self, CartValue, Item},
+    writable::Writable,
 };
 
-use super::*;
+use super::{property::Status, summary::MAX_LINES, *};
 
-fn event(event_type: EventType, index: u64, value: CartValue) -> Event {
-    Event::cart(event_type, 0, value).at(index, index as i64 * 1_000_000_000)
+const ADD_ID: &str = "019b76da-ab93-7ea2-85e8-1eef41b81485";
+
+/// Client 3 adds batteries while client 4 adds milk. Twelve reads and a final read follow, which
+/// return the batteries unless they are lost.
+fn events(is_lost: bool) -> Vec<Event> {
+    let item =
+        |add_id: &str, sku: &str| Item { add_id: add_id.into(), sku: sku.into(), quantity: 1 };
+    let add = |item: &Item| CartValue::Add { cart: "<c>".into(), item: item.clone() };
+    let read = |items| CartValue::Read { cart: "<c>".into(), items };
+    let batteries = item(ADD_ID, "batteries");
+    let milk = item("b", "milk");
+    let mut events = vec![
+        Event::cart(EventType::Invoke, 3, add(&batteries)),
+        Event::cart(EventType::Invoke, 4, add(&milk)),
+        Event::cart(EventType::Ok, 3, add(&batteries)),
+        Event::cart(EventType::Ok, 4, add(&milk)),
+    ];
+    let items = if is_lost { vec![milk] } else { vec![milk, batteries] };
+    let pair = [
+        Event::cart(EventType::Invoke, 0, read(None)),
+        Event::cart(EventType::Ok, 0, read(Some(items))),
+    ];
+    events.extend(std::iter::repeat_n(pair.clone(), 12).flatten());
+    events.extend(pair.map(Event::with_final));
+    events
+        .into_iter()
+        .zip(0..)
+        .map(|(e, index)| e.at(index, index as i64 * 1_000_000_000))
+        .collect()
 }
 
-/// An addition that was acknowledged and is in no final read.
-fn lost() -> Vec<Event> {
-    let item = Item { add_id: "a<1>".to_owned(), sku: "milk".to_owned(), quantity: 1 };
-    let add = CartValue::Add { cart: "c".to_owned(), item };
-    let read = |items| CartValue::Read { cart: "c".to_owned(), items };
-    vec![
-        event(EventType::Invoke, 0, add.clone()),
-        event(EventType::Ok, 1, add),
-        event(EventType::Invoke, 2, read(None)).with_final(),
-        event(EventType::Ok, 3, read(Some(Vec::new()))).with_final(),
-    ]
-}
-
-fn results(events: &[Event]) -> Results {
-    let plan: CampaignPlan = Scenario::draw(1).plan();
-    let run = Run::nothing(FinalPhase::unknown(Vec::new()));
+/// The results of a campaign that is inconclusive for the reasons in `missing`.
+fn results(events: &[Event], missing: &[&str]) -> Results {
+    let mut plan = Scenario::draw(1).plan();
+    plan.nemeses.clear();
+    plan.min_additions = 0;
+    let missing = missing.iter().map(|why| (*why).to_owned()).collect();
     let found = Findings {
         check: cart::check(events),
         always_writable: None,
         mishaps: Vec::new(),
         violation: None,
-        lives: std::collections::BTreeMap::new(),
+        lives: AdditionTraces::new(),
         mutant: None,
         command: "cartwheel campaign --seed 1".to_owned(),
     };
-    Results::new(&plan, run, found)
+    Results::new(&plan, Run::nothing(FinalPhase::unknown(missing)), found)
+}
+
+/// Returns the summary and the page of a campaign in which n2 was killed.
+fn report(events: &[Event], results: &Results, backend: Backend) -> (Summary, String) {
+    let history = History::new(events.to_vec(), |_| true);
+    let fault = Kill { node: NodeNumber(1) }.into();
+    let faults = [FaultInterval { fault, from: Duration::from_millis(500), to: None }];
+    let campaign = Finished { results, backend, faults: &faults, history: &history };
+    let summary = Summary::of_campaign(&campaign, Path::new("report.html"));
+    let page = page::render(&campaign, &summary, &["n1.log".to_owned()]);
+    (summary, page)
 }
 
 #[test]
-fn the_page_shows_verdict_faults_and_lost_additions() {
-    let events = lost();
-    let interval =
-        FaultInterval { fault: "kill n2".to_owned(), from: Duration::from_millis(500), to: None };
-    let page = page::render(&results(&events), &events, &[interval]);
-    for part in ["<h1>invalid</h1>", "kill n2, 0.5 to 1.0 s", "a&lt;1&gt;", "read: not there"] {
+fn only_properties_that_were_exercised_get_a_tick() {
+    let events = events(false);
+    let (summary, _) = report(&events, &results(&events, &[]), Backend::Processes);
+    let expected = [
+        "  ✓ no acknowledged addition was lost: 2 checked",
+        "  - no removed item came back: not checked",
+        "  ✓ no read had a duplicate or phantom item: 13 checked",
+        "  - no strict read was stale: not checked",
+        "  - all replicas converged: not checked",
+        "  - no write failed while a quorum was healthy: not checked",
+        "  faults        1 kill",
+        "  availability  100% of 2 writes acknowledged, p99.9 latency 2,000 ms",
+        "  report        report.html",
+        "  reproduce     cartwheel campaign --seed 1",
+    ];
+    let lines = summary.lines(false, false);
+    assert!(lines[0].starts_with("VALID: "), "{lines:?}");
+    assert_eq!(lines[1..], expected);
+}
+
+#[test]
+fn an_inconclusive_campaign_gets_no_tick_in_any_report() {
+    let events = events(false);
+    let mut results = results(&events, &["interrupted"]);
+    results.always_writable = Some(Writable { judged_count: 2, ..Writable::default() });
+    let (summary, page) = report(&events, &results, Backend::Simulator);
+    let text = summary.lines(true, false).join("\n");
+    assert!(text.starts_with("UNKNOWN") && text.contains("interrupted"), "{text}");
+    assert!(!text.contains('✓') && !page.contains('✓'), "{text}");
+    let xml = junit::render(&results, &summary.properties).expect("it renders");
+    assert_eq!(xml.matches("<skipped").count(), summary.properties.len(), "{xml}");
+    assert_eq!(xml.matches("<error").count(), 1, "{xml}");
+}
+
+#[test]
+fn a_loss_is_explained_with_names_and_recorded_facts() {
+    let events = events(true);
+    let mut results = results(&events, &[]);
+    let story =
+        |results: &Results| report(&events, results, Backend::Processes).0.stories.remove(0);
+    let from_history = "client 3's \"batteries\" in <c> was acknowledged at 2.000 s and never \
+        removed, but no final read has it. Client 4 added \"milk\" at the same time.";
+    assert_eq!(story(&results).text, from_history);
+
+    let dropped = TraceStep {
+        time_ns: 3_000_000_000,
+        node: "n1".to_owned(),
+        stored: false,
+        copies: 0,
+        cause: "Put from n2".to_owned(),
+        input: String::new(),
+    };
+    results.lives.insert(ADD_ID.to_owned(), vec![dropped]);
+    let from_trace = "n1 dropped the last copy at 3.000 s (Put from n2).";
+    assert_eq!(story(&results).text, format!("{from_history} {from_trace}"));
+}
+
+#[test]
+fn long_explanations_are_cut_unless_verbose() {
+    let events = events(true);
+    let long = "word ".repeat(200) + "end-of-reason";
+    let mut results = results(&events, &[&long]);
+    results.violation = Some(long);
+    let (summary, _) = report(&events, &results, Backend::Simulator);
+    let lines = summary.lines(false, false);
+    assert_eq!(lines.len(), MAX_LINES, "{lines:#?}");
+    assert!(lines.iter().all(|line| line.chars().count() <= 100 && !line.contains(ADD_ID)));
+    let verbose = summary.lines(true, false).join("\n");
+    assert!(verbose.contains("end-of-reason") && verbose.contains(ADD_ID), "{verbose}");
+}
+
+#[test]
+fn the_page_shows_faults_anomalies_and_logs() {
+    let events = events(true);
+    let (_, page) = report(&events, &results(&events, &[]), Backend::Processes);
+    for part in [
+        ">INVALID</h1>",
+        "kill n2, 0.5 to 27.0 s",
+        r#"<rect class="anomaly""#,
+        "<details open>",
+        "12 reads: missing",
+        r#"href="nodes/n1.log""#,
+        env!("CARGO_PKG_VERSION"),
+    ] {
         assert!(page.contains(part), "{part} is missing in {page}");
     }
-    assert!(
-        !page.contains("a<1>") && !page.contains("http"),
-        "it is escaped, and needs no network"
-    );
+    assert!(!page.contains("<c>"), "names are escaped");
+    assert!(!page.contains("http"), "the page needs no network");
 }
 
 #[test]
 fn junit_names_the_violated_property() {
-    let xml = junit::render(&results(&lost())).expect("it renders");
-    assert!(xml.contains(r#"name="no acknowledged addition is lost""#), "{xml}");
+    let events = events(true);
+    let results = results(&events, &[]);
+    let (summary, _) = report(&events, &results, Backend::Processes);
+    let xml = junit::render(&results, &summary.properties).expect("it renders");
+    assert!(xml.contains(r#"name="no acknowledged addition was lost""#), "{xml}");
     assert_eq!(xml.matches("<failure").count(), 1, "{xml}");
     assert!(xml.contains("cartwheel campaign --seed 1"), "{xml}");
+}
+
+/// The checker's test histories with this extension in a subdirectory of its data.
+fn histories(dir: &str, extension: &str) -> Vec<PathBuf> {
+    let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("../checker/tests/data").join(dir);
+    let files = fs::read_dir(data).expect("the checker's data");
+    let paths = files.map(|file| file.expect("an entry").path());
+    let paths: Vec<_> = paths.filter(|path| path.extension() == Some(extension.as_ref())).collect();
+    assert!(!paths.is_empty());
+    paths
+}
+
+#[test]
+fn marks_agree_with_the_verdict_on_all_histories_of_the_checker() {
+    let carts = histories("", "jsonl").into_iter().map(|path| ("cart", path));
+    let sets = ["set", "set-full", "set-full-linearizable"].into_iter().flat_map(|checker| {
+        histories("jepsen", "edn").into_iter().map(move |path| (checker, path))
+    });
+    for (checker, path) in carts.chain(sets) {
+        let checker: Checker = checker.parse().expect("a checker");
+        let summary = Summary::of_file(checker, &path).expect("results");
+        let lines = summary.lines(false, false);
+        let has = |status| summary.properties.iter().any(|property| property.status == status);
+        let is_invalid = summary.verdict == Verdict::Invalid;
+        assert_eq!(has(Status::Violated), is_invalid, "{lines:#?}");
+        assert!(summary.verdict != Verdict::Unknown || !has(Status::Holds), "{lines:#?}");
+        assert!(lines.len() <= MAX_LINES, "{lines:#?}");
+        if checker == Checker::Cart {
+            assert_eq!(!summary.stories.is_empty(), is_invalid, "{lines:#?}");
+        }
+    }
 }

@@ -1,5 +1,7 @@
 //! The flags of `cartwheel campaign`, their validation, and the plan that they produce.
 
+mod command;
+
 use std::{path::PathBuf, time::Duration};
 
 use cartwheel_args::{duration_in, format_duration};
@@ -150,6 +152,11 @@ pub struct CampaignArgs {
     /// Keep the nodes' data directories even if the verdict is valid
     #[arg(long, help_heading = "Output")]
     pub keep_data: bool,
+    /// Print all statistics and explain more anomalies
+    #[arg(short, long, help_heading = "Output")]
+    pub verbose: bool,
+    #[arg(skip)]
+    pub(super) typed: command::Typed,
 }
 
 /// The kind of cluster that a campaign runs on.
@@ -364,64 +371,6 @@ impl CampaignArgs {
             options.push(("free-space-reserve".to_owned(), format!("{RESERVE_MIB}MiB")));
         }
         options
-    }
-
-    /// The command that repeats the campaign.
-    pub fn command(&self, seed: u64) -> String {
-        let options = self.node_options();
-        let has_mutant = options.iter().any(|(name, _)| name == "mutant");
-        let features = if has_mutant { " --features mutants" } else { "" };
-        let mut words = vec![format!("cargo run --release{features} -- campaign --seed {seed}")];
-        let mut flag = |name: &str, value: String| words.push(format!("--{name} {value}"));
-        if self.on == Backend::Simulator {
-            flag("on", "simulator".to_owned());
-        }
-        flag("client", if self.client == Api::Rust { "rust" } else { "dynamodb" }.to_owned());
-        flag("nodes", self.nodes.to_string());
-        if self.zones > 1 {
-            flag("zones", self.zones.to_string());
-        }
-        flag("time-limit", format_duration(self.time_limit));
-        flag("workload", self.workload.to_string());
-        // With a schedule nothing is drawn, but the nemeses' needs are still checked.
-        flag("nemesis", self.nemesis.to_string());
-        match &self.schedule {
-            Some(path) => flag("schedule", quoted(&path.display().to_string())),
-            None => flag("fault-every", format_duration(self.fault_every)),
-        }
-        flag("concurrency", self.concurrency.to_string());
-        flag("rate", self.rate.to_string());
-        if self.wait_for_additions > 0 {
-            flag("wait-for-additions", self.wait_for_additions.to_string());
-        }
-        flag("timeout", format_duration(self.timeout));
-        flag("pinned-clients", self.pinned_clients.to_string());
-        flag("carts", self.carts.to_string());
-        flag("cart-size", self.cart_size.to_string());
-        flag("add-fraction", self.add_fraction.to_string());
-        flag("strict-fraction", self.strict_fraction.to_string());
-        let quorums = [("r", self.r), ("w", self.w)];
-        quorums.into_iter().for_each(|(name, value)| {
-            value.into_iter().for_each(|value| flag(name, value.to_string()));
-        });
-        flag("quiet-within", format_duration(self.quiet_within));
-        options.iter().for_each(|(name, value)| match name.as_str() {
-            "mutant" | "fallback-after" | "handoff-every" | "fallbacks" => {
-                flag(name, value.clone())
-            }
-            _ => flag("node-option", quoted(&format!("{name}={value}"))),
-        });
-        words.join(" ")
-    }
-}
-
-/// A text as one word of a shell.
-fn quoted(text: &str) -> String {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./=:,".contains(&byte);
-    if text.bytes().all(is_plain) {
-        text.to_owned()
-    } else {
-        format!("'{}'", text.replace('\'', r"'\''"))
     }
 }
 

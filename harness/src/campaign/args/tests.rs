@@ -1,6 +1,6 @@
 //! Flags: good and bad ones, and the command that repeats a campaign.
 
-use clap::{CommandFactory, FromArgMatches, Parser};
+use clap::Parser;
 
 use crate::campaign::args::CampaignArgs;
 
@@ -11,14 +11,11 @@ struct Command {
 }
 
 fn parse(words: &str) -> Result<CampaignArgs, String> {
-    let words = std::iter::once("campaign").chain(words.split_whitespace());
-    let matches =
-        Command::command().try_get_matches_from(words).map_err(|error| error.to_string())?;
-    Ok(Command::from_arg_matches(&matches).map_err(|error| error.to_string())?.args)
+    let line = ["cartwheel", "campaign"].into_iter().chain(words.split_whitespace());
+    let args = Command::try_parse_from(line.clone().skip(1))
+        .and_then(|command| command.args.with_command_line(line.map(Into::into)));
+    args.map_err(|error| error.to_string())
 }
-
-/// Flags that change where results lie and what is kept, and not the verdict.
-const OF_THE_FOLDER: [&str; 2] = ["store", "keep-data"];
 
 /// What a campaign does, for comparing.
 fn run(args: &CampaignArgs) -> String {
@@ -42,7 +39,7 @@ fn the_printed_command_reproduces_all_flags() {
     for words in ["", drawn, scheduled] {
         let args = parse(&format!("{words} {dir} --seed 9")).expect("good arguments");
         let command = args.command(9);
-        let (cargo, flags) = command.split_once("-- campaign").expect("a campaign");
+        let (cargo, flags) = command.split_once(" campaign").expect("a campaign");
         let again = parse(flags).expect("the command is one");
         assert_eq!(again.command(9), command);
         assert_eq!(again.node_options(), args.node_options());
@@ -52,21 +49,24 @@ fn the_printed_command_reproduces_all_flags() {
         assert_eq!(again.nemesis, args.nemesis);
         assert_eq!(cargo.contains("--features mutants"), words.contains("mutant"), "{cargo}");
     }
-    // A flag that is added tomorrow is not to be forgotten.
-    let command = parse(drawn).expect("good arguments").command(9);
-    let all = Command::command();
-    let longs = all.get_arguments().filter_map(|argument| argument.get_long());
-    let is_expected =
-        |long: &&str| !OF_THE_FOLDER.contains(long) && !["schedule", "seeds"].contains(long);
-    for long in longs.filter(is_expected) {
-        assert!(command.contains(&format!(" --{long} ")), "--{long} is not in {command}");
-    }
+}
+
+#[test]
+fn the_printed_command_omits_defaults_and_output_flags() {
+    let command = |words| parse(words).expect("good arguments").command(9);
+    let defaults = "--nodes 5 --nemesis partition,pause,kill --add-fraction 0.50 --on processes";
+    assert_eq!(command(defaults), "cartwheel campaign --seed 9");
+    assert_eq!(command("--time-limit 1m"), "cartwheel campaign --seed 9", "the default is 60s");
+    assert_eq!(
+        command("--seeds 1..20 --nodes=7 --store elsewhere --keep-data -v"),
+        "cartwheel campaign --seed 9 --nodes 7"
+    );
 }
 
 #[test]
 fn a_word_with_spaces_is_quoted_for_the_shell() {
-    assert_eq!(super::quoted("store/latest/schedule.json"), "store/latest/schedule.json");
-    assert_eq!(super::quoted("my store/it's.json"), r"'my store/it'\''s.json'");
+    assert_eq!(super::command::quoted("store/latest/schedule.json"), "store/latest/schedule.json");
+    assert_eq!(super::command::quoted("my store/it's.json"), r"'my store/it'\''s.json'");
 }
 
 #[test]

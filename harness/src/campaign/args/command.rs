@@ -1,0 +1,103 @@
+//! The shortest command that reproduces a campaign: the seed, and the flags that differ from their
+//! defaults. The flags come from the parsed command line, so a new flag needs no code here.
+
+use std::{ffi::OsString, path::Path};
+
+use clap::{Arg, ArgMatches, Args as _, Command, FromArgMatches as _, parser::ValueSource};
+
+use super::{Backend, CampaignArgs};
+
+/// Flags that only affect the output.
+const OUTPUT_FLAGS: [&str; 3] = ["store", "keep_data", "verbose"];
+/// Flags whose values the harness replaces for each run.
+const REPLACED_FLAGS: [&str; 4] = ["seed", "seeds", "on", "schedule"];
+
+/// The part of the command line that is repeated as it was typed.
+#[derive(Clone, Debug, Default)]
+pub(in crate::campaign) struct Typed {
+    /// The binary's name or relative path. An absolute path would not work on another machine.
+    binary: Option<String>,
+    words: Vec<String>,
+}
+
+impl CampaignArgs {
+    /// Remembers the command line from which these arguments were parsed, for
+    /// [`command`](Self::command). Its first word is the binary.
+    ///
+    /// # Errors
+    /// It is not the command line of a campaign.
+    pub fn with_command_line(
+        self,
+        line: impl IntoIterator<Item = OsString>,
+    ) -> Result<Self, clap::Error> {
+        let mut line = line.into_iter();
+        let binary = line.next().filter(|binary| Path::new(binary).is_relative());
+        let binary = binary.map(|binary| binary.to_string_lossy().into_owned());
+        let mut definition = definition();
+        let matches = definition.try_get_matches_from_mut(line.skip_while(|w| w != "campaign"))?;
+        let flags = definition.get_arguments().filter(|flag| {
+            let id = flag.get_id().as_str();
+            !OUTPUT_FLAGS.contains(&id) && !REPLACED_FLAGS.contains(&id)
+        });
+        let flags = flags.map(|flag| words_of(flag, &matches));
+        let words =
+            flags.filter(|words| !words.is_empty() && !is_default(words)).flatten().collect();
+        Ok(Self { typed: Typed { binary, words }, ..self })
+    }
+
+    /// Returns the command that reproduces the campaign with this seed.
+    pub fn command(&self, seed: u64) -> String {
+        let mut command = match self.mutant() {
+            Some(_) => "cargo run --release --features mutants --".to_owned(),
+            None => quoted(self.typed.binary.as_deref().unwrap_or("cartwheel")),
+        };
+        command += &format!(" campaign --seed {seed}");
+        if self.on == Backend::Simulator {
+            command += " --on simulator";
+        }
+        if let Some(path) = &self.schedule {
+            command += &format!(" --schedule {}", quoted(&path.display().to_string()));
+        }
+        command.extend(self.typed.words.iter().map(|word| format!(" {}", quoted(word))));
+        command
+    }
+}
+
+fn definition() -> Command {
+    CampaignArgs::augment_args(Command::new("campaign"))
+}
+
+/// Returns the words that set a flag, or none if it was not given.
+fn words_of(flag: &Arg, matches: &ArgMatches) -> Vec<String> {
+    let id = flag.get_id().as_str();
+    let is_given = matches.ids().any(|given| given == id)
+        && matches.value_source(id) != Some(ValueSource::DefaultValue);
+    let Some(long) = flag.get_long().filter(|_| is_given) else { return Vec::new() };
+    let mut words = Vec::new();
+    for value in matches.get_raw(id).into_iter().flatten() {
+        words.push(format!("--{long}"));
+        if flag.get_action().takes_values() {
+            words.push(value.to_string_lossy().into_owned());
+        }
+    }
+    words
+}
+
+/// Whether these words parse to the default arguments, however the value is spelled.
+fn is_default(words: &[String]) -> bool {
+    let parse = |words: &[String]| {
+        let matches = definition().no_binary_name(true).try_get_matches_from(words).ok()?;
+        Some(format!("{:?}", CampaignArgs::from_arg_matches(&matches).ok()?))
+    };
+    parse(words) == parse(&[])
+}
+
+/// Quotes a text as one word of a shell.
+pub(super) fn quoted(text: &str) -> String {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./=:,".contains(&byte);
+    if text.bytes().all(is_plain) {
+        text.to_owned()
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
+    }
+}

@@ -1,0 +1,233 @@
+//! The history as reports need it: invocations paired with their completions, and counts of the
+//! operations that each property was checked on.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs::File,
+    io::{BufRead as _, BufReader},
+    path::Path,
+};
+
+use cartwheel_checker::{
+    Event, EventType, Format, JsonLines, Process,
+    cart::{CartValue, Item},
+    read_history, writable,
+};
+
+/// Nemesis events that are not faults.
+const NOT_FAULTS: [&str; 3] = ["heal", "quiet", "waits-for"];
+
+/// What was read from a history file.
+#[derive(Debug, Default)]
+pub(super) struct History {
+    /// The operations that were kept, in the order of their invocations.
+    pub(super) operations: Vec<Operation>,
+    /// Successful reads.
+    pub(super) reads: u64,
+    /// Acknowledged writes that removed something.
+    pub(super) removals: u64,
+    strict_writes: u64,
+    strict_reads: u64,
+    strict_final_reads: u64,
+    /// The replicas whose local copy was read at the end, by cart.
+    replicas: BTreeMap<String, BTreeSet<String>>,
+    /// The sorted latencies of successful operations, without the final reads.
+    latencies_ms: Vec<f64>,
+    /// The number of nemesis events, by name.
+    nemesis: BTreeMap<String, u64>,
+}
+
+/// One cart operation of a client.
+#[derive(Debug)]
+pub(super) struct Operation {
+    /// The client's process number.
+    pub(super) client: u64,
+    pub(super) invoked: Moment,
+    pub(super) completed: Moment,
+    /// `Info` if it never completed.
+    pub(super) outcome: EventType,
+    /// The arguments, or the result of a successful read.
+    pub(super) value: CartValue,
+    pub(super) node: Option<String>,
+    pub(super) is_strict: bool,
+    pub(super) is_final: bool,
+    pub(super) is_local: bool,
+}
+
+/// The position of an event in the history.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Moment {
+    pub(super) index: u64,
+    /// Negative if the history has no times.
+    pub(super) time_ns: i64,
+}
+
+impl History {
+    /// Reads a history. It counts all operations, and keeps only those that `keep` selects.
+    pub(super) fn read(path: &Path, keep: impl Fn(&Operation) -> bool) -> anyhow::Result<Self> {
+        let mut file = BufReader::new(File::open(path)?);
+        match Format::of(path, file.fill_buf()?) {
+            Format::JsonLines => {
+                let mut failed = None;
+                let events = JsonLines::new(file);
+                let events = events.map_while(|event| event.map_err(|e| failed = Some(e)).ok());
+                let history = Self::new(events, keep);
+                failed.map_or(Ok(history), |error| Err(error.into()))
+            }
+            Format::Edn => Ok(Self::new(read_history(path)?, keep)),
+        }
+    }
+
+    /// Does the same as [`History::read`] for events from any source.
+    pub(super) fn new(
+        events: impl IntoIterator<Item = Event>,
+        keep: impl Fn(&Operation) -> bool,
+    ) -> Self {
+        let mut history = Self::default();
+        let mut open = BTreeMap::new();
+        for event in events {
+            let Process::Client(client) = event.process else {
+                *history.nemesis.entry(event.f).or_default() += 1;
+                continue;
+            };
+            if event.event_type == EventType::Invoke {
+                open.extend(Operation::invoke(client, event).map(|invoked| (client, invoked)));
+            } else if let Some(mut operation) = open.remove(&client) {
+                operation.complete(event);
+                history.count(&operation);
+                history.operations.extend(Some(operation).filter(&keep));
+            }
+        }
+        history.operations.extend(open.into_values().filter(keep));
+        history.operations.sort_by_key(|operation| operation.invoked.index);
+        history.latencies_ms.sort_by(f64::total_cmp);
+        history
+    }
+
+    fn count(&mut self, operation: &Operation) {
+        if !operation.is_ok() {
+            return;
+        }
+        if !operation.is_final {
+            self.latencies_ms.extend(operation.latency_ms());
+        }
+        if !operation.is_read() {
+            self.removals += u64::from(!operation.removed().is_empty());
+            self.strict_writes += u64::from(operation.is_strict && operation.added().is_some());
+            return;
+        }
+        self.reads += 1;
+        match (operation.is_local, operation.is_strict, operation.is_final) {
+            (true, _, true) => {
+                let replicas = self.replicas.entry(operation.value.cart().to_owned()).or_default();
+                replicas.extend(operation.node.clone());
+            }
+            (false, true, true) => self.strict_final_reads += 1,
+            (false, true, false) => self.strict_reads += 1,
+            _ => {}
+        }
+    }
+
+    /// The strict reads that could have been stale: before the final phase, they only have to
+    /// return strict writes.
+    pub(super) fn strict_reads(&self) -> u64 {
+        self.strict_final_reads + if self.strict_writes > 0 { self.strict_reads } else { 0 }
+    }
+
+    /// The number of carts of which at least two replicas were read at the end.
+    pub(super) fn compared_carts(&self) -> u64 {
+        self.replicas.values().filter(|replicas| replicas.len() > 1).count() as u64
+    }
+
+    /// A quantile of the latency of successful operations.
+    pub(super) fn latency_ms(&self, share: f64) -> Option<f64> {
+        quantile(&self.latencies_ms, share)
+    }
+
+    /// Counts the nemesis's operations, without those that only end a fault. As in Jepsen, each is
+    /// recorded twice: before and after it takes effect.
+    pub(super) fn nemesis_operations(&self) -> BTreeMap<&str, u64> {
+        let is_end = |f: &str| self.nemesis.keys().any(|begin| writable::is_known_fault(begin, f));
+        let operations = self.nemesis.iter().map(|(f, events)| (f.as_str(), events.div_ceil(2)));
+        operations.filter(|(f, _)| !NOT_FAULTS.contains(f) && !is_end(f)).collect()
+    }
+}
+
+impl Operation {
+    /// Returns `None` if the event is not a cart operation.
+    fn invoke(client: u64, event: Event) -> Option<Self> {
+        let invoked = Moment { index: event.index, time_ns: event.time };
+        Some(Self {
+            client,
+            invoked,
+            completed: invoked,
+            outcome: EventType::Info,
+            value: CartValue::from_event(&event).ok()?,
+            node: event.node,
+            is_strict: event.strict,
+            is_final: event.final_read,
+            is_local: event.local,
+        })
+    }
+
+    fn complete(&mut self, event: Event) {
+        self.completed = Moment { index: event.index, time_ns: event.time };
+        self.outcome = event.event_type;
+        self.is_strict |= event.strict;
+        self.is_final |= event.final_read;
+        self.is_local |= event.local;
+        if self.is_read()
+            && let Ok(result) = CartValue::from_event(&event)
+        {
+            self.value = result;
+        }
+        self.node = event.node.or(self.node.take());
+    }
+
+    pub(super) fn is_ok(&self) -> bool {
+        self.outcome == EventType::Ok
+    }
+
+    pub(super) fn is_read(&self) -> bool {
+        matches!(self.value, CartValue::Read { .. })
+    }
+
+    /// Whether the event with this index is its invocation or its completion.
+    pub(super) fn has_event(&self, index: Option<u64>) -> bool {
+        index == Some(self.invoked.index) || index == Some(self.completed.index)
+    }
+
+    pub(super) fn latency_ms(&self) -> Option<f64> {
+        let has_times = self.invoked.time_ns >= 0 && self.completed.time_ns >= 0;
+        has_times.then(|| (self.completed.time_ns - self.invoked.time_ns) as f64 / 1e6)
+    }
+
+    /// The item that it adds.
+    pub(super) fn added(&self) -> Option<&Item> {
+        match &self.value {
+            CartValue::Add { item, .. } => Some(item),
+            CartValue::Change { add, .. } => add.as_ref(),
+            CartValue::Cancel { .. } | CartValue::Read { .. } => None,
+        }
+    }
+
+    /// The ids of the additions that it removes.
+    pub(super) fn removed(&self) -> &[String] {
+        match &self.value {
+            CartValue::Cancel { add_ids: ids, .. } | CartValue::Change { cancel: ids, .. } => ids,
+            CartValue::Add { .. } | CartValue::Read { .. } => &[],
+        }
+    }
+
+    /// The items that it read.
+    pub(super) fn returned(&self) -> &[Item] {
+        let CartValue::Read { items: Some(items), .. } = &self.value else { return &[] };
+        items
+    }
+}
+
+/// Returns a quantile of sorted values, by the nearest-rank method.
+pub(super) fn quantile(sorted: &[f64], share: f64) -> Option<f64> {
+    let rank = (sorted.len() as f64 * share).ceil() as usize;
+    sorted.get(rank.saturating_sub(1)).copied()
+}

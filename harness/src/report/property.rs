@@ -1,0 +1,173 @@
+//! Properties: what the checkers verify, one sentence each.
+//!
+//! A property gets a tick only if the history is conclusive and exercised it at least once.
+
+use cartwheel_checker::{Checker, Judgement, Verdict, cart};
+
+use super::{
+    history::History,
+    words::{counted, thousands},
+};
+
+/// One property, and what the checker found.
+#[derive(Debug)]
+pub(super) struct Property {
+    /// The sentence that is true if the property holds.
+    pub(super) claim: &'static str,
+    pub(super) status: Status,
+    /// The claim and its evidence, or the violation.
+    pub(super) sentence: String,
+}
+
+/// The result of checking one property.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Status {
+    Holds,
+    Violated,
+    /// No violation was found, but the history is inconclusive.
+    Unknown,
+    /// Nothing in the history exercised the property, or its checker did not run.
+    NotChecked,
+}
+
+/// The counts that decide a property's status.
+#[derive(Clone, Copy)]
+struct Evidence {
+    violations: u64,
+    checked: u64,
+    /// What `checked` counts.
+    noun: &'static str,
+    is_conclusive: bool,
+}
+
+impl Status {
+    pub(super) fn mark(self) -> &'static str {
+        match self {
+            Self::Holds => "✓",
+            Self::Violated => "✗",
+            Self::Unknown => "?",
+            Self::NotChecked => "-",
+        }
+    }
+}
+
+impl Property {
+    fn new(claim: &'static str, evidence: Evidence, violation: String) -> Self {
+        let Evidence { violations, checked, noun, is_conclusive } = evidence;
+        let (status, sentence) = if violations > 0 {
+            (Status::Violated, violation)
+        } else if checked == 0 {
+            (Status::NotChecked, format!("{claim}: not checked"))
+        } else if !is_conclusive {
+            (Status::Unknown, format!("{claim}: unknown"))
+        } else if claim.contains(noun) {
+            (Status::Holds, format!("{claim}: {} checked", thousands(checked)))
+        } else {
+            (Status::Holds, format!("{claim}: {} checked", counted(checked, noun)))
+        };
+        Self { claim, status, sentence }
+    }
+}
+
+/// The properties of the cart checker.
+pub(super) fn of_carts(check: &cart::Results, history: &History) -> Vec<Property> {
+    let is_conclusive = check.error.is_none();
+    let evidence =
+        |violations, checked, noun| Evidence { violations, checked, noun, is_conclusive };
+    let invented = check.phantom_count + check.denied_count;
+    let invalid_items = [(check.duplicated_count, "duplicate item"), (invented, "phantom item")];
+    let invalid_items = invalid_items.iter().filter(|(count, _)| *count > 0);
+    let invalid_items: Vec<_> = invalid_items.map(|(count, noun)| counted(*count, noun)).collect();
+    vec![
+        not_lost(check.lost_count, check.acknowledged_count, is_conclusive),
+        Property::new(
+            "no removed item came back",
+            evidence(check.resurrected_count, history.removals, "removal"),
+            format!("{} came back", counted(check.resurrected_count, "removed item")),
+        ),
+        Property::new(
+            "no read had a duplicate or phantom item",
+            evidence(check.duplicated_count + invented, history.reads, "read"),
+            format!("reads returned {}", invalid_items.join(" and ")),
+        ),
+        Property::new(
+            "no strict read was stale",
+            evidence(check.stale_strict_count, history.strict_reads(), "read"),
+            format!("strict reads missed {}", counted(check.stale_strict_count, "addition")),
+        ),
+        Property::new(
+            "all replicas converged",
+            evidence(check.diverged_count, history.compared_carts(), "cart"),
+            format!("the replicas of {} diverged", counted(check.diverged_count, "cart")),
+        ),
+    ]
+}
+
+fn not_lost(lost: u64, checked: u64, is_conclusive: bool) -> Property {
+    let verb = if lost == 1 { "was" } else { "were" };
+    Property::new(
+        "no acknowledged addition was lost",
+        Evidence { violations: lost, checked, noun: "addition", is_conclusive },
+        format!("{} of {} {verb} lost", thousands(lost), counted(checked, "acknowledged addition")),
+    )
+}
+
+/// The property of the availability checker.
+pub(super) fn writable(refused: u64, judged: u64, is_conclusive: bool) -> Property {
+    Property::new(
+        "no write failed while a quorum was healthy",
+        Evidence { violations: refused, checked: judged, noun: "write", is_conclusive },
+        format!(
+            "{} of {} failed while a quorum was healthy",
+            thousands(refused),
+            counted(judged, "write")
+        ),
+    )
+}
+
+/// The invariants that the simulator checks after every step.
+pub(super) fn invariants(is_violated: bool, is_conclusive: bool) -> Property {
+    let claim = "the protocol's invariants held at every step";
+    let (status, sentence) = match (is_violated, is_conclusive) {
+        (true, _) => (Status::Violated, "a step violated an invariant of the protocol".to_owned()),
+        (false, true) => (Status::Holds, claim.to_owned()),
+        (false, false) => (Status::Unknown, format!("{claim}: unknown")),
+    };
+    Property { claim, status, sentence }
+}
+
+/// The properties of any checker but `cart`, from its results under Jepsen's keys.
+pub(super) fn of_judgement(checker: Checker, judgement: &Judgement) -> Vec<Property> {
+    let results = &judgement.results;
+    let count = |key: &str| results[key].as_u64().unwrap_or(0);
+    let is_conclusive = judgement.verdict != Verdict::Unknown && results["error"].is_null();
+    let evidence =
+        |violations, checked| Evidence { violations, checked, noun: "element", is_conclusive };
+    let lost = count("lost-count");
+    if checker == Checker::Writable {
+        return vec![writable(count("refused-count"), count("judged-count"), is_conclusive)];
+    }
+    let Checker::SetFull(options) = checker else {
+        let unexpected = count("unexpected-count");
+        return vec![
+            not_lost(lost, count("acknowledged-count"), is_conclusive),
+            Property::new(
+                "the final read had no phantom element",
+                evidence(unexpected, count("ok-count")),
+                format!("the final read had {}", counted(unexpected, "phantom element")),
+            ),
+        ];
+    };
+    let stable = count("stable-count");
+    let mut properties = vec![Property::new(
+        "no element was lost",
+        evidence(lost, stable),
+        format!("the set lost {} of {}", thousands(lost), counted(stable + lost, "element")),
+    )];
+    if options.linearizable {
+        let stale = count("stale-count");
+        let violation = format!("stale reads missed {}", counted(stale, "element"));
+        properties.push(Property::new("no read was stale", evidence(stale, stable), violation));
+    }
+    properties
+}
