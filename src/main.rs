@@ -62,15 +62,13 @@ Exit codes: 0 no failures, 1 a seed failed, 2 no seed was run, 254 bad arguments
     Simulate(cartwheel_campaign::simulate::SimulateArgs),
     /// Model-check the protocol under every interleaving of messages, crashes and retries
     #[command(after_help = "Examples:
-  cartwheel model list
-  cartwheel model check
-  cartwheel model check hints --set crash=2 --save found
-  cartwheel model replay found/hints.replay
-  cartwheel model check --mutant counter-per-key      (in a build with --features mutants)
-  cartwheel model check --mutants                     (the same of every rule, as a table)
-  cartwheel model explore hints                       (in the browser)
+  cartwheel model check lww-loses-a-write                 see a counterexample
+  cartwheel model check stale-read --set r=2 --set w=2    try other quorums
+  cartwheel model check --fast                            check a protocol change quickly
+  cartwheel model list                                    list the presets and mutants
+  cartwheel model explore hints                           step through a preset in the browser
 
-Exit codes: 0 all properties hold (with --mutant: it is caught), 1 not, 2 incomplete.")]
+Exit codes: 0 all properties hold, 1 one is violated, 2 a limit was reached, 254 bad arguments.")]
     Model(cartwheel_model::cli::Args),
     /// Measure throughput and latency
     Bench(cartwheel_harness::bench::BenchArgs),

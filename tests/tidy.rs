@@ -27,7 +27,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("protocol", &[]),
     ("checker", &[]),
     ("properties", &["protocol"]),
-    ("model", &["properties", "protocol"]),
+    ("model", &["args", "properties", "protocol"]),
     ("simulator", &["properties", "protocol"]),
     ("rpc", &["protocol"]),
     ("client", &["protocol", "rpc"]),

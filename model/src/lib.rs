@@ -22,6 +22,9 @@
 //! a test for vacuous runs. A *mutant* switches off one rule of the protocol; [`mutants`] lists the
 //! property and the preset that catch each one. A mutant that survives shows a gap in the model.
 //!
+//! The presets in `model/examples` fail on purpose, because of their configuration. They are the
+//! quickest way to see a counterexample: `cartwheel model check lww-loses-a-write`.
+//!
 //! | module | contents |
 //! | --- | --- |
 //! | [`model`] | the `impl Model` |
@@ -62,6 +65,7 @@ pub mod mutants;
 pub mod observer;
 pub mod presets;
 pub mod report;
+mod suggest;
 pub mod world;
 
 pub use cartwheel_properties as property;

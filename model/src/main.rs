@@ -6,28 +6,29 @@ use std::{
     process::ExitCode,
 };
 
-use cartwheel_model::cli::{Args, Outcome, run};
+use cartwheel_model::cli::{Args, run};
 use clap::Parser;
 
-/// Explores every state that small clusters of Cartwheel's core can reach.
+/// Model-check Cartwheel's protocol in every reachable state of small clusters
 #[derive(Parser)]
-#[command(name = "cartwheel-model", version)]
+#[command(name = "cartwheel-model", version, max_term_width = 100)]
 struct Line {
     #[command(flatten)]
     args: Args,
 }
 
 fn main() -> ExitCode {
-    let mut out = io::stdout();
-    let outcome = match Line::try_parse() {
-        Ok(line) => run(&line.args, &mut out),
-        Err(error) => {
-            let code = if error.use_stderr() { Outcome::BadArguments } else { Outcome::Holds };
-            error.print().map(|()| code)
+    // Nothing can be done if even an error cannot be printed.
+    let code = match Line::try_parse().map(|line| run(&line.args, &mut io::stdout())) {
+        Ok(Ok(outcome)) => outcome.code(),
+        Ok(Err(error)) => {
+            let _ = writeln!(io::stderr(), "error: {error}");
+            error.code()
+        }
+        Err(usage) => {
+            let _ = usage.print();
+            if usage.use_stderr() { 254 } else { 0 }
         }
     };
-    match outcome.and_then(|outcome| out.flush().map(|()| outcome)) {
-        Ok(outcome) => ExitCode::from(outcome.code()),
-        Err(_) => ExitCode::from(255),
-    }
+    ExitCode::from(code)
 }

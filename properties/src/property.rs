@@ -54,6 +54,12 @@ pub enum Property {
     QuorumsAreFound,
     /// Each request gets exactly one reply, at the latest when the world is quiet.
     OneReplyPerRequest,
+    /// Some copy of every acknowledged write exists until a client that has read it removes it.
+    /// Unlike [`Self::AcknowledgedIsDurable`], this excuses neither lost disks nor last-write-wins.
+    NoAcknowledgedWriteIsLost,
+    /// Every read, sloppy or strict, returns the effects of every write that was acknowledged
+    /// before it began.
+    ReadsSeeAcknowledgedWrites,
     /// All views of one number are the same, and all of one era have the same layouts: a decree has
     /// one outcome.
     OneViewANumber,
@@ -98,7 +104,7 @@ pub enum Property {
 
 impl Property {
     /// The properties of worlds, in the order in which they are reported.
-    pub const OF_WORLDS: [Self; 18] = [
+    pub const OF_WORLDS: [Self; 20] = [
         Self::AcknowledgedIsDurable,
         Self::NothingFromNowhere,
         Self::DotNamesOneValue,
@@ -117,7 +123,14 @@ impl Property {
         Self::HeldIsAcknowledged,
         Self::QuorumsAreFound,
         Self::OneReplyPerRequest,
+        Self::NoAcknowledgedWriteIsLost,
+        Self::ReadsSeeAcknowledgedWrites,
     ];
+
+    /// The properties of worlds that only some configurations provide. The model checks them in
+    /// presets that name them in a `require` line.
+    pub const OPT_IN: &[Self] =
+        &[Self::NoAcknowledgedWriteIsLost, Self::ReadsSeeAcknowledgedWrites];
 
     /// The properties of decrees, in the order in which they are reported.
     pub const OF_DECREES: [Self; 13] = [
@@ -166,6 +179,8 @@ impl Property {
             Self::HeldIsAcknowledged => "held by all is acknowledged",
             Self::QuorumsAreFound => "quorums are found",
             Self::OneReplyPerRequest => "one reply per request",
+            Self::NoAcknowledgedWriteIsLost => "no acknowledged write is lost",
+            Self::ReadsSeeAcknowledgedWrites => "every read sees acknowledged writes",
             Self::OneViewANumber => "one number means one view",
             Self::NobodyGoesBack => "nobody goes back",
             Self::KnowledgeGrows => "what is known of a node grows",
@@ -213,6 +228,12 @@ impl Property {
             Self::HeldIsAcknowledged => "A write that every owner holds is acknowledged.",
             Self::QuorumsAreFound => "While enough nodes live, every request is answered.",
             Self::OneReplyPerRequest => "Every request gets one reply.",
+            Self::NoAcknowledgedWriteIsLost => {
+                "An acknowledged write exists until a client that has read it removes it."
+            }
+            Self::ReadsSeeAcknowledgedWrites => {
+                "A read returns every write that was acknowledged before it began."
+            }
             Self::OneViewANumber => "A decree has one outcome: one number means one view.",
             Self::NobodyGoesBack => "No shard is ever given an older view than before.",
             Self::KnowledgeGrows => "While a node runs, what it knows of another only grows.",

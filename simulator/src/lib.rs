@@ -20,8 +20,8 @@
 //! or throttles links. Nodes can be paused, restarted with a different number of shards, or
 //! crashed, which keeps an arbitrary prefix of each shard's unsynced steps. Disks can be lost,
 //! corrupted or full, and clocks skewed. An [`Adversary`] injects faults at specific protocol
-//! steps. The caller must stay within the fault budget (`docs/rules.md`): a cluster that loses W
-//! disks may lose a write.
+//! steps. The caller must stay within the fault budget (`docs/reference/rules.md`): a cluster
+//! that loses W disks may lose a write.
 //!
 //! # Invariants
 //!

@@ -43,6 +43,9 @@ impl World {
 
     /// Whether a property is violated.
     pub fn breaks(&self, property: Property) -> bool {
+        if !self.setup.plan.checks(property) {
+            return false;
+        }
         let when_quiet = || self.is_quiet() && self.violated_when_quiet() == Some(property);
         self.ghost.violated == Some(property)
             || match property {
@@ -59,7 +62,9 @@ impl World {
                 Property::HeldIsAcknowledged => !self.held_is_acknowledged(),
                 Property::QuorumsAreFound => !self.quorums_are_found(),
                 Property::StrictReadsSeeStrictWrites => self.a_strict_read_may_miss(),
+                Property::NoAcknowledgedWriteIsLost => self.lost_write().is_some(),
                 Property::NothingFromNowhere
+                | Property::ReadsSeeAcknowledgedWrites
                 | Property::DotNamesOneValue
                 | Property::AddShownOnce
                 | Property::LimitsHold
@@ -91,6 +96,24 @@ impl World {
         let is_listed = |at: usize| newest.lists(self.setup.nodes[at]);
         self.acknowledged()
             .all(|write| self.count_holders(write.op, is_listed) >= self.disks_left(write))
+    }
+
+    /// Returns an acknowledged value or addition that is on no disk and in no message in flight,
+    /// although no client has removed it.
+    pub(crate) fn lost_write(&self) -> Option<Op> {
+        let absent = Object::default();
+        let has_copy = |op: Op| {
+            let key = &self.setup.keys[usize::from(self.key_of(op))];
+            let records = self.hosts().filter_map(|host| host.disk.cell(key)?.record());
+            let packets = self.network.packets().iter();
+            let sent = packets.filter_map(|packet| packet.message.copies(packet.to));
+            let stored = records.map(|record| &record.object);
+            // The absent object stands for records that a reap round has dropped.
+            let mut copies = stored.chain(sent.flat_map(|(_, copies)| copies)).chain([&absent]);
+            copies.any(|copy| self.ghost.preserves(copy, op.id()))
+        };
+        let mut acknowledged = self.acknowledged().map(|write| write.op);
+        acknowledged.find(|op| self.task(*op).kind.is_entry() && !has_copy(*op))
     }
 
     /// Whether a strict read that began now could be answered by owners that all lack a strict
@@ -181,7 +204,7 @@ impl World {
         most.saturating_sub(self.ghost.lost_since(write).into())
     }
 
-    fn resurrects_at(&self, at: usize, op: Op) -> bool {
+    pub(crate) fn resurrects_at(&self, at: usize, op: Op) -> bool {
         let key = &self.setup.keys[usize::from(self.key_of(op))];
         let record = self.hosts[at].disk.durable_cell(key).and_then(|cell| cell.record());
         record.is_some_and(|record| self.ghost.resurrects(record, op))
@@ -363,37 +386,52 @@ impl World {
         let client = &self.clients[usize::from(op.client)];
         let current = client.current.as_ref().filter(|current| current.step == op.step);
         let Some(before) = current.map(|current| current.before) else { return };
-        if self.is_strict(op) && before != 0 {
+        let was_strict =
+            |write: &InvokedWrite| before & write.op.bit() != 0 && self.is_strict(write.op);
+        if self.is_strict(op) && self.ghost.writes().any(was_strict) {
             observer.note(Witness::StrictReadAfterWrite);
             if let Some(property) = self.check_strict_read(self.key_of(op), before, object) {
                 self.ghost.make_mut().violate(property);
             }
         }
+        if self.setup.plan.checks(Property::ReadsSeeAcknowledgedWrites)
+            && self.writes_among(before, self.key_of(op)).any(|w| self.missed(w, object).is_some())
+        {
+            self.ghost.make_mut().violate(Property::ReadsSeeAcknowledgedWrites);
+        }
     }
 
-    /// The property that a strict read violates, given the strict writes that were acknowledged
-    /// before it began, as a set of [`Op::bit`]s.
+    /// The property that a strict read violates, given the writes that were acknowledged before it
+    /// began, as a set of [`Op::bit`]s.
     fn check_strict_read(&self, key: u8, before: u64, object: &Object) -> Option<Property> {
         // Nothing is promised of a write any more once as many disks are lost as it was written to.
         let is_promised = |write: &&InvokedWrite| {
-            let lost = self.ghost.lost_since(write);
-            before & write.op.bit() != 0
-                && self.key_of(write.op) == key
-                && lost < self.write_quorum(write.op)
+            self.is_strict(write.op) && self.ghost.lost_since(write) < self.write_quorum(write.op)
         };
-        for write in self.ghost.writes().filter(is_promised) {
-            let has_entry = self.task(write.op).kind.is_entry();
-            if has_entry && !self.ghost.accounts_for(object, write.op.id()) {
-                return Some(Property::StrictReadsSeeStrictWrites);
+        let mut promised = self.writes_among(before, key).filter(is_promised);
+        promised.find_map(|write| self.missed(write, object))
+    }
+
+    /// The writes to a key in a set of [`Op::bit`]s.
+    fn writes_among(&self, ops: u64, key: u8) -> impl Iterator<Item = &InvokedWrite> {
+        let writes = self.ghost.writes();
+        writes.filter(move |write| ops & write.op.bit() != 0 && self.key_of(write.op) == key)
+    }
+
+    /// If an object lacks an effect of a write, returns the property that a strict read of that
+    /// object would violate.
+    pub(crate) fn missed(&self, write: &InvokedWrite, object: &Object) -> Option<Property> {
+        let has_entry = self.task(write.op).kind.is_entry();
+        if has_entry && !self.ghost.accounts_for(object, write.op.id()) {
+            return Some(Property::StrictReadsSeeStrictWrites);
+        }
+        for (_, entry) in object.entries() {
+            let id = id_of(entry);
+            if self.undoes_cancel(write, AddId(id)) {
+                return Some(Property::CancelledStaysCancelled);
             }
-            for (_, entry) in object.entries() {
-                let id = id_of(entry);
-                if self.undoes_cancel(write, AddId(id)) {
-                    return Some(Property::CancelledStaysCancelled);
-                }
-                if self.ghost.dots_of(id).any(|dot| write.removes.covers(dot)) {
-                    return Some(Property::NoResurrectedSibling);
-                }
+            if self.ghost.dots_of(id).any(|dot| write.removes.covers(dot)) {
+                return Some(Property::NoResurrectedSibling);
             }
         }
         None

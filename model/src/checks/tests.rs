@@ -19,7 +19,7 @@ use crate::{
         action::Action,
         client::{Attempt, Script, Task, TaskKind},
         network::Network,
-        plan::WorldPlan,
+        plan::{Quorums, WorldPlan},
     },
 };
 
@@ -340,4 +340,39 @@ fn a_second_reply_and_a_missing_one_are_detected() {
     let attempt = Attempt { host: 0, number: 9, step: 0 };
     silent.clients.make_mut()[0].attempts.push(attempt);
     assert_eq!(silent.violation(), Some(Property::OneReplyPerRequest));
+}
+
+/// Two owners with R = W = 1. The first has acknowledged a sloppy put, and a read is still to come.
+fn acknowledged_by_one(required: &[Property]) -> World {
+    let tasks = [Task::new(TaskKind::Put, &[0]), Task::new(TaskKind::Get, &[1])];
+    let mut plan = WorldPlan::new(2, 0, Kind::Register).client(Script::new(tasks));
+    plan.quorums = Quorums { r: 1, w: 1 };
+    plan.required = required.to_vec();
+    let mut world = World::new(&plan.may(Budget::Wipe, 1), Rules::sound());
+    world.apply(Action::Invoke { client: 0, at: 0 }, &mut ());
+    world
+}
+
+#[test]
+fn the_loss_of_the_last_copy_is_detected_on_request() {
+    for (required, expected) in
+        [(&[][..], None), (Property::OPT_IN, Some(Property::NoAcknowledgedWriteIsLost))]
+    {
+        let mut world = acknowledged_by_one(required);
+        world.apply(Action::Wipe(0), &mut ());
+        assert_eq!(world.violation(), None, "a copy is in flight");
+        world.apply(Action::DropSent(0), &mut ());
+        assert_eq!(world.violation(), expected);
+    }
+}
+
+#[test]
+fn a_stale_sloppy_read_is_detected_on_request() {
+    for (required, expected) in
+        [(&[][..], None), (Property::OPT_IN, Some(Property::ReadsSeeAcknowledgedWrites))]
+    {
+        let mut world = acknowledged_by_one(required);
+        world.apply(Action::Invoke { client: 0, at: 1 }, &mut ());
+        assert_eq!(world.violation(), expected);
+    }
 }

@@ -5,17 +5,17 @@ use std::{
     io::{self, Write},
     path::Path,
     process::Command,
-    time::{Duration, Instant},
+    time::Instant,
 };
 
 use cartwheel_protocol::rules::{HAS_MUTANTS, Mutant, coverage};
 
 use super::{
-    Check, Outcome,
+    Check, Error, Outcome,
     drawn::{self, Batch},
     mutant_named,
     pool::{RunEvent, explore_all},
-    refuse, variants,
+    variants,
 };
 use crate::{
     counterexample::{
@@ -26,6 +26,7 @@ use crate::{
     mutants::Caught,
     observer::coverage::Coverage,
     presets::{ErrorMessage, Plan, Preset},
+    property::Property,
     report::{
         self, Table,
         rules::{self, Figures},
@@ -36,6 +37,9 @@ use crate::{
 const FAST_STATES: u64 = 4_000_000;
 /// The lowest value of [`growth_limit`].
 const MIN_GROWTH_LIMIT: u64 = 200_000;
+/// The key to the notation of a narrated counterexample.
+const LEGEND: &str =
+    "c1.1 is client 1's first request and the value it writes; [n1:1] is a vector clock.";
 
 impl Check {
     /// The explorations that the arguments ask for, the smallest first.
@@ -82,11 +86,7 @@ impl Check {
     }
 
     pub(super) fn limits(&self) -> Limits {
-        Limits {
-            states: self.max_states,
-            memory_bytes: self.max_memory_mib << 20,
-            time: Duration::from_secs(self.max_time_s),
-        }
+        Limits { states: self.max_states, memory_bytes: self.max_memory, time: self.max_time }
     }
 }
 
@@ -97,11 +97,14 @@ fn growth_limit(scenario: &Scenario) -> Option<u64> {
 }
 
 /// Explores the presets that are asked for, until one violates a property.
-pub(super) fn check_presets(check: &Check, out: &mut dyn Write) -> io::Result<Outcome> {
-    let scenarios = match check.scenarios() {
-        Ok(scenarios) => scenarios,
-        Err(message) => return refuse(&message, out),
-    };
+pub(super) fn check_presets(check: &Check, out: &mut dyn Write) -> Result<Outcome, Error> {
+    let scenarios = check.scenarios()?;
+    // All presets get the same seed, so that one number repeats the run.
+    let seed = check.seed();
+    let check = &Check { seed: Some(seed), ..check.clone() };
+    if let Some(steps) = check.steps {
+        writeln!(out, "Following random paths (--steps {steps} --seed {seed})")?;
+    }
     if HAS_MUTANTS {
         writeln!(out, "MUTANT BUILD")?;
     }
@@ -147,6 +150,9 @@ pub(super) fn check_presets(check: &Check, out: &mut dyn Write) -> io::Result<Ou
             violations.push(violation);
         }
     }
+    if worst == Outcome::Holds && check.mutant.is_none() {
+        write_properties(&scenarios, check.verbose, out)?;
+    }
     let total = scenarios.len();
     let elapsed = begun.elapsed();
     let verdict = match worst {
@@ -155,11 +161,27 @@ pub(super) fn check_presets(check: &Check, out: &mut dyn Write) -> io::Result<Ou
         Outcome::Violated if check.mutant.is_some() => "the mutant is not caught as declared",
         Outcome::Violated => "NOT all properties hold",
         Outcome::Incomplete => "incomplete",
-        Outcome::BadArguments => "nothing was done",
     };
     writeln!(out, "\n{explored} of {total} presets, {elapsed:.1?}: {verdict}")?;
     violations.iter().try_for_each(|line| writeln!(out, "{line}"))?;
     Ok(worst)
+}
+
+/// Writes the names of the properties that were checked, and their meanings if `verbose`.
+fn write_properties(scenarios: &[Scenario], verbose: bool, out: &mut dyn Write) -> io::Result<()> {
+    let mut properties: Vec<Property> = Vec::new();
+    for property in scenarios.iter().flat_map(|scenario| scenario.preset.properties()) {
+        if !properties.contains(&property) {
+            properties.push(property);
+        }
+    }
+    properties.sort_by_key(|property| !Property::OPT_IN.contains(property));
+    writeln!(out, "\nProperties checked:")?;
+    if verbose {
+        return properties.iter().try_for_each(|one| writeln!(out, "  ✓ {one}: {}", one.meaning()));
+    }
+    let ticked = properties.iter().map(|property| format!(" ✓ {property}"));
+    writeln!(out, "{}", report::wrap(ticked, " "))
 }
 
 /// Writes what the table row leaves out: witnesses, the limit reached, or the counterexample.
@@ -174,7 +196,7 @@ pub(super) fn write_details(
     }
     for witness in report::missing(scenario, report) {
         if matches!(report.verdict, Verdict::Complete) && scenario.mutant.is_none() {
-            writeln!(out, "  it shows nothing: never seen: {witness}")?;
+            writeln!(out, "  the check is vacuous; this never happened: {witness}")?;
         }
     }
     match &report.verdict {
@@ -185,26 +207,57 @@ pub(super) fn write_details(
             let before = scenario.preset.states.unwrap_or_default();
             writeln!(
                 out,
-                "  it had about {before} states: has a change made them endless? --set states=0 \
-                 explores on"
+                "  the preset declares about {before} states, so a change may have made its state \
+                 space infinite; add --set states=0 to continue anyway"
             )
         }
         Verdict::Incomplete(limit) => {
-            writeln!(out, "  {limit} was met; nothing wrong until then")
+            writeln!(out, "  stopped by {limit}; no violation was found until then")
         }
         Verdict::Violated(found) => {
-            writeln!(out, "\n{scenario}: {}\n  {}\n", scenario.preset.why, found.property)?;
-            writeln!(out, "{found}\n")?;
-            writeln!(out, "In the browser: {}", explore_command(scenario))?;
-            writeln!(out, "                http://127.0.0.1:3000{}\n", found.address())?;
+            write_counterexample(scenario, found, check.verbose, out)?;
             check.save.as_deref().map_or(Ok(()), |dir| save(dir, scenario, found, out))
         }
     }
 }
 
+fn write_counterexample(
+    scenario: &Scenario,
+    found: &Counterexample,
+    verbose: bool,
+    out: &mut dyn Write,
+) -> io::Result<()> {
+    let preset = &scenario.preset;
+    writeln!(out, "\n{}", report::wrap(format!("Scenario: {}", preset.why).split(' '), ""))?;
+    if let Plan::World(plan) = &preset.plan {
+        writeln!(out, "Cluster:  {}", report::configuration(plan))?;
+    }
+    writeln!(out, "Violated: {}\n", found.property)?;
+    if verbose {
+        writeln!(out, "{found:#}\n")?;
+    } else {
+        if let Plan::World(_) = preset.plan {
+            writeln!(out, "{LEGEND}\n")?;
+        }
+        writeln!(out, "{found}\n")?;
+    }
+    // An example's paragraph describes the configuration in its file, and no other.
+    let is_unchanged = preset.settings.is_empty() && scenario.mutant.is_none();
+    if is_unchanged && preset.expects == Some(found.property) {
+        let words = preset.introduction().flat_map(str::split_whitespace);
+        let paragraph = "This preset fails on purpose.".split(' ').chain(words);
+        writeln!(out, "{}\n", report::wrap(paragraph, ""))?;
+    }
+    writeln!(out, "In the browser: {}", explore_command(scenario))?;
+    writeln!(out, "                http://127.0.0.1:3000{}", found.address())
+}
+
 /// The command that serves a scenario in the Explorer.
 fn explore_command(scenario: &Scenario) -> String {
-    let settings = scenario.preset.settings.iter().map(|setting| format!(" --set {setting}"));
+    let settings = scenario.preset.settings.iter().map(|setting| {
+        let quote = if setting.contains(' ') { "'" } else { "" };
+        format!(" --set {quote}{setting}{quote}")
+    });
     let mutant = scenario.mutant.map(|mutant| format!(" --mutant {mutant}"));
     let begin = format!("cartwheel model explore {}", scenario.preset.name);
     settings.chain(mutant).fold(begin, |command, part| command + &part)
@@ -248,15 +301,13 @@ fn write_rules(out: &mut dyn Write) -> io::Result<()> {
 }
 
 /// Runs every mutant of the table, and prints the table with the figures.
-pub(super) fn check_mutants(check: &Check, out: &mut dyn Write) -> io::Result<Outcome> {
+pub(super) fn check_mutants(check: &Check, out: &mut dyn Write) -> Result<Outcome, Error> {
     let begun = Instant::now();
     let scenario =
         |caught: &Caught| Scenario { preset: caught.preset().clone(), mutant: Some(caught.mutant) };
     let all: Vec<&Caught> = Caught::all().collect();
     let scenarios: Vec<Scenario> = all.iter().map(|caught| scenario(caught)).collect();
-    if let Some(Err(no_mutants)) = scenarios.first().map(Scenario::rules) {
-        return refuse(&no_mutants.to_string(), out);
-    }
+    scenarios.first().map(Scenario::rules).transpose()?;
     let mut worst = Outcome::Holds;
     let mut figures = vec![Figures { states: 0, steps: None }; all.len()];
     let rows = Table::begin(&scenarios, out)?;

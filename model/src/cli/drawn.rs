@@ -14,7 +14,7 @@ use std::{
 
 use cartwheel_protocol::rules::{Mutant, Rules};
 
-use super::{Check, Outcome, check::write_details, mutant_named, refuse};
+use super::{Check, Error, Outcome, check::write_details, mutant_named};
 use crate::{
     counterexample::replay::Scenario,
     explore::{Limits, Report, Verdict, random_walks, shortest},
@@ -58,20 +58,19 @@ impl Check {
 }
 
 /// Explores the batch that the arguments ask for.
-pub(super) fn check_drawn(check: &Check, batch: Batch, out: &mut dyn Write) -> io::Result<Outcome> {
-    let mutant = match check.mutant.as_deref().map(mutant_named).transpose() {
-        Ok(mutant) => mutant,
-        Err(message) => return refuse(&message, out),
-    };
-    if let Err(no_mutants) = Rules::with_mutant(mutant) {
-        return refuse(&no_mutants.to_string(), out);
-    }
+pub(super) fn check_drawn(
+    check: &Check,
+    batch: Batch,
+    out: &mut dyn Write,
+) -> Result<Outcome, Error> {
+    let mutant = check.mutant.as_deref().map(mutant_named).transpose()?;
+    Rules::with_mutant(mutant)?;
     let violation = explore(check, batch, mutant, out)?;
     let (verdict, outcome) = match (&violation, mutant) {
         (Some(_), Some(_)) => ("the mutant is caught", Outcome::Holds),
         (None, Some(_)) => ("the mutant is not caught", Outcome::Violated),
         (Some(_), None) => ("NOT all properties hold", Outcome::Violated),
-        (None, None) => ("nothing wrong", Outcome::Holds),
+        (None, None) => ("no violation found", Outcome::Holds),
     };
     writeln!(out, "{verdict}")?;
     violation.iter().try_for_each(|line| writeln!(out, "{line}"))?;
@@ -93,10 +92,10 @@ pub(super) fn explore(
     let found = first_violation(check.jobs, Batch { seed, count }, rules);
     let elapsed = begun.elapsed();
     let Some(found) = found else {
-        writeln!(out, "{elapsed:.1?}, no violation; that is no proof")?;
+        writeln!(out, "{elapsed:.1?}, no violation on the sampled paths")?;
         return Ok(None);
     };
-    writeln!(out, "{elapsed:.1?}, {} fails; what it needs of its lines:\n", found.name)?;
+    writeln!(out, "{elapsed:.1?}, {} fails; shrunk to the lines that matter:\n", found.name)?;
     out.flush()?;
     let (preset, report) = shrunk(check, found, rules);
     write!(out, "{preset}")?;

@@ -7,13 +7,15 @@ mod pool;
 mod variants;
 
 use std::{
-    fs,
+    fmt, fs,
     io::{self, Write},
     net::{Ipv4Addr, SocketAddr, TcpListener},
     path::PathBuf,
+    time::Duration,
 };
 
-use cartwheel_protocol::rules::Mutant;
+use cartwheel_args::{parse_duration, parse_size};
+use cartwheel_protocol::rules::{Mutant, NoMutants};
 use clap::{Args as ClapArgs, Subcommand};
 
 pub use crate::report::Outcome;
@@ -22,6 +24,7 @@ use crate::{
     explore::browser,
     presets::{ErrorMessage, Preset},
     report::rules,
+    suggest::suggest,
 };
 
 /// The arguments of the model's command line.
@@ -35,104 +38,164 @@ pub struct Args {
 /// The commands of the model.
 #[derive(Clone, Debug, Subcommand)]
 pub enum ModelCommand {
-    /// List the presets and the mutants.
+    /// List the examples, presets and mutants
     List,
-    /// Explore presets to the end and check the properties in every state.
+    /// Check the properties in every reachable state of small clusters (presets)
     Check(Check),
-    /// Replay a saved trace step by step, one line for each effect.
+    /// Replay a saved counterexample, with every input and effect
     Replay(ReplayArgs),
-    /// Explore a preset in the browser (loopback only).
+    /// Step through a preset or a counterexample in the browser
     Explore(Explore),
 }
 
 /// The arguments of `replay`.
 #[derive(ClapArgs, Clone, Debug)]
+#[command(after_help = "Examples:
+  cartwheel model check stale-read --save found
+  cartwheel model replay found/stale-read.replay
+
+Exit codes: 0 all properties hold, 1 the violation is reproduced, 254 the file does not apply.")]
 pub struct ReplayArgs {
-    /// A file that `check --save` wrote.
+    /// A .replay file written by `check --save`
     pub file: PathBuf,
 }
 
 /// The arguments of `check`.
 #[derive(ClapArgs, Clone, Debug)]
 #[command(after_help = "Examples:
-  check --fast                          the suite of a minute, after each change
-  check                                 all presets, the smallest first
-  check late-owner --set crash=2        one preset with more crashes
-  check read-write-three --threads 4    one large preset on four threads
-  check my.preset --save found          a preset of your own; its traces are saved
-  check --drawn 10000                   presets that nobody thought of, for a minute
-  check --mutant ack-before-sync        the counterexample of a mutant")]
+  cartwheel model check lww-loses-a-write                 see a counterexample
+  cartwheel model check stale-read --set r=2 --set w=2    try other quorums
+  cartwheel model check --fast                            check a protocol change quickly
+  cartwheel model check                                   check all presets, the smallest first
+  cartwheel model check my.preset --save found            check your own preset
+  cartwheel model check --drawn 10000                     check randomly generated presets
+  cartwheel model check --mutant ack-before-sync          see what a broken rule leads to
+
+Exit codes: 0 all properties hold (with --mutant: the mutant is caught), 1 they do not,
+2 a limit was reached first, 254 bad arguments.")]
 pub struct Check {
-    /// Names of presets or paths of preset files; all presets by default, or with `--mutant` the
-    /// one that catches it.
+    /// Preset names or files [default: all presets except the examples; with --mutant, the preset
+    /// that catches it]
     pub presets: Vec<String>,
-    /// Run with this mutant in place of its rule, and expect a violation.
-    #[arg(long, value_name = "NAME")]
-    pub mutant: Option<String>,
-    /// Run every mutant in turn, and print the table of rules with the figures.
-    #[arg(long, conflicts_with_all = ["presets", "mutant", "settings", "save", "fast"])]
-    pub mutants: bool,
-    /// Explore only as many small presets as take about a minute.
-    #[arg(long, conflicts_with = "presets")]
+    /// Override or add a line of each preset, such as `w=3` or `crash=2`; may be repeated
+    #[arg(long = "set", value_name = "NAME=VALUE", help_heading = "What to check")]
+    pub settings: Vec<String>,
+    /// Check only the small presets
+    #[arg(long, conflicts_with = "presets", help_heading = "What to check")]
     pub fast: bool,
-    /// Follow random paths through this many drawn presets, and shrink the first that fails.
-    #[arg(long, value_name = "COUNT")]
+    /// Break one protocol rule and expect a violation (needs a build with `--features mutants`)
+    #[arg(long, value_name = "NAME", help_heading = "What to check")]
+    pub mutant: Option<String>,
+    /// Check that every mutant is caught (needs a build with `--features mutants`)
+    #[arg(long, help_heading = "What to check")]
+    #[arg(conflicts_with_all = ["presets", "mutant", "settings", "save", "fast"])]
+    pub mutants: bool,
+    /// Generate this many random presets, sample each, and shrink the first that fails
+    #[arg(long, value_name = "COUNT", help_heading = "Random search")]
     #[arg(conflicts_with_all = ["presets", "mutants", "fast", "settings"])]
     pub drawn: Option<u64>,
-    /// The seed of the drawn presets, or of random paths; a new one by default.
-    #[arg(long)]
-    pub seed: Option<u64>,
-    /// Follow random paths for this many steps, in place of all paths: for presets that are too
-    /// large to be explored to the end.
-    #[arg(long, value_name = "STEPS", conflicts_with_all = ["drawn", "mutants"])]
+    /// Follow random paths for this many steps, for presets too large to check exhaustively
+    #[arg(long, value_name = "COUNT", help_heading = "Random search")]
+    #[arg(conflicts_with_all = ["drawn", "mutants"])]
     pub steps: Option<u64>,
-    /// Set a line of the presets, whatever they say, such as `crash=2` or `w=3`.
-    #[arg(long = "set", value_name = "NAME=VALUE")]
-    pub settings: Vec<String>,
-    /// Save the counterexample of each violation in this folder, as replay, JSON and SVG.
-    #[arg(long, value_name = "FOLDER")]
+    /// Seed for --drawn and --steps [default: the current time]
+    #[arg(long, help_heading = "Random search")]
+    pub seed: Option<u64>,
+    /// Save each counterexample in this directory as a replay file, JSON and an SVG diagram
+    #[arg(long, value_name = "DIR", help_heading = "Output")]
     pub save: Option<PathBuf>,
-    /// Show how often each event was seen.
-    #[arg(long, short)]
+    /// Print every input and effect of a counterexample, and how often each event occurred
+    #[arg(long, short, help_heading = "Output")]
     pub verbose: bool,
-    /// Number of presets that are explored at a time.
-    #[arg(long, default_value_t = 2)]
+    /// Number of presets to check in parallel
+    #[arg(long, default_value_t = 2, value_name = "COUNT", help_heading = "Resources")]
     pub jobs: usize,
-    /// Number of checker threads for each preset, to speed up a single large one.
-    #[arg(long, default_value_t = 1, value_name = "COUNT")]
+    /// Number of checker threads per preset
+    #[arg(long, default_value_t = 1, value_name = "COUNT", help_heading = "Resources")]
     pub threads: usize,
-    /// Limit of unique states of each preset.
-    #[arg(long, default_value_t = 100_000_000, value_name = "COUNT")]
+    /// Give up on a preset after this many unique states
+    #[arg(long, default_value_t = 100_000_000, value_name = "COUNT", help_heading = "Resources")]
     pub max_states: u64,
-    /// Limit of the process's memory.
-    #[arg(long, default_value_t = 8_192, value_name = "MIB")]
-    pub max_memory_mib: u64,
-    /// Time limit of each preset.
-    #[arg(long, default_value_t = 1_800, value_name = "SECONDS")]
-    pub max_time_s: u64,
+    /// Give up when the process uses this much memory
+    #[arg(long, default_value = "8GiB", value_name = "SIZE", help_heading = "Resources")]
+    #[arg(value_parser = parse_size)]
+    pub max_memory: u64,
+    /// Give up on a preset after this long
+    #[arg(long, default_value = "30m", value_name = "DURATION", help_heading = "Resources")]
+    #[arg(value_parser = parse_duration)]
+    pub max_time: Duration,
 }
 
 /// The arguments of `explore`.
 #[derive(ClapArgs, Clone, Debug)]
+#[command(after_help = "Examples:
+  cartwheel model explore hints
+  cartwheel model explore found/stale-read.replay")]
 pub struct Explore {
-    /// The name of a preset, the path of a preset file, or a replay that `check --save` wrote.
+    /// A preset name, a preset file, or a .replay file written by `check --save`
     pub preset: String,
-    /// The port on 127.0.0.1.
+    /// Port to serve on, at 127.0.0.1
     #[arg(long, default_value_t = 3000)]
     pub port: u16,
-    /// Set a line of the preset, such as `crash=2`.
+    /// Override or add a line of the preset, such as `crash=2`; may be repeated
     #[arg(long = "set", value_name = "NAME=VALUE")]
     pub settings: Vec<String>,
-    /// Run with this mutant in place of its rule.
+    /// Break one protocol rule (needs a build with `--features mutants`)
     #[arg(long, value_name = "NAME")]
     pub mutant: Option<String>,
 }
 
+/// The reason why a command ended without an [`Outcome`].
+#[derive(Debug)]
+pub enum Error {
+    /// The arguments, or a file that they name, are wrong.
+    Arguments(ErrorMessage),
+    /// The output could not be written.
+    Output(io::Error),
+}
+
+impl Error {
+    /// The exit code.
+    pub const fn code(&self) -> u8 {
+        match self {
+            Self::Arguments(_) => 254,
+            Self::Output(_) => 255,
+        }
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Arguments(message) => f.write_str(message),
+            Self::Output(error) => write!(f, "cannot write the output: {error}"),
+        }
+    }
+}
+
+impl std::error::Error for Error {}
+
+impl From<ErrorMessage> for Error {
+    fn from(message: ErrorMessage) -> Self {
+        Self::Arguments(message)
+    }
+}
+
+impl From<NoMutants> for Error {
+    fn from(error: NoMutants) -> Self {
+        Self::Arguments(error.to_string())
+    }
+}
+
+impl From<io::Error> for Error {
+    fn from(error: io::Error) -> Self {
+        Self::Output(error)
+    }
+}
+
 /// Runs a command and writes its output to `out`.
-///
-/// Errors: those of `out`.
-pub fn run(args: &Args, out: &mut dyn Write) -> io::Result<Outcome> {
-    match &args.command {
+pub fn run(args: &Args, out: &mut dyn Write) -> Result<Outcome, Error> {
+    let outcome = match &args.command {
         ModelCommand::List => list(out),
         ModelCommand::Check(args) if args.mutants => check::check_mutants(args, out),
         ModelCommand::Check(args) => match drawn::Batch::of(args) {
@@ -141,11 +204,18 @@ pub fn run(args: &Args, out: &mut dyn Write) -> io::Result<Outcome> {
         },
         ModelCommand::Replay(args) => replay(args, out),
         ModelCommand::Explore(args) => serve(args, out),
-    }
+    };
+    out.flush()?;
+    outcome
 }
 
-fn list(out: &mut dyn Write) -> io::Result<Outcome> {
-    writeln!(out, "Presets:")?;
+fn list(out: &mut dyn Write) -> Result<Outcome, Error> {
+    writeln!(out, "Examples, which fail on purpose:")?;
+    for example in Preset::examples() {
+        let violated = example.expects.map(|property| format!("violates `{property}`"));
+        writeln!(out, "  {:24} {}", example.name, violated.unwrap_or_default())?;
+    }
+    writeln!(out, "\nPresets:")?;
     for preset in Preset::all() {
         writeln!(out, "  {:24} {}", preset.name, preset.why)?;
     }
@@ -155,36 +225,30 @@ fn list(out: &mut dyn Write) -> io::Result<Outcome> {
 }
 
 fn mutant_named(name: &str) -> Result<Mutant, ErrorMessage> {
-    let names = || Mutant::ALL.iter().map(|mutant| mutant.name()).collect::<Vec<_>>().join(", ");
-    Mutant::named(name).ok_or_else(|| format!("there is no mutant `{name}`; there are {}", names()))
+    Mutant::named(name).ok_or_else(|| {
+        let names = Mutant::ALL.iter().map(|mutant| mutant.name());
+        let hint = suggest(name, names, "`cartwheel model list` shows all mutants");
+        format!("unknown mutant `{name}`; {hint}")
+    })
 }
 
-fn replay(args: &ReplayArgs, out: &mut dyn Write) -> io::Result<Outcome> {
-    let text = match fs::read_to_string(&args.file) {
-        Ok(text) => text,
-        Err(error) => return refuse(&format!("{}: {error}", args.file.display()), out),
-    };
-    let replay = match Replay::read(&text) {
-        Ok(replay) => replay,
-        Err(error) => return refuse(&format!("{}: {error}", args.file.display()), out),
-    };
-    if let Err(no_mutants) = replay.scenario.rules() {
-        return refuse(&no_mutants.to_string(), out);
-    }
+fn replay(args: &ReplayArgs, out: &mut dyn Write) -> Result<Outcome, Error> {
+    let file = args.file.display();
+    let text =
+        fs::read_to_string(&args.file).map_err(|error| format!("cannot read {file}: {error}"))?;
+    let replay = Replay::read(&text).map_err(|error| format!("{file}: {error}"))?;
     let mut lines = Vec::new();
     let ended = replay.run(&mut |line| lines.push(line.to_owned()));
     for line in lines.iter().filter(|line| !line.is_empty()) {
         writeln!(out, "{line}")?;
     }
-    match ended {
-        Ok(world) => {
-            writeln!(out, "{world}")?;
-            let found = replay.expected.map_or("all properties hold", |property| property.name());
-            writeln!(out, "as expected: {found}")?;
-            Ok(if replay.expected.is_some() { Outcome::Violated } else { Outcome::Holds })
-        }
-        Err(error) => refuse(&error.to_string(), out),
+    let world = ended.map_err(|error| format!("{file}: {error}"))?;
+    writeln!(out, "{world}")?;
+    match replay.expected {
+        Some(property) => writeln!(out, "as expected, the replay violates `{property}`")?,
+        None => writeln!(out, "as expected, all properties hold")?,
     }
+    Ok(if replay.expected.is_some() { Outcome::Violated } else { Outcome::Holds })
 }
 
 /// The scenario to serve, and the path in the Explorer that it begins with.
@@ -201,27 +265,15 @@ fn browsed(args: &Explore) -> Result<(Scenario, String), ErrorMessage> {
 }
 
 /// Serves stateright's Explorer until the process ends.
-fn serve(args: &Explore, out: &mut dyn Write) -> io::Result<Outcome> {
-    let (scenario, path) = match browsed(args) {
-        Ok(browsed) => browsed,
-        Err(message) => return refuse(&message, out),
-    };
-    let rules = match scenario.rules() {
-        Ok(rules) => rules,
-        Err(no_mutants) => return refuse(&no_mutants.to_string(), out),
-    };
+fn serve(args: &Explore, out: &mut dyn Write) -> Result<Outcome, Error> {
+    let (scenario, path) = browsed(args)?;
+    let rules = scenario.rules()?;
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, args.port));
     if let Err(error) = TcpListener::bind(address) {
-        let port = args.port;
-        return refuse(&format!("port {port}: {error}; name another with --port"), out);
+        return Err(format!("cannot listen on {address}: {error}; choose another --port").into());
     }
-    writeln!(out, "http://127.0.0.1:{}{path} shows {scenario}; end with ctrl-c", args.port)?;
+    writeln!(out, "Exploring {scenario} at http://{address}{path}; press Ctrl-C to stop")?;
     out.flush()?;
     browser::serve(&scenario.preset.plan, rules, address);
     Ok(Outcome::Holds)
-}
-
-fn refuse(message: &str, out: &mut dyn Write) -> io::Result<Outcome> {
-    writeln!(out, "{message}")?;
-    Ok(Outcome::BadArguments)
 }

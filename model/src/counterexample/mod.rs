@@ -3,18 +3,20 @@
 
 mod chart;
 mod explain;
+mod narrate;
 pub mod replay;
 
-use std::fmt::{self, Write as _};
+use std::{fmt, iter};
 
 use serde_json::json;
 
-use self::explain::explain;
+use self::{explain::explain, narrate::narrate};
 use crate::{
     decrees::{Cluster, Event},
     model::State,
     observer::Lines,
     property::Property,
+    report::wrap,
     world::{World, action::Action},
 };
 
@@ -42,6 +44,8 @@ pub struct Step {
     pub index: usize,
     /// The inputs that nodes took and the effects that they gave.
     pub effects: Vec<String>,
+    /// The action and its main consequences in plain words, if the model can narrate them.
+    pub narration: Option<Vec<String>>,
 }
 
 impl Counterexample {
@@ -56,6 +60,7 @@ impl Counterexample {
             steps.push(Step {
                 action: state.label(*action),
                 index: index.expect("the action was enabled"),
+                narration: state.narrate(*action),
                 effects: state.apply_traced(*action),
             });
         }
@@ -65,7 +70,7 @@ impl Counterexample {
 
     /// The sentence that ends a report: where it is, what is violated, and in how many steps.
     pub fn summary(&self, scenario: impl fmt::Display) -> String {
-        format!("{scenario} violates `{}`, {} steps", self.property, self.steps.len())
+        format!("{scenario} violates `{}` at step {}", self.property, self.steps.len())
     }
 
     /// The path that leads there in the Explorer's address.
@@ -91,14 +96,24 @@ impl Counterexample {
 }
 
 impl fmt::Display for Counterexample {
+    /// The numbered steps and the reason. The alternate form, `{:#}`, has the protocol's own
+    /// notation with every input and effect, and the last state.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{}", self.why)?;
-        for (number, step) in self.steps.iter().enumerate() {
-            writeln!(f, "{:>3}. {}", number + 1, step.action)?;
-            step.effects.iter().try_for_each(|line| writeln!(f, "     {line}"))?;
+        let mut is_narrated = false;
+        for (step, number) in self.steps.iter().zip(1..) {
+            let narration = step.narration.as_ref().filter(|_| !f.alternate());
+            is_narrated = narration.is_some();
+            let lines: Vec<&String> = match narration {
+                Some(lines) => lines.iter().collect(),
+                None => iter::once(&step.action).chain(&step.effects).collect(),
+            };
+            writeln!(f, "{number:>3}. {}", lines[0])?;
+            lines[1..].iter().try_for_each(|line| writeln!(f, "       {line}"))?;
         }
-        f.write_char('\n')?;
-        f.write_str(self.end.trim_end())
+        if !is_narrated {
+            writeln!(f, "\n{}", self.end.trim_end())?;
+        }
+        write!(f, "\n{}", wrap(self.why.split(' '), ""))
     }
 }
 
@@ -109,6 +124,11 @@ pub(crate) trait Describe: State {
 
     /// Applies an action and returns its inputs and effects, one line each.
     fn apply_traced(&mut self, action: Self::Action) -> Vec<String>;
+
+    /// Returns an action and its main consequences in plain words, if the model narrates them.
+    fn narrate(&self, _action: Self::Action) -> Option<Vec<String>> {
+        None
+    }
 
     /// Returns the reason why a property is violated after these actions.
     fn explain(&self, _actions: &[Self::Action], property: Property) -> String {
@@ -130,6 +150,10 @@ impl Describe for World {
         let mut lines = Lines::default();
         self.apply(action, &mut lines);
         lines.into_vec().iter().map(|line| self.setup().renamed(line)).collect()
+    }
+
+    fn narrate(&self, action: Action) -> Option<Vec<String>> {
+        Some(narrate(self, action))
     }
 
     fn explain(&self, actions: &[Action], property: Property) -> String {

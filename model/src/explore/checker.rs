@@ -26,8 +26,8 @@ use crate::{
 /// The interval at which the limits of time and memory are checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-const STATE_LIMIT: &str = "the limit of states";
-const CANCELLED: &str = "the end of another exploration";
+const STATE_LIMIT: &str = "the state limit";
+const CANCELLED: &str = "a violation in another preset";
 
 /// A callback that receives the number of states checked and the time elapsed, and cancels the run
 /// by returning `false`.

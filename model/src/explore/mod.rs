@@ -74,9 +74,9 @@ impl Limits {
     /// Returns the limit of memory or time if one is reached.
     fn exceeded(&self, elapsed: Duration) -> Option<&'static str> {
         if resident_bytes().is_some_and(|bytes| bytes >= self.memory_bytes) {
-            Some("the limit of memory")
+            Some("the memory limit")
         } else if elapsed >= self.time {
-            Some("the limit of time")
+            Some("the time limit")
         } else {
             None
         }

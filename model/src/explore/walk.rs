@@ -40,7 +40,7 @@ fn walk<S: Describe>(start: &S, seed: u64, steps: u64) -> Report {
     let mut seen: HashSet<u64, BuildHasherDefault<IdentityHasher>> = HashSet::default();
     let mut generated = 0;
     let mut depth = 0;
-    let mut verdict = Verdict::Incomplete("the limit of steps");
+    let mut verdict = Verdict::Incomplete("the step limit");
     'paths: while generated < steps {
         let mut state = start.clone();
         let mut path = Vec::new();

@@ -11,20 +11,21 @@
 //! shows: w is met by a fallback
 //! ```
 //!
-//! `model/presets/README.md` documents the format. The files in that directory are compiled into
-//! the binary; `check` also accepts the path of any other, and [`drawn`] generates more.
+//! `docs/reference/presets.md` documents the format. The files in `model/presets` must pass, and
+//! those in `model/examples` fail on purpose; both are compiled into the binary. `check` also
+//! accepts the path of any other file, and [`drawn`] generates more.
 
 pub mod drawn;
 mod read;
 mod tasks;
+mod validate;
 mod write;
 
-use std::{fs, sync::LazyLock};
+use std::{fs, io, sync::LazyLock};
 
 use crate::{
-    decrees::DecreePlan,
-    observer::Witness,
-    world::plan::{WorldPlan, setup::Setup, warmup},
+    decrees::DecreePlan, observer::Witness, property::Property, suggest::suggest,
+    world::plan::WorldPlan,
 };
 
 /// A cluster to explore, the reason, and the events that it must show.
@@ -38,6 +39,8 @@ pub struct Preset {
     pub plan: Plan,
     /// The witnesses without which the exploration shows nothing.
     pub shows: Vec<Witness>,
+    /// The property that it violates on purpose, if it is an example.
+    pub expects: Option<Property>,
     /// About the number of its states, if it is known. Small presets are explored first.
     pub states: Option<u64>,
     /// The lines that the command line adds to its text.
@@ -58,14 +61,14 @@ pub enum Plan {
 pub type ErrorMessage = String;
 
 macro_rules! files {
-    ($($name:literal)*) => {
-        &[$(($name, include_str!(concat!("../../presets/", $name, ".preset"))),)*]
+    ($directory:literal: $($name:literal)*) => {
+        &[$(($name, include_str!(concat!("../../", $directory, "/", $name, ".preset"))),)*]
     };
 }
 
 /// The files in `model/presets`, by theme: requests, fallbacks, carts, trees, changes, damage, reap
 /// rounds, votes.
-const FILES: &[(&str, &str)] = files![
+const FILES: &[(&str, &str)] = files!["presets":
     "owners-crash"
     "restart"
     "duplicates"
@@ -232,36 +235,49 @@ const FILES: &[(&str, &str)] = files![
     "reap-future"
 ];
 
-static ALL: LazyLock<Vec<Preset>> = LazyLock::new(|| {
+/// The files in `model/examples`, the simplest first.
+const EXAMPLE_FILES: &[(&str, &str)] = files!["examples":
+    "lww-loses-a-write"
+    "stale-read"
+    "sloppy-stale-read"
+    "lost-disk"
+    "clock-truncation"
+];
+
+static ALL: LazyLock<Vec<Preset>> = LazyLock::new(|| read_all(FILES));
+static EXAMPLES: LazyLock<Vec<Preset>> = LazyLock::new(|| read_all(EXAMPLE_FILES));
+
+fn read_all(files: &[(&str, &str)]) -> Vec<Preset> {
     let read = |(name, text): &(&str, &str)| {
         Preset::read(name, text, &[]).unwrap_or_else(|message| panic!("{name}: {message}"))
     };
-    FILES.iter().map(read).collect()
-});
+    files.iter().map(read).collect()
+}
 
 /// The largest number of states of presets that every test run explores.
 const MAX_QUICK_STATES: u64 = 45_000;
 
 impl Preset {
-    /// All presets of this crate.
+    /// The built-in presets in which all properties must hold.
     pub fn all() -> &'static [Self] {
         &ALL
     }
 
-    /// The preset of that name in this crate.
+    /// The built-in presets that violate a property on purpose, because of their configuration.
+    pub fn examples() -> &'static [Self] {
+        &EXAMPLES
+    }
+
+    /// The built-in preset or example of that name.
     pub fn named(name: &str) -> Option<&'static Self> {
-        ALL.iter().find(|preset| preset.name == name)
+        ALL.iter().chain(Self::examples()).find(|preset| preset.name == name)
     }
 
     /// The preset of that name, or in the file at that path, with further lines such as `crash=2`.
     pub fn find(name: &str, settings: &[String]) -> Result<Self, ErrorMessage> {
         let text = match Self::named(name) {
             Some(known) => known.text.clone(),
-            None => fs::read_to_string(name).map_err(|error| {
-                let names: Vec<&str> = ALL.iter().map(|preset| preset.name.as_str()).collect();
-                let names = names.join(", ");
-                format!("`{name}` is no preset, and no file ({error}); there are {names}")
-            })?,
+            None => fs::read_to_string(name).map_err(|error| unreadable(name, &error))?,
         };
         let preset = Self::checked(name, &text, settings);
         preset.map_err(|message| format!("{name}: {message}"))
@@ -274,10 +290,7 @@ impl Preset {
         settings: &[String],
     ) -> Result<Self, ErrorMessage> {
         let preset = Self::read(name, text, settings)?;
-        match &preset.plan {
-            Plan::World(plan) => Setup::check(plan).and_then(|()| warmup::check(plan))?,
-            Plan::Decrees(_) => {}
-        }
+        validate::validate(&preset.plan, &read::lines(text, settings)?)?;
         Ok(preset)
     }
 
@@ -285,6 +298,23 @@ impl Preset {
     pub(crate) fn line(&self, name: &str) -> Option<&str> {
         let mut lines = self.text.lines().rev();
         lines.find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(':')?.trim()))
+    }
+
+    /// The comment lines at the top of its file.
+    pub(crate) fn introduction(&self) -> impl Iterator<Item = &str> {
+        self.text.lines().map_while(|line| line.strip_prefix('#')).map(str::trim)
+    }
+
+    /// The properties that are checked in it.
+    pub fn properties(&self) -> Vec<Property> {
+        match &self.plan {
+            Plan::World(plan) => {
+                let mut checked = Property::OF_WORLDS.to_vec();
+                checked.retain(|property| plan.checks(*property));
+                checked
+            }
+            Plan::Decrees(_) => Property::OF_DECREES.to_vec(),
+        }
     }
 
     /// Whether it is small enough for every test run.
@@ -305,6 +335,16 @@ impl Preset {
     }
 }
 
+/// Returns the error for a name that is neither a built-in preset nor a readable file.
+fn unreadable(name: &str, error: &io::Error) -> ErrorMessage {
+    if error.kind() != io::ErrorKind::NotFound || name.contains(['/', '.']) {
+        return format!("cannot read {name}: {error}");
+    }
+    let names = ALL.iter().chain(Preset::examples()).map(|preset| preset.name.as_str());
+    let hint = suggest(name, names, "`cartwheel model list` shows all presets");
+    format!("no preset or file is named `{name}`; {hint}")
+}
+
 #[cfg(test)]
 mod tests {
     use std::{collections::BTreeSet, path::Path};
@@ -313,19 +353,26 @@ mod tests {
 
     #[test]
     fn every_preset_file_is_compiled_in() {
-        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("presets");
-        let files = fs::read_dir(dir).expect("the directory is there");
-        let files = files.map(|file| file.expect("it can be listed").path());
-        let stem = |file: &Path| file.file_stem().map(|stem| stem.to_string_lossy().into_owned());
-        let presets = files.filter(|file| file.extension().is_some_and(|end| end == "preset"));
-        let found: BTreeSet<String> = presets.filter_map(|file| stem(&file)).collect();
-        let known: BTreeSet<String> = ALL.iter().map(|preset| preset.name.clone()).collect();
-        assert_eq!(found, known, "see FILES");
+        for (directory, presets) in [("presets", Preset::all()), ("examples", Preset::examples())] {
+            let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join(directory);
+            let files = fs::read_dir(dir).expect("the directory is there");
+            let names = files.map(|file| file.expect("it can be listed").file_name());
+            let found: BTreeSet<String> = names.map(|name| name.to_string_lossy().into()).collect();
+            let known = presets.iter().map(|preset| format!("{}.preset", preset.name));
+            assert_eq!(found, known.collect(), "see FILES and EXAMPLE_FILES");
+        }
+    }
+
+    #[test]
+    fn every_built_in_preset_is_consistent() {
+        for preset in Preset::all().iter().chain(Preset::examples()) {
+            assert_eq!(Preset::find(&preset.name, &[]).err(), None);
+        }
     }
 
     #[test]
     fn presets_round_trip_through_text() {
-        for preset in Preset::all() {
+        for preset in Preset::all().iter().chain(Preset::examples()) {
             let text = preset.to_string();
             let again = Preset::read(&preset.name, &text, &[]).expect("it was written so");
             assert_eq!(format!("{:?}", again.plan), format!("{:?}", preset.plan), "{text}");

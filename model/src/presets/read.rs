@@ -1,5 +1,6 @@
 //! The parser of preset files.
 
+use cartwheel_args::parse_duration;
 use cartwheel_protocol::{
     Config,
     bucket::{Conflict, Kind, Spread},
@@ -14,6 +15,8 @@ use crate::{
     budget::Budget,
     decrees::DecreePlan,
     observer::Witness,
+    property::Property,
+    suggest::{suggest, suggest_or_list},
     world::{
         client::Script,
         plan::{Reaper, Suspicion, WorldPlan},
@@ -22,16 +25,23 @@ use crate::{
 
 /// A line of a file: `key: value`.
 #[derive(Clone, Copy, Debug)]
-struct Line<'a> {
+pub(super) struct Line<'a> {
     /// Its number, or none for a setting of the command line.
     number: Option<usize>,
-    key: &'a str,
-    value: &'a str,
+    pub(super) key: &'a str,
+    pub(super) value: &'a str,
 }
 
 impl Line<'_> {
     fn number(&self) -> Result<u8, ErrorMessage> {
         self.value.parse().map_err(|_| format!("`{}` is not a number from 0 to 255", self.value))
+    }
+
+    fn limit(&self) -> Result<u8, ErrorMessage> {
+        match self.number()? {
+            0 => Err("a limit must be at least 1".into()),
+            limit => Ok(limit),
+        }
     }
 
     fn flag(&self) -> Result<bool, ErrorMessage> {
@@ -49,8 +59,17 @@ impl Line<'_> {
         rest.map_or(Ok(nodes), |word| Err(format!("`{word}` is not a node such as n1")))
     }
 
-    /// What is wrong, and where.
-    fn wrong(&self, why: &str) -> ErrorMessage {
+    /// The property that it names, which must be among `allowed`.
+    fn property(&self, allowed: &[Property]) -> Result<Property, ErrorMessage> {
+        let name = self.value;
+        Property::named(name).filter(|property| allowed.contains(property)).ok_or_else(|| {
+            let names: Vec<&str> = allowed.iter().map(|property| property.name()).collect();
+            format!("`{name}` is not a property for this line; {}", suggest_or_list(name, &names))
+        })
+    }
+
+    /// Returns an error message that names this line.
+    pub(super) fn wrong(&self, why: &str) -> ErrorMessage {
         match self.number {
             Some(number) => format!("line {number}: {}: {why}", self.key),
             None => format!("--set {}: {why}", self.key),
@@ -58,58 +77,76 @@ impl Line<'_> {
     }
 }
 
+/// Splits a file into its lines. `settings` are further lines, with `=` in place of the colon, that
+/// come after those of the file.
+pub(super) fn lines<'a>(
+    text: &'a str,
+    settings: &'a [String],
+) -> Result<Vec<Line<'a>>, ErrorMessage> {
+    let mut lines = Vec::new();
+    for (at, line) in text.lines().enumerate() {
+        if line.trim().is_empty() || line.starts_with('#') {
+            continue;
+        }
+        let (key, value) = line
+            .split_once(':')
+            .ok_or_else(|| format!("line {}: `{line}` is not `key: value`", at + 1))?;
+        lines.push(Line { number: Some(at + 1), key: key.trim(), value: value.trim() });
+    }
+    for setting in settings {
+        let (key, value) = setting
+            .split_once('=')
+            .ok_or_else(|| format!("--set {setting}: expected NAME=VALUE, such as crash=2"))?;
+        lines.push(Line { number: None, key: key.trim(), value: value.trim() });
+    }
+    Ok(lines)
+}
+
 impl Preset {
-    /// Reads a file. `settings` are further lines, with `=` in place of the colon, that come after
-    /// those of the file.
+    /// Parses a file and the `NAME=VALUE` settings that follow its lines. Unlike [`Preset::find`],
+    /// this does not check that the lines are consistent with each other.
     pub fn read(name: &str, text: &str, settings: &[String]) -> Result<Self, ErrorMessage> {
-        let mut lines = Vec::new();
-        for (at, line) in text.lines().enumerate() {
-            if line.trim().is_empty() || line.starts_with('#') {
-                continue;
-            }
-            let (key, value) = line
-                .split_once(':')
-                .ok_or_else(|| format!("line {}: `{line}` is not `key: value`", at + 1))?;
-            lines.push(Line { number: Some(at + 1), key: key.trim(), value: value.trim() });
-        }
-        for setting in settings {
-            let (key, value) =
-                setting.split_once('=').ok_or_else(|| format!("`{setting}` is not NAME=VALUE"))?;
-            lines.push(Line { number: None, key: key.trim(), value: value.trim() });
-        }
         let mut preset = Self {
             name: name.to_owned(),
             why: String::new(),
             plan: Plan::World(Box::new(WorldPlan::new(1, 0, Kind::Register))),
             shows: Vec::new(),
+            expects: None,
             states: None,
             settings: settings.to_vec(),
             text: text.to_owned(),
         };
-        lines.retain(|line| !preset.take_title(line));
-        if let Some(line) = lines.iter().find(|line| line.key == "shows") {
-            return Err(line.wrong(&format!("there is no event `{}`", line.value)));
+        let mut of_plan = Vec::new();
+        for line in lines(text, settings)? {
+            if !preset.take_title(&line).map_err(|why| line.wrong(&why))? {
+                of_plan.push(line);
+            }
         }
-        preset.plan = if lines.iter().any(|line| line.key == "voters") {
-            Plan::Decrees(decree_plan(&lines)?)
+        preset.plan = if of_plan.iter().any(|line| line.key == "voters") {
+            Plan::Decrees(decree_plan(&of_plan)?)
         } else {
-            Plan::World(Box::new(world_plan(&lines)?))
+            Plan::World(Box::new(world_plan(&of_plan)?))
         };
         Ok(preset)
     }
 
     /// Takes a line that is not part of the plan; `false` if it is.
-    fn take_title(&mut self, line: &Line<'_>) -> bool {
+    fn take_title(&mut self, line: &Line<'_>) -> Result<bool, ErrorMessage> {
+        let value = line.value;
         match line.key {
-            "why" => line.value.clone_into(&mut self.why),
-            "states" => self.states = line.value.parse().ok(),
-            "shows" => match Witness::named(line.value) {
-                Some(witness) => self.shows.push(witness),
-                None => return false,
-            },
-            _ => return false,
+            "why" => value.clone_into(&mut self.why),
+            "states" => {
+                let states = value.parse().map_err(|_| format!("`{value}` is not a number"))?;
+                self.states = Some(states);
+            }
+            "expect" => self.expects = Some(line.property(&Property::OF_WORLDS)?),
+            "shows" => self.shows.push(Witness::named(value).ok_or_else(|| {
+                let names = Witness::ALL.map(Witness::name);
+                format!("unknown event `{value}`; {}", suggest_or_list(value, &names))
+            })?),
+            _ => return Ok(false),
         }
-        true
+        Ok(true)
     }
 }
 
@@ -123,25 +160,31 @@ fn world_plan(lines: &[Line<'_>]) -> Result<WorldPlan, ErrorMessage> {
     for line in lines {
         match set_world(&mut plan, line) {
             Ok(true) => {}
-            Ok(false) => return Err(line.wrong(&unknown(WORLD_KEYS))),
+            Ok(false) => return Err(line.wrong(&unknown(line.key, WORLD_KEYS))),
             Err(why) => return Err(line.wrong(&why)),
         }
     }
     Ok(plan)
 }
 
-const WORLD_KEYS: &str = "owners, fallbacks, outsiders, members, zones, spread, kind, conflict, r, \
-                          w, cancelled, other-owners, other-r, other-w, other-keys, keys, \
-                          partitions, trees, slow-disks, slow, client, client-goes-on, \
-                          begins-after, away, decree, decreed, behind, suspects, may-suspect, \
-                          lossy, crashing, losing, deeper-trees, reaper, why, shows, states, \
-                          limits such as reap-page";
+/// The keys of the data model besides budgets, for suggestions.
+const WORLD_KEYS: &str = "owners fallbacks outsiders members zones spread kind conflict r w \
+                          strict-r strict-w clock-entries cancelled other-owners other-r other-w \
+                          other-keys keys partitions trees slow-disks slow client client-goes-on \
+                          begins-after away decree decreed behind suspects may-suspect lossy \
+                          crashing losing deeper-trees reaper require expect why shows states \
+                          handoff-page first-source first-fallback read-all-one-in max-siblings \
+                          max-cart-entries max-loss-requests tree-page reap-page max-marks \
+                          mend-parallel max-pending max-replied max-object-bytes \
+                          large-object-bytes";
 
-fn unknown(keys: &str) -> ErrorMessage {
-    format!(
-        "there is nothing of that name; there are {keys}, {}",
-        Budget::ALL.map(Budget::name).join(", ")
-    )
+/// Returns the error for a key that is neither among `keys` nor a budget.
+fn unknown(key: &str, keys: &str) -> ErrorMessage {
+    let names: Vec<&str> = keys.split(' ').chain(Budget::ALL.map(Budget::name)).collect();
+    // The paper's N is the first thing that people try.
+    let meant = if key.eq_ignore_ascii_case("n") { "owners" } else { key };
+    let all = format!("expected one of: {}", names.join(", "));
+    format!("unknown name; {}", suggest(meant, names, &all))
 }
 
 /// Applies one line; `false` if its key means nothing.
@@ -159,6 +202,10 @@ fn set_world(plan: &mut WorldPlan, line: &Line<'_>) -> Result<bool, ErrorMessage
         }
         "r" => plan.quorums.r = line.number()?,
         "w" => plan.quorums.w = line.number()?,
+        "strict-r" => plan.strict_r = Some(line.number()?),
+        "strict-w" => plan.strict_w = Some(line.number()?),
+        "clock-entries" => plan.clock_entries = Some(line.limit()?),
+        "require" => plan.required.push(line.property(Property::OPT_IN)?),
         "cancelled" => plan.cancelled_bound = line.number()?.into(),
         "other-owners" => plan.others.owners = line.number()?,
         "other-r" => plan.others.quorums.r = line.number()?,
@@ -199,11 +246,8 @@ fn set_world(plan: &mut WorldPlan, line: &Line<'_>) -> Result<bool, ErrorMessage
             plan.reaper = Some(Reaper { node, after, up_to });
         }
         name if Config::new(ClusterId(0)).limit_mut(name).is_some() => {
-            let value: usize = line.number()?.into();
-            if value == 0 && !name.starts_with("first-") {
-                return Err("a limit of 0 lets nothing happen; 1 is the least".into());
-            }
-            plan.limits.push((name.to_owned(), value));
+            let value = if name.starts_with("first-") { line.number()? } else { line.limit()? };
+            plan.limits.push((name.to_owned(), value.into()));
         }
         _ => match Budget::named(line.key) {
             Some(budget) => plan.budgets = plan.budgets.with(budget, line.number()?),
@@ -244,8 +288,9 @@ fn spread(name: &str) -> Result<Spread, ErrorMessage> {
     }
 }
 
-const DECREE_KEYS: &str = "voters, owners, change, reports, shards, gossip, proposing, crashing, \
-                           raising, reaper, floor-ms, why, shows, states";
+/// The keys of the membership model besides budgets, for suggestions.
+const DECREE_KEYS: &str = "voters owners change reports shards gossip proposing crashing raising \
+                           reaper floor why shows states";
 
 /// Reads the plan of members that vote.
 fn decree_plan(lines: &[Line<'_>]) -> Result<DecreePlan, ErrorMessage> {
@@ -253,7 +298,7 @@ fn decree_plan(lines: &[Line<'_>]) -> Result<DecreePlan, ErrorMessage> {
     for line in lines {
         match set_decrees(&mut plan, line) {
             Ok(true) => {}
-            Ok(false) => return Err(line.wrong(&unknown(DECREE_KEYS))),
+            Ok(false) => return Err(line.wrong(&unknown(line.key, DECREE_KEYS))),
             Err(why) => return Err(line.wrong(&why)),
         }
     }
@@ -275,10 +320,7 @@ fn set_decrees(plan: &mut DecreePlan, line: &Line<'_>) -> Result<bool, ErrorMess
         "crashing" => plan.crashing = line.nodes()?,
         "raising" => plan.raising = line.nodes()?,
         "reaper" => plan.reaper = line.nodes()?.first().copied(),
-        "floor-ms" => {
-            let ms: u64 = line.value.parse().map_err(|_| format!("`{}` is no time", line.value))?;
-            plan.floor = AddId(u128::from(ms) << 80);
-        }
+        "floor" => plan.floor = AddId(parse_duration(line.value)?.as_millis() << 80),
         _ => match Budget::named(line.key) {
             Some(budget) => plan.budgets = plan.budgets.with(budget, line.number()?),
             None => return Ok(false),

@@ -3,9 +3,12 @@
 use std::fmt;
 
 use super::ErrorMessage;
-use crate::world::{
-    client::{Op, Task, TaskKind},
-    plan::decrees::{PlannedCommand, PlannedDecree},
+use crate::{
+    suggest::suggest_or_list,
+    world::{
+        client::{Op, Task, TaskKind},
+        plan::decrees::{PlannedCommand, PlannedDecree},
+    },
 };
 
 /// The words of a text, taken one by one.
@@ -83,8 +86,8 @@ pub(super) fn task(text: &str) -> Result<Task, ErrorMessage> {
         Some((_, kind)) => *kind,
         None if kind == "cancel" => TaskKind::Cancel(words.op()?),
         None => {
-            let names = KINDS.map(|(name, _)| name).join(", ");
-            return Err(format!("there is no task `{kind}`; there are cancel, {names}"));
+            let names = [&KINDS.map(|(name, _)| name)[..], &["cancel"]].concat();
+            return Err(format!("unknown task `{kind}`; {}", suggest_or_list(kind, &names)));
         }
     };
     let mut task = Task::new(kind, &[]);
@@ -98,13 +101,13 @@ pub(super) fn task(text: &str) -> Result<Task, ErrorMessage> {
             "after" => task.after = Some(words.op()?),
             _ => {
                 return Err(format!(
-                    "`{word}` is not understood; a task has at, retry, strict, quorum, key, after"
+                    "unexpected `{word}`; a task takes at, retry, strict, quorum, key and after"
                 ));
             }
         }
     }
     if task.at.is_empty() {
-        return Err(format!("`{text}` names no node: at n1"));
+        return Err(format!("`{}` names no node; add `at n1`", text.trim()));
     }
     Ok(task)
 }
@@ -142,13 +145,13 @@ pub(super) fn decree(text: &str) -> Result<PlannedDecree, ErrorMessage> {
             }
             _ => {
                 return Err(format!(
-                    "there is no command `{word}`; there are join, leave, replace, replace-lost, \
-                     forget, address, weight, delete-bucket, abort, finish"
+                    "unknown command `{word}`; expected join, leave, replace, replace-lost, \
+                     forget, address, weight, delete-bucket, abort or finish"
                 ));
             }
         }
         if let Some(word) = words.next() {
-            return Err(format!("`{word}` is too much in `{}`", part.trim()));
+            return Err(format!("unexpected `{word}` in `{}`", part.trim()));
         }
     }
     let decree = PlannedDecree::change(commands, &owners);
@@ -168,14 +171,20 @@ impl fmt::Display for Nodes<'_> {
     }
 }
 
+impl fmt::Display for TaskKind {
+    /// `put`, `cancel c1.2`
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Self::Cancel(op) = self {
+            return write!(f, "cancel {op}");
+        }
+        f.write_str(KINDS.iter().find(|(_, kind)| kind == self).map_or("", |(name, _)| name))
+    }
+}
+
 impl fmt::Display for Task {
     /// `put at n1 n2 strict`
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match (self.kind, KINDS.iter().find(|(_, kind)| *kind == self.kind)) {
-            (TaskKind::Cancel(op), _) => write!(f, "cancel {op}")?,
-            (_, known) => f.write_str(known.map_or("", |(name, _)| name))?,
-        }
-        write!(f, " at {}", Nodes(&self.at))?;
+        write!(f, "{} at {}", self.kind, Nodes(&self.at))?;
         if !self.retry_at.is_empty() {
             write!(f, " retry {}", Nodes(&self.retry_at))?;
         }

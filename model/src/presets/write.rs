@@ -1,7 +1,8 @@
 //! The printer of preset files, which is the inverse of the parser.
 
-use std::fmt;
+use std::{fmt, time::Duration};
 
+use cartwheel_args::format_duration;
 use cartwheel_protocol::bucket::{Conflict, Kind, Spread};
 
 use super::{Plan, Preset, tasks::Nodes};
@@ -18,6 +19,7 @@ impl fmt::Display for Preset {
             Plan::World(plan) => write_world(plan, f)?,
             Plan::Decrees(plan) => write_decrees(plan, f)?,
         }
+        self.expects.map_or(Ok(()), |property| writeln!(f, "expect: {property}"))?;
         self.shows.iter().try_for_each(|witness| writeln!(f, "shows: {witness}"))?;
         self.states.map_or(Ok(()), |states| writeln!(f, "states: {states}"))
     }
@@ -50,6 +52,15 @@ fn write_world(plan: &WorldPlan, f: &mut fmt::Formatter<'_>) -> fmt::Result {
             writeln!(f, "{key}: {value}")?;
         }
     }
+    let optional = [
+        ("strict-r", plan.strict_r),
+        ("strict-w", plan.strict_w),
+        ("clock-entries", plan.clock_entries),
+    ];
+    for (key, value) in optional {
+        value.map_or(Ok(()), |value| writeln!(f, "{key}: {value}"))?;
+    }
+    plan.required.iter().try_for_each(|property| writeln!(f, "require: {property}"))?;
     if !plan.zones.is_empty() {
         let zones: Vec<String> = plan.zones.iter().map(u8::to_string).collect();
         writeln!(f, "zones: {}", zones.join(" "))?;
@@ -124,7 +135,7 @@ fn write_decrees(plan: &DecreePlan, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     write_nodes("raising", &plan.raising, f)?;
     write_nodes("reaper", plan.reaper.as_slice(), f)?;
     if plan.floor.time_ms() > 0 {
-        writeln!(f, "floor-ms: {}", plan.floor.time_ms())?;
+        writeln!(f, "floor: {}", format_duration(Duration::from_millis(plan.floor.time_ms())))?;
     }
     write_budgets(plan.budgets, f)
 }
@@ -134,7 +145,6 @@ fn write_nodes(key: &str, nodes: &[u8], f: &mut fmt::Formatter<'_>) -> fmt::Resu
 }
 
 fn write_budgets(budgets: Budgets, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-    let set = Budget::ALL.into_iter().filter(|budget| budgets.left(*budget) > 0);
-    let mut set = set;
+    let mut set = Budget::ALL.into_iter().filter(|budget| budgets.left(*budget) > 0);
     set.try_for_each(|budget| writeln!(f, "{}: {}", budget.name(), budgets.left(budget)))
 }

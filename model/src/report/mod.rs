@@ -7,15 +7,22 @@ use std::{
     time::Duration,
 };
 
+use cartwheel_protocol::bucket::Conflict;
+
 use crate::{
+    budget::Budget,
     counterexample::replay::Scenario,
     explore::{Report, Verdict},
     mutants::Caught,
     observer::Witness,
+    world::plan::WorldPlan,
 };
 
 /// Time between two lines of progress.
 pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The width at which prose is wrapped.
+const WIDTH: usize = 100;
 
 /// The outcome of a command, worst last.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -26,8 +33,6 @@ pub enum Outcome {
     Incomplete,
     /// A property is violated, or an exploration shows nothing; with a mutant: it was not caught.
     Violated,
-    /// The arguments make no sense, and nothing was done.
-    BadArguments,
 }
 
 impl Outcome {
@@ -37,7 +42,6 @@ impl Outcome {
             Self::Holds => 0,
             Self::Violated => 1,
             Self::Incomplete => 2,
-            Self::BadArguments => 254,
         }
     }
 }
@@ -89,6 +93,48 @@ impl Table {
             "| {name:names$} | {states:>13} | {generated:>9} | {depth:>5} | {seconds:>7.1} | \
              {result:10} |"
         )
+    }
+}
+
+/// Joins words with spaces into lines that begin with `indent` and fit in [`WIDTH`] columns.
+pub(crate) fn wrap(words: impl IntoIterator<Item = impl AsRef<str>>, indent: &str) -> String {
+    let mut lines: Vec<String> = Vec::new();
+    for word in words {
+        let word = word.as_ref();
+        match lines.last_mut() {
+            Some(line) if line.chars().count() + 1 + word.chars().count() <= WIDTH => {
+                line.extend([" ", word]);
+            }
+            Some(_) | None => lines.push(format!("{indent}{word}")),
+        }
+    }
+    lines.join("\n")
+}
+
+/// Describes a cluster in Dynamo's terms: `N=3 R=2 W=2; budget: crash=1`.
+pub(crate) fn configuration(plan: &WorldPlan) -> String {
+    let quorums = plan.quorums;
+    let mut text = format!("N={} R={} W={}", plan.owners, quorums.r, quorums.w);
+    if plan.conflict == Conflict::LastWriteWins {
+        text += ", last-write-wins";
+    }
+    if let Some(entries) = plan.clock_entries {
+        text += &format!(", vector clocks truncated to {entries}");
+    }
+    let fallbacks = plan.owners..plan.members.min(plan.owners + plan.fallbacks);
+    if !fallbacks.is_empty() {
+        text += "; fallbacks:";
+        text.extend(fallbacks.map(|at| format!(" n{}", at + 1)));
+    }
+    let budgets: Vec<String> = Budget::ALL
+        .into_iter()
+        .filter(|kind| plan.budgets.left(*kind) > 0)
+        .map(|kind| format!("{}={}", kind.name(), plan.budgets.left(kind)))
+        .collect();
+    if budgets.is_empty() {
+        format!("{text}; no faults")
+    } else {
+        format!("{text}; budget: {}", budgets.join(" "))
     }
 }
 

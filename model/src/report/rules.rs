@@ -1,7 +1,5 @@
 //! The table of rules: the mutants that break each rule, and the presets and properties that catch
 //! them.
-//!
-//! It is written in Markdown, so that it can be copied into the documentation.
 
 use std::io::{self, Write};
 
@@ -21,31 +19,31 @@ pub struct Rule {
     pub says: &'static str,
 }
 
-/// Every rule, in the order of `docs/rules.md`.
+/// Every rule, in the order of `docs/reference/rules.md`.
 pub const RULES: &[Rule] = &[
     rule("V1", "a dot is never reused"),
-    rule("V2", "a version vector has no gaps"),
+    rule("V2", "a vector clock has no gaps"),
     rule("V3", "the whole merged object is replicated"),
     rule("V4", "an operation removes only what it names or its context covers"),
-    rule("V5", "merging is the only way in which others change a replica"),
-    rule("V6", "clock entries are pruned only in a reap round"),
+    rule("V5", "remote data enters a replica only by merging"),
+    rule("V6", "vector-clock entries are pruned only in a reap round"),
     rule("V7", "a context is bound to its cluster, bucket and key"),
-    rule("C1", "a known add_id makes no new dot, and cancelled ones are remembered"),
-    rule("D1", "every acknowledgement leaves at its barrier"),
-    rule("Q1", "quorums count slots, each once, on distinct nodes"),
-    rule("Q2", "a fallback's \"not found\" is no evidence for a strict read"),
-    rule("Q3", "with spread over zones, distinct zones are counted"),
-    rule("H1", "a hint is settled only by its owner's durable copy of what is held now"),
+    rule("C1", "cart additions are idempotent, and cancellations are remembered"),
+    rule("D1", "every acknowledgement waits for the disk sync"),
+    rule("Q1", "a quorum counts each slot once, on distinct nodes"),
+    rule("Q2", "a fallback's \"not found\" does not count for a strict read"),
+    rule("Q3", "a quorum that is spread over zones counts distinct zones"),
+    rule("H1", "a hint is settled only when its owner has stored the current version"),
     rule("H2", "hints never expire"),
-    rule("H3", "a copy that is not owned is dropped when it owes nobody, never before"),
-    rule("F1", "a request is forwarded once, a register put never coordinated twice"),
-    rule("T1", "tombstones go only in a reap round"),
-    rule("W1", "a node is its disk; a damaged record never answers \"not found\""),
-    rule("L0", "layouts are numbered values; what gossip brings never undoes what is newer"),
-    rule("L1", "a view is on disk before shards go by it"),
-    rule("L2", "a strict request needs its quorum in every layout, of its own view"),
-    rule("L3", "a change is done when the owners to be have caught up"),
-    rule("L4", "a sloppy request keeps the view that it began with"),
+    rule("H3", "a non-owner drops its copy only after every handoff"),
+    rule("F1", "a request is forwarded once, and a register put is coordinated once"),
+    rule("T1", "tombstones are removed only in a reap round"),
+    rule("W1", "a node is its disk, and a corrupt record never reads as \"not found\""),
+    rule("L0", "layouts are numbered, and gossip never undoes newer state"),
+    rule("L1", "a view is on disk before it is used"),
+    rule("L2", "a strict request needs a quorum in every layout of its view"),
+    rule("L3", "a change finishes only when the new owners have caught up"),
+    rule("L4", "a sloppy request keeps the view in which it began"),
 ];
 
 const fn rule(id: &'static str, says: &'static str) -> Rule {
@@ -108,7 +106,7 @@ pub fn write(figures: Option<&[Figures]>, out: &mut dyn Write) -> io::Result<()>
     }
     if figures.is_none() {
         let mutants = if HAS_MUTANTS { "" } else { "cargo run --release --features mutants -- " };
-        writeln!(out, "\nStates and steps are of a run: {mutants}model check --mutants")?;
+        writeln!(out, "\nTo count states and steps, run: {mutants}model check --mutants")?;
     }
     Ok(())
 }

@@ -3,6 +3,7 @@
 use std::{fmt, sync::Arc};
 
 use cartwheel_protocol::{
+    bucket::Kind,
     context::Context,
     id::{AddId, PutId},
 };
@@ -89,7 +90,7 @@ pub struct ClientState {
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub struct CurrentTask {
     pub(crate) step: u8,
-    /// The strict writes that were acknowledged before it began, as a set of [`Op::bit`]s.
+    /// The writes that it must see if it is a read, as a set of [`Op::bit`]s.
     pub(crate) before: u64,
     /// Owners may have been unequal when it began, and since then no fault has happened that could
     /// leave them so.
@@ -144,6 +145,17 @@ impl Task {
 }
 
 impl TaskKind {
+    /// The kind of bucket that it needs; `None` if it works on both.
+    pub(crate) fn bucket_kind(self) -> Option<Kind> {
+        match self {
+            Self::Get | Self::AcceptLoss => None,
+            Self::Put | Self::PutForeign | Self::Delete => Some(Kind::Register),
+            Self::Add | Self::AddForeign | Self::CancelShown | Self::Cancel(_) | Self::Change => {
+                Some(Kind::Cart)
+            }
+        }
+    }
+
     /// Whether its context is forged.
     pub(crate) fn is_foreign(self) -> bool {
         match self {

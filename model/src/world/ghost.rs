@@ -149,25 +149,34 @@ impl Ghost {
     /// Whether an object has merged an entry: it is live there, or a client that had read it has
     /// removed it, or where the last write wins another one has won.
     pub(crate) fn accounts_for(&self, object: &Object, id: u128) -> bool {
-        let has_lost = |entry: &Entry| self.last_write_wins && id_of(entry) > id;
-        let stands = |(_, entry): &(Dot, Entry)| id_of(entry) == id || has_lost(entry);
-        object.entries().iter().any(stands) || self.is_gone(object, id)
+        self.preserves(object, id) || self.last_write_wins && self.is_superseded(object, id)
     }
 
-    /// Whether an object has merged an entry and its removal.
-    fn is_gone(&self, object: &Object, id: u128) -> bool {
+    /// Whether an entry is live in an object, or was removed from it at a client's request.
+    pub(crate) fn preserves(&self, object: &Object, id: u128) -> bool {
+        if object.entries().iter().any(|(_, entry)| id_of(entry) == id) {
+            return true;
+        }
         let add_id = AddId(id);
-        let is_covered = |dot: &Dot| object.seen().covers(*dot) || self.reaped.seen.covers(*dot);
         if self.is_cancelled(add_id) {
             let is_known = object.cancelled().binary_search(&add_id).is_ok()
                 || self.reaped.cancelled.contains(&add_id);
-            return is_known || self.dots_of(id).any(|dot| is_covered(&dot));
+            return is_known || self.dots_of(id).any(|dot| self.is_covered(object, dot));
         }
-        let is_removed = |dot: &Dot| self.writes().any(|write| write.removes.covers(*dot));
+        let is_removed = |dot: Dot| self.writes().any(|write| write.removes.covers(dot));
+        self.dots_of(id).any(|dot| self.is_covered(object, dot) && is_removed(dot))
+    }
+
+    /// Whether an object has merged an entry that beats this one under last-write-wins.
+    fn is_superseded(&self, object: &Object, id: u128) -> bool {
         // The entry that has won may have been removed since.
-        let has_won = |(dot, other): &(Dot, u128)| *other > id && is_covered(dot);
-        self.last_write_wins && self.dots.iter().any(has_won)
-            || self.dots_of(id).any(|dot| is_covered(&dot) && is_removed(&dot))
+        let has_won = |(dot, other): &(Dot, u128)| *other > id && self.is_covered(object, *dot);
+        object.entries().iter().any(|(_, entry)| id_of(entry) > id)
+            || !self.is_cancelled(AddId(id)) && self.dots.iter().any(has_won)
+    }
+
+    fn is_covered(&self, object: &Object, dot: Dot) -> bool {
+        object.seen().covers(dot) || self.reaped.seen.covers(dot)
     }
 
     /// Whether an entry that a write removed is live in a record.

@@ -132,7 +132,7 @@ impl World {
         if !request.operation.is_read() && !request.operation.is_local() {
             self.remember_write(op, &request);
         }
-        let before = self.acknowledged_strict_writes();
+        let before = self.writes_to_see();
         // That every owner answers a read shows that they are equal only if nothing older can
         // still arrive, from a hint's holder either.
         let clean = self.ghost.dirty && self.is_at_rest() && !self.has_hints();
@@ -167,12 +167,13 @@ impl World {
         ghost.invoke(InvokedWrite { op, removes, cancels, lost_before, cancels_for_good, status });
     }
 
-    /// The strict writes that were acknowledged so far, as a set of [`Op::bit`]s.
-    fn acknowledged_strict_writes(&self) -> u64 {
-        let acknowledged = self
-            .ghost
-            .writes()
-            .filter(|write| write.status == WriteStatus::Acknowledged && self.is_strict(write.op));
+    /// The writes that a read must see if it begins now, as a set of [`Op::bit`]s: the acknowledged
+    /// strict ones, or all acknowledged ones if the plan requires that.
+    fn writes_to_see(&self) -> u64 {
+        let counts_all = self.setup.plan.checks(Property::ReadsSeeAcknowledgedWrites);
+        let acknowledged = self.ghost.writes().filter(|write| {
+            write.status == WriteStatus::Acknowledged && (counts_all || self.is_strict(write.op))
+        });
         acknowledged.fold(0, |bits, write| bits | write.op.bit())
     }
 

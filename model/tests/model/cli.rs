@@ -5,7 +5,7 @@ use std::fs;
 use cartwheel_model::cli::Outcome;
 use cartwheel_protocol::rules::HAS_MUTANTS;
 
-use crate::run_model;
+use crate::{refusal, run_model};
 
 #[test]
 fn an_exploration_that_reaches_a_limit_is_incomplete() {
@@ -18,13 +18,12 @@ fn an_exploration_that_reaches_a_limit_is_incomplete() {
 
 #[test]
 fn limits_of_time_and_memory_stop_a_large_preset() {
-    let mut limits = vec![("--max-time-s", "the limit of time was met")];
+    let mut limits = vec![("--max-time=0s", "stopped by the time limit")];
     if cfg!(target_os = "linux") {
-        limits.push(("--max-memory-mib", "the limit of memory was met"));
+        limits.push(("--max-memory=0MiB", "stopped by the memory limit"));
     }
     for (flag, reason) in limits {
-        let (outcome, said) =
-            run_model(&["check", "read-write-three", "--threads", "2", flag, "0"]);
+        let (outcome, said) = run_model(&["check", "read-write-three", "--threads", "2", flag]);
         assert_eq!(outcome, Outcome::Incomplete, "{said}");
         assert!(said.contains(reason), "{said}");
     }
@@ -34,26 +33,30 @@ fn limits_of_time_and_memory_stop_a_large_preset() {
 fn a_vacuous_exploration_fails() {
     let (outcome, said) = run_model(&["check", "restart", "--set", "crash=0"]);
     assert_eq!(outcome, Outcome::Violated, "{said}");
-    assert!(said.contains("never seen: a node restarts"), "{said}");
+    assert!(said.contains("never happened: a node restarts"), "{said}");
 }
 
 #[test]
 fn bad_arguments_are_refused_and_named() {
     for (words, said) in [
-        (&["check", "nowhere"][..], "`nowhere` is no preset, and no file"),
-        (&["check", "restart", "--set", "crush=1"], "--set crush: there is nothing of that name"),
+        (&["check", "zzz"][..], "no preset or file is named `zzz`; `cartwheel model list` shows"),
+        (&["check", "lww-loses-write"], "did you mean `lww-loses-a-write`?"),
+        (&["check", "missing.preset"], "cannot read missing.preset: "),
+        (&["check", "restart", "--set", "crush=1"], "crush: unknown name; did you mean `crash`?"),
+        (&["check", "restart", "--set", "N=3"], "did you mean `owners`?"),
+        (&["check", "restart", "--set", "W=1"], "did you mean `w`?"),
+        (&["check", "restart", "--set", "xyz=1"], "expected one of: owners, fallbacks"),
         (&["check", "restart", "--set", "crash=x"], "`x` is not a number from 0 to 255"),
-        (&["check", "restart", "--set", "w=9"], "r=2 and w=9 are no strict quorums of 2 owners"),
-        (&["check", "restart", "--set", "suspects=n1 n9"], "there is no node n9; there are 2"),
-        (&["check", "restart", "--set", "client=put"], "`put` names no node: at n1"),
+        (&["check", "restart", "--set", "w=9"], "--set w: a quorum must be from 1 to 2"),
+        (&["check", "restart", "--set", "suspects=n1 n9"], "no node n9; the last node is n2"),
+        (&["check", "restart", "--set", "client=put"], "`put` names no node"),
         (&["check", "restart", "--set", "client=put at n1 after c9.1"], "there is no task c9.1"),
-        (&["check", "--mutant", "x"], "there is no mutant `x`; there are counter-per-key"),
-        (&["replay", "no-such-file"], "no-such-file"),
-        (&["explore", "nowhere"], "`nowhere` is no preset"),
+        (&["check", "--mutant", "ack-befor-sync"], "did you mean `ack-before-sync`?"),
+        (&["replay", "no-such-file"], "cannot read no-such-file: "),
+        (&["explore", "nowhere"], "no preset or file is named `nowhere`"),
     ] {
-        let (outcome, out) = run_model(words);
-        assert_eq!((outcome, outcome.code()), (Outcome::BadArguments, 254), "{words:?} {out}");
-        assert!(out.contains(said), "{words:?} {out}");
+        let message = refusal(words);
+        assert!(message.contains(said), "{words:?} {message}");
     }
 }
 
@@ -68,9 +71,8 @@ fn a_preset_can_be_read_from_a_file() {
     assert_eq!(outcome, Outcome::Holds, "{said}");
     assert!(said.contains("mine.preset duplicate=1"), "{said}");
     fs::write(&file, "owners: 2\n\nclient: put on n1\n").expect("written");
-    let (outcome, said) = run_model(&["check", path]);
-    assert_eq!(outcome, Outcome::BadArguments);
-    assert!(said.contains("line 3: client: `on` is not understood"), "{said}");
+    let said = refusal(&["check", path]);
+    assert!(said.contains("line 3: client: unexpected `on`"), "{said}");
 }
 
 #[test]
@@ -79,8 +81,7 @@ fn a_build_without_mutants_explains_how_to_enable_them() {
         return;
     }
     for words in [&["check", "--mutant", "ack-before-sync"][..], &["check", "--mutants"]] {
-        let (outcome, said) = run_model(words);
-        assert_eq!(outcome, Outcome::BadArguments);
+        let said = refusal(words);
         assert!(said.contains("this build has no mutants; run cargo run --release"), "{said}");
     }
     assert!(run_model(&["list"]).1.contains("--features mutants -- model check --mutants"));
@@ -107,9 +108,8 @@ fn a_violation_is_explained_and_saved() {
     let words = ["check", "cart-hint", "--mutant", "hint-without-cancelled", "--save", path];
     let (outcome, said) = run_model(&words);
     assert_eq!(outcome, Outcome::Holds, "{said}");
-    let why =
-        "was promised on 2 disks at step 6, and n1 alone holds it durably. Step 9 took the copy";
-    assert!(said.contains(why), "{said}");
+    let why = "at step 6 with W=2, but only n1 has it on disk. Step 9 removed the copy";
+    assert!(said.replace('\n', " ").contains(why), "{said}");
     let stem = dir.path().join("cart-hint-hint-without-cancelled");
     let json = fs::read_to_string(stem.with_extension("json")).expect("it was saved");
     assert!(json.contains("\"property\": \"acknowledged is durable\""), "{json}");

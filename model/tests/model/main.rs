@@ -2,12 +2,15 @@
 //! catch.
 
 mod cli;
+mod docs;
 mod drawn;
+mod examples;
 #[cfg(feature = "mutants")]
 mod mutants;
 mod presets;
+mod validation;
 
-use cartwheel_model::cli::{Args, Outcome, run};
+use cartwheel_model::cli::{Args, Error, Outcome, run};
 use clap::Parser;
 
 #[derive(Parser)]
@@ -16,10 +19,22 @@ struct Line {
     args: Args,
 }
 
-/// Runs a command of the model as from the command line, and returns its output.
-fn run_model(words: &[&str]) -> (Outcome, String) {
+fn try_model(words: &[&str]) -> Result<(Outcome, String), Error> {
     let line = Line::try_parse_from([&["model"], words].concat()).expect("valid arguments");
     let mut out = Vec::new();
-    let outcome = run(&line.args, &mut out).expect("a Vec takes all");
-    (outcome, String::from_utf8(out).expect("the command writes text"))
+    let outcome = run(&line.args, &mut out)?;
+    Ok((outcome, String::from_utf8(out).expect("the command writes text")))
+}
+
+/// Runs a command of the model as from the command line, and returns its output.
+fn run_model(words: &[&str]) -> (Outcome, String) {
+    try_model(words).unwrap_or_else(|error| panic!("{words:?}: {error}"))
+}
+
+/// Runs a command that must be refused with one line and exit code 254, and returns that line.
+fn refusal(words: &[&str]) -> String {
+    let error = try_model(words).expect_err("the command is refused");
+    let message = error.to_string();
+    assert_eq!((error.code(), message.lines().count()), (254, 1), "{words:?}: {message}");
+    message
 }

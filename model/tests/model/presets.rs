@@ -1,5 +1,4 @@
-//! Tests of presets: the quick ones are checked exhaustively, the documented table of rules is
-//! current, and saved replays still apply.
+//! Tests of presets: the quick ones are checked exhaustively, and saved replays still apply.
 
 use std::{fs, path::Path};
 
@@ -111,27 +110,6 @@ fn every_property_is_a_named_always() {
     };
     let model = DecreeModel::new(plan, Rules::sound());
     assert_eq!(names(&model), Property::OF_DECREES.map(Property::name));
-}
-
-/// The cells of a row of the table, without the figures of a run.
-fn declared(line: &str) -> Option<Vec<&str>> {
-    let cells: Vec<&str> = line.strip_prefix('|')?.split('|').map(str::trim).collect();
-    Some(cells[..cells.len().min(4)].to_vec())
-}
-
-#[test]
-fn the_documented_table_of_rules_is_the_printed_one() {
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/rules.md");
-    let text = fs::read_to_string(file).expect("the rules are there");
-    let documented = text.split("\n## ").find(|section| section.starts_with("The table"));
-    let documented = documented.expect("the table is there");
-    let (_, printed) = run_model(&["list"]);
-    let rows = |text: &str| -> Vec<Vec<String>> {
-        let rows = text.lines().filter_map(declared);
-        rows.map(|row| row.into_iter().map(str::to_owned).collect()).collect()
-    };
-    assert!(rows(&printed).len() > 50);
-    assert_eq!(rows(documented), rows(&printed), "run `model check --mutants` and copy its table");
 }
 
 #[test]

@@ -78,24 +78,6 @@ impl PlannedDecree {
     }
 }
 
-impl PlannedDecree {
-    /// The numbers of all nodes that it names.
-    pub(crate) fn nodes(&self) -> impl Iterator<Item = u8> {
-        let commands = self.commands.iter().flatten().flat_map(|command| match *command {
-            PlannedCommand::Replace { old, new } | PlannedCommand::ReplaceLost { old, new } => {
-                vec![old, new]
-            }
-            PlannedCommand::Join(node)
-            | PlannedCommand::Leave(node)
-            | PlannedCommand::Forget(node)
-            | PlannedCommand::Address(node)
-            | PlannedCommand::Weight(node, _) => vec![node, node],
-            PlannedCommand::DeleteBucket => Vec::new(),
-        });
-        commands.chain(self.owners.iter().copied())
-    }
-}
-
 impl PlannedCommand {
     /// The change that an operator would stage for it.
     fn staged(self, plan: &WorldPlan, nodes: &[NodeId]) -> StagedChange {
@@ -126,42 +108,42 @@ pub(crate) fn member(id: NodeId, zone: u8) -> Member {
     Member { id, name: name.clone(), address: name, zone, weight: 1 }
 }
 
-/// The first view, followed by the one that each of a plan's decrees leads to. `None` if the
-/// layouts do not give these nodes the seats that the plan expects.
+/// The first view, followed by the one that each of a plan's decrees leads to.
+///
+/// Errors: the position of the first decree that is not possible or leads to unexpected owners.
 pub(crate) fn planned_views(
     plan: &WorldPlan,
     first: Arc<View>,
     nodes: &[NodeId],
-) -> Option<Vec<Arc<View>>> {
+) -> Result<Vec<Arc<View>>, usize> {
     let mut views = vec![first];
-    for (number, planned) in plan.decrees.iter().enumerate() {
-        let before = &views[number];
-        let Some(commands) = &planned.commands else {
-            views.push(Arc::new(outcome(before, &Decree::Finish)?));
-            continue;
-        };
-        let stage = |(position, command): (usize, &PlannedCommand)| Staged {
-            id: (number * 16 + position) as u128,
-            base: before.layout().number(),
-            change: command.staged(plan, nodes),
-        };
-        let commands = commands.iter().enumerate().map(stage).collect();
-        let decree = Decree::Joint { commands, withdrawn: Arc::from([]), reaped: before.reaped() };
-        let after = outcome(before, &decree)?;
-        let next: &Layout = after.next()?;
-        let partition = next.partitions().iter().next()?;
-        let mut owners: Vec<NodeId> =
-            next.owners(partition).take(usize::from(plan.owners)).collect();
-        owners.sort_unstable();
-        let mut expected: Vec<NodeId> =
-            planned.owners.iter().map(|node| nodes[usize::from(*node)]).collect();
-        expected.sort_unstable();
-        if !expected.is_empty() && owners != expected {
-            return None;
-        }
+    for number in 0..plan.decrees.len() {
+        let after = view_after(plan, number, &views[number], nodes).ok_or(number)?;
         views.push(Arc::new(after));
     }
-    Some(views)
+    Ok(views)
+}
+
+/// The view that the decree at this position leads to, if it has the owners that the plan expects.
+fn view_after(plan: &WorldPlan, number: usize, before: &View, nodes: &[NodeId]) -> Option<View> {
+    let planned = &plan.decrees[number];
+    let Some(commands) = &planned.commands else { return outcome(before, &Decree::Finish) };
+    let stage = |(position, command): (usize, &PlannedCommand)| Staged {
+        id: (number * 16 + position) as u128,
+        base: before.layout().number(),
+        change: command.staged(plan, nodes),
+    };
+    let commands = commands.iter().enumerate().map(stage).collect();
+    let decree = Decree::Joint { commands, withdrawn: Arc::from([]), reaped: before.reaped() };
+    let after = outcome(before, &decree)?;
+    let next: &Layout = after.next()?;
+    let partition = next.partitions().iter().next()?;
+    let mut owners: Vec<NodeId> = next.owners(partition).take(usize::from(plan.owners)).collect();
+    owners.sort_unstable();
+    let mut expected: Vec<NodeId> =
+        planned.owners.iter().map(|node| nodes[usize::from(*node)]).collect();
+    expected.sort_unstable();
+    (expected.is_empty() || owners == expected).then_some(after)
 }
 
 impl fmt::Display for PlannedDecree {

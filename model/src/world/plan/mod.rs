@@ -5,14 +5,15 @@
 
 pub mod decrees;
 pub mod setup;
-pub(crate) mod warmup;
+mod warmup;
 
 use cartwheel_protocol::bucket::{Bucket, Conflict, Kind, Spread};
 
-use self::decrees::{PlannedCommand, PlannedDecree};
+use self::decrees::PlannedDecree;
 use crate::{
     budget::{Budget, Budgets},
-    world::client::{Op, Script, Task, TaskKind},
+    property::Property,
+    world::client::{Op, Script},
 };
 
 /// A small cluster with its clients and its faults. Nodes are numbered from zero in the order of
@@ -38,7 +39,16 @@ pub struct WorldPlan {
     pub(crate) behind: Vec<u8>,
     pub(crate) kind: Kind,
     pub(crate) conflict: Conflict,
+    /// The bucket's R and W.
     pub(crate) quorums: Quorums,
+    /// The minimum R of strict requests, if it is not the default; see [`Self::strict_quorums`].
+    pub(crate) strict_r: Option<u8>,
+    /// The same for W.
+    pub(crate) strict_w: Option<u8>,
+    /// The number of entries to which coordinators truncate vector clocks, if they do.
+    pub(crate) clock_entries: Option<u8>,
+    /// The opt-in properties that are checked.
+    pub(crate) required: Vec<Property>,
     /// Two more buckets, before and after this one by name, which nobody uses.
     pub(crate) others: OtherBuckets,
     /// Number of partitions. All keys are in the first; its first owner owns every second one.
@@ -78,7 +88,7 @@ pub struct WorldPlan {
     pub(crate) reaper: Option<Reaper>,
 }
 
-/// The quorums of the bucket, the same for sloppy and for strict requests.
+/// A read quorum and a write quorum.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
 pub(crate) struct Quorums {
     pub(crate) r: u8,
@@ -129,6 +139,10 @@ impl WorldPlan {
             kind,
             conflict: Conflict::Siblings,
             quorums: Quorums { r: majority, w: majority },
+            strict_r: None,
+            strict_w: None,
+            clock_entries: None,
+            required: Vec::new(),
             others: OtherBuckets::default(),
             partitions: 1,
             cancelled_bound: Bucket::CANCELLED_BOUND,
@@ -186,76 +200,23 @@ impl WorldPlan {
         self
     }
 
-    /// Fails with a sentence if it names a node or a task that does not exist.
-    pub(crate) fn check_names(&self, nodes: u8) -> Result<(), String> {
-        let tasks = || self.clients.iter().flat_map(|script| &script.tasks);
-        let suspicions = self.suspicions.iter().chain(&self.possible_suspicions);
-        let named = tasks().flat_map(|task| task.at.iter().chain(&task.retry_at)).copied();
-        let named = named.chain(suspicions.flat_map(|one| [one.node, one.other]));
-        let listed = [
-            &self.behind,
-            &self.lossy,
-            &self.crashing,
-            &self.losing,
-            &self.deeper_trees,
-            &self.slow,
-            &self.away,
-        ]
-        .into_iter()
-        .flatten()
-        .copied();
-        let commanded = self.decrees.iter().flat_map(PlannedDecree::nodes);
-        let reaping = self.reaper.iter().map(|reaper| reaper.node);
-        let mut all = named.chain(listed).chain(commanded).chain(reaping);
-        if let Some(node) = all.find(|node| *node >= nodes) {
-            return Err(format!("there is no node n{}; there are {nodes}", node + 1));
-        }
-        if self.clients.len() > 8 || self.clients.iter().any(|script| script.tasks.len() > 8) {
-            return Err("there are more than 8 clients, or more than 8 tasks of one".into());
-        }
-        self.check_keys()?;
-        let past = self.decrees.iter().take(self.decreed.into());
-        let mut commands = past.flat_map(|decree| decree.commands.iter().flatten());
-        if let Some(command) =
-            commands.find(|command| matches!(command, PlannedCommand::ReplaceLost { .. }))
-        {
-            return Err(format!("`{command}` before the start, when no disk is lost yet"));
-        }
-        let exists = |op: &Op| self.task(*op).is_some();
-        let awaited = tasks().filter_map(|task| task.after);
-        let awaited = awaited.chain(self.decrees.iter().filter_map(|decree| decree.after));
-        let awaited = awaited.chain(self.begins_after);
-        let mut awaited = awaited.chain(self.reaper.iter().map(|reaper| reaper.after));
-        awaited.find(|op| !exists(op)).map_or(Ok(()), |op| Err(format!("there is no task {op}")))
+    /// The number of nodes: the members at the start, and the outsiders.
+    pub(crate) fn nodes(&self) -> u8 {
+        self.members.min(self.owners + self.fallbacks) + self.outsiders
     }
 
-    fn task(&self, Op { client, step }: Op) -> Option<&Task> {
-        self.clients.get(usize::from(client))?.tasks.get(usize::from(step))
+    /// The minimum quorums of strict requests. These must overlap, so they default to the bucket's
+    /// R and W if R + W > N, and to majorities otherwise.
+    pub(crate) fn strict_quorums(&self) -> Quorums {
+        let Quorums { r, w } = self.quorums;
+        let overlap = r.saturating_add(w) > self.owners;
+        let default = |quorum| if overlap { quorum } else { self.owners / 2 + 1 };
+        Quorums { r: self.strict_r.unwrap_or(default(r)), w: self.strict_w.unwrap_or(default(w)) }
     }
 
-    /// Fails with a sentence if a task is on a key that does not exist, or removes what was read or
-    /// added on another key: no client would.
-    fn check_keys(&self) -> Result<(), String> {
-        for script in &self.clients {
-            let mut read = None;
-            for task in &script.tasks {
-                let from = if let TaskKind::Cancel(added) = task.kind {
-                    self.task(added).map(|added| added.key)
-                } else {
-                    read.filter(|_| task.kind.uses_context())
-                };
-                if task.key >= self.keys {
-                    return Err(format!("there is no key {}; there are {}", task.key, self.keys));
-                }
-                if from.is_some_and(|from| from != task.key) {
-                    return Err(format!("`{task}` removes what is on another key"));
-                }
-                if task.kind == TaskKind::Get {
-                    read = Some(task.key);
-                }
-            }
-        }
-        Ok(())
+    /// Whether a property is checked: an opt-in property only if the plan requires it.
+    pub(crate) fn checks(&self, property: Property) -> bool {
+        !Property::OPT_IN.contains(&property) || self.required.contains(&property)
     }
 
     /// Whether a request may end before an owner has asked it for the rest of a large object. The

@@ -16,7 +16,7 @@ use cartwheel_protocol::{
 use crate::{
     budget::Budget,
     world::plan::{
-        OtherBuckets, Quorums, WorldPlan,
+        Quorums, WorldPlan,
         decrees::{member, planned_views},
     },
 };
@@ -45,7 +45,15 @@ pub struct Setup {
 }
 
 const CLUSTER: ClusterId = ClusterId(1);
-const MAX_KEYS: u8 = 3;
+
+/// The reason why no node ids fit a plan. A later variant means that the search got further.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(crate) enum NoLayout {
+    /// No first layout has the nodes in the order of the plan.
+    AtStart,
+    /// The decree at this position never leads to the expected layout.
+    AtDecree(usize),
+}
 
 /// Views in ascending order, and the positions of those that were decreed.
 struct Views {
@@ -56,9 +64,10 @@ struct Views {
 /// The bucket of all keys.
 pub(crate) fn bucket(plan: &WorldPlan) -> Bucket {
     let name = BucketName::new("b").expect("a valid bucket name");
+    let strict = plan.strict_quorums();
     Bucket {
-        strict_r: plan.quorums.r,
-        strict_w: plan.quorums.w,
+        strict_r: strict.r,
+        strict_w: strict.w,
         r: plan.quorums.r,
         w: plan.quorums.w,
         conflict: plan.conflict,
@@ -69,7 +78,7 @@ pub(crate) fn bucket(plan: &WorldPlan) -> Bucket {
 }
 
 /// A bucket that nobody uses.
-fn other_bucket(plan: &WorldPlan, name: &str) -> Bucket {
+pub(crate) fn other_bucket(plan: &WorldPlan, name: &str) -> Bucket {
     let name = BucketName::new(name).expect("a valid bucket name");
     let bucket = Bucket::new(name, Kind::Register, plan.others.owners);
     let or = |quorum, majority| if quorum == 0 { majority } else { quorum };
@@ -77,37 +86,7 @@ fn other_bucket(plan: &WorldPlan, name: &str) -> Bucket {
     Bucket { strict_r: or(r, bucket.strict_r), strict_w: or(w, bucket.strict_w), ..bucket }
 }
 
-/// Number of nodes that a plan may have.
-const MAX_NODES: u8 = 10;
-
 impl Setup {
-    /// Fails with a sentence if a plan cannot be explored.
-    pub(crate) fn check(plan: &WorldPlan) -> Result<(), String> {
-        let nodes = plan.owners.saturating_add(plan.fallbacks).saturating_add(plan.outsiders);
-        if plan.owners == 0 || nodes > MAX_NODES {
-            return Err(format!("there are {nodes} nodes; 1 to {MAX_NODES} are allowed"));
-        }
-        let Quorums { r, w } = plan.quorums;
-        let is_quorum = |quorum| (1..=plan.owners).contains(&quorum);
-        if !is_quorum(r) || !is_quorum(w) || r + w <= plan.owners {
-            let owners = plan.owners;
-            return Err(format!("r={r} and w={w} are no strict quorums of {owners} owners"));
-        }
-        if !(1..=MAX_KEYS).contains(&plan.keys) {
-            return Err(format!("there are {} keys; 1 to {MAX_KEYS} are allowed", plan.keys));
-        }
-        if ![1, 2, 4].contains(&plan.partitions) {
-            return Err(format!("there are {} partitions; 1, 2 or 4 are allowed", plan.partitions));
-        }
-        let others = plan.others;
-        if others.owners == 0 && others != OtherBuckets::default() {
-            return Err("the other buckets have no owners: other-owners is missing".into());
-        }
-        plan.check_names(nodes)?;
-        let found = choose_nodes(plan, &bucket(plan));
-        found.map(drop).ok_or_else(|| "no layouts give the owners that it names".into())
-    }
-
     /// The setup of a plan whose replicas follow these rules.
     pub fn new(plan: &WorldPlan, rules: Rules) -> Self {
         let bucket = bucket(plan);
@@ -138,6 +117,7 @@ impl Setup {
         for (name, value) in &plan.limits {
             *config.limit_mut(name).expect("the preset was read") = *value;
         }
+        config.clock_entries = plan.clock_entries.map(usize::from);
         config.rules = rules;
         Self {
             plan: plan.clone(),
@@ -233,11 +213,15 @@ fn with_raised(decreed_views: &[Arc<View>], nodes: &[NodeId], raises: u8) -> Vie
 
 /// Chooses node ids that make traces easy to read, and gives the views that they lead to: the
 /// preference list ascends with the ids, and each change makes those nodes owners that the plan
-/// expects. The first fitting choice is taken; `None` if none of them fits.
-fn choose_nodes(plan: &WorldPlan, bucket: &Bucket) -> Option<(Vec<NodeId>, Vec<Arc<View>>)> {
+/// expects. The first fitting choice is taken.
+pub(crate) fn choose_nodes(
+    plan: &WorldPlan,
+    bucket: &Bucket,
+) -> Result<(Vec<NodeId>, Vec<Arc<View>>), NoLayout> {
     let partitions = Partitions::new(plan.partitions.into()).expect("the plan was checked");
     let members = plan.members.min(plan.owners + plan.fallbacks);
-    let count = usize::from(members + plan.outsiders);
+    let count = usize::from(plan.nodes());
+    let mut furthest = NoLayout::AtStart;
     for ids in 0_u32..1 << 15 {
         let nodes: Vec<NodeId> =
             (0..15).filter(|bit| ids >> bit & 1 == 1).map(|bit| NodeId(bit + 1)).collect();
@@ -251,7 +235,7 @@ fn choose_nodes(plan: &WorldPlan, bucket: &Bucket) -> Option<(Vec<NodeId>, Vec<A
         let name = BucketName::new("0").expect("a valid bucket name");
         let empty = (plan.others.keys > 0).then(|| Bucket { name, ..bucket.clone() });
         let buckets = empty.into_iter().chain(buckets).filter(|bucket| bucket.n > 0);
-        let layout = Layout::form(listed, partitions, buckets).ok()?;
+        let layout = Layout::form(listed, partitions, buckets).map_err(|_| furthest)?;
         let view = View::new(Arc::new(layout));
         let owns = |partition| view.owns(first[0], partition, bucket.n);
         let others = plan.others.owners;
@@ -263,11 +247,12 @@ fn choose_nodes(plan: &WorldPlan, bucket: &Bucket) -> Option<(Vec<NodeId>, Vec<A
         {
             continue;
         }
-        if let Some(views) = planned_views(plan, Arc::new(view), &nodes) {
-            return Some((nodes, views));
+        match planned_views(plan, Arc::new(view), &nodes) {
+            Ok(views) => return Ok((nodes, views)),
+            Err(number) => furthest = furthest.max(NoLayout::AtDecree(number)),
         }
     }
-    None
+    Err(furthest)
 }
 
 #[cfg(test)]

@@ -1,16 +1,9 @@
 //! Warm-up: client tasks that run to completion, in one fixed order, before the initial state.
 //! This saves most of the states when it matters only that something was written or deleted.
 
-use cartwheel_protocol::{Timer, rules::Rules};
+use cartwheel_protocol::Timer;
 
-use crate::world::{World, action::Action, client::Op, plan::WorldPlan};
-
-/// Fails with a sentence if the tasks before the exploration do not come to their end.
-pub(crate) fn check(plan: &WorldPlan) -> Result<(), String> {
-    let Some(op) = plan.begins_after else { return Ok(()) };
-    let is_over = World::new(plan, Rules::sound()).is_over(op);
-    is_over.then_some(()).ok_or_else(|| format!("{op} is not over while the others are away"))
-}
+use crate::world::{World, action::Action, client::Op};
 
 impl World {
     /// Lets the client of this task do it and all before it, while every message arrives at once.

@@ -1,0 +1,240 @@
+//! Validation: checks that the lines of a preset are consistent with each other. Every error names
+//! a line, and a preset that passes can be explored.
+
+use std::mem;
+
+use cartwheel_protocol::{bucket::Kind, rules::Rules};
+
+use super::{ErrorMessage, Plan, read::Line, tasks::Words};
+use crate::{
+    budget::Budget,
+    decrees::DecreePlan,
+    world::{
+        World,
+        client::{Op, Script, Task, TaskKind},
+        plan::{
+            OtherBuckets, WorldPlan,
+            decrees::PlannedCommand,
+            setup::{NoLayout, bucket, choose_nodes, other_bucket},
+        },
+    },
+};
+
+const MAX_NODES: u8 = 10;
+const MAX_KEYS: u8 = 3;
+/// Clients and their tasks are limited so that a set of operations fits in 64 bits.
+const MAX_CLIENTS: usize = 8;
+const MAX_TASKS: usize = 8;
+/// An incarnation has four bits for the number of the run.
+const MAX_RESTARTS: u32 = 14;
+/// Views are numbered with one byte.
+const MAX_VIEWS: usize = 255;
+
+const CLIENT_KEYS: [&str; 2] = ["client", "client-goes-on"];
+/// The keys whose lines add up. Of any other key the last line counts.
+const REPEATABLE_KEYS: [&str; 6] =
+    ["client", "client-goes-on", "decree", "suspects", "may-suspect", "change"];
+
+/// Checks a plan against the lines that it was read from.
+pub(super) fn validate(plan: &Plan, lines: &[Line<'_>]) -> Result<(), ErrorMessage> {
+    let lines = Lines(lines);
+    match plan {
+        Plan::World(plan) => {
+            check_sizes(plan, lines)?;
+            check_quorums(plan, lines)?;
+            check_references(plan.nodes(), &plan.clients, lines)?;
+            check_clients(plan, lines)?;
+            check_layouts(plan, lines)?;
+            check_warm_up(plan, lines)
+        }
+        Plan::Decrees(plan) => check_voters(plan, lines),
+    }
+}
+
+/// The lines of a preset, followed by those of `--set`.
+#[derive(Clone, Copy)]
+struct Lines<'a>(&'a [Line<'a>]);
+
+impl<'a> Lines<'a> {
+    /// Fails with `why` unless `holds`; see [`Lines::blame`].
+    fn ensure(self, holds: bool, keys: &[&str], why: &str) -> Result<(), ErrorMessage> {
+        if holds { Ok(()) } else { Err(self.blame(keys, why)) }
+    }
+
+    /// Returns an error that names the last line with one of these keys.
+    fn blame(self, keys: &[&str], why: &str) -> ErrorMessage {
+        self.with(keys).last().map_or_else(|| why.to_owned(), |line| line.wrong(why))
+    }
+
+    fn with(self, keys: &[&str]) -> impl Iterator<Item = &'a Line<'a>> {
+        self.0.iter().filter(|line| keys.contains(&line.key))
+    }
+
+    /// Returns the lines that no later line overrides.
+    fn effective(self) -> impl Iterator<Item = &'a Line<'a>> {
+        let counts = move |(at, line): &(usize, &Line<'_>)| {
+            REPEATABLE_KEYS.contains(&line.key)
+                || self.0[at + 1..].iter().all(|later| later.key != line.key)
+        };
+        self.0.iter().enumerate().filter(counts).map(|(_, line)| line)
+    }
+}
+
+fn check_sizes(plan: &WorldPlan, lines: Lines<'_>) -> Result<(), ErrorMessage> {
+    lines.ensure(plan.owners > 0, &["owners"], "a key needs at least one owner")?;
+    lines.ensure(plan.members > 0, &["members"], "a cluster needs at least one member")?;
+    let nodes = plan.owners.saturating_add(plan.fallbacks).saturating_add(plan.outsiders);
+    let why = format!("the cluster may have at most {MAX_NODES} nodes");
+    lines.ensure(nodes <= MAX_NODES, &["owners", "fallbacks", "outsiders"], &why)?;
+
+    let why = format!("expected 1 to {MAX_KEYS} keys");
+    lines.ensure((1..=MAX_KEYS).contains(&plan.keys), &["keys"], &why)?;
+    lines.ensure(plan.others.keys <= MAX_KEYS, &["other-keys"], &why)?;
+    lines.ensure([1, 2, 4].contains(&plan.partitions), &["partitions"], "expected 1, 2 or 4")?;
+
+    let restarts = [Budget::Crash, Budget::Wipe, Budget::Copy];
+    let count: u32 = restarts.iter().map(|kind| u32::from(plan.budgets.left(*kind))).sum();
+    let why = format!("crash, wipe and copy may add up to at most {MAX_RESTARTS}");
+    lines.ensure(count <= MAX_RESTARTS, &restarts.map(Budget::name), &why)?;
+
+    let raised = usize::from(plan.budgets.left(Budget::Raise)) * usize::from(nodes);
+    let views = (plan.decrees.len() + 1) * (raised + 1);
+    let why = format!("this allows {views} views, and the limit is {MAX_VIEWS}");
+    lines.ensure(views <= MAX_VIEWS, &["raise", "decree"], &why)
+}
+
+fn check_quorums(plan: &WorldPlan, lines: Lines<'_>) -> Result<(), ErrorMessage> {
+    let main = bucket(plan);
+    let n = main.n;
+    let quorums =
+        [("r", main.r), ("w", main.w), ("strict-r", main.strict_r), ("strict-w", main.strict_w)];
+    for (key, quorum) in quorums {
+        lines.ensure((1..=n).contains(&quorum), &[key], &quorum_range(n))?;
+    }
+    let why = format!("strict quorums must overlap: strict-r + strict-w must exceed {n}");
+    lines.ensure(main.strict_r + main.strict_w > n, &["strict-r", "strict-w"], &why)?;
+
+    let keys = ["other-owners", "other-r", "other-w"];
+    if plan.others.owners == 0 {
+        let is_unused = plan.others == OtherBuckets::default();
+        let keys = ["other-r", "other-w", "other-keys"];
+        return lines.ensure(is_unused, &keys, "this needs an `other-owners` line");
+    }
+    other_bucket(plan, "a").check().map_err(|error| lines.blame(&keys, &error.to_string()))
+}
+
+fn quorum_range(owners: u8) -> String {
+    format!("a quorum must be from 1 to {owners}, the number of owners")
+}
+
+/// Checks that every node (`n2`) and every task (`c1.2`) that a line names exists.
+fn check_references(nodes: u8, clients: &[Script], lines: Lines<'_>) -> Result<(), ErrorMessage> {
+    for line in lines.effective().filter(|line| line.key != "why") {
+        let mut previous = "";
+        for word in line.value.split(',').flat_map(str::split_whitespace) {
+            let is_cancelled = mem::replace(&mut previous, word) == "cancel";
+            if Words::of(word).node().is_ok_and(|node| node >= nodes) {
+                let why = format!("there is no node {word}; the last node is n{nodes}");
+                return Err(line.wrong(&why));
+            }
+            let Ok(op) = Words::of(word).op() else { continue };
+            // A client may cancel the id of an addition that nobody makes.
+            let has_id = usize::from(op.client) < MAX_CLIENTS && usize::from(op.step) < MAX_TASKS;
+            let is_valid = if is_cancelled { has_id } else { task_of(clients, op).is_some() };
+            if !is_valid {
+                return Err(line.wrong(&format!("there is no task {word}")));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn task_of(clients: &[Script], op: Op) -> Option<&Task> {
+    clients.get(usize::from(op.client))?.tasks.get(usize::from(op.step))
+}
+
+fn check_clients(plan: &WorldPlan, lines: Lines<'_>) -> Result<(), ErrorMessage> {
+    let why = format!("there may be at most {MAX_CLIENTS} clients");
+    lines.ensure(plan.clients.len() <= MAX_CLIENTS, &CLIENT_KEYS, &why)?;
+    for (script, line) in plan.clients.iter().zip(lines.with(&CLIENT_KEYS)) {
+        if script.tasks.len() > MAX_TASKS {
+            return Err(line.wrong(&format!("a client may have at most {MAX_TASKS} tasks")));
+        }
+        let mut last_read = None;
+        for task in &script.tasks {
+            let checked = check_task(plan, task, last_read);
+            checked.map_err(|why| line.wrong(&format!("`{task}`: {why}")))?;
+            if task.kind == TaskKind::Get {
+                last_read = Some(task.key);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Checks one task. `last_read` is the key that its client read last.
+fn check_task(plan: &WorldPlan, task: &Task, last_read: Option<u8>) -> Result<(), ErrorMessage> {
+    if task.key >= plan.keys {
+        return Err(format!("keys are numbered from 0, and the last is {}", plan.keys - 1));
+    }
+    if task.quorum.is_some_and(|quorum| !(1..=plan.owners).contains(&quorum)) {
+        return Err(quorum_range(plan.owners));
+    }
+    match (task.kind.bucket_kind(), plan.kind) {
+        (Some(Kind::Cart), Kind::Register) => return Err("this needs `kind: cart`".into()),
+        (Some(Kind::Register), Kind::Cart) => return Err("this needs `kind: register`".into()),
+        _ => {}
+    }
+    let source = if let TaskKind::Cancel(op) = task.kind {
+        task_of(&plan.clients, op).map(|added| added.key)
+    } else {
+        last_read.filter(|_| task.kind.uses_context())
+    };
+    if source.is_some_and(|key| key != task.key) {
+        return Err("it would remove what was read or added under another key".into());
+    }
+    Ok(())
+}
+
+fn check_layouts(plan: &WorldPlan, lines: Lines<'_>) -> Result<(), ErrorMessage> {
+    let count = plan.decrees.len();
+    let why = format!("this exceeds the number of `decree` lines, which is {count}");
+    lines.ensure(usize::from(plan.decreed) <= count, &["decreed"], &why)?;
+    let past = &plan.decrees[..usize::from(plan.decreed)];
+    let mut commands = past.iter().flat_map(|decree| decree.commands.iter().flatten());
+    let replaces_lost = commands.any(|one| matches!(one, PlannedCommand::ReplaceLost { .. }));
+    let why = "`replace-lost` cannot precede the start, when no disk is lost yet";
+    lines.ensure(!replaces_lost, &["decreed"], why)?;
+
+    match choose_nodes(plan, &bucket(plan)) {
+        Ok(_) => Ok(()),
+        Err(NoLayout::AtStart) => {
+            let keys =
+                ["owners", "fallbacks", "members", "partitions", "spread", "zones", "other-owners"];
+            let why = "the model finds no layout with n1, n2 and so on as the key's preference \
+                       list; try fewer nodes, or other zones or partitions";
+            Err(lines.blame(&keys, why))
+        }
+        Err(NoLayout::AtDecree(number)) => {
+            let line = lines.with(&["decree"]).nth(number).expect("each decree has a line");
+            Err(line.wrong("this change is not possible here, or does not lead to these owners"))
+        }
+    }
+}
+
+fn check_warm_up(plan: &WorldPlan, lines: Lines<'_>) -> Result<(), ErrorMessage> {
+    let Some(op) = plan.begins_after else { return Ok(()) };
+    let why = format!("{op} cannot finish: it waits for another client or a node that is away");
+    lines.ensure(World::new(plan, Rules::sound()).is_over(op), &["begins-after"], &why)
+}
+
+fn check_voters(plan: &DecreePlan, lines: Lines<'_>) -> Result<(), ErrorMessage> {
+    let why = format!("expected 1 to {MAX_NODES} voters");
+    lines.ensure((1..=MAX_NODES).contains(&plan.members), &["voters"], &why)?;
+    let why = format!("expected 1 to {}, the number of voters", plan.members);
+    lines.ensure((1..=plan.members).contains(&plan.owners), &["owners"], &why)?;
+    lines.ensure(plan.shards > 0, &["shards"], "a node needs at least one shard")?;
+    let why = format!("expected at most {MAX_RESTARTS}");
+    lines.ensure(u32::from(plan.budgets.left(Budget::Crash)) <= MAX_RESTARTS, &["crash"], &why)?;
+    check_references(plan.members, &[], lines)
+}

@@ -1,0 +1,66 @@
+//! Inconsistent presets: each is refused with an error that names a line, and none panics.
+
+use std::fs;
+
+use cartwheel_model::{explore::random_walks, presets::Preset};
+use cartwheel_protocol::rules::Rules;
+
+use crate::refusal;
+
+#[test]
+fn an_inconsistent_preset_is_an_error_that_names_the_line() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("mine.preset");
+    let world = "owners: 2\nclient: put at n1";
+    for (start, rest, expected) in [
+        (world, "decreed: 1", "line 3: decreed: this exceeds the number of `decree` lines"),
+        (world, "w: 3", "line 3: w: a quorum must be from 1 to 2"),
+        (world, "strict-r: 1\nstrict-w: 1", "line 4: strict-w: strict quorums must overlap"),
+        (world, "clock-entries: 0", "line 3: clock-entries: a limit must be at least 1"),
+        (world, "members: 1\nclient: get at n2", "line 4: client: there is no node n2"),
+        (world, "kind: cart", "line 2: client: `put at n1`: this needs `kind: register`"),
+        (world, "client: get at n1 quorum 3", "line 3: client: `get at n1 quorum 3`: a quorum"),
+        (world, "client: get at n1 key 1", "line 3: client: `get at n1 key 1`: keys are"),
+        (world, "decree: finish\ndecree: abort", "line 3: decree: this change is not possible"),
+        (world, "spread: zone", "line 3: spread: the model finds no layout"),
+        (world, "other-w: 1", "line 3: other-w: this needs an `other-owners` line"),
+        (world, "away: n2\nbegins-after: c1.1", "line 4: begins-after: c1.1 cannot finish"),
+        (
+            world,
+            "require: no acknowledged write lost",
+            "did you mean `no acknowledged write is lost`?",
+        ),
+        ("voters: 2", "change: n3", "line 2: change: there is no node n3"),
+        ("voters: 2", "owners: 0", "line 2: owners: expected 1 to 2"),
+        ("voters: 2", "floor: 5", "line 2: floor: a duration needs a unit"),
+    ] {
+        fs::write(&file, format!("{start}\n{rest}\n")).expect("written");
+        let message = refusal(&["check", file.to_str().expect("a path of letters")]);
+        assert!(message.contains(expected), "{rest}: {message}");
+    }
+}
+
+/// Sets every key that a built-in preset uses to extreme values, in presets of each kind.
+#[test]
+fn no_single_setting_makes_the_model_panic() {
+    let texts: Vec<String> =
+        Preset::all().iter().chain(Preset::examples()).map(ToString::to_string).collect();
+    let lines = texts.iter().flat_map(|text| text.lines());
+    let mut keys: Vec<&str> = lines.filter_map(|line| Some(line.split_once(':')?.0)).collect();
+    keys.extend(["strict-r", "strict-w"]);
+    keys.sort_unstable();
+    keys.dedup();
+    let values =
+        ["", "0", "1", "3", "255", "n1", "n3", "n9", "n1 n1", "n3 n1", "c1.1", "c99.99", "join n1"];
+    for name in ["hints", "replace", "reap-cart", "one-change"] {
+        for setting in keys.iter().flat_map(|key| values.map(|value| format!("{key}={value}"))) {
+            match Preset::find(name, std::slice::from_ref(&setting)) {
+                Ok(preset) => drop(random_walks(&preset.plan, Rules::sound(), 0, 60)),
+                Err(error) => assert!(
+                    error.contains(": line ") || error.contains(": --set "),
+                    "{setting}: {error}"
+                ),
+            }
+        }
+    }
+}
