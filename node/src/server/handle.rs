@@ -105,7 +105,7 @@ impl NodeHandle {
         self.shards.iter().map(entries).max().unwrap_or(0)
     }
 
-    /// Number of hints that the last whole pass over them handed off.
+    /// Number of hints that the last whole pass over them found.
     pub(crate) fn hints(&self) -> u64 {
         self.shards.iter().map(|shard| shard.handed_over.load(Ordering::Relaxed)).sum()
     }

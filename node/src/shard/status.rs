@@ -24,7 +24,7 @@ pub(crate) struct ShardStatus {
     pub(crate) looks_for_damage: AtomicBool,
     /// Number of completed handoff passes over the hints.
     pub(crate) passes: AtomicU64,
-    /// Number of hints handed off in the last of these passes.
+    /// Number of hints that the last of these passes found.
     pub(crate) handed_over: AtomicU64,
     /// Outcomes of the exchanges of trees.
     pub(crate) exchanges: Exchanges,

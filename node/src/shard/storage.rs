@@ -7,13 +7,17 @@
 //! The core's [`Storage`] has no errors: an engine that cannot read, or cannot list its keys, stops
 //! the node (fail-stop).
 
-use std::{cell::RefCell, collections::BTreeSet};
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeSet,
+};
 
 use bytes::Bytes;
 use cartwheel_protocol::{
     Input, format,
     key::{Partition, RecordKey},
     record::{Record, Storage, Stored},
+    view::ViewId,
 };
 use metrics::Counter;
 
@@ -41,6 +45,10 @@ pub(crate) struct ShardStorage {
     /// Most entries of a version vector written so far. Rule V6 asks for this count: only reap
     /// rounds remove entries.
     clock_entries: usize,
+    /// The shard's view, once it has one.
+    view: Option<ViewId>,
+    /// Number of hints that the present step has scanned.
+    scanned_hints: Cell<u64>,
     damaged: Counter,
     logged: RefCell<BTreeSet<Bytes>>,
     key_trace: Option<KeyTrace>,
@@ -63,6 +71,8 @@ impl ShardStorage {
             shards,
             wrote,
             clock_entries: 0,
+            view: None,
+            scanned_hints: Cell::new(0),
             damaged,
             logged,
             key_trace: None,
@@ -81,6 +91,10 @@ impl ShardStorage {
 
     /// Begins a step with this input.
     pub(crate) fn begin_step(&mut self, input: &Input) {
+        if let Input::View(view) = input {
+            self.view = Some(view.id());
+        }
+        self.scanned_hints.set(0);
         self.key_trace.iter_mut().for_each(|key_trace| key_trace.begin(input));
     }
 
@@ -92,6 +106,12 @@ impl ShardStorage {
     /// Partitions to which the present step has written, none twice in a row.
     pub(crate) fn wrote(&self) -> &[Partition] {
         &self.wrote
+    }
+
+    /// Number of hints that the present step has scanned, one for each owner that lacks a record.
+    /// Hints of earlier views are left out, because this node may own their records by now.
+    pub(crate) fn scanned_hints(&self) -> u64 {
+        self.scanned_hints.get()
     }
 
     /// Most entries of a version vector written so far.
@@ -175,6 +195,11 @@ impl ShardStorage {
                     Stored::Damaged
                 }
             };
+            if let Stored::Found(Record { owed: Some(owed), .. }) = &stored
+                && Some(owed.view) == self.view
+            {
+                self.scanned_hints.set(self.scanned_hints.get() + owed.owners.len() as u64);
+            }
             found.push((key, stored));
         }
         after
@@ -266,7 +291,6 @@ mod tests {
         key::Key,
         record::Owed,
         version::{Actor, Dot},
-        view::ViewId,
     };
 
     use super::*;

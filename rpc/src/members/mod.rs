@@ -150,7 +150,7 @@ pub struct ShardSeen {
     pub catching_up: u64,
     /// The number of completed hinted handoff passes.
     pub passes: u64,
-    /// The number of hints sent in the last pass; 0 if the shard holds none.
+    /// The number of hints found in the last pass; 0 if the shard holds none.
     pub handed_over: u64,
     /// The number of partitions to scan before all Merkle trees are built.
     pub trees_left: u64,
