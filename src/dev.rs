@@ -1,39 +1,14 @@
-//! `cartwheel dev`: a local cluster without faults.
+//! `cartwheel dev`: runs a local cluster, and prints its addresses and some commands to try.
 
-use std::net::SocketAddr;
-
-use cartwheel_harness::dev::{self, DevArgs, DevError};
+use cartwheel_harness::dev::{self, DEFAULT_PORT, DevArgs, DevError, Started};
 
 use crate::{
     binary,
-    connect::DEFAULT_NODE,
     exit::{Exit, Failure},
     serve,
 };
 
-/// The text once the cluster serves: commands to try.
-fn greeting(addresses: &[SocketAddr]) -> String {
-    let first = addresses.first().map_or_else(|| DEFAULT_NODE.to_owned(), ToString::to_string);
-    let is_default = first == DEFAULT_NODE;
-    let node = if is_default { String::new() } else { format!(" --node {first}") };
-    let listen = if is_default { "127.0.0.1:7410" } else { "127.0.0.1:0" };
-    let newcomer = format!("n{}", addresses.len() + 1);
-    format!(
-        "Now, in another terminal (put cargo run --release -- before it, or install it):
-  cartwheel cart add ann milk 2{node}
-  cartwheel cart show ann{node}
-  cartwheel put colour red{node}
-  cartwheel get colour{node}
-  cartwheel ring ann --bucket carts{node}
-  cartwheel status{node}
-One node more (and `cartwheel member leave {newcomer}{node}` lets it go):
-  cartwheel serve --data {newcomer} --name {newcomer} --listen {listen} --seed {first} --join
-  cartwheel member list{node}
-Ctrl-c ends the cluster."
-    )
-}
-
-/// Runs the cluster until ctrl-c.
+/// Runs the cluster until Ctrl-C.
 pub(crate) fn run(args: &DevArgs) -> Result<Exit, Failure> {
     serve::check_node_options(&args.node_option)?;
     let ended = dev::run(args, &binary::path()?, &greeting);
@@ -43,19 +18,59 @@ pub(crate) fn run(args: &DevArgs) -> Result<Exit, Failure> {
     })
 }
 
+/// Returns the text that is printed once the cluster is ready.
+fn greeting(started: &Started<'_>) -> String {
+    let nodes: Vec<_> = started.nodes.iter().map(ToString::to_string).collect();
+    let list = nodes.join(",");
+    let mut lines = vec!["The cluster is ready.".to_owned(), String::new()];
+    if let Some(console) = started.console {
+        lines.push(format!("  Console  http://{console}  (start the shopper, then kill a node)"));
+    }
+    lines.push(format!("  Nodes    {list}"));
+    if let Some(http) = started.first_http {
+        lines.push(format!("  HTTP     http://{http} and up, one port per node"));
+    }
+    let fate = if started.is_temporary { " (removed on exit)" } else { "" };
+    lines.push(format!("  Data     {}{fate}", started.dir.display()));
+
+    lines.push("\nTry in another terminal:".to_owned());
+    if started.nodes.first().is_some_and(|first| first.port() != DEFAULT_PORT) {
+        lines.push(format!("  export CARTWHEEL_NODE={list}"));
+    }
+    let commands = ["cart add ann milk 2", "cart show ann", "ring ann --bucket carts", "status"];
+    lines.extend(commands.map(|command| format!("  cartwheel {command}")));
+    if let Some(seed) = nodes.first() {
+        let name = format!("n{}", nodes.len() + 1);
+        lines.push("\nAdd a node:".to_owned());
+        let flags = format!("--name {name} --data {name} --listen 127.0.0.1:0 --seed {seed}");
+        lines.push(format!("  cartwheel serve {flags} --join"));
+    }
+    lines.push("\nPress Ctrl-C to stop the cluster.".to_owned());
+    lines.join("\n")
+}
+
 #[cfg(test)]
 mod tests {
+    use std::{net::SocketAddr, path::Path};
+
     use super::*;
 
+    fn greeting_at(ports: [u16; 2]) -> String {
+        greeting(&Started {
+            nodes: &ports.map(|port| SocketAddr::from(([127, 0, 0, 1], port))),
+            console: None,
+            first_http: None,
+            dir: Path::new("data"),
+            is_temporary: false,
+        })
+    }
+
     #[test]
-    fn commands_name_the_cluster_if_it_is_not_the_default_one() {
-        let at = |port| SocketAddr::from(([127, 0, 0, 1], port));
-        let usual = greeting(&[at(7400), at(7401), at(7402)]);
-        assert!(!usual.contains("--node") && usual.contains("--seed 127.0.0.1:7400"), "{usual}");
-        let other = greeting(&[at(7500), at(7501), at(7502), at(7503)]);
-        for line in other.lines().filter(|line| line.starts_with("  cartwheel ")) {
-            assert!(line.contains(" 127.0.0.1:7500"), "{line} asks another cluster");
-        }
-        assert!(other.contains("--name n5"), "{other}");
+    fn commands_name_the_cluster_unless_it_has_the_default_ports() {
+        let usual = greeting_at([7400, 7401]);
+        assert!(!usual.contains("export") && usual.contains("--seed 127.0.0.1:7400"), "{usual}");
+        let other = greeting_at([7500, 7501]);
+        assert!(other.contains("export CARTWHEEL_NODE=127.0.0.1:7500,127.0.0.1:7501\n"), "{other}");
+        assert!(other.contains("--name n3"), "{other}");
     }
 }

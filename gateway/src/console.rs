@@ -1,4 +1,4 @@
-//! The console: one page that shows the ring, its nodes, and where the copies of a key are.
+//! The console: one page that shows the ring, its nodes, their load, and the replicas of a key.
 
 use std::{sync::Arc, time::Duration};
 
@@ -9,7 +9,8 @@ use axum::{
     response::IntoResponse,
 };
 use cartwheel_client::{
-    Client, Item, NodeId, Options, Target, members::RowSeen, service::Status, verdict,
+    Client, Connecting, Error, Held, Item, NodeId, Options, Target, members::RowSeen,
+    service::Status, verdict,
 };
 use futures::future::join_all;
 use serde_json::{Value as Json, json};
@@ -26,19 +27,26 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 const POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; \
                       connect-src 'self'; base-uri 'none'; form-action 'none'";
 
-/// The page.
+/// Returns the page, with its style sheet and its script inlined.
 pub(crate) async fn page() -> impl IntoResponse {
     let headers = [(CONTENT_TYPE, "text/html; charset=utf-8"), (CONTENT_SECURITY_POLICY, POLICY)];
-    (headers, include_str!("console.html"))
+    let page = include_str!("console.html")
+        .replace("/* console.css */", include_str!("console.css"))
+        .replace("/* console.js */", include_str!("console.js"));
+    (headers, page)
 }
 
 /// The state of the cluster, as `cartwheel status` and `cartwheel ring` have it.
 pub(crate) async fn status(State(gateway): State<Arc<Gateway>>) -> Result<Answer, Failure> {
     let client = gateway.client().await?;
     let ring = client.refresh().await?;
-    let (members, answers) = client.states(NODE_TIMEOUT).await?;
-    let mut nodes: Vec<_> = answers.iter().collect();
-    nodes.sort_by(|(one, _), (other, _)| one.name.cmp(&other.name));
+    // The gateway's own node lists the members, because another one might be paused.
+    let members = client.members_at(&gateway.node.to_string(), NODE_TIMEOUT).await?;
+    let connecting = Connecting { tls: gateway.tls.clone(), ..Connecting::default() };
+    let rows = members.rows.iter().filter(|row| row.status != "removed");
+    let answers = rows
+        .map(async |row| (row.clone(), verdict::state_of(row, &connecting, NODE_TIMEOUT).await));
+    let answers = join_all(answers).await;
     let node = |(row, answer): &(RowSeen, verdict::Answer)| {
         let mut node = json!({ "name": row.name, "address": row.address, "zone": row.zone,
             "status": row.status });
@@ -46,7 +54,7 @@ pub(crate) async fn status(State(gateway): State<Arc<Gateway>>) -> Result<Answer
             Ok((status, seen)) => {
                 let suspects = status.suspected.iter().map(|node| members.name_of(*node));
                 node["suspects"] = suspects.collect::<Vec<_>>().into();
-                node["owes"] =
+                node["hints"] =
                     seen.shards.iter().map(|shard| shard.handed_over).sum::<u64>().into();
                 node["bytes"] = status.count(Status::STORE_BYTES).into();
                 for kind in ["read", "write"] {
@@ -68,11 +76,11 @@ pub(crate) async fn status(State(gateway): State<Arc<Gateway>>) -> Result<Answer
             "members": ring.members,
             "buckets": ring.buckets,
         },
-        "nodes": nodes.into_iter().map(node).collect::<Vec<_>>(),
+        "nodes": answers.iter().map(node).collect::<Vec<_>>(),
     })))
 }
 
-/// What each owner of a key holds by itself.
+/// Returns the replicas of a key: each owner's in preference order, then the fallbacks' hints.
 pub(crate) async fn copies(
     State(gateway): State<Arc<Gateway>>,
     Extension(caller): access::Authenticated,
@@ -83,39 +91,52 @@ pub(crate) async fn copies(
     let ring = client.refresh().await?;
     let owners = ring.owners_of(&bucket, key.as_bytes()).unwrap_or_default();
     let is_cart = ring.bucket(&bucket).is_some_and(|bucket| bucket.is_cart);
-    let copies = owners.into_iter().map(async |owner| {
+    let fallbacks = ring.members.iter().filter(|member| !owners.contains(member));
+    let copies = owners.iter().copied().chain(fallbacks).map(async |node| {
         let options = Options::bucket(bucket.as_str()).within(NODE_TIMEOUT);
-        let options = options.at(Target::Only(NodeId(owner.node)));
-        let mut copy = held(client, &key, is_cart, options).await;
-        copy["name"] = owner.name.as_str().into();
-        copy
+        let options = options.at(Target::Only(NodeId(node.node)));
+        let replica = read_replica(client, &key, is_cart, options).await;
+        let is_owner = owners.contains(&node);
+        let is_listed = is_owner || replica.as_ref().is_ok_and(|replica| replica.is_stored);
+        let mut copy = describe(replica);
+        copy["name"] = node.name.as_str().into();
+        copy["is_owner"] = is_owner.into();
+        is_listed.then_some(copy)
     });
-    let copies = join_all(copies).await;
+    let copies: Vec<Json> = join_all(copies).await.into_iter().flatten().collect();
     Ok(Answer(
         json!({ "partition": client.partition_of(&bucket, key.as_bytes()), "copies": copies }),
     ))
 }
 
-/// One node's own copy, in lines that people read.
-async fn held(client: &Client, key: &str, is_cart: bool, options: Options) -> Json {
-    let held = if is_cart {
-        let held = client.cart_with(key, options).show_local().await;
-        held.map(|held| {
-            let line = |item: &Item| format!("{} × {}", item.quantity, item.sku);
-            (held.content.iter().map(line).collect::<Vec<_>>(), held.clock, held.digest, held.owes)
-        })
-    } else {
-        let held = client.get_local(key.as_bytes(), &options).await;
-        held.map(|held| {
-            let line = |value: &Vec<u8>| String::from_utf8_lossy(value).chars().take(200).collect();
-            (held.content.iter().map(line).collect(), held.clock, held.digest, held.owes)
-        })
-    };
-    match held {
-        Ok((content, clock, digest, owes)) => {
+/// Reads one node's replica, with a line of text for each cart item or sibling.
+async fn read_replica(
+    client: &Client,
+    key: &str,
+    is_cart: bool,
+    options: Options,
+) -> Result<Held<Vec<String>>, Error> {
+    if is_cart {
+        let replica = client.cart_with(key, options).show_local().await?;
+        return Ok(in_lines(replica, |item: Item| format!("{} × {}", item.quantity, item.sku)));
+    }
+    let replica = client.get_local(key.as_bytes(), &options).await?;
+    Ok(in_lines(replica, |value| String::from_utf8_lossy(&value).chars().take(200).collect()))
+}
+
+fn in_lines<T>(replica: Held<Vec<T>>, line: impl Fn(T) -> String) -> Held<Vec<String>> {
+    let Held { content, digest, clock, is_stored, owes } = replica;
+    Held { content: content.into_iter().map(line).collect(), digest, clock, is_stored, owes }
+}
+
+fn describe(replica: Result<Held<Vec<String>>, Error>) -> Json {
+    match replica {
+        Ok(Held { content, clock, digest, owes, .. }) => {
             let digest = format!("{digest:032x}");
             json!({ "content": content, "clock": clock, "digest": digest, "owes": owes })
         }
+        // The socket's error would tell the reader nothing more.
+        Err(Error::Unreachable(_)) => json!({ "why": "no answer" }),
         Err(error) => json!({ "why": error.to_string() }),
     }
 }

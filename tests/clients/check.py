@@ -1,4 +1,4 @@
-"""What boto3 sees of three nodes, one of which is killed meanwhile. Arguments: the first HTTP port, and the command
+"""What boto3 sees of five nodes, one of which is killed meanwhile. Arguments: the first HTTP port, and the command
 that kills the third node."""
 
 import os

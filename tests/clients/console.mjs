@@ -1,30 +1,47 @@
-// The console of `cartwheel dev` in a browser: a node is paused and healed by its buttons, and a cart is found meanwhile.
-// Arguments: the browser, the page's port, and maybe a file for a picture of it on a phone in the dark.
+// The console of `cartwheel dev` in a browser: the shopper runs while a node is killed and healed,
+// and a cart is looked up meanwhile.
+// Arguments: the browser, the console's port, and optionally a file for a picture of it on a phone.
 import assert from "node:assert";
 import { chromium } from "playwright-core";
 
 const [executablePath, port, picture] = process.argv.slice(2);
 const browser = await chromium.launch({ executablePath });
 try {
-  const page = await browser.newPage({ viewport: { width: 390, height: 800 }, colorScheme: "dark" });
+  const viewport = { width: 390, height: 800 };
+  const page = await browser.newPage({ viewport, colorScheme: "dark" });
   const errors = [];
   page.on("pageerror", error => errors.push(error));
   page.setDefaultTimeout(90_000);
-  await page.goto(`http://127.0.0.1:${port}/`);
-  await page.getByRole("button", { name: "Pause n3" }).click();
-  await page.getByText("paused by you").waitFor();
-  const added = await page.request.post(`${page.url()}v1/carts/zoe/items`, { data: { sku: "tea", quantity: 2 } });
+  const url = `http://127.0.0.1:${port}`;
+  await page.goto(url);
+  await page.getByRole("switch", { name: "Shopper" }).click();
+
+  const { copies } = await (await page.request.get(`${url}/v1/copies/carts/zoe`)).json();
+  const owner = copies[0].name;
+  await page.getByRole("button", { name: `Kill ${owner}` }).click();
+  await page.getByRole("cell", { name: "killed" }).waitFor();
+  await page.locator("#ring .cell.down", { hasText: owner }).first().waitFor();
+  const data = { sku: "tea", quantity: 2 };
+  const added = await page.request.post(`${url}/v1/carts/zoe/items`, { data });
   assert(added.ok(), await added.text());
-  await page.getByRole("button", { name: "Heal n3" }).click();
-  await page.getByText(/^healthy/).waitFor();
   await page.getByLabel("Bucket").selectOption("carts");
   await page.getByLabel("Key").fill("zoe");
-  await page.getByRole("button", { name: "Look" }).click();
-  await page.getByText("2 × tea").first().waitFor();
-  await page.getByRole("cell", { name: "w1:1" }).first().waitFor();
-  assert(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), "it is wider than a phone");
-  assert.deepEqual(errors, []);
+  await page.getByRole("button", { name: "Look up" }).click();
+  await page.getByRole("row", { name: /fallback \(hint\) 2 × tea a1:1/ }).first().waitFor();
+  await page.locator("#ring .marker").waitFor();
+  await page.getByText(/^hints [1-9]/).waitFor();
+  assert.doesNotMatch(await page.locator("main").innerHTML(), /os error/);
+  const fits = await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth);
+  assert(fits, "the page is wider than a phone");
   if (picture) await page.screenshot({ path: picture, fullPage: true });
+
+  await page.getByRole("button", { name: `Heal ${owner}` }).click();
+  await page.getByText(/^healthy/).waitFor();
+  await page.getByRole("switch", { name: "Shopper" }).click();
+  await page.getByText("hints 0", { exact: true }).waitFor();
+  await page.getByText("All replicas are identical.").waitFor();
+  await page.getByText(/^acknowledged([1-9][\d,]*)verified\1unverified0lost0/).waitFor();
+  assert.deepEqual(errors, []);
   console.log("the console: all is as it should be");
 } finally {
   await browser.close();

@@ -61,14 +61,13 @@ fn bytes_come_back(dir: &Path, node: &str) {
 #[test]
 fn a_local_cluster_serves_commands_and_examples_and_ends_at_ctrl_c() {
     let dir = tempfile::tempdir().expect("a directory");
-    let dev = Running::start(&["dev", "--port", "0"], dir.path());
-    let serves = dev.until(" nodes serve on ").pop().expect("a line");
-    let nodes: Vec<&str> =
-        serves.rsplit(" nodes serve on ").next().expect("addresses").split(", ").collect();
-    assert_eq!(nodes.len(), 3, "{serves}");
-    let suggested = dev.until("Ctrl-c ends the cluster");
-    let named = format!("cartwheel status --node {}", nodes[0]);
-    assert!(suggested.iter().any(|line| line.ends_with(&named)), "{}", suggested.join("\n"));
+    // The test reads its own writes, so fallbacks must not stand in for owners that are only slow.
+    let arguments = ["dev", "--port", "0", "--node-option", "fallback-after=10s"];
+    let dev = Running::start(&arguments, dir.path());
+    let greeting = dev.until("Press Ctrl-C").join("\n");
+    let list = greeting.lines().find_map(|line| line.strip_prefix("  export CARTWHEEL_NODE="));
+    let nodes: Vec<&str> = list.expect("the commands name the cluster").split(',').collect();
+    assert_eq!(nodes.len(), 5, "{greeting}");
 
     json(nodes[0], &["put", "colour", "red"]);
     assert_eq!(json(nodes[1], &["get", "colour"])["values"], serde_json::json!(["red"]));
@@ -84,7 +83,7 @@ fn a_local_cluster_serves_commands_and_examples_and_ends_at_ctrl_c() {
     change_again(nodes[0], nodes[1]);
     bytes_come_back(dir.path(), nodes[2]);
     let status = json(nodes[0], &["status"]);
-    assert_eq!(status.as_array().map(Vec::len), Some(3), "{status}");
+    assert_eq!(status.as_array().map(Vec::len), Some(5), "{status}");
 
     let cart = example("cart", nodes[0]);
     let after = cart.split("after a removal and an addition at once:").nth(1).expect("the end");
@@ -101,7 +100,7 @@ fn a_local_cluster_serves_commands_and_examples_and_ends_at_ctrl_c() {
     assert_eq!(left(), 1, "stores and logs are in a folder of their own");
     let (said, code) = dev.interrupt();
     assert_eq!(code, Some(0), "{said}");
-    assert!(said.contains("stopping"), "{said}");
+    assert!(said.contains("Stopping"), "{said}");
     assert_eq!(left(), 0, "a temporary cluster leaves nothing behind");
     let (code, said) = cartwheel(&["status", "--timeout", "500ms", "--node", nodes[0]]);
     assert!(code == 255 && said.contains("is a cluster running?"), "{code}: {said}");

@@ -1,7 +1,9 @@
-//! `cartwheel dev`: runs a local cluster on fixed ports until ctrl-c, with a web page that injects
-//! faults.
+//! `cartwheel dev`: runs a local cluster until Ctrl-C, with a web console that injects faults and
+//! controls a background [`Shopper`].
 
+mod ledger;
 mod page;
+mod shopper;
 mod temp_dir;
 
 use std::{
@@ -10,9 +12,11 @@ use std::{
 };
 
 use anyhow::Context;
-use clap::Args;
+use cartwheel_client::Client;
+use clap::{Args, value_parser};
 use tokio::{sync::mpsc, task::JoinSet};
 
+pub use self::{ledger::Tally, shopper::Shopper};
 use self::{page::NodeStates, temp_dir::TempDir};
 use crate::{
     campaign::Stop,
@@ -25,6 +29,11 @@ use crate::{
     runtime,
 };
 
+/// The first node's port, unless `--port` chooses another.
+pub const DEFAULT_PORT: u16 = 7400;
+/// The number of partitions of up to eight nodes, few enough to tell apart on the console's ring.
+/// Larger clusters get four per node, rounded up to a power of two.
+const MIN_PARTITIONS: u32 = 32;
 /// The distance from the ports for clients to those for HTTP.
 const HTTP_OFFSET: u16 = 80;
 /// The distance from the first port for clients to that of the page.
@@ -34,21 +43,22 @@ const PAGE_OFFSET: u16 = 79;
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   cartwheel dev
-  cartwheel dev --nodes 5 --data my-cluster      (keeps its data, and goes on with it)
+  cartwheel dev --nodes 3 --data my-cluster
   cartwheel dev --port 7500")]
 pub struct DevArgs {
-    /// The number of nodes
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=32))]
+    /// Number of nodes
+    #[arg(long, default_value_t = 5, value_parser = value_parser!(u16).range(1..=32))]
     pub nodes: u16,
-    /// The first node's port, which the others follow; with 0 the system chooses, and there are no
-    /// metrics
-    #[arg(long, default_value_t = 7400, value_parser = clap::value_parser!(u16).range(0..=65_000))]
+    /// First node's port; the console is at PORT+79 and HTTP starts at PORT+80. With 0 the system
+    /// chooses the nodes' ports, and there is no console or HTTP
+    #[arg(long, default_value_t = DEFAULT_PORT)]
+    #[arg(value_parser = value_parser!(u16).range(0..=65_000))]
     pub port: u16,
-    /// The folder for stores and logs; if it holds a cluster, that one goes on [default: a
-    /// temporary one]
+    /// Directory for stores and logs; a cluster that is already there is restarted [default: a
+    /// temporary directory]
     #[arg(long, value_name = "DIR")]
     pub data: Option<PathBuf>,
-    /// Any option of `serve`, as NAME=VALUE; may be repeated
+    /// Option of `serve` for every node; may be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = crate::options::parse)]
     pub node_option: Vec<(String, String)>,
 }
@@ -57,7 +67,7 @@ pub struct DevArgs {
 #[derive(Debug, thiserror::Error)]
 pub enum DevError {
     /// Another program listens on a port. A flag chooses other ports.
-    #[error("port {port} is taken; choose another first port with --port")]
+    #[error("port {port} is in use; choose another first port with --port")]
     PortTaken {
         /// The port.
         port: u16,
@@ -67,8 +77,23 @@ pub enum DevError {
     Failed(#[from] anyhow::Error),
 }
 
-/// Makes the text that is printed once the nodes serve, from their addresses.
-pub type Greeting<'a> = &'a dyn Fn(&[SocketAddr]) -> String;
+/// The addresses and the directory of a cluster that is ready.
+#[derive(Debug)]
+pub struct Started<'a> {
+    /// The nodes' addresses, in order.
+    pub nodes: &'a [SocketAddr],
+    /// The console's address; `None` with `--port 0`.
+    pub console: Option<SocketAddr>,
+    /// The first node's HTTP address, which the others follow; `None` with `--port 0`.
+    pub first_http: Option<SocketAddr>,
+    /// The directory of the stores and logs.
+    pub dir: &'a Path,
+    /// Whether that directory is removed on exit.
+    pub is_temporary: bool,
+}
+
+/// Returns the text that is printed once the cluster is ready.
+pub type Greeting<'a> = &'a dyn Fn(&Started<'_>) -> String;
 
 /// Runs the cluster until ctrl-c or SIGTERM. It must be called from the main thread, outside any
 /// async runtime.
@@ -83,12 +108,13 @@ pub fn run(args: &DevArgs, binary: &Path, greeting: Greeting<'_>) -> Result<(), 
             TcpListener::bind(local(port)).map_err(|_| DevError::PortTaken { port })?;
         }
     }
-    let runtime = runtime::new().context("no threads")?;
+    let runtime = runtime::new().context("cannot start the async runtime")?;
     let serve_in = |dir: &Path| runtime.block_on(serve(args, binary, dir, greeting));
     if let Some(dir) = &args.data {
         return Ok(serve_in(dir)?);
     }
-    let temp_dir = TempDir::new(&std::env::temp_dir(), say).context("no temporary folder")?;
+    let temp_dir =
+        TempDir::new(&std::env::temp_dir(), say).context("cannot create a temporary directory")?;
     Ok(serve_in(temp_dir.path())?)
 }
 
@@ -115,6 +141,7 @@ async fn serve(
     let spec = ClusterSpec {
         first_port: args.first_port(),
         first_http_port,
+        partitions: Some((u32::from(args.nodes) * 4).next_power_of_two().max(MIN_PARTITIONS)),
         options: args.node_option.clone(),
         has_proxies: true,
         ..ClusterSpec::in_dir(binary, args.nodes.into(), dir)
@@ -123,29 +150,40 @@ async fn serve(
         return Ok(());
     };
     let cluster = cluster?;
-    let addresses: Vec<_> = cluster.addresses().iter().map(ToString::to_string).collect();
-    say(&format!("{} nodes serve on {}", addresses.len(), addresses.join(", ")));
+    let addresses = cluster.addresses().iter().map(ToString::to_string);
+    let client = Client::connect(addresses).await.context("the shopper cannot connect")?;
+    let shopper = Shopper::default();
     let (requests, mut received) = mpsc::channel(1);
     let states = NodeStates::default();
+    let console = args.first_port().map(|first| local(first + PAGE_OFFSET));
     let mut pages = JoinSet::new();
-    if let Some(first) = first_http_port {
-        let nodes =
-            (0..usize::from(args.nodes)).map(move |n| (NodeNumber(n), local(first + n as u16)));
-        let page = local(first - HTTP_OFFSET + PAGE_OFFSET);
-        let listener = tokio::net::TcpListener::bind(page).await.context("no port for the page")?;
-        pages.spawn(page::serve(listener, nodes, states.clone(), requests));
-        say(&format!("the ring in a browser, and buttons that break it: http://{page}"));
-        say(&format!("DynamoDB's API: http://127.0.0.1:{first} …, and /metrics at each of them"));
+    if let Some((console, first)) = console.zip(first_http_port) {
+        let nodes = (0..args.nodes).map(move |n| (NodeNumber(n.into()), local(first + n)));
+        let listener = tokio::net::TcpListener::bind(console).await;
+        let listener =
+            listener.with_context(|| format!("the console cannot listen on {console}"))?;
+        pages.spawn(page::serve(listener, nodes, states.clone(), requests, shopper.clone()));
     }
-    say(&format!("stores and logs are in {}; ctrl-c ends them", dir.display()));
-    say(&greeting(cluster.addresses()));
-    loop {
-        tokio::select! {
-            () = stop.requested() => break,
-            Some(request) = received.recv() => states.apply(request, &cluster).await,
+    say(&greeting(&Started {
+        nodes: cluster.addresses(),
+        console,
+        first_http: first_http_port.map(local),
+        dir,
+        is_temporary: args.data.is_none(),
+    }));
+    let apply_faults = async {
+        loop {
+            tokio::select! {
+                () = stop.requested() => break,
+                Some(request) = received.recv() => states.apply(request, &cluster).await,
+            }
         }
+    };
+    tokio::select! {
+        () = apply_faults => {}
+        () = shopper.run(&client) => {}
     }
-    say("stopping");
+    say("Stopping the cluster.");
     cluster.stop().await;
     interrupts.abort();
     cluster.mishaps().iter().for_each(|mishap| say(mishap));

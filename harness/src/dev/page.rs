@@ -1,4 +1,5 @@
-//! The web page of `cartwheel dev`: the nodes' console, with buttons that inject faults.
+//! The web page of `cartwheel dev`: the nodes' console, with buttons that inject faults and a
+//! switch for the shopper.
 //!
 //! It has its own port, so it stays available when nodes die. Fault requests are passed to the
 //! thread that started the nodes, because processes die with the thread that spawned them. All
@@ -17,7 +18,7 @@ use axum::{
     extract::{Path, Request, State},
     http::{HeaderMap, StatusCode, header},
     response::{IntoResponse, Response},
-    routing::get,
+    routing::{get, put},
 };
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
@@ -28,6 +29,7 @@ use tokio::{
     time::timeout,
 };
 
+use super::{Shopper, Tally};
 use crate::{
     cluster::{Cluster, process::ProcessCluster},
     fault::{Connections, Fault, Kill, Link, NodeNumber, Partition, Pause, Shape},
@@ -67,7 +69,20 @@ struct Page {
     nodes: Arc<BTreeMap<String, (NodeNumber, SocketAddr)>>,
     states: NodeStates,
     requests: mpsc::Sender<ActionRequest>,
+    shopper: Shopper,
 }
+
+/// The response to `GET /dev/state`.
+#[derive(Serialize)]
+struct DevState {
+    /// The fault of each node that this command started, if it has one.
+    faults: BTreeMap<String, Option<NodeAction>>,
+    is_shopping: bool,
+    additions: Tally,
+}
+
+/// An HTTP error status with its message.
+type Rejection = (StatusCode, String);
 
 impl NodeStates {
     fn now(&self) -> MutexGuard<'_, BTreeMap<String, NodeAction>> {
@@ -118,32 +133,58 @@ pub(super) async fn serve(
     nodes: impl IntoIterator<Item = (NodeNumber, SocketAddr)>,
     states: NodeStates,
     requests: mpsc::Sender<ActionRequest>,
+    shopper: Shopper,
 ) -> std::io::Result<()> {
     let nodes = nodes.into_iter().map(|(node, http)| (node.to_string(), (node, http)));
-    let page = Page { nodes: Arc::new(nodes.collect()), states, requests };
+    let page = Page { nodes: Arc::new(nodes.collect()), states, requests, shopper };
     let routes = Router::new()
-        .route("/dev/faults", get(faults))
-        .route("/dev/faults/{node}", get(StatusCode::NOT_FOUND).put(set_fault))
+        .route("/dev/state", get(state))
+        .route("/dev/faults/{node}", put(set_fault))
+        .route("/dev/shopper", put(switch_shopper))
         .fallback(forward)
         .with_state(page);
     axum::serve(listener, routes).await
 }
 
-async fn faults(State(page): State<Page>) -> Json<BTreeMap<String, NodeAction>> {
-    Json(page.states.now().clone())
+async fn state(State(page): State<Page>) -> Json<DevState> {
+    let states = page.states.now().clone();
+    Json(DevState {
+        faults: page.nodes.keys().map(|name| (name.clone(), states.get(name).copied())).collect(),
+        is_shopping: page.shopper.is_on(),
+        additions: page.shopper.tally(),
+    })
 }
 
-/// Pages of other sites cannot send a PUT, unless their names lead here.
+/// Rejects requests for another host name. Pages of other sites cannot send a `PUT` here except by
+/// DNS rebinding.
+fn check_host(headers: &HeaderMap) -> Result<(), Rejection> {
+    let host = headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
+    if ["127.0.0.1:", "localhost:"].iter().any(|here| host.starts_with(here)) {
+        return Ok(());
+    }
+    Err((
+        StatusCode::FORBIDDEN,
+        format!("host {host} is not allowed; use localhost or 127.0.0.1\n"),
+    ))
+}
+
+async fn switch_shopper(
+    State(page): State<Page>,
+    headers: HeaderMap,
+    Json(is_on): Json<bool>,
+) -> Result<StatusCode, Rejection> {
+    check_host(&headers)?;
+    page.shopper.switch(is_on);
+    Ok(StatusCode::NO_CONTENT)
+}
+
 async fn set_fault(
     State(page): State<Page>,
     Path(name): Path<String>,
     headers: HeaderMap,
     Json(action): Json<NodeAction>,
-) -> Result<StatusCode, (StatusCode, String)> {
-    let host = headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
-    if !["127.0.0.1:", "localhost:"].iter().any(|here| host.starts_with(here)) {
-        return Err((StatusCode::FORBIDDEN, format!("host: {host} is not this one\n")));
-    }
+) -> Result<StatusCode, Rejection> {
+    check_host(&headers)?;
     let unknown = || (StatusCode::NOT_FOUND, format!("there is no node {name}\n"));
     let (node, _) = *page.nodes.get(&name).ok_or_else(unknown)?;
     let (done, answer) = oneshot::channel();
@@ -232,7 +273,9 @@ mod tests {
         let host = |headers: HeaderMap| async move { headers[header::HOST].as_bytes().to_vec() };
         let console = Router::new().route("/", get(host));
         let _node = tokio::spawn(axum::serve(node, console).into_future());
-        let _page = tokio::spawn(serve(page, nodes, NodeStates::default(), requests));
+        let shopper = Shopper::default();
+        let states = NodeStates::default();
+        let _page = tokio::spawn(serve(page, nodes, states, requests, shopper.clone()));
 
         let console = "GET / HTTP/1.1\r\nhost: shop.example\r\nconnection: close\r\n\r\n";
         assert_eq!(ask(at, console).await, (200, "shop.example".to_owned()), "the node must know");
@@ -246,5 +289,12 @@ mod tests {
         assert_eq!((answer.0, request), (204, (NodeNumber(1), NodeAction::Kill)));
         assert_eq!(ask(at, &kill.replace("HOST", "shop.example")).await.0, 403);
         assert_eq!(ask(at, &kill.replace("n2", "n9")).await.0, 404);
+
+        let shop = kill.replace("faults/n2", "shopper").replace("\"kill\"", "true  ");
+        assert_eq!(ask(at, &shop.replace("HOST", "shop.example")).await.0, 403);
+        assert!(!shopper.is_on());
+        assert_eq!(ask(at, &shop).await.0, 204);
+        let (_, state) = ask(at, &console.replace("GET /", "GET /dev/state")).await;
+        assert!(state.contains(r#"{"n1":null,"n2":null},"is_shopping":true"#), "{state}");
     }
 }

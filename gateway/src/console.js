@@ -1,0 +1,425 @@
+// The console's script. It polls /v1/status and /v1/copies of the node that served the page, and
+// /dev/state if that was `cartwheel dev`. `?bucket=carts&key=ann` opens the page with a lookup.
+"use strict";
+
+const POLL_MS = 1000;
+const COLOURS = ["#4263eb", "#e67700", "#2f9e44", "#c2255c", "#0c8599", "#9c36b5", "#846358",
+  "#5c940d", "#c92a2a", "#364fc7"];
+/** The most partitions that are drawn with gaps between them, and with their owners' names. */
+const MAX_SEPARATED = 128;
+const MAX_LABELLED = 32;
+/** The most owners of a partition that are drawn. */
+const MAX_BANDS = 5;
+/** The lengths of the charts' time axis in seconds. It grows with the history, up to the last. */
+const SPANS = [60, 120, 300];
+const FAULTS = {
+  kill: { button: "Kill", state: "killed" },
+  pause: { button: "Pause", state: "paused" },
+  "cut-off": { button: "Cut off", state: "cut off" },
+};
+
+/** The last response of /v1/status, and whether the latest request for it succeeded. */
+let cluster = null;
+let isReachable = false;
+/** The fault of each node of `cartwheel dev`, by name. */
+let faults = {};
+/** The key that is looked up, with the last response of /v1/copies as `found`. */
+let lookup = null;
+/** The history of the charts, oldest first. */
+const samples = [];
+
+// Elements. Names and values come from the cluster, so they are only ever inserted as text.
+
+const byId = id => document.getElementById(id);
+const html = (tag, ...rest) => fill(document.createElement(tag), ...rest);
+const svg = (tag, ...rest) =>
+  fill(document.createElementNS("http://www.w3.org/2000/svg", tag), ...rest);
+
+function fill(element, attributes = {}, ...children) {
+  Object.entries(attributes).forEach(([name, value]) => element.setAttribute(name, value));
+  element.append(...children);
+  return element;
+}
+
+/** Replaces an element's children unless they are unchanged, which keeps focus and selection. */
+function show(parent, ...children) {
+  const isSame = children.length === parent.childNodes.length
+    && children.every((child, index) => child.isEqualNode(parent.childNodes[index]));
+  if (!isSame) parent.replaceChildren(...children);
+}
+
+const count = number => number.toLocaleString("en");
+const sum = numbers => numbers.reduce((total, number) => total + number, 0);
+const size = bytes => bytes >= 2 ** 30
+  ? `${(bytes / 2 ** 30).toFixed(1)} GiB` : `${(bytes / 2 ** 20).toFixed(1)} MiB`;
+const heading = ([text, type = ""]) => html("th", { scope: "col", class: type }, text);
+
+function isDown(name) {
+  const node = cluster.nodes.find(node => node.name === name);
+  return !isReachable || Boolean(faults[name] || node?.why);
+}
+
+function colourOf(name) {
+  const index = cluster.nodes.findIndex(node => node.name === name);
+  return index < 0 || isDown(name) ? "var(--down)" : COLOURS[index % COLOURS.length];
+}
+
+function nameCell(name) {
+  const swatch = html("span", { class: "swatch", style: `background: ${colourOf(name)}` });
+  return html("td", { class: "name" }, swatch, name);
+}
+
+// The ring
+
+/** Returns the point at a fraction of a turn, clockwise from the top. */
+function polar(turn, radius) {
+  const angle = 2 * Math.PI * turn;
+  return [radius * Math.sin(angle), -radius * Math.cos(angle)].map(value => value.toFixed(1));
+}
+
+function sector(from, to, inner, outer) {
+  // Two arcs for each edge, because one cannot be a full circle.
+  const arcs = (radius, sweep, end) => [(from + to) / 2, end]
+    .map(turn => `A${radius} ${radius} 0 0 ${sweep} ${polar(turn, radius)}`).join("");
+  return `M${polar(from, outer)}${arcs(outer, 1, to)}L${polar(to, inner)}${arcs(inner, 0, from)}Z`;
+}
+
+function showRing() {
+  const { partitions, width, owners, members } = cluster.ring;
+  const outer = 184;
+  const bands = Math.min(width, MAX_BANDS);
+  const thickness = 84 / Math.max(bands, 3);
+  const inner = outer - bands * thickness;
+  const paths = members.map(() => "");
+  const labels = [];
+  for (let partition = 0; partition < partitions; partition++) {
+    for (let band = 0; band < bands; band++) {
+      const owner = owners[partition * width + band];
+      const edge = outer - band * thickness;
+      paths[owner] +=
+        sector(partition / partitions, (partition + 1) / partitions, edge - thickness, edge);
+      const { name } = members[owner];
+      if (partitions <= MAX_LABELLED && name.length <= 3) {
+        const [x, y] = polar((partition + 0.5) / partitions, edge - thickness / 2);
+        labels.push(svg("text", { x, y, class: isDown(name) ? "cell down" : "cell" }, name));
+      }
+    }
+  }
+  const stroke = partitions <= MAX_SEPARATED ? "var(--box)" : "none";
+  const cells = members.map(({ name }, owner) => svg("path",
+    { d: paths[owner], fill: colourOf(name), stroke, "stroke-width": 1.5 },
+    svg("title", {}, name)));
+  const centre = lookup?.found ? keyMarker(inner, outer) : [
+    svg("text", { y: -10, class: "title" }, count(partitions)),
+    svg("text", { y: 12, class: "caption soft" }, "partitions"),
+  ];
+  const label = `${partitions} partitions on ${members.length} nodes`;
+  show(byId("ring"), svg("svg", { viewBox: "-200 -200 400 400", role: "img", "aria-label": label },
+    ...cells, ...labels, ...centre));
+}
+
+/** Outlines the partition of the looked-up key, and writes its preference list into the centre. */
+function keyMarker(inner, outer) {
+  const { partition, copies } = lookup.found;
+  const { partitions } = cluster.ring;
+  const turn = (partition + 0.5) / partitions;
+  const outline = sector(partition / partitions, (partition + 1) / partitions, inner, outer);
+  const arrow = (tip, base) => {
+    const half = 1.1 / base;
+    const d = `M${polar(turn, tip)}L${polar(turn - half, base)}L${polar(turn + half, base)}Z`;
+    return svg("path", { d, fill: "currentColor" });
+  };
+  const clip = (text, max) => text.length > max ? `${text.slice(0, max - 1)}…` : text;
+  const names = isOwner => copies.filter(copy => copy.is_owner === isOwner).map(copy => copy.name);
+  const caption = (y, type, text) => svg("text", { y, class: `caption ${type}` }, clip(text, 22));
+  return [
+    svg("path", { d: outline, class: "marker" }),
+    arrow(outer + 3, outer + 15),
+    arrow(inner - 3, inner - 15),
+    svg("text", { y: -32, class: "title" }, clip(lookup.key, 11)),
+    caption(-9, "soft", `partition ${partition} of ${partitions}`),
+    caption(13, "", names(true).join(" → ")),
+    caption(33, "hint", names(false).length ? `hint on ${names(false).join(", ")}` : ""),
+  ];
+}
+
+// The nodes
+
+function showNodes() {
+  const table = byId("nodes");
+  const rows = [
+    html("tr", {}, ...[["node"], ["address", "optional"], ["state"], ["partitions", "number"],
+      ["hints", "number"], ["disk", "number optional"], [""]].map(heading)),
+    ...cluster.nodes.map(nodeRow),
+  ];
+  if (table.rows.length !== rows.length) return table.replaceChildren(...rows);
+  // Unchanged cells stay, or a button might be replaced in the middle of a click.
+  rows.forEach((row, index) => [...row.cells].forEach((cell, column) => {
+    const old = table.rows[index].cells[column];
+    if (old.isEqualNode(cell)) return;
+    const hadFocus = old.contains(document.activeElement);
+    old.replaceWith(cell);
+    if (hadFocus) cell.querySelector("button")?.focus({ preventScroll: true });
+  }));
+}
+
+function nodeRow(node) {
+  const { members, owners } = cluster.ring;
+  const owned = owners.filter(owner => members[owner].name === node.name).length;
+  const answers = isReachable && !node.why;
+  const state = FAULTS[faults[node.name]]?.state ?? (answers ? node.status : "no answer");
+  const title = node.suspects?.length ? `suspects ${node.suspects.join(", ")}` : "";
+  return html("tr", {},
+    nameCell(node.name),
+    html("td", { class: "soft optional" }, `${node.address} ${node.zone ?? ""}`),
+    html("td", { class: isDown(node.name) ? "bad" : "", title }, state),
+    html("td", { class: "number" }, count(owned)),
+    html("td", { class: node.hints ? "number hint" : "number" }, answers ? count(node.hints) : "–"),
+    html("td", { class: "number optional" }, answers ? size(node.bytes) : "–"),
+    html("td", { class: "actions" }, ...faultButtons(node.name)));
+}
+
+function faultButtons(name) {
+  if (!Object.hasOwn(faults, name)) return [];
+  const button = (action, text) => {
+    const element = html("button", { "aria-label": `${text} ${name}` }, text);
+    element.addEventListener("click", () => control(`/dev/faults/${name}`, action));
+    return element;
+  };
+  if (faults[name]) return [button("heal", "Heal")];
+  return Object.entries(FAULTS).map(([action, fault]) => button(action, fault.button));
+}
+
+// The replicas of a key
+
+function showCopies() {
+  const { copies } = lookup.found;
+  const actors = [...new Set(copies.flatMap(copy => copy.clock ?? []).map(([actor]) => actor))];
+  actors.sort();
+  const clock = copy => (copy.clock ?? [])
+    .map(([actor, counter]) => `a${actors.indexOf(actor) + 1}:${counter}`).join(" ");
+  const isCart = cluster.ring.buckets.find(bucket => bucket.name === lookup.bucket)?.is_cart;
+  const content = copy => {
+    if (copy.why) return html("td", { class: "bad" }, copy.why);
+    if (!copy.content.length) return html("td", { class: "soft" }, "nothing");
+    if (isCart) return html("td", {}, copy.content.join(", "));
+    return html("td", {}, ...copy.content.map(sibling => html("div", {}, sibling)));
+  };
+  const row = copy => html("tr", {},
+    nameCell(copy.name),
+    copy.is_owner ? html("td", {}, "owner") : html("td", { class: "hint" }, "fallback (hint)"),
+    content(copy),
+    html("td", {}, clock(copy)));
+  const columns = [["node"], ["role"], [isCart ? "items" : "siblings"], ["vector clock"]];
+  const table = html("table", {}, html("tr", {}, ...columns.map(heading)), ...copies.map(row));
+  show(byId("copies"), table, html("p", { class: "note" }, summarize(copies)));
+}
+
+function summarize(copies) {
+  const owners = copies.filter(copy => copy.is_owner);
+  const silent = owners.filter(copy => copy.why).map(copy => copy.name);
+  const sentences = [];
+  if (silent.length) sentences.push(`${silent.join(", ")} cannot be read.`);
+  if (new Set(owners.map(copy => copy.digest).filter(Boolean)).size > 1) {
+    sentences.push("The owners differ until handoff, read repair or anti-entropy updates them.");
+  }
+  if (owners.length < copies.length) {
+    sentences.push("A fallback keeps its hint until it has handed it off to the owner.");
+  }
+  return sentences.join(" ") || "All replicas are identical.";
+}
+
+// The charts
+
+function addSample() {
+  const time = performance.now() / 1000;
+  const nodes = cluster.nodes.filter(node => !node.why);
+  const previous = samples.at(-1);
+  const down = cluster.nodes.map(node => node.name).filter(isDown).join(", ");
+  const sample = { time, nodes, down, hints: sum(nodes.map(node => node.hints)) };
+  for (const kind of ["read", "write"]) {
+    const requests = node => {
+      const before = previous?.nodes.find(other => other.name === node.name) ?? node;
+      // A node's counters start from zero after a restart.
+      return Math.max(0, node[kind].total - before[kind].total);
+    };
+    if (previous) sample[`${kind}Rate`] = sum(nodes.map(requests)) / (time - previous.time);
+    const latencies = nodes.filter(requests).map(node => node[kind].recent_us / 1000);
+    if (latencies.length) sample[`${kind}Latency`] = Math.max(...latencies);
+  }
+  samples.push(sample);
+  while (time - samples[0].time > SPANS.at(-1)) samples.shift();
+}
+
+function showCharts() {
+  const readsAndWrites = measure =>
+    [[`read${measure}`, "reads", "accent"], [`write${measure}`, "writes", "good"]];
+  show(byId("charts"),
+    chart("Hints awaiting handoff", [["hints", "hints", "hint"]]),
+    chart("Requests per second", readsAndWrites("Rate")),
+    chart("Worst p95 latency, ms", readsAndWrites("Latency")));
+}
+
+/** Draws a line chart. Each series is a field of the samples, a name and a colour class. */
+function chart(title, series) {
+  const [left, right, top, bottom] = [42, 346, 10, 112];
+  const last = samples.at(-1);
+  const span = SPANS.find(span => span >= last.time - samples[0].time);
+  const values = samples.flatMap(sample => series.map(([field]) => sample[field] ?? 0));
+  const peak = Math.max(2, ...values);
+  const power = 10 ** Math.floor(Math.log10(peak));
+  const max = [1, 2, 4, 6, 8, 10].map(factor => factor * power).find(round => round >= peak);
+  const x = age => right - (right - left) * age / span;
+  const y = value => bottom - (bottom - top) * value / max;
+  const compact = value => value < 10_000
+    ? value.toLocaleString("en", { maximumFractionDigits: value < 10 ? 1 : 0 })
+    : value.toLocaleString("en", { notation: "compact" });
+  const yAxis = [0, max / 2, max].flatMap(value => [
+    svg("line", { x1: left, x2: right, y1: y(value), y2: y(value) }),
+    svg("text", { x: left - 6, y: y(value), "text-anchor": "end", class: "soft" }, compact(value)),
+  ]);
+  const xAxis = [span, span * 2 / 3, span / 3, 0].flatMap(age => [
+    svg("line", { x1: x(age), x2: x(age), y1: top, y2: bottom + 4 }),
+    svg("text", { x: x(age), y: bottom + 13, "text-anchor": "middle", class: "soft" },
+      age ? `−${age} s` : "now"),
+  ]);
+  const shading = outages().flatMap(({ names, from, to }) => {
+    const start = x(last.time - from);
+    const width = x(last.time - to) - start;
+    const label = width > 7 * `${names} down`.length ? `${names} down` : "";
+    return [
+      svg("rect", { x: start, y: top, width, height: bottom - top, class: "outage" }),
+      svg("text", { x: start + 3, y: top + 9, class: "bad" }, label),
+    ];
+  });
+  const lines = series.map(([field, , type]) => {
+    const points = samples.filter(sample => field in sample)
+      .map(sample => `${x(last.time - sample.time).toFixed(1)},${y(sample[field]).toFixed(1)}`);
+    return svg("polyline", { points: points.join(" "), class: type });
+  });
+  const legend = series.map(([field, name, type]) =>
+    html("span", { class: type }, `${name} ${field in last ? compact(last[field]) : "–"}`));
+  return html("figure", {},
+    html("figcaption", {}, html("b", {}, title), ...legend),
+    svg("svg", { viewBox: "0 0 360 134", "aria-hidden": true },
+      ...yAxis, ...xAxis, ...shading, ...lines));
+}
+
+/** Returns the periods in which nodes were down, with the names of those nodes. */
+function outages() {
+  const periods = [];
+  samples.forEach(({ time, down }, index) => {
+    const from = samples[index - 1]?.time ?? time;
+    if (periods.at(-1)?.names === down) periods.at(-1).to = time;
+    else periods.push({ names: down, from, to: time });
+  });
+  return periods.filter(period => period.names);
+}
+
+// The shopper
+
+function showShopper({ is_shopping, additions }) {
+  const { acknowledged, verified, unverified, lost, failed } = additions;
+  const figure = (name, text, type, title) => html("div", { title },
+    html("dt", {}, name), html("dd", { class: type }, text));
+  byId("shopper").hidden = false;
+  byId("shopping").checked = is_shopping;
+  show(byId("tally"),
+    figure("acknowledged", count(acknowledged), "", "Additions that the cluster acknowledged"),
+    figure("verified", count(verified), "", "Read back by the latest check of their cart"),
+    figure("unverified", count(unverified), "soft", "Not checked yet, or unreadable right now"),
+    figure("lost", verified || lost ? count(lost) : "–", lost ? "bad" : verified ? "good" : "soft",
+      "Stored on no node. Unverified additions may or may not be lost"),
+    figure("failed", count(failed), "soft", "Refused or timed out, so never acknowledged"));
+}
+
+// Requests
+
+/** Returns the status and the JSON body of a GET. The status is 0 if there was no response. */
+async function get(path) {
+  const response = await fetch(path).catch(() => null);
+  return { status: response?.status ?? 0, body: await response?.json().catch(() => null) };
+}
+
+/** Sends a setting to `cartwheel dev`. */
+async function control(path, value) {
+  const headers = { "content-type": "application/json" };
+  const request = { method: "PUT", headers, body: JSON.stringify(value) };
+  const response = await fetch(path, request).catch(() => null);
+  byId("problem").hidden = Boolean(response?.ok);
+  byId("problem").textContent = await response?.text() ?? "cartwheel dev is not running.";
+  await updateDev();
+}
+
+/** Updates the faults and the shopper. Returns false on a node's own port, which has neither. */
+async function updateDev() {
+  const { status, body } = await get("/dev/state");
+  if (status !== 200 || !body) return status === 0;
+  faults = body.faults;
+  showShopper(body);
+  showCluster();
+  return true;
+}
+
+async function updateCluster() {
+  const { status, body } = await get("/v1/status");
+  isReachable = status === 200 && Boolean(body);
+  const verdict = isReachable ? body.verdict : "The cluster does not answer; retrying.";
+  byId("verdict").className = verdict.startsWith("healthy") ? "good" : "bad";
+  show(byId("verdict"), new Text(verdict));
+  if (isReachable) {
+    cluster = body;
+    addSample();
+    showCharts();
+    showBuckets();
+  }
+  showCluster();
+}
+
+async function updateLookup() {
+  const asked = lookup;
+  if (!asked || !cluster) return;
+  const path = [asked.bucket, asked.key].map(encodeURIComponent).join("/");
+  const { status, body } = await get(`/v1/copies/${path}`);
+  if (asked !== lookup) return;
+  lookup.found = status === 200 && body?.copies.length ? body : null;
+  if (!lookup.found) {
+    const why = status === 200 ? `There is no bucket ${lookup.bucket}.`
+      : status < 500 && body?.error || "The cluster does not answer; retrying.";
+    show(byId("copies"), html("p", { class: "note bad" }, why));
+  }
+  showCluster();
+}
+
+function showBuckets() {
+  const select = byId("bucket");
+  const chosen = select.value || lookup?.bucket || "carts";
+  show(select, ...cluster.ring.buckets.map(bucket => html("option", {}, bucket.name)));
+  select.value = chosen;
+}
+
+function showCluster() {
+  if (!cluster) return;
+  showRing();
+  showNodes();
+  if (lookup?.found) showCopies();
+}
+
+/** Calls `update` again and again, until it returns false. */
+async function poll(update) {
+  while (await update() !== false) await new Promise(resolve => setTimeout(resolve, POLL_MS));
+}
+
+byId("shopping").addEventListener("change", event => control("/dev/shopper", event.target.checked));
+byId("find").addEventListener("submit", event => {
+  event.preventDefault();
+  lookup = { bucket: byId("bucket").value, key: byId("key").value };
+  history.replaceState(null, "", `?${new URLSearchParams(lookup)}`);
+  updateLookup();
+});
+const query = new URLSearchParams(location.search);
+if (query.get("key")) {
+  lookup = { bucket: query.get("bucket") ?? "carts", key: query.get("key") };
+  byId("key").value = lookup.key;
+}
+[updateDev, updateCluster, updateLookup].forEach(poll);

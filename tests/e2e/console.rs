@@ -1,0 +1,92 @@
+//! The routes behind the console, while nodes are down.
+
+use std::{
+    net::SocketAddr,
+    time::{Duration, Instant},
+};
+
+use cartwheel_harness::{
+    cluster::Cluster,
+    fault::{NodeNumber, Pause},
+};
+use serde_json::{Value, json};
+
+use crate::{
+    cluster::{TestCluster, add_id, run},
+    dynamodb::{exchange, http},
+    running::MAX_WAIT,
+};
+
+fn get(from: SocketAddr, path: &str) -> Value {
+    let request = format!("GET {path} HTTP/1.1\r\nhost: {from}\r\nconnection: close\r\n\r\n");
+    let (status, answer) = exchange(from, &request);
+    assert_eq!(status, 200, "{path}: {answer}");
+    answer
+}
+
+/// Polls the status until its list of nodes meets a condition.
+async fn until_nodes(from: SocketAddr, is_met: impl Fn(&[Value]) -> bool) {
+    let began = Instant::now();
+    loop {
+        let status = get(from, "/v1/status");
+        if is_met(status["nodes"].as_array().expect("a list of nodes")) {
+            return;
+        }
+        assert!(began.elapsed() < MAX_WAIT, "{}", status["nodes"]);
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+fn hints(nodes: &[Value]) -> u64 {
+    nodes.iter().filter_map(|node| node["hints"].as_u64()).sum()
+}
+
+#[test]
+fn hints_for_a_dead_node_build_up_and_drain() {
+    run(async {
+        let options = [("http", "127.0.0.1:0"), ("shards", "1"), ("suspect-after", "3")];
+        let cluster = TestCluster::start_with(5, &options).await;
+        let console = http(&cluster, 1);
+        cluster.kill(0).await;
+        // A suspected owner is sent one hint per pass, but all of its hints must be counted.
+        until_nodes(console, |nodes| {
+            nodes[1..].iter().all(|node| node["suspects"] == json!(["n1"]))
+        })
+        .await;
+        let mut hinted = Vec::new();
+        for cart in (0..).map(|number| format!("cart-{number}")) {
+            let owners = cluster.nodes.owners("carts", &cart).await.expect("owners");
+            if owners.contains(&NodeNumber(0)) {
+                cluster.add(None, &cart, &add_id(), Some(3)).await.expect("a sloppy quorum");
+                hinted.push(cart);
+            }
+            if hinted.len() == 20 {
+                break;
+            }
+        }
+        until_nodes(console, |nodes| hints(nodes) >= 20).await;
+
+        let found = get(console, &format!("/v1/copies/carts/{}", hinted[0]));
+        let copies = found["copies"].as_array().expect("a list of copies");
+        let dead = json!({ "name": "n1", "is_owner": true, "why": "no answer" });
+        assert!(copies[..3].contains(&dead), "{found}");
+        assert_eq!(copies[3]["is_owner"], false, "{found}");
+        assert_eq!(copies[3]["content"], json!(["1 × milk"]), "{found}");
+
+        cluster.restart(0).await;
+        until_nodes(console, |nodes| nodes[0]["why"].is_null() && hints(nodes) == 0).await;
+    });
+}
+
+#[test]
+fn status_is_served_while_the_first_member_is_paused() {
+    run(async {
+        let cluster = TestCluster::start_with_gateways().await;
+        let first = get(http(&cluster, 0), "/v1/status")["ring"]["members"][0]["name"].clone();
+        let paused = (0..3).find(|node| first == NodeNumber(*node).to_string()).expect("a member");
+        let pause = Pause { node: NodeNumber(paused) };
+        cluster.nodes.begin(paused, &pause.into()).await.expect("a pause");
+        let status = get(http(&cluster, (paused + 1) % 3), "/v1/status");
+        assert!(status["nodes"][paused]["why"].is_string(), "{status}");
+    });
+}
