@@ -1,9 +1,9 @@
 //! Partitioning strategies: the paper's three (§6.2, Figure 8) and ours, as a table and a picture.
 //!
-//! `cargo run --release -p cartwheel-protocol --example strategies > docs/strategies.svg` draws the
-//! picture; the table goes to standard error. There are 30 nodes and n = 3. Strategies 1 and 2 have
-//! T random tokens a node, and strategies 2 and 3 and ours have Q = 1,024 equal partitions. Random
-//! placements are drawn ten times with fixed seeds, and the worst is shown.
+//! `cargo run --release -p cartwheel-protocol --example strategies > docs/images/strategies.svg`
+//! draws the picture; the table goes to standard error. There are 30 nodes and n = 3. Strategies 1
+//! and 2 have T random tokens per node, and strategies 2 and 3 and ours have Q = 1,024 equal
+//! partitions. Random placements are drawn ten times with fixed seeds, and the worst is shown.
 
 #![expect(
     clippy::print_stdout,

@@ -146,7 +146,7 @@ fn gossip_reaches_ten_and_a_hundred_nodes_in_logarithmic_time() {
 
 /// `cargo test --release -p cartwheel-protocol --test membership -- --ignored --nocapture table`
 #[test]
-#[ignore = "prints the table of docs/evidence.md for 30 s; small clusters are tested above"]
+#[ignore = "takes 30 s to measure large clusters; small clusters are tested above"]
 #[expect(clippy::print_stdout, reason = "the table is what this is for")]
 fn table_of_periods_and_bytes() {
     println!("nodes | periods until all know | bytes per node and period");
