@@ -25,7 +25,7 @@ macro_rules! mutants {
                 match self { $(Self::$variant => $name,)+ }
             }
 
-            /// The rule that it breaks, by its name in `docs/rules.md`.
+            /// The rule that it breaks, by its name in `docs/reference/rules.md`.
             pub const fn rule(self) -> &'static str {
                 match self { $(Self::$variant => $rule,)+ }
             }
