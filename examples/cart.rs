@@ -1,8 +1,8 @@
-//! A shopping cart: two clients add and remove at once, and no addition is lost.
+//! A shopping cart: two clients add and remove concurrently, and no addition is lost.
 //!
-//! `cargo run --release -- dev` in one terminal, `cargo run --release --example cart` in another.
+//! Start `cartwheel dev`, then run `cargo run --example cart`.
 
-#![expect(clippy::print_stdout, reason = "an example shows what happens")]
+#![expect(clippy::print_stdout, reason = "examples print their results")]
 
 use cartwheel_client::{Cart, Client, add_id_text};
 
@@ -14,15 +14,15 @@ async fn main() -> anyhow::Result<()> {
     let phone = client.cart(name.as_str());
     let laptop = client.cart(name.as_str());
 
-    // Two devices at once: neither has to know of the other.
+    // Concurrent additions need no coordination and no prior read.
     let (milk, tea) = tokio::join!(phone.add("milk", 2), laptop.add("tea", 1));
-    println!("milk is in: {}", add_id_text(milk?.add_id));
-    println!("tea is in:  {}", add_id_text(tea?.add_id));
+    println!("added milk: {}", add_id_text(milk?.add_id));
+    println!("added tea:  {}", add_id_text(tea?.add_id));
     show("after two additions", &phone).await?;
 
-    // A removal cancels what it was shown. Milk that is added meanwhile stays.
+    // A removal cancels only the additions that it has read, so it cannot lose an unseen one.
     let (removed, more) = tokio::join!(phone.remove("milk"), laptop.add("milk", 1));
-    println!("{} additions of milk cancelled, one more made", removed?.cancelled.len());
+    println!("removed {} addition(s) of milk and added another", removed?.cancelled.len());
     more?;
     show("after a removal and an addition at once", &laptop).await?;
     Ok(())

@@ -1,9 +1,9 @@
-//! A catalogue: read from one copy, written to all, with siblings merged by the application.
+//! A catalogue: a read-mostly bucket (R = 1, W = N) whose siblings the application merges.
 //!
-//! `cargo run --release -- dev` in one terminal, `cargo run --release --example catalogue` in
-//! another. The bucket `catalogue` must be there, with r=1 and w=n; `dev` makes it.
+//! Start `cartwheel dev`, which creates the bucket `catalogue`, then run
+//! `cargo run --example catalogue`.
 
-#![expect(clippy::print_stdout, reason = "an example shows what happens")]
+#![expect(clippy::print_stdout, reason = "examples print their results")]
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,7 +13,7 @@ use std::{
 use cartwheel_client::{Client, Options, Resolver};
 use serde::{Deserialize, Serialize};
 
-/// An article: its tags, and for each shop the newest price by revision.
+/// An article with its tags and each shop's latest price.
 #[derive(Debug, Default, Deserialize, Serialize)]
 struct Article {
     tags: BTreeSet<String>,
@@ -26,8 +26,8 @@ struct Price {
     cents: u32,
 }
 
-/// Merges two versions of an article: all tags of both, and each shop's price of the higher
-/// revision.
+/// Resolves siblings by taking the union of their tags and, for each shop, the price with the
+/// higher revision.
 #[derive(Default)]
 struct Articles {
     conflicts: AtomicUsize,
@@ -41,7 +41,7 @@ impl Resolver for Articles {
     }
 
     fn encode(&self, article: &Article) -> Vec<u8> {
-        serde_json::to_vec(article).expect("an article is always JSON")
+        serde_json::to_vec(article).expect("an article serializes to JSON")
     }
 
     fn merge(&self, mut left: Article, right: Article) -> Article {
@@ -59,7 +59,7 @@ impl Resolver for Articles {
 
     fn on_conflict(&self, key: &[u8], siblings: usize) {
         self.conflicts.fetch_add(1, Ordering::Relaxed);
-        println!("  {} has {siblings} siblings, which are merged", key.escape_ascii());
+        println!("  merging {siblings} siblings of {}", key.escape_ascii());
     }
 }
 
@@ -72,7 +72,7 @@ async fn main() -> anyhow::Result<()> {
     let key = format!("kettle-{}", std::process::id());
     let key = key.as_bytes();
 
-    // Two editors start from the same reading, so that neither has seen what the other writes.
+    // Both editors write with the same causal context, so their values become siblings.
     let before = client.resolve(key, &articles, &options).await?;
     for (shop, tag, cents) in [("north", "kitchen", 4_999), ("south", "sale", 3_999)] {
         let mut article = Article::default();
@@ -80,10 +80,10 @@ async fn main() -> anyhow::Result<()> {
         article.prices.insert(shop.into(), Price { revision: 1, cents });
         let bytes = articles.encode(&article);
         client.put(key, Some(&before.context), &bytes, &options).await?;
-        println!("the editor in the {shop} wrote");
+        println!("the {shop} shop wrote its version");
     }
 
-    // The next change reads both, merges them and puts the result in their place.
+    // An update reads the siblings, merges them and replaces them with the result.
     let (article, written) = client
         .update(key, &articles, &options, |article| {
             let mut article = article.unwrap_or_default();
@@ -93,7 +93,7 @@ async fn main() -> anyhow::Result<()> {
         .await?;
     println!("{article:#?}");
     println!(
-        "held by {} nodes; siblings arose {} times",
+        "stored on {} nodes; siblings arose {} times",
         written.nodes,
         articles.conflicts.load(Ordering::Relaxed)
     );

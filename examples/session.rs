@@ -1,9 +1,9 @@
-//! A session in a last-write-wins bucket, for small values that are often written and may be lost.
+//! A session in a last-write-wins bucket, for data that can afford to lose a concurrent update.
 //!
-//! `cargo run --release -- dev` in one terminal, `cargo run --release --example session` in
-//! another. The bucket `sessions` must be there; `dev` makes it.
+//! Start `cartwheel dev`, which creates the bucket `sessions`, then run
+//! `cargo run --example session`.
 
-#![expect(clippy::print_stdout, reason = "an example shows what happens")]
+#![expect(clippy::print_stdout, reason = "examples print their results")]
 
 use anyhow::Context as _;
 use cartwheel_client::{Client, Options};
@@ -30,12 +30,12 @@ async fn main() -> anyhow::Result<()> {
 
     let found = client.get(id.as_bytes(), &options).await?;
     let [value] = &found.values[..] else {
-        anyhow::bail!("{} values where one should be", found.values.len());
+        anyhow::bail!("expected one value, found {}", found.values.len());
     };
-    let session: Session = serde_json::from_slice(value).context("a session")?;
+    let session: Session = serde_json::from_slice(value).context("invalid session")?;
     println!("{} has seen {} pages", session.user, session.pages);
 
-    // Logging out removes what was read.
+    // Logging out deletes the version that was read.
     client.delete(id.as_bytes(), Some(&found.context), &options).await?;
     println!("logged out: {} values", client.get(id.as_bytes(), &options).await?.values.len());
     Ok(())

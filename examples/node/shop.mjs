@@ -1,10 +1,11 @@
-// A shop's cart in Node, on any node of a Cartwheel cluster.
+// A shopping-cart service that uses Cartwheel through the AWS SDK for JavaScript.
+// Set CARTWHEEL to the URL of any node's HTTP port.
 //
 //     cartwheel dev &
 //     npm install @aws-sdk/client-dynamodb @aws-sdk/lib-dynamodb
 //     node examples/node/shop.mjs
 //
-//     curl -X POST localhost:3000/ann/milk     # one more
+//     curl -X POST localhost:3000/ann/milk     # adds one
 //     curl -X DELETE localhost:3000/ann/milk
 //     curl localhost:3000/ann
 
@@ -32,7 +33,7 @@ await client
   });
 
 const changes = {
-  // An ADD counts once, however often the SDK has to repeat it.
+  // Concurrent ADDs to a top-level number merge, and SDK retries are idempotent.
   POST: { UpdateExpression: "ADD #sku :one", ExpressionAttributeValues: { ":one": 1 } },
   DELETE: { UpdateExpression: "REMOVE #sku" },
 };

@@ -1,10 +1,11 @@
-"""A shop with a catalogue, carts and sessions, on any node of a Cartwheel cluster.
+"""A shop with a catalogue, carts and sessions, which uses Cartwheel through boto3.
 
     cartwheel dev &
     pip install boto3 Flask Flask-Session mypy-boto3-dynamodb
     flask --app examples/python/shop run
 
-Then open http://127.0.0.1:5000. Kill nodes while you fill the cart: what it has taken, it keeps.
+Then open http://127.0.0.1:5000. The shop connects to n1, or to the URL in CARTWHEEL. Kill other
+nodes while you fill the cart: no acknowledged addition is lost.
 """
 
 import os
@@ -22,7 +23,7 @@ db = boto3.resource(
 
 
 def table(name):
-    """The table of this name, with the key "id"; created if there is none."""
+    """Returns the named table, creating it with the partition key "id" if necessary."""
     try:
         return db.create_table(
             TableName=name, BillingMode="PAY_PER_REQUEST",
@@ -60,7 +61,7 @@ def show():
 @app.post("/")
 def change():
     if sku := request.form.get("add"):
-        # An ADD counts once, however often the SDK has to repeat it.
+        # Concurrent ADDs to a top-level number merge, and SDK retries are idempotent.
         update("ADD #sku :one", sku, {":one": 1})
     elif sku := request.form.get("remove"):
         update("REMOVE #sku", sku, None)
@@ -68,7 +69,7 @@ def change():
 
 
 def key():
-    """Whose cart it is: a new visitor has a new one."""
+    """Returns the visitor's cart id, generating one on the first visit."""
     return session.setdefault("cart", os.urandom(8).hex())
 
 
