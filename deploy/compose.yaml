@@ -1,7 +1,9 @@
-# Three nodes on one machine, to try them:    docker compose -f deploy/compose.yaml up --build
+# A three-node cluster for trying Cartwheel:    docker compose -f deploy/compose.yaml up --build
 #
-# Their ports are open on this machine's loopback alone, and whoever is in their network may do everything (--insecure). For
-# more than that give each node a certificate: docs/operators.md, "Certificates and access keys".
+# Ports are published on loopback only, and any container on the same network has full access
+# (--insecure). For TLS, see "Secure it" in docs/how-to/operations.md.
+#
+# The health check tests the whole cluster, so it fails in every container while one node is down.
 name: cartwheel
 
 x-node: &node
@@ -34,7 +36,7 @@ services:
       --seed n1:7400 --seed n2:7400 --seed n3:7400 --join
     ports: ["127.0.0.1:7482:7480"]
     volumes: ["n3:/var/lib/cartwheel"]
-  # Bootstraps the cluster. On later starts init is refused, and status confirms that a cluster exists.
+  # Bootstraps the cluster. On later starts init is refused, and status confirms that it exists.
   init:
     image: cartwheel
     depends_on: [n1, n2, n3]

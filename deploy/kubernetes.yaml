@@ -1,4 +1,4 @@
-# Three nodes under Kubernetes: all start from one template, and a job bootstraps the cluster.
+# A three-node StatefulSet, and a Job that bootstraps the cluster.
 #
 #   cartwheel cert node cartwheel --host '*.cartwheel' --host cartwheel
 #   cartwheel cert admin operator
@@ -6,13 +6,21 @@
 #   kubectl create secret generic cartwheel-operator --from-file=certs/operator
 #   kubectl apply -f deploy/kubernetes.yaml
 #
-# Certificates of cert-manager do as well: with node.cartwheel.internal or admin.cartwheel.internal among their dnsNames.
+# cert-manager certificates also work if their dnsNames include node.cartwheel.internal or
+# admin.cartwheel.internal.
+#
+# Known problems:
+# - The readiness probe passes before a node with an empty volume has fetched its data. Run
+#   `cartwheel wait` after replacing each volume, or you can lose every replica.
+# - curl and Python reject the wildcard *.cartwheel. Add a --host for each name that clients use.
+# - The Service also routes to pods that are not ready, and the Job fails if it runs a second time.
+# - There is no anti-affinity, so replicas may share a machine.
 apiVersion: v1
 kind: Service
 metadata: { name: cartwheel, labels: { app: cartwheel } }
 spec:
   clusterIP: None
-  # Nodes find each other before they serve.
+  # Nodes must discover each other before they become ready.
   publishNotReadyAddresses: true
   selector: { app: cartwheel }
   ports: [{ name: nodes, port: 7400 }, { name: http, port: 7480 }]
@@ -23,7 +31,7 @@ metadata: { name: cartwheel }
 spec:
   serviceName: cartwheel
   replicas: 3
-  # Those with an empty store wait for each other.
+  # New nodes are not ready until the cluster is bootstrapped, so they must start together.
   podManagementPolicy: Parallel
   selector: { matchLabels: { app: cartwheel } }
   template:
@@ -55,7 +63,7 @@ spec:
     - metadata: { name: data }
       spec: { accessModes: [ReadWriteOnce], resources: { requests: { storage: 10Gi } } }
 ---
-# One node at a time may be away.
+# Voluntary disruptions take down at most one node at a time.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata: { name: cartwheel }
