@@ -15,7 +15,7 @@
 //! | `ConsistentRead` | a strict quorum read |
 //!
 //! Features that need consensus are rejected with an error that names them: conditional writes,
-//! transactions, indexes and streams (see `docs/dynamodb.md`).
+//! transactions, indexes and streams (see `docs/reference/dynamodb.md`).
 
 mod access;
 mod api;

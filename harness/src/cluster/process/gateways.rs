@@ -73,7 +73,7 @@ pub(crate) fn gateway_option() -> (String, String) {
     ("http".to_owned(), "127.0.0.1:0".to_owned())
 }
 
-/// The key of the cart in which the gateway keeps a partition key's items (`docs/dynamodb.md`).
+/// The key of the cart in which the gateway stores a partition key's items.
 pub(super) fn record_of(cart: &str) -> String {
     format!("{CART_TABLE}\0{}\0{cart}", 0)
 }
