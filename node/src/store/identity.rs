@@ -176,7 +176,7 @@ mod tests {
         );
         let bare: Vec<&str> = text.lines().filter(|line| !line.starts_with("checksum")).collect();
         fs::write(&path, bare.join("\n")).expect("a file");
-        assert!(refused(dir.path()).contains("checksum is missing"));
+        assert!(refused(dir.path()).contains("stored missing"));
     }
 
     #[test]
