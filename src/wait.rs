@@ -1,12 +1,18 @@
 //! `cartwheel wait`: waits until the cluster has converged.
 
+use std::time::{Duration, Instant};
+
 use serde_json::json;
+use tokio::time::sleep;
 
 use crate::{
     connect::{Target, block_on},
     exit::{Exit, Failure},
     output,
 };
+
+/// The pause between attempts to connect to a cluster that may still be starting.
+const RETRY_EVERY: Duration = Duration::from_millis(200);
 
 /// Arguments of `cartwheel wait`.
 #[derive(clap::Args)]
@@ -25,16 +31,25 @@ pub(crate) struct Args {
 
 /// Waits, and prints the reasons for waiting.
 pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
-    let within = args.target.timeout;
+    let began = Instant::now();
+    let remaining = || args.target.timeout.saturating_sub(began.elapsed());
     let as_json = args.target.json;
     block_on(async {
-        let client = args.target.connect().await?;
+        let mut connected = args.target.connect().await;
+        if connected.as_ref().is_err_and(is_unreachable) && !as_json {
+            output::line("waiting: no node answers yet");
+        }
+        while connected.as_ref().is_err_and(is_unreachable) && remaining() > RETRY_EVERY {
+            sleep(RETRY_EVERY).await;
+            connected = args.target.connect().await;
+        }
+        let client = connected?;
         let report = |waits_for: &[String]| {
             if !as_json {
                 output::line(format!("waiting: {}", waits_for.join("; ")));
             }
         };
-        let ended = client.quiet(within, report).await;
+        let ended = client.quiet(remaining(), report).await;
         let waits_for = ended.as_ref().err().map(|not| not.waits_for.clone()).unwrap_or_default();
         if as_json {
             output::json(&json!({ "quiet": ended.is_ok(), "waits_for": waits_for }))?;
@@ -43,4 +58,9 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
         }
         ended.map(|()| Exit::Done).map_err(|not| Failure::new(Exit::Unknown, not))
     })
+}
+
+/// Whether connecting failed because of the cluster, and not because of the arguments.
+fn is_unreachable(failure: &Failure) -> bool {
+    matches!(failure.exit, Exit::Crashed)
 }
