@@ -191,6 +191,26 @@ fn reap_rounds_among_other_faults_lose_nothing() {
 }
 
 #[test]
+fn readdressing_around_a_replacement_and_a_leave_is_valid() {
+    let store = tempfile::tempdir().expect("a directory");
+    let faults = [
+        (500, 2_000, json!({ "kind": "replace", "old": "n1", "new": "n6" })),
+        (501, 1_000, json!({ "kind": "readdress", "nodes": ["n6", "n2"] })),
+        (7_000, 2_000, json!({ "kind": "leave", "node": "n3" })),
+        (7_001, 1_000, json!({ "kind": "readdress", "nodes": ["n2", "n4", "n5", "n6"] })),
+    ];
+    let schedule =
+        GivenSchedule { quiet_at_ms: &[6_000], ..GivenSchedule::new(&faults) }.write(store.path());
+    let arguments = ["--time-limit", "20s", "--nodes", "5", "--schedule", &schedule];
+    let (code, results, said) =
+        campaign(store.path(), &[&arguments[..], &RELAXED_TIMEOUTS].concat());
+    assert_eq!((code, &results["valid?"]), (0, &Value::Bool(true)), "{said}");
+    for name in ["replaces-completed", "leaves-completed"] {
+        assert_eq!(results["faults"][name], 1, "{name}: {said}");
+    }
+}
+
+#[test]
 fn an_impostor_and_wrong_clocks_cost_nothing() {
     let store = tempfile::tempdir().expect("a directory");
     const DAY_S: i64 = 86_400;

@@ -148,6 +148,14 @@ impl Changes {
         self.pending.iter().any(|pending| pending.change == *change)
     }
 
+    /// Whether the operator has staged this node as a replacement, and that is not completed.
+    pub fn awaits_replacement_by(&self, node: u64) -> bool {
+        self.pending.iter().any(|pending| {
+            !pending.is_of_node
+                && matches!(&pending.change, StagedChange::Replace { new, .. } if new.node == node)
+        })
+    }
+
     /// The number of pending changes that take a member away.
     pub fn shrinking(&self) -> usize {
         let shrinks = |change: &&Change| {

@@ -13,7 +13,13 @@ impl ProcessCluster {
     /// Kills these nodes and starts them at new addresses. Returns whether there was any. If all
     /// that run have moved, clients are told where to.
     pub(super) async fn readdress(&self, nodes: &[NodeNumber]) -> anyhow::Result<bool> {
-        let serves = |slot: &NodeSlot| slot.role == Role::Serves && !slot.damaged;
+        // Restarted with `--join`, a pending replacement would join instead of replacing.
+        let is_replacement = |slot: &NodeSlot| {
+            let node = self.roster.node(slot.number);
+            node.is_some_and(|node| self.changes().awaits_replacement_by(node))
+        };
+        let serves =
+            |slot: &NodeSlot| slot.role == Role::Serves && !slot.damaged && !is_replacement(slot);
         let mut moved = Vec::new();
         {
             let mut slots = self.slots.lock().await;
