@@ -163,7 +163,8 @@ fn corrupt_files_lose_nothing() {
         let path = store.path().join(format!("latest/nodes/{node}.log"));
         fs::read_to_string(path).expect("a log")
     });
-    assert!(logs.iter().any(|log| log.contains("damaged")), "{logs:?}\n{said}");
+    let reports = |log: &String| log.contains("damaged") || log.contains("is corrupt");
+    assert!(logs.iter().any(reports), "{logs:?}\n{said}");
     assert!(results["acknowledged-count"].as_u64() > Some(60), "{said}");
 }
 

@@ -98,12 +98,12 @@ async fn a_sweep_deletes_what_has_long_expired_and_deleted_tables_and_nothing_el
         let keys = run(&cluster, &format!("list --bucket {bucket}"));
         ["old", "recent", "never"].map(|id| keys.contains(id))
     };
-    assert!(run(&cluster, "sweep").contains("2 expired items, 0 keys"));
+    assert!(run(&cluster, "sweep").contains("2 expired items and 0 keys"));
     assert_eq!([stored("default"), stored("carts")], [[false, true, true]; 2]);
     ask(node, "DeleteTable", &json!({ "TableName": "Lines" }));
     create_lines(node);
     ask(node, "PutItem", &json!({ "TableName": "Lines", "Item": key("old", 1) }));
-    assert!(run(&cluster, "sweep").contains("0 expired items, 2 keys"));
+    assert!(run(&cluster, "sweep").contains("0 expired items and 2 keys"));
     assert_eq!([stored("default"), stored("carts")], [[false, true, true], [true, false, false]]);
 }
 
