@@ -72,7 +72,7 @@ fn nemesis_names_are_unique_and_parse() {
         assert_eq!(nemesis.name.parse::<&Nemesis>(), Ok(*nemesis));
     }
     let unknown = "flood".parse::<&Nemesis>().expect_err("there is none");
-    assert!(unknown.contains("allowed are kill, pause, partition"), "{unknown}");
+    assert!(unknown.contains("expected one of kill, pause, partition"), "{unknown}");
 }
 
 /// Drawn, not listed: a new nemesis is in it by its row of the table.
