@@ -106,7 +106,7 @@ impl One {
         let defaults = NodeConfig::default();
         let mut config = NodeConfig { data, cluster, listen, engine, ..defaults };
         change(&mut config);
-        let text = toml::to_string(&config).expect("a configuration is TOML");
+        let text = config.to_table().expect("a configuration is TOML").to_string();
         std::fs::write(dir.path().join("node.toml"), text).expect("a file");
         Self { dir, listen, _reserved: reserved }
     }
