@@ -92,7 +92,8 @@ impl ShardStorage {
     /// Begins a step with this input.
     pub(crate) fn begin_step(&mut self, input: &Input) {
         if let Input::View(view) = input {
-            self.view = Some(view.id());
+            // The replica ignores a view that is older than its own.
+            self.view = self.view.max(Some(view.id()));
         }
         self.scanned_hints.set(0);
         self.key_trace.iter_mut().for_each(|key_trace| key_trace.begin(input));
