@@ -80,7 +80,7 @@ impl Table {
             (Verdict::Violated(_), Outcome::Holds) => "caught",
             (Verdict::Violated(_), _) => "VIOLATED",
             (Verdict::Incomplete(_), _) => "INCOMPLETE",
-            (Verdict::Complete, Outcome::Holds) => "to the end",
+            (Verdict::Complete, Outcome::Holds) => "holds",
             (Verdict::Complete, _) if scenario.mutant.is_some() => "NOT CAUGHT",
             (Verdict::Complete, _) => "VACUOUS",
         };

@@ -124,7 +124,7 @@ fn a_violation_is_explained_and_saved() {
 fn witnesses_are_counted_and_rules_where_there_are_mutants() {
     let (outcome, said) = run_model(&["check", "cart-bound", "foreign", "--verbose"]);
     assert_eq!(outcome, Outcome::Holds, "{said}");
-    assert_eq!(said.matches("| to the end |").count(), 2, "{said}");
+    assert_eq!(said.matches("| holds      |").count(), 2, "{said}");
     assert!(said.contains(" × a foreign context is refused"), "{said}");
     let count = |text: &str| said.matches(text).count();
     assert_eq!(count("only builds with mutants") + count("Only builds"), usize::from(!HAS_MUTANTS));

@@ -28,7 +28,7 @@ fn quick_presets_are_explored_to_the_end_and_show_their_witnesses() {
     assert!(words.len() > 30, "most presets are quick");
     let (outcome, said) = run_model(&words);
     assert_eq!(outcome, Outcome::Holds, "{said}");
-    assert_eq!(said.matches("| to the end |").count(), words.len() - 1, "{said}");
+    assert_eq!(said.matches("| holds      |").count(), words.len() - 1, "{said}");
 }
 
 /// Combinations that only presets show which are too large for every test run; `check` explores
@@ -72,7 +72,7 @@ fn no_combination_of_object_way_and_event_is_lost() {
 fn declared_state_counts_are_about_right() {
     for preset in Preset::all().iter().filter(|preset| preset.is_quick()) {
         let (_, said) = run_model(&["check", &preset.name]);
-        let row = said.lines().find(|line| line.ends_with("| to the end |")).expect("a row");
+        let row = said.lines().find(|line| line.ends_with("| holds      |")).expect("a row");
         let states = row.split('|').nth(2).and_then(|cell| cell.trim().parse::<u64>().ok());
         let states = states.expect("a count");
         let known = preset.states.expect("it is quick");
