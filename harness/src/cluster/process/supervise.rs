@@ -169,7 +169,7 @@ impl ProcessCluster {
         let due = self.changes().due(view, Instant::now(), runs);
         for change in due {
             let id = change.id;
-            let staged = self.stage(change, &running).await?;
+            let staged = self.stage(change, &running).await;
             self.changes().note_staged(id, staged);
         }
         self.end_drained(view).await
@@ -181,19 +181,19 @@ impl ProcessCluster {
         &self,
         change: NewChange,
         running: &[(NodeRun, String)],
-    ) -> anyhow::Result<Result<NodeRun, String>> {
-        let client = self.client.connect().await?;
+    ) -> Result<NodeRun, String> {
+        let client = self.client.connect().await.map_err(|error| error.to_string())?;
         let mut refused = "no node runs".to_owned();
         for (taker, address) in running {
             match client.stage_at(address, vec![change.clone()], false, STAGE_WITHIN).await {
-                Ok(Ok(_)) => return Ok(Ok(*taker)),
+                Ok(Ok(_)) => return Ok(*taker),
                 // The others would say the same.
-                Ok(Err(why)) if !why.may_retry_elsewhere() => return Ok(Err(why.to_string())),
+                Ok(Err(why)) if !why.may_retry_elsewhere() => return Err(why.to_string()),
                 Ok(Err(why)) => refused = why.to_string(),
                 Err(error) => refused = error.to_string(),
             }
         }
-        Ok(Err(refused))
+        Err(refused)
     }
 
     /// The runs of all nodes that can answer, with their addresses.
