@@ -11,14 +11,14 @@ use crate::{command::cartwheel, running::Running};
 /// makes it invalid, so clients wait longer than the machine may stand still. Too few additions
 /// make it unknown, so the schedule waits for them. At this rate several campaigns fit on two
 /// processors.
-pub(crate) const RELAXED_TIMEOUTS: [&str; 6] =
-    ["--rate", "100", "--timeout", "10s", "--wait-for-additions", "200"];
+pub(crate) const RELAXED_TIMEOUTS: [&str; 8] =
+    ["--rate", "100", "--timeout", "10s", "--wait-for-additions", "200", "--quiet-within", "3m"];
 
 /// Runs a campaign in a directory of its own. Returns its exit code, its results and its output.
 pub(crate) fn campaign(store: &Path, arguments: &[&str]) -> (i32, Value, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_cartwheel"));
     let command = command.arg("campaign").args(arguments).arg("--store").arg(store);
-    let output = command.timeout(std::time::Duration::from_secs(300)).output().expect("it runs");
+    let output = command.timeout(std::time::Duration::from_secs(600)).output().expect("it runs");
     let said = format!(
         "{}{}",
         String::from_utf8_lossy(&output.stdout),

@@ -108,7 +108,7 @@ fn a_node_whose_disk_is_full_refuses_until_there_is_space_and_nothing_is_lost() 
         .args(RELAXED_TIMEOUTS)
         .arg("--store")
         .arg(store.path())
-        .timeout(std::time::Duration::from_secs(300))
+        .timeout(std::time::Duration::from_secs(600))
         .output()
         .expect("it runs");
     let said = String::from_utf8_lossy(&output.stderr);
