@@ -77,7 +77,7 @@ async fn unknown(
         output::line("nothing is left to do");
         return Ok(Exit::Done);
     }
-    let why = "the change is neither staged nor part of the layout; the node that staged it may have \
-         stopped before gossiping it; see `cartwheel member list`";
+    let why = "the change is neither staged nor part of the layout; the node that staged it may \
+         have stopped before gossiping it; see `cartwheel member list`";
     Err(Failure::new(Exit::Unknown, why))
 }

@@ -201,7 +201,7 @@ async fn drive(
     run
 }
 
-/// Describes the progress: the acknowledged additions, and the faults that were active after `since`.
+/// Describes the progress: the acknowledged additions, and the faults active after `since`.
 fn progress_line(recorder: &Recorder, since: Duration) -> String {
     let faults = recorder.faults().into_iter();
     let recent = faults.filter(|interval| interval.to.is_none_or(|to| to > since));
