@@ -1,0 +1,42 @@
+//! Mutants: deliberate bugs in the gateway's rules, which its models must catch.
+//!
+//! They can be switched on only in this crate's unit tests. In any other build
+//! [`Mutant::is_on`] is the constant `false`.
+
+/// One way of breaking a rule.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Mutant {
+    // Items (rules G1 and G2).
+
+    // Tables and access keys (rule G4).
+
+    // Time (rule G5).
+}
+
+#[cfg(test)]
+thread_local! {
+    static ACTIVE: std::cell::Cell<Option<Mutant>> = const { std::cell::Cell::new(None) };
+}
+
+impl Mutant {
+    /// Returns whether this mutant is switched on.
+    #[cfg(not(test))]
+    pub(crate) fn is_on(self) -> bool {
+        false
+    }
+
+    /// Returns whether this mutant is switched on in the current thread.
+    #[cfg(test)]
+    pub(crate) fn is_on(self) -> bool {
+        ACTIVE.get() == Some(self)
+    }
+
+    /// Runs `check` with this mutant switched on in the current thread.
+    #[cfg(test)]
+    pub(crate) fn with<T>(self, check: impl FnOnce() -> T) -> T {
+        ACTIVE.set(Some(self));
+        let result = check();
+        ACTIVE.set(None);
+        result
+    }
+}
