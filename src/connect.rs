@@ -152,10 +152,12 @@ impl Target {
 pub(crate) fn failure(error: Error) -> Failure {
     let exit = match &error {
         Error::Unknown(_) => Exit::Unknown,
-        Error::DamagedContext | Error::BucketName(_) => Exit::BadArguments,
-        Error::Forbidden | Error::Refused(_) | Error::Unavailable { .. } | Error::BadValue(_) => {
-            Exit::Failed
-        }
+        Error::DamagedContext | Error::BucketName(_) | Error::Invalid(_) => Exit::BadArguments,
+        Error::Forbidden
+        | Error::Refused(_)
+        | Error::Unavailable { .. }
+        | Error::BadValue(_)
+        | Error::Contended => Exit::Failed,
         Error::Unreachable(_) | Error::Unexpected(_) => Exit::Crashed,
     };
     Failure::new(exit, error)

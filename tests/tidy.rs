@@ -21,16 +21,18 @@ type Complaint = String;
 /// Allowed dependencies between crates (ARCHITECTURE.md):
 /// `model, simulator → properties → protocol ← rpc ← client, node`, `gateway, backup → client`,
 /// `campaign → checker, simulator`, `harness → campaign, client` and those two, the command → all.
-/// The checker depends on none of ours, and whatever parses user input may use `args`.
+/// `client, model → atomic`, which like the checker depends on none of ours. Whatever parses user
+/// input may use `args`.
 const ARROWS: &[(&str, &[&str])] = &[
     ("args", &[]),
     ("protocol", &[]),
+    ("atomic", &[]),
     ("checker", &[]),
     ("properties", &["protocol"]),
-    ("model", &["args", "properties", "protocol"]),
+    ("model", &["args", "atomic", "properties", "protocol"]),
     ("simulator", &["properties", "protocol"]),
     ("rpc", &["protocol"]),
-    ("client", &["protocol", "rpc"]),
+    ("client", &["atomic", "protocol", "rpc"]),
     ("node", &["args", "protocol", "rpc"]),
     ("gateway", &["client"]),
     ("backup", &["client", "protocol"]),

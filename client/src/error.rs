@@ -48,6 +48,13 @@ pub enum Error {
     /// A [`Resolver`](crate::Resolver) failed to decode a stored value.
     #[error("cannot decode a value: {0}")]
     BadValue(String),
+    /// Concurrent operations on an [`Atomic`](crate::Atomic) register kept interrupting this one.
+    /// It occurs only as the cause of an [`AtomicError`](crate::AtomicError).
+    #[error("too many concurrent operations on the key")]
+    Contended,
+    /// The client rejected an invalid request, for this reason. Nothing has changed.
+    #[error("{0}")]
+    Invalid(String),
 }
 
 impl Error {
@@ -77,7 +84,9 @@ impl Error {
             | Self::Forbidden
             | Self::BucketName(_)
             | Self::Unexpected(_)
-            | Self::BadValue(_) => None,
+            | Self::BadValue(_)
+            | Self::Contended
+            | Self::Invalid(_) => None,
         }
     }
 
@@ -93,7 +102,9 @@ impl Error {
             | Self::Forbidden
             | Self::BucketName(_)
             | Self::Unexpected(_)
-            | Self::BadValue(_) => true,
+            | Self::BadValue(_)
+            | Self::Contended
+            | Self::Invalid(_) => true,
         }
     }
 }

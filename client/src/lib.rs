@@ -36,7 +36,8 @@
 //! Requests use a *sloppy quorum* by default: a *fallback* replica stands in for an unreachable
 //! owner. Writes then stay available during failures, and reads are eventually consistent. With
 //! [`Options::strict`] only owners count, and a strict read sees every strict write that was
-//! acknowledged before it began.
+//! acknowledged before it began. [`Client::atomic`] builds linearizable registers on that, with
+//! compare-and-swap.
 //!
 //! # Errors and retries
 //!
@@ -64,6 +65,7 @@
 //! [`TARPC_LOG_FILTER`] to the log filter to disable them.
 
 mod admin;
+mod atomic;
 mod attempts;
 mod bootstrap;
 mod cart;
@@ -78,8 +80,10 @@ mod values;
 pub mod verdict;
 
 pub use admin::NodeReport;
+pub use atomic::{Atomic, AtomicError};
 pub use bootstrap::bootstrap_cluster;
 pub use cart::{Added, Cart, Item, Removed, Shown};
+pub use cartwheel_atomic::{Update, Versioned};
 /// Protocol types that appear in this crate's API.
 pub use cartwheel_protocol::{
     id::{AddId, NodeId},

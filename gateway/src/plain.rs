@@ -182,11 +182,14 @@ fn bad_request(why: &str) -> Failure {
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         let status = match &error {
-            Error::Refused(_) | Error::DamagedContext | Error::BucketName(_) => {
-                StatusCode::BAD_REQUEST
-            }
+            Error::Refused(_)
+            | Error::DamagedContext
+            | Error::BucketName(_)
+            | Error::Invalid(_) => StatusCode::BAD_REQUEST,
             Error::Forbidden => StatusCode::FORBIDDEN,
-            Error::Unavailable { .. } | Error::Unreachable(_) => StatusCode::SERVICE_UNAVAILABLE,
+            Error::Unavailable { .. } | Error::Unreachable(_) | Error::Contended => {
+                StatusCode::SERVICE_UNAVAILABLE
+            }
             Error::Unknown(_) => StatusCode::GATEWAY_TIMEOUT,
             Error::Unexpected(_) | Error::BadValue(_) => StatusCode::INTERNAL_SERVER_ERROR,
         };

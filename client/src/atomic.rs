@@ -1,0 +1,319 @@
+//! Atomic registers: drives the proposer of `cartwheel-atomic` with strict gets and puts.
+
+use std::time::{Duration, Instant};
+
+use cartwheel_atomic::{
+    Config, MAX_OVERHEAD, Outcome, Proposer, ProposerId, Record, Step, Update, Versioned,
+};
+use cartwheel_protocol::{limits::MAX_VALUE, request::Refusal};
+use tokio::time::sleep;
+
+use crate::{
+    client::Client,
+    error::Error,
+    service::Directory,
+    values::{Context, Options},
+};
+
+/// The shortest timeout of a request, and the shortest backoff window.
+const MIN_WAIT: Duration = Duration::from_millis(1);
+
+/// How often the backoff window doubles.
+const MAX_DOUBLINGS: u32 = 4;
+
+/// Linearizable reads and updates of the keys in one bucket; see [`Client::atomic`].
+///
+/// An update is a round of CASPaxos: three strict gets and two strict puts. Concurrent updates of
+/// one key interrupt each other and retry with randomized backoff. Unlike the rest of the store, an
+/// atomic register is unavailable without a quorum of its owners.
+///
+/// Access such a key only through this type: a plain put or delete corrupts the register. A deleted
+/// key keeps a small record forever. Dropping the future of an update leaves its outcome unknown.
+///
+/// # Example
+///
+/// ```no_run
+/// use cartwheel_client::{AtomicError, Client, Options, Update};
+///
+/// # async fn example(client: Client) -> Result<(), AtomicError> {
+/// let atomic = client.atomic(Options::default());
+///
+/// // Take a lock, unless somebody holds it.
+/// match atomic.compare_and_swap(b"lock", None, Some(b"ann")).await {
+///     Ok(_) => println!("locked"),
+///     Err(AtomicError::ConditionFailed(holder)) => println!("held by {holder}"),
+///     Err(error) => return Err(error),
+/// }
+///
+/// // Draw a number that no other client gets.
+/// let increment = |old: Option<&[u8]>| match old.map_or(Ok([0; 8]), <[u8; 8]>::try_from) {
+///     Ok(bytes) => Update::Set((u64::from_be_bytes(bytes) + 1).to_be_bytes().to_vec()),
+///     Err(_) => Update::Abort,
+/// };
+/// let drawn = atomic.update(b"invoice-number", increment).await?;
+/// println!("{:?}", drawn.value);
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone)]
+pub struct Atomic {
+    client: Client,
+    options: Options,
+}
+
+/// The error of an operation on an atomic register.
+///
+/// The variant says whether the register may have changed. The [`Error`] inside only describes the
+/// last request or round that failed.
+#[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
+pub enum AtomicError {
+    /// The condition did not hold for this value, which was current. Nothing has changed.
+    #[error("condition failed at version {}", .0.version)]
+    ConditionFailed(Versioned),
+    /// No round finished in time, for lack of a strict quorum or because of contention. Nothing has
+    /// changed, and it is safe to retry.
+    #[error("the atomic register is unavailable and was not changed ({0})")]
+    Unavailable(Error),
+    /// The update may have taken effect, or may do so later. Repeating it may apply it twice.
+    #[error("the atomic register may or may not have changed ({0})")]
+    Unknown(Error),
+    /// The request is invalid or forbidden, so a retry cannot succeed. Nothing has changed.
+    #[error(transparent)]
+    Rejected(Error),
+}
+
+impl Client {
+    /// Returns a handle to the atomic registers in the bucket of `options`, which must be a
+    /// register bucket that keeps siblings.
+    ///
+    /// Requests always use strict quorums. The timeout covers a whole operation with its retries.
+    pub fn atomic(&self, options: Options) -> Atomic {
+        Atomic { client: self.clone(), options: options.strict() }
+    }
+}
+
+impl Atomic {
+    /// The longest value of an atomic register, in bytes: 1 MiB less 8 KiB for its metadata.
+    pub const MAX_VALUE: usize = MAX_VALUE - MAX_OVERHEAD;
+
+    /// Returns the register's current value.
+    ///
+    /// The first read after an update runs a round, to make sure that the value is decided. Later
+    /// reads take one strict get.
+    ///
+    /// # Errors
+    /// Returns [`AtomicError::Unavailable`] or [`AtomicError::Rejected`].
+    pub async fn get(&self, key: &[u8]) -> Result<Versioned, AtomicError> {
+        let proposer = Proposer::read(ProposerId(rand::random()), Config::default());
+        self.run(key, proposer, &mut |_| Update::Abort).await
+    }
+
+    /// Returns the value that the siblings from a strict read show, if it is known to be decided.
+    /// After `None`, call [`Atomic::get`], which decides the value or reports what is wrong.
+    pub fn decided(siblings: &[Vec<u8>]) -> Option<Versioned> {
+        Record::decode(siblings).ok()?.into_decided()
+    }
+
+    /// Replaces the value with `new` if it equals `expected`, and returns the new value and
+    /// version. `None` stands for a missing or deleted key.
+    ///
+    /// # Errors
+    /// Returns [`AtomicError::ConditionFailed`] with the current value if that is not `expected`.
+    /// Other errors are as for [`Atomic::update`].
+    pub async fn compare_and_swap(
+        &self,
+        key: &[u8],
+        expected: Option<&[u8]>,
+        new: Option<&[u8]>,
+    ) -> Result<Versioned, AtomicError> {
+        let swap = |old: Option<&[u8]>| match new {
+            _ if old != expected => Update::Abort,
+            Some(new) => Update::Set(new.to_vec()),
+            None => Update::Delete,
+        };
+        self.update(key, swap).await
+    }
+
+    /// Atomically applies `change` to the current value, and returns the new value and version.
+    ///
+    /// `change` may run several times, also on values that never take effect. At most one of its
+    /// results is applied, and not necessarily the last, so rely only on the returned value.
+    ///
+    /// # Errors
+    /// Returns [`AtomicError::ConditionFailed`] if `change` returns [`Update::Abort`], and
+    /// [`AtomicError::Rejected`] for a value longer than [`Atomic::MAX_VALUE`]. Only after
+    /// [`AtomicError::Unknown`] may the register have changed.
+    pub async fn update(
+        &self,
+        key: &[u8],
+        mut change: impl FnMut(Option<&[u8]>) -> Update + Send,
+    ) -> Result<Versioned, AtomicError> {
+        // An oversized value aborts the update. That finishes the round, which rules out the
+        // proposals of earlier rounds.
+        let mut oversized = None;
+        let mut limited = |old: Option<&[u8]>| {
+            let update = change(old);
+            oversized = match &update {
+                Update::Set(value) if value.len() > Self::MAX_VALUE => Some(value.len()),
+                Update::Set(_) | Update::Delete | Update::Abort => None,
+            };
+            if oversized.is_some() { Update::Abort } else { update }
+        };
+        let proposer = Proposer::update(ProposerId(rand::random()), Config::default());
+        let result = self.run(key, proposer, &mut limited).await;
+        if let (Err(AtomicError::ConditionFailed(_)), Some(length)) = (&result, oversized) {
+            return Err(AtomicError::Rejected(Error::Invalid(format!(
+                "the value has {length} bytes; an atomic register holds at most {}",
+                Self::MAX_VALUE
+            ))));
+        }
+        result
+    }
+
+    /// Executes the proposer's steps until it is done or the timeout expires.
+    async fn run(
+        &self,
+        key: &[u8],
+        mut proposer: Proposer,
+        change: &mut (dyn FnMut(Option<&[u8]>) -> Update + Send),
+    ) -> Result<Versioned, AtomicError> {
+        let deadline = Instant::now() + self.options.timeout;
+        let mut backoff = Backoff::new(self.options.timeout);
+        let mut context = None;
+        let mut failure = None;
+        let mut step = Step::Get;
+        loop {
+            let began = Instant::now();
+            let left = deadline.saturating_duration_since(began);
+            let result = match step {
+                Step::Get => self.get_record(key, left).await.map(|(record, read_context)| {
+                    context = Some(read_context);
+                    proposer.on_found(record, &mut *change)
+                }),
+                Step::Put(record) => {
+                    // A put does not fail over from a silent node, so leave time for a new round.
+                    let options = self.options_within(left / 2);
+                    let value = record.encode();
+                    let written = self.client.put(key, context.as_ref(), &value, &options).await;
+                    written.map(|_| proposer.on_acknowledged())
+                }
+                Step::Retry => {
+                    let cause = failure.take().unwrap_or(Error::Contended);
+                    let pause = backoff.next_pause();
+                    if pause >= left || !is_transient(&cause) {
+                        return Err(give_up(&proposer, cause));
+                    }
+                    sleep(pause).await;
+                    step = Step::Get;
+                    continue;
+                }
+                Step::Done(Outcome::Ok(current)) => return Ok(current),
+                Step::Done(Outcome::Aborted(current)) => {
+                    return Err(AtomicError::ConditionFailed(current));
+                }
+                Step::Done(Outcome::Unknown) => return Err(AtomicError::Unknown(Error::Contended)),
+            };
+            step = match result {
+                Ok(step) => {
+                    backoff.observe(began.elapsed());
+                    step
+                }
+                Err(error) => {
+                    failure = Some(error);
+                    proposer.on_failed()
+                }
+            };
+        }
+    }
+
+    /// Reads the key and merges its siblings.
+    async fn get_record(&self, key: &[u8], left: Duration) -> Result<(Record, Context), Error> {
+        let found = self.client.get(key, &self.options_within(left)).await?;
+        self.check_bucket().await?;
+        let record =
+            Record::decode(&found.values).map_err(|why| Error::BadValue(why.to_string()))?;
+        Ok((record, found.context))
+    }
+
+    /// Refuses a last-write-wins bucket, in which a put could erase a promise that it has not seen.
+    async fn check_bucket(&self) -> Result<(), Error> {
+        let name = &self.options.bucket;
+        let keeps_siblings = |directory: &Directory| {
+            let bucket = directory.buckets.iter().find(|bucket| bucket.name == *name);
+            bucket.map(|bucket| !bucket.is_last_write_wins)
+        };
+        let known = match self.client.directory().as_deref().and_then(keeps_siblings) {
+            Some(known) => Some(known),
+            None => keeps_siblings(&*self.client.refresh().await?),
+        };
+        match known {
+            Some(true) => Ok(()),
+            Some(false) => Err(Error::Invalid(format!(
+                "the bucket {name} is last-write-wins; atomic registers need a bucket that keeps \
+                 siblings"
+            ))),
+            // A node has just served the bucket, so the layout came from one that lags behind.
+            None => Err(Error::Refused(Refusal::NotReady)),
+        }
+    }
+
+    fn options_within(&self, timeout: Duration) -> Options {
+        self.options.clone().within(timeout.max(MIN_WAIT))
+    }
+}
+
+/// Exponential backoff with full jitter. It scales with the latency of requests, because a rival
+/// needs a whole round without interruption, whether that takes a millisecond or a second.
+struct Backoff {
+    /// The latency of the slowest successful request since the last pause.
+    slowest: Duration,
+    doublings: u32,
+    max_window: Duration,
+}
+
+impl Backoff {
+    fn new(timeout: Duration) -> Self {
+        Self { slowest: MIN_WAIT, doublings: 0, max_window: timeout / 4 }
+    }
+
+    fn observe(&mut self, latency: Duration) {
+        self.slowest = self.slowest.max(latency);
+    }
+
+    fn next_pause(&mut self) -> Duration {
+        const REQUESTS_PER_ROUND: u32 = 5;
+        let window = self.slowest * (REQUESTS_PER_ROUND << self.doublings);
+        self.slowest = MIN_WAIT;
+        self.doublings = (self.doublings + 1).min(MAX_DOUBLINGS);
+        window.min(self.max_window).mul_f64(rand::random())
+    }
+}
+
+fn give_up(proposer: &Proposer, cause: Error) -> AtomicError {
+    if proposer.may_have_written() {
+        AtomicError::Unknown(cause)
+    } else if is_transient(&cause) {
+        AtomicError::Unavailable(cause)
+    } else {
+        AtomicError::Rejected(cause)
+    }
+}
+
+/// Returns whether another round may succeed after a request has failed with `error`.
+fn is_transient(error: &Error) -> bool {
+    match error {
+        // Rival promises have filled the key. The next round reads them, and so replaces them.
+        Error::Refused(Refusal::TooManySiblings(_)) => true,
+        Error::Refused(refusal) => refusal.is_node_specific(),
+        Error::Unavailable { .. }
+        | Error::Unknown(_)
+        | Error::Unreachable(_)
+        | Error::Contended => true,
+        Error::DamagedContext
+        | Error::Forbidden
+        | Error::BucketName(_)
+        | Error::Unexpected(_)
+        | Error::BadValue(_)
+        | Error::Invalid(_) => false,
+    }
+}
