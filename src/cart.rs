@@ -166,7 +166,7 @@ fn print_json(result: &serde_json::Value, written_to: &Written) -> Result<Exit, 
 async fn change(at: &CartFlags, cancel: &[String], add: Option<Addition>) -> Result<Exit, Failure> {
     let cancel: Vec<AddId> = cancel.iter().map(|id| parsed(id)).collect::<Result<_, _>>()?;
     let id = add.as_ref().map(|add| add_id_text(add.add_id));
-    let changed = at.apply(async |cart| cart.change(&cancel, add).await).await;
+    let changed = at.apply(async |cart| cart.change(&cancel, add.as_slice()).await).await;
     let written_to = changed.map_err(|Failure { exit, message }| match &id {
         Some(id) if exit == Exit::Unknown => {
             let how = format!("{message}; to retry safely, add --again {id}");

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use cartwheel_protocol::{
-    bucket::Kind,
+    bucket::{Bucket, Kind},
     id::AddId,
     object::{Addition, Object},
     request::{Operation, Refusal},
@@ -87,6 +87,9 @@ impl Client {
 }
 
 impl Cart {
+    /// The most add_ids that one change may cancel in a bucket with the default settings.
+    pub const MAX_CANCELS: usize = Bucket::CANCELLED_BOUND as usize;
+
     /// Reads the cart from R replicas and returns the merged contents.
     ///
     /// # Errors
@@ -124,7 +127,7 @@ impl Cart {
         let mut add_id = new_add_id();
         loop {
             let added = Addition { add_id, sku: Arc::from(sku), quantity };
-            match self.change(&[], Some(added)).await {
+            match self.change(&[], &[added]).await {
                 Ok(written) => return Ok(Added { add_id, written }),
                 Err(error) => match error.floor().filter(|floor| add_id <= *floor) {
                     Some(floor) => add_id = new_add_id_above(floor),
@@ -141,16 +144,19 @@ impl Cart {
     /// Returns [`Error::Unknown`] if the cancellation was sent but not acknowledged in time. It is
     /// idempotent, so it is safe to retry.
     pub async fn cancel(&self, add_ids: &[AddId]) -> Result<Written, Error> {
-        self.change(add_ids, None).await
+        self.change(add_ids, &[]).await
     }
 
-    /// Atomically cancels the additions `cancel` and makes the addition `add`.
+    /// Atomically cancels the additions `cancel` and makes the additions `add` (at most 1,000).
+    ///
+    /// A full cart accepts the change if it cancels at least as many live additions as it makes.
     ///
     /// # Errors
     /// Returns [`Error::Unknown`] if the change was sent but not acknowledged in time. It is
-    /// idempotent, so it is safe to retry with the same ids.
-    pub async fn change(&self, cancel: &[AddId], add: Option<Addition>) -> Result<Written, Error> {
-        let operation = Operation::Change { cancel: Arc::from(cancel), add, context: None };
+    /// idempotent, so it is safe to retry with the same ids. Returns [`Error::Refused`], and
+    /// changes nothing, if any addition is out of range or too old, or the cart would be too full.
+    pub async fn change(&self, cancel: &[AddId], add: &[Addition]) -> Result<Written, Error> {
+        let operation = Operation::Change { cancel: cancel.into(), add: add.into(), context: None };
         self.client.write(&self.name, operation, &self.options).await
     }
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use cartwheel_protocol::{
     format::{self, Formats},
     id::{AddId, ClusterId, NodeId},
-    limits::{MAX_KEY, MAX_SKU},
+    limits::{MAX_ADDITIONS, MAX_KEY, MAX_SKU},
     request::{Operation, Refusal, Request, Response},
 };
 pub use cartwheel_rpc::connect::Closed;
@@ -282,13 +282,18 @@ fn too_long(request: &Request) -> Refusal {
     match &request.operation {
         _ if request.key.name.len() > MAX_KEY => Refusal::KeyTooLong(request.key.name.len()),
         Operation::Put { value, .. } => Refusal::ValueTooLong(value.len()),
-        Operation::Change { add: Some(add), .. } if add.sku.len() > MAX_SKU => {
-            Refusal::SkuLength(add.sku.len())
+        Operation::Change { add, .. } if add.len() > MAX_ADDITIONS => {
+            Refusal::TooManyAdditions(add.len())
         }
-        Operation::Change { cancel, .. } => Refusal::TooManyCancels {
-            named: cancel.len(),
-            bound: cartwheel_protocol::bucket::Bucket::CANCELLED_BOUND as usize,
-        },
+        Operation::Change { cancel, add, .. } => {
+            match add.iter().find(|added| added.sku.len() > MAX_SKU) {
+                Some(added) => Refusal::SkuLength(added.sku.len()),
+                None => Refusal::TooManyCancels {
+                    named: cancel.len(),
+                    bound: cartwheel_protocol::bucket::Bucket::CANCELLED_BOUND as usize,
+                },
+            }
+        }
         // Only a context can be that long: it names more writes than any key has seen.
         Operation::Restore { .. } => Refusal::ValueTooLong(format::request_size_hint(request)),
         Operation::Get | Operation::GetLocal | Operation::AcceptLoss | Operation::Delete { .. } => {

@@ -87,7 +87,7 @@ pub use cartwheel_atomic::{Update, Versioned};
 /// Protocol types that appear in this crate's API.
 pub use cartwheel_protocol::{
     id::{AddId, NodeId},
-    limits::MAX_SKU,
+    limits::{MAX_ADDITIONS, MAX_SKU},
     object::Addition,
     request::Refusal,
     requests::retry::Ambiguity,

@@ -102,7 +102,7 @@ pub(crate) async fn add_item(
     let why = || bad_request(&format!("add_id: {text:?} is no UUID such as {example}"));
     let add_id = parse_add_id(&text).ok_or_else(why)?;
     let addition = Addition { add_id, sku: sku.into(), quantity };
-    let held = cart.change(&[], Some(addition)).await?;
+    let held = cart.change(&[], &[addition]).await?;
     Ok(Answer(json!({ "add_id": add_id_text(add_id), "written": written(held) })))
 }
 

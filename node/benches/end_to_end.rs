@@ -161,7 +161,7 @@ impl Shopper {
         let shopper = Self { cart, items: (0..items).map(|_| new_add_id()).collect() };
         let cart = fixture.cart(&shopper, ALL);
         for add_id in &shopper.items {
-            cart.change(&[], Some(addition(*add_id))).await.expect("the addition succeeds");
+            cart.change(&[], &[addition(*add_id)]).await.expect("the addition succeeds");
         }
         cart.cancel(&removed).await.expect("the removal succeeds");
         shopper
@@ -172,7 +172,7 @@ impl Shopper {
         let add_id = new_add_id();
         self.items.push_back(add_id);
         let cart = fixture.cart(self, quorum);
-        cart.change(&[oldest], Some(addition(add_id))).await.expect("the addition succeeds");
+        cart.change(&[oldest], &[addition(add_id)]).await.expect("the addition succeeds");
     }
 
     async fn assert_constant_size(&self, fixture: &Fixture) {

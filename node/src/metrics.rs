@@ -220,6 +220,7 @@ impl Outcome {
                 | Refusal::Quantity(_)
                 | Refusal::CartFull(_)
                 | Refusal::TooManyCancels { .. }
+                | Refusal::TooManyAdditions(_)
                 | Refusal::TooManySiblings(_)
                 | Refusal::ForeignContext
                 | Refusal::TooOld(_)

@@ -40,6 +40,8 @@ mutants! {
     ExtendAfterRestart = "extend-after-restart" of "V1",
     /// A merge brings `own` along with the object.
     ExtendOwnFromMerge = "extend-own-from-merge" of "V1",
+    /// The additions of one change share a dot.
+    AdditionsShareDot = "additions-share-dot" of "V1",
     /// One counter for all keys of a node: version vectors get gaps.
     NodeWideCounter = "node-wide-counter" of "V2",
     /// Owners are sent the new entry alone.
@@ -78,6 +80,8 @@ mutants! {
     MergeKeepsOneEntry = "merge-keeps-one-entry" of "C1",
     /// The bound of `cancelled` is applied before the entries that it names are dropped.
     CutBeforeDrop = "cut-before-drop" of "C1",
+    /// A change with one known add_id is taken for a retry, and its other additions are skipped.
+    KnownIdSkipsOthers = "known-id-skips-others" of "C1",
     /// Acknowledgements leave before the barrier.
     AckBeforeSync = "ack-before-sync" of "D1",
     /// What changes nothing is acknowledged at once.

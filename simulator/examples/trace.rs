@@ -65,7 +65,7 @@ fn is_written(answer: &Answer) -> bool {
 
 fn add(cart: &str, id: u128) -> Request {
     let bucket = BucketName::new("carts").expect("a valid name");
-    let add = Some(Addition { add_id: AddId(id), sku: "milk".into(), quantity: 1 });
+    let add = [Addition { add_id: AddId(id), sku: "milk".into(), quantity: 1 }].into();
     let operation = Operation::Change { cancel: [].into(), add, context: None };
     let key = Key::new(bucket, cart.as_bytes());
     Request { key, operation, quorum: None, strict: false, timeout_ms: 1_000 }

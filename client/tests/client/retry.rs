@@ -75,8 +75,8 @@ async fn a_cart_operation_is_repeated_with_the_same_ids_at_the_next_owner() {
     cluster.nodes[2].will([Act::Answer(WRITTEN)]);
     let added = milk();
     let cart = client.cart_with("alice", carts(5_000));
-    assert_eq!(cart.change(&[], Some(added.clone())).await, Ok(ACKNOWLEDGED));
-    let sent = Operation::Change { cancel: Arc::from([]), add: Some(added), context: None };
+    assert_eq!(cart.change(&[], std::slice::from_ref(&added)).await, Ok(ACKNOWLEDGED));
+    let sent = Operation::Change { cancel: Arc::from([]), add: [added].into(), context: None };
     for node in &cluster.nodes {
         assert_eq!(operations(node.requests()), std::slice::from_ref(&sent));
     }
@@ -263,8 +263,8 @@ async fn target_only_makes_a_single_attempt() {
     let only = carts(5_000).at(Target::Only(node_id(2)));
     let cart = client.cart_with("alice", only);
     let ambiguity = Ambiguity::Unavailable { have: 1, need: 2 };
-    assert_eq!(cart.change(&[], Some(milk())).await, Err(Error::Unknown(ambiguity)));
-    assert_eq!(cart.change(&[], Some(milk())).await, Ok(ACKNOWLEDGED));
+    assert_eq!(cart.change(&[], &[milk()]).await, Err(Error::Unknown(ambiguity)));
+    assert_eq!(cart.change(&[], &[milk()]).await, Ok(ACKNOWLEDGED));
     let sent: Vec<usize> = cluster.nodes.iter().map(|node| node.requests().len()).collect();
     assert_eq!(sent, [0, 0, 2]);
 }
@@ -291,7 +291,7 @@ async fn an_addition_that_is_too_old_is_made_again_under_an_id_above_the_floor()
     assert!(added.add_id > floor);
     let ids = cluster.nodes[0].requests().into_iter().filter_map(|request| {
         let Operation::Change { add, .. } = request.operation else { return None };
-        add.map(|add| add.add_id)
+        add.first().map(|add| add.add_id)
     });
     assert_eq!(ids.skip(1).collect::<Vec<_>>(), [added.add_id]);
 }

@@ -119,7 +119,9 @@ impl Storage<'_> {
         let collection = Collection::of(self.table, cart.show().await?)?;
         let mut change = collection.change(sort, &place.key, write, id)?;
         while change.add.is_some() || !change.cancel.is_empty() {
-            let Err(error) = cart.change(&change.cancel, change.add.clone()).await else { break };
+            let Err(error) = cart.change(&change.cancel, change.add.as_slice()).await else {
+                break;
+            };
             if !error.floor().is_some_and(|floor| change.maybe_move_above(floor)) {
                 return Err(error.into());
             }

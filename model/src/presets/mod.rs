@@ -118,6 +118,7 @@ const FILES: &[(&str, &str)] = files!["presets":
     "cart-hint"
     "cart-trees"
     "cart-change"
+    "cart-batch"
     "mend"
     "anti-entropy"
     "other-keys"

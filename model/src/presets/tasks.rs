@@ -85,8 +85,9 @@ pub(super) fn task(text: &str) -> Result<Task, ErrorMessage> {
     let kind = match KINDS.iter().find(|(name, _)| *name == kind) {
         Some((_, kind)) => *kind,
         None if kind == "cancel" => TaskKind::Cancel(words.op()?),
+        None if kind == "add-with" => TaskKind::AddWith(words.op()?),
         None => {
-            let names = [&KINDS.map(|(name, _)| name)[..], &["cancel"]].concat();
+            let names = [&KINDS.map(|(name, _)| name)[..], &["cancel", "add-with"]].concat();
             return Err(format!("unknown task `{kind}`; {}", suggest_or_list(kind, &names)));
         }
     };
@@ -176,6 +177,9 @@ impl fmt::Display for TaskKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Self::Cancel(op) = self {
             return write!(f, "cancel {op}");
+        }
+        if let Self::AddWith(op) = self {
+            return write!(f, "add-with {op}");
         }
         f.write_str(KINDS.iter().find(|(_, kind)| kind == self).map_or("", |(name, _)| name))
     }

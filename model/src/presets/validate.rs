@@ -185,6 +185,11 @@ fn check_task(plan: &WorldPlan, task: &Task, last_read: Option<u8>) -> Result<()
         (Some(Kind::Register), Kind::Cart) => return Err("this needs `kind: register`".into()),
         _ => {}
     }
+    if let TaskKind::AddWith(op) = task.kind
+        && !task_of(&plan.clients, op).is_some_and(|of| of.kind.is_entry() && of.key == task.key)
+    {
+        return Err(format!("{op} is not a task that adds to the same key"));
+    }
     let source = if let TaskKind::Cancel(op) = task.kind {
         task_of(&plan.clients, op).map(|added| added.key)
     } else {

@@ -46,6 +46,8 @@ pub enum TaskKind {
     Delete,
     /// Adds to a cart, with the context of the client's last read if there was one.
     Add,
+    /// Adds to a cart and repeats the addition of another task, in one request.
+    AddWith(Op),
     /// Adds to a cart with a forged context.
     AddForeign,
     /// Cancels the additions that the client's last read returned.
@@ -150,9 +152,12 @@ impl TaskKind {
         match self {
             Self::Get | Self::AcceptLoss => None,
             Self::Put | Self::PutForeign | Self::Delete => Some(Kind::Register),
-            Self::Add | Self::AddForeign | Self::CancelShown | Self::Cancel(_) | Self::Change => {
-                Some(Kind::Cart)
-            }
+            Self::Add
+            | Self::AddWith(_)
+            | Self::AddForeign
+            | Self::CancelShown
+            | Self::Cancel(_)
+            | Self::Change => Some(Kind::Cart),
         }
     }
 
@@ -164,6 +169,7 @@ impl TaskKind {
             | Self::Put
             | Self::Delete
             | Self::Add
+            | Self::AddWith(_)
             | Self::CancelShown
             | Self::Cancel(_)
             | Self::Change
@@ -174,7 +180,12 @@ impl TaskKind {
     /// Whether it writes an entry: a value or an addition.
     pub(crate) fn is_entry(self) -> bool {
         match self {
-            Self::Put | Self::PutForeign | Self::Add | Self::AddForeign | Self::Change => true,
+            Self::Put
+            | Self::PutForeign
+            | Self::Add
+            | Self::AddWith(_)
+            | Self::AddForeign
+            | Self::Change => true,
             Self::Get | Self::Delete | Self::CancelShown | Self::Cancel(_) | Self::AcceptLoss => {
                 false
             }
@@ -187,6 +198,7 @@ impl TaskKind {
             Self::Put | Self::Delete | Self::Add | Self::CancelShown | Self::Change => true,
             Self::Get
             | Self::PutForeign
+            | Self::AddWith(_)
             | Self::AddForeign
             | Self::Cancel(_)
             | Self::AcceptLoss => false,

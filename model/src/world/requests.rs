@@ -85,11 +85,13 @@ impl World {
             TaskKind::Put | TaskKind::Delete | TaskKind::Add | TaskKind::Change => {
                 client.context.clone()
             }
-            TaskKind::Get | TaskKind::CancelShown | TaskKind::Cancel(_) | TaskKind::AcceptLoss => {
-                None
-            }
+            TaskKind::Get
+            | TaskKind::AddWith(_)
+            | TaskKind::CancelShown
+            | TaskKind::Cancel(_)
+            | TaskKind::AcceptLoss => None,
         };
-        let added = || Addition { add_id: op.add_id(), sku: Arc::from("milk"), quantity: 1 };
+        let added = |op: Op| Addition { add_id: op.add_id(), sku: Arc::from("milk"), quantity: 1 };
         let operation = match task.kind {
             TaskKind::Get => Operation::Get,
             TaskKind::AcceptLoss => Operation::AcceptLoss,
@@ -99,16 +101,20 @@ impl World {
             }
             TaskKind::Delete => Operation::Delete { context },
             TaskKind::Add | TaskKind::AddForeign => {
-                Operation::Change { cancel: Arc::from([]), add: Some(added()), context }
+                Operation::Change { cancel: Arc::from([]), add: [added(op)].into(), context }
+            }
+            TaskKind::AddWith(other) => {
+                let add = [added(other), added(op)].into();
+                Operation::Change { cancel: Arc::from([]), add, context }
             }
             TaskKind::Change => {
-                Operation::Change { cancel: client.shown.clone(), add: Some(added()), context }
+                Operation::Change { cancel: client.shown.clone(), add: [added(op)].into(), context }
             }
             TaskKind::CancelShown => {
-                Operation::Change { cancel: client.shown.clone(), add: None, context }
+                Operation::Change { cancel: client.shown.clone(), add: [].into(), context }
             }
             TaskKind::Cancel(other) => {
-                Operation::Change { cancel: Arc::from([other.add_id()]), add: None, context }
+                Operation::Change { cancel: Arc::from([other.add_id()]), add: [].into(), context }
             }
         };
         Request { key, operation, quorum: task.quorum, strict: task.strict, timeout_ms: 1_000 }
@@ -388,7 +394,13 @@ impl World {
             let absent = Record::default();
             let cell = self.hosts[*at].disk.durable_cell(key);
             let record = cell.map_or(Some(&absent), |cell| cell.record());
-            record.is_some_and(|r| self.ghost.holds(r, op, task.kind.is_entry(), bound))
+            let Some(record) = record else { return false };
+            if let TaskKind::AddWith(other) = task.kind
+                && !self.ghost.accounts_for(&record.object, other.id())
+            {
+                return false;
+            }
+            self.ghost.holds(record, op, task.kind.is_entry(), bound)
         };
         let holders = (0..self.hosts.len()).filter(|at| among(*at)).filter(holds);
         match self.setup.bucket.spread {
@@ -426,6 +438,7 @@ fn note_refusal(refusal: &Refusal, observer: &mut dyn Observer) {
         | Refusal::WrongKind(_)
         | Refusal::Quantity(_)
         | Refusal::TooManyCancels { .. }
+        | Refusal::TooManyAdditions(_)
         | Refusal::Quorum { .. }
         | Refusal::StrictQuorum { .. }
         | Refusal::TooFewZones { .. }

@@ -186,7 +186,7 @@ fn a_timer_that_another_of_the_same_turn_set_again_does_not_fire() {
     };
     let name = (0..).map(|number| format!("k{number}")).find(is_foreign).expect("a foreign key");
     let mut node = One::new(1, &view);
-    let add = Some(Addition { add_id: AddId(1), sku: "milk".into(), quantity: 1 });
+    let add = [Addition { add_id: AddId(1), sku: "milk".into(), quantity: 1 }].into();
     let operation = Operation::Change { cancel: [].into(), add, context: None };
     let mut hears = node.request(request("carts", &name, operation));
     assert_eq!(node.sent().len(), 1, "it is forwarded");

@@ -363,11 +363,11 @@ pub(crate) fn accept_loss(name: &str) -> Request {
 }
 
 pub(crate) fn add(name: &str, add_id: u128, sku: &str, quantity: u32) -> Request {
-    let add = Some(Addition { add_id: AddId(add_id), sku: sku.into(), quantity });
+    let add = [Addition { add_id: AddId(add_id), sku: sku.into(), quantity }].into();
     request("carts", name, Operation::Change { cancel: [].into(), add, context: None })
 }
 
 pub(crate) fn cancel(name: &str, add_id: u128) -> Request {
     let cancel = [AddId(add_id)].into();
-    request("carts", name, Operation::Change { cancel, add: None, context: None })
+    request("carts", name, Operation::Change { cancel, add: [].into(), context: None })
 }

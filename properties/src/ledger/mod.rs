@@ -77,8 +77,8 @@ struct Promise {
 #[derive(Clone, Debug)]
 struct Invoked {
     key: RecordKey,
-    /// The entry that it makes.
-    entry: Option<u128>,
+    /// The entries that it makes.
+    makes: Vec<u128>,
     /// The entries that it removes.
     removes: Vec<u128>,
     promise: Promise,
@@ -121,14 +121,14 @@ impl Ledger {
             self.foreign.insert(number);
             return;
         }
-        let (entry, removes) = match &request.operation {
+        let (makes, removes) = match &request.operation {
             Operation::Put { put_id, context, .. } => {
-                (Some(put_id.0), self.covered(key, context.as_ref()))
+                (vec![put_id.0], self.covered(key, context.as_ref()))
             }
-            Operation::Delete { context } => (None, self.covered(key, context.as_ref())),
+            Operation::Delete { context } => (Vec::new(), self.covered(key, context.as_ref())),
             Operation::Change { cancel, add, .. } => {
                 let cancelled = cancel.iter().map(|add_id| add_id.0).collect();
-                (add.as_ref().map(|add| add.add_id.0), cancelled)
+                (add.iter().map(|add| add.add_id.0).collect(), cancelled)
             }
             Operation::Get
             | Operation::GetLocal
@@ -145,7 +145,7 @@ impl Ledger {
         let lost_before = self.lost.len();
         let is_strict = request.strict && copies >= usize::from(bucket.strict_w);
         let promise = Promise { copies, spread, lost_before, is_strict };
-        self.invoked.insert(number, Invoked { key: key.clone(), entry, removes, promise });
+        self.invoked.insert(number, Invoked { key: key.clone(), makes, removes, promise });
     }
 
     /// The entries that a context covers.
@@ -185,7 +185,7 @@ impl Ledger {
                 why: format!("r{number} had another key's context and was not refused"),
             });
         }
-        let Some(Invoked { key, entry, removes, promise }) = self.invoked.remove(&number) else {
+        let Some(Invoked { key, makes, removes, promise }) = self.invoked.remove(&number) else {
             return Ok(());
         };
         if !matches!(response, Response::Written { .. }) {
@@ -193,16 +193,27 @@ impl Ledger {
         }
         if let Some(view) = self.newest.filter(|_| promise.is_strict) {
             let at = Acknowledged { view, lost_before: promise.lost_before };
-            let effects =
-                removes.iter().copied().map(Effect::Removed).chain(entry.map(Effect::Made));
+            let made = makes.iter().copied().map(Effect::Made);
+            let effects = removes.iter().copied().map(Effect::Removed).chain(made);
             self.strict.entry(key.clone()).or_default().extend(effects.map(|effect| (effect, at)));
         }
         if !removes.is_empty() {
             self.removed.entry(key.clone()).or_default().extend(removes);
         }
-        let is_released =
-            |entry: &u128| self.released.get(&key).is_some_and(|gone| gone.contains(entry));
-        let Some(entry) = entry.filter(|entry| !is_released(entry)) else { return Ok(()) };
+        makes.into_iter().try_for_each(|entry| self.promise(&key, entry, promise, copies))
+    }
+
+    /// Promises an acknowledged entry, unless a client has asked for its removal, and checks it.
+    fn promise(
+        &mut self,
+        key: &RecordKey,
+        entry: u128,
+        promise: Promise,
+        copies: &impl Copies,
+    ) -> Result<(), Violation> {
+        if self.released.get(key).is_some_and(|gone| gone.contains(&entry)) {
+            return Ok(());
+        }
         let promised =
             self.promises.entry(key.clone()).or_default().entry(entry).or_insert(promise);
         let is_strict = promised.is_strict || promise.is_strict;
@@ -210,7 +221,7 @@ impl Ledger {
             *promised = promise;
         }
         promised.is_strict = is_strict;
-        self.check(&key, entry, copies)
+        self.check(key, entry, copies)
     }
 
     /// Checks what a step has made of a record.

@@ -35,7 +35,7 @@ fn cart() -> (Bucket, RecordKey) {
 fn change(key: &RecordKey, cancel: &[u128], add: Option<u128>) -> Request {
     let add = add.map(|id| Addition { add_id: AddId(id), sku: "milk".into(), quantity: 1 });
     let cancel = cancel.iter().map(|id| AddId(*id)).collect();
-    let operation = Operation::Change { cancel, add, context: None };
+    let operation = Operation::Change { cancel, add: add.as_slice().into(), context: None };
     Request { key: key.key.clone(), operation, quorum: None, strict: false, timeout_ms: 0 }
 }
 

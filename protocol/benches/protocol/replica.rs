@@ -75,7 +75,7 @@ fn request(number: u64, key: Key, operation: Operation) -> Input {
 }
 
 fn add(number: u64) -> Input {
-    let add = Some(Seeded::new(number).addition());
+    let add = [Seeded::new(number).addition()].into();
     let operation = Operation::Change { cancel: [].into(), add, context: None };
     request(number, key("carts"), operation)
 }

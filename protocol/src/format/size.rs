@@ -59,7 +59,7 @@ pub fn request_size_hint(request: &Request) -> usize {
         Operation::Restore { object, .. } => object.size_hint(),
         Operation::Put { value, .. } => 40 + value.len(),
         Operation::Change { cancel, add, .. } => {
-            16 * cancel.len() + add.as_ref().map_or(0, |add| 32 + add.sku.len())
+            16 * cancel.len() + add.iter().map(|add| 32 + add.sku.len()).sum::<usize>()
         }
     };
     96 + request.key.name.len() + context + content

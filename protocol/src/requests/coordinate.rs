@@ -18,7 +18,7 @@ use crate::{
     },
     rules::Mutant,
     versions::{
-        object::{Object, Value},
+        object::{Addition, Object, Value},
         version::{Actor, Dot, VersionVector},
     },
 };
@@ -41,7 +41,7 @@ pub(crate) struct Coordinated {
     pub(crate) changed: bool,
 }
 
-/// An object after an operation, and the dot of the entry that was added to it.
+/// An object after an operation, and the dot of the last entry that was added to it.
 struct Applied {
     object: Object,
     dot: Option<Dot>,
@@ -128,13 +128,23 @@ impl Actors {
                 // The cancellations of the same change come first: what it cancels, it does not
                 // add.
                 let object = object.change(merging, cancel, None);
-                let Some(add) = add.as_ref().filter(|add| !object.knows(add.add_id)) else {
+                let count = new_additions(&object, add).count();
+                if count == 0 || (count < add.len() && env.mutant(Mutant::KnownIdSkipsOthers)) {
                     return Ok(Applied { object, dot: None });
-                };
-                validate::check_cart(&object, env.config.max_cart_entries)?;
-                let dot = self.next_dot(env, before.own);
-                let object = object.change(merging, &[], Some((dot, add.clone())));
-                Ok(Applied { object, dot: Some(dot) })
+                }
+                validate::check_cart(&before.object, &object, count, env.config.max_cart_entries)?;
+                // Each addition extends the dot of the one before, so the actor has no gaps (V2).
+                let mut last = None;
+                let entries = new_additions(&object, add).map(|added| {
+                    let dot = match last {
+                        Some(dot) if env.mutant(Mutant::AdditionsShareDot) => dot,
+                        Some(_) | None => self.next_dot(env, last.or(before.own)),
+                    };
+                    last = Some(dot);
+                    (dot, added.clone())
+                });
+                let object = object.change(merging, &[], entries);
+                Ok(Applied { object, dot: last })
             }
             Operation::Restore { object: restored, .. } => {
                 Ok(Applied { object: object.merge(restored, merging), dot: None })
@@ -144,6 +154,15 @@ impl Actors {
             }
         }
     }
+}
+
+/// Returns the additions that need a dot: those whose add_id is neither known to the cart nor
+/// repeated from earlier in the list (C1).
+fn new_additions<'a>(cart: &'a Object, add: &'a [Addition]) -> impl Iterator<Item = &'a Addition> {
+    add.iter().enumerate().filter_map(move |(at, added)| {
+        let is_repeated = add[..at].iter().any(|earlier| earlier.add_id == added.add_id);
+        (!is_repeated && !cart.knows(added.add_id)).then_some(added)
+    })
 }
 
 /// The number of clock entries that a coordinator leaves; all by default (V6).

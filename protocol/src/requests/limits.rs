@@ -7,6 +7,8 @@ pub const MAX_KEY: usize = 1_024;
 pub const MAX_VALUE: usize = 1 << 20;
 /// The longest text of an addition, in bytes: the article's name, and what travels with it.
 pub const MAX_SKU: usize = 8_192;
+/// The most additions in one change of a cart. With the longest texts they fill half a frame.
+pub const MAX_ADDITIONS: usize = 1_000;
 /// The largest quantity of one addition.
 pub const MAX_QUANTITY: u32 = 1_000_000;
 /// Siblings that a register may have and still take a put that resolves none of them.

@@ -57,12 +57,12 @@ pub enum Operation {
         /// What the client has seen.
         context: Option<Context>,
     },
-    /// Cancel the named additions of a cart and make one, either of them optional.
+    /// Cancel additions of a cart and make others, in one atomic step. Either list may be empty.
     Change {
         /// The add_ids to cancel, whether this copy knows them or not.
         cancel: Arc<[AddId]>,
-        /// The addition to make.
-        add: Option<Addition>,
+        /// The additions to make, at most 1,000. Each add_id counts once (C1).
+        add: Arc<[Addition]>,
         /// Checked like any context and otherwise unused: a cart operation removes only what it
         /// names (V4).
         context: Option<Context>,
@@ -132,7 +132,7 @@ pub enum Refusal {
     WrongKind(Kind),
     /// The quantity; 1 to 1,000,000 is allowed.
     Quantity(u32),
-    /// The cart has as many live entries as the limit allows: this many.
+    /// The change would grow the cart beyond this many live entries.
     CartFull(usize),
     /// The change names more add_ids than the bucket's bound of `cancelled`.
     TooManyCancels {
@@ -186,9 +186,8 @@ pub enum Refusal {
         /// How many other owners there are.
         owners: u8,
     },
-    /// The addition's id is this one or older: what cancelled such additions may have been reaped,
-    /// so that it would not be known whether this is a late copy of one (T1). Make it under a new
-    /// id.
+    /// An addition's id is this one or older. Cancellations that old may have been reaped, so the
+    /// addition could be a late copy of a cancelled one (T1). Retry it under a new id.
     TooOld(AddId),
     /// The bucket is closed: a restore fills it.
     Closed,
@@ -201,6 +200,8 @@ pub enum Refusal {
         /// How many are needed.
         need: u8,
     },
+    /// The change carries this many additions; 1,000 are allowed.
+    TooManyAdditions(usize),
 }
 
 impl Operation {
@@ -241,29 +242,26 @@ impl Operation {
         }
     }
 
-    /// The size of the value that it writes, in bytes.
+    /// The size of the values that it writes, in bytes.
     pub(crate) fn value_bytes(&self) -> usize {
         match self {
             Self::Put { value, .. } => value.len(),
             Self::Restore { object, .. } => object.size_hint(),
-            Self::Get
-            | Self::GetLocal
-            | Self::Delete { .. }
-            | Self::Change { .. }
-            | Self::AcceptLoss => 0,
+            Self::Change { add, .. } => add.iter().map(|added| added.sku.len()).sum(),
+            Self::Get | Self::GetLocal | Self::Delete { .. } | Self::AcceptLoss => 0,
         }
     }
 
-    /// The id of the addition that it makes.
-    pub(crate) fn added(&self) -> Option<AddId> {
+    /// The additions that it makes.
+    pub(crate) fn additions(&self) -> &[Addition] {
         match self {
             Self::Get
             | Self::GetLocal
             | Self::Put { .. }
             | Self::Delete { .. }
             | Self::AcceptLoss
-            | Self::Restore { .. } => None,
-            Self::Change { add, .. } => add.as_ref().map(|added| added.add_id),
+            | Self::Restore { .. } => &[],
+            Self::Change { add, .. } => add,
         }
     }
 
@@ -343,7 +341,9 @@ const OTHER_RESTORE: &str =
 
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        use crate::requests::limits::{MAX_KEY, MAX_QUANTITY, MAX_SIBLINGS, MAX_SKU, MAX_VALUE};
+        use crate::requests::limits::{
+            MAX_ADDITIONS, MAX_KEY, MAX_QUANTITY, MAX_SIBLINGS, MAX_SKU, MAX_VALUE,
+        };
         match self {
             Self::KeyEmpty => write!(f, "the key is empty; 1 to {MAX_KEY} bytes are allowed"),
             Self::KeyTooLong(n) => write!(f, "the key has {n} bytes; 1 to {MAX_KEY} are allowed"),
@@ -363,6 +363,9 @@ impl fmt::Display for Refusal {
             }
             Self::TooManyCancels { named, bound } => {
                 write!(f, "the change names {named} add_ids; at most {bound} are allowed")
+            }
+            Self::TooManyAdditions(count) => {
+                write!(f, "the change has {count} additions; at most {MAX_ADDITIONS} are allowed")
             }
             Self::TooManySiblings(siblings) => write!(
                 f,

@@ -5,7 +5,7 @@ use crate::{
     config::Config,
     key::RecordKey,
     requests::{
-        limits::{MAX_KEY, MAX_QUANTITY, MAX_SKU, MAX_VALUE},
+        limits::{MAX_ADDITIONS, MAX_KEY, MAX_QUANTITY, MAX_SKU, MAX_VALUE},
         request::{Operation, Refusal, Request},
     },
     rules::Mutant,
@@ -75,7 +75,10 @@ fn check_operation(operation: &Operation, bucket: &Bucket) -> Result<(), Refusal
             if named > bound {
                 return Err(Refusal::TooManyCancels { named, bound });
             }
-            add.as_ref().map_or(Ok(()), check_addition)
+            if add.len() > MAX_ADDITIONS {
+                return Err(Refusal::TooManyAdditions(add.len()));
+            }
+            add.iter().try_for_each(check_addition)
         }
         Operation::Get
         | Operation::GetLocal
@@ -130,9 +133,22 @@ pub(crate) fn check_siblings(
     Err(Refusal::TooManySiblings(live.len()))
 }
 
-/// Checks that the coordinator's copy of a cart has room for one more addition.
-pub(crate) fn check_cart(object: &Object, limit: usize) -> Result<(), Refusal> {
-    if object.entries().len() >= limit && object.additions().len() >= limit {
+/// Checks that the coordinator's copy of a cart has room for `added` new additions. `kept` is the
+/// cart `before` without the additions that the same change cancels.
+///
+/// A change that does not grow the cart is always accepted, because a merge can leave a cart above
+/// the limit.
+pub(crate) fn check_cart(
+    before: &Object,
+    kept: &Object,
+    added: usize,
+    limit: usize,
+) -> Result<(), Refusal> {
+    if kept.entries().len() + added <= limit {
+        return Ok(());
+    }
+    // An addition that was coordinated twice has two entries, and counts once.
+    if kept.additions().len() + added > limit.max(before.additions().len()) {
         return Err(Refusal::CartFull(limit));
     }
     Ok(())

@@ -181,7 +181,7 @@ impl Object {
         let kept = self.entries.iter().filter(|(live, _)| {
             !context.covers(*live) && !merging.rules.mutant(Mutant::PutOverwritesLocal)
         });
-        let entries = insert(kept.cloned(), self.entries.len(), (dot, Entry::Value(value)));
+        let entries = insert(kept.cloned(), self.entries.len(), [(dot, Entry::Value(value))]);
         let seen = self.seen.join(context).with(dot);
         Self { seen, entries, cancelled: self.cancelled.clone() }.settled(merging)
     }
@@ -194,10 +194,16 @@ impl Object {
         Self { seen: self.seen.join(context), entries, cancelled: self.cancelled.clone() }
     }
 
-    /// The object after a cart operation: the additions named in `cancel` are gone for good, `add`
-    /// is there under its dot. The caller has asked [`Object::knows`] before it made a dot.
+    /// The object after a cart operation: the additions named in `cancel` are gone for good, and
+    /// those in `add` are there under their dots, which must be consecutive dots of one actor. The
+    /// caller has asked [`Object::knows`] before it made a dot.
     #[must_use]
-    pub fn change(&self, merging: Merging, cancel: &[AddId], add: Option<(Dot, Addition)>) -> Self {
+    pub fn change(
+        &self,
+        merging: Merging,
+        cancel: &[AddId],
+        add: impl IntoIterator<Item = (Dot, Addition)>,
+    ) -> Self {
         let mut cancel = cancel.to_vec();
         cancel.sort_unstable();
         cancel.dedup();
@@ -208,10 +214,15 @@ impl Object {
         };
         let untouched = self.entries.iter().all(|entry| !is_named(entry, &cancel));
         let kept = self.entries.iter().filter(|entry| !is_named(entry, &cancel)).cloned();
-        let (seen, entries) = match add {
-            Some((dot, added)) => {
-                let entry = (dot, Entry::Addition(added));
-                (self.seen.with(dot), insert(kept, self.entries.len(), entry))
+        let mut add = add.into_iter().peekable();
+        let (seen, entries) = match add.peek().map(|(first, _)| *first) {
+            Some(mut last) => {
+                let new = add.map(|(dot, added)| {
+                    last = dot;
+                    (dot, Entry::Addition(added))
+                });
+                let entries = insert(kept, self.entries.len(), new);
+                (self.seen.with(last), entries)
             }
             None if untouched => (self.seen.clone(), self.entries.clone()),
             None => (self.seen.clone(), kept.collect()),
@@ -423,15 +434,21 @@ fn is_named(entry: &(Dot, Entry), cancelled: &[AddId]) -> bool {
     addition(entry).is_some_and(|added| cancelled.binary_search(&added.add_id).is_ok())
 }
 
+/// Inserts `new`, entries with consecutive dots, into at most `at_most` sorted entries.
 fn insert(
     kept: impl Iterator<Item = (Dot, Entry)>,
     at_most: usize,
-    new: (Dot, Entry),
+    new: impl IntoIterator<Item = (Dot, Entry)>,
 ) -> Arc<[(Dot, Entry)]> {
-    let mut entries = Vec::with_capacity(at_most + 1);
+    let new = new.into_iter();
+    let mut entries = Vec::with_capacity(at_most + new.size_hint().1.unwrap_or(1));
     entries.extend(kept);
-    let at = entries.partition_point(|(dot, _)| *dot < new.0);
-    entries.insert(at, new);
+    let old = entries.len();
+    entries.extend(new);
+    if let Some((first, _)) = entries.get(old) {
+        let at = entries[..old].partition_point(|(dot, _)| dot < first);
+        entries[at..].rotate_left(old - at);
+    }
     entries.into()
 }
 

@@ -119,8 +119,9 @@ impl Owners {
             }
             Event::Change { at, key, cancel } => {
                 self.last_id += 1;
-                let add_id = AddId(self.last_id);
-                let add = Some(Addition { add_id, sku: "milk".into(), quantity: 1 });
+                // The first addition repeats the one before, or is new if that was a put.
+                let milk = |id| Addition { add_id: AddId(id), sku: "milk".into(), quantity: 1 };
+                let add = [milk(self.last_id - 1), milk(self.last_id)].into();
                 let cancel = [AddId(u128::from(*cancel))].into();
                 self.write(*at, "carts", *key, Operation::Change { cancel, add, context: None });
             }
@@ -158,8 +159,9 @@ impl Owners {
             Event::Put { at, key } => {
                 is_up(at).then(|| format!("put n{at} {} id={id:x}", letter(key)))
             }
-            Event::Change { at, key, cancel } => is_up(at)
-                .then(|| format!("change n{at} {} add={id:x} cancel={cancel}", letter(key))),
+            Event::Change { at, key, cancel } => is_up(at).then(|| {
+                format!("change n{at} {} add={:x}+{id:x} cancel={cancel}", letter(key), id - 1)
+            }),
             Event::Deliver(ref which) => Some(format!("deliver {}", flight(which)?)),
             Event::Drop(ref which) => Some(format!("drop {}", flight(which)?)),
             Event::Sync(at) => is_up(at).then(|| format!("sync n{at}")),

@@ -109,7 +109,7 @@ impl SimulatedCluster {
                 let addition = |Item { add_id, sku, quantity }: Item| {
                     Ok(Addition { add_id: id(&add_id)?, sku: sku.into(), quantity })
                 };
-                let add = add.map(addition).transpose()?;
+                let add = add.map(addition).transpose()?.as_slice().into();
                 // It is checked, and must make no difference (rule V4).
                 let context = self.state().seen.get(key).cloned();
                 Operation::Change { cancel, add, context }

@@ -154,7 +154,11 @@ async fn carry_out(
                 Ok(Addition { add_id, sku: Arc::from(item.sku), quantity: item.quantity })
             };
             let add = add.map(addition).transpose()?;
-            client.cart_with(key, options).change(&cancel, add).await.map(|_| Answer::Written)
+            client
+                .cart_with(key, options)
+                .change(&cancel, add.as_slice())
+                .await
+                .map(|_| Answer::Written)
         }
         Action::Put { context, value } => {
             let context = context.as_deref().map(Context::from_bytes).transpose()?;

@@ -88,7 +88,7 @@ pub(super) fn requests() -> Vec<(&'static str, Request)> {
     let put = Operation::Put { context: Some(context()), put_id: PutId(5), time_us: 99, value };
     let add = Addition { add_id: AddId(3), sku: Arc::from("milk"), quantity: 1 };
     let cancel = Arc::from([AddId(1), AddId(2)]);
-    let change = Operation::Change { cancel, add: Some(add), context: None };
+    let change = Operation::Change { cancel, add: [add].into(), context: None };
     let restore = RestoreId::new(0x00c0_ffee).expect("not zero");
     let restore = Operation::Restore { restore, object: siblings() };
     vec![
@@ -129,6 +129,7 @@ pub(super) fn refusals() -> Vec<Refusal> {
         Refusal::TooOld(AddId(u128::MAX / 11)),
         Refusal::Closed,
         Refusal::OtherRestore,
+        Refusal::TooManyAdditions(1_001),
     ]
 }
 

@@ -163,7 +163,7 @@ fn any_context() -> impl Strategy<Value = Context> {
 fn any_operation() -> impl Strategy<Value = Operation> {
     let put = (option::of(any_context()), any::<u128>(), any::<u64>(), vec_of(any::<u8>(), 0..300));
     let cancel = vec_of(any::<u128>(), 0..6);
-    let change = (cancel, option::of(any_addition()), option::of(any_context()));
+    let change = (cancel, vec_of(any_addition(), 0..4), option::of(any_context()));
     prop_oneof![
         Just(Operation::Get),
         Just(Operation::GetLocal),
@@ -177,7 +177,7 @@ fn any_operation() -> impl Strategy<Value = Operation> {
         option::of(any_context()).prop_map(|context| Operation::Delete { context }),
         change.prop_map(|(cancel, add, context)| Operation::Change {
             cancel: cancel.into_iter().map(AddId).collect(),
-            add,
+            add: add.into(),
             context,
         }),
     ]

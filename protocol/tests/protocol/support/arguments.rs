@@ -53,10 +53,10 @@ impl ScriptedRequest {
             "accept-loss" => Operation::AcceptLoss,
             "put" => parse_put(args, context)?,
             "delete" => Operation::Delete { context },
-            "add" => Operation::Change { cancel: [].into(), add: parse_addition(args)?, context },
-            "cancel" => Operation::Change { cancel: parse_add_ids(args)?, add: None, context },
+            "add" => Operation::Change { cancel: [].into(), add: parse_additions(args)?, context },
+            "cancel" => Operation::Change { cancel: parse_add_ids(args)?, add: [].into(), context },
             "change" => {
-                let add = parse_addition(args)?;
+                let add = parse_additions(args)?;
                 Operation::Change { cancel: parse_add_ids(args)?, add, context }
             }
             _ => return Err(format!("no such command: {name}").into()),
@@ -124,15 +124,17 @@ fn parse_put(
     Ok(Operation::Put { context, put_id, time_us, value: value.into() })
 }
 
-/// Parses `sku quantity id=1`.
-fn parse_addition(args: &mut ArgumentConsumer<'_>) -> Result<Option<Addition>, Failed> {
+/// Parses `sku quantity id=1`. With `id=5..9` or `id=1+5..9` there is one addition for each id.
+fn parse_additions(args: &mut ArgumentConsumer<'_>) -> Result<Arc<[Addition]>, Failed> {
     let sku = match parse_option(args, "sku_len")? {
         Some(len) => "s".repeat(len),
         None => args.next_pos().ok_or("a sku is missing")?.to_owned(),
     };
     let quantity = args.next_pos().ok_or("a quantity is missing")?.parse()?;
-    let add_id = AddId(parse_option(args, "id")?.ok_or("id= is missing")?);
-    Ok(Some(Addition { add_id, sku: sku.into(), quantity }))
+    let ids = args.take_key("id").ok_or("id= is missing")?;
+    let ranges: Vec<_> = ids.split('+').map(parse_range).collect::<Result<_, _>>()?;
+    let addition = |id| Addition { add_id: AddId(id), sku: sku.as_str().into(), quantity };
+    Ok(ranges.into_iter().flatten().map(addition).collect())
 }
 
 /// Parses `1 2 5..9` up to the end of the command.

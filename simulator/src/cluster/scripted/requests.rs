@@ -22,13 +22,13 @@ pub fn put(put_id: u128, value: impl Into<Arc<[u8]>>) -> Operation {
 
 /// Adds one milk to a cart.
 pub fn add_milk(add_id: u128) -> Operation {
-    let add = Some(Addition { add_id: AddId(add_id), sku: "milk".into(), quantity: 1 });
+    let add = [Addition { add_id: AddId(add_id), sku: "milk".into(), quantity: 1 }].into();
     Operation::Change { cancel: [].into(), add, context: None }
 }
 
 /// Takes an addition out of a cart.
 pub fn cancel(add_id: u128) -> Operation {
-    Operation::Change { cancel: [AddId(add_id)].into(), add: None, context: None }
+    Operation::Change { cancel: [AddId(add_id)].into(), add: [].into(), context: None }
 }
 
 /// A sloppy request with the quorum of its bucket.
