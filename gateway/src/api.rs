@@ -16,26 +16,12 @@ use serde_json::Value as Json;
 
 use crate::{
     Gateway,
-    access::{self, Caller, Right},
+    access::{self, Caller},
     call::Call,
     error::{ApiError, JSON, Kind, Result},
-    operations::check_fields,
+    fields::Operation,
+    tables::name_in_arn,
 };
-
-/// The version of the API, with which each operation's name begins.
-const VERSION: &str = "DynamoDB_20120810.";
-/// Operations that need agreement, or what this store does not have.
-const REFUSED: [(&str, &str); 7] = [
-    ("DescribeLimits", "nothing is throttled"),
-    ("UpdateTable", "there are no indexes, no streams and no provisioned throughput"),
-    ("TransactGetItems", TRANSACTIONS),
-    ("TransactWriteItems", TRANSACTIONS),
-    ("ExecuteTransaction", TRANSACTIONS),
-    ("ExecuteStatement", "there is no PartiQL"),
-    ("BatchExecuteStatement", "there is no PartiQL"),
-];
-const TRANSACTIONS: &str =
-    "transactions need an agreement that an always writable store does not have";
 
 /// Answers one request.
 pub(crate) async fn dynamodb(
@@ -53,17 +39,12 @@ pub(crate) async fn dynamodb(
 }
 
 /// Checks the caller's rights to all tables that a request names.
-fn check_rights(caller: &Caller, operation: &str, request: &Json) -> Result<()> {
-    let needed = match operation {
-        "CreateTable" | "DeleteTable" | "UpdateTimeToLive" => Right::Admin,
-        "PutItem" | "DeleteItem" | "UpdateItem" | "BatchWriteItem" => Right::Write,
-        _ => Right::Read,
-    };
-    let one = request["TableName"].as_str();
-    let many = request["RequestItems"].as_object().into_iter().flatten();
-    one.into_iter()
-        .chain(many.map(|(name, _)| name.as_str()))
-        .try_for_each(|name| caller.check(needed, name))
+fn check_rights(caller: &Caller, operation: Operation, request: &Json) -> Result<()> {
+    let named = request["TableName"].as_str();
+    let tagged = request["ResourceArn"].as_str().map(name_in_arn).transpose()?;
+    let batched = request["RequestItems"].as_object().into_iter().flatten();
+    let mut tables = named.into_iter().chain(tagged).chain(batched.map(|(name, _)| name.as_str()));
+    tables.try_for_each(|name| caller.check(operation.right(), name))
 }
 
 impl Gateway {
@@ -74,52 +55,43 @@ impl Gateway {
         invocation: Option<&str>,
         body: &[u8],
     ) -> Result<Json> {
-        let operation = target.strip_prefix(VERSION).unwrap_or_default();
-        if let Some((name, why)) = REFUSED.iter().find(|(name, _)| *name == operation) {
-            return Err(ApiError::invalid(format!("{name}: {why}")));
-        }
-        let request: Json = serde_json::from_slice(body)
+        let operation = Operation::from_target(target)?;
+        let mut request: Json = serde_json::from_slice(body)
             .map_err(|error| ApiError::new(Kind::Serialization, error.to_string()))?;
-        if !request.is_object() {
-            return Err(ApiError::new(Kind::Serialization, "a request is a JSON object"));
-        }
-        check_fields(&request)?;
+        // Rights come first, so that no error tells a caller about a table that is not theirs.
         check_rights(caller, operation, &request)?;
-        let in_detail = match request["ReturnConsumedCapacity"].as_str() {
-            None | Some("NONE") => None,
-            Some(wanted @ ("TOTAL" | "INDEXES")) => Some(wanted == "INDEXES"),
-            Some(_) => {
-                return Err(ApiError::invalid("ReturnConsumedCapacity is INDEXES, TOTAL or NONE"));
-            }
-        };
+        operation.check_fields(&mut request)?;
+        let capacity = request["ReturnConsumedCapacity"].as_str().filter(|kind| *kind != "NONE");
+        let in_detail = capacity.map(|kind| kind == "INDEXES");
         let call = Call::new(self, self.client().await?, invocation, body);
-        // Boxed, or every request would move a future as large as the largest of them.
+        // Without boxing, every request would move a future as large as the largest operation's.
         let answering = match operation {
-            "CreateTable" => self.create_table(request).boxed(),
-            "DeleteTable" => self.delete_table(request).boxed(),
-            "DescribeTable" => self.describe_table(request).boxed(),
-            "ListTables" => self.list_tables(request, caller).boxed(),
-            "GetItem" => call.get_item(request).boxed(),
-            "PutItem" => call.put_item(request).boxed(),
-            "DeleteItem" => call.delete_item(request).boxed(),
-            "UpdateItem" => call.update_item(request).boxed(),
-            "Query" => call.query(request).boxed(),
-            "Scan" => call.scan(request).boxed(),
-            "UpdateTimeToLive" => self.update_time_to_live(request).boxed(),
-            "DescribeTimeToLive" => self.describe_time_to_live(request).boxed(),
-            "BatchGetItem" => call.batch_get(request).boxed(),
-            "BatchWriteItem" => call.batch_write(request).boxed(),
-            _ => {
-                return Err(ApiError::new(
-                    Kind::UnknownOperation,
-                    format!("there is no {target:?}"),
-                ));
+            Operation::CreateTable => self.create_table(request).boxed(),
+            Operation::DeleteTable => self.delete_table(request).boxed(),
+            Operation::DescribeTable => self.describe_table(request).boxed(),
+            Operation::ListTables => self.list_tables(request, caller).boxed(),
+            Operation::GetItem => call.get_item(request).boxed(),
+            Operation::PutItem => call.put_item(request).boxed(),
+            Operation::DeleteItem => call.delete_item(request).boxed(),
+            Operation::UpdateItem => call.update_item(request).boxed(),
+            Operation::Query => call.query(request).boxed(),
+            Operation::Scan => call.scan(request).boxed(),
+            Operation::UpdateTimeToLive => self.update_time_to_live(request).boxed(),
+            Operation::DescribeTimeToLive => self.describe_time_to_live(request).boxed(),
+            Operation::BatchGetItem => call.batch_get(request).boxed(),
+            Operation::BatchWriteItem => call.batch_write(request).boxed(),
+            Operation::UpdateTable => self.update_table(request).boxed(),
+            Operation::TagResource => self.tag_resource(request).boxed(),
+            Operation::UntagResource => self.untag_resource(request).boxed(),
+            Operation::ListTagsOfResource => self.list_tags(request).boxed(),
+            Operation::DescribeContinuousBackups | Operation::UpdateContinuousBackups => {
+                self.describe_continuous_backups(request).boxed()
             }
         };
         let mut answer = answering.await?;
         if let Some(in_detail) = in_detail {
             let mut consumed = call.into_consumed(in_detail);
-            let is_batch = operation.starts_with("Batch");
+            let is_batch = matches!(operation, Operation::BatchGetItem | Operation::BatchWriteItem);
             answer["ConsumedCapacity"] =
                 if is_batch { consumed.into() } else { consumed.pop().into() };
         }
@@ -138,8 +110,8 @@ impl Gateway {
     }
 }
 
-/// Reads a request's fields. JSON of the wrong shape is an error of serialization, as in DynamoDB,
-/// and a value that is missing or not allowed one of validation.
+/// Deserializes a request. As in DynamoDB, a wrong JSON type is a `SerializationException`, and a
+/// missing or invalid value is a `ValidationException`.
 pub(crate) fn parse<T: for<'a> Deserialize<'a>>(request: Json) -> Result<T> {
     serde_json::from_value(request).map_err(|error| {
         let why = error.to_string();

@@ -26,6 +26,7 @@ mod clock;
 mod console;
 mod error;
 mod expression;
+mod fields;
 mod mutants;
 mod operations;
 mod plain;

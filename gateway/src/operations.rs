@@ -15,17 +15,6 @@ use crate::{
     value::{Attributes, Value, bytes_of, check_item},
 };
 
-/// Fields that ask for agreement, or are older forms of others, with what to do instead.
-const REFUSED: [(&str, &str); 5] = [
-    ("ConditionExpression", AGREEMENT),
-    ("Expected", AGREEMENT),
-    ("ConditionalOperator", AGREEMENT),
-    ("AttributeUpdates", "use UpdateExpression"),
-    ("IndexName", "there are no indexes"),
-];
-const AGREEMENT: &str = "conditions need an agreement that an always writable store does not have; \
-                         write without one, and count with ADD";
-
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct GetItem {
@@ -89,13 +78,6 @@ enum ReturnValues {
     UpdatedOld,
     AllNew,
     UpdatedNew,
-}
-
-/// Refuses a request that has a field which this store cannot honour: it would promise more than is
-/// kept.
-pub(crate) fn check_fields(request: &Json) -> Result<()> {
-    let refused = REFUSED.iter().find(|(field, _)| !request[*field].is_null());
-    refused.map_or(Ok(()), |(field, why)| Err(ApiError::invalid(format!("{field}: {why}"))))
 }
 
 impl Call<'_> {

@@ -12,7 +12,7 @@ use crate::{
     api::parse,
     call::Call,
     error::{ApiError, Result},
-    expression::{Condition, Legacy, Path, Scope, condition, project},
+    expression::{Condition, ConditionalOperator, Legacy, Path, Scope, condition, project},
     operations::wanted_paths,
     tables::{Place, Table},
     value::{Attributes, Value, bytes_of},
@@ -50,6 +50,8 @@ struct Scan {
     query_filter: Legacy,
     #[serde(default)]
     scan_filter: Legacy,
+    #[serde(default)]
+    conditional_operator: ConditionalOperator,
     attributes_to_get: Option<Vec<String>>,
 }
 
@@ -187,9 +189,12 @@ fn read(request: Scan) -> Result<(Scan, Selection, Option<Condition>)> {
     let names = &request.attributes_to_get;
     let paths = wanted_paths(text.as_deref(), names.as_deref(), &mut scope)?;
     scope.finish()?;
-    let key = request.key_conditions.and("KeyConditions", key)?;
-    let filter = request.query_filter.and("QueryFilter", filter)?;
-    let filter = request.scan_filter.and("ScanFilter", filter)?;
+    let operator = request.conditional_operator;
+    let key =
+        request.key_conditions.or_expression("KeyConditions", ConditionalOperator::And, key)?;
+    let legacy = if key.is_some() { &request.query_filter } else { &request.scan_filter };
+    let field = if key.is_some() { "QueryFilter" } else { "ScanFilter" };
+    let filter = legacy.or_expression(field, operator, filter)?;
     let counts_only = match (request.select.as_deref(), &paths) {
         (Some("COUNT"), None) => true,
         (None, _) | (Some("ALL_ATTRIBUTES"), None) | (Some("SPECIFIC_ATTRIBUTES"), Some(_)) => {

@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use super::{Operand, Path};
 use crate::{
-    error::Result,
+    error::{ApiError, Result},
     value::{Attributes, Value},
 };
 
@@ -43,6 +43,17 @@ pub(crate) enum Comparison {
 }
 
 impl Comparison {
+    /// Returns the comparison that has the same meaning with its operands swapped.
+    pub(super) fn mirrored(self) -> Self {
+        match self {
+            Self::Equal | Self::NotEqual => self,
+            Self::Less => Self::Greater,
+            Self::LessOrEqual => Self::GreaterOrEqual,
+            Self::Greater => Self::Less,
+            Self::GreaterOrEqual => Self::LessOrEqual,
+        }
+    }
+
     /// Whether two values compare like this. Values of two types are not equal, and neither is
     /// less.
     fn holds(self, left: &Value, right: &Value) -> bool {
@@ -68,6 +79,50 @@ fn order(left: &Value, right: &Value) -> Option<Ordering> {
 }
 
 impl Condition {
+    /// Returns the condition `operand BETWEEN low AND high`.
+    ///
+    /// # Errors
+    /// The bounds are constants of different types, or in the wrong order.
+    pub(super) fn between(operand: Operand, low: Operand, high: Operand) -> Result<Self> {
+        if let (Operand::Value(low), Operand::Value(high)) = (&low, &high)
+            && !Comparison::LessOrEqual.holds(low, high)
+        {
+            return Err(ApiError::invalid(
+                "BETWEEN requires bounds of one type (S, N or B), and an upper bound that is not \
+                 less than the lower one",
+            ));
+        }
+        let above = Self::Compare(operand.clone(), Comparison::GreaterOrEqual, low);
+        let below = Self::Compare(operand, Comparison::LessOrEqual, high);
+        Ok(Self::And(Box::new(above), Box::new(below)))
+    }
+
+    /// Returns the condition `begins_with(path, start)`.
+    ///
+    /// # Errors
+    /// `start` is a constant that is neither a string nor binary.
+    pub(super) fn begins_with(path: Path, start: Operand) -> Result<Self> {
+        if matches!(&start, Operand::Value(value) if !matches!(value, Value::S(_) | Value::B(_))) {
+            return Err(ApiError::invalid("begins_with requires an operand of type S or B"));
+        }
+        Ok(Self::BeginsWith(path, start))
+    }
+
+    /// Returns the condition `attribute_type(path, name)`.
+    ///
+    /// # Errors
+    /// `name` is a constant that does not name a type.
+    pub(super) fn has_type(path: Path, name: Operand) -> Result<Self> {
+        const TYPES: [&str; 10] = ["S", "N", "B", "BOOL", "NULL", "M", "L", "SS", "NS", "BS"];
+        if let Operand::Value(value) = &name
+            && !matches!(value, Value::S(name) if TYPES.contains(&name.as_str()))
+        {
+            let why = format!("attribute_type requires one of the strings {}", TYPES.join(", "));
+            return Err(ApiError::invalid(why));
+        }
+        Ok(Self::HasType(path, name))
+    }
+
     /// Whether an item fulfils it. Of an attribute that is not there nothing holds but that it is
     /// unequal to everything.
     ///

@@ -73,8 +73,8 @@ impl Parser<'_> {
                 self.expect(',')?;
                 let operand = self.operand(depth)?;
                 match name.as_str() {
-                    "attribute_type" => Condition::HasType(path, operand),
-                    "begins_with" => Condition::BeginsWith(path, operand),
+                    "attribute_type" => Condition::has_type(path, operand)?,
+                    "begins_with" => Condition::begins_with(path, operand)?,
                     _ => Condition::Contains(path, operand),
                 }
             }
@@ -90,9 +90,7 @@ impl Parser<'_> {
             if !self.eat_word("AND") {
                 return Err(unexpected("BETWEEN without AND"));
             }
-            let above = Condition::Compare(left.clone(), Comparison::GreaterOrEqual, least);
-            let below = Condition::Compare(left, Comparison::LessOrEqual, self.operand(depth)?);
-            return Ok(Condition::And(Box::new(above), Box::new(below)));
+            return Condition::between(left, least, self.operand(depth)?);
         }
         if self.eat_word("IN") {
             self.expect('(')?;

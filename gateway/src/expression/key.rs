@@ -2,7 +2,7 @@
 
 use super::{Comparison, Condition, Operand, Path};
 use crate::{
-    error::{ApiError, INVALID, Result},
+    error::{ApiError, Result},
     tables::Table,
     value::{Scalar, Value},
 };
@@ -27,12 +27,8 @@ impl Condition {
         match range.as_slice() {
             [(None, Scalar::N(_)) | (Some(Comparison::NotEqual), _)] => return Err(unsupported()),
             [] | [_] => {}
-            [(Some(Comparison::GreaterOrEqual), low), (Some(Comparison::LessOrEqual), high)] => {
-                if low > high {
-                    let why = "BETWEEN requires an upper bound that is not less than the lower one";
-                    return Err(ApiError::invalid(format!("{INVALID} {why}")));
-                }
-            }
+            [(Some(Comparison::GreaterOrEqual), low), (Some(Comparison::LessOrEqual), high)]
+                if low <= high => {}
             _ => return Err(unsupported()),
         }
         partition.ok_or_else(|| missed(table))
@@ -50,6 +46,9 @@ impl Condition {
             }
             Self::Compare(Operand::Path(path), comparison, Operand::Value(value)) => {
                 terms.push((path, Some(*comparison), value));
+            }
+            Self::Compare(Operand::Value(value), comparison, Operand::Path(path)) => {
+                terms.push((path, Some(comparison.mirrored()), value));
             }
             Self::BeginsWith(path, Operand::Value(value)) => terms.push((path, None, value)),
             Self::Compare(..)

@@ -11,12 +11,21 @@ use crate::{
     value::Value,
 };
 
-/// The most conditions in one field.
+/// The maximum number of conditions in one field. It bounds the recursion of their evaluation.
 const MAX_TERMS: usize = 300;
 
-/// Conditions that must all hold, by the names of their attributes.
+/// Conditions by the names of their attributes.
 #[derive(Debug, Default, Deserialize)]
 pub(crate) struct Legacy(BTreeMap<String, Term>);
+
+/// Whether all conditions of a filter must hold, or one of them.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq)]
+#[serde(rename_all = "UPPERCASE")]
+pub(crate) enum ConditionalOperator {
+    #[default]
+    And,
+    Or,
+}
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -27,44 +36,123 @@ struct Term {
 }
 
 impl Legacy {
-    /// Joins the conditions of the request's `field` with another one, if there is any.
-    pub(crate) fn and(&self, field: &str, other: Option<Condition>) -> Result<Option<Condition>> {
+    /// Returns the conditions of the request's `field` joined by `operator`, or else the
+    /// `expression` that replaces that field.
+    ///
+    /// # Errors
+    /// A condition is invalid, or the request mixes both forms.
+    pub(crate) fn or_expression(
+        &self,
+        field: &str,
+        operator: ConditionalOperator,
+        expression: Option<Condition>,
+    ) -> Result<Option<Condition>> {
+        if expression.is_some() {
+            if self.0.is_empty() && operator == ConditionalOperator::And {
+                return Ok(expression);
+            }
+            return Err(ApiError::invalid(format!(
+                "{field} and ConditionalOperator cannot be combined with an expression"
+            )));
+        }
         if self.0.len() > MAX_TERMS {
             return Err(ApiError::invalid(format!("{field} has at most {MAX_TERMS} conditions")));
         }
+        let join = match operator {
+            ConditionalOperator::And => Condition::And,
+            ConditionalOperator::Or => Condition::Or,
+        };
         let terms = self.0.iter().map(|(name, term)| term.condition(field, Path::of(name)));
-        Ok(terms.collect::<Result<Vec<_>>>()?.into_iter().chain(other).reduce(both))
+        let terms = terms.collect::<Result<Vec<_>>>()?;
+        Ok(terms.into_iter().reduce(|left, right| join(Box::new(left), Box::new(right))))
     }
 }
 
 impl Term {
     fn condition(&self, field: &str, path: Path) -> Result<Condition> {
+        let operator = self.comparison_operator.as_str();
+        let values = self.attribute_value_list.as_slice();
+        let is_like_first = |value: &Value| {
+            matches!(value, Value::S(_) | Value::N(_) | Value::B(_))
+                && value.type_name() == values[0].type_name()
+        };
+        if !matches!(operator, "EQ" | "NE") && !values.iter().all(is_like_first) {
+            let why = format!("{field}: {operator} requires values of one type, S, N or B");
+            return Err(ApiError::invalid(why));
+        }
+        let attribute = Operand::Path(path.clone());
         let operand = |value: &Value| Operand::Value(value.clone());
-        let compare =
-            |how, value| Condition::Compare(Operand::Path(path.clone()), how, operand(value));
-        Ok(match (self.comparison_operator.as_str(), self.attribute_value_list.as_slice()) {
+        let compare = |how, value| Condition::Compare(attribute.clone(), how, operand(value));
+        let not = |condition| Condition::Not(Box::new(condition));
+        Ok(match (operator, values) {
             ("NOT_NULL", []) => Condition::Exists(path),
-            ("NULL", []) => Condition::Not(Box::new(Condition::Exists(path))),
+            ("NULL", []) => not(Condition::Exists(path)),
             ("EQ", [value]) => compare(Comparison::Equal, value),
             ("NE", [value]) => compare(Comparison::NotEqual, value),
             ("LT", [value]) => compare(Comparison::Less, value),
             ("LE", [value]) => compare(Comparison::LessOrEqual, value),
             ("GT", [value]) => compare(Comparison::Greater, value),
             ("GE", [value]) => compare(Comparison::GreaterOrEqual, value),
-            ("BEGINS_WITH", [start]) => Condition::BeginsWith(path, operand(start)),
+            ("BEGINS_WITH", [start]) => Condition::begins_with(path, operand(start))?,
             ("CONTAINS", [part]) => Condition::Contains(path, operand(part)),
-            ("BETWEEN", [low, high]) => both(
-                compare(Comparison::GreaterOrEqual, low),
-                compare(Comparison::LessOrEqual, high),
-            ),
-            (other, values) => {
-                let why = format!("{other} with {} values is not known here", values.len());
-                return Err(ApiError::invalid(format!("{field}: {why}; use an expression")));
+            ("NOT_CONTAINS", [part]) => not(Condition::Contains(path, operand(part))),
+            ("BETWEEN", [low, high]) => Condition::between(attribute, operand(low), operand(high))?,
+            ("IN", [_, ..]) => Condition::In(attribute, values.iter().map(operand).collect()),
+            _ => {
+                return Err(ApiError::invalid(format!(
+                    "{field}: {operator} with {} values is invalid; expected NULL or NOT_NULL with \
+                     none, EQ, NE, LT, LE, GT, GE, BEGINS_WITH, CONTAINS or NOT_CONTAINS with one, \
+                     BETWEEN with two, or IN with at least one",
+                    values.len()
+                )));
             }
         })
     }
 }
 
-fn both(left: Condition, right: Condition) -> Condition {
-    Condition::And(Box::new(left), Box::new(right))
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value as Json, json};
+
+    use super::{ConditionalOperator::*, *};
+
+    fn term(operator: &str, values: &Json) -> Json {
+        json!({ "ComparisonOperator": operator, "AttributeValueList": values })
+    }
+
+    fn holds(filter: Json, operator: ConditionalOperator) -> Result<bool> {
+        let item = json!({ "n": { "N": "2" }, "bytes": { "B": "YWJj" } });
+        let item = serde_json::from_value(item).expect("an item");
+        let filter: Legacy = serde_json::from_value(filter).expect("a filter");
+        filter.or_expression("ScanFilter", operator, None)?.expect("a condition").holds(&item)
+    }
+
+    #[test]
+    fn operators_match_as_in_dynamodb() {
+        for (name, operator, values, expected) in [
+            ("n", "IN", json!([{ "N": "1" }, { "N": "2" }]), Some(true)),
+            ("n", "IN", json!([{ "N": "1" }]), Some(false)),
+            ("n", "IN", json!([]), None),
+            ("n", "IN", json!([{ "N": "2" }, { "S": "2" }]), None),
+            ("n", "BETWEEN", json!([{ "N": "3" }, { "N": "1" }]), None),
+            ("n", "BEGINS_WITH", json!([{ "N": "2" }]), None),
+            // The values are "b", "ac" and "b" in "abc".
+            ("bytes", "CONTAINS", json!([{ "B": "Yg==" }]), Some(true)),
+            ("bytes", "NOT_CONTAINS", json!([{ "B": "YWM=" }]), Some(true)),
+            ("bytes", "NOT_CONTAINS", json!([{ "B": "Yg==" }]), Some(false)),
+        ] {
+            let result = holds(json!({ name: term(operator, &values) }), And);
+            assert_eq!(result.ok(), expected, "{name} {operator} {values}");
+        }
+    }
+
+    #[test]
+    fn conditional_operator_joins_the_terms_and_never_an_expression() {
+        let filter =
+            json!({ "bytes": term("NULL", &json!([])), "n": term("NOT_NULL", &json!([])) });
+        assert_eq!(holds(filter.clone(), And), Ok(false));
+        assert_eq!(holds(filter, Or), Ok(true));
+        let expression = Some(Condition::Exists(Path::of("n")));
+        assert!(Legacy::default().or_expression("ScanFilter", Or, expression).is_err());
+    }
 }

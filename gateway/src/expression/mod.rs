@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) use self::{
     condition::{Comparison, Condition},
-    legacy::Legacy,
+    legacy::{ConditionalOperator, Legacy},
     operand::{Operand, wrong_type},
     parser::{condition, projection, update},
     path::{Path, project},

@@ -5,21 +5,19 @@
 //! table does not show its predecessor's items. If concurrent creations differ in their key schema,
 //! the earlier one wins.
 
-mod billing;
+mod description;
 mod operations;
 mod schema;
+mod settings;
+mod tags;
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
 use cartwheel_client::{Client, Options, Resolver};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value as Json, json};
 
-pub(crate) use self::schema::Place;
-use self::{
-    billing::Billing,
-    schema::{KeyAttribute, table_of},
-};
+use self::schema::{KeyAttribute, table_of};
+pub(crate) use self::{description::name_in_arn, schema::Place, settings::Settings};
 use crate::{
     Gateway,
     error::{ApiError, Kind, Result},
@@ -56,8 +54,8 @@ pub(crate) struct Table {
     /// The attribute with the second, since 1970, in which an item expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     expires: Option<String>,
-    #[serde(flatten)]
-    billing: Billing,
+    #[serde(default)]
+    settings: Settings,
 }
 
 /// The fate of a record in a sweep.
@@ -156,30 +154,6 @@ impl Table {
     fn is_swept(&self) -> bool {
         self.expires.is_some() || self.sort.is_some()
     }
-
-    fn description(&self) -> Json {
-        let (key_schema, definitions) = self.schema();
-        let adds = if self.sort.is_some() {
-            "until a write that has read it replaces it"
-        } else {
-            "until the number is set later"
-        };
-        let mut description = json!({
-            "TableName": self.name,
-            "TableStatus": "ACTIVE",
-            "TableArn": format!("arn:aws:dynamodb:cartwheel:000000000000:table/{}", self.name),
-            "CreationDateTime": self.created_s,
-            "KeySchema": key_schema,
-            "AttributeDefinitions": definitions,
-            "CartwheelPromises": {
-                "PutItem": "durable; the later one wins",
-                "SET": "durable; of each attribute the later one wins",
-                "ADD": format!("a number counts once however often it is retried, {adds}"),
-            },
-        });
-        self.billing.describe(&mut description);
-        description
-    }
 }
 
 impl Gateway {
@@ -213,6 +187,8 @@ fn not_found(name: &str) -> ApiError {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     /// A catalogue with one table, whose key has this name.

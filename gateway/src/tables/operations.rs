@@ -5,7 +5,7 @@ use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use tokio::time::sleep;
 
-use super::{Billing, CATALOGUE, Catalogue, CatalogueResolver, Table, not_found, schema::Schema};
+use super::{CATALOGUE, Catalogue, CatalogueResolver, Settings, Table, not_found, schema::Schema};
 use crate::{
     Gateway,
     access::Caller,
@@ -24,8 +24,6 @@ struct CreateTable {
     table_name: String,
     #[serde(flatten)]
     schema: Schema,
-    #[serde(flatten)]
-    billing: Billing,
 }
 
 #[derive(Debug, Deserialize)]
@@ -57,12 +55,8 @@ struct ListTables {
 
 impl Gateway {
     pub(crate) async fn create_table(&self, request: Json) -> Result<Json> {
-        let refused = ["GlobalSecondaryIndexes", "LocalSecondaryIndexes", "StreamSpecification"];
-        let is_wanted = |field: &Json| !field.is_null() && field["StreamEnabled"] != false;
-        if let Some(field) = refused.into_iter().find(|field| is_wanted(&request[*field])) {
-            return Err(ApiError::invalid(format!("{field}: there are no indexes and no streams")));
-        }
-        let CreateTable { table_name: name, schema, billing } = parse(request)?;
+        let settings = Settings::of_new_table(&request)?;
+        let CreateTable { table_name: name, schema } = parse(request)?;
         check_name(&name)?;
         let (partition, sort) = schema.keys()?;
         let in_use = || ApiError::new(Kind::InUse, format!("Table already exists: {name}"));
@@ -92,7 +86,7 @@ impl Gateway {
             partition,
             sort,
             expires: None,
-            billing,
+            settings,
         };
         catalogue.0.insert(name.clone(), table.clone());
         self.keep(catalogue).await?;
@@ -101,7 +95,7 @@ impl Gateway {
         if kept.0.get(&name).is_some_and(|kept| kept.keys().ne(table.keys())) {
             return Err(in_use());
         }
-        Ok(json!({ "TableDescription": table.description() }))
+        Ok(json!({ "TableDescription": self.describe(&table) }))
     }
 
     pub(crate) async fn delete_table(&self, request: Json) -> Result<Json> {
@@ -109,7 +103,8 @@ impl Gateway {
         let mut catalogue = self.catalogue(&strictly()).await?;
         let table = catalogue.0.get_mut(&name).filter(|table| table.created_s.is_some());
         let Some(table) = table else { return Err(not_found(&name)) };
-        let mut description = table.description();
+        table.check_deletable()?;
+        let mut description = self.describe(table);
         description["TableStatus"] = "DELETING".into();
         (table.changed, table.created_s) = (Moment::after(Some(table.changed)), None);
         self.keep(catalogue).await?;
@@ -139,9 +134,23 @@ impl Gateway {
         Ok(json!({ "TimeToLiveDescription": description }))
     }
 
-    pub(crate) async fn describe_table(&self, request: Json) -> Result<Json> {
-        let NamedTable { table_name: name } = parse(request)?;
-        Ok(json!({ "Table": self.table(&name).await?.description() }))
+    pub(super) async fn current_table(&self, name: &str) -> Result<Table> {
+        self.table(name).await
+    }
+
+    pub(super) async fn change_table(
+        &self,
+        name: &str,
+        change: impl Fn(&mut Table) -> Result<()> + Send + Sync,
+    ) -> Result<Table> {
+        let mut catalogue = self.catalogue(&strictly()).await?;
+        let table = catalogue.0.get_mut(name).filter(|table| table.created_s.is_some());
+        let Some(table) = table else { return Err(not_found(name)) };
+        table.changed = Moment::after(Some(table.changed));
+        change(table)?;
+        let table = table.clone();
+        self.keep(catalogue).await?;
+        Ok(table)
     }
 
     pub(crate) async fn list_tables(&self, request: Json, caller: &Caller) -> Result<Json> {

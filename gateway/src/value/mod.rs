@@ -7,6 +7,7 @@ use std::{collections::BTreeMap, fmt, ops::Add, str::FromStr};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bigdecimal::{BigDecimal, Zero};
+use memchr::memmem;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::size::{bytes_of, check_item, check_size};
@@ -131,10 +132,11 @@ impl Value {
         Some(Number(BigDecimal::from(size as u64)))
     }
 
-    /// Whether a part is in a text, in a list or in a set.
+    /// Returns whether `part` is a substring of a string or binary, or an element of a list or set.
     pub(crate) fn contains(&self, part: &Self) -> bool {
         match (self, part) {
             (Self::S(text), Self::S(part)) => text.contains(part.as_str()),
+            (Self::B(bytes), Self::B(part)) => memmem::find(&bytes.0, &part.0).is_some(),
             (Self::L(list), part) => list.contains(part),
             (Self::Texts(set), Self::S(part)) => set.0.contains(part),
             (Self::Numbers(set), Self::N(part)) => set.0.contains(part),
