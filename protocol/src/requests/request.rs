@@ -359,7 +359,7 @@ impl fmt::Display for Refusal {
                 write!(f, "the quantity is {quantity}; 1 to {MAX_QUANTITY} is allowed")
             }
             Self::CartFull(limit) => {
-                write!(f, "the cart has {limit} live entries, the most that is allowed")
+                write!(f, "the change would grow the cart beyond its limit of {limit} live entries")
             }
             Self::TooManyCancels { named, bound } => {
                 write!(f, "the change names {named} add_ids; at most {bound} are allowed")

@@ -124,7 +124,7 @@ fn parse_put(
     Ok(Operation::Put { context, put_id, time_us, value: value.into() })
 }
 
-/// Parses `sku quantity id=1`. With `id=5..9` or `id=1+5..9` there is one addition for each id.
+/// Parses `sku quantity id=1`. With `id=5..9` or `id="1+5..9"` there is one addition for each id.
 fn parse_additions(args: &mut ArgumentConsumer<'_>) -> Result<Arc<[Addition]>, Failed> {
     let sku = match parse_option(args, "sku_len")? {
         Some(len) => "s".repeat(len),
