@@ -1,6 +1,6 @@
 //! `cartwheel list`: the keys of a bucket, in pages.
 
-use futures::{StreamExt, TryStreamExt, stream};
+use cartwheel_client::Options;
 use serde_json::json;
 
 use crate::{
@@ -8,9 +8,6 @@ use crate::{
     exit::{Exit, Failure},
     output,
 };
-
-/// The number of partitions that are listed at once.
-const MAX_CONCURRENCY: usize = 16;
 
 /// Arguments of `cartwheel list`.
 #[derive(clap::Args)]
@@ -55,7 +52,7 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
     Ok(Exit::Done)
 }
 
-/// Lists partitions until there are more keys than the limit.
+/// Lists keys until there are more keys than the limit.
 async fn page(args: &Args) -> Result<Vec<Vec<u8>>, Failure> {
     if args.after.as_ref().is_some_and(|key| key.contains('\\')) {
         return Err(Failure::arguments("--after looks escaped; use --key-hex for binary keys"));
@@ -66,17 +63,16 @@ async fn page(args: &Args) -> Result<Vec<Vec<u8>>, Failure> {
     if let Some(known) = client.directory().filter(|known| known.bucket(bucket).is_none()) {
         return Err(no_bucket(&known, bucket));
     }
-    let first = after.as_ref().and_then(|key| client.partition_of(bucket, key)).unwrap_or(0);
-    let list = |partition| client.keys_in(bucket, partition, args.target.timeout);
-    let mut partitions =
-        stream::iter(first..client.partitions()).map(list).buffered(MAX_CONCURRENCY);
+    let mut listing = client.list(&[], &Options::bucket(bucket).within(args.target.timeout));
+    if let Some(after) = &after {
+        listing = listing.starting_at(after);
+    }
     let mut keys = Vec::new();
-    let mut after = after;
     while keys.len() <= args.limit as usize
-        && let Some(listed) = partitions.try_next().await.map_err(failure)?
+        && let Some(page) = listing.next_page().await.map_err(failure)?
     {
-        let after = after.take();
-        keys.extend(listed.into_iter().filter(|key| Some(key) > after.as_ref()));
+        let page = page.into_iter().map(|listed| listed.key);
+        keys.extend(page.filter(|key| Some(key) != after.as_ref()));
     }
     Ok(keys)
 }

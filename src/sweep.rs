@@ -1,6 +1,6 @@
-//! `cartwheel sweep`: expired items and deleted tables of DynamoDB's API are deleted now.
+//! `cartwheel sweep`: deletes expired items and deleted tables of the DynamoDB API now.
 
-use cartwheel_gateway::{Swept, sweep_partition};
+use cartwheel_gateway::{Swept, sweep_cluster};
 use serde_json::json;
 
 use crate::{
@@ -16,7 +16,7 @@ use crate::{
   cartwheel sweep && cartwheel reap
 
 Nodes with an HTTP port also sweep in the background once a day. An item is deleted no earlier than
-one hour after it expires, according to the clock of the machine that sweeps.")]
+one hour after it expires, by the time that the clocks of a majority of the nodes have reached.")]
 pub(crate) struct Args {
     #[command(flatten)]
     target: Target,
@@ -26,15 +26,14 @@ pub(crate) struct Args {
 pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
     let Swept { expired, of_deleted_tables } = block_on(async {
         let client = args.target.connect().await?;
-        let mut swept = Swept::default();
         let mut progress = Progress::new("partitions");
         let count = client.partitions();
-        for partition in 0..count {
-            let failed = |why| Failure::new(Exit::Failed, format!("partition {partition}: {why}"));
-            sweep_partition(&client, partition, &mut swept).await.map_err(failed)?;
-            progress.at(partition.into(), count.into(), || format!("{} expired", swept.expired));
-        }
-        Ok(swept)
+        let report = |fraction: f64, swept: Swept| {
+            let done = (fraction * f64::from(count)) as u64;
+            progress.at(done, count.into(), || format!("{} expired", swept.expired));
+        };
+        let swept = sweep_cluster(&client, args.target.timeout, report).await;
+        swept.map_err(|why| Failure::new(Exit::Failed, why))
     })?;
     if args.target.json {
         output::json(&json!({ "expired": expired, "of_deleted_tables": of_deleted_tables }))?;

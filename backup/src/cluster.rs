@@ -198,9 +198,6 @@ impl Nodes for Cluster {
 
     async fn copies(&self, node: &NodeInfo, query: CopyQuery) -> Result<CopyPage, String> {
         let answer = self.client.copies_at(&node.address, query, self.within).await;
-        let page = answer.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
-        // An address proves nothing (I1).
-        let found = NodeId(page.node);
-        if page.node == node.id { Ok(page) } else { Err(format!("node {found} has that address")) }
+        answer.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
     }
 }

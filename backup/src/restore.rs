@@ -321,6 +321,8 @@ mod tests {
             weight: 1,
         };
         let directory = Directory {
+            decree: 0,
+            next: None,
             cluster: 1,
             layout: 1,
             hash: 0,

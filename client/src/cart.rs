@@ -124,7 +124,20 @@ impl Cart {
     /// [`Cart::change`] with an id from [`new_add_id`]. Returns [`Error::Refused`] if the cart is
     /// full or an argument is out of range.
     pub async fn add(&self, sku: &str, quantity: u32) -> Result<Added, Error> {
-        let mut add_id = new_add_id();
+        self.add_with_fresh_id(new_add_id(), sku, quantity).await
+    }
+
+    /// Like [`Cart::add`], for a caller that generates ids from a clock of its own. `add_id` must
+    /// never have been sent before, because it is replaced if it is refused as too old.
+    ///
+    /// # Errors
+    /// See [`Cart::add`].
+    pub async fn add_with_fresh_id(
+        &self,
+        mut add_id: AddId,
+        sku: &str,
+        quantity: u32,
+    ) -> Result<Added, Error> {
         loop {
             let added = Addition { add_id, sku: Arc::from(sku), quantity };
             match self.change(&[], &[added]).await {

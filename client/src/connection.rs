@@ -13,6 +13,7 @@ use cartwheel_rpc::{
     codec::{Bytes, Frames, MAX_FRAME, Received},
     connect::dial,
     handshake::{Hello, Kind, Welcome},
+    listing::{ListPage, ListQuery},
     service::ClientApiClient,
     tls::Tls,
 };
@@ -236,6 +237,20 @@ impl Connection {
         within: Duration,
     ) -> BoxFuture<'_, Result<Result<CopyPage, CopyError>, Closed>> {
         boxed_call(within, |context| self.api.copies(context, query))
+    }
+
+    /// Returns one page of this node's keys.
+    pub(crate) fn list(
+        &self,
+        query: ListQuery,
+        within: Duration,
+    ) -> BoxFuture<'_, Result<Result<ListPage, CopyError>, Closed>> {
+        boxed_call(within, |context| self.api.list(context, query))
+    }
+
+    /// Returns this node's wall clock, as the time since the Unix epoch.
+    pub(crate) fn clock(&self, within: Duration) -> BoxFuture<'_, Result<Duration, Closed>> {
+        boxed_call(within, |context| self.api.clock(context))
     }
 }
 

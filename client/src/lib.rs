@@ -70,6 +70,7 @@ mod attempts;
 mod bootstrap;
 mod cart;
 mod client;
+mod clocks;
 mod connection;
 mod error;
 mod listing;
@@ -100,8 +101,10 @@ pub use cartwheel_rpc::{
     tls::{Role, Tls, TlsError},
 };
 pub use client::{Client, ClientConfig};
+pub use clocks::ClockReading;
 pub use connection::{Attempt, Closed, Connecting, Connection};
 pub use error::Error;
+pub use listing::{Listed, Listing, PageMismatch, RecordVersion, check_page};
 pub use quiet::NotQuiet;
 pub use resolver::{Resolved, Resolver};
 pub use values::{Context, Found, Held, Options, Target, Written};

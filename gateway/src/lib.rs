@@ -33,6 +33,7 @@ mod plain;
 mod scan;
 mod storage;
 mod sweep;
+mod table_size;
 mod tables;
 mod value;
 
@@ -53,7 +54,8 @@ use cartwheel_client::{Client, Tls, service::LocalNode};
 use tokio::sync::{OnceCell, Semaphore};
 
 pub use self::access::{AccessKey, Right, create_key, list_keys, revoke_key};
-pub use self::sweep::{Swept, sweep_partition};
+pub use self::clock::cluster_time;
+pub use self::sweep::{Swept, sweep_cluster};
 use self::{access::Keys, cached::Cached, tables::Catalogue};
 
 /// The maximum size of a request body in bytes, which is DynamoDB's limit for a batch.
@@ -87,6 +89,8 @@ struct Gateway {
     is_local: bool,
     needs_keys: bool,
     client: OnceCell<Client>,
+    clock: clock::SharedClock,
+    table_sizes: Arc<table_size::TableSizes>,
     keys: Cached<Keys>,
     catalogue: Cached<Catalogue>,
     bodies: Arc<Semaphore>,
@@ -103,10 +107,13 @@ pub fn routes(site: Site) -> Router {
         is_local,
         needs_keys,
         client: OnceCell::new(),
+        clock: clock::SharedClock::default(),
+        table_sizes: Arc::default(),
         keys: Cached::default(),
         catalogue: Cached::default(),
         bodies: Arc::new(Semaphore::new(BODY_BUDGET_BYTES)),
     });
+    tokio::spawn(clock::follow_cluster_time(Arc::downgrade(&gateway)));
     tokio::spawn(sweep::sweep_periodically(Arc::downgrade(&gateway)));
     let limit = DefaultBodyLimit::max(MAX_BYTES);
     let keys = get(plain::get_key).put(plain::put_key).delete(plain::delete_key);

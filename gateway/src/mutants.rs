@@ -11,6 +11,16 @@ pub(crate) enum Mutant {
     // Tables and access keys (rule G4).
 
     // Time (rule G5).
+    /// The node's own clock passes for the cluster's time.
+    OwnClockCounts,
+    /// The cluster's time is that of the latest clock.
+    LatestClockCounts,
+    /// A majority of the members that responded suffices.
+    MajorityOfResponses,
+    /// A clock is assumed to have been read when the request was sent.
+    DelayCountsAsTime,
+    /// A time that was learned too high is never corrected.
+    TimeNeverStepsBack,
 }
 
 #[cfg(test)]

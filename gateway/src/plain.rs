@@ -15,7 +15,7 @@ use axum::{
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
 use cartwheel_client::{
-    Addition, Context, Error, Item, Options, Written, add_id_text, new_add_id, parse_add_id,
+    Addition, Context, Error, Item, Options, Written, add_id_text, parse_add_id,
 };
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
@@ -93,12 +93,12 @@ pub(crate) async fn add_item(
         serde_json::from_slice(&body).map_err(|error| bad_request(&error.to_string()))?;
     let cart = gateway.client().await?.cart(cart);
     let Some(text) = add_id else {
-        let added = cart.add(&sku, quantity).await?;
+        let added = cart.add_with_fresh_id(gateway.now().add_id(), &sku, quantity).await?;
         return Ok(Answer(
             json!({ "add_id": add_id_text(added.add_id), "written": written(added.written) }),
         ));
     };
-    let example = add_id_text(new_add_id());
+    let example = add_id_text(gateway.now().add_id());
     let why = || bad_request(&format!("add_id: {text:?} is no UUID such as {example}"));
     let add_id = parse_add_id(&text).ok_or_else(why)?;
     let addition = Addition { add_id, sku: sku.into(), quantity };

@@ -1,7 +1,7 @@
 //! `Scan`, which pages through a table in partition order, and `Query`, which reads the items of
 //! one partition key.
 
-use std::{cmp::Ordering, collections::BTreeMap};
+use std::{cmp::Ordering, collections::BTreeMap, ops::Range};
 
 use cartwheel_client::Options;
 use futures::future::try_join_all;
@@ -18,7 +18,7 @@ use crate::{
     value::{Attributes, Value, bytes_of},
 };
 
-/// The most partitions that are listed at once, and the most records that are read at once.
+/// The maximum number of records that are read at once.
 const MAX_CONCURRENCY: usize = 32;
 /// The most bytes of a page's items.
 const MAX_BYTES: usize = 1 << 20;
@@ -125,29 +125,22 @@ impl Call<'_> {
         request: &Scan,
         selection: &Selection,
     ) -> Result<Page> {
-        let client = self.client;
-        let bucket = table.bucket();
-        let prefix = table.prefix();
+        let options = Options::bucket(table.bucket());
+        let segment = request.partitions(self.client.partitions());
+        let mut listing = self.client.list(&table.prefix(), &options).partitions(segment);
         let after = request.start(table)?;
-        let (from, from_sort) = after.map(|after| (after.record, after.sort)).unwrap_or_default();
-        let first = client.partition_of(bucket, &from).filter(|_| !from.is_empty()).unwrap_or(0);
-        let partitions: Vec<u32> = (first..client.partitions())
-            .filter(|partition| partition % request.total_segments == request.segment)
-            .collect();
+        if let Some(after) = &after {
+            listing = listing.starting_at(&after.record);
+        }
         let mut page = Page::default();
-        let within = Options::default().timeout;
-        for partitions in growing_chunks(&partitions) {
-            let listed = partitions.iter().map(|of| client.keys_in(bucket, *of, within));
-            let mut records = Vec::new();
-            for (partition, keys) in partitions.iter().zip(try_join_all(listed).await?) {
-                let keys = keys.into_iter().filter(|key| key.starts_with(&prefix));
-                records.extend(keys.filter(|key| (*partition, key) >= (first, &from)));
-            }
-            for records in records.chunks(MAX_CONCURRENCY) {
-                let storage = self.storage(table);
-                let read = records.iter().map(|key| storage.items(key, request.consistent_read));
+        while let Some(listed) = listing.next_page().await? {
+            let storage = self.storage(table);
+            for records in listed.chunks(MAX_CONCURRENCY.min(selection.limit)) {
+                let read = records.iter().map(|of| storage.items(&of.key, request.consistent_read));
                 for (record, mut items) in records.iter().zip(try_join_all(read).await?) {
-                    items.retain(|item| *record != from || table.sort_key(item) > from_sort);
+                    if let Some(after) = after.as_ref().filter(|after| after.record == record.key) {
+                        items.retain(|item| table.sort_key(item) > after.sort);
+                    }
                     for item in items {
                         page.add(item, table, selection)?;
                         if page.last.is_some() {
@@ -166,15 +159,14 @@ impl Scan {
     fn start(&self, table: &Table) -> Result<Option<Place>> {
         self.exclusive_start_key.as_ref().map(|key| table.place(key)).transpose()
     }
-}
 
-/// Splits partitions into those that are listed at once: one, then twice as many each time. One
-/// partition of a large table fills a page.
-fn growing_chunks(mut partitions: &[u32]) -> impl Iterator<Item = &[u32]> {
-    let sizes = std::iter::successors(Some(1), |size| Some(MAX_CONCURRENCY.min(2 * size)));
-    sizes.map_while(move |size| {
-        partitions.split_off(..size.min(partitions.len())).filter(|chunk| !chunk.is_empty())
-    })
+    /// Returns the partitions of the request's segment, in a cluster of `count` partitions.
+    fn partitions(&self, count: u32) -> Range<u32> {
+        let start_of = |segment: u32| {
+            (u64::from(segment) * u64::from(count) / u64::from(self.total_segments)) as u32
+        };
+        start_of(self.segment)..start_of(self.segment + 1)
+    }
 }
 
 /// Reads the expressions of a request: what it wants, and its condition on the key.

@@ -4,14 +4,19 @@
 //! Reads already hide both, so a sweep only frees space. It leaves tombstones, which reap rounds
 //! garbage-collect (rule T1).
 
-use std::{sync::Weak, time::Duration};
+use std::{
+    ops::Range,
+    sync::Weak,
+    time::{Duration, Instant},
+};
 
-use cartwheel_client::{Client, Options};
+use cartwheel_client::{Client, Listed, Options};
 use tokio::time::sleep;
 use uuid::Uuid;
 
 use crate::{
     Gateway,
+    clock::{Now, cluster_time},
     error::Result,
     storage::{CARTS, REGISTERS, Storage},
     tables::{Catalogue, SweepAction},
@@ -22,6 +27,10 @@ use crate::{
 const GRACE_S: u64 = 3_600;
 /// The time in which each gateway goes through all partitions.
 const SWEEP_PERIOD: Duration = Duration::from_secs(24 * 3_600);
+/// The number of steps into which a gateway divides that work.
+const STEPS: u32 = 256;
+/// The age at which a running sweep reads the tables again, to notice a disabled time to live.
+const MAX_CATALOGUE_AGE: Duration = Duration::from_secs(60);
 /// The pause before a gateway first sweeps.
 const INITIAL_DELAY: Duration = Duration::from_secs(60);
 /// The number of add_ids that one change cancels.
@@ -36,40 +45,65 @@ pub struct Swept {
     pub of_deleted_tables: u64,
 }
 
-/// Sweeps one partition of the cluster, and adds its deletions to `swept`.
+/// Sweeps the whole cluster by the cluster's time; this machine's clock plays no part (rule G5).
+/// `within` is the timeout of each page of keys. `on_progress` is called after each page with the
+/// fraction that is done, from 0 to 1.
 ///
 /// # Errors
-/// A sentence: too few owners answer, or the client is no operator's. It may be repeated.
-pub async fn sweep_partition(
+/// Returns a message if too few nodes respond or the client has no admin certificate. It is safe to
+/// retry.
+pub async fn sweep_cluster(
     client: &Client,
-    partition: u32,
-    swept: &mut Swept,
-) -> std::result::Result<(), String> {
-    sweep(client, partition, swept).await.map_err(|error| error.message.into_owned())
+    within: Duration,
+    on_progress: impl FnMut(f64, Swept),
+) -> std::result::Result<Swept, String> {
+    let time = cluster_time(client, within).await?;
+    let learned = Instant::now();
+    let now = || Now::new(time + learned.elapsed(), true);
+    let swept = sweep(client, 0..client.partitions(), within, now, on_progress).await;
+    swept.map_err(|error| error.message.into_owned())
 }
 
-async fn sweep(client: &Client, partition: u32, swept: &mut Swept) -> Result<()> {
-    let catalogue = Catalogue::read(client, &Options::default().strict()).await?;
+async fn sweep(
+    client: &Client,
+    partitions: Range<u32>,
+    within: Duration,
+    now: impl Fn() -> Now,
+    mut on_progress: impl FnMut(f64, Swept),
+) -> Result<Swept> {
+    let mut swept = Swept::default();
+    let mut catalogue = Catalogue::read(client, &Options::default().strict()).await?;
+    let mut read_at = Instant::now();
     if !catalogue.needs_sweeping() {
-        return Ok(());
+        return Ok(swept);
     }
-    // One record that cannot be read does not keep those after it.
+    // A record that cannot be read must not protect those after it.
     let mut first_error = Ok(());
-    for bucket in [REGISTERS, CARTS] {
-        for record in client.keys_in(bucket, partition, Options::default().timeout).await? {
-            first_error = first_error.and(match catalogue.sweep_action(bucket, &record) {
-                SweepAction::Stays => Ok(()),
-                SweepAction::Checked(table) => {
-                    let deleted = Storage { client, table }.delete_expired(&record, GRACE_S).await;
-                    deleted.map(|count| swept.expired += count)
+    for (done, bucket) in [(0.0, REGISTERS), (0.5, CARTS)] {
+        let options = Options::bucket(bucket).within(within);
+        let mut listing = client.list(&[], &options).partitions(partitions.clone());
+        while let Some(page) = listing.next_page().await? {
+            for Listed { key, .. } in page {
+                if read_at.elapsed() >= MAX_CATALOGUE_AGE {
+                    catalogue = Catalogue::read(client, &Options::default().strict()).await?;
+                    read_at = Instant::now();
                 }
-                SweepAction::Deleted => {
-                    empty(client, bucket, &record).await.map(|()| swept.of_deleted_tables += 1)
-                }
-            });
+                first_error = first_error.and(match catalogue.sweep_action(bucket, &key) {
+                    SweepAction::Stays => Ok(()),
+                    SweepAction::Checked(_) if !now().is_cluster_time => Ok(()),
+                    SweepAction::Checked(table) => {
+                        let deleted = Storage { client, table }.delete_expired(&key, GRACE_S).await;
+                        deleted.map(|count| swept.expired += count)
+                    }
+                    SweepAction::Deleted => {
+                        empty(client, bucket, &key).await.map(|()| swept.of_deleted_tables += 1)
+                    }
+                });
+            }
+            on_progress(done + listing.progress() / 2.0, swept);
         }
     }
-    first_error
+    first_error.map(|()| swept)
 }
 
 async fn empty(client: &Client, bucket: &str, record: &[u8]) -> Result<()> {
@@ -88,22 +122,24 @@ async fn empty(client: &Client, bucket: &str, record: &[u8]) -> Result<()> {
     Ok(())
 }
 
-/// Sweeps one partition after the other, from a random one on, as long as the gateway exists.
+/// Sweeps one range of partitions after the other, from a random one on, for as long as the gateway
+/// exists.
 pub(crate) async fn sweep_periodically(gateway: Weak<Gateway>) {
-    let mut turn = Uuid::new_v4().as_fields().0;
-    let mut pause = INITIAL_DELAY;
-    loop {
-        sleep(pause).await;
+    let first = Uuid::new_v4().as_fields().0 % STEPS;
+    sleep(INITIAL_DELAY).await;
+    for step in (0..STEPS).cycle().skip(first as usize) {
         let Some(gateway) = gateway.upgrade() else { return };
-        let swept = async {
-            let client = gateway.client().await?;
-            let partitions = client.partitions().max(1);
-            pause = SWEEP_PERIOD / partitions;
-            sweep(client, turn % partitions, &mut Swept::default()).await
-        };
-        if let Err(error) = swept.await {
-            tracing::warn!(%error, "a partition was not swept; the next round tries again");
+        if let Err(error) = sweep_step(&gateway, step).await {
+            tracing::warn!(%error, "some partitions were not swept; the next round tries again");
         }
-        turn = turn.wrapping_add(1);
+        drop(gateway);
+        sleep(SWEEP_PERIOD / STEPS).await;
     }
+}
+
+async fn sweep_step(gateway: &Gateway, step: u32) -> Result<Swept> {
+    let client = gateway.client().await?;
+    let start_of = |step: u32| step * client.partitions() / STEPS;
+    let partitions = start_of(step)..start_of(step + 1);
+    sweep(client, partitions, Options::default().timeout, || gateway.now(), |_, _| ()).await
 }

@@ -112,6 +112,8 @@ const GAUGES: &[(&str, &str)] = &[
     ("cartwheel_members", "Members in the newest layout known to the node"),
     ("cartwheel_layout", "Number of the newest layout known to the node"),
     ("cartwheel_build_info", "Always 1; the version is in the label"),
+    ("cartwheel_cluster_time_known", "1 once the gateway has learned the cluster's time"),
+    ("cartwheel_clock_skew_seconds", "The node's wall clock minus the cluster's time"),
     ("cartwheel_connections", "Open connections from peers and clients"),
     ("cartwheel_suspected", "Peers currently suspected by the failure detector"),
     ("cartwheel_pending", "Requests in flight"),

@@ -1,4 +1,4 @@
-//! Paged access to the records that one node stores, for backups and key listings.
+//! Paged access to the records that one node stores, for backups.
 //!
 //! The types are encoded by position, like those in [`crate::service`].
 
@@ -10,6 +10,7 @@ use cartwheel_protocol::{
     key::{Key, Partition, RecordKey},
     object::Object,
     record::Record,
+    view::ViewId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -27,12 +28,12 @@ pub struct CopyQuery {
 }
 
 /// One page of a node's records, in key order.
-#[derive(Clone, Debug, Default, Eq, PartialEq, Deserialize, Serialize)]
+#[derive(Clone, Debug, Eq, PartialEq, Deserialize, Serialize)]
 pub struct CopyPage {
     /// The node's id.
     pub node: u64,
-    /// The view in which the page was read, as text.
-    pub view: String,
+    /// The view in which the page was read.
+    pub view: ViewId,
     /// The ids of the nodes in that view, sorted.
     pub listed: Vec<u64>,
     /// The number of distinct replication factors for which the node owns the partition. A backup
@@ -46,7 +47,7 @@ pub struct CopyPage {
     pub next: Option<Bytes>,
 }
 
-/// The reason why a node rejected a [`CopyQuery`].
+/// The reason why a node rejected a [`CopyQuery`] or a [`ListQuery`](crate::listing::ListQuery).
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize, thiserror::Error)]
 pub enum CopyError {
     /// The node has not received a layout yet.
@@ -55,7 +56,7 @@ pub enum CopyError {
     /// The partition, bucket name or cursor is invalid.
     #[error("{0}")]
     Invalid(String),
-    /// The node is shutting down.
+    /// The node is shutting down, or is adopting a new view.
     #[error("the node is busy; retry later")]
     Busy,
     /// The call requires an admin certificate.
@@ -96,7 +97,7 @@ impl CopyPage {
         let copies = page.copies.into_iter();
         Self {
             node: node.0,
-            view: page.view.to_string(),
+            view: page.view,
             listed: page.listed.iter().map(|node| node.0).collect(),
             owned_sizes: page.owned_sizes,
             copies: copies.map(|(key, object)| (place(key), record(object).into())).collect(),

@@ -14,6 +14,7 @@ pub mod connect;
 pub mod copies;
 pub mod handshake;
 pub mod ids;
+pub mod listing;
 pub mod members;
 pub mod reaping;
 pub mod service;

@@ -4,7 +4,7 @@
 //! [`cartwheel_protocol::format`]. Methods, fields and variants are encoded by position, so their
 //! order is part of the wire format; add new methods at the end.
 
-use std::{fmt, pin::Pin};
+use std::{fmt, iter, pin::Pin, time::Duration};
 
 use cartwheel_protocol::{
     bucket::{Bucket, BucketName, Conflict, Kind, Spread},
@@ -12,12 +12,14 @@ use cartwheel_protocol::{
     key::{Key, Partition, Partitions},
     layout::Layout,
     request::{Request, Response},
+    view::{Era, View},
 };
 use serde::{Deserialize, Serialize};
 
 use crate::{
     codec::{Answer, Bytes},
     copies::{CopyError, CopyPage, CopyQuery},
+    listing::{ListPage, ListQuery},
     members::{ChangePreview, Members, NewChange, StageError},
     reaping::{ReapError, ReapSeen},
 };
@@ -54,6 +56,10 @@ pub trait ClientApi {
     async fn reaping() -> ReapSeen;
     /// Returns one page of the records that the node stores for a partition, hints included.
     async fn copies(query: CopyQuery) -> Result<CopyPage, CopyError>;
+    /// Returns one page of the keys that the node stores in a range of partitions.
+    async fn list(query: ListQuery) -> Result<ListPage, CopyError>;
+    /// Returns the node's wall clock, as the time since the Unix epoch.
+    async fn clock() -> Duration;
 }
 
 /// The future returned by [`LocalNode::request`].
@@ -63,6 +69,9 @@ pub type LocalAnswer = Pin<Box<dyn Future<Output = Result<Response, RequestError
 pub trait LocalNode: fmt::Debug + Send + Sync {
     /// Returns the node's id, or `None` while it is not serving.
     fn id(&self) -> Option<NodeId>;
+
+    /// Returns the node's wall clock, as the time since the Unix epoch.
+    fn clock(&self) -> Duration;
 
     /// Executes one request. Dropping the future does not cancel a write.
     fn request(&self, request: Request) -> LocalAnswer;
@@ -147,6 +156,8 @@ pub struct Directory {
     pub cluster: u64,
     /// The layout's version number, which increases with every change.
     pub layout: u64,
+    /// The number of the decree that began the layout change in progress, or 0 if there is none.
+    pub decree: u64,
     /// The layout's hash.
     pub hash: u128,
     /// The number of partitions.
@@ -159,6 +170,8 @@ pub struct Directory {
     pub width: u8,
     /// The owners of all partitions in partition order, as `width` indexes into `members` each.
     pub owners: Vec<u16>,
+    /// The layout that the cluster is changing to, if a change is in progress.
+    pub next: Option<Box<Self>>,
 }
 
 /// A member of the cluster, as listed in a [`Directory`].
@@ -263,6 +276,7 @@ impl Directory {
         Self {
             cluster: cluster.0,
             layout: layout.number(),
+            decree: 0,
             hash: layout.hash().0,
             partitions: partitions.count(),
             members: members.collect(),
@@ -274,7 +288,24 @@ impl Directory {
                 .collect(),
             width: (owners.len() / partitions.count() as usize) as u8,
             owners,
+            next: None,
         }
+    }
+
+    /// Builds the directory for a view, with both layouts if it is a joint view.
+    pub fn of_view(cluster: ClusterId, view: &View) -> Self {
+        let next = view.next().map(|next| Box::new(Self::new(cluster, next)));
+        Self { decree: view.id().decree, next, ..Self::new(cluster, view.layout()) }
+    }
+
+    /// Returns the era of the view. Directories of one era have the same layouts.
+    pub fn era(&self) -> Era {
+        Era { layout: self.layout, decree: self.decree }
+    }
+
+    /// Returns this layout, and then the next one if a change is in progress.
+    pub fn layouts(&self) -> impl Iterator<Item = &Self> {
+        iter::once(self).chain(self.next.as_deref())
     }
 
     /// Validates a directory received from a node.
@@ -291,7 +322,7 @@ impl Directory {
         if self.owners.iter().any(|owner| usize::from(*owner) >= self.members.len()) {
             return Err(BadDirectory("an owner is no member"));
         }
-        Ok(())
+        self.next.as_deref().map_or(Ok(()), Self::check)
     }
 
     /// Returns the bucket `name`, if it exists.

@@ -216,6 +216,8 @@ fn layouts_that_miss_a_target_are_noticed() {
         weight: 1,
     };
     let directory = |members: u64, zones: u64, owners: &[[u16; 3]]| Directory {
+        decree: 0,
+        next: None,
         cluster: 1,
         layout: 1,
         hash: 0,

@@ -14,7 +14,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use cartwheel_client::copies::{CopyPage, CopyQuery};
+use cartwheel_client::{
+    PageMismatch, check_page,
+    copies::{CopyPage, CopyQuery},
+};
 use futures::future::join_all;
 
 use crate::{
@@ -131,8 +134,8 @@ impl<N: Nodes> Collector<N> {
             if self.table.is_empty() {
                 self.refresh(query.partition).await?;
             }
-            let pages = self.query_all(query).await;
-            let is_unsettled = match self.check(&pages) {
+            let (pages, views_agree) = self.query_all(query).await;
+            let is_unsettled = match self.check(&pages, views_agree) {
                 Ok(()) => false,
                 Err(RetryReason::Order) => continue,
                 Err(RetryReason::Views) if self.views_differ_for() >= self.timeouts.views => true,
@@ -182,10 +185,12 @@ impl<N: Nodes> Collector<N> {
         Ok(())
     }
 
-    /// Asks all nodes, those that own less first, and records who was silent.
-    async fn query_all(&mut self, query: &CopyQuery) -> Vec<CopyPage> {
+    /// Asks all nodes, those that own less first, and records who was silent. Returns their pages,
+    /// and whether all were read in the view of the first (rule G6).
+    async fn query_all(&mut self, query: &CopyQuery) -> (Vec<CopyPage>, bool) {
         let orders: BTreeSet<u8> = self.table.iter().map(|row| row.owned_sizes).collect();
-        let mut pages = Vec::new();
+        let mut pages: Vec<CopyPage> = Vec::new();
+        let mut views_agree = true;
         for order in orders {
             let nodes = &self.nodes;
             let timeouts = &self.timeouts;
@@ -193,27 +198,33 @@ impl<N: Nodes> Collector<N> {
             let group = self.table.iter_mut().filter(|row| row.owned_sizes == order);
             let asking = group.filter(|row| is_due(row)).map(|row| async move {
                 let answer = nodes.copies(&row.node, query.clone()).await;
-                let now = Instant::now();
-                let since = row.silence.map_or(now, |silence| silence.since);
-                row.silence = answer.is_err().then_some(Silence { since, asked: now });
-                answer.ok()
+                (row, answer.ok(), Instant::now())
             });
-            pages.extend(join_all(asking).await.into_iter().flatten());
+            for (row, answer, now) in join_all(asking).await {
+                let since = row.silence.map_or(now, |silence| silence.since);
+                row.silence = Some(Silence { since, asked: now });
+                let Some(page) = answer else { continue };
+                let view = pages.first().unwrap_or(&page).view;
+                match check_page((row.node.id, view), (page.node, page.view)) {
+                    Ok(()) => {}
+                    Err(PageMismatch::OlderView | PageMismatch::NewerView) => views_agree = false,
+                    Err(PageMismatch::WrongNode) => continue,
+                }
+                row.silence = None;
+                pages.push(page);
+            }
         }
-        pages
+        (pages, views_agree)
     }
 
     /// Checks that nothing can have slipped through, and learns the right order.
-    fn check(&mut self, pages: &[CopyPage]) -> Result<(), RetryReason> {
+    fn check(&mut self, pages: &[CopyPage], views_agree: bool) -> Result<(), RetryReason> {
         let may_be_slow = |silence: Silence| !silence.is_away(&self.timeouts);
         if self.table.iter().any(|row| row.silence.is_some_and(may_be_slow)) {
             return Err(RetryReason::Silent);
         }
-        let first = pages.first();
         let is_known = |node: &u64| self.table.iter().any(|row| row.node.id == *node);
-        if pages.iter().any(|page| Some(&page.view) != first.map(|first| &first.view))
-            || !pages.iter().flat_map(|page| &page.listed).all(is_known)
-        {
+        if !views_agree || !pages.iter().flat_map(|page| &page.listed).all(is_known) {
             return Err(RetryReason::Views);
         }
         let mut in_order = true;

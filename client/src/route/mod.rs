@@ -298,16 +298,8 @@ impl Routes {
                 if now.elapsed() >= within {
                     break;
                 }
-                match self.directory_of(&address, within.saturating_sub(now.elapsed())).await {
-                    Ok(directory) => {
-                        let mut known = lock(&self.directory);
-                        if known.as_ref().is_none_or(|known| known.layout <= directory.layout) {
-                            *known = Some(Arc::new(directory));
-                        }
-                        if let Some(known) = &*known {
-                            return Ok(known.clone());
-                        }
-                    }
+                match self.refresh_from(&address, within.saturating_sub(now.elapsed())).await {
+                    Ok(directory) => return Ok(directory),
                     Err(error) => {
                         first_error.get_or_insert_with(|| format!("{address}: {error}"));
                     }
@@ -315,6 +307,18 @@ impl Routes {
             }
             Err(first_error.unwrap_or_else(|| "no address is known".to_owned()))
         })
+    }
+
+    /// Like [`Routes::refresh`], but asks only the node at `address`.
+    pub(crate) async fn refresh_from(
+        &self,
+        address: &str,
+        within: Duration,
+    ) -> Result<Arc<Directory>, String> {
+        let fetched = self.directory_of(address, within).await?;
+        let mut known = lock(&self.directory);
+        let newer = known.take().filter(|known| known.era() > fetched.era());
+        Ok(known.insert(newer.unwrap_or_else(|| Arc::new(fetched))).clone())
     }
 
     /// Returns every known address: the members', those that failed lately after the others, then

@@ -25,6 +25,8 @@ fn routes() -> Arc<Routes> {
         w: 2,
     };
     let directory = Directory {
+        decree: 0,
+        next: None,
         cluster: 1,
         layout: 1,
         hash: 1,

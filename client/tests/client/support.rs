@@ -23,7 +23,10 @@ use cartwheel_protocol::{
     membership::Run,
     request::{Request, Response},
 };
-use cartwheel_rpc::codec::{Answer, Bytes, Frames};
+use cartwheel_rpc::{
+    codec::{Answer, Bytes, Frames},
+    listing::{ListPage, ListQuery},
+};
 use futures::StreamExt;
 use tarpc::{
     context::Context,
@@ -146,6 +149,14 @@ impl ClientApi for Link {
     async fn copies(self, _: Context, _: CopyQuery) -> Result<CopyPage, CopyError> {
         Err(CopyError::NoView)
     }
+
+    async fn list(self, _: Context, _: ListQuery) -> Result<ListPage, CopyError> {
+        Err(CopyError::NoView)
+    }
+
+    async fn clock(self, _: Context) -> Duration {
+        Duration::ZERO
+    }
 }
 
 fn welcome(cluster: ClusterId, node: NodeId) -> Welcome {
@@ -258,6 +269,8 @@ impl Cluster {
             w: 2,
         };
         Directory {
+            decree: 0,
+            next: None,
             cluster: CLUSTER.0,
             layout: 1,
             hash: 1,

@@ -26,7 +26,7 @@ use tokio::sync::OwnedSemaphorePermit;
 pub(crate) use self::keys::Keys;
 pub use self::keys::{AccessKey, Right, create_key, list_keys, revoke_key};
 use self::{
-    keys::{KEYS, KeysResolver, now_s},
+    keys::{KEYS, KeysResolver},
     signature::{Signature, Signed},
 };
 use crate::{
@@ -131,7 +131,8 @@ impl Gateway {
         };
         let keys = self.keys.get(self.client().await?, KEYS, &KeysResolver).await?;
         let unknown = || ApiError::new(Kind::UnknownKey, "the access key is not valid");
-        let key = keys.0.get(id).filter(|key| key.is_valid(now_s())).ok_or_else(unknown)?;
+        let key =
+            keys.0.get(id).filter(|key| key.is_valid(self.now().seconds())).ok_or_else(unknown)?;
         let secret = key.secret.as_deref().ok_or_else(unknown)?;
         let caller = Caller { right: key.right, prefix: key.prefix.as_str().into() };
         let Some(signature) = signature else {
@@ -148,7 +149,7 @@ impl Gateway {
         let signed =
             Signed { method: &parts.method, uri: &parts.uri, headers: &parts.headers, body: &body };
         let wrong = |why| ApiError::new(Kind::WrongSignature, why);
-        signature.check(secret, &signed, now_s()).map_err(wrong)?;
+        signature.check(secret, &signed, self.now().seconds()).map_err(wrong)?;
         Ok((caller, permit, Request::from_parts(parts, Body::from(body))))
     }
 

@@ -40,6 +40,7 @@ impl Gateway {
     /// Returns a table's `TableDescription`.
     pub(crate) fn describe(&self, table: &Table) -> Json {
         let (key_schema, definitions) = table.schema();
+        let (items, bytes) = self.table_size(table);
         let mut description = json!({
             "TableName": table.name,
             "TableStatus": "ACTIVE",
@@ -47,6 +48,8 @@ impl Gateway {
             "CreationDateTime": table.created_s,
             "KeySchema": key_schema,
             "AttributeDefinitions": definitions,
+            "ItemCount": items,
+            "TableSizeBytes": bytes,
         });
         table.settings.describe(&mut description);
         description

@@ -16,6 +16,7 @@ use cartwheel_rpc::{
     codec::{Answer, Bytes, Frames, Keeper},
     copies::{CopyError, CopyPage, CopyQuery},
     handshake::Welcome,
+    listing::{ListPage, ListQuery},
     members::{ChangePreview, Members, NewChange, StageError},
     reaping::{ReapError, ReapSeen},
     service::{ClientApi, Directory, RESERVED, RequestError, Status},
@@ -186,6 +187,17 @@ impl<S: NodeService> ClientApi for ClientLink<S> {
             return Err(CopyError::Forbidden);
         }
         self.service.copies(query).await
+    }
+
+    async fn list(self, _: Context, query: ListQuery) -> Result<ListPage, CopyError> {
+        if !self.caller.is_operator() {
+            return Err(CopyError::Forbidden);
+        }
+        self.service.list(query).await
+    }
+
+    async fn clock(self, _: Context) -> Duration {
+        self.service.clock()
     }
 }
 

@@ -3,6 +3,7 @@
 use std::{
     future::Future,
     sync::{Arc, atomic::Ordering},
+    time::Duration,
 };
 
 use cartwheel_protocol::{
@@ -14,6 +15,7 @@ use cartwheel_protocol::{
 };
 use cartwheel_rpc::{
     copies::{CopyError, CopyPage, CopyQuery},
+    listing::{ListPage, ListQuery},
     members::{ChangePreview, Members, NewChange, StageError, Standing},
     reaping::{Freed, ReapError, ReapSeen},
     service::{Directory, RequestError, Status},
@@ -257,10 +259,19 @@ impl NodeService for NodeHandle {
         Ok(page)
     }
 
+    async fn list(&self, query: ListQuery) -> Result<ListPage, CopyError> {
+        self.router.list(self.id(), query).await
+    }
+
+    fn clock(&self) -> Duration {
+        self.router.clock().since_1970()
+    }
+
     fn directory(&self) -> Option<Directory> {
         let snapshot = self.snapshot.borrow().clone();
-        let mut directory = Directory::new(self.cluster, snapshot.view?.layout());
-        for seat in &mut directory.members {
+        let mut directory = Directory::of_view(self.cluster, snapshot.view.as_deref()?);
+        let next = directory.next.iter_mut().flat_map(|next| &mut next.members);
+        for seat in directory.members.iter_mut().chain(next) {
             if let Some(address) = snapshot.addresses.get(&NodeId(seat.node)) {
                 seat.address = address.to_string();
             }

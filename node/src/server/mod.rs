@@ -41,6 +41,7 @@ use cartwheel_rpc::{
     connect::set_options,
     copies::{CopyError, CopyPage, CopyQuery},
     handshake::{self, Answer, Hello, Kind, Refused, Welcome},
+    listing::{ListPage, ListQuery},
     members::{ChangePreview, Members, NewChange, StageError},
     reaping::{ReapError, ReapSeen},
     service::{Directory, RequestError, Status},
@@ -100,6 +101,12 @@ pub(crate) trait NodeService: Send + Sync + 'static {
 
     /// Returns a page of what the node itself holds of a partition.
     fn copies(&self, query: CopyQuery) -> impl Future<Output = Result<CopyPage, CopyError>> + Send;
+
+    /// Returns a page of the keys that the node itself stores.
+    fn list(&self, query: ListQuery) -> impl Future<Output = Result<ListPage, CopyError>> + Send;
+
+    /// Returns the node's wall clock, as the time since the Unix epoch.
+    fn clock(&self) -> Duration;
 
     /// Returns the layout for clients; `None` before the node has a view.
     fn directory(&self) -> Option<Directory>;

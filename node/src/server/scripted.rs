@@ -19,6 +19,7 @@ use cartwheel_protocol::{
 };
 use cartwheel_rpc::{
     copies::{CopyError, CopyPage, CopyQuery},
+    listing::{ListPage, ListQuery},
     members::{ChangePreview, Members, NewChange, StageError},
     reaping::{ReapError, ReapSeen},
     service::{Directory, RequestError, Status},
@@ -125,6 +126,14 @@ impl NodeService for Node {
 
     async fn copies(&self, _: CopyQuery) -> Result<CopyPage, CopyError> {
         Err(CopyError::NoView)
+    }
+
+    async fn list(&self, _: ListQuery) -> Result<ListPage, CopyError> {
+        Err(CopyError::NoView)
+    }
+
+    fn clock(&self) -> Duration {
+        Duration::ZERO
     }
 
     fn directory(&self) -> Option<Directory> {

@@ -15,11 +15,15 @@ use std::{
 };
 
 use cartwheel_protocol::{
-    CopyPage, CopyQuery, Input, Message, format, id::NodeId, request::Request, view::View,
+    CopyPage, CopyQuery, Input, Message, format,
+    id::NodeId,
+    request::Request,
+    view::{View, ViewId},
 };
+use cartwheel_rpc::listing::ListQuery;
 use tokio::sync::oneshot;
 
-use super::Reply;
+use super::{Reply, listing::ShardPage};
 use crate::{
     load::memory::{Memory, Part},
     sync::{Gate, Wakeup},
@@ -43,6 +47,9 @@ pub(crate) enum ShardEvent {
     /// A question of a backup, which is answered through `reply`; with `None` before the first
     /// view.
     Copies { query: CopyQuery, reply: oneshot::Sender<Option<CopyPage>> },
+    /// A request for a page of keys, which is answered with the shard's view; with `None` before
+    /// the first view.
+    List { query: Arc<ListQuery>, reply: oneshot::Sender<Option<(ViewId, ShardPage)>> },
     /// The shard's watermark has advanced.
     Durable,
     /// The order to end; what is queued by then is lost, as in a crash.
@@ -213,6 +220,7 @@ impl InboxReceiver {
             | ShardEvent::View(_)
             | ShardEvent::Input(_)
             | ShardEvent::Copies { .. }
+            | ShardEvent::List { .. }
             | ShardEvent::Durable
             | ShardEvent::Stop => {}
         }

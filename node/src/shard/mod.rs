@@ -16,6 +16,7 @@ mod cache;
 mod exchanges;
 mod inbox;
 mod key_trace;
+mod listing;
 mod page_queue;
 pub(crate) mod pool;
 mod reply;
@@ -246,6 +247,13 @@ impl<O: Outbound> Shard<O> {
             ShardEvent::Copies { query, reply } => {
                 let page = self.parts.replica.copies(&self.parts.storage, &query);
                 // Whoever asked may have gone away.
+                let _ = reply.send(page);
+                Some(1)
+            }
+            ShardEvent::List { query, reply } => {
+                let storage = &mut self.parts.storage;
+                let page = storage.view().map(|view| (view, storage.list(&query)));
+                // The client may have had its quorum from other nodes.
                 let _ = reply.send(page);
                 Some(1)
             }

@@ -19,9 +19,14 @@ use cartwheel_protocol::{
     record::{Record, Storage, Stored},
     view::ViewId,
 };
+use cartwheel_rpc::listing::ListQuery;
 use metrics::Counter;
 
-use super::{cache::RecordCache, key_trace::KeyTrace};
+use super::{
+    cache::RecordCache,
+    key_trace::KeyTrace,
+    listing::{PrefixIndexes, ShardPage},
+};
 use crate::{
     committer::{Commit, Overlay, ShardId},
     engine::{EngineError, Entry, Unreadable, checksum},
@@ -37,6 +42,7 @@ const MAX_LOGGED: usize = 1_024;
 pub(crate) struct ShardStorage {
     overlay: Overlay,
     cache: RefCell<RecordCache>,
+    indexes: PrefixIndexes,
     shard: ShardId,
     /// Number of shards of the node.
     shards: u16,
@@ -67,6 +73,7 @@ impl ShardStorage {
         Self {
             overlay,
             cache,
+            indexes: PrefixIndexes::default(),
             shard,
             shards,
             wrote,
@@ -131,12 +138,33 @@ impl ShardStorage {
         self.overlay.trim(durable);
     }
 
-    fn is_own(&self, partition: Partition) -> bool {
+    /// Reads a page of the keys that `query` asks for.
+    pub(super) fn list(&mut self, query: &ListQuery) -> ShardPage {
+        let mut indexes = std::mem::take(&mut self.indexes);
+        let page = indexes.page(self, query);
+        self.indexes = indexes;
+        page
+    }
+
+    /// Returns the shard's view, once it has one.
+    pub(super) fn view(&self) -> Option<ViewId> {
+        self.view
+    }
+
+    /// Returns the first `limit` encoded record keys from `from` on, each with the size of its
+    /// record in bytes. They may belong to other shards.
+    pub(super) fn scan_sizes(&self, from: &[u8], limit: usize) -> Vec<(Bytes, usize)> {
+        let page = self.overlay.scan(&[&[RECORDS], from].concat(), Some(RECORDS_END), limit);
+        let page = page.unwrap_or_else(|error| fail_stop(&error)).into_iter();
+        page.map(|(key, value)| (key.slice(1..), value.map_or(0, |value| value.len()))).collect()
+    }
+
+    pub(super) fn is_own(&self, partition: Partition) -> bool {
         shard_of(partition, self.shards) == self.shard
     }
 
     /// Next partition of this shard after `partition`.
-    fn next_own(&self, partition: Partition) -> Partition {
+    pub(super) fn next_own(&self, partition: Partition) -> Partition {
         let shards = u32::from(self.shards);
         let next = partition.0 + 1;
         let ahead = (u32::from(self.shard.0) + shards - next % shards) % shards;
@@ -247,6 +275,7 @@ impl Storage for ShardStorage {
         if self.wrote.last() != Some(&key.partition) {
             self.wrote.push(key.partition);
         }
+        self.indexes.update(&key, sealed.is_some());
         self.cache.get_mut().set(&bytes, sealed.as_deref());
         self.overlay.write(bytes, sealed);
     }

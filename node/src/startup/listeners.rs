@@ -24,6 +24,7 @@ use crate::{
     config::NodeConfig,
     error::NodeError,
     server::http::{self, Pages, Routes, Site, local::OwnNode},
+    system::clock::WallClock,
     transport::Limits,
 };
 
@@ -73,14 +74,14 @@ impl Listeners {
 
     /// Has further routes answer at the HTTP port. Without them nobody asks for access keys, and
     /// what is not for everybody is shown only where none are needed.
-    pub(crate) fn add(&self, routes: Option<Routes>) {
+    pub(crate) fn add(&self, routes: Option<Routes>, clock: WallClock) {
         let Self { address, http_address, tls, needs_keys, .. } = self;
         let pages = http::private(&self.pages);
         let is_local = http_address.is_some_and(|address| address.ip().is_loopback());
         let address = *address;
         let tls = tls.clone();
         let needs_keys = *needs_keys;
-        let local = Arc::new(OwnNode(Arc::downgrade(&self.pages)));
+        let local = Arc::new(OwnNode { pages: Arc::downgrade(&self.pages), clock });
         let site = Site { address, local, tls, is_local, needs_keys, pages };
         match routes {
             Some(routes) => self.pages.add(routes(site)),

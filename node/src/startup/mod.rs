@@ -42,6 +42,7 @@ use crate::{
         quarantine::{open_checked, set_aside},
         store_id,
     },
+    system::clock::WallClock,
 };
 
 /// Everything that is known before the node's threads start.
@@ -244,7 +245,7 @@ impl Prepared {
             Some((listeners, discovery)) => (listeners, discovery.bootstrap),
             None => (Listeners::open(given, &self.config).await?, None),
         };
-        listeners.add(routes);
+        listeners.add(routes, WallClock::with_offset(self.config.clock_offset_ms));
         Ok((listeners, bootstrap))
     }
 

@@ -1,5 +1,6 @@
 //! Wall clock of a node: the system's, with the offset that a campaign gives it. It stamps
-//! last-write-wins puts, dates scheduled reap runs and answers peers that ask for it (T1).
+//! last-write-wins puts, dates scheduled reap runs and answers peers that ask for it (T1). The
+//! gateways derive the cluster's time from it (G5).
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

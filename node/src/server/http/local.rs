@@ -1,22 +1,28 @@
 //! In-process access to the node for its own gateway, without a connection.
 
-use std::sync::{Arc, Weak};
+use std::{
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use cartwheel_protocol::{id::NodeId, request::Request};
 use cartwheel_rpc::service::{LocalAnswer, LocalNode, RequestError};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::Pages;
-use crate::{server::NodeService, shard::Router};
+use crate::{server::NodeService, shard::Router, system::clock::WallClock};
 
 /// The node behind these pages. They hold the gateway, so a strong reference would be a cycle.
 #[derive(Debug)]
-pub(crate) struct OwnNode(pub(crate) Weak<Pages>);
+pub(crate) struct OwnNode {
+    pub(crate) pages: Weak<Pages>,
+    pub(crate) clock: WallClock,
+}
 
 impl OwnNode {
     /// Admits a request as the server does.
     fn admit(&self) -> Result<(Arc<Router>, OwnedSemaphorePermit), RequestError> {
-        let pages = self.0.upgrade().ok_or(RequestError::ShuttingDown)?;
+        let pages = self.pages.upgrade().ok_or(RequestError::ShuttingDown)?;
         let (node, server) = pages.serving().ok_or(RequestError::ShuttingDown)?;
         node.refuses().map_or_else(|| Ok((node.router.clone(), server.admit_request()?)), Err)
     }
@@ -24,7 +30,11 @@ impl OwnNode {
 
 impl LocalNode for OwnNode {
     fn id(&self) -> Option<NodeId> {
-        self.0.upgrade()?.serving().map(|(node, _)| node.id())
+        self.pages.upgrade()?.serving().map(|(node, _)| node.id())
+    }
+
+    fn clock(&self) -> Duration {
+        self.clock.since_1970()
     }
 
     fn request(&self, request: Request) -> LocalAnswer {
