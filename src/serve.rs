@@ -217,13 +217,14 @@ pub(crate) fn run(args: Args) -> Result<Exit, Failure> {
 
 /// The gateway at a node's HTTP port.
 fn gateway(site: Site) -> Router {
-    let Site { address: node, local, tls, is_local, needs_keys, pages } = site;
+    let Site { address: node, local, tls, is_local, needs_keys, body_budget_bytes, pages } = site;
     cartwheel_gateway::routes(cartwheel_gateway::Site {
         node,
         local: Some(local),
         tls,
         is_local,
         needs_keys,
+        body_budget_bytes,
         pages,
     })
 }

@@ -31,6 +31,8 @@ pub(crate) enum Kind {
     Validation,
     /// The body is no JSON, or a field has the wrong type.
     Serialization,
+    /// The body did not arrive in time. SDKs retry the request.
+    Timeout,
     /// There is no such operation.
     UnknownOperation,
     /// The request has no access key.
@@ -49,13 +51,6 @@ pub(crate) enum Kind {
     CollectionFull,
     /// The cluster did not answer in time. Clients repeat the request by themselves.
     Internal,
-}
-
-impl Kind {
-    /// Whether the request does not say who sent it.
-    pub(crate) fn is_client_error(self) -> bool {
-        matches!(self, Self::NoToken | Self::UnknownKey | Self::WrongSignature)
-    }
 }
 
 /// The result of an operation.
@@ -89,6 +84,7 @@ impl IntoResponse for ApiError {
         let (status, space, name) = match self.kind {
             Kind::Validation => (400, "com.amazon.coral.validate", "ValidationException"),
             Kind::Serialization => (400, "com.amazon.coral.service", "SerializationException"),
+            Kind::Timeout => (408, "com.amazon.coral.service", "RequestTimeoutException"),
             Kind::UnknownOperation => {
                 (400, "com.amazon.coral.service", "UnknownOperationException")
             }

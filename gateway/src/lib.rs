@@ -20,6 +20,7 @@
 mod access;
 mod api;
 mod batch;
+mod body;
 mod cached;
 mod call;
 mod clock;
@@ -51,18 +52,12 @@ use axum::{
     routing::{delete, get, post},
 };
 use cartwheel_client::{Client, Tls, service::LocalNode};
-use tokio::sync::{OnceCell, Semaphore};
+use tokio::sync::OnceCell;
 
 pub use self::access::{AccessKey, Right, create_key, list_keys, revoke_key};
 pub use self::clock::cluster_time;
 pub use self::sweep::{Swept, sweep_cluster};
-use self::{access::Keys, cached::Cached, tables::Catalogue};
-
-/// The maximum size of a request body in bytes, which is DynamoDB's limit for a batch.
-const MAX_BYTES: usize = 16 << 20;
-
-/// The memory budget for request bodies in flight. Further requests wait.
-const BODY_BUDGET_BYTES: usize = 64 << 20;
+use self::{access::Keys, body::Bodies, cached::Cached, tables::Catalogue};
 
 /// The configuration of a gateway: how it reaches the cluster, and whom it serves.
 #[derive(Debug)]
@@ -77,6 +72,8 @@ pub struct Site {
     pub is_local: bool,
     /// Whether requests must carry an access key.
     pub needs_keys: bool,
+    /// The memory for request bodies, in bytes. Requests wait while it is used up.
+    pub body_budget_bytes: usize,
     /// Additional routes, served behind the same authentication.
     pub pages: Router,
 }
@@ -93,13 +90,14 @@ struct Gateway {
     table_sizes: Arc<table_size::TableSizes>,
     keys: Cached<Keys>,
     catalogue: Cached<Catalogue>,
-    bodies: Arc<Semaphore>,
+    bodies: Bodies,
 }
 
 /// Returns the gateway's router. A task on the current tokio runtime sweeps expired items until the
 /// router is dropped.
 pub fn routes(site: Site) -> Router {
-    let Site { node, local, tls, is_local, needs_keys, pages } = site;
+    let Site { node, local, tls, is_local, needs_keys, body_budget_bytes, pages } = site;
+    let bodies = Bodies::new(body_budget_bytes, local.as_ref());
     let gateway = Arc::new(Gateway {
         node,
         local,
@@ -111,11 +109,12 @@ pub fn routes(site: Site) -> Router {
         table_sizes: Arc::default(),
         keys: Cached::default(),
         catalogue: Cached::default(),
-        bodies: Arc::new(Semaphore::new(BODY_BUDGET_BYTES)),
+        bodies,
     });
     tokio::spawn(clock::follow_cluster_time(Arc::downgrade(&gateway)));
     tokio::spawn(sweep::sweep_periodically(Arc::downgrade(&gateway)));
-    let limit = DefaultBodyLimit::max(MAX_BYTES);
+    // `admit` has already read the body, within its own limits.
+    let limit = DefaultBodyLimit::disable();
     let keys = get(plain::get_key).put(plain::put_key).delete(plain::delete_key);
     Router::new()
         .route("/", get(console::page).post(api::dynamodb))
@@ -175,8 +174,15 @@ mod tests {
         let node = SocketAddr::from(([127, 0, 0, 1], 0));
         let tls = None;
         let pages = Router::new();
-        let mut router =
-            routes(Site { node, local: None, tls, is_local: false, needs_keys: false, pages });
+        let mut router = routes(Site {
+            node,
+            local: None,
+            tls,
+            is_local: false,
+            needs_keys: false,
+            body_budget_bytes: 1 << 20,
+            pages,
+        });
         let described: Json = serde_json::from_str(plain::DESCRIPTION).expect("it is JSON");
         let paths = described["paths"].as_object().expect("there are paths");
         assert!(methods(&mut router, "/v1/nothing").await.is_empty());

@@ -10,7 +10,10 @@ use axum::{
     Extension,
     body::Bytes,
     extract::{Path, RawQuery, State},
-    http::{HeaderMap, StatusCode, header::CONTENT_TYPE},
+    http::{
+        HeaderMap, StatusCode,
+        header::{CONTENT_TYPE, WWW_AUTHENTICATE},
+    },
     response::{IntoResponse, Response},
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -199,16 +202,26 @@ impl From<Error> for Failure {
 
 impl From<ApiError> for Failure {
     fn from(error: ApiError) -> Self {
-        let is_denied = error.kind == Kind::Denied;
-        let status =
-            if is_denied { StatusCode::FORBIDDEN } else { StatusCode::SERVICE_UNAVAILABLE };
+        let status = match error.kind {
+            Kind::Validation | Kind::Serialization | Kind::UnknownOperation => {
+                StatusCode::BAD_REQUEST
+            }
+            Kind::NoToken | Kind::UnknownKey | Kind::WrongSignature => StatusCode::UNAUTHORIZED,
+            Kind::Denied => StatusCode::FORBIDDEN,
+            Kind::Timeout => StatusCode::REQUEST_TIMEOUT,
+            Kind::NotFound | Kind::InUse | Kind::CollectionFull | Kind::Internal => {
+                StatusCode::SERVICE_UNAVAILABLE
+            }
+        };
         Self(status, error.message.into_owned())
     }
 }
 
 impl IntoResponse for Failure {
     fn into_response(self) -> Response {
-        (self.0, Answer(json!({ "error": self.1 }))).into_response()
+        let challenge = [(WWW_AUTHENTICATE, "Basic realm=\"cartwheel\"")];
+        let challenge = (self.0 == StatusCode::UNAUTHORIZED).then_some(challenge);
+        (self.0, challenge, Answer(json!({ "error": self.1 }))).into_response()
     }
 }
 

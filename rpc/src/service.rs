@@ -75,7 +75,15 @@ pub trait LocalNode: fmt::Debug + Send + Sync {
 
     /// Executes one request. Dropping the future does not cancel a write.
     fn request(&self, request: Request) -> LocalAnswer;
+
+    /// Counts the memory of an HTTP request's body against the node's budget, until the result is
+    /// dropped. Returns `None` while the node is not serving.
+    fn count_body(&self, bytes: usize) -> Option<Box<dyn Send + Sync>>;
 }
+
+/// An extension of an HTTP request: an earlier request on its connection has succeeded.
+#[derive(Clone, Copy, Debug)]
+pub struct KnownConnection;
 
 /// A message, or a fragment of one that is too large for a batch. The fragments of a message are
 /// sent consecutively on one connection.

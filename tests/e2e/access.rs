@@ -102,6 +102,7 @@ async fn tables_are_shown_read_and_written_as_the_access_key_allows() {
     let get = |table| json!({ "TableName": table, "Key": item });
     let puts = json!([{ "PutRequest": { "Item": item } }]);
     let gets = json!({ "Keys": [item] });
+    let by_arn = |table| json!({ "ResourceArn": format!("arn:aws:dynamodb:r:1:table/{table}") });
     let both = |each: &Value| json!({ "RequestItems": { "Shop": each, "Staff": each } });
     for (who, operation, request) in [
         (&reader, "PutItem", put("Shop")),
@@ -116,10 +117,28 @@ async fn tables_are_shown_read_and_written_as_the_access_key_allows() {
         (&writer, "CreateTable", schema("Shops")),
         (&writer, "DeleteTable", json!({ "TableName": "Shop" })),
         (&writer, "UpdateTimeToLive", json!({ "TableName": "Shop" })),
+        (&writer, "UpdateTable", json!({ "TableName": "Shop" })),
+        (&writer, "TagResource", by_arn("Shop")),
+        (&writer, "UntagResource", by_arn("Shop")),
+        (&reader, "ListTagsOfResource", by_arn("Staff")),
+        // The denial comes before any other error.
+        (&reader, "GetItem", json!({ "TableName": "Missing", "Key": 1, "Unknown": 1 })),
     ] {
         let (_, answer) = ask(who, operation, &request);
         assert!(answer.to_string().contains("AccessDenied"), "{operation} {request}: {answer}");
     }
+    // Parsed, this body would exceed the node's memory budget. It must be refused unparsed, which
+    // shows in the error: it names neither the table nor the unknown field.
+    let body = format!(r#"{{"TableName":"Staff","x":[{}0]}}"#, r#"{"":0},"#.repeat(500_000));
+    let swelling = format!(
+        "POST / HTTP/1.1\r\nhost: {web}\r\nconnection: close\r\ncontent-length: {}\r\n\
+         x-amz-target: DynamoDB_20120810.GetItem\r\nauthorization: Bearer {}.{}\r\n\r\n{body}",
+        body.len(),
+        reader.0,
+        reader.1,
+    );
+    let (status, answer) = exchange(web, &swelling);
+    assert!(status == 400 && answer.to_string().contains("1000000 JSON values"), "{answer}");
     assert_eq!(ask(&reader, "GetItem", &get("Shop")), (200, json!({})), "nothing was stored");
     assert_eq!(ask(&writer, "PutItem", &put("Shop")).0, 200);
     assert_eq!(ask(&reader, "GetItem", &get("Shop")).1["Item"], item);

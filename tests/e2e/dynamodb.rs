@@ -135,7 +135,7 @@ async fn unsupported_features_are_refused_by_name() {
     let deep = (0..200).fold(json!({ "S": "x" }), |inner, _| json!({ "L": [inner] }));
     for (operation, request, kind, why) in [
         ("UpdateItem", nested, "ValidationException", "would not count once"),
-        ("PutItem", with("Item", json!({ "id": deep })), "SerializationException", "recursion"),
+        ("PutItem", with("Item", json!({ "id": deep })), "ValidationException", "nesting"),
         (
             "PutItem",
             with("ConditionExpression", json!("a = b")),
@@ -151,7 +151,8 @@ async fn unsupported_features_are_refused_by_name() {
             "ALL_OLD or NONE",
         ),
         ("GetItem", no_such_table, "ResourceNotFoundException", "Other"),
-        ("Scan", with("IndexName", json!("ByPrice")), "ValidationException", "no indexes"),
+        ("Scan", json!({ "IndexName": "ByPrice" }), "ValidationException", "no indexes"),
+        ("PutItem", with("Itme", json!({})), "ValidationException", "Itme: unknown field"),
         ("ExecuteStatement", json!({}), "ValidationException", "PartiQL"),
         ("TransactWriteItems", json!({}), "ValidationException", "transactions"),
         ("FlyToTheMoon", json!({}), "UnknownOperationException", "FlyToTheMoon"),
@@ -185,6 +186,7 @@ async fn tables_are_described_and_segments_and_batches_show_each_item_once() {
     assert_eq!(rest, json!({ "TableNames": ["Products"] }));
     let described = ask(node, "DescribeTable", &table);
     assert_eq!(described["Table"]["KeySchema"], schema("Products")["KeySchema"]);
+    check_tags_and_deletion_protection(node, http(&cluster, 1));
     let expiry = ask(node, "DescribeTimeToLive", &table);
     assert_eq!(expiry["TimeToLiveDescription"]["TimeToLiveStatus"], "DISABLED");
 
@@ -205,12 +207,40 @@ async fn tables_are_described_and_segments_and_batches_show_each_item_once() {
     let is_b = json!({ "ComparisonOperator": "EQ", "AttributeValueList": [{ "S": "b" }] });
     let query = json!({ "TableName": "Products", "KeyConditions": { "id": is_b } });
     assert_eq!(ask(node, "Query", &query)["Items"], json!([product("b")]));
+    let query = json!({ "TableName": "Products", "KeyConditionExpression": ":b = id",
+        "ExpressionAttributeValues": { ":b": { "S": "b" } } });
+    assert_eq!(ask(node, "Query", &query)["Items"], json!([product("b")]));
     let segments = [0, 1, 2].map(|segment| {
         let scan = json!({ "TableName": "Products", "Segment": segment, "TotalSegments": 3 });
         ask(node, "Scan", &scan)["Items"].take()
     });
     assert!(segments.iter().all(|segment| *segment != json!([])), "{segments:?}");
     assert_eq!(sorted(&segments), items);
+}
+
+/// Changes the settings of a new table at one node, and expects the other to know them at once.
+fn check_tags_and_deletion_protection(first: SocketAddr, second: SocketAddr) {
+    let tag = |key: &str| json!({ "Key": key, "Value": "x" });
+    let table = json!({ "TableName": "Guarded" });
+    let mut guarded = schema("Guarded");
+    guarded["DeletionProtectionEnabled"] = true.into();
+    guarded["Tags"] = json!([tag("cartwheel:mode")]);
+    assert_eq!(send(first, "CreateTable", 1, &guarded).0, 400);
+    guarded["Tags"] = json!([tag("a"), tag("b")]);
+    let arn = ask(first, "CreateTable", &guarded)["TableDescription"]["TableArn"].take();
+    ask(second, "TagResource", &json!({ "ResourceArn": arn, "Tags": [tag("c")] }));
+    ask(first, "UntagResource", &json!({ "ResourceArn": arn, "TagKeys": ["a"] }));
+    let listed = ask(second, "ListTagsOfResource", &json!({ "ResourceArn": arn }));
+    assert_eq!(listed["Tags"], json!([tag("b"), tag("c")]));
+
+    let (status, answer) = send(second, "DeleteTable", 2, &table);
+    assert!(status == 400 && answer.to_string().contains("protected"), "{answer}");
+    let described = ask(second, "DescribeTable", &table)["Table"].take();
+    assert_eq!(described["TableStatus"], "ACTIVE");
+    assert_eq!(described["WarmThroughput"]["Status"], "ACTIVE");
+    let lifted = json!({ "TableName": "Guarded", "DeletionProtectionEnabled": false });
+    ask(first, "UpdateTable", &lifted);
+    ask(second, "DeleteTable", &table);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,7 +1,8 @@
 //! Authentication and authorization of HTTP requests by access key.
 //!
 //! AWS SDKs sign their requests (Signature Version 4); other clients use Basic or Bearer
-//! authentication. The body of a request is not read until its access key has been found.
+//! authentication. The body of a request is not read until its access key has been found, and not
+//! inflated or parsed until the caller has proved that it has the secret.
 
 mod keys;
 mod signature;
@@ -10,18 +11,15 @@ use std::sync::Arc;
 
 use axum::{
     Extension,
-    body::{Body, to_bytes},
+    body::Body,
     extract::Request,
-    http::{
-        HeaderMap, StatusCode,
-        header::{AUTHORIZATION, CONTENT_LENGTH, TRANSFER_ENCODING, WWW_AUTHENTICATE},
-    },
+    http::{HeaderMap, header::AUTHORIZATION, request::Parts},
     middleware::Next,
     response::{IntoResponse, Response},
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
+use cartwheel_client::service::KnownConnection;
 use ring::hmac;
-use tokio::sync::OwnedSemaphorePermit;
 
 pub(crate) use self::keys::Keys;
 pub use self::keys::{AccessKey, Right, create_key, list_keys, revoke_key};
@@ -30,7 +28,8 @@ use self::{
     signature::{Signature, Signed},
 };
 use crate::{
-    Gateway, MAX_BYTES,
+    Gateway,
+    body::{Buffered, Sender},
     error::{ApiError, Kind},
     plain,
     storage::{CARTS, REGISTERS},
@@ -42,13 +41,6 @@ pub(crate) struct Caller {
     right: Right,
     prefix: Arc<str>,
 }
-
-/// A request's share of the memory budget for bodies.
-type BodyPermit = Option<OwnedSemaphorePermit>;
-
-/// Bodies up to this size bypass the memory budget, so that stalled large uploads cannot block
-/// them. The connection limit bounds their total.
-const SMALL_BYTES: usize = 64 << 10;
 
 /// The extractor for the authenticated caller of a request.
 pub(crate) type Authenticated = Extension<Caller>;
@@ -89,37 +81,37 @@ impl Caller {
     }
 }
 
-/// Authenticates a request and passes it on, or responds with an error.
+/// Authenticates a request, reads its body and passes it on, or responds with an error.
 pub(crate) async fn identify(gateway: &Gateway, request: Request, next: Next) -> Response {
-    let is_sdk = request.headers().contains_key("x-amz-target");
-    match gateway.check(request).await {
-        Ok((caller, _permit, mut request)) => {
-            request.extensions_mut().insert(caller);
-            next.run(request).await
+    let (mut request, body) = request.into_parts();
+    match gateway.authenticate(&request, body).await {
+        Ok((caller, Buffered { bytes, reservation: _reservation })) => {
+            request.extensions.insert(caller);
+            next.run(Request::from_parts(request, bytes.into())).await
         }
-        Err(error) if is_sdk => error.into_response(),
-        Err(error) if !error.kind.is_client_error() => plain::Failure::from(error).into_response(),
-        Err(error) => {
-            let asks = [(WWW_AUTHENTICATE, "Basic realm=\"cartwheel\"")];
-            (StatusCode::UNAUTHORIZED, asks, format!("{}\n", error.message)).into_response()
-        }
+        Err(error) if request.headers.contains_key("x-amz-target") => error.into_response(),
+        Err(error) => plain::Failure::from(error).into_response(),
     }
 }
 
 impl Gateway {
-    /// Authenticates the caller and reserves memory for the request's body.
-    async fn check(&self, request: Request) -> Result<(Caller, BodyPermit, Request), ApiError> {
+    /// Returns the caller of a request, and its decoded body.
+    async fn authenticate(
+        &self,
+        request: &Parts,
+        body: Body,
+    ) -> Result<(Caller, Buffered), ApiError> {
         if !self.needs_keys {
             let anybody = Caller { right: Right::Admin, prefix: "".into() };
-            let permit = self.reserve_body(request.headers()).await?;
-            return Ok((anybody, permit, request));
+            let body = self.bodies.receive(body, Sender::Known).await?;
+            return Ok((anybody, self.bodies.decode(request, body).await?));
         }
-        let header = authorization(request.headers()).to_owned();
+        let header = authorization(&request.headers);
         if header.is_empty() {
             return Err(ApiError::new(Kind::NoToken, "there is no access key in the request"));
         }
-        let signature = Signature::read(&header);
-        let password = password(&header);
+        let signature = Signature::read(header);
+        let password = password(header);
         let id = match (&signature, &password) {
             (Some(signature), _) => signature.id,
             (None, Some((id, _))) => id.as_str(),
@@ -129,44 +121,47 @@ impl Gateway {
                 return Err(ApiError::new(Kind::NoToken, why));
             }
         };
-        let keys = self.keys.get(self.client().await?, KEYS, &KeysResolver).await?;
         let unknown = || ApiError::new(Kind::UnknownKey, "the access key is not valid");
-        let key =
-            keys.0.get(id).filter(|key| key.is_valid(self.now().seconds())).ok_or_else(unknown)?;
+        let key = self.valid_key(id).await?.ok_or_else(unknown)?;
         let secret = key.secret.as_deref().ok_or_else(unknown)?;
-        let caller = Caller { right: key.right, prefix: key.prefix.as_str().into() };
-        let Some(signature) = signature else {
-            let is_right = password.is_some_and(|(_, shown)| constant_time_eq(&shown, secret));
-            if !is_right {
-                return Err(unknown());
+        let body = match (&signature, &password) {
+            (Some(signature), _) => self.receive_signed(request, body, signature, secret).await?,
+            (None, Some((_, shown))) if constant_time_eq(shown, secret) => {
+                self.bodies.receive(body, Sender::Known).await?
             }
-            return Ok((caller, self.reserve_body(request.headers()).await?, request));
+            (None, _) => return Err(unknown()),
         };
-        let permit = self.reserve_body(request.headers()).await?;
-        let (parts, body) = request.into_parts();
-        let body = to_bytes(body, MAX_BYTES).await;
-        let body = body.map_err(|error| ApiError::invalid(error.to_string()))?;
-        let signed =
-            Signed { method: &parts.method, uri: &parts.uri, headers: &parts.headers, body: &body };
-        let wrong = |why| ApiError::new(Kind::WrongSignature, why);
-        signature.check(secret, &signed, self.now().seconds()).map_err(wrong)?;
-        Ok((caller, permit, Request::from_parts(parts, Body::from(body))))
+        let body = self.bodies.decode(request, body).await?;
+        // A slow body must not carry a request past the revocation of its key (rule G4).
+        self.valid_key(id).await?.ok_or_else(unknown)?;
+        Ok((Caller { right: key.right, prefix: key.prefix.as_str().into() }, body))
     }
 
-    /// Waits until there is memory for a request's body.
-    async fn reserve_body(&self, headers: &HeaderMap) -> Result<BodyPermit, ApiError> {
-        let length = headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok());
-        let is_chunked = headers.contains_key(TRANSFER_ENCODING);
-        let length = length.and_then(|length| length.parse().ok());
-        let bytes = length.unwrap_or(if is_chunked { MAX_BYTES } else { 0 });
-        if bytes > MAX_BYTES {
-            return Err(ApiError::invalid(format!("a request has at most {MAX_BYTES} bytes")));
-        }
-        if bytes <= SMALL_BYTES {
-            return Ok(None);
-        }
-        let permit = self.bodies.clone().acquire_many_owned(bytes as u32).await;
-        permit.map(Some).map_err(|_| ApiError::new(Kind::Internal, "the gateway has ended"))
+    /// Returns the access key with this id, unless it is unknown, revoked or expired.
+    async fn valid_key(&self, id: &str) -> Result<Option<AccessKey>, ApiError> {
+        let keys = self.keys.get(self.client().await?, KEYS, &KeysResolver).await?;
+        Ok(keys.0.get(id).filter(|key| key.is_valid(self.now().seconds())).cloned())
+    }
+
+    /// Reads a body and verifies the signature that covers it. Until then the sender has only
+    /// shown a key's id, which is no secret.
+    async fn receive_signed(
+        &self,
+        request: &Parts,
+        body: Body,
+        signature: &Signature<'_>,
+        secret: &str,
+    ) -> Result<Buffered, ApiError> {
+        let sender = match request.extensions.get::<KnownConnection>() {
+            Some(_) => Sender::Known,
+            None => Sender::Unknown,
+        };
+        let body = self.bodies.receive(body, sender).await?;
+        let Parts { method, uri, headers, .. } = request;
+        let signed = Signed { method, uri, headers, body: &body.bytes };
+        let wrong = |why| ApiError::new(Kind::WrongSignature, why);
+        signature.check(secret, &signed, self.now().seconds()).map_err(wrong)?;
+        Ok(body)
     }
 }
 

@@ -31,6 +31,10 @@ use crate::{
 /// Limit of all that the placeholders of a request stand for, in bytes, as in DynamoDB.
 const MAX_SUBSTITUTED: usize = 2 << 20;
 
+/// The maximum number of list, map and set elements that repeated placeholders copy. The node's
+/// memory budget covers only the first use of each, and an element takes far more than its size.
+const MAX_COPIED_ELEMENTS: usize = 4_096;
+
 /// One change of an update.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Change {
@@ -64,11 +68,13 @@ pub(crate) struct Scope {
     used: BTreeSet<String>,
     /// The size of all that placeholders were replaced by.
     bytes: usize,
+    /// The number of elements in values whose placeholder had been used before.
+    copied_elements: usize,
 }
 
 impl Scope {
     pub(crate) fn new(names: BTreeMap<String, String>, values: BTreeMap<String, Value>) -> Self {
-        Self { names, values, used: BTreeSet::new(), bytes: 0 }
+        Self { names, values, ..Self::default() }
     }
 
     fn name(&mut self, placeholder: &str) -> Result<String> {
@@ -79,10 +85,19 @@ impl Scope {
     }
 
     fn value(&mut self, placeholder: &str) -> Result<Value> {
-        let value = self.values.get(placeholder).cloned();
-        self.used.insert(placeholder.to_owned());
-        self.count(value.as_ref().map_or(0, Value::bytes))?;
-        value.ok_or_else(|| undefined("value", placeholder))
+        let value = self.values.get(placeholder).ok_or_else(|| undefined("value", placeholder))?;
+        if !self.used.insert(placeholder.to_owned()) {
+            self.copied_elements += value.element_count();
+        }
+        if self.copied_elements > MAX_COPIED_ELEMENTS {
+            return Err(ApiError::invalid(format!(
+                "{placeholder}: repeated placeholders stand for at most {MAX_COPIED_ELEMENTS} \
+                 elements of lists, maps and sets; use a placeholder for each occurrence"
+            )));
+        }
+        let value = value.clone();
+        self.count(value.bytes())?;
+        Ok(value)
     }
 
     fn count(&mut self, bytes: usize) -> Result<()> {

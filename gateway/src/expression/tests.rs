@@ -113,6 +113,17 @@ fn conditions_hold_or_do_not() {
     assert!(condition(&"NOT ".repeat(100_000), &mut scope()).is_err());
 }
 
+#[test]
+fn repeating_a_placeholder_cannot_multiply_a_large_value() {
+    let parse = |uses: usize| {
+        let list = Value::L(vec![Value::Null(true); 2_000]);
+        let mut scope = Scope::new(BTreeMap::new(), [(":l".to_owned(), list)].into());
+        condition(&format!("a IN ({})", vec![":l"; uses].join(", ")), &mut scope)
+    };
+    assert!(parse(3).is_ok());
+    assert!(parse(4).is_err_and(|error| error.message.contains("repeated placeholders")));
+}
+
 /// A chain of a hundred thousand overflowed the stack, which ended the node.
 #[test]
 fn a_long_chain_of_conditions_is_refused() {

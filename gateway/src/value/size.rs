@@ -44,6 +44,19 @@ impl Value {
         }
     }
 
+    /// Returns the number of list, map and set elements in the value, at all levels.
+    pub(crate) fn element_count(&self) -> usize {
+        let with_own = |value: &Self| 1 + value.element_count();
+        match self {
+            Self::S(_) | Self::N(_) | Self::B(_) | Self::Bool(_) | Self::Null(_) => 0,
+            Self::M(map) => map.values().map(with_own).sum(),
+            Self::L(list) => list.iter().map(with_own).sum(),
+            Self::Texts(set) => set.0.len(),
+            Self::Numbers(set) => set.0.len(),
+            Self::Binaries(set) => set.0.len(),
+        }
+    }
+
     fn check(&self, depth: usize) -> Result<()> {
         let invalid = |why: &str| ApiError::invalid(format!("{INVALID} {why}"));
         match self {

@@ -5,6 +5,9 @@
 //! client requests are refused as overloaded. Each queue also has its own limit, so that one kind
 //! of load cannot starve another. An empty queue always admits one item, because an object can be
 //! larger than any limit.
+//!
+//! The gateway counts HTTP request bodies with all their copies. It keeps them within half of what
+//! the caches leave, so the requests that it makes for those bodies still find room.
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,6 +18,9 @@ use crate::{config::NodeConfig, engine::Engine, sync::Gate};
 #[cfg(feature = "mimalloc")]
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// The number of copies in which waiting data exists at most.
+const COPIES: usize = 4;
 
 /// What waits in memory.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -31,17 +37,20 @@ pub(crate) enum Part {
     Peers,
     /// Answers that clients have not received yet.
     Answers,
+    /// Bodies of HTTP requests, with everything that is parsed or copied from them.
+    Bodies,
 }
 
 impl Part {
     /// All parts with their names, in the order of their numbers.
-    pub(crate) const ALL: [(Self, &'static str); 6] = [
+    pub(crate) const ALL: [(Self, &'static str); 7] = [
         (Self::Requests, "requests"),
         (Self::Messages, "messages"),
         (Self::InFlight, "in-flight"),
         (Self::Commits, "commits"),
         (Self::Peers, "peers"),
         (Self::Answers, "answers"),
+        (Self::Bodies, "bodies"),
     ];
 
     /// Share of the waiting bytes that this part may take, as a divisor.
@@ -49,7 +58,7 @@ impl Part {
         match self {
             Self::Requests | Self::Commits => 4,
             Self::Messages => 2,
-            Self::InFlight | Self::Peers | Self::Answers => 1,
+            Self::InFlight | Self::Peers | Self::Answers | Self::Bodies => 1,
         }
     }
 }
@@ -73,7 +82,7 @@ pub(crate) struct Held {
 impl Memory {
     /// A budget of so many bytes, the caches included.
     pub(crate) fn new(budget_bytes: usize, cache_bytes: usize) -> Self {
-        let waiting_limit = budget_bytes.saturating_sub(cache_bytes) / 4;
+        let waiting_limit = budget_bytes.saturating_sub(cache_bytes) / COPIES;
         let gate = |(part, _): (Part, _)| Arc::new(Gate::new(waiting_limit / part.divisor()));
         Self { budget_bytes, cache_bytes, waiting_limit, parts: Part::ALL.map(gate) }
     }
@@ -99,6 +108,11 @@ impl Memory {
         self.waiting_limit
     }
 
+    /// Returns the number of bytes within which the gateway must keep [`Part::Bodies`].
+    pub(crate) fn body_limit(&self) -> usize {
+        self.waiting_limit * COPIES / 2
+    }
+
     /// Counter and limit of one part.
     pub(crate) fn part(&self, part: Part) -> &Arc<Gate> {
         &self.parts[part as usize]
@@ -113,8 +127,11 @@ impl Memory {
 
     /// Whether one more request of a client may be admitted.
     pub(crate) fn has_room(&self) -> bool {
-        let waiting: usize = self.parts.iter().map(|part| part.within()).sum();
-        waiting <= self.waiting_limit
+        let waiting = Part::ALL.iter().map(|&(part, _)| {
+            let bytes = self.part(part).within();
+            if part == Part::Bodies { bytes / COPIES } else { bytes }
+        });
+        waiting.sum::<usize>() <= self.waiting_limit
     }
 }
 
@@ -152,6 +169,16 @@ mod tests {
         for (number, (part, _)) in Part::ALL.into_iter().enumerate() {
             assert_eq!(part as usize, number);
         }
+    }
+
+    #[test]
+    fn http_bodies_take_at_most_half_of_the_room() {
+        let memory = Memory::new(500 * MIB, 100 * MIB);
+        let _bodies = memory.hold(Part::Bodies, memory.body_limit());
+        let _answers = memory.hold(Part::Answers, 50 * MIB);
+        assert!(memory.has_room());
+        let _object = memory.hold(Part::InFlight, MIB);
+        assert!(!memory.has_room());
     }
 
     #[test]

@@ -23,6 +23,7 @@ use tokio::{
 use crate::{
     config::NodeConfig,
     error::NodeError,
+    load::memory::Memory,
     server::http::{self, Pages, Routes, Site, local::OwnNode},
     system::clock::WallClock,
     transport::Limits,
@@ -48,6 +49,8 @@ pub(crate) struct Listeners {
     pub(crate) tls: Option<Tls>,
     /// Whether callers of the pages must show an access key.
     needs_keys: bool,
+    /// The memory for HTTP request bodies, in bytes.
+    body_budget_bytes: usize,
     /// Serves the pages.
     pub(crate) tasks: JoinSet<()>,
 }
@@ -69,7 +72,17 @@ impl Listeners {
             http_address = Some(address);
         }
         let needs_keys = config.needs_keys();
-        Ok(Self { listener, address, http_address, pages, tls, needs_keys, tasks })
+        let body_budget_bytes = Memory::from_config(config).body_limit();
+        Ok(Self {
+            listener,
+            address,
+            http_address,
+            pages,
+            tls,
+            needs_keys,
+            body_budget_bytes,
+            tasks,
+        })
     }
 
     /// Has further routes answer at the HTTP port. Without them nobody asks for access keys, and
@@ -82,7 +95,8 @@ impl Listeners {
         let tls = tls.clone();
         let needs_keys = *needs_keys;
         let local = Arc::new(OwnNode { pages: Arc::downgrade(&self.pages), clock });
-        let site = Site { address, local, tls, is_local, needs_keys, pages };
+        let body_budget_bytes = self.body_budget_bytes;
+        let site = Site { address, local, tls, is_local, needs_keys, body_budget_bytes, pages };
         match routes {
             Some(routes) => self.pages.add(routes(site)),
             None if !needs_keys => self.pages.add(site.pages),

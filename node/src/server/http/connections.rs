@@ -32,7 +32,8 @@ impl Caller {
         self.0.store(true, Ordering::Relaxed);
     }
 
-    fn is_known(&self) -> bool {
+    /// Returns whether one of its requests has succeeded.
+    pub(super) fn is_known(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
 }

@@ -10,7 +10,7 @@ use cartwheel_rpc::service::{LocalAnswer, LocalNode, RequestError};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::Pages;
-use crate::{server::NodeService, shard::Router, system::clock::WallClock};
+use crate::{load::memory::Part, server::NodeService, shard::Router, system::clock::WallClock};
 
 /// The node behind these pages. They hold the gateway, so a strong reference would be a cycle.
 #[derive(Debug)]
@@ -43,5 +43,11 @@ impl LocalNode for OwnNode {
             let (router, _permit) = admitted?;
             Ok(router.request(request).await.response)
         })
+    }
+
+    fn count_body(&self, bytes: usize) -> Option<Box<dyn Send + Sync>> {
+        let pages = self.pages.upgrade()?;
+        let (node, _) = pages.serving()?;
+        Some(Box::new(node.router.memory().hold(Part::Bodies, bytes)))
     }
 }

@@ -18,7 +18,12 @@ use axum::{
     response::{IntoResponse, Response},
     routing::get,
 };
-use cartwheel_rpc::{connect::set_options, members::Standing, service::LocalNode, tls::Tls};
+use cartwheel_rpc::{
+    connect::set_options,
+    members::Standing,
+    service::{KnownConnection, LocalNode},
+    tls::Tls,
+};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use metrics::{counter, gauge};
@@ -51,7 +56,7 @@ const HEADERS_WITHIN: Duration = Duration::from_secs(30);
 /// Time within which a request must be there as a whole and answered.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(60);
 /// Limit of a request's headers, in bytes.
-const HEADER_BYTES: usize = 64 << 10;
+const HEADER_BYTES: usize = 32 << 10;
 
 /// Makes the further routes of a node.
 pub type Routes = Arc<dyn Fn(Site) -> Router + Send + Sync>;
@@ -69,6 +74,8 @@ pub struct Site {
     pub is_local: bool,
     /// Whether callers must show an access key.
     pub needs_keys: bool,
+    /// The part of the memory budget that request bodies may use, in bytes.
+    pub body_budget_bytes: usize,
     /// The node's own pages that are not for everybody. The routes are to serve them.
     pub pages: Router,
 }
@@ -162,12 +169,15 @@ async fn answer(
 async fn route(
     pages: &Pages,
     caller: &Caller,
-    request: Request<Incoming>,
+    mut request: Request<Incoming>,
 ) -> Result<Response, Infallible> {
     if request.uri().path() == "/health" {
         return Ok(health_page(pages).into_response());
     }
     let Some(routes) = pages.routes.get() else { return Ok(StatusCode::NOT_FOUND.into_response()) };
+    if caller.is_known() {
+        request.extensions_mut().insert(KnownConnection);
+    }
     let answered = timeout(ANSWERED_WITHIN, routes.clone().call(request)).await;
     let answer = answered.unwrap_or_else(|_| Ok(StatusCode::REQUEST_TIMEOUT.into_response()))?;
     if answer.status().is_success() {
