@@ -13,7 +13,7 @@ from botocore.config import Config
 from botocore.exceptions import ClientError
 
 # Fields and operations that Cartwheel refuses by name.
-REFUSED = ["ConditionExpression", "UpdateTable", "IndexName", "AttributeUpdates"]
+REFUSED = ["ConditionExpression", "IndexName", "AttributeUpdates"]
 # Requests with other answers, and why.
 DIFFERS = {
     "reserved word": "reserved words are taken as names",
@@ -52,13 +52,14 @@ def ask(client, operation, request):
     return comparable(answer, "", operation), ""
 
 
-def compare(name, operation, source="guide", **request):
+def compare(name, operation, source="guide", equivalent=None, **request):
+    """`equivalent` is sent to dynalite instead of a request that it is known to answer wrongly."""
     ours, why = ask(clients[0], operation, request)
-    if refused := [field for field in REFUSED if field in request or field == operation]:
+    if refused := [field for field in REFUSED if field in request]:
         theirs = f"a refusal of {refused[0]}"
         verdict = "refused by name" if ours == "ValidationException" and refused[0] in why else "WRONG"
     else:
-        theirs, _ = ask(clients[1], operation, request)
+        theirs, _ = ask(clients[1], operation, equivalent or request)
         verdict = "WRONG" if (ours == theirs) == (name in DIFFERS) else "behave" if ours == theirs else "differ as listed"
     counts[source, verdict] = counts.get((source, verdict), 0) + 1
     if verdict == "WRONG":
@@ -84,10 +85,19 @@ def with_values(text, **fields):
     return fields
 
 
-def guide(table, names):
+def legacy(operator, *values):
+    return {"ComparisonOperator": operator,
+            "AttributeValueList": [TypeSerializer().serialize(value) for value in values]}
+
+
+def create(table, names):
     compare("create", "CreateTable", TableName=table, BillingMode="PAY_PER_REQUEST",
             KeySchema=[{"AttributeName": name, "KeyType": role} for name, role in zip(names, ("HASH", "RANGE"))],
             AttributeDefinitions=[{"AttributeName": name, "AttributeType": "S"} for name in names])
+
+
+def guide(table, names):
+    create(table, names)
     item = typed({"pk": "bike", "sk": "bike", "price": 500, "colours": {"red", "black"}, "parts": ["a", "b", "c", "d"], "photo": b"x",
                   "reviews": {"good": ["fast", "light"], "votes": 1}, "sold": False, "note": None})
     at = {"TableName": table, "Key": {name: item[name] for name in names}}
@@ -130,8 +140,6 @@ def guide(table, names):
         compare(str(more), "Query", **query, **more)
     if "sk" in names:
         compare("next page", "Query", ExclusiveStartKey=at["Key"], ScanIndexForward=False, **query)
-    def legacy(operator, *values):
-        return {"ComparisonOperator": operator, "AttributeValueList": [TypeSerializer().serialize(value) for value in values]}
     for sort in (legacy("BETWEEN", "b", "c"), legacy("BEGINS_WITH", "be"), legacy("NE", "b")) if "sk" in names else (None,):
         conditions = {"pk": legacy("EQ", "bike")} | ({"sk": sort} if sort else {})
         compare(str(conditions), "Query", TableName=table, KeyConditions=conditions, QueryFilter={"price": legacy("GT", 1)})
@@ -142,9 +150,108 @@ def guide(table, names):
     compare("update creates", "UpdateItem", ReturnValues="ALL_NEW", **at)
 
 
+def corner(name, operation, **request):
+    compare(name, operation, "corners", **request)
+
+
+def updates(table, key_of):
+    """Updates of a missing item, and of list elements past the end."""
+    def update(text, key):
+        at = {"TableName": table, "Key": key}
+        corner(text, "UpdateItem",
+               **with_values(text, UpdateExpression=text, ReturnValues="ALL_NEW", **at))
+        corner(f"after {text}", "GetItem", ConsistentRead=True, **at)
+
+    for text in ("REMOVE b", "DELETE s :set", "REMOVE b DELETE s :set", "REMOVE b SET c = :n",
+                 "DELETE s :set ADD c :n", "ADD s :set", "REMOVE m.b", "REMOVE l[0]",
+                 "SET l[0] = :n", "SET c = if_not_exists(c, :n)"):
+        update(text, key_of(text))
+    for parts in ([], ["a", "b"]):
+        for text in ("SET l[9] = :s, l[5] = :n", "SET l[5] = :n, l[9] = :s",
+                     "SET l[2] = :s, l[0] = :n, l[1] = :big", "SET l[9] = :s REMOVE l[0]",
+                     "REMOVE l[7]", "REMOVE l[0], l[1]", "REMOVE l", "DELETE s :set"):
+            for client in clients:
+                client.put_item(TableName=table, Item=key_of("list") | typed({"l": parts}))
+            update(text, key_of("list"))
+
+
+def batches(table, key_of):
+    """A batch with one invalid item writes nothing."""
+    valid = key_of("valid")
+    for name, invalid in (("no key", {"a": {"S": "x"}}), ("twice", valid),
+                          ("key type", key_of("x") | {"pk": {"N": "1"}}),
+                          ("empty key", key_of("")), ("empty set", key_of("x") | {"a": {"SS": []}}),
+                          ("too large", key_of("x") | {"a": {"S": "x" * 410_000}})):
+        puts = [{"PutRequest": {"Item": item}} for item in (valid, invalid)]
+        corner(name, "BatchWriteItem", RequestItems={table: puts})
+        corner(f"after {name}", "GetItem", TableName=table, Key=valid, ConsistentRead=True)
+    puts = [{"PutRequest": {"Item": valid}}]
+    corner("missing table", "BatchWriteItem", RequestItems={table: puts, "Unknown": puts})
+    corner("after missing table", "GetItem", TableName=table, Key=valid, ConsistentRead=True)
+
+
+def conditions(table):
+    """Filters and key conditions, as expressions and as legacy parameters."""
+    create(table, ["pk", "sk"])
+    values = [b"abc", "abc", {b"abc", b"b"}, {"b"}, [b"b", "b", 2], 2, {2}, None]
+    for client in clients:
+        for sort, value in zip("abcdefgh", values):
+            client.put_item(TableName=table, Item=typed({"pk": "p", "sk": sort, "v": value}))
+        client.put_item(TableName=table, Item=typed({"pk": "p", "sk": "z", "w": 1}))
+    read = {"TableName": table, "ConsistentRead": True}
+    for text in ("contains(v, :v)", "NOT contains(v, :v)", "begins_with(v, :v)", ":v < v",
+                 "attribute_type(v, :v)"):
+        for value in (b"b", b"ab", b"abc", b"ac", b"abcd", "b", "BS", 2):
+            corner(f"{text} with {value!r}", "Scan", FilterExpression=text,
+                   ExpressionAttributeValues=typed({":v": value}), **read)
+    for low, high in ((1, 3), (3, 1), (1, "c")):
+        corner(f"between {low} and {high}", "Scan", FilterExpression="v BETWEEN :low AND :high",
+               ExpressionAttributeValues=typed({":low": low, ":high": high}), **read)
+    for text in (":p = pk", ":p < pk", "(:p = pk) AND (sk = :c)", ":c = sk AND :p = pk",
+                 *(f":p = pk AND :c {sign} sk" for sign in ("<", "<=", ">", ">=", "<>")),
+                 "pk = :p AND :c BETWEEN sk AND sk", "pk = :p AND :c = :c", ":p = pk AND :c = v"):
+        used = {name: name[1] for name in (":p", ":c") if name in text}
+        corner(text, "Query", KeyConditionExpression=text, ExpressionAttributeValues=typed(used),
+               **read)
+    query = read | {"KeyConditions": {"pk": legacy("EQ", "p")}}
+    for term in (legacy("IN", "abc", "x"), legacy("IN", 2), legacy("IN"), legacy("IN", 2, "abc"),
+                 legacy("IN", {2}), legacy("CONTAINS", b"b"), legacy("NOT_CONTAINS", b"b"),
+                 legacy("NOT_CONTAINS", "b"), legacy("NOT_CONTAINS", 2), legacy("NOT_CONTAINS"),
+                 legacy("NE", 2), legacy("EQ", {2}), legacy("LT", {2}), legacy("BEGINS_WITH", 2),
+                 legacy("BETWEEN", 3, 1), legacy("NOT_NULL"), legacy("LIKE", "a")):
+        corner(str(term), "Query", QueryFilter={"v": term}, **query)
+        corner(str(term), "Scan", ScanFilter={"v": term}, **read)
+    corner("IN on a key", "Query", KeyConditions={"pk": legacy("IN", "p")}, **read)
+    terms = {"v": legacy("EQ", 2), "w": legacy("NOT_NULL")}
+    for operator in ("AND", "OR", "XOR"):
+        # With OR, dynalite looks only at the first term.
+        expression = with_values(":n", FilterExpression=f"v = :n {operator} attribute_exists(w)")
+        corner(operator, "Scan", ScanFilter=terms, ConditionalOperator=operator, **read,
+               equivalent=read | expression)
+        corner(operator, "Query", QueryFilter=terms, ConditionalOperator=operator, **query,
+               equivalent=query | expression)
+    for mixed in ({"ConditionalOperator": "OR"}, {"ScanFilter": terms}):
+        corner(f"expression with {mixed}", "Scan", FilterExpression="v = w", **mixed, **read)
+
+
+def tags(table):
+    arns = [client.describe_table(TableName=table)["Table"]["TableArn"] for client in clients]
+    for operation, fields in (
+            ("TagResource", {"Tags": [{"Key": "a", "Value": "1"}, {"Key": "b", "Value": ""}]}),
+            ("TagResource", {"Tags": [{"Key": "a", "Value": "2"}]}),
+            ("UntagResource", {"TagKeys": ["b", "missing"]})):
+        for operation, fields in ((operation, fields), ("ListTagsOfResource", {})):
+            corner(f"{operation} {fields}", operation, ResourceArn=arns[0], **fields,
+                   equivalent=fields | {"ResourceArn": arns[1]})
+
+
 reference()
-guide("Plain", ["pk"])
-guide("Sorted", ["pk", "sk"])
+for table, names in (("Plain", ["pk"]), ("Sorted", ["pk", "sk"])):
+    guide(table, names)
+    for group in (updates, batches):
+        group(table, lambda text: typed({name: text for name in names}))
+conditions("Conditions")
+tags("Conditions")
 for (source, verdict), count in sorted(counts.items()):
     print(f"beside dynalite, {source}: {count} {verdict}")
 sys.exit(any(verdict == "WRONG" for _, verdict in counts))
