@@ -1,9 +1,9 @@
 //! `cartwheel access-key`: access keys for the HTTP port.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use cartwheel_args::duration_in;
-use cartwheel_gateway::{Right, create_key, list_keys, revoke_key};
+use cartwheel_gateway::{Revocation, Right, cluster_time, create_key, list_keys, revoke_key};
 use clap::Subcommand;
 use serde_json::json;
 
@@ -47,7 +47,11 @@ enum Action {
         #[command(flatten)]
         target: Target,
     },
-    /// Revoke an access key
+    /// Revoke an access key, and wait until every node has confirmed it
+    #[command(
+        after_help = "Exit codes: 0 every node refuses the key, 1 no such key or no quorum, \
+                            2 not confirmed by every node."
+    )]
     Revoke {
         /// Id of the key
         id: String,
@@ -73,21 +77,37 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
                 Ok(Exit::Done)
             }
             Action::List { target } => list(target).await,
-            Action::Revoke { id, target } => {
-                let client = target.connect().await?;
-                if revoke_key(&client, id).await.map_err(failure)? {
-                    output::line(format_args!("revoked {id}; this takes effect within 2s"));
-                    return Ok(Exit::Done);
-                }
-                Err(Failure::new(Exit::Failed, format!("unknown access key '{id}'")))
-            }
+            Action::Revoke { id, target } => revoke(id, target).await,
         }
     })
 }
 
+async fn revoke(id: &str, target: &Target) -> Result<Exit, Failure> {
+    let client = target.connect().await?;
+    match revoke_key(&client, id, target.timeout).await.map_err(failure)? {
+        Revocation::Done => {
+            output::line(format_args!("revoked {id}; every node has confirmed it"));
+            Ok(Exit::Done)
+        }
+        Revocation::Unconfirmed(nodes) => {
+            let nodes = nodes.join(", ");
+            let why = format!(
+                "the revocation of {id} is stored, but not confirmed by {nodes}, which may still \
+                 accept the key; it completes when every node answers or is forgotten"
+            );
+            Err(Failure::new(Exit::Unknown, why))
+        }
+        Revocation::NoSuchKey => {
+            Err(Failure::new(Exit::Failed, format!("unknown access key '{id}'")))
+        }
+    }
+}
+
 async fn list(target: &Target) -> Result<Exit, Failure> {
-    let keys = list_keys(&target.connect().await?).await.map_err(failure)?;
-    let now_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    let client = target.connect().await?;
+    let keys = list_keys(&client).await.map_err(failure)?;
+    let now = cluster_time(&client, target.timeout).await;
+    let now_s = now.map_err(|why| Failure::new(Exit::Failed, why))?.as_secs();
     if target.json {
         let key = |(id, key): (&String, &cartwheel_gateway::AccessKey)| {
             json!({ "id": id, "right": key.right, "prefix": key.prefix,
@@ -97,9 +117,13 @@ async fn list(target: &Target) -> Result<Exit, Failure> {
         return Ok(Exit::Done);
     }
     for (id, key) in &keys {
-        let state = if key.is_valid(now_s) { "valid" } else { "invalid" };
+        let state = match key.is_valid(now_s) {
+            true => "valid",
+            false if key.is_revoked() => "revoking",
+            false => "expired",
+        };
         let names = if key.prefix.is_empty() { "all names" } else { &key.prefix };
-        output::line(format_args!("{id}  {state:7}  {:5}  {names}", key.right));
+        output::line(format_args!("{id}  {state:8}  {:5}  {names}", key.right));
     }
     Ok(Exit::Done)
 }

@@ -2,7 +2,7 @@
 
 use std::{path::PathBuf, sync::Arc};
 
-use cartwheel_client::TARPC_LOG_FILTER;
+use cartwheel_client::{TARPC_LOG_FILTER, catalogue::CatalogueCopy};
 use cartwheel_node::{
     Router, Site,
     config::{Allowed, Audience, Flags, NodeConfig, NodeOption, Unit, member_line},
@@ -216,15 +216,25 @@ pub(crate) fn run(args: Args) -> Result<Exit, Failure> {
 }
 
 /// The gateway at a node's HTTP port.
-fn gateway(site: Site) -> Router {
-    let Site { address: node, local, tls, is_local, needs_keys, body_budget_bytes, pages } = site;
-    cartwheel_gateway::routes(cartwheel_gateway::Site {
+fn gateway(site: Site) -> (Router, Arc<dyn CatalogueCopy>) {
+    let Site {
+        address: node,
+        local,
+        tls,
+        is_local,
+        needs_keys,
+        body_budget_bytes,
+        catalogue_file,
+        pages,
+    } = site;
+    cartwheel_gateway::start(cartwheel_gateway::Site {
         node,
         local: Some(local),
         tls,
         is_local,
         needs_keys,
         body_budget_bytes,
+        catalogue_file,
         pages,
     })
 }

@@ -12,6 +12,7 @@ use std::{
 
 use cartwheel_client::{
     Client, Error, Options,
+    catalogue::SYSTEM_BUCKET,
     members::{NewChange, StagedChange},
     service::{BucketEntry, Directory},
 };
@@ -123,6 +124,14 @@ fn targets(
     only: Option<&str>,
     as_name: Option<&str>,
 ) -> Result<BTreeMap<String, Target>, BackupError> {
+    // Under another name, clients could read the secrets of access keys.
+    if as_name.is_some() && (as_name == Some(SYSTEM_BUCKET)) != (only == Some(SYSTEM_BUCKET)) {
+        let why = format!(
+            "bucket {SYSTEM_BUCKET} holds tables and access keys; it cannot be restored from or \
+             under another name"
+        );
+        return Err(BackupError::Refused(why));
+    }
     let manifest = dir.manifest();
     let asked =
         manifest.buckets.iter().filter(|bucket| only.is_none_or(|only| only == bucket.name));
@@ -189,7 +198,8 @@ async fn close(
         && let Some(key) = first_key(client, directory, &must_be_empty, within).await?
     {
         let why = format!("bucket {} is not empty: it contains {key}", key.bucket);
-        return Err(BackupError::Refused(format!("{why}; {ANOTHER_NAME}")));
+        let advice = if key.bucket.as_str() == SYSTEM_BUCKET { NEW_CLUSTER } else { ANOTHER_NAME };
+        return Err(BackupError::Refused(format!("{why}; {advice}")));
     }
     let is_done = |bucket: &BucketEntry| bucket.is_closed();
     change(client, targets, changes, within, is_done).await
@@ -201,6 +211,8 @@ async fn check_own(client: &Client, target: &Target) -> Result<(), BackupError> 
 }
 
 const ANOTHER_NAME: &str = "restore it under another name: --bucket BUCKET --as NAME";
+const NEW_CLUSTER: &str =
+    "tables and access keys can be restored only into a cluster that has never had any";
 
 /// Refuses a bucket that is defined otherwise than in the backup.
 fn check_definition(known: &BucketEntry, wanted: &BucketEntry) -> Result<(), BackupError> {

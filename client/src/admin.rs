@@ -11,6 +11,7 @@ use cartwheel_protocol::{
 };
 
 use crate::{
+    catalogue::{ConfirmError, Revision},
     client::Client,
     connection::{Closed, Connection},
     copies::{CopyError, CopyPage, CopyQuery},
@@ -205,6 +206,22 @@ impl Client {
     /// Returns [`Error::Unreachable`] if the node does not respond.
     pub async fn reaping_at(&self, address: &str, within: Duration) -> Result<ReapSeen, Error> {
         self.call_at(address, within, async |connection| connection.reaping(within).await).await
+    }
+
+    /// Waits until the gateway of the node at `address` has durably stored these revisions of the
+    /// catalogue, and returns the cluster state as that node sees it afterwards. A node without an
+    /// HTTP port confirms at once. With TLS this requires an admin certificate.
+    ///
+    /// # Errors
+    /// Returns [`Error::Unreachable`] if the node does not respond. It is safe to retry.
+    pub async fn confirm_at(
+        &self,
+        address: &str,
+        revisions: Vec<Revision>,
+        within: Duration,
+    ) -> Result<Result<Members, ConfirmError>, Error> {
+        let confirm = async |connection: &Connection| connection.confirm(revisions, within).await;
+        self.call_at(address, within, confirm).await
     }
 
     /// Merges an object from a backup into a bucket that is closed for the restore with the id

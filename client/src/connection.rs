@@ -10,6 +10,7 @@ use cartwheel_protocol::{
 };
 pub use cartwheel_rpc::connect::Closed;
 use cartwheel_rpc::{
+    catalogue::{ConfirmError, Revision},
     codec::{Bytes, Frames, MAX_FRAME, Received},
     connect::dial,
     handshake::{Hello, Kind, Welcome},
@@ -251,6 +252,19 @@ impl Connection {
     /// Returns this node's wall clock, as the time since the Unix epoch.
     pub(crate) fn clock(&self, within: Duration) -> BoxFuture<'_, Result<Duration, Closed>> {
         boxed_call(within, |context| self.api.clock(context))
+    }
+
+    /// Asks this node to confirm revisions of the catalogue; see
+    /// [`Client::confirm_at`](crate::Client::confirm_at).
+    ///
+    /// # Errors
+    /// Returns [`Closed`] if the connection is lost or the call times out.
+    pub fn confirm(
+        &self,
+        revisions: Vec<Revision>,
+        within: Duration,
+    ) -> BoxFuture<'_, Result<Result<Members, ConfirmError>, Closed>> {
+        boxed_call(within, |context| self.api.confirm(context, revisions))
     }
 }
 

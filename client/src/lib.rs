@@ -94,7 +94,7 @@ pub use cartwheel_protocol::{
     requests::retry::Ambiguity,
 };
 pub use cartwheel_rpc::{
-    TARPC_LOG_FILTER, copies, handshake,
+    TARPC_LOG_FILTER, catalogue, copies, handshake,
     ids::{add_id_text, new_add_id, new_change_id, new_put_id, parse_add_id, parse_node_id},
     members::{self, Progress},
     reaping, service,

@@ -82,11 +82,16 @@ pub fn verdict(members: &Members, answers: &[(RowSeen, Answer)]) -> String {
             && status.connected.is_empty()
             && members.rows.iter().any(|row| row.node != status.node && row.is_member())
     };
+    let statuses = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
+    let unconfirmed: Vec<&u64> = statuses.flat_map(|(status, _)| &status.unconfirmed).collect();
+    let rows = answers.iter().map(|(row, _)| row);
+    let awaited: Vec<&RowSeen> = rows.filter(|row| unconfirmed.contains(&&row.node)).collect();
     let reasons = [
         (named(&|answer| answer.is_err()), "no answer from"),
         (answered(is_isolated), "connected to no other node:"),
         (answered(|status, _| status.count("short-of-space") > Some(0)), "short of disk space:"),
         (answered(|_, members| sum(members, |shard| shard.unmended) > 0), "corrupt records on"),
+        (names(&awaited), "a table deletion or key revocation waits for"),
     ];
     let reasons =
         reasons.into_iter().filter_map(|(nodes, what)| Some(format!("{what} {}", nodes?)));
@@ -181,6 +186,12 @@ mod tests {
         assert_eq!(said, expected);
         let said = judged(|_, answer| *answer = Err("silence".into()));
         assert!(said.contains("no answer from n1, n2, n3 and 2 more"), "{said}");
+        let said = judged(|node, answer| {
+            if let (1 | 2, Ok((status, _))) = (node, answer) {
+                status.unconfirmed = vec![4];
+            }
+        });
+        assert_eq!(said, "not healthy: a table deletion or key revocation waits for n4; layout 2");
         let newcomer = Members { name: "n9".into(), ..Members::default() };
         assert_eq!(verdict(&newcomer, &[]), "not healthy: n9 has no layout yet");
     }

@@ -85,8 +85,9 @@ impl Call<'_> {
             }
         }
         check_distinct(writes.iter().map(|(_, place, ..)| place))?;
-        let write =
-            |(table, place, write, id)| async move { self.write(&table, &place, write, id).await };
+        let write = |(table, place, write, id): (std::sync::Arc<_>, _, _, _)| async move {
+            self.write(&table, &place, write, id).await
+        };
         let writing = writes.into_iter().map(write);
         // Each is over, so that none goes on behind an answer.
         join_all(writing).await.into_iter().collect::<Result<Vec<_>>>()?;

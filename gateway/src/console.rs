@@ -86,7 +86,7 @@ pub(crate) async fn copies(
     Extension(caller): access::Authenticated,
     Path((bucket, key)): Path<(String, String)>,
 ) -> Result<Answer, Failure> {
-    caller.check_key(Right::Read, &bucket, &key)?;
+    caller.check_bucket(Right::Read, &bucket)?;
     let client = gateway.client().await?;
     let ring = client.refresh().await?;
     let owners = ring.owners_of(&bucket, key.as_bytes()).unwrap_or_default();

@@ -1,13 +1,13 @@
 //! The HTTP gateway: DynamoDB's JSON API, plain routes for carts and registers, and the web
 //! console.
 //!
-//! The gateway is an ordinary client of the cluster, so every node serves every key. It has no
-//! persistent state of its own: tables and access keys are stored in the cluster and cached for a
-//! second. [`routes`] returns the axum router that a node serves.
+//! The gateway is an ordinary client of the cluster, so every node serves every key. Its only
+//! persistent state is a copy of the cluster's tables and access keys. [`start`] returns the axum
+//! router that a node serves.
 //!
 //! | DynamoDB | Cartwheel |
 //! | --- | --- |
-//! | a table | an entry in one register, the catalogue |
+//! | a table | an atomic register in the reserved bucket `system` |
 //! | an item | a register whose siblings are merged attribute by attribute |
 //! | the items of a partition key, in a table with a sort key | a cart; each write is an addition |
 //! | `UpdateItem` and `PutItem` | a read, then a put with that read's causal context |
@@ -21,8 +21,8 @@ mod access;
 mod api;
 mod batch;
 mod body;
-mod cached;
 mod call;
+mod catalogue;
 mod clock;
 mod console;
 mod error;
@@ -40,6 +40,7 @@ mod value;
 
 use std::{
     net::{IpAddr, SocketAddr},
+    path::PathBuf,
     sync::Arc,
 };
 
@@ -51,13 +52,13 @@ use axum::{
     response::{IntoResponse, Response},
     routing::{delete, get, post},
 };
-use cartwheel_client::{Client, Tls, service::LocalNode};
+use cartwheel_client::{Client, Tls, catalogue::CatalogueCopy, service::LocalNode};
 use tokio::sync::OnceCell;
 
-pub use self::access::{AccessKey, Right, create_key, list_keys, revoke_key};
+pub use self::access::{AccessKey, Revocation, Right, create_key, list_keys, revoke_key};
 pub use self::clock::cluster_time;
 pub use self::sweep::{Swept, sweep_cluster};
-use self::{access::Keys, body::Bodies, cached::Cached, tables::Catalogue};
+use self::{body::Bodies, catalogue::LocalCatalogue};
 
 /// The configuration of a gateway: how it reaches the cluster, and whom it serves.
 #[derive(Debug)]
@@ -74,6 +75,8 @@ pub struct Site {
     pub needs_keys: bool,
     /// The memory for request bodies, in bytes. Requests wait while it is used up.
     pub body_budget_bytes: usize,
+    /// The file in which it keeps its copy of tables and access keys.
+    pub catalogue_file: PathBuf,
     /// Additional routes, served behind the same authentication.
     pub pages: Router,
 }
@@ -88,15 +91,15 @@ struct Gateway {
     client: OnceCell<Client>,
     clock: clock::SharedClock,
     table_sizes: Arc<table_size::TableSizes>,
-    keys: Cached<Keys>,
-    catalogue: Cached<Catalogue>,
+    catalogue: LocalCatalogue,
     bodies: Bodies,
 }
 
-/// Returns the gateway's router. A task on the current tokio runtime sweeps expired items until the
-/// router is dropped.
-pub fn routes(site: Site) -> Router {
-    let Site { node, local, tls, is_local, needs_keys, body_budget_bytes, pages } = site;
+/// Starts a gateway, and returns its router and its copy of the catalogue. Its background tasks run
+/// on the current tokio runtime until both are dropped.
+pub fn start(site: Site) -> (Router, Arc<dyn CatalogueCopy>) {
+    let Site { node, local, tls, is_local, needs_keys, body_budget_bytes, catalogue_file, pages } =
+        site;
     let bodies = Bodies::new(body_budget_bytes, local.as_ref());
     let gateway = Arc::new(Gateway {
         node,
@@ -107,12 +110,16 @@ pub fn routes(site: Site) -> Router {
         client: OnceCell::new(),
         clock: clock::SharedClock::default(),
         table_sizes: Arc::default(),
-        keys: Cached::default(),
-        catalogue: Cached::default(),
+        catalogue: LocalCatalogue::open(catalogue_file),
         bodies,
     });
     tokio::spawn(clock::follow_cluster_time(Arc::downgrade(&gateway)));
     tokio::spawn(sweep::sweep_periodically(Arc::downgrade(&gateway)));
+    tokio::spawn(catalogue::maintain(Arc::downgrade(&gateway)));
+    (routes(gateway.clone(), pages), gateway)
+}
+
+fn routes(gateway: Arc<Gateway>, pages: Router) -> Router {
     // `admit` has already read the body, within its own limits.
     let limit = DefaultBodyLimit::disable();
     let keys = get(plain::get_key).put(plain::put_key).delete(plain::delete_key);
@@ -174,13 +181,16 @@ mod tests {
         let node = SocketAddr::from(([127, 0, 0, 1], 0));
         let tls = None;
         let pages = Router::new();
-        let mut router = routes(Site {
+        let directory = tempfile::tempdir().expect("a directory");
+        let catalogue_file = directory.path().join("catalogue");
+        let (mut router, _) = start(Site {
             node,
             local: None,
             tls,
             is_local: false,
             needs_keys: false,
             body_budget_bytes: 1 << 20,
+            catalogue_file,
             pages,
         });
         let described: Json = serde_json::from_str(plain::DESCRIPTION).expect("it is JSON");

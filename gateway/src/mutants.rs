@@ -9,6 +9,20 @@ pub(crate) enum Mutant {
     // Items (rules G1 and G2).
 
     // Tables and access keys (rule G4).
+    /// A slow read replaces a newer version in the gateway's memory.
+    ReturnsToOlderVersion,
+    /// A deletion is done although one node has not confirmed it.
+    DoneWithoutAllConfirmations,
+    /// A deletion waits only for the members of a layout that was read before it.
+    ConfirmsInCachedView,
+    /// A node confirms a deletion that is not in its file.
+    ConfirmsBeforeSaving,
+    /// A node serves from memory before it has listed the catalogue as a member.
+    ServesBeforeListing,
+    /// A table gets the id of its predecessor.
+    ReusesTableId,
+    /// "No such table" is answered from memory.
+    NotFoundFromMemory,
 
     // Time (rule G5).
     /// The node's own clock passes for the cluster's time.

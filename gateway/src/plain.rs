@@ -70,7 +70,7 @@ pub(crate) async fn show_cart(
     Extension(caller): Authenticated,
     Path(cart): Path<String>,
 ) -> Result<Answer> {
-    caller.check_key(Right::Read, CARTS, &cart)?;
+    caller.check_bucket(Right::Read, CARTS)?;
     let shown = gateway.client().await?.cart(cart).show().await?;
     let item = |Item { sku, quantity, additions }: &Item| {
         let ids = additions.iter().map(|addition| add_id_text(addition.add_id));
@@ -86,7 +86,7 @@ pub(crate) async fn add_item(
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Answer> {
-    caller.check_key(Right::Write, CARTS, &cart)?;
+    caller.check_bucket(Right::Write, CARTS)?;
     // A form of another site can send a body, but not with this type.
     let kind = headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
     if !kind.starts_with("application/json") {
@@ -114,7 +114,7 @@ pub(crate) async fn remove_item(
     Extension(caller): Authenticated,
     Path((cart, sku)): Path<(String, String)>,
 ) -> Result<Answer> {
-    caller.check_key(Right::Write, CARTS, &cart)?;
+    caller.check_bucket(Right::Write, CARTS)?;
     let removed = gateway.client().await?.cart(cart).remove(&sku).await?;
     let ids = removed.cancelled.into_iter().map(add_id_text).collect::<Vec<_>>();
     Ok(Answer(json!({ "cancelled": ids, "written": removed.written.map(written) })))
@@ -125,7 +125,7 @@ pub(crate) async fn get_key(
     Extension(caller): Authenticated,
     Path((bucket, key)): Path<(String, String)>,
 ) -> Result<Answer> {
-    caller.check_key(Right::Read, &bucket, &key)?;
+    caller.check_bucket(Right::Read, &bucket)?;
     let client = gateway.client().await?;
     let found = client.get(key.as_bytes(), &Options::bucket(bucket)).await?;
     let value = |bytes: &Vec<u8>| match str::from_utf8(bytes) {
@@ -143,7 +143,7 @@ pub(crate) async fn put_key(
     RawQuery(query): RawQuery,
     body: Bytes,
 ) -> Result<Answer> {
-    caller.check_key(Right::Write, &bucket, &key)?;
+    caller.check_bucket(Right::Write, &bucket)?;
     let context = context(query.as_deref())?;
     let options = Options::bucket(bucket);
     let client = gateway.client().await?;
@@ -157,7 +157,7 @@ pub(crate) async fn delete_key(
     Path((bucket, key)): Path<(String, String)>,
     RawQuery(query): RawQuery,
 ) -> Result<Answer> {
-    caller.check_key(Right::Write, &bucket, &key)?;
+    caller.check_bucket(Right::Write, &bucket)?;
     let context = context(query.as_deref())?;
     let options = Options::bucket(bucket);
     let client = gateway.client().await?;

@@ -16,10 +16,10 @@ use uuid::Uuid;
 
 use crate::{
     Gateway,
+    catalogue::{Catalogue, SweepAction},
     clock::{Now, cluster_time},
     error::Result,
     storage::{CARTS, REGISTERS, Storage},
-    tables::{Catalogue, SweepAction},
 };
 
 /// The time for which an expired item is left alone, in seconds. A write that extends its life may
@@ -72,7 +72,7 @@ async fn sweep(
     mut on_progress: impl FnMut(f64, Swept),
 ) -> Result<Swept> {
     let mut swept = Swept::default();
-    let mut catalogue = Catalogue::read(client, &Options::default().strict()).await?;
+    let mut catalogue = Catalogue::read(client).await?;
     let mut read_at = Instant::now();
     if !catalogue.needs_sweeping() {
         return Ok(swept);
@@ -85,7 +85,7 @@ async fn sweep(
         while let Some(page) = listing.next_page().await? {
             for Listed { key, .. } in page {
                 if read_at.elapsed() >= MAX_CATALOGUE_AGE {
-                    catalogue = Catalogue::read(client, &Options::default().strict()).await?;
+                    catalogue = Catalogue::read(client).await?;
                     read_at = Instant::now();
                 }
                 first_error = first_error.and(match catalogue.sweep_action(bucket, &key) {

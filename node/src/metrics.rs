@@ -108,6 +108,10 @@ const GAUGES: &[(&str, &str)] = &[
         "cartwheel_most_clock_entries",
         "Entries in the largest vector clock written since the node started",
     ),
+    (
+        "cartwheel_catalogue_age_seconds",
+        "Time since the gateway last refreshed all tables and access keys, or since it started",
+    ),
     ("cartwheel_hints", "Hints for other nodes found by the last complete handoff pass"),
     ("cartwheel_members", "Members in the newest layout known to the node"),
     ("cartwheel_layout", "Number of the newest layout known to the node"),

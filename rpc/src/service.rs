@@ -17,6 +17,7 @@ use cartwheel_protocol::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    catalogue::{ConfirmError, Revision},
     codec::{Answer, Bytes},
     copies::{CopyError, CopyPage, CopyQuery},
     listing::{ListPage, ListQuery},
@@ -60,6 +61,9 @@ pub trait ClientApi {
     async fn list(query: ListQuery) -> Result<ListPage, CopyError>;
     /// Returns the node's wall clock, as the time since the Unix epoch.
     async fn clock() -> Duration;
+    /// Waits until the node's gateway, if it has one, has stored these revisions of the catalogue.
+    /// Returns the cluster state as the node sees it afterwards.
+    async fn confirm(revisions: Vec<Revision>) -> Result<Members, ConfirmError>;
 }
 
 /// The future returned by [`LocalNode::request`].
@@ -117,10 +121,6 @@ impl Piece {
         }
     }
 }
-
-/// The prefix of system keys, such as the gateway's access keys. With TLS, only admin and node
-/// certificates may read or write them.
-pub const RESERVED: &[u8] = b"\0cartwheel/";
 
 /// The reason why a node dropped a batch of peer messages.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize, thiserror::Error)]
@@ -251,6 +251,9 @@ pub struct Status {
     pub counts: Vec<(String, u64)>,
     /// The addresses of the seeds that the node was started with.
     pub seeds: Vec<String>,
+    /// The ids of the nodes for which a table's deletion or an access key's revocation waits, as
+    /// far as this node's gateway knows.
+    pub unconfirmed: Vec<u64>,
 }
 
 impl Status {

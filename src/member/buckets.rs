@@ -1,7 +1,7 @@
 //! `cartwheel bucket`: bucket definitions are part of the layout, so they are staged like
 //! membership changes.
 
-use cartwheel_client::{members::StagedChange, service::BucketEntry};
+use cartwheel_client::{catalogue::SYSTEM_BUCKET, members::StagedChange, service::BucketEntry};
 use cartwheel_protocol::bucket::Bucket;
 
 use super::{ChangeFlags, apply};
@@ -154,10 +154,11 @@ async fn buckets(target: &Target) -> Result<Exit, Failure> {
         let conflict = if bucket.is_last_write_wins { "last-write-wins" } else { "siblings" };
         let spread = if bucket.is_spread_over_zones { "zone" } else { "node" };
         let BucketEntry { name, n, r, w, strict_r, strict_w, .. } = bucket;
+        let reserved = if name == SYSTEM_BUCKET { " (reserved)" } else { "" };
         let closed = if bucket.is_closed() { " (closed for a restore)" } else { "" };
         output::line(format!(
             "{name:<16} {kind:<8} {conflict:<15} spread {spread} n={n} r={r} w={w} \
-             strict r={strict_r} w={strict_w}{closed}"
+             strict r={strict_r} w={strict_w}{reserved}{closed}"
         ));
     }
     Ok(Exit::Done)

@@ -67,10 +67,11 @@ async fn each_access_key_does_what_it_is_for_and_no_more() {
     assert_eq!(ask(&carts_key, "DELETE", &format!("{cart}/items/milk"), "").0, 200);
     assert_eq!(ask(&carts_key, "GET", "/v1/buckets/default/keys/k", "").0, 403, "another bucket");
     assert_eq!(ask(&read, "DELETE", &format!("{cart}/items/milk"), "").0, 403, "it may only read");
-    assert_eq!(ask(&carts_key, "GET", "/v1/carts/Lines%000%00ann", "").0, 403, "a table's cart");
+    let of_table = format!("/v1/carts/%FF{}ann", "%00".repeat(16));
+    assert_eq!(ask(&carts_key, "GET", &of_table, "").0, 400, "a table's cart cannot be named");
     assert_eq!(ask(&carts_key, "GET", "/v1/buckets/lww/keys/carts%00k", "").0, 403, "no table");
-    let own = "/v1/buckets/default/keys/%00cartwheel%2Fkeys";
-    assert_eq!(ask(&read, "GET", own, "").0, 403, "the keys themselves");
+    let own = format!("/v1/buckets/system/keys/access-key%2F{}", all.0);
+    assert_eq!(ask(&read, "GET", &own, "").0, 403, "the keys themselves");
 
     let list = "x-amz-target: DynamoDB_20120810.ListTables\r\n";
     let (status, answer) = ask("", "POST", "/", list);
@@ -79,7 +80,7 @@ async fn each_access_key_does_what_it_is_for_and_no_more() {
 
     let (code, said) = cartwheel(&["access-key", "revoke", &all.0, "--node", &node]);
     assert_eq!(code, 0, "{said}");
-    until_refused(|| ask(&read, "GET", cart, "").0);
+    assert_eq!(ask(&read, "GET", cart, "").0, 401, "every node has confirmed the revocation");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -144,15 +145,6 @@ async fn tables_are_shown_read_and_written_as_the_access_key_allows() {
     assert_eq!(ask(&reader, "GetItem", &get("Shop")).1["Item"], item);
 }
 
-/// Nodes remember keys for a second.
-fn until_refused(ask: impl Fn() -> u16) {
-    let deadline = std::time::Instant::now() + crate::running::MAX_WAIT;
-    while ask() != 401 {
-        assert!(std::time::Instant::now() < deadline, "a revoked key is still taken");
-        std::thread::sleep(Duration::from_millis(50));
-    }
-}
-
 /// Makes a certificate in `directory/certs`, and returns its directory.
 fn certificate(dir: &Path, role: &str, name: &str) -> String {
     let certs = dir.join("certs").display().to_string();
@@ -195,8 +187,10 @@ fn tls_node_authorizes_certificates_of_its_ca_by_role() {
     let (code, said) = as_who(&client, &weight);
     assert!(code == 1 && said.contains("admin.cartwheel.internal"), "{code}: {said}");
     assert_eq!(as_who(&admin, &weight).0, 0);
-    let (code, said) = as_who(&client, &["access-key", "list", "--node", &address]);
-    assert!(code == 1 && said.contains("forbidden"), "{code}: {said}");
+    for reserved in [&["access-key", "list"][..], &["get", "table/Orders", "--bucket", "system"]] {
+        let (code, said) = as_who(&client, &[reserved, &["--node", &address]].concat());
+        assert!(code == 1 && said.contains("forbidden"), "{code}: {said}");
+    }
 
     let authority = dir.path().join("certs/ca.crt");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();

@@ -113,7 +113,8 @@ async fn items_are_written_through_one_node_and_read_through_another_while_a_thi
 
     ask(first, "DeleteItem", &json!({ "TableName": "Products", "Key": product("milk") }));
     assert_eq!(get(second, "milk"), Value::Null);
-    // A table that is created again is empty.
+    // A table that is created again is empty. Its deletion needs every node.
+    cluster.restart(2).await;
     ask(first, "PutItem", &json!({ "TableName": "Products", "Item": product("tea") }));
     ask(second, "DeleteTable", &json!({ "TableName": "Products" }));
     create(first);
@@ -288,7 +289,7 @@ async fn a_table_is_scanned_in_pages_and_shows_nothing_that_has_expired() {
 #[tokio::test(flavor = "multi_thread")]
 async fn creating_a_table_needs_a_strict_quorum() {
     let cluster = TestCluster::start_with(5, &[("http", "127.0.0.1:0")]).await;
-    let owners = cluster.nodes.owners("default", "\0cartwheel/tables").await;
+    let owners = cluster.nodes.owners("system", "table/Products").await;
     let owners = owners.expect("they are known");
     for owner in &owners {
         cluster.kill(owner.0).await;

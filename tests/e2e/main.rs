@@ -7,6 +7,7 @@ mod backups;
 mod bench;
 mod bootstrap;
 mod campaigns;
+mod catalogue;
 mod cluster;
 mod command;
 mod console;

@@ -11,6 +11,7 @@ use std::{
 };
 
 use cartwheel_client::{
+    catalogue::{ConfirmError, Revision},
     copies::{CopyError, CopyPage, CopyQuery},
     handshake::{self, Welcome},
     members::{ChangePreview, Members, NewChange, StageError},
@@ -156,6 +157,10 @@ impl ClientApi for Link {
 
     async fn clock(self, _: Context) -> Duration {
         Duration::ZERO
+    }
+
+    async fn confirm(self, _: Context, _: Vec<Revision>) -> Result<Members, ConfirmError> {
+        Err(ConfirmError::Forbidden)
     }
 }
 

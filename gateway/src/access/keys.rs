@@ -1,22 +1,24 @@
-//! Access keys. They are stored in one register, so every node can read them.
+//! Access keys: their creation, listing and revocation. Each is a record of the catalogue.
 //!
-//! Verifying a signature requires the secret, so secrets are stored unhashed. The register's key is
-//! reserved: with TLS, reading it requires an admin certificate.
+//! Verifying a signature requires the secret, so secrets are stored unhashed. With TLS, reading the
+//! catalogue's bucket requires an admin certificate.
 
-use std::{
-    collections::BTreeMap,
-    fmt,
-    str::FromStr,
-    time::{Duration, SystemTime, UNIX_EPOCH},
-};
+use std::{collections::BTreeMap, fmt, str::FromStr, sync::Arc, time::Duration};
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
-use cartwheel_client::{Client, Error, Options, Resolver};
+use cartwheel_client::{Client, Error, Options};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// The key of the register.
-pub(super) const KEYS: &[u8] = b"\0cartwheel/keys";
+use crate::{
+    catalogue::{Entry, Registry, access_key_record},
+    clock::cluster_time,
+};
+
+/// The prefix of every access key's id.
+const ID_PREFIX: &str = "CW";
+/// The number of hexadecimal digits that follow it.
+const ID_DIGITS: usize = 18;
 
 /// What an access key allows.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
@@ -44,91 +46,109 @@ pub struct AccessKey {
     pub(super) secret: Option<String>,
 }
 
+/// The outcome of [`revoke_key`].
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum Revocation {
+    /// Every node refuses the key.
+    Done,
+    /// The revocation is stored, but the nodes with these names have not confirmed it and may still
+    /// accept the key. Gateways complete it when those nodes answer.
+    Unconfirmed(Vec<String>),
+    /// No key ever had this id.
+    NoSuchKey,
+}
+
 impl AccessKey {
-    /// Whether it can be used at this second.
+    /// Returns whether the key can be used at `now_s`, in seconds since 1970.
     pub fn is_valid(&self, now_s: u64) -> bool {
-        self.secret.is_some() && self.expires_s.is_none_or(|expires| now_s < expires)
+        !self.is_revoked() && self.expires_s.is_none_or(|expires| now_s < expires)
+    }
+
+    /// Returns whether the key was revoked.
+    pub fn is_revoked(&self) -> bool {
+        self.secret.is_none()
+    }
+
+    /// Returns whether `text` has the form of an access key's id.
+    pub(crate) fn is_id(text: &str) -> bool {
+        text.strip_prefix(ID_PREFIX).is_some_and(|digits| {
+            digits.len() == ID_DIGITS && digits.bytes().all(|digit| digit.is_ascii_hexdigit())
+        })
     }
 }
 
-/// All access keys, by id. None is ever taken out: a revoked one that another copy still had would
-/// come back.
-#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
-pub(crate) struct Keys(pub(super) BTreeMap<String, AccessKey>);
-
-/// Merges what two operators did at once.
-pub(super) struct KeysResolver;
-
-impl Resolver for KeysResolver {
-    type Value = Keys;
-
-    fn decode(&self, bytes: &[u8]) -> Result<Keys, String> {
-        serde_json::from_slice(bytes).map_err(|error| format!("invalid access keys: {error}"))
-    }
-
-    fn encode(&self, keys: &Keys) -> Vec<u8> {
-        serde_json::to_vec(keys).unwrap_or_default()
-    }
-
-    fn merge(&self, mut left: Keys, right: Keys) -> Keys {
-        for (id, key) in right.0 {
-            let known = left.0.entry(id).or_insert_with(|| key.clone());
-            if key.secret.is_none() {
-                known.secret = None;
-            }
-        }
-        left
-    }
-}
-
-/// Makes an access key. Returns its id and its secret, which is shown this once.
+/// Creates an access key, and returns its id and its secret. `lives_for` is measured in the
+/// cluster's time.
 ///
 /// # Errors
-/// The cluster did not take it.
+/// Fails without a strict quorum, or without an admin certificate.
 pub async fn create_key(
     client: &Client,
     right: Right,
     prefix: String,
     lives_for: Option<Duration>,
 ) -> Result<(String, String), Error> {
-    // 122 random bits each; the secret has two.
+    // A UUID has 122 random bits, and the secret has two of them.
     let random = || URL_SAFE_NO_PAD.encode(Uuid::new_v4().as_bytes());
-    let id = format!("CW{}", Uuid::new_v4().simple().to_string()[..18].to_uppercase());
+    let digits = Uuid::new_v4().simple().to_string().to_uppercase();
+    let id = format!("{ID_PREFIX}{}", &digits[..ID_DIGITS]);
     let secret = random() + &random();
-    let expires_s = lives_for.map(|time| now_s() + time.as_secs());
-    let key = AccessKey { right, prefix, expires_s, secret: Some(secret.clone()) };
-    change(client, Keys([(id.clone(), key)].into())).await?;
+    let expires_s = match lives_for {
+        Some(lifetime) => {
+            let now = cluster_time(client, Options::default().timeout).await;
+            Some((now.map_err(Error::Unreachable)? + lifetime).as_secs())
+        }
+        None => None,
+    };
+    let key = Arc::new(AccessKey { right, prefix, expires_s, secret: Some(secret.clone()) });
+    let place = access_key_record(&id).expect("the id is well formed");
+    let create = |current: Option<Entry>| match current {
+        None => Ok(Some(Entry::AccessKey(key.clone()))),
+        Some(_) => Err(Error::Unexpected(format!("the random id {id} is taken"))),
+    };
+    let record = Registry(client).change(&place, create).await??;
+    Registry(client).announce(record.revision(&place)).await;
     Ok((id, secret))
 }
 
-/// Returns all access keys by id, those that are revoked or have expired too.
+/// Returns all access keys by id, including expired ones and those whose revocation is unconfirmed.
 ///
 /// # Errors
-/// The cluster does not answer.
+/// Fails if some partition has no strict quorum, or without an admin certificate.
 pub async fn list_keys(client: &Client) -> Result<BTreeMap<String, AccessKey>, Error> {
-    let found = client.resolve(KEYS, &KeysResolver, &Options::default()).await?;
-    Ok(found.value.unwrap_or_default().0)
+    Ok(Registry(client).access_keys().await?.into_iter().collect())
 }
 
-/// Revokes an access key. Nodes know it within seconds. Returns whether there was one.
+/// Revokes an access key, and gives each node the time `within` to confirm. This is idempotent.
 ///
 /// # Errors
-/// The cluster did not take it.
-pub async fn revoke_key(client: &Client, id: &str) -> Result<bool, Error> {
-    let Some(mut key) = list_keys(client).await?.remove(id) else { return Ok(false) };
-    key.secret = None;
-    change(client, Keys([(id.to_owned(), key)].into())).await?;
-    Ok(true)
-}
-
-async fn change(client: &Client, new: Keys) -> Result<(), Error> {
-    let change = |known: Option<Keys>| KeysResolver.merge(known.unwrap_or_default(), new);
-    client.update(KEYS, &KeysResolver, &Options::default(), change).await.map(drop)
-}
-
-/// The seconds since 1970.
-pub(super) fn now_s() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
+/// Fails without a strict quorum, or without an admin certificate. After [`Error::Unknown`] the
+/// revocation may have been stored.
+pub async fn revoke_key(client: &Client, id: &str, within: Duration) -> Result<Revocation, Error> {
+    let registry = Registry(client);
+    let Some(place) = access_key_record(id) else { return Ok(Revocation::NoSuchKey) };
+    if registry.read(&place).await?.version == 0 {
+        return Ok(Revocation::NoSuchKey);
+    }
+    let revoke = |current: Option<Entry>| match current.and_then(Entry::into_access_key) {
+        Some(mut key) => {
+            Arc::make_mut(&mut key).secret = None;
+            Ok(Some(Entry::AccessKey(key)))
+        }
+        // The record is cleared only after every node has confirmed.
+        None => Err(Revocation::Done),
+    };
+    let record = match registry.change(&place, revoke).await? {
+        Ok(record) => record,
+        Err(outcome) => return Ok(outcome),
+    };
+    if let Err(absent) = registry.confirm(&[record.revision(&place)], within).await {
+        return Ok(Revocation::Unconfirmed(absent.into_iter().map(|peer| peer.name).collect()));
+    }
+    if let Err(error) = registry.clear(&place, &record).await {
+        tracing::debug!(%error, "a gateway will clear the record of the revoked key");
+    }
+    Ok(Revocation::Done)
 }
 
 impl fmt::Display for Right {
@@ -148,24 +168,5 @@ impl FromStr for Right {
         let all = [Self::Read, Self::Write, Self::Admin];
         let named = all.into_iter().find(|right| right.to_string() == text);
         named.ok_or_else(|| "expected read, write or admin".to_owned())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn revocation_wins_every_merge() {
-        let key = |secret: Option<&str>| {
-            let secret = secret.map(str::to_owned);
-            let key =
-                AccessKey { right: Right::Read, prefix: String::new(), expires_s: None, secret };
-            Keys([("CW1".to_owned(), key)].into())
-        };
-        let valid = key(Some("s"));
-        let revoked = key(None);
-        assert_eq!(KeysResolver.merge(valid.clone(), revoked.clone()), revoked);
-        assert_eq!(KeysResolver.merge(revoked.clone(), valid), revoked);
     }
 }

@@ -18,21 +18,16 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
-use cartwheel_client::service::KnownConnection;
+use cartwheel_client::{catalogue::SYSTEM_BUCKET, service::KnownConnection};
 use ring::hmac;
 
-pub(crate) use self::keys::Keys;
-pub use self::keys::{AccessKey, Right, create_key, list_keys, revoke_key};
-use self::{
-    keys::{KEYS, KeysResolver},
-    signature::{Signature, Signed},
-};
+pub use self::keys::{AccessKey, Revocation, Right, create_key, list_keys, revoke_key};
+use self::signature::{Signature, Signed};
 use crate::{
     Gateway,
     body::{Buffered, Sender},
     error::{ApiError, Kind},
     plain,
-    storage::{CARTS, REGISTERS},
 };
 
 /// What a request may do.
@@ -63,16 +58,17 @@ impl Caller {
         Err(ApiError::new(Kind::Denied, why))
     }
 
-    /// Checks a right to a key of a bucket. Keys of tables' items begin with the table's name.
+    /// Checks a right to a bucket, for a plain route. The keys of such routes are UTF-8, so they
+    /// never name a table's record (rule G7).
     ///
     /// # Errors
-    /// The access key does not allow it, or nobody may.
-    pub(crate) fn check_key(&self, needed: Right, bucket: &str, key: &str) -> Result<(), ApiError> {
-        match key.split_once('\0') {
-            Some(("", _)) => Err(ApiError::new(Kind::Denied, "the key is the gateway's own")),
-            Some((table, _)) if [REGISTERS, CARTS].contains(&bucket) => self.check(needed, table),
-            Some(_) | None => self.check(needed, bucket),
+    /// The access key does not allow it, or the bucket is reserved.
+    pub(crate) fn check_bucket(&self, needed: Right, bucket: &str) -> Result<(), ApiError> {
+        if bucket == SYSTEM_BUCKET {
+            let why = format!("bucket {bucket} is reserved for tables and access keys");
+            return Err(ApiError::new(Kind::Denied, why));
         }
+        self.check(needed, bucket)
     }
 
     /// Whether the access key is valid for a name.
@@ -138,9 +134,8 @@ impl Gateway {
     }
 
     /// Returns the access key with this id, unless it is unknown, revoked or expired.
-    async fn valid_key(&self, id: &str) -> Result<Option<AccessKey>, ApiError> {
-        let keys = self.keys.get(self.client().await?, KEYS, &KeysResolver).await?;
-        Ok(keys.0.get(id).filter(|key| key.is_valid(self.now().seconds())).cloned())
+    async fn valid_key(&self, id: &str) -> Result<Option<Arc<AccessKey>>, ApiError> {
+        Ok(self.access_key(id).await?.filter(|key| key.is_valid(self.now().seconds())))
     }
 
     /// Reads a body and verifies the signature that covers it. Until then the sender has only

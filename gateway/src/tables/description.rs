@@ -43,7 +43,8 @@ impl Gateway {
         let (items, bytes) = self.table_size(table);
         let mut description = json!({
             "TableName": table.name,
-            "TableStatus": "ACTIVE",
+            "TableId": table.id,
+            "TableStatus": if table.is_deleting { "DELETING" } else { "ACTIVE" },
             "TableArn": format!("{ARN_PREFIX}{}", table.name),
             "CreationDateTime": table.created_s,
             "KeySchema": key_schema,

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
+use uuid::Uuid;
 
 use super::Table;
 use crate::{
@@ -11,6 +12,9 @@ use crate::{
 
 /// The longest key of a record, and the longest sort key, in bytes.
 const MAX_KEY: usize = 1_024;
+/// The first byte of the keys of tables' records. It never occurs in UTF-8, so no plain route can
+/// name such a record in any bucket (rule G7).
+const TABLE_MARK: u8 = 0xff;
 
 /// An attribute of the primary key.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -147,9 +151,9 @@ impl Table {
         Ok(record)
     }
 
-    /// The beginning of the keys of all its records.
+    /// Returns the prefix of the keys of all its records.
     pub(crate) fn prefix(&self) -> Vec<u8> {
-        format!("{}\0{}\0", self.name, self.number).into_bytes()
+        [&[TABLE_MARK], self.id.as_bytes().as_slice()].concat()
     }
 
     /// `KeySchema` and `AttributeDefinitions`.
@@ -162,10 +166,7 @@ impl Table {
     }
 }
 
-/// The name and the number of the table to which a record belongs, if its key is of that form.
-pub(super) fn table_of(record: &[u8]) -> Option<(&str, u32)> {
-    let mut parts = record.splitn(3, |byte| *byte == 0).map(str::from_utf8);
-    let name = parts.next()?.ok()?;
-    let number = parts.next()?.ok()?.parse().ok()?;
-    parts.next().map(|_| (name, number))
+/// Returns the id of the table to which a record belongs, if its key has that form.
+pub(crate) fn table_id_of(record: &[u8]) -> Option<Uuid> {
+    record.strip_prefix(&[TABLE_MARK])?.first_chunk().copied().map(Uuid::from_bytes)
 }

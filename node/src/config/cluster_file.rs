@@ -26,7 +26,7 @@ use cartwheel_protocol::{
     key::Partitions,
     layout::{Layout, LayoutError, Member},
 };
-use cartwheel_rpc::ids::parse_node_id;
+use cartwheel_rpc::{catalogue::SYSTEM_BUCKET, ids::parse_node_id};
 use serde::Deserialize;
 
 use super::ConfigError;
@@ -127,6 +127,11 @@ impl ClusterFile {
                 buckets.push(built_in);
             }
         }
+        // The catalogue has as many replicas as the items of its tables.
+        let default = buckets.iter().find(|bucket| bucket.name.as_str() == "default");
+        let n = default.expect("it is built in").n;
+        let name = BucketName::new(SYSTEM_BUCKET).expect("the name is valid");
+        buckets.push(Bucket::new(name, Kind::Register, n));
         Layout::form(self.members.iter().cloned(), self.partitions, buckets)
     }
 
@@ -257,6 +262,10 @@ impl RawBucket {
             let allowed = format!("1 to {} of a-z, 0-9, - and _", BucketName::MAX_LEN);
             ConfigError::not_allowed("name of a bucket", &self.name, allowed)
         })?;
+        if self.name == SYSTEM_BUCKET {
+            let allowed = "another name; this one is reserved for tables and access keys";
+            return Err(ConfigError::not_allowed("name of a bucket", &self.name, allowed));
+        }
         let kind = match self.kind.as_str() {
             "register" => Kind::Register,
             "cart" => Kind::Cart,
@@ -335,7 +344,7 @@ mod tests {
     fn the_layout_has_the_built_in_buckets_and_the_files() {
         let layout = sample().layout().expect("a layout");
         let names: Vec<&str> = layout.buckets().iter().map(|bucket| bucket.name.as_str()).collect();
-        assert_eq!(names, ["carts", "default", "last-write-wins"]);
+        assert_eq!(names, ["carts", "default", "last-write-wins", "system"]);
     }
 
     #[test]
@@ -354,6 +363,7 @@ mod tests {
             (("\"na\"", "\"12\""), "12 for id of a member: expected n and 1 to 16 hexadecimal"),
             ((":7403", ""), "127.0.0.1 for address of n3 \"quoted\": expected host:port"),
             (("\"register\"", "\"box\""), "box for kind of bucket last-write-wins: expected"),
+            (("name = \"last-write-wins", "name = \"system"), "this one is reserved"),
             (("r = 2", "r = 4"), "r is 4; allowed is 1 to n"),
             (
                 ("\"node\"", "\"rack\""),

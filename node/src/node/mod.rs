@@ -298,7 +298,8 @@ impl Starting {
             bootstrap,
             ..
         } = self;
-        let Listeners { listener, address, http_address, pages, mut tasks, .. } = listeners;
+        let Listeners { listener, address, http_address, pages, catalogue, mut tasks, .. } =
+            listeners;
         let (snapshot, snapshot_now) = watch::channel(Snapshot::default());
         let writer = shards.take_writer().expect("it is taken once");
         let parts = Parts {
@@ -330,6 +331,7 @@ impl Starting {
             control: control.clone(),
             peers: peers.clone(),
             shards: shards.statuses(),
+            catalogue,
         });
         let limits = limits(&config);
         let server = Server::start(listener, identity.clone(), limits, handle.clone());

@@ -13,13 +13,14 @@ use cartwheel_protocol::{
     request::{Operation, Request},
 };
 use cartwheel_rpc::{
+    catalogue::{ConfirmError, Revision, SYSTEM_BUCKET},
     codec::{Answer, Bytes, Frames, Keeper},
     copies::{CopyError, CopyPage, CopyQuery},
     handshake::Welcome,
     listing::{ListPage, ListQuery},
     members::{ChangePreview, Members, NewChange, StageError},
     reaping::{ReapError, ReapSeen},
-    service::{ClientApi, Directory, RESERVED, RequestError, Status},
+    service::{ClientApi, Directory, RequestError, Status},
     stream::Stream,
     tls::Role,
 };
@@ -88,7 +89,7 @@ impl Caller {
             | Operation::GetLocal
             | Operation::Put { .. }
             | Operation::Delete { .. }
-            | Operation::Change { .. } => !request.key.name.starts_with(RESERVED),
+            | Operation::Change { .. } => request.key.bucket.as_str() != SYSTEM_BUCKET,
         };
         is_open || self.is_operator()
     }
@@ -198,6 +199,14 @@ impl<S: NodeService> ClientApi for ClientLink<S> {
 
     async fn clock(self, _: Context) -> Duration {
         self.service.clock()
+    }
+
+    async fn confirm(self, _: Context, revisions: Vec<Revision>) -> Result<Members, ConfirmError> {
+        if !self.caller.is_operator() {
+            return Err(ConfirmError::Forbidden);
+        }
+        self.service.confirm(revisions).await?;
+        Ok(self.service.members().await)
     }
 }
 

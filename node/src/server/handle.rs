@@ -14,6 +14,7 @@ use cartwheel_protocol::{
     rules::{HAS_MUTANTS, Mutant},
 };
 use cartwheel_rpc::{
+    catalogue::{CatalogueCopy, ConfirmError, Revision},
     copies::{CopyError, CopyPage, CopyQuery},
     listing::{ListPage, ListQuery},
     members::{ChangePreview, Members, NewChange, StageError, Standing},
@@ -62,6 +63,8 @@ pub(crate) struct NodeHandle {
     pub(crate) control: ControlInbox,
     pub(crate) peers: Arc<TcpPeers>,
     pub(crate) shards: Vec<Arc<ShardStatus>>,
+    /// The gateway's copy of tables and access keys, if the node has a gateway.
+    pub(crate) catalogue: Option<Arc<dyn CatalogueCopy>>,
 }
 
 impl NodeHandle {
@@ -267,6 +270,13 @@ impl NodeService for NodeHandle {
         self.router.clock().since_1970()
     }
 
+    async fn confirm(&self, revisions: Vec<Revision>) -> Result<(), ConfirmError> {
+        match self.catalogue.clone() {
+            Some(catalogue) => catalogue.confirm(revisions).await,
+            None => Ok(()),
+        }
+    }
+
     fn directory(&self) -> Option<Directory> {
         let snapshot = self.snapshot.borrow().clone();
         let mut directory = Directory::of_view(self.cluster, snapshot.view.as_deref()?);
@@ -295,6 +305,7 @@ impl NodeService for NodeHandle {
             connected: ids(&self.peers.connected()),
             counts: self.counts(),
             seeds: self.seeds.clone(),
+            unconfirmed: self.catalogue.iter().flat_map(|copy| copy.unconfirmed()).collect(),
         }
     }
 }

@@ -18,6 +18,7 @@ use cartwheel_protocol::{
     request::{Request, Response},
 };
 use cartwheel_rpc::{
+    catalogue::{ConfirmError, Revision},
     copies::{CopyError, CopyPage, CopyQuery},
     listing::{ListPage, ListQuery},
     members::{ChangePreview, Members, NewChange, StageError},
@@ -134,6 +135,10 @@ impl NodeService for Node {
 
     fn clock(&self) -> Duration {
         Duration::ZERO
+    }
+
+    async fn confirm(&self, _: Vec<Revision>) -> Result<(), ConfirmError> {
+        Ok(())
     }
 
     fn directory(&self) -> Option<Directory> {

@@ -4,11 +4,13 @@
 use std::{
     convert::Infallible,
     net::{SocketAddr, TcpListener as StdListener},
+    path::Path,
     sync::Arc,
     time::Duration,
 };
 
 use cartwheel_rpc::{
+    catalogue::CatalogueCopy,
     handshake::{self, Answer, HandshakeError, Hello},
     tls::{self, Role, Tls},
 };
@@ -25,7 +27,8 @@ use crate::{
     error::NodeError,
     load::memory::Memory,
     server::http::{self, Pages, Routes, Site, local::OwnNode},
-    system::clock::WallClock,
+    store::CATALOGUE,
+    system::{clock::WallClock, durable},
     transport::Limits,
 };
 
@@ -51,6 +54,8 @@ pub(crate) struct Listeners {
     needs_keys: bool,
     /// The memory for HTTP request bodies, in bytes.
     body_budget_bytes: usize,
+    /// The gateway's copy of tables and access keys, once a gateway is added.
+    pub(crate) catalogue: Option<Arc<dyn CatalogueCopy>>,
     /// Serves the pages.
     pub(crate) tasks: JoinSet<()>,
 }
@@ -81,13 +86,19 @@ impl Listeners {
             tls,
             needs_keys,
             body_budget_bytes,
+            catalogue: None,
             tasks,
         })
     }
 
     /// Has further routes answer at the HTTP port. Without them nobody asks for access keys, and
     /// what is not for everybody is shown only where none are needed.
-    pub(crate) fn add(&self, routes: Option<Routes>, clock: WallClock) {
+    pub(crate) fn add(
+        &mut self,
+        routes: Option<Routes>,
+        clock: WallClock,
+        data: &Path,
+    ) -> Result<(), NodeError> {
         let Self { address, http_address, tls, needs_keys, .. } = self;
         let pages = http::private(&self.pages);
         let is_local = http_address.is_some_and(|address| address.ip().is_loopback());
@@ -96,12 +107,30 @@ impl Listeners {
         let needs_keys = *needs_keys;
         let local = Arc::new(OwnNode { pages: Arc::downgrade(&self.pages), clock });
         let body_budget_bytes = self.body_budget_bytes;
-        let site = Site { address, local, tls, is_local, needs_keys, body_budget_bytes, pages };
-        match routes {
-            Some(routes) => self.pages.add(routes(site)),
-            None if !needs_keys => self.pages.add(site.pages),
-            None => {}
+        let catalogue_file = data.join(CATALOGUE);
+        let site = Site {
+            address,
+            local,
+            tls,
+            is_local,
+            needs_keys,
+            body_budget_bytes,
+            catalogue_file,
+            pages,
+        };
+        if let Some(routes) = routes.filter(|_| http_address.is_some()) {
+            let (router, catalogue) = routes(site);
+            self.pages.add(router);
+            self.catalogue = Some(catalogue);
+            return Ok(());
         }
+        if !needs_keys {
+            self.pages.add(site.pages);
+        }
+        // Without a gateway the node confirms every deletion at once, so a gateway of a later run
+        // must not find the file of an earlier one (rule G4).
+        let what = "cannot remove the file `catalogue` from the data directory";
+        durable::remove(&site.catalogue_file).map_err(|source| NodeError::System { what, source })
     }
 }
 

@@ -17,10 +17,8 @@ use std::{
 };
 
 use cartwheel_protocol::{
-    bucket::Bucket,
     id::{ClusterId, Zone},
-    key::Partitions,
-    layout::{Command, Layout, LayoutHash, Member},
+    layout::{Command, LayoutHash, Member},
     membership::{MemberConfig, Saved},
     view::View,
 };
@@ -241,11 +239,12 @@ impl Prepared {
         given: Option<StdListener>,
         routes: Option<Routes>,
     ) -> Result<(Listeners, Option<BootstrapRequest>), NodeError> {
-        let (listeners, bootstrap) = match self.waited.take() {
+        let (mut listeners, bootstrap) = match self.waited.take() {
             Some((listeners, discovery)) => (listeners, discovery.bootstrap),
             None => (Listeners::open(given, &self.config).await?, None),
         };
-        listeners.add(routes, WallClock::with_offset(self.config.clock_offset_ms));
+        let clock = WallClock::with_offset(self.config.clock_offset_ms);
+        listeners.add(routes, clock, &self.config.data)?;
         Ok((listeners, bootstrap))
     }
 
@@ -290,7 +289,7 @@ impl Prepared {
             ViewOrigin::File(view) => (Some(Arc::new(Saved::new(view.clone()))), false),
             ViewOrigin::Bootstrap => {
                 let me = own_member(&self.config, &self.store.id, address.clone());
-                let layout = Layout::form([me], Partitions::DEFAULT, Bucket::built_in())?;
+                let layout = ClusterFile::new(self.cluster, vec![me]).layout()?;
                 let view = Arc::new(View::new(Arc::new(layout)));
                 (Some(Arc::new(Saved::new(view))), false)
             }

@@ -5,6 +5,7 @@
 //! lock             held by the process that serves the store
 //! clean-shutdown   present if the last run drained; removed at startup
 //! trees            Merkle trees saved by a clean shutdown; removed at startup
+//! catalogue        the gateway's copy of tables and access keys, if there is an HTTP port
 //! sled/ or fjall/  the storage engine's files
 //! ```
 //!
@@ -46,6 +47,8 @@ use crate::{
 /// First byte of records' keys in the engine.
 pub(crate) const RECORDS: u8 = 0x11;
 pub(crate) const LOCK: &str = "lock";
+/// The file in which the gateway keeps tables and access keys.
+pub(crate) const CATALOGUE: &str = "catalogue";
 const CLEAN: &str = "clean-shutdown";
 /// Longest wait for the lock of a process that is just ending.
 const LOCK_WAIT: Duration = Duration::from_secs(1);

@@ -16,6 +16,15 @@ pub(crate) fn write(path: &Path, text: &str) -> io::Result<()> {
     sync_dir(parent(path))
 }
 
+/// Removes the file `path`, if it exists.
+pub(crate) fn remove(path: &Path) -> io::Result<()> {
+    match fs::remove_file(path) {
+        Ok(()) => sync_dir(parent(path)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
 /// Path under which a file is written before it is renamed; a crash may leave it behind.
 pub(crate) fn temporary(path: &Path) -> PathBuf {
     path.with_extension("new")

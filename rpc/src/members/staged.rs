@@ -11,6 +11,7 @@ use cartwheel_protocol::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    catalogue::SYSTEM_BUCKET,
     ids::new_change_id,
     members::ChangePreview,
     service::{BucketEntry, Seat},
@@ -147,14 +148,20 @@ impl StagedChange {
             Self::Address(node, address) => {
                 Command::Address(NodeId(*node), self::address(address)?)
             }
-            Self::BucketCreate(entry) => Command::BucketCreate(entry.to_core()?),
+            Self::BucketCreate(entry) => {
+                check_not_reserved(&entry.name)?;
+                Command::BucketCreate(entry.to_core()?)
+            }
             Self::BucketSet { name, r, w } => {
+                check_not_reserved(name)?;
                 Command::BucketSet { name: bucket_name(name)?, r: *r, w: *w }
             }
             Self::BucketRestore { name, restore } => {
-                let name = bucket_name(name)?;
                 let restore = RestoreId::new(*restore);
-                Command::BucketRestore { name, restore }
+                if restore == Some(RestoreId::NEVER) {
+                    check_not_reserved(name)?;
+                }
+                Command::BucketRestore { name: bucket_name(name)?, restore }
             }
         };
         Ok(membership::StagedChange::Change { command, accept_loss })
@@ -189,6 +196,16 @@ fn zone(text: &str) -> Result<Zone, String> {
     } else {
         Err(format!("invalid zone {text:?}: expected 1 to 64 bytes"))
     }
+}
+
+fn check_not_reserved(bucket: &str) -> Result<(), String> {
+    if bucket != SYSTEM_BUCKET {
+        return Ok(());
+    }
+    Err(format!(
+        "bucket {bucket} is reserved for tables and access keys; it cannot be created, changed or \
+         deleted"
+    ))
 }
 
 fn bucket_name(name: &str) -> Result<BucketName, String> {

@@ -13,7 +13,7 @@ struct Cart {
 }
 
 fn table() -> Table {
-    let table = json!({ "number": 0, "changed": [0, 0], "created_s": 0, "key": "user",
+    let table = json!({ "name": "T", "id": Uuid::nil(), "created_s": 0, "key": "user",
         "key_type": "S", "sort": { "key": "sku", "key_type": "S" }, "expires": "ttl" });
     serde_json::from_value(table).expect("a table")
 }

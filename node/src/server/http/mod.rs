@@ -7,6 +7,7 @@ pub(crate) mod local;
 use std::{
     convert::Infallible,
     net::SocketAddr,
+    path::PathBuf,
     sync::{Arc, Mutex, OnceLock, PoisonError, Weak},
     time::Duration,
 };
@@ -19,6 +20,7 @@ use axum::{
     routing::get,
 };
 use cartwheel_rpc::{
+    catalogue::CatalogueCopy,
     connect::set_options,
     members::Standing,
     service::{KnownConnection, LocalNode},
@@ -58,8 +60,9 @@ const ANSWERED_WITHIN: Duration = Duration::from_secs(60);
 /// Limit of a request's headers, in bytes.
 const HEADER_BYTES: usize = 32 << 10;
 
-/// Makes the further routes of a node.
-pub type Routes = Arc<dyn Fn(Site) -> Router + Send + Sync>;
+/// Starts the gateway of a node with an HTTP port, and returns its routes and its copy of the
+/// catalogue.
+pub type Routes = Arc<dyn Fn(Site) -> (Router, Arc<dyn CatalogueCopy>) + Send + Sync>;
 
 /// What further routes need to know of their node.
 #[derive(Debug)]
@@ -76,6 +79,8 @@ pub struct Site {
     pub needs_keys: bool,
     /// The part of the memory budget that request bodies may use, in bytes.
     pub body_budget_bytes: usize,
+    /// The file in the data directory in which the gateway keeps tables and access keys.
+    pub catalogue_file: PathBuf,
     /// The node's own pages that are not for everybody. The routes are to serve them.
     pub pages: Router,
 }
@@ -210,6 +215,9 @@ async fn metrics_page(State(pages): State<Weak<Pages>>) -> (StatusCode, String) 
         let newest = view.next().unwrap_or(view.layout());
         gauge!("cartwheel_members").set(newest.members().len() as f64);
         gauge!("cartwheel_layout").set(newest.number() as f64);
+    }
+    if let Some(catalogue) = &node.catalogue {
+        gauge!("cartwheel_catalogue_age_seconds").set(catalogue.age().as_secs_f64());
     }
     gauge!("cartwheel_pending").set(node.pending() as f64);
     gauge!("cartwheel_tree_partitions_left").set(node.trees_left() as f64);

@@ -1,0 +1,110 @@
+//! The catalogue as a sweep sees it: which table a stored record belongs to, and whether that table
+//! was deleted.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use cartwheel_client::Client;
+use uuid::Uuid;
+
+use super::{
+    record::{DELETED_TABLES, Entry},
+    registry::Registry,
+};
+use crate::{
+    error::Result,
+    tables::{Table, table_id_of},
+};
+
+/// The decided state of all tables, from one complete strict listing.
+#[derive(Debug, Default)]
+pub(crate) struct Catalogue {
+    live: BTreeMap<Uuid, Arc<Table>>,
+    deleted: BTreeSet<Uuid>,
+}
+
+/// What a sweep does with a stored record.
+#[derive(Debug, PartialEq)]
+pub(crate) enum SweepAction<'a> {
+    /// Nothing: the record belongs to no known table.
+    Stays,
+    /// Drops what has expired or is obsolete in this table's record.
+    Checked(&'a Table),
+    /// Deletes the record, because its table was deleted.
+    Deleted,
+}
+
+impl Catalogue {
+    /// Reads all tables and the ids of all deleted ones.
+    ///
+    /// # Errors
+    /// Fails if some partition has no strict quorum, or the client lacks an admin certificate.
+    pub(crate) async fn read(client: &Client) -> Result<Self> {
+        Ok(Self::new(Registry(client).entries("").await?))
+    }
+
+    fn new(entries: Vec<(String, Entry)>) -> Self {
+        let mut catalogue = Self::default();
+        for (key, entry) in entries {
+            match entry {
+                Entry::Table(table) if table.is_deleting => catalogue.deleted.extend([table.id]),
+                Entry::Table(table) => catalogue.live.extend([(table.id, table)]),
+                Entry::DeletedTable => {
+                    let id =
+                        key.strip_prefix(DELETED_TABLES).and_then(|id| Uuid::try_parse(id).ok());
+                    catalogue.deleted.extend(id);
+                }
+                Entry::AccessKey(_) => {}
+            }
+        }
+        catalogue
+    }
+
+    /// Returns whether the cluster has ever had a table.
+    pub(crate) fn needs_sweeping(&self) -> bool {
+        !self.live.is_empty() || !self.deleted.is_empty()
+    }
+
+    /// Returns what to do with the record `record` of `bucket`. An unknown table id may be newer
+    /// than this listing, so its records stay.
+    ///
+    /// A live table wins over a mark of its id. A backup is no snapshot, so one taken during a
+    /// deletion can restore both.
+    pub(crate) fn sweep_action(&self, bucket: &str, record: &[u8]) -> SweepAction<'_> {
+        let Some(id) = table_id_of(record) else { return SweepAction::Stays };
+        match self.live.get(&id) {
+            Some(table) if table.bucket() == bucket => SweepAction::Checked(table),
+            None if self.deleted.contains(&id) => SweepAction::Deleted,
+            Some(_) | None => SweepAction::Stays,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_records_under_an_id_that_is_shown_as_deleted_are_deleted() {
+        let [live, restored, mut deleting, deleted, newer] = ["Orders"; 5].map(Table::example);
+        deleting.is_deleting = true;
+        let entry = |table: &Table| (String::new(), Entry::Table(Arc::new(table.clone())));
+        let mark = |table: &Table| (format!("{DELETED_TABLES}{}", table.id), Entry::DeletedTable);
+        let catalogue = Catalogue::new(vec![
+            entry(&live),
+            entry(&restored),
+            mark(&restored),
+            entry(&deleting),
+            mark(&deleted),
+        ]);
+        let action = |table: &Table| catalogue.sweep_action(table.bucket(), &table.prefix());
+        assert_eq!(action(&live), SweepAction::Checked(&live));
+        assert_eq!(action(&restored), SweepAction::Checked(&restored));
+        assert_eq!(action(&deleting), SweepAction::Deleted);
+        assert_eq!(action(&deleted), SweepAction::Deleted);
+        assert_eq!(action(&newer), SweepAction::Stays);
+        assert_eq!(catalogue.sweep_action(live.bucket(), b"Orders"), SweepAction::Stays);
+    }
+}
