@@ -13,6 +13,7 @@ use std::{
 use cartwheel_checker::{
     Event, EventType, HistoryWriter, Process, Value,
     cart::{self, CartValue},
+    items::Request,
 };
 
 use crate::fault::Fault;
@@ -195,6 +196,22 @@ impl Recorder {
         self.log().append(now, event, Some(value));
     }
 
+    /// Records the invocation or the completion of a request of the `items` workload.
+    pub fn request(
+        &self,
+        now: Duration,
+        invocation: &Invocation,
+        event_type: EventType,
+        request: &Request,
+        error: Option<&str>,
+    ) {
+        let mut event = invocation.mark(request.to_event(event_type, invocation.process));
+        event.error = error.map(Value::from);
+        let mut log = self.log();
+        log.acknowledged += u64::from(event_type == EventType::Ok && request.added().is_some());
+        log.append(now, event, None);
+    }
+
     /// Records an event of the nemesis.
     pub fn nemesis(&self, now: Duration, f: &str, value: impl Into<Value>) {
         self.log().append(now, Event::nemesis(f, value), None);
@@ -297,8 +314,11 @@ impl Invocation {
     }
 
     fn event(&self, event_type: EventType, value: &CartValue) -> Event {
-        let mut event =
-            Event::new(event_type, Process::Client(self.process), value.f(), Value::Nil);
+        self.mark(Event::new(event_type, Process::Client(self.process), value.f(), Value::Nil))
+    }
+
+    /// Adds these circumstances to an event.
+    fn mark(&self, mut event: Event) -> Event {
         event.node.clone_from(&self.node);
         event.strict = self.strict;
         event.final_read = self.final_read;

@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 use serde_json::{Value, json};
 
 use crate::{
-    campaigns::{RELAXED_TIMEOUTS, campaign},
     cluster::TestCluster,
     command::cartwheel,
     dynamodb::{ask, create, http, seconds_ago, send},
@@ -126,14 +125,4 @@ async fn a_bucket_is_listed_in_pages_deleted_and_reaped() {
     let reaped = run(&cluster, "reap");
     assert!(reaped.contains("9 records"), "three keys at three owners: {reaped}");
     assert!(run(&cluster, "get kept").contains("yes"));
-}
-
-#[test]
-fn a_campaign_whose_answers_get_lost_loses_and_doubles_nothing() {
-    let store = tempfile::tempdir().expect("a directory");
-    let flags =
-        "--client dynamodb --nodes 3 --time-limit 15s --seed 3 --nemesis kill --cart-size 9";
-    let flags: Vec<&str> = flags.split(' ').chain(RELAXED_TIMEOUTS).collect();
-    let (code, results, said) = campaign(store.path(), &flags);
-    assert_eq!((code, &results["workload"]), (0, &json!("dynamodb-cart")), "{said}");
 }

@@ -7,6 +7,9 @@
 //!
 //! Before the first read with R = N, the local copies are read once to count under-replicated
 //! additions. Read repair would hide them afterwards.
+//!
+//! Only gateways can find the records of items, so the `items` workload relies on the cluster's own
+//! report that it is quiet, and then scans its tables.
 
 use std::time::Duration;
 
@@ -18,21 +21,21 @@ use futures::{
 
 use crate::{
     cluster::{Action, OwnCopy},
-    driver::{Campaign, plan::majority},
+    driver::{Campaign, items::Items, plan::majority},
     fault::NodeNumber,
     history::{Invocation, LiveAddition},
     workload::{CallOptions, Shown, Workload},
 };
 
 /// The time between two checks of what is not quiet yet.
-const CHECK_EVERY: Duration = Duration::from_millis(100);
+pub(super) const CHECK_EVERY: Duration = Duration::from_millis(100);
 /// How often a final read is tried.
-const FINAL_TRIES: usize = 5;
+pub(super) const FINAL_TRIES: usize = 5;
 /// How often a cart is checked before an addition counts as under-replicated: a copy may be on its
 /// way from a node that was read last to one that was read first.
 const REPLICATION_CHECKS: usize = 3;
 /// The number of carts that a complaint names.
-const MAX_NAMED: usize = 5;
+pub(super) const MAX_NAMED: usize = 5;
 
 /// How the cluster ended.
 #[derive(Debug)]
@@ -64,7 +67,11 @@ impl FinalPhase {
 impl Campaign<'_> {
     /// Heals the cluster, waits for quiet and takes the final reads. `processes` are the clients'
     /// last.
-    pub(super) async fn final_phase(&self, processes: &[u64]) -> FinalPhase {
+    pub(super) async fn final_phase(
+        &self,
+        processes: &[u64],
+        items: Option<&Items<'_>>,
+    ) -> FinalPhase {
         let Campaign { cluster, plan, recorder, stop, .. } = *self;
         let interrupted =
             || FinalPhase::unknown(vec!["interrupted before the final reads".to_owned()]);
@@ -91,7 +98,13 @@ impl Campaign<'_> {
             return FinalPhase { under_replicated, ..FinalPhase::unknown(missing) };
         }
         let quiet_after = Some(cluster.now().saturating_sub(healed));
-        match stop.unless(self.read_everything(processes)).await {
+        let reads = async {
+            match items {
+                Some(items) => items.read_everything(processes[0]).await,
+                None => self.read_everything(processes).await,
+            }
+        };
+        match stop.unless(reads).await {
             None => interrupted(),
             Some(missing) => FinalPhase { missing, quiet_after, under_replicated },
         }
@@ -111,7 +124,10 @@ impl Campaign<'_> {
     /// deadline.
     async fn wait_for_quiet(&self, deadline: Duration) -> Vec<String> {
         let unsettled = self.wait_until_settled(deadline).await;
-        if unsettled.is_empty() { self.wait_for_quiet_carts(deadline).await } else { unsettled }
+        if !unsettled.is_empty() || self.plan.workload == Workload::Items {
+            return unsettled;
+        }
+        self.wait_for_quiet_carts(deadline).await
     }
 
     async fn wait_until_settled(&self, deadline: Duration) -> Vec<String> {
@@ -144,7 +160,7 @@ impl Campaign<'_> {
     /// copies are moved and repaired then.
     async fn count_under_replicated(&self) -> Option<u64> {
         let mut faults = self.plan.schedule.faults.iter().map(|planned| &planned.fault);
-        let is_opaque = self.plan.workload == Workload::DynamodbCart;
+        let is_opaque = self.plan.workload == Workload::Items;
         if is_opaque || faults.any(|fault| fault.cost().moves_copies()) {
             return None;
         }

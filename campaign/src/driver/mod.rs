@@ -9,6 +9,7 @@ mod evidence;
 mod final_phase;
 mod gate;
 mod injector;
+mod items;
 mod operations;
 mod plan;
 mod results;
@@ -29,11 +30,15 @@ pub use final_phase::FinalPhase;
 pub use gate::Gate;
 pub use operations::PlannedOperation;
 pub use plan::{CampaignPlan, majority};
-pub use results::{AdditionTraces, Findings, Results, TraceStep};
+pub use results::{AdditionTraces, Check, Findings, Results, Totals, TraceStep};
 pub use stop::Stop;
 
-use self::{injector::Injector, worker::Worker};
-use crate::{cluster::Cluster, history::Recorder, workload::Carts};
+use self::{injector::Injector, items::Items, worker::Worker};
+use crate::{
+    cluster::Cluster,
+    history::Recorder,
+    workload::{Carts, items::ItemApi},
+};
 
 /// The time between two polls of the cluster.
 const POLL_EVERY: Duration = Duration::from_millis(200);
@@ -42,6 +47,8 @@ const POLL_EVERY: Duration = Duration::from_millis(200);
 pub struct Campaign<'a> {
     /// The cluster.
     pub cluster: &'a dyn Cluster,
+    /// The cluster's DynamoDB API, if the clients run the `items` workload on it.
+    pub item_api: Option<&'a dyn ItemApi>,
     /// The plan.
     pub plan: &'a CampaignPlan,
     /// The history.
@@ -100,17 +107,26 @@ impl Campaign<'_> {
     }
 
     async fn work(&self) -> Run {
+        let items = self.item_api.map(|api| Items::new(self, api));
+        let items = items.as_ref();
+        if let Some(items) = items {
+            let interrupted = || Err(vec!["interrupted during the setup".to_owned()]);
+            if let Err(missing) = self.stop.unless(items.set_up()).await.unwrap_or_else(interrupted)
+            {
+                return Run::nothing(FinalPhase::unknown(missing));
+            }
+        }
         let began = self.cluster.now();
         let carts = Arc::new(Carts::new(self.plan.carts, self.plan.cart_size));
         let workers = (0..self.plan.concurrency)
-            .map(|thread| Worker::new(self, thread, began, Arc::clone(&carts)).run());
+            .map(|thread| Worker::new(self, thread, began, Arc::clone(&carts), items).run());
         let injector = Injector::new(self, began);
         // Unlike `join_all` this polls only the workers that were woken.
         let workers = workers.collect::<FuturesOrdered<_>>().collect::<Vec<_>>();
         let (processes, injected) = join(workers, injector.run()).await;
         let mut final_phase = match injected.failed {
             Some(failed) => FinalPhase::unknown(vec![failed]),
-            None => self.final_phase(&processes).await,
+            None => self.final_phase(&processes, items).await,
         };
         final_phase.missing.extend(injected.unsettled);
         let completed = self.cluster.completed();

@@ -31,9 +31,9 @@ pub struct CampaignPlan {
     pub mix: Mix,
     /// The number of clients that ask their own node and no other.
     pub pinned_clients: u64,
-    /// The number of carts in use at a time.
+    /// The number of carts or items in use at a time.
     pub carts: usize,
-    /// The number of additions that a cart takes before it is left alone.
+    /// The number of additions that a cart or item takes before it is left alone.
     pub cart_size: u64,
     /// The operations of the clients, if they are given and not drawn.
     pub operations: Option<Vec<PlannedOperation>>,

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use cartwheel_checker::{Verdict, cart, writable::Writable};
+use cartwheel_checker::{Verdict, cart, items, writable::Writable};
 use serde::Serialize;
 
 use crate::{
@@ -31,14 +31,40 @@ pub struct TraceStep {
     pub input: String,
 }
 
+/// The results of a workload's checker, as far as all workloads have them in common.
+pub trait Check: Serialize {
+    /// The verdict and the main counts.
+    fn totals(&self) -> Totals;
+
+    /// The verdict and the reason why it is inconclusive, which the campaign amends.
+    fn conclusion_mut(&mut self) -> (&mut Verdict, &mut Option<String>);
+}
+
+/// A checker's verdict and main counts.
+#[derive(Clone, Debug)]
+pub struct Totals {
+    /// The verdict.
+    pub verdict: Verdict,
+    /// Why the history is inconclusive.
+    pub error: Option<String>,
+    /// The number of acknowledged additions.
+    pub acknowledged: u64,
+    /// The number of them that were lost.
+    pub lost: u64,
+    /// The number of writes of any kind that clients attempted.
+    pub writes: u64,
+    /// The number of them that were acknowledged.
+    pub ok_writes: u64,
+}
+
 /// The contents of `results.json`: the checker's results and the campaign that they are about.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub struct Results {
-    /// The results of the checker `cart`. The verdict is the campaign's: if something is `missing`,
+pub struct Results<C = cart::Results> {
+    /// The checker's results. The verdict is the campaign's: if something is `missing`,
     /// or a node ended by itself, a valid history becomes an unknown one.
     #[serde(flatten)]
-    pub check: cart::Results,
+    pub check: C,
     /// Whether writes were taken whenever there was a quorum for them; missing if that was not
     /// judged. It is part of the verdict.
     pub always_writable: Option<Writable>,
@@ -86,9 +112,9 @@ pub struct Results {
 
 /// Everything that is known of a campaign beside its plan and its course.
 #[derive(Debug)]
-pub struct Findings {
-    /// The results of the checker `cart`.
-    pub check: cart::Results,
+pub struct Findings<C = cart::Results> {
+    /// The results of the workload's checker.
+    pub check: C,
     /// The results of the checker `writable`, if writes are judged by it.
     pub always_writable: Option<Writable>,
     /// Nodes that ended although no fault ended them.
@@ -103,24 +129,24 @@ pub struct Findings {
     pub command: String,
 }
 
-impl Results {
+impl<C: Check> Results<C> {
     /// Puts everything together, and reaches the verdict.
-    pub fn new(plan: &CampaignPlan, run: Run, found: Findings) -> Self {
+    pub fn new(plan: &CampaignPlan, run: Run, found: Findings<C>) -> Self {
         let Findings { mut check, always_writable, mishaps, violation, lives, mutant, command } =
             found;
         let mut missing = run.final_phase.missing;
         if missing.is_empty() {
-            missing = evidence::missing_evidence(plan, &run.faults, check.acknowledged_count);
+            missing = evidence::missing_evidence(plan, &run.faults, check.totals().acknowledged);
         }
         let doubts: Vec<_> = missing.iter().chain(&mishaps).cloned().collect();
+        let (verdict, error) = check.conclusion_mut();
         if !doubts.is_empty() {
-            check.valid = check.valid.and(Verdict::Unknown);
-            let error = check.error.into_iter().chain(doubts).collect::<Vec<_>>().join("; ");
-            check.error = Some(error);
+            *verdict = verdict.and(Verdict::Unknown);
+            *error = Some(error.take().into_iter().chain(doubts).collect::<Vec<_>>().join("; "));
         }
         let is_refused = always_writable.as_ref().is_some_and(|found| found.refused_count > 0);
         if is_refused || violation.is_some() {
-            check.valid = Verdict::Invalid;
+            *verdict = Verdict::Invalid;
         }
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         Self {
@@ -148,5 +174,39 @@ impl Results {
             mutant,
             command,
         }
+    }
+}
+
+impl Check for cart::Results {
+    fn totals(&self) -> Totals {
+        Totals {
+            verdict: self.valid,
+            error: self.error.clone(),
+            acknowledged: self.acknowledged_count,
+            lost: self.lost_count,
+            writes: self.availability.attempt_count,
+            ok_writes: self.availability.ok_count,
+        }
+    }
+
+    fn conclusion_mut(&mut self) -> (&mut Verdict, &mut Option<String>) {
+        (&mut self.valid, &mut self.error)
+    }
+}
+
+impl Check for items::Results {
+    fn totals(&self) -> Totals {
+        Totals {
+            verdict: self.valid,
+            error: self.error.clone(),
+            acknowledged: self.acknowledged_count,
+            lost: self.tally(items::Class::Lost).found,
+            writes: self.writes.count,
+            ok_writes: self.writes.ok_count,
+        }
+    }
+
+    fn conclusion_mut(&mut self) -> (&mut Verdict, &mut Option<String>) {
+        (&mut self.valid, &mut self.error)
     }
 }

@@ -66,7 +66,15 @@ async fn campaign_of(cluster: &FakeCluster, plan: CampaignPlan, stop: &Stop) -> 
     let recorder = Recorder::create(&path).expect("a history");
     let gate = Gate::default();
     let epoch = Duration::from_secs(1_700_000_000);
-    let campaign = Campaign { cluster, plan: &plan, recorder: &recorder, stop, gate: &gate, epoch };
+    let campaign = Campaign {
+        cluster,
+        item_api: None,
+        plan: &plan,
+        recorder: &recorder,
+        stop,
+        gate: &gate,
+        epoch,
+    };
     let run = campaign.drive().await;
     recorder.finish().expect("written");
     let writable = writable::check_file(&path, 1).expect("a history");

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use cartwheel_checker::cart::CartValue;
 
 use crate::{
-    driver::{Campaign, PlannedOperation},
+    driver::{Campaign, PlannedOperation, items::Items},
     fault::NodeNumber,
     history::Invocation,
     rng::Rng,
@@ -25,6 +25,8 @@ pub(super) struct Worker<'a> {
     process: u64,
     began: Duration,
     generator: Generator,
+    /// The source of the requests in the `items` workload, which replaces `generator`.
+    items: Option<&'a Items<'a>>,
 }
 
 impl<'a> Worker<'a> {
@@ -33,10 +35,11 @@ impl<'a> Worker<'a> {
         thread: u64,
         began: Duration,
         carts: Arc<Carts>,
+        items: Option<&'a Items<'a>>,
     ) -> Self {
         let rng = Rng::of(campaign.plan.seed, WORKERS + thread);
         let generator = Generator::new(rng, campaign.plan.mix, carts, campaign.epoch);
-        Self { campaign, thread, process: thread, began, generator }
+        Self { campaign, thread, process: thread, began, generator, items }
     }
 
     /// Works until the time limit. Returns the process that the thread has become.
@@ -103,6 +106,12 @@ impl<'a> Worker<'a> {
 
     async fn operate(&mut self) {
         let Campaign { cluster, plan, .. } = *self.campaign;
+        if let Some(items) = self.items {
+            if !items.operate(self.process, self.route()).await {
+                self.process += plan.concurrency;
+            }
+            return;
+        }
         let is_wrong = self.thread.is_multiple_of(WRONG_CLOCKS);
         self.generator.set_clock(if is_wrong { cluster.clients_clock_ms() } else { 0 });
         let operation = self.generator.next(cluster.now());

@@ -120,7 +120,15 @@ fn play_with(scenario: &Scenario, settings: Settings, subject: Option<Subject>) 
     let plan = &scenario.plan();
     let stop = &Stop::default();
     let gate = &Gate::default();
-    let campaign = Campaign { cluster: &cluster, plan, recorder: &recorder, stop, gate, epoch };
+    let campaign = Campaign {
+        cluster: &cluster,
+        item_api: None,
+        plan,
+        recorder: &recorder,
+        stop,
+        gate,
+        epoch,
+    };
     let run = catch_unwind(AssertUnwindSafe(|| cluster.run(campaign.drive())));
     let history = recorder.into_history();
     let mut faults = Vec::new();

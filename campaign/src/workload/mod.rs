@@ -1,10 +1,12 @@
 //! Workloads: the operations that clients issue, and how they are executed on a cluster.
 //!
-//! All workloads modify shopping carts and are verified by the same checker. They differ in how a
+//! Three workloads modify shopping carts and are verified by the same checker. They differ in how a
 //! cart is stored: as the built-in cart type, or in a register whose siblings the client merges.
+//! The fourth, [`items`], uses the DynamoDB API and has a checker of its own.
 
 mod blob;
 mod carts;
+pub mod items;
 mod mix;
 
 use std::{fmt, str::FromStr, time::Duration};
@@ -28,9 +30,6 @@ pub const PAPER_BUCKET: &str = "paper";
 /// The bucket of the `lww-cart` workload: a register where the last write wins.
 pub const LWW_BUCKET: &str = "lww";
 
-/// The table of carts that are written through DynamoDB's API. No bucket can have this name.
-pub const CART_TABLE: &str = "Carts";
-
 /// The buckets of the workloads. With several zones their copies are spread over them.
 pub fn buckets(n: u8, has_zones: bool) -> Vec<Bucket> {
     let named = |name: &str, kind, conflict| Bucket {
@@ -45,7 +44,7 @@ pub fn buckets(n: u8, has_zones: bool) -> Vec<Bucket> {
     ]
 }
 
-/// How carts are stored, and so how they are changed.
+/// What the clients work on.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Workload {
@@ -57,9 +56,9 @@ pub enum Workload {
     /// The same in a bucket where the last write wins. It loses additions, and so is the control
     /// that shows that the checker would notice.
     LwwCart,
-    /// As items of a table with a sort key, through DynamoDB's API (`--client dynamodb`).
+    /// Items, tables and access keys of the DynamoDB API, which only real nodes serve.
     #[serde(skip_deserializing)]
-    DynamodbCart,
+    Items,
 }
 
 /// The options of a client's requests.
@@ -90,7 +89,7 @@ pub struct Shown {
 
 impl Workload {
     /// The workloads that `--workload` names.
-    pub const ALL: [Self; 3] = [Self::Cart, Self::PaperCart, Self::LwwCart];
+    pub const ALL: [Self; 4] = [Self::Cart, Self::PaperCart, Self::LwwCart, Self::Items];
 
     /// The name in flags and results.
     pub fn name(self) -> &'static str {
@@ -98,21 +97,20 @@ impl Workload {
             Self::Cart => "cart",
             Self::PaperCart => "paper-cart",
             Self::LwwCart => "lww-cart",
-            Self::DynamodbCart => "dynamodb-cart",
+            Self::Items => "items",
         }
     }
 
     /// The bucket of its carts.
     pub fn bucket(self) -> &'static str {
         match self {
-            Self::Cart => CART_BUCKET,
+            Self::Cart | Self::Items => CART_BUCKET,
             Self::PaperCart => PAPER_BUCKET,
             Self::LwwCart => LWW_BUCKET,
-            Self::DynamodbCart => CART_TABLE,
         }
     }
 
-    /// Executes one operation, and returns the value of its completion.
+    /// Executes one operation on a cart, and returns the value of its completion.
     ///
     /// # Errors
     /// It did not happen, or its outcome is unknown: see [`CallError::definite`].
@@ -127,7 +125,7 @@ impl Workload {
             return Ok(CartValue::Read { cart: cart.clone(), items: Some(shown.items) });
         }
         match self {
-            Self::Cart | Self::DynamodbCart => {
+            Self::Cart | Self::Items => {
                 let action = cart_change(operation);
                 cluster.call(options.call(self.bucket(), operation.cart(), action)).await?;
             }

@@ -5,6 +5,7 @@
 
 pub mod cart;
 pub mod duplicates;
+pub mod items;
 pub mod set;
 pub mod set_full;
 mod suffix_max;
@@ -22,6 +23,8 @@ const MAY_MISS: usize = 1;
 pub enum Checker {
     /// [`cart`].
     Cart,
+    /// [`items`].
+    Items,
     /// [`writable`], with quorums that one of three owners may miss.
     Writable,
     /// [`set`].
@@ -44,8 +47,8 @@ pub struct Judgement {
 
 impl Checker {
     /// The names that [`Checker::from_str`] knows.
-    pub const NAMES: [&'static str; 5] =
-        ["cart", "writable", "set", "set-full", "set-full-linearizable"];
+    pub const NAMES: [&'static str; 6] =
+        ["cart", "items", "writable", "set", "set-full", "set-full-linearizable"];
 
     /// Checks a history file. A file that cannot be read is unknown, and `error` in the results
     /// says why, with the line.
@@ -57,6 +60,12 @@ impl Checker {
         match self {
             Self::Cart => {
                 let results = cart::check_file(path);
+                let verdict = results.valid;
+                let results = serde_json::to_value(results)?;
+                Ok(Judgement { verdict, results, duplicates: None })
+            }
+            Self::Items => {
+                let results = items::check_file(path);
                 let verdict = results.valid;
                 let results = serde_json::to_value(results)?;
                 Ok(Judgement { verdict, results, duplicates: None })
@@ -110,6 +119,7 @@ impl FromStr for Checker {
     fn from_str(name: &str) -> Result<Self, String> {
         match name {
             "cart" => Ok(Self::Cart),
+            "items" => Ok(Self::Items),
             "writable" => Ok(Self::Writable),
             "set" => Ok(Self::Set),
             "set-full" => Ok(Self::SetFull(set_full::Options { linearizable: false })),

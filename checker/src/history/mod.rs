@@ -2,10 +2,11 @@
 //!
 //! An [`Event`] is an operation in Jepsen's sense: an invocation, or its completion with type `ok`,
 //! `fail` or `info`. Its payload is an untyped [`Value`]; [`cart`] is the typed form of the payload
-//! of cart operations.
+//! of cart operations, and [`items`] that of requests of the DynamoDB API.
 
 pub(crate) mod cart;
 mod event;
+pub(crate) mod items;
 mod value;
 
 pub use event::{Event, EventType, Process};

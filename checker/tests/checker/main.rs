@@ -2,5 +2,6 @@
 
 mod formats;
 mod generated;
+mod items;
 mod jepsen;
 mod pairs;

@@ -71,7 +71,7 @@ async fn sides<'a>(
     let mut sides =
         vec![Side { name: "cartwheel", pids: ours.pids().await, backend: Backend::Client(ours) }];
     if let Some(cluster) = ours.own.as_ref().filter(|_| args.gateway) {
-        cluster.create_table("Bench", &["id"]).await?;
+        cluster.create_table("Bench", "id").await?;
         let all = cluster.members().into_iter().map(|node| cluster.http_address(node));
         let backend = Backend::Gateways(http_client(), all.collect::<anyhow::Result<_>>()?);
         sides.push(Side { name: "gateway", pids: ours.pids().await, backend });

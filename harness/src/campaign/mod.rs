@@ -6,6 +6,7 @@
 //! far are written.
 
 mod args;
+mod items;
 mod key_traces;
 mod series;
 mod simulated;
@@ -19,7 +20,7 @@ use std::{
 
 use anyhow::Context;
 use cartwheel_campaign::driver::{
-    Campaign, CampaignPlan, FinalPhase, Findings, Gate, Results, Run,
+    AdditionTraces, Campaign, CampaignPlan, FinalPhase, Findings, Gate, Results, Run, Totals,
 };
 use cartwheel_checker::{Verdict, cart, writable};
 
@@ -28,6 +29,7 @@ pub use cartwheel_campaign::driver::Stop;
 pub use series::run_series;
 pub use store::RunDir;
 
+use self::items::ItemClient;
 use crate::{
     cluster::{
         Cluster,
@@ -35,8 +37,9 @@ use crate::{
     },
     history::{FaultInterval, Recorder},
     progress::{Progress, say},
-    report, runtime,
-    workload::{CART_TABLE, Workload},
+    report::{self, Explained},
+    runtime,
+    workload::{Workload, items::ItemApi},
 };
 
 /// Exit code: the arguments cannot be used.
@@ -54,7 +57,7 @@ pub struct Outcome {
     /// Why there is no result.
     pub error: Option<String>,
     /// What was found.
-    pub results: Option<Results>,
+    pub totals: Option<Totals>,
     /// The directory with everything.
     pub dir: Option<PathBuf>,
 }
@@ -65,7 +68,7 @@ pub fn run(args: &CampaignArgs, binary: &Path) -> Outcome {
     let failed = |exit_code, error: String| Outcome {
         exit_code,
         error: Some(error),
-        results: None,
+        totals: None,
         dir: None,
     };
     let seed = args.seed();
@@ -92,10 +95,10 @@ pub fn run(args: &CampaignArgs, binary: &Path) -> Outcome {
         outcome
     };
     match catch_unwind(AssertUnwindSafe(campaign)) {
-        Ok(Ok((results, dir))) => Outcome {
-            exit_code: results.check.valid.exit_code(),
+        Ok(Ok((totals, dir))) => Outcome {
+            exit_code: totals.verdict.exit_code(),
             error: None,
-            results: Some(results),
+            totals: Some(totals),
             dir: Some(dir),
         },
         Ok(Err(error)) => failed(CRASHED, format!("{error:#}")),
@@ -107,19 +110,21 @@ async fn run_on_processes(
     args: &CampaignArgs,
     plan: &CampaignPlan,
     binary: &Path,
-) -> anyhow::Result<(Results, PathBuf)> {
+) -> anyhow::Result<(Totals, PathBuf)> {
     let stop = Stop::default();
     let interrupts = tokio::spawn(runtime::request_on_interrupt(stop.clone()));
     let dir = RunDir::create(&args.store, args.workload.name())?;
     dir.write_json("schedule.json", &plan.schedule)?;
-    let has_gateways = plan.workload == Workload::DynamodbCart;
+    let has_gateways = plan.workload == Workload::Items;
     let mut options = args.options_on_disks(plan.needs_own_disks());
-    options.extend(has_gateways.then(gateway_option));
+    if has_gateways {
+        options.extend([gateway_option(), ("require-keys".to_owned(), "true".to_owned())]);
+    }
     let spec = ClusterSpec {
         zones: args.zones.into(),
         options,
         has_proxies: true,
-        has_key_traces: true,
+        has_key_traces: !has_gateways,
         own_disks: plan.needs_own_disks(),
         ..ClusterSpec::in_dir(binary, args.nodes.into(), dir.path())
     };
@@ -141,11 +146,20 @@ async fn run_on_processes(
         }
         Some(cluster) => {
             let cluster = cluster?;
-            if has_gateways {
-                cluster.create_table(CART_TABLE, &["cart", "id"]).await?;
-            }
             epoch = unix_time().saturating_sub(cluster.now());
-            let run = drive(&cluster, plan, &recorder, &stop, epoch).await;
+            let run = if has_gateways {
+                let client = ItemClient::start(&cluster, binary, epoch, plan.quiet_within);
+                let not_begun = |why| Run::nothing(FinalPhase::unknown(vec![why]));
+                match stop.unless(client).await {
+                    Some(Ok(api)) => {
+                        drive(&cluster, Some(&api), plan, &recorder, &stop, epoch).await
+                    }
+                    Some(Err(error)) => not_begun(format!("{error:#}")),
+                    None => not_begun("interrupted before the gateways answered".to_owned()),
+                }
+            } else {
+                drive(&cluster, None, plan, &recorder, &stop, epoch).await
+            };
             cluster.stop().await;
             let kept = cluster.keep_disks().await;
             let mut mishaps = cluster.mishaps();
@@ -158,16 +172,17 @@ async fn run_on_processes(
     interrupts.abort();
     let key_traces = Some((spec.logs.as_path(), epoch));
     let judged = Observations { faults, mishaps, violation: None, key_traces };
-    let results = check_history(args, plan, &dir, run, judged)?;
-    if results.check.valid == Verdict::Valid && !args.keep_data {
+    let totals = check_history(args, plan, &dir, run, judged)?;
+    if totals.verdict == Verdict::Valid && !args.keep_data {
         std::fs::remove_dir_all(&spec.data).context("the nodes' stores cannot be removed")?;
     }
-    Ok((results, dir.path().to_owned()))
+    Ok((totals, dir.path().to_owned()))
 }
 
 /// Drives the cluster, and shows the progress.
 async fn drive(
     cluster: &ProcessCluster,
+    item_api: Option<&dyn ItemApi>,
     plan: &CampaignPlan,
     recorder: &Recorder,
     stop: &Stop,
@@ -176,7 +191,7 @@ async fn drive(
     let mut progress = Progress::new(plan.time_limit);
     let began = cluster.now();
     let gate = Gate::default();
-    let campaign = Campaign { cluster, plan, recorder, stop, gate: &gate, epoch };
+    let campaign = Campaign { cluster, item_api, plan, recorder, stop, gate: &gate, epoch };
     let mut run = campaign.drive();
     let mut shows = tokio::time::interval(SHOW_EVERY);
     let mut is_final = false;
@@ -192,7 +207,7 @@ async fn drive(
                     });
                 } else if !is_final {
                     is_final = true;
-                    progress.part("healing the faults, waiting for convergence, reading every cart");
+                    progress.part("healing the faults, waiting for convergence, final reads");
                 }
             }
         }
@@ -232,37 +247,61 @@ fn check_history(
     dir: &RunDir,
     run: Run,
     judged: Observations<'_>,
-) -> anyhow::Result<Results> {
-    let Observations { faults, mishaps, violation, key_traces } = judged;
+) -> anyhow::Result<Totals> {
     let history = dir.join("history.jsonl");
-    let check = cart::check_file(&history);
+    if plan.workload == Workload::Items {
+        let check = cartwheel_checker::items::check_file(&history);
+        let results = Results::new(plan, run, findings(args, plan, dir, check, &judged));
+        return publish(args, dir, &results, &judged.faults);
+    }
+    let mut found = findings(args, plan, dir, cart::check_file(&history), &judged);
     let always_writable = plan.may_miss().map(|may_miss| writable::check_file(&history, may_miss));
-    // The file that was given may be another by then (through store/latest): name the copy of it.
-    let schedule = args.schedule.as_ref().map(|_| report::relative(&dir.join("schedule.json")));
-    let lives = key_traces.map(|(nodes, epoch)| key_traces::of_anomalies(&check, nodes, epoch));
-    let found = Findings {
-        check,
-        lives: lives.unwrap_or_default(),
-        always_writable: always_writable.transpose()?,
-        mishaps,
-        violation,
-        mutant: args.mutant(),
-        command: CampaignArgs { schedule, ..args.clone() }.command(plan.seed),
-    };
+    found.always_writable = always_writable.transpose()?;
+    if let Some((nodes, epoch)) = judged.key_traces {
+        found.lives = key_traces::of_anomalies(&found.check, nodes, epoch);
+    }
     let mut results = Results::new(plan, run, found);
-    if key_traces.is_some()
-        && args.client == args::Api::Rust
-        && results.check.valid == Verdict::Invalid
-    {
+    if judged.key_traces.is_some() && results.check.valid == Verdict::Invalid {
         say("trying to reproduce the failure in the simulator");
         results.simulated = Some(simulated::also_fails(args, plan.seed));
     }
-    dir.write_json("results.json", &results)?;
-    let summary = report::write(dir, &results, args.on, &faults)?;
+    publish(args, dir, &results, &judged.faults)
+}
+
+/// Returns the findings that every workload has.
+fn findings<C>(
+    args: &CampaignArgs,
+    plan: &CampaignPlan,
+    dir: &RunDir,
+    check: C,
+    judged: &Observations<'_>,
+) -> Findings<C> {
+    // The file that was given may be another by then (through store/latest): name the copy of it.
+    let schedule = args.schedule.as_ref().map(|_| report::relative(&dir.join("schedule.json")));
+    Findings {
+        check,
+        lives: AdditionTraces::new(),
+        always_writable: None,
+        mishaps: judged.mishaps.clone(),
+        violation: judged.violation.clone(),
+        mutant: args.mutant(),
+        command: CampaignArgs { schedule, ..args.clone() }.command(plan.seed),
+    }
+}
+
+/// Writes the results and the reports, and prints the verdict.
+fn publish<C: Explained>(
+    args: &CampaignArgs,
+    dir: &RunDir,
+    results: &Results<C>,
+    faults: &[FaultInterval],
+) -> anyhow::Result<Totals> {
+    dir.write_json("results.json", results)?;
+    let summary = report::write(dir, results, args.on, faults)?;
     dir.write_edn()?;
     say("");
     summary.print(args.verbose);
-    Ok(results)
+    Ok(results.check.totals())
 }
 
 #[cfg(test)]

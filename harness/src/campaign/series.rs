@@ -2,7 +2,7 @@
 
 use std::{fmt::Write as _, path::Path};
 
-use cartwheel_campaign::simulate::SeedRange;
+use cartwheel_campaign::{driver::Totals, simulate::SeedRange};
 
 use super::{BAD_ARGUMENTS, CRASHED, CampaignArgs, Outcome, run};
 use crate::{progress::say, report::relative};
@@ -20,8 +20,9 @@ pub fn run_series(args: &CampaignArgs, binary: &Path) -> Outcome {
             return outcome;
         }
         let _ = write!(table, "\n{}", row(seed, &outcome));
-        let missing = outcome.results.iter().flat_map(|results| &results.missing);
-        let was_interrupted = missing.into_iter().any(|why| why.starts_with("interrupted"));
+        let doubts = outcome.totals.as_ref().and_then(|totals| totals.error.as_deref());
+        let mut doubts = doubts.unwrap_or_default().split("; ");
+        let was_interrupted = doubts.any(|why| why.starts_with("interrupted"));
         if worst.as_ref().is_none_or(|worst| severity(&outcome) > severity(worst)) {
             worst = Some(outcome);
         }
@@ -36,12 +37,10 @@ pub fn run_series(args: &CampaignArgs, binary: &Path) -> Outcome {
 fn row(seed: u64, outcome: &Outcome) -> String {
     let dir = outcome.dir.as_deref().map(relative).unwrap_or_default();
     let dir = dir.display();
-    match &outcome.results {
-        Some(results) => {
-            let check = &results.check;
-            let verdict = check.valid.to_string();
-            let acknowledged = check.acknowledged_count;
-            format!("{seed:<4}  {verdict:<7}  {acknowledged:>12}  {:>4}  {dir}", check.lost_count)
+    match &outcome.totals {
+        Some(Totals { verdict, acknowledged, lost, .. }) => {
+            let verdict = verdict.to_string();
+            format!("{seed:<4}  {verdict:<7}  {acknowledged:>12}  {lost:>4}  {dir}")
         }
         None => format!("{seed:<4}  crashed: {}", outcome.error.as_deref().unwrap_or_default()),
     }
@@ -63,7 +62,7 @@ mod tests {
 
     #[test]
     fn invalid_is_the_worst_outcome() {
-        let of = |exit_code| Outcome { exit_code, error: None, results: None, dir: None };
+        let of = |exit_code| Outcome { exit_code, error: None, totals: None, dir: None };
         let mut codes = [0, 1, 2, CRASHED];
         codes.sort_by_key(|code| severity(&of(*code)));
         assert_eq!(codes, [0, 2, CRASHED, 1]);

@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::{Context as _, bail};
 use cartwheel_campaign::{
-    driver::{Campaign, CampaignPlan, FinalPhase, Gate, Results, Run, Stop},
+    driver::{Campaign, CampaignPlan, FinalPhase, Gate, Run, Stop, Totals},
     simulate::SimulatedCluster,
 };
 use cartwheel_checker::Verdict;
@@ -35,7 +35,7 @@ struct Played {
 }
 
 /// Runs a campaign in virtual time, which takes seconds, and prints its verdict.
-pub(super) fn run(args: &CampaignArgs, plan: &CampaignPlan) -> anyhow::Result<(Results, PathBuf)> {
+pub(super) fn run(args: &CampaignArgs, plan: &CampaignPlan) -> anyhow::Result<(Totals, PathBuf)> {
     let dir = RunDir::create(&args.store, args.workload.name())?;
     dir.write_json("schedule.json", &plan.schedule)?;
     let history = dir.join("history.jsonl");
@@ -44,8 +44,8 @@ pub(super) fn run(args: &CampaignArgs, plan: &CampaignPlan) -> anyhow::Result<(R
     let faults = recorder.faults();
     recorder.finish().with_context(|| history.display().to_string())?;
     let judged = Observations { faults, mishaps, violation, key_traces: None };
-    let results = check_history(args, plan, &dir, run, judged)?;
-    Ok((results, dir.path().to_owned()))
+    let totals = check_history(args, plan, &dir, run, judged)?;
+    Ok((totals, dir.path().to_owned()))
 }
 
 fn play(args: &CampaignArgs, plan: &CampaignPlan, recorder: &Recorder) -> anyhow::Result<Played> {
@@ -54,7 +54,8 @@ fn play(args: &CampaignArgs, plan: &CampaignPlan, recorder: &Recorder) -> anyhow
     let cluster = SimulatedCluster::new(Simulation::new(settings).context("the layout")?);
     let stop = &Stop::default();
     let gate = &Gate::default();
-    let campaign = Campaign { cluster: &cluster, plan, recorder, stop, gate, epoch };
+    let campaign =
+        Campaign { cluster: &cluster, item_api: None, plan, recorder, stop, gate, epoch };
     let run = cluster.run(campaign.drive());
     let simulation = cluster.simulation();
     let violation = simulation.violation().map(|violation| {

@@ -19,7 +19,7 @@ const NOT_FAULTS: [&str; 3] = ["heal", "quiet", "waits-for"];
 
 /// What was read from a history file.
 #[derive(Debug, Default)]
-pub(super) struct History {
+pub(crate) struct History {
     /// The operations that were kept, in the order of their invocations.
     pub(super) operations: Vec<Operation>,
     /// Successful reads.
@@ -37,7 +37,7 @@ pub(super) struct History {
     nemesis: BTreeMap<String, u64>,
 }
 
-/// One cart operation of a client.
+/// One operation of a client.
 #[derive(Debug)]
 pub(super) struct Operation {
     /// The client's process number.
@@ -46,8 +46,8 @@ pub(super) struct Operation {
     pub(super) completed: Moment,
     /// `Info` if it never completed.
     pub(super) outcome: EventType,
-    /// The arguments, or the result of a successful read.
-    pub(super) value: CartValue,
+    /// The arguments, or the result of a successful read; `None` if it is no cart operation.
+    value: Option<CartValue>,
     pub(super) node: Option<String>,
     pub(super) is_strict: bool,
     pub(super) is_final: bool,
@@ -91,7 +91,7 @@ impl History {
                 continue;
             };
             if event.event_type == EventType::Invoke {
-                open.extend(Operation::invoke(client, event).map(|invoked| (client, invoked)));
+                open.insert(client, Operation::invoke(client, event));
             } else if let Some(mut operation) = open.remove(&client) {
                 operation.complete(event);
                 history.count(&operation);
@@ -119,7 +119,7 @@ impl History {
         self.reads += 1;
         match (operation.is_local, operation.is_strict, operation.is_final) {
             (true, _, true) => {
-                let replicas = self.replicas.entry(operation.value.cart().to_owned()).or_default();
+                let replicas = self.replicas.entry(operation.cart().to_owned()).or_default();
                 replicas.extend(operation.node.clone());
             }
             (false, true, true) => self.strict_final_reads += 1,
@@ -154,20 +154,19 @@ impl History {
 }
 
 impl Operation {
-    /// Returns `None` if the event is not a cart operation.
-    fn invoke(client: u64, event: Event) -> Option<Self> {
+    fn invoke(client: u64, event: Event) -> Self {
         let invoked = Moment { index: event.index, time_ns: event.time };
-        Some(Self {
+        Self {
             client,
             invoked,
             completed: invoked,
             outcome: EventType::Info,
-            value: CartValue::from_event(&event).ok()?,
+            value: CartValue::from_event(&event).ok(),
             node: event.node,
             is_strict: event.strict,
             is_final: event.final_read,
             is_local: event.local,
-        })
+        }
     }
 
     fn complete(&mut self, event: Event) {
@@ -179,9 +178,14 @@ impl Operation {
         if self.is_read()
             && let Ok(result) = CartValue::from_event(&event)
         {
-            self.value = result;
+            self.value = Some(result);
         }
         self.node = event.node.or(self.node.take());
+    }
+
+    /// The key of its cart; empty if it is no cart operation.
+    pub(super) fn cart(&self) -> &str {
+        self.value.as_ref().map_or("", CartValue::cart)
     }
 
     pub(super) fn is_ok(&self) -> bool {
@@ -189,7 +193,7 @@ impl Operation {
     }
 
     pub(super) fn is_read(&self) -> bool {
-        matches!(self.value, CartValue::Read { .. })
+        matches!(self.value, Some(CartValue::Read { .. }))
     }
 
     /// Whether the event with this index is its invocation or its completion.
@@ -204,7 +208,7 @@ impl Operation {
 
     /// The item that it adds.
     pub(super) fn added(&self) -> Option<&Item> {
-        match &self.value {
+        match self.value.as_ref()? {
             CartValue::Add { item, .. } => Some(item),
             CartValue::Change { add, .. } => add.as_ref(),
             CartValue::Cancel { .. } | CartValue::Read { .. } => None,
@@ -214,14 +218,16 @@ impl Operation {
     /// The ids of the additions that it removes.
     pub(super) fn removed(&self) -> &[String] {
         match &self.value {
-            CartValue::Cancel { add_ids: ids, .. } | CartValue::Change { cancel: ids, .. } => ids,
-            CartValue::Add { .. } | CartValue::Read { .. } => &[],
+            Some(
+                CartValue::Cancel { add_ids: ids, .. } | CartValue::Change { cancel: ids, .. },
+            ) => ids,
+            Some(CartValue::Add { .. } | CartValue::Read { .. }) | None => &[],
         }
     }
 
     /// The items that it read.
     pub(super) fn returned(&self) -> &[Item] {
-        let CartValue::Read { items: Some(items), .. } = &self.value else { return &[] };
+        let Some(CartValue::Read { items: Some(items), .. }) = &self.value else { return &[] };
         items
     }
 }

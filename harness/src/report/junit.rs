@@ -3,14 +3,17 @@
 
 use std::time::Duration;
 
-use cartwheel_campaign::driver::Results;
+use cartwheel_campaign::driver::{Check, Results};
 use cartwheel_checker::Verdict;
 use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
 
 use super::property::{Property, Status};
 
 /// Renders the results of one campaign.
-pub(super) fn render(results: &Results, properties: &[Property]) -> anyhow::Result<String> {
+pub(super) fn render(
+    results: &Results<impl Check>,
+    properties: &[Property],
+) -> anyhow::Result<String> {
     let mut suite = TestSuite::new(format!("campaign {}", results.workload));
     suite.set_time(Duration::from_secs(results.time_limit_s));
     suite.add_property(("seed", results.seed.to_string().as_str()));
@@ -24,13 +27,14 @@ pub(super) fn render(results: &Results, properties: &[Property]) -> anyhow::Resu
         suite.add_test_case(TestCase::new(*claim, status));
     }
     let mut conclusive = TestCaseStatus::success();
-    if let Some(error) = &results.check.error {
-        conclusive = if results.check.valid == Verdict::Unknown {
+    let totals = results.check.totals();
+    if let Some(error) = totals.error {
+        conclusive = if totals.verdict == Verdict::Unknown {
             TestCaseStatus::non_success(NonSuccessKind::Error)
         } else {
             TestCaseStatus::skipped()
         };
-        conclusive.set_message(error.clone());
+        conclusive.set_message(error);
     }
     suite.add_test_case(TestCase::new("the history is conclusive", conclusive));
     let mut report = Report::new("cartwheel");

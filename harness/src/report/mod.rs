@@ -6,6 +6,7 @@
 mod chart;
 mod diagram;
 mod history;
+mod items;
 mod junit;
 mod page;
 mod property;
@@ -16,17 +17,73 @@ mod words;
 use std::fs;
 
 use anyhow::Context as _;
-use cartwheel_campaign::{driver::Results, history::FaultInterval};
+use cartwheel_campaign::{
+    driver::{AdditionTraces, Check, Results},
+    history::FaultInterval,
+};
+use cartwheel_checker::{cart, writable::Writable};
 
 pub use summary::Summary;
 pub(crate) use words::{counted, relative};
 
-use self::history::History;
+use self::{history::History, property::Property, story::Story, summary::Row};
 use crate::campaign::{Backend, RunDir};
 
+/// The results of a workload's checker, as reports explain them. `writable` has the results of the
+/// availability checker, which are empty if it did not run.
+pub(crate) trait Explained: Check {
+    /// The properties that the checker verifies.
+    fn properties(&self, history: &History, writable: &Writable) -> Vec<Property>;
+
+    /// The first anomalies of each class, the worst class first.
+    fn stories(
+        &self,
+        history: &History,
+        writable: &Writable,
+        traces: &AdditionTraces,
+    ) -> Vec<Story>;
+
+    /// The places of the anomalies on the time axis.
+    fn times_ns(&self, history: &History, writable: &Writable) -> Vec<i64>;
+
+    /// The kinds of requests that never succeeded, if the properties do not show that.
+    fn never_succeeded(&self) -> Vec<&'static str> {
+        Vec::new()
+    }
+
+    /// The statistics that `--verbose` prints.
+    fn details(&self, history: &History) -> Vec<Row>;
+}
+
+impl Explained for cart::Results {
+    fn properties(&self, history: &History, writable: &Writable) -> Vec<Property> {
+        let Writable { refused_count, judged_count, .. } = *writable;
+        let mut properties = property::of_carts(self, history);
+        properties.push(property::writable(refused_count, judged_count, self.error.is_none()));
+        properties
+    }
+
+    fn stories(
+        &self,
+        history: &History,
+        writable: &Writable,
+        traces: &AdditionTraces,
+    ) -> Vec<Story> {
+        story::stories(self, &writable.refused, history, traces)
+    }
+
+    fn times_ns(&self, history: &History, writable: &Writable) -> Vec<i64> {
+        story::times_ns(self, &writable.refused, history)
+    }
+
+    fn details(&self, history: &History) -> Vec<Row> {
+        summary::cart_details(self, history)
+    }
+}
+
 /// A finished campaign: everything that its reports are made from.
-struct Finished<'a> {
-    results: &'a Results,
+struct Finished<'a, C> {
+    results: &'a Results<C>,
     backend: Backend,
     faults: &'a [FaultInterval],
     history: &'a History,
@@ -39,7 +96,7 @@ struct Finished<'a> {
 /// The history cannot be read, or a file cannot be written.
 pub(crate) fn write(
     dir: &RunDir,
-    results: &Results,
+    results: &Results<impl Explained>,
     backend: Backend,
     faults: &[FaultInterval],
 ) -> anyhow::Result<Summary> {

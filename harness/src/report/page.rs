@@ -4,11 +4,11 @@
 use std::fmt::Write as _;
 
 use super::{
-    Finished,
+    Explained, Finished,
     chart::Timeline,
     diagram,
     property::{Property, Status},
-    story::{self, Story},
+    story::Story,
     summary::Summary,
     words::{escape, millis, percent, thousands},
 };
@@ -19,10 +19,14 @@ const FILES: [&str; 5] =
     ["history.jsonl", "history.edn", "results.json", "schedule.json", "junit.xml"];
 
 /// Renders the page. `logs` are the names of the log files in the directory `nodes`.
-pub(super) fn render(campaign: &Finished<'_>, summary: &Summary, logs: &[String]) -> String {
+pub(super) fn render(
+    campaign: &Finished<'_, impl Explained>,
+    summary: &Summary,
+    logs: &[String],
+) -> String {
     let Finished { results, faults, history, .. } = *campaign;
-    let refused = results.always_writable.as_ref().map_or(&[][..], |found| &found.refused);
-    let mut anomalies = story::times_ns(&results.check, refused, history);
+    let writable = results.always_writable.clone().unwrap_or_default();
+    let mut anomalies = results.check.times_ns(history, &writable);
     // A simulation stops at the step that violates an invariant.
     anomalies.extend(results.violation.as_ref().map(|_| i64::MAX));
     let timeline = Timeline::new(history, anomalies);
@@ -67,18 +71,17 @@ pub(super) fn render(campaign: &Finished<'_>, summary: &Summary, logs: &[String]
     )
 }
 
-fn totals(campaign: &Finished<'_>) -> String {
-    let check = &campaign.results.check;
-    let writes = check.availability;
+fn totals(campaign: &Finished<'_, impl Explained>) -> String {
+    let check = campaign.results.check.totals();
     let unknown = || "?".to_owned();
-    let (class, lost) = match (check.lost_count, &check.error) {
+    let (class, lost) = match (check.lost, &check.error) {
         (0, None) => ("valid", "0".to_owned()),
         (0, Some(_)) => ("unknown", unknown()),
         (lost, _) => ("invalid", thousands(lost)),
     };
-    let available = writes.ok_fraction.map(|_| percent(writes.ok_count, writes.attempt_count));
+    let available = (check.writes > 0).then(|| percent(check.ok_writes, check.writes));
     let totals = [
-        ("", thousands(check.acknowledged_count), "additions acknowledged"),
+        ("", thousands(check.acknowledged), "additions acknowledged"),
         (class, lost, "lost"),
         ("", campaign.faults.len().to_string(), "faults injected"),
         ("", available.unwrap_or_else(unknown), "of writes acknowledged"),
@@ -124,7 +127,7 @@ fn stories(stories: &[Story]) -> String {
     html
 }
 
-fn details(campaign: &Finished<'_>, summary: &Summary, logs: &[String]) -> String {
+fn details(campaign: &Finished<'_, impl Explained>, summary: &Summary, logs: &[String]) -> String {
     let link = |dir: &str, name: &str| format!(r#"<a href="{dir}{0}">{0}</a> "#, escape(name));
     let results = campaign.results;
     let mut rows = vec![("reproduce", format!("<code>{}</code>", escape(&results.command)))];

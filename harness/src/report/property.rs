@@ -11,7 +11,7 @@ use super::{
 
 /// One property, and what the checker found.
 #[derive(Debug)]
-pub(super) struct Property {
+pub(crate) struct Property {
     /// The sentence that is true if the property holds.
     pub(super) claim: &'static str,
     pub(super) status: Status,
@@ -32,12 +32,12 @@ pub(super) enum Status {
 
 /// The counts that decide a property's status.
 #[derive(Clone, Copy)]
-struct Evidence {
-    violations: u64,
-    checked: u64,
+pub(super) struct Evidence {
+    pub(super) violations: u64,
+    pub(super) checked: u64,
     /// What `checked` counts.
-    noun: &'static str,
-    is_conclusive: bool,
+    pub(super) noun: &'static str,
+    pub(super) is_conclusive: bool,
 }
 
 impl Status {
@@ -52,7 +52,7 @@ impl Status {
 }
 
 impl Property {
-    fn new(claim: &'static str, evidence: Evidence, violation: String) -> Self {
+    pub(super) fn new(claim: &'static str, evidence: Evidence, violation: String) -> Self {
         let Evidence { violations, checked, noun, is_conclusive } = evidence;
         let (status, sentence) = if violations > 0 {
             (Status::Violated, violation)
@@ -136,7 +136,7 @@ pub(super) fn invariants(is_violated: bool, is_conclusive: bool) -> Property {
     Property { claim, status, sentence }
 }
 
-/// The properties of any checker but `cart`, from its results under Jepsen's keys.
+/// The properties of any checker but `cart` and `items`, from its results under Jepsen's keys.
 pub(super) fn of_judgement(checker: Checker, judgement: &Judgement) -> Vec<Property> {
     let results = &judgement.results;
     let count = |key: &str| results[key].as_u64().unwrap_or(0);

@@ -18,13 +18,13 @@ use super::{
 };
 
 /// The maximum number of stories about one class of anomalies.
-const MAX_PER_CLASS: usize = 5;
+pub(super) const MAX_PER_CLASS: usize = 5;
 /// The maximum number of concurrent writes in a story.
 const MAX_CONCURRENT: usize = 3;
 
 /// One anomaly, explained.
 #[derive(Debug)]
-pub(super) struct Story {
+pub(crate) struct Story {
     /// The class of the anomaly, in a word or two.
     pub(super) class: &'static str,
     pub(super) text: String,
@@ -116,7 +116,7 @@ pub(super) fn times_ns(check: &cart::Results, refused: &[Refused], history: &His
 impl<'a> Addition<'a> {
     fn new(history: &'a History, cart: &'a str, add_id: &'a str) -> Self {
         let operations = history.operations.iter();
-        let operations = operations.filter(|operation| operation.value.cart() == cart).collect();
+        let operations = operations.filter(|operation| operation.cart() == cart).collect();
         Self { cart, add_id, operations }
     }
 
@@ -332,7 +332,7 @@ fn refusal(refused: &Refused, history: &History) -> Story {
     let name = write.map_or_else(
         || "a write".to_owned(),
         |write| {
-            let cart = write.value.cart();
+            let cart = write.cart();
             format!("client {}'s write to {cart}{}{}", write.client, via(write), at(write.invoked))
         },
     );

@@ -7,11 +7,11 @@ use std::{
     path::Path,
 };
 
-use cartwheel_campaign::driver::{AdditionTraces, Results};
-use cartwheel_checker::{Checker, Verdict, cart};
+use cartwheel_campaign::driver::{AdditionTraces, Check, Results};
+use cartwheel_checker::{Checker, Verdict, cart, items, writable::Writable};
 
 use super::{
-    Finished,
+    Explained, Finished,
     history::History,
     property::{self, Property, Status},
     story::{self, Story},
@@ -27,7 +27,7 @@ const LABEL_WIDTH: usize = 14;
 const TEXT_WIDTH: usize = 82;
 
 /// A label and its text.
-type Row = (&'static str, String);
+pub(super) type Row = (&'static str, String);
 
 /// A verdict and its explanation.
 #[derive(Debug)]
@@ -53,6 +53,9 @@ impl Summary {
     pub fn of_file(checker: Checker, path: &Path) -> serde_json::Result<Self> {
         if checker == Checker::Cart {
             return Ok(Self::of_cart_file(path));
+        }
+        if checker == Checker::Items {
+            return Ok(Self::of_items_file(path));
         }
         let judgement = checker.check_file(path)?;
         let error = judgement.results["error"].as_str();
@@ -83,7 +86,7 @@ impl Summary {
         let examples = story::examples(&check).into_iter().map(|anomaly| anomaly.cart.as_str());
         let carts: BTreeSet<_> = examples.chain(check.diverged.iter().map(|d| &*d.cart)).collect();
         // If the file cannot be read a second time, properties without counts are "not checked".
-        let history = History::read(path, |operation| carts.contains(operation.value.cart()));
+        let history = History::read(path, |operation| carts.contains(operation.cart()));
         let history = history.unwrap_or_default();
         summary.properties = property::of_carts(&check, &history);
         summary.stories = story::stories(&check, &[], &history, &AdditionTraces::new());
@@ -93,16 +96,31 @@ impl Summary {
         summary
     }
 
+    fn of_items_file(path: &Path) -> Self {
+        let check = items::check_file(path);
+        let mut summary =
+            Self::new(check.valid, path.display().to_string(), check.error.as_deref());
+        // If the file cannot be read, the checker has already said so.
+        let history = History::read(path, |_| false).unwrap_or_default();
+        let writable = Writable::default();
+        summary.properties = check.properties(&history, &writable);
+        summary.stories = check.stories(&history, &writable, &AdditionTraces::new());
+        summary.facts.push(("nemesis", list(&history.nemesis_operations())));
+        summary.facts.extend(availability(&check, &history));
+        summary.details = check.details(&history);
+        summary
+    }
+
     /// Summarizes a campaign whose HTML report is at `page`.
-    pub(super) fn of_campaign(campaign: &Finished<'_>, page: &Path) -> Self {
+    pub(super) fn of_campaign(campaign: &Finished<'_, impl Explained>, page: &Path) -> Self {
         let Finished { results, backend, faults, history } = *campaign;
         let check = &results.check;
-        let mut summary = Self::new(check.valid, subject(results, backend), check.error.as_deref());
-        let is_conclusive = check.error.is_none();
+        let totals = check.totals();
+        let mut summary =
+            Self::new(totals.verdict, subject(results, backend), totals.error.as_deref());
+        let is_conclusive = totals.error.is_none();
         let writable = results.always_writable.clone().unwrap_or_default();
-        summary.properties = property::of_carts(check, history);
-        let refused = writable.refused_count;
-        summary.properties.push(property::writable(refused, writable.judged_count, is_conclusive));
+        summary.properties = check.properties(history, &writable);
         if backend == Backend::Simulator {
             let is_violated = results.violation.is_some();
             summary.properties.push(property::invariants(is_violated, is_conclusive));
@@ -110,7 +128,11 @@ impl Summary {
         if let Some(violation) = &results.violation {
             summary.reasons.insert(0, ("invariant", violation.clone()));
         }
-        summary.stories = story::stories(check, &writable.refused, history, &results.lives);
+        summary.stories = check.stories(history, &writable, &results.lives);
+        let untested = check.never_succeeded();
+        if !untested.is_empty() {
+            summary.reasons.push(("not tested", untested.join(", ")));
+        }
 
         let mut by_nemesis = BTreeMap::new();
         for interval in faults {
@@ -121,7 +143,7 @@ impl Summary {
         summary.facts.push(("report", page.display().to_string()));
         summary.facts.push(("reproduce", results.command.clone()));
         summary.facts.extend(results.simulated.clone().map(|text| ("simulator", text)));
-        summary.details = cart_details(check, history);
+        summary.details = check.details(history);
         summary.details.extend(campaign_details(results));
         summary
     }
@@ -214,7 +236,7 @@ fn story_lines(story: &Story) -> Vec<String> {
     lines
 }
 
-fn subject(results: &Results, backend: Backend) -> String {
+fn subject(results: &Results<impl Check>, backend: Backend) -> String {
     let Results { workload, time_limit_s, seed, .. } = results;
     let node = if backend == Backend::Simulator { "simulated node" } else { "node" };
     let nodes = counted(results.nodes as u64, node);
@@ -228,15 +250,15 @@ fn list(counts: &BTreeMap<&str, u64>) -> String {
     if counts.is_empty() { "none".to_owned() } else { counts.join(", ") }
 }
 
-fn availability(check: &cart::Results, history: &History) -> Option<Row> {
-    let cart::Availability { attempt_count, ok_count, .. } = check.availability;
-    let share = percent(ok_count, attempt_count);
-    let mut text = format!("{share} of {} acknowledged", counted(attempt_count, "write"));
+fn availability(check: &impl Check, history: &History) -> Option<Row> {
+    let totals = check.totals();
+    let share = percent(totals.ok_writes, totals.writes);
+    let mut text = format!("{share} of {} acknowledged", counted(totals.writes, "write"));
     text.extend(history.latency_ms(0.999).map(|ms| format!(", p99.9 latency {}", millis(ms))));
-    (attempt_count > 0).then_some(("availability", text))
+    (totals.writes > 0).then_some(("availability", text))
 }
 
-fn cart_details(check: &cart::Results, history: &History) -> Vec<Row> {
+pub(super) fn cart_details(check: &cart::Results, history: &History) -> Vec<Row> {
     let acknowledged = thousands(check.acknowledged_count);
     let attempted = thousands(check.attempt_count);
     let carts = counted(check.cart_count, "cart");
@@ -264,7 +286,7 @@ fn cart_details(check: &cart::Results, history: &History) -> Vec<Row> {
     rows
 }
 
-fn campaign_details(results: &Results) -> Vec<Row> {
+fn campaign_details(results: &Results<impl Check>) -> Vec<Row> {
     let mut rows = Vec::new();
     if let Some(ms) = results.quiet_after_ms {
         rows.push(("convergence", format!("{} ms after the faults were healed", thousands(ms))));

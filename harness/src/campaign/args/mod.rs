@@ -16,7 +16,7 @@ use crate::{
     cluster::process::RESERVE_MIB,
     fault::{NEMESES, Need, Nemesis},
     schedule::{Schedule, ScheduleParams},
-    workload::{Mix, Workload},
+    workload::{Mix, Workload, items::MAX_ELEMENTS},
 };
 
 /// The replication factor of campaigns.
@@ -25,6 +25,10 @@ pub(super) const N: u8 = 3;
 const MAJORITY: u8 = majority(N);
 /// The minimum number of acknowledged additions in a valid campaign.
 const MIN_ADDITIONS: u64 = 100;
+/// The default number of carts in use at a time.
+const CARTS: u64 = 20;
+/// The default number of items in use at a time: few, so that clients contend for them.
+const ITEMS: u64 = 4;
 
 const EXAMPLES: &str = "Examples:
   cartwheel campaign
@@ -32,6 +36,7 @@ const EXAMPLES: &str = "Examples:
   cartwheel campaign --nodes 6 --time-limit 2m --nemesis kill,pause,partition,membership,wipe
   cartwheel campaign --nodes 6 --zones 3 --nemesis kill,zone,zone-destroy
   cartwheel campaign --workload lww-cart --nemesis none      # a control that must fail
+  cartwheel campaign --workload items --nemesis kill,pause,partition,clock,membership
   cartwheel campaign --seeds 1..20 --time-limit 30s
   cartwheel campaign --schedule store/latest/schedule.json
   cartwheel campaign --w 1 --carts 2 --node-option gossip-every=200ms
@@ -94,14 +99,10 @@ pub struct CampaignArgs {
     #[arg(long, value_name = "NAME=VALUE", value_parser = crate::options::parse,
         help_heading = "Cluster")]
     pub node_option: Vec<(String, String)>,
-    /// Workload: cart, paper-cart (the paper's merge) or lww-cart (last-write-wins, which must
-    /// fail)
+    /// Workload: cart, items (the DynamoDB API), paper-cart (the paper's merge) or lww-cart
+    /// (last-write-wins, which must fail)
     #[arg(long, default_value = "cart", value_name = "NAME", help_heading = "Workload")]
     pub workload: Workload,
-    /// Client API: rust, or dynamodb (drops the first response to each addition to force a retry)
-    #[arg(long, value_enum, default_value_t = Api::Rust, value_name = "API",
-        hide_possible_values = true, help_heading = "Workload")]
-    pub client: Api,
     /// Number of clients
     #[arg(long, default_value_t = 10, value_name = "N",
         value_parser = clap::value_parser!(u64).range(1..=1_000), help_heading = "Workload")]
@@ -117,11 +118,11 @@ pub struct CampaignArgs {
     #[arg(long, default_value = "2s", value_name = "DURATION",
         value_parser = duration_in("10ms", "1m"), help_heading = "Workload")]
     pub timeout: Duration,
-    /// Number of carts in use at a time
-    #[arg(long, default_value_t = 20, value_name = "N",
+    /// Number of carts or items in use at a time [default: 20 carts, or 4 items]
+    #[arg(long, value_name = "N",
         value_parser = clap::value_parser!(u64).range(1..=100_000), help_heading = "Workload")]
-    pub carts: u64,
-    /// Additions to a cart before a new cart replaces it
+    pub carts: Option<u64>,
+    /// Additions to a cart or item before a new one replaces it
     #[arg(long, default_value_t = 40, value_name = "N",
         value_parser = clap::value_parser!(u64).range(1..=900), help_heading = "Workload")]
     pub cart_size: u64,
@@ -168,15 +169,6 @@ pub enum Backend {
     Simulator,
 }
 
-/// The API that a campaign's clients use.
-#[derive(Clone, Copy, Debug, Eq, PartialEq, clap::ValueEnum)]
-pub enum Api {
-    /// The client library.
-    Rust,
-    /// DynamoDB's API at the nodes' HTTP ports, which has no strict writes.
-    Dynamodb,
-}
-
 /// The nemeses that `--nemesis` names, in the order of the table.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Nemeses(pub Vec<&'static Nemesis>);
@@ -211,7 +203,7 @@ impl CampaignArgs {
     /// A flag whose value does not fit the others, or a schedule that cannot be used.
     pub fn plan(&self, seed: u64) -> Result<CampaignPlan, BadArguments> {
         self.check_quorum()?;
-        let workload = self.workload_of_client()?;
+        self.check_items()?;
         self.check_nemesis()?;
         let schedule = self.schedule(seed)?;
         self.check_engine(&schedule)?;
@@ -219,19 +211,16 @@ impl CampaignArgs {
             Some(_) => schedule.nemeses(),
             None => self.nemesis.0.clone(),
         };
+        let in_use = if self.workload == Workload::Items { ITEMS } else { CARTS };
         Ok(CampaignPlan {
             seed,
-            workload,
+            workload: self.workload,
             concurrency: self.concurrency,
             rate: self.rate as f64,
             time_limit: self.time_limit,
-            mix: Mix {
-                adds: self.add_fraction,
-                strict: if self.client == Api::Rust { self.strict_fraction } else { 0.0 },
-                ..Mix::default()
-            },
+            mix: Mix { adds: self.add_fraction, strict: self.strict_fraction, ..Mix::default() },
             pinned_clients: self.pinned_clients,
-            carts: self.carts as usize,
+            carts: self.carts.unwrap_or(in_use) as usize,
             cart_size: self.cart_size,
             operations: None,
             n: N,
@@ -246,16 +235,23 @@ impl CampaignArgs {
         })
     }
 
-    fn workload_of_client(&self) -> Result<Workload, BadArguments> {
-        match (self.client, self.on, self.workload, self.r.or(self.w)) {
-            (Api::Rust, ..) => Ok(self.workload),
-            (Api::Dynamodb, Backend::Processes, Workload::Cart, None) => Ok(Workload::DynamodbCart),
-            (Api::Dynamodb, ..) => Err(BadArguments::Field {
-                field: "--client",
-                value: "dynamodb".to_owned(),
-                allowed: "rust, because --on, --workload, --r or --w is given".to_owned(),
-            }),
-        }
+    /// Checks that the flags fit the `items` workload, if that is chosen.
+    fn check_items(&self) -> Result<(), BadArguments> {
+        let (field, value, allowed) = if self.workload != Workload::Items {
+            return Ok(());
+        } else if self.on == Backend::Simulator {
+            let allowed = "processes, because simulated nodes have no DynamoDB API";
+            ("--on", "simulator".to_owned(), allowed.to_owned())
+        } else if let Some(quorum) = self.r.or(self.w) {
+            let allowed = "no such flag, because the DynamoDB API has no quorum per request";
+            (if self.r.is_some() { "--r" } else { "--w" }, quorum.to_string(), allowed.to_owned())
+        } else if self.cart_size > MAX_ELEMENTS.into() {
+            let allowed = format!("1 to {MAX_ELEMENTS} with --workload items");
+            ("--cart-size", self.cart_size.to_string(), allowed)
+        } else {
+            return Ok(());
+        };
+        Err(BadArguments::Field { field, value, allowed })
     }
 
     /// Checks that writes have a quorum while nothing is broken. Fewer than three nodes are fewer

@@ -99,6 +99,9 @@ fn bad_values_are_named_with_what_is_allowed() {
     };
     assert!(said("--nemesis wipe --w 1").contains("--w 2 or more"));
     assert!(said("--nemesis zone").contains("--zones 2 or more"));
+    assert!(said("--workload items --on simulator").contains("for --on: expected processes"));
+    assert!(said("--workload items --w 3").contains("no quorum per request"));
+    assert!(said("--workload items --cart-size 64").contains("expected 1 to 63"));
     let alone = said("--nodes 1 --w 1");
     assert!(alone.contains("'kill,pause,partition' for --nemesis: expected kill"), "{alone}");
     let quorums = ["--nodes 1 --nemesis none", "--nodes 2 --w 3", "--zones 2 --w 3"];

@@ -46,7 +46,6 @@ use crate::{
     cluster::{Answer, Call, CallError, Cluster, rolling::Rolling},
     fault::{Fault, NodeNumber},
     proxy::{Links, Proxy},
-    workload::{CART_BUCKET, CART_TABLE},
 };
 
 /// Timeout for a node's first answer, and for the first one after its faults have ended.
@@ -69,8 +68,6 @@ pub struct ProcessCluster {
     roster: Arc<Roster>,
     links: Arc<Links>,
     client: SharedClient,
-    gateways: gateways::Gateways,
-    http: gateways::HttpClient,
     /// The addresses of the nodes with which it began.
     addresses: Vec<SocketAddr>,
     /// Faults that have begun and not ended, by their numbers in the schedule.
@@ -127,8 +124,6 @@ impl ProcessCluster {
             links,
             client: SharedClient::with_roster(known, roster),
             addresses,
-            gateways: Mutex::default(),
-            http: gateways::http_client(),
             active: Mutex::default(),
             changes: Mutex::default(),
             rolling: Mutex::default(),
@@ -143,6 +138,11 @@ impl ProcessCluster {
     /// The addresses of the nodes with which it began, in order.
     pub fn addresses(&self) -> &[SocketAddr] {
         &self.addresses
+    }
+
+    /// The address under which clients reach the node in a slot now.
+    pub(crate) async fn address(&self, node: NodeNumber) -> Option<SocketAddr> {
+        self.slots.lock().await.get(&node).map(|slot| slot.address)
     }
 
     /// The cluster's own client, which is reconnected when a fault changes the nodes' addresses.
@@ -301,12 +301,7 @@ impl Cluster for ProcessCluster {
     }
 
     fn call(&self, call: Call) -> LocalBoxFuture<'_, Result<Answer, CallError>> {
-        Box::pin(async move {
-            if call.bucket == CART_TABLE {
-                return Box::pin(self.call_gateway(call)).await;
-            }
-            self.client.call(call).await
-        })
+        Box::pin(self.client.call(call))
     }
 
     fn clients_clock_ms(&self) -> i64 {
@@ -382,12 +377,7 @@ impl Cluster for ProcessCluster {
         bucket: &'a str,
         key: &'a str,
     ) -> LocalBoxFuture<'a, anyhow::Result<Vec<NodeNumber>>> {
-        Box::pin(async move {
-            if bucket == CART_TABLE {
-                return self.client.owners(CART_BUCKET, &gateways::record_of(key)).await;
-            }
-            self.client.owners(bucket, key).await
-        })
+        Box::pin(self.client.owners(bucket, key))
     }
 
     fn mishaps(&self) -> Vec<String> {

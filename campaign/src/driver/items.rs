@@ -1,0 +1,140 @@
+//! The driver's part in the `items` workload: its setup, its clients' requests and its final reads.
+
+use std::cell::RefCell;
+
+use cartwheel_checker::{
+    EventType,
+    items::{Read, Request},
+};
+
+use crate::{
+    cluster::CallError,
+    driver::{
+        Campaign,
+        final_phase::{CHECK_EVERY, FINAL_TRIES, MAX_NAMED},
+    },
+    fault::NodeNumber,
+    history::Invocation,
+    rng::Rng,
+    workload::items::{Delivery, ItemApi, ItemGenerator, Routing, SHARED_TABLES},
+};
+
+/// The stream of the seed that the generator draws from.
+const GENERATOR: u64 = 0x17e5;
+
+/// The state that the clients of the `items` workload share.
+pub(super) struct Items<'a> {
+    campaign: &'a Campaign<'a>,
+    api: &'a dyn ItemApi,
+    generator: RefCell<ItemGenerator>,
+}
+
+impl<'a> Items<'a> {
+    pub(super) fn new(campaign: &'a Campaign<'a>, api: &'a dyn ItemApi) -> Self {
+        let plan = campaign.plan;
+        let rng = Rng::of(plan.seed, GENERATOR);
+        let generator = ItemGenerator::new(rng, plan.mix, plan.carts, plan.cart_size);
+        Self { campaign, api, generator: RefCell::new(generator) }
+    }
+
+    /// Creates the shared tables and their first items, and waits until these are settled: strict
+    /// reads must return them from then on. The error says what went wrong.
+    pub(super) async fn set_up(&self) -> Result<(), Vec<String>> {
+        let Campaign { cluster, plan, recorder, .. } = *self.campaign;
+        let routing = Routing { timeout: plan.quiet_within, ..self.only_at(NodeNumber(0)) };
+        for request in ItemGenerator::setup(cluster.now()) {
+            let executed = self.execute(Invocation::by(0), &request, routing).await;
+            executed.map_err(|error| vec![format!("setup failed at {request}: {error}")])?;
+        }
+        recorder.nemesis(cluster.now(), "quiet", "begins");
+        let unsettled = self.campaign.quiet_point().await;
+        if !unsettled.is_empty() {
+            return Err(unsettled);
+        }
+        recorder.nemesis(cluster.now(), "quiet", "reached");
+        Ok(())
+    }
+
+    /// Executes the next request as `process`, whose own node is in `route`. Returns whether its
+    /// outcome is known.
+    pub(super) async fn operate(&self, process: u64, route: (Option<NodeNumber>, bool)) -> bool {
+        let Campaign { cluster, plan, .. } = *self.campaign;
+        let (request, script) = self.generator.borrow_mut().next(cluster.now());
+        // The step of a script is one attempt at a random node.
+        let route = if script.is_some() { (None, true) } else { route };
+        let members = cluster.members();
+        let routing = self.generator.borrow_mut().route(&request, &members, route, plan.timeout);
+        let error = match routing {
+            Some(routing) => self.execute(Invocation::by(process), &request, routing).await.err(),
+            None => Some(CallError::new(true, "there is no member")),
+        };
+        if let Some(script) = script {
+            self.generator.borrow_mut().advance(script, request, error.as_ref(), cluster.now());
+        }
+        error.is_none_or(|error| error.definite)
+    }
+
+    /// Scans the shared tables through every node, and each other table through one. Returns the
+    /// reads that are missing.
+    pub(super) async fn read_everything(&self, process: u64) -> Vec<String> {
+        let members = self.campaign.cluster.members();
+        let shared = members.iter().flat_map(|node| SHARED_TABLES.map(|it| (it.to_owned(), node)));
+        let others = self.generator.borrow().script_tables();
+        let mut missing = Vec::new();
+        for (table, node) in shared.chain(others.into_iter().zip(members.iter().cycle())) {
+            let scan = Request::Read(Read { table, item: None, found: Vec::new() });
+            if let Err(error) = self.read_finally(process, &scan, *node).await {
+                missing.push(format!("no final {scan} at {node}: {error}"));
+            }
+            if missing.len() == MAX_NAMED {
+                break;
+            }
+        }
+        missing
+    }
+
+    async fn read_finally(
+        &self,
+        process: u64,
+        scan: &Request,
+        node: NodeNumber,
+    ) -> Result<(), CallError> {
+        let cluster = self.campaign.cluster;
+        let routing = Routing { strict: true, ..self.only_at(node) };
+        let invocation = Invocation { final_read: true, ..Invocation::by(process) };
+        for _ in 1..FINAL_TRIES {
+            if self.execute(invocation.clone(), scan, routing).await.is_ok() {
+                return Ok(());
+            }
+            cluster.sleep_until(cluster.now() + CHECK_EVERY).await;
+        }
+        self.execute(invocation, scan, routing).await
+    }
+
+    /// Executes a request and records its invocation and completion.
+    async fn execute(
+        &self,
+        mut invocation: Invocation,
+        request: &Request,
+        routing: Routing,
+    ) -> Result<(), CallError> {
+        let Campaign { cluster, recorder, .. } = *self.campaign;
+        invocation.strict = routing.strict;
+        invocation.node = Some(routing.node.to_string());
+        recorder.request(cluster.now(), &invocation, EventType::Invoke, request, None);
+        let reply = self.api.execute(request, routing).await;
+        invocation.node = Some(reply.node.to_string());
+        let (outcome, request, error) = match &reply.result {
+            Ok(answered) => (EventType::Ok, answered, None),
+            Err(error) if error.definite => (EventType::Fail, request, Some(&*error.message)),
+            Err(error) => (EventType::Info, request, Some(&*error.message)),
+        };
+        recorder.request(cluster.now(), &invocation, outcome, request, error);
+        reply.result.map(drop)
+    }
+
+    fn only_at(&self, node: NodeNumber) -> Routing {
+        let timeout = self.campaign.plan.timeout;
+        Routing { node, only: true, strict: false, delivery: Delivery::Received, timeout }
+    }
+}

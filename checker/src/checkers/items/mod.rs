@@ -1,0 +1,56 @@
+//! The items checker: the guarantees of the DynamoDB API for items, tables and access keys.
+//!
+//! Writes through that API are sloppy, so a read has to return an acknowledged element only once it
+//! is *settled*: the cluster has been quiet since. Every strict read (`ConsistentRead`) is checked
+//! against the settled elements, and the final reads against all. An element may be absent if
+//!
+//! - an overwrite of its path may have taken effect, unless the element is known to be later;
+//! - its item may have expired, unless the element is known to be later than the expiry; or
+//! - its table may have been deleted.
+//!
+//! One write is *known to be later* than another if it began after the other was acknowledged and
+//! either read the other's element, or began more than [`CLOCK_ERROR_MS`] later while no clock had
+//! been skewed. A write that was retried or has an unknown outcome may still take effect at any
+//! time, so nothing is known to be later than it.
+//!
+//! [`Class`] lists the anomalies. The checker keeps the whole history in memory.
+
+mod catalogue;
+mod elements;
+mod results;
+mod timeline;
+
+use std::path::Path;
+
+pub use results::{Anomaly, Class, Results, Step, Tally};
+
+use self::{catalogue::Catalogue, timeline::Timeline};
+pub use crate::history::items::{Form, INVALID, NO_KEY, NO_TABLE, Read, Request, Write};
+use crate::{format::read_history, history::Event};
+
+/// The error that the checker allows the cluster's time while no clock is skewed. Nodes estimate
+/// that time over the network, so slow links and paused nodes add to it.
+pub const CLOCK_ERROR_MS: i64 = 10_000;
+
+/// Checks the history of the `items` workload.
+///
+/// A history that makes no sense is unknown, and the result's `error` names the event.
+pub fn check(events: &[Event]) -> Results {
+    let timeline = match Timeline::new(events) {
+        Ok(timeline) => timeline,
+        Err(error) => return Results::unreadable(error),
+    };
+    let mut results = Results::new(&timeline);
+    let catalogue = Catalogue::new(&timeline);
+    catalogue.check(&mut results);
+    elements::check(&timeline, &catalogue, &mut results);
+    results.conclude()
+}
+
+/// Checks a history file of either format. A file that cannot be read is unknown.
+pub fn check_file(path: impl AsRef<Path>) -> Results {
+    match read_history(path) {
+        Ok(events) => check(&events),
+        Err(error) => Results::unreadable(error.to_string()),
+    }
+}

@@ -1,0 +1,176 @@
+//! The timeline: invocations paired with their completions, and the events of the nemesis that
+//! limit what is guaranteed.
+
+use std::collections::BTreeMap;
+
+use super::{CLOCK_ERROR_MS, Request};
+use crate::history::{Event, EventType, Process, Value};
+
+/// Nanoseconds per millisecond.
+pub(super) const MS: i64 = 1_000_000;
+
+/// A history, prepared for the rules. Positions are those of events in the history.
+#[derive(Debug, Default)]
+pub(super) struct Timeline {
+    /// The operations, in the order of their invocations.
+    pub(super) operations: Vec<Operation>,
+    /// The quiet points that were reached: where each began and ended.
+    quiet_points: Vec<(usize, usize)>,
+    /// Where a node's clock was skewed.
+    skews: Vec<usize>,
+    /// Where the clocks of two nodes were first skewed at once, which may be a majority.
+    majority_skewed: Option<usize>,
+    /// Where a node's store was replaced by an older copy, and that node.
+    rollbacks: Vec<(usize, String)>,
+}
+
+/// A request and its outcome.
+#[derive(Debug)]
+pub(super) struct Operation {
+    pub(super) process: u64,
+    /// The request, with its result if it succeeded.
+    pub(super) request: Request,
+    /// `Info` if it never completed.
+    pub(super) outcome: EventType,
+    pub(super) error: String,
+    /// The node that was asked last.
+    pub(super) node: Option<String>,
+    pub(super) is_strict: bool,
+    pub(super) is_final: bool,
+    pub(super) invoked: Moment,
+    pub(super) completed: Moment,
+}
+
+/// The place of an event.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Moment {
+    pub(super) position: usize,
+    /// Negative if the history has no times.
+    pub(super) time_ns: i64,
+}
+
+impl Timeline {
+    /// Pairs the events. The error names the first event that makes no sense.
+    pub(super) fn new(events: &[Event]) -> Result<Self, String> {
+        let mut timeline = Self::default();
+        let mut open = BTreeMap::new();
+        for (position, event) in events.iter().enumerate() {
+            let Process::Client(process) = event.process else { continue };
+            let senseless = |why: &str| format!("event {}: {why}", event.index);
+            let request = Request::from_event(event).map_err(|why| senseless(&why))?;
+            let moment = Moment { position, time_ns: event.time };
+            if event.event_type == EventType::Invoke {
+                if open.insert(process, timeline.operations.len()).is_some() {
+                    return Err(senseless("its process is still busy"));
+                }
+                timeline.operations.push(Operation::invoke(process, request, event, moment));
+                continue;
+            }
+            let invoked = open.remove(&process).map(|at| &mut timeline.operations[at]);
+            let operation = invoked.filter(|invoked| invoked.request.kind() == request.kind());
+            let operation = operation.ok_or_else(|| senseless("it completes no invocation"))?;
+            operation.complete(request, event, moment);
+        }
+        timeline.note_faults(events);
+        Ok(timeline)
+    }
+
+    fn note_faults(&mut self, events: &[Event]) {
+        let mut quiet_began = None;
+        let mut skewed: Vec<&Value> = Vec::new();
+        for (position, event) in events.iter().enumerate() {
+            match (event.f.as_str(), event.value.name()) {
+                ("quiet", Some("begins")) => quiet_began = Some(position),
+                ("quiet", Some("reached")) => {
+                    self.quiet_points.extend(quiet_began.take().map(|began| (began, position)));
+                }
+                ("skew-clocks", _) => {
+                    self.skews.push(position);
+                    if skewed.iter().any(|other| **other != event.value) {
+                        self.majority_skewed.get_or_insert(position);
+                    }
+                    skewed.push(&event.value);
+                }
+                ("restore-clocks", _) => skewed.retain(|other| **other != event.value),
+                ("roll-back", Some(node)) => self.rollbacks.push((position, node.to_owned())),
+                _ => {}
+            }
+        }
+    }
+
+    /// Whether the cluster was quiet between the completion of a write and the start of a read.
+    pub(super) fn is_settled(&self, write: &Operation, read: &Operation) -> bool {
+        let is_between = |(began, ended): &(usize, usize)| {
+            write.completed.position < *began && *ended < read.invoked.position
+        };
+        write.precedes(read) && (read.is_final || self.quiet_points.iter().any(is_between))
+    }
+
+    /// Whether the timestamp of `write` is certainly later than `time_ns`. A node that restarts
+    /// with a skewed clock may stamp with it, and later writes inherit such timestamps, so this is
+    /// never certain after the first skew.
+    pub(super) fn is_stamped_after(&self, write: &Operation, time_ns: i64) -> bool {
+        let is_skewed = self.skews.iter().any(|skew| *skew < write.completed.position);
+        !is_skewed && time_ns >= 0 && write.invoked.time_ns > time_ns + CLOCK_ERROR_MS * MS
+    }
+
+    /// Whether the cluster's time may have reached `time_ns` by the end of a read (rule G5).
+    pub(super) fn may_have_reached(&self, time_ns: i64, read: &Operation) -> bool {
+        let Moment { position, time_ns: now_ns } = read.completed;
+        now_ns < 0
+            || time_ns <= now_ns + CLOCK_ERROR_MS * MS
+            || self.majority_skewed.is_some_and(|skew| skew < position)
+    }
+
+    /// Whether the node that answered `request` was rolled back after `change` began. It may then
+    /// have forgotten a deletion or revocation that it had confirmed.
+    pub(super) fn may_have_forgotten(&self, change: &Operation, request: &Operation) -> bool {
+        let during = change.invoked.position..request.completed.position;
+        self.rollbacks.iter().any(|(position, node)| {
+            during.contains(position) && request.node.as_ref().is_none_or(|asked| asked == node)
+        })
+    }
+}
+
+impl Operation {
+    fn invoke(process: u64, request: Request, event: &Event, invoked: Moment) -> Self {
+        Self {
+            process,
+            request,
+            outcome: EventType::Info,
+            error: String::new(),
+            node: event.node.clone(),
+            is_strict: event.strict,
+            is_final: event.final_read,
+            invoked,
+            completed: invoked,
+        }
+    }
+
+    fn complete(&mut self, request: Request, event: &Event, completed: Moment) {
+        self.request = request;
+        self.outcome = event.event_type;
+        self.error = event.error.as_ref().and_then(Value::name).unwrap_or_default().to_owned();
+        self.node = event.node.clone().or(self.node.take());
+        self.completed = completed;
+    }
+
+    pub(super) fn is_ok(&self) -> bool {
+        self.outcome == EventType::Ok
+    }
+
+    /// Whether it may have taken effect by the end of `other`.
+    pub(super) fn may_affect(&self, other: &Self) -> bool {
+        self.outcome != EventType::Fail && self.invoked.position < other.completed.position
+    }
+
+    /// Whether it completed before `other` began.
+    pub(super) fn precedes(&self, other: &Self) -> bool {
+        self.completed.position < other.invoked.position
+    }
+
+    /// Whether it succeeded in its only attempt, so that nothing of it is still in flight.
+    pub(super) fn is_finished(&self) -> bool {
+        self.is_ok() && !matches!(&self.request, Request::Write(write) if write.retried)
+    }
+}
