@@ -1,7 +1,7 @@
 //! Tables and access keys (rule G4): changes reach every node, deletions wait for absent nodes, and
 //! a backup restores both.
 
-use std::{net::SocketAddr, time::Instant};
+use std::net::SocketAddr;
 
 use serde_json::{Value, json};
 
@@ -11,7 +11,7 @@ use crate::{
     cluster::TestCluster,
     command::cartwheel,
     dynamodb::{ask, exchange, http, post, schema, send},
-    running::MAX_WAIT,
+    running::eventually,
 };
 
 /// Sends a request with an access key, and returns the status and the answer.
@@ -27,14 +27,6 @@ fn get(to: SocketAddr, (id, secret): &(String, String), path: &str) -> u16 {
 
 fn assert_refused((_, answer): (u16, Value), expected: &str) {
     assert!(answer.to_string().contains(expected), "expected {expected}: {answer}");
-}
-
-fn eventually(what: &str, is_so: impl Fn() -> bool) {
-    let began = Instant::now();
-    while !is_so() {
-        assert!(began.elapsed() < MAX_WAIT, "it never happened that {what}");
-        std::thread::sleep(std::time::Duration::from_millis(50));
-    }
 }
 
 fn time_to_live(attribute: &str) -> Value {
@@ -77,7 +69,7 @@ async fn deletions_wait_for_an_absent_node_and_a_node_that_is_cut_off_remembers(
     assert_eq!(get(http(&cluster, 1), &leaked, "/metrics"), 401);
 
     // Neither the request nor the command is still there to complete its deletion.
-    cluster.restart(2).await;
+    cluster.restart_and_wait(2).await;
     eventually("the name is free", || at(1, "CreateTable", &schema("Orders")).0 == 200);
     assert_eq!(ok(2, "GetItem", &read), json!({}), "the new table is empty");
     ok(2, "PutItem", &put);
@@ -99,7 +91,7 @@ async fn deletions_wait_for_an_absent_node_and_a_node_that_is_cut_off_remembers(
     for node in 0..3 {
         cluster.kill(node).await;
     }
-    cluster.restart(2).await;
+    cluster.restart_and_wait(2).await;
     assert_eq!(get(http(&cluster, 2), &admin, "/metrics"), 200, "the file has the key");
     assert_eq!(get(http(&cluster, 2), &leaked, "/metrics"), 401, "the file has the revocation");
     assert_refused(at(2, "CreateTable", &schema("Orders")), "already exists");

@@ -15,6 +15,8 @@ use cartwheel_harness::{
 };
 use tempfile::TempDir;
 
+use crate::running::eventually;
+
 /// Timeout of one operation.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -96,6 +98,17 @@ impl TestCluster {
     /// Starts a killed node again.
     pub(crate) async fn restart(&self, node: usize) {
         self.nodes.end(node).await.expect("a start");
+    }
+
+    /// Starts a killed node again, and waits until it serves and has logged its HTTP address.
+    pub(crate) async fn restart_and_wait(&self, node: usize) {
+        let starts = || {
+            let log = std::fs::read_to_string(self.log(node)).expect("the node has a log");
+            log.matches("the node serves").count()
+        };
+        let before = starts();
+        self.restart(node).await;
+        eventually("the node serves again", || starts() > before);
     }
 
     /// Adds one article to a cart. `node` is asked first.

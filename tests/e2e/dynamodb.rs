@@ -114,7 +114,7 @@ async fn items_are_written_through_one_node_and_read_through_another_while_a_thi
     ask(first, "DeleteItem", &json!({ "TableName": "Products", "Key": product("milk") }));
     assert_eq!(get(second, "milk"), Value::Null);
     // A table that is created again is empty. Its deletion needs every node.
-    cluster.restart(2).await;
+    cluster.restart_and_wait(2).await;
     ask(first, "PutItem", &json!({ "TableName": "Products", "Item": product("tea") }));
     ask(second, "DeleteTable", &json!({ "TableName": "Products" }));
     create(first);

@@ -13,6 +13,15 @@ use rustix::process::{Pid, Signal, kill_process};
 /// Timeout for a line of output, and for the end.
 pub(crate) const MAX_WAIT: Duration = Duration::from_secs(60);
 
+/// Polls until `is_so` holds. Panics after [`MAX_WAIT`].
+pub(crate) fn eventually(what: &str, is_so: impl Fn() -> bool) {
+    let began = Instant::now();
+    while !is_so() {
+        assert!(began.elapsed() < MAX_WAIT, "it never happened that {what}");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
 /// `cartwheel` while it runs. It ends with the test, and its nodes with it.
 pub(crate) struct Running {
     child: Child,
