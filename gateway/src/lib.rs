@@ -28,6 +28,7 @@ mod console;
 mod error;
 mod expression;
 mod fields;
+mod items;
 mod mutants;
 mod operations;
 mod plain;

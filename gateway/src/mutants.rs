@@ -7,6 +7,30 @@
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Mutant {
     // Items (rules G1 and G2).
+    /// Every `SET` stores the value that it computed from its read.
+    StoresComputedValue,
+    /// `if_not_exists` replaces a value that its read did not show.
+    DefaultOverwrites,
+    /// `DeleteItem` stores no marker if its read showed no item.
+    BlindDeleteIsSkipped,
+    /// A write is stamped with its clock even if it has read a later edit.
+    TimestampIgnoresRead,
+    /// Removal markers are dropped although a kept edit contains what they remove.
+    DropsNeededMarker,
+    /// A retry does not recognize its earlier attempt.
+    RetryCountsTwice,
+    /// With a sort key, an overwrite removes an earlier numeric addition that it has not read.
+    OverwriteRemovesUnread,
+    /// With a sort key, a late attempt is discarded together with the edits that it carries over.
+    LateAttemptIsVoid,
+    /// A sloppy read answers "no such attribute".
+    SloppyReadRefuses,
+    /// `SET a = b` copies the value of a sloppy read.
+    SloppyReadCopies,
+    /// Expiry also hides the edits that were made after it (rule G5).
+    ExpiryHidesLaterEdits,
+    /// Items expire by a clock that is not the cluster's (rule G5).
+    ExpiresByOwnClock,
 
     // Tables and access keys (rule G4).
     /// A slow read replaces a newer version in the gateway's memory.
@@ -43,6 +67,23 @@ thread_local! {
 }
 
 impl Mutant {
+    /// The mutants that the model of items must catch.
+    #[cfg(test)]
+    pub(crate) const ITEMS: [Self; 12] = [
+        Self::StoresComputedValue,
+        Self::DefaultOverwrites,
+        Self::BlindDeleteIsSkipped,
+        Self::TimestampIgnoresRead,
+        Self::DropsNeededMarker,
+        Self::RetryCountsTwice,
+        Self::OverwriteRemovesUnread,
+        Self::LateAttemptIsVoid,
+        Self::SloppyReadRefuses,
+        Self::SloppyReadCopies,
+        Self::ExpiryHidesLaterEdits,
+        Self::ExpiresByOwnClock,
+    ];
+
     /// Returns whether this mutant is switched on.
     #[cfg(not(test))]
     pub(crate) fn is_on(self) -> bool {

@@ -21,7 +21,7 @@ pub(crate) use self::{
     legacy::{ConditionalOperator, Legacy},
     operand::{Operand, wrong_type},
     parser::{condition, projection, update},
-    path::{Path, project},
+    path::{Path, Step, project},
 };
 use crate::{
     error::{ApiError, Result},

@@ -37,6 +37,17 @@ impl Operand {
         self.evaluate(item).map(Some)
     }
 
+    /// Returns whether the value depends on the item.
+    pub(crate) fn reads_item(&self) -> bool {
+        match self {
+            Self::Value(_) => false,
+            Self::Path(_) | Self::IfNotExists(..) | Self::Size(_) => true,
+            Self::ListAppend(first, second)
+            | Self::Sum(first, second)
+            | Self::Difference(first, second) => first.reads_item() || second.reads_item(),
+        }
+    }
+
     /// Computes the value.
     ///
     /// # Errors

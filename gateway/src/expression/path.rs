@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
+
 use crate::{
     error::{ApiError, Result},
     value::{Attributes, Value},
@@ -20,7 +22,8 @@ pub(crate) struct Path {
 }
 
 /// A step into a value.
-#[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+#[serde(untagged)]
 pub(crate) enum Step {
     /// `.name`
     Key(String),
@@ -37,11 +40,22 @@ impl Path {
     /// What is there.
     pub(crate) fn get<'a>(&self, attributes: &'a Attributes) -> Option<&'a Value> {
         let first = attributes.get(&self.attribute)?;
-        self.steps.iter().try_fold(first, |value, step| match (value, step) {
-            (Value::M(map), Step::Key(key)) => map.get(key),
-            (Value::L(list), Step::Index(index)) => list.get(*index),
-            _ => None,
-        })
+        self.steps.iter().try_fold(first, |value, step| step.find(value))
+    }
+
+    /// Checks that an update can change this path: its parent must be a map or a list, as the last
+    /// step requires.
+    pub(crate) fn check_parent(&self, attributes: &Attributes) -> Result<()> {
+        let Some((last, parents)) = self.steps.split_last() else { return Ok(()) };
+        let parent = attributes
+            .get(&self.attribute)
+            .and_then(|first| parents.iter().try_fold(first, |value, step| step.find(value)));
+        match (parent, last) {
+            (Some(Value::M(_)), Step::Key(_)) | (Some(Value::L(_)), Step::Index(_)) => Ok(()),
+            _ => Err(ApiError::invalid(
+                "The document path provided in the update expression is invalid for update",
+            )),
+        }
     }
 
     /// Puts a value there, beyond the end of a list at its end, or removes what is there.
@@ -90,6 +104,48 @@ impl Path {
     pub(crate) fn overlaps(&self, other: &Self) -> bool {
         let common = self.steps.len().min(other.steps.len());
         self.attribute == other.attribute && self.steps[..common] == other.steps[..common]
+    }
+}
+
+impl Step {
+    /// Returns the member or element of `parent` to which this step leads.
+    pub(crate) fn find<'a>(&self, parent: &'a Value) -> Option<&'a Value> {
+        match (parent, self) {
+            (Value::M(map), Self::Key(key)) => map.get(key),
+            (Value::L(list), Self::Index(index)) => list.get(*index),
+            _ => None,
+        }
+    }
+
+    /// Like [`Self::find`], but for changing the value.
+    pub(crate) fn find_mut<'a>(&self, parent: &'a mut Value) -> Option<&'a mut Value> {
+        match (parent, self) {
+            (Value::M(map), Self::Key(key)) => map.get_mut(key),
+            (Value::L(list), Self::Index(index)) => list.get_mut(*index),
+            _ => None,
+        }
+    }
+
+    /// Adds a value where this step finds none. An index beyond the end of a list appends it.
+    /// Returns `false` if `parent` has the wrong type.
+    pub(crate) fn insert(&self, parent: &mut Value, value: Value) -> bool {
+        match (parent, self) {
+            (Value::M(map), Self::Key(key)) => drop(map.insert(key.clone(), value)),
+            (Value::L(list), Self::Index(_)) => list.push(value),
+            _ => return false,
+        }
+        true
+    }
+
+    /// Removes the value to which this step leads, if there is one.
+    pub(crate) fn remove(&self, parent: &mut Value) {
+        match (parent, self) {
+            (Value::M(map), Self::Key(key)) => drop(map.remove(key)),
+            (Value::L(list), Self::Index(index)) if *index < list.len() => {
+                drop(list.remove(*index))
+            }
+            _ => {}
+        }
     }
 }
 

@@ -1,12 +1,13 @@
 //! DynamoDB attribute values and their JSON encoding (`{"S": "milk"}`, `{"N": "3"}`), with decimal
 //! arithmetic and item size limits.
 
+mod set;
 mod size;
 
 use std::{collections::BTreeMap, fmt, ops::Add, str::FromStr};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use bigdecimal::{BigDecimal, Zero};
+use bigdecimal::{BigDecimal, ToPrimitive, Zero};
 use memchr::memmem;
 use serde::{Deserialize, Serialize};
 
@@ -166,6 +167,16 @@ impl Number {
     /// Whether it is no more than a whole number.
     pub(crate) fn is_at_most(&self, number: u64) -> bool {
         self.0 <= number
+    }
+
+    /// Converts seconds to whole microseconds. Returns `None` if they are negative or too many.
+    pub(crate) fn seconds_as_micros(&self) -> Option<u64> {
+        (&self.0 * BigDecimal::from(1_000_000)).to_u64()
+    }
+
+    /// Returns the number with the opposite sign.
+    pub(crate) fn negated(&self) -> Self {
+        Self(-&self.0)
     }
 
     /// The difference, if it has no more digits than a number may have.

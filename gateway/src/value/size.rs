@@ -57,7 +57,8 @@ impl Value {
         }
     }
 
-    fn check(&self, depth: usize) -> Result<()> {
+    /// Refuses a value that is invalid inside `depth` maps and lists.
+    pub(crate) fn check(&self, depth: usize) -> Result<()> {
         let invalid = |why: &str| ApiError::invalid(format!("{INVALID} {why}"));
         match self {
             _ if depth > MAX_DEPTH => Err(invalid("Nesting Levels have exceeded supported limits")),

@@ -1,0 +1,466 @@
+//! Tables with a sort key: one cart per partition key, whose entries are edit logs.
+//!
+//! An entry is the item's sort key, a newline and a log. There are two kinds:
+//!
+//! - A *number entry* holds one numeric addition. It stays until a write that has read it
+//!   overwrites the number, so no clock can lose it.
+//! - A *state entry* holds all other edits of the item, or a part of them if they exceed the size
+//!   of an entry. Each write cancels the state entries that it has read and carries their edits
+//!   over into its own. An update that survives a concurrent deletion is thus a whole item.
+//!
+//! An add_id must start with a time, which differs between the attempts of a write. The rest is the
+//! entry's [`Tag`], by which retries are recognized. An attempt is *late* if it arrives after an
+//! entry of its write was cancelled, and then its own edits do not count.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cartwheel_client::{AddId, Addition, MAX_ADDITIONS, MAX_SKU};
+use ring::digest::{Context, SHA256};
+
+use super::{
+    Commit, Write, WriteError, Written,
+    edit::{Action, Edit},
+    item::{Item, Plan, Reading},
+    log::{Log, encode, not_an_item},
+};
+use crate::{
+    error::{ApiError, Kind, Result},
+    mutants::Mutant,
+    tables::Place,
+    value::{Attributes, Scalar},
+};
+
+/// The maximum number of live entries in a cart, which the cluster enforces too.
+const MAX_ENTRIES: usize = 1_000;
+/// The maximum number of state entries that a write adds, unless it shrinks the item.
+const MAX_STATE_ENTRIES: usize = 16;
+/// The number of cancelled ids that a cart remembers, and that one change may name (rule C1).
+const MAX_CANCELLED: usize = 2_048;
+
+/// The cart of one partition key.
+pub(super) struct Cart {
+    /// The items, by the header of their entries.
+    slots: BTreeMap<String, Slot>,
+    /// The cancelled ids that were read.
+    cancelled: Vec<AddId>,
+    /// The writes that have a cancelled entry, as [`Tag::write`].
+    cancelled_writes: BTreeSet<u64>,
+    /// The ids to cancel.
+    cancel: BTreeSet<AddId>,
+    /// Whether a retry was recognized.
+    has_retry: bool,
+}
+
+/// The entries of one item.
+#[derive(Default)]
+struct Slot {
+    entries: Vec<Entry>,
+    /// Their merge, once a write has needed it.
+    item: Option<Item>,
+}
+
+struct Entry {
+    addition: Addition,
+    origin: Origin,
+}
+
+#[derive(Clone, Copy, Eq, PartialEq)]
+enum Origin {
+    /// The entry was read.
+    Read,
+    /// The entry was read, and a retry sends it again.
+    Resent,
+    /// A write on this read made the entry.
+    New,
+}
+
+/// The last 80 bits of an add_id. Entries with equal tags are interchangeable.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(super) struct Tag {
+    /// 56 bits of the write's id.
+    write: u64,
+    /// 24 bits. For a number entry, its position in the write. For a state entry,
+    /// [`Tag::STATE`] and a hash of the entries that it carries over, plus its position.
+    variant: u32,
+}
+
+impl Cart {
+    /// Groups the entries by item, and sets the late ones aside to be cancelled.
+    pub(super) fn decode(additions: Vec<Addition>, cancelled: Vec<AddId>) -> Result<Self> {
+        let cancelled_tags: BTreeSet<Tag> = cancelled.iter().map(|id| Tag::of(*id)).collect();
+        let mut cart = Self {
+            slots: BTreeMap::new(),
+            cancelled,
+            cancelled_writes: cancelled_tags.iter().map(|tag| tag.write).collect(),
+            cancel: BTreeSet::new(),
+            has_retry: false,
+        };
+        for addition in additions {
+            let entry = Entry { addition, origin: Origin::Read };
+            let is_void = cancelled_tags.contains(&entry.tag())
+                || cart.is_late(&entry)
+                    && (cart.log(&entry)?.edits.is_empty() || Mutant::LateAttemptIsVoid.is_on());
+            if is_void {
+                // The attempt must be cancelled before a reap round forgets that it is late.
+                cart.cancel.insert(entry.addition.add_id);
+            } else {
+                cart.slots.entry(entry.split()?.0.to_owned()).or_default().entries.push(entry);
+            }
+        }
+        Ok(cart)
+    }
+
+    /// Applies a write.
+    pub(super) fn write(
+        &mut self,
+        place: &Place,
+        write: &Write,
+        id: u64,
+        reading: Reading,
+    ) -> std::result::Result<Written, WriteError> {
+        let header = header(place.sort.as_ref());
+        let mut slot = self.slots.remove(&header).unwrap_or_default();
+        let mut item = match slot.item.take().map_or_else(|| self.merge(&slot), Ok) {
+            Ok(item) => item,
+            Err(error) => {
+                self.slots.insert(header, slot);
+                return Err(error.into());
+            }
+        };
+        item.expire(reading);
+        let written = if self.is_retry(&slot, &item, id) {
+            self.resend(&mut slot, id).map(|()| item.unchanged()).map_err(WriteError::from)
+        } else {
+            item.plan(&place.key, write, id, reading).and_then(|plan| {
+                let time_ms = reading.now.micros / 1_000;
+                self.store(&mut slot, &mut item, place, &plan, time_ms)?;
+                Ok(plan.written)
+            })
+        };
+        slot.item = Some(item);
+        self.slots.insert(header, slot);
+        written
+    }
+
+    /// Cancels the items of which a sweep leaves nothing, and returns how many had expired.
+    ///
+    /// The rest of a partly expired item is not stored anew: that would undo a concurrent deletion.
+    pub(super) fn sweep(&mut self, reading: Reading) -> Result<u64> {
+        let mut expired = 0;
+        let mut swept = Vec::new();
+        for (header, slot) in &self.slots {
+            let mut item = slot.item.clone().map_or_else(|| self.merge(slot), Ok)?;
+            let has_expired = item.sweep(reading);
+            if item.edits().next().is_none() {
+                expired += u64::from(has_expired);
+                swept.push(header.clone());
+            }
+        }
+        for slot in swept.iter().filter_map(|header| self.slots.remove(header)) {
+            self.cancel.extend(slot.entries.iter().map(|entry| entry.addition.add_id));
+        }
+        Ok(expired)
+    }
+
+    /// Returns the items that have not expired.
+    pub(super) fn items(&self, reading: Reading) -> Result<Vec<Attributes>> {
+        self.slots.values().filter_map(|slot| self.visible(slot, reading).transpose()).collect()
+    }
+
+    /// Returns the item with this sort key, unless it has expired.
+    pub(super) fn item(
+        &self,
+        sort: Option<&Scalar>,
+        reading: Reading,
+    ) -> Result<Option<Attributes>> {
+        self.slots.get(&header(sort)).map_or(Ok(None), |slot| self.visible(slot, reading))
+    }
+
+    /// Returns the change that stores the writes and cancels late attempts.
+    pub(super) fn into_commit(self) -> Commit {
+        let entries = self.slots.into_values().flat_map(|slot| slot.entries);
+        let add: Vec<_> = entries.filter(Entry::is_sent).map(|entry| entry.addition).collect();
+        let mut cancel = Vec::from_iter(self.cancel);
+        // Cancelling a number entry late does less harm than leaving a replaced state entry.
+        cancel.sort_by_key(|id| !Tag::of(*id).is_state());
+        if self.has_retry {
+            // What the earlier attempt cancelled may be on one disk only.
+            let room = MAX_CANCELLED.saturating_sub(cancel.len());
+            cancel.extend(self.cancelled.iter().rev().take(room));
+        }
+        if add.is_empty() && cancel.is_empty() {
+            return Commit::Nothing;
+        }
+        Commit::Change { cancel, add }
+    }
+
+    /// Replaces the entries of an item, which is not in `self.slots`, by those after a write.
+    fn store(
+        &mut self,
+        slot: &mut Slot,
+        item: &mut Item,
+        place: &Place,
+        plan: &Plan,
+        time_ms: u64,
+    ) -> Result<()> {
+        let Some(first) = plan.edits.first() else { return Ok(()) };
+        let id = first.stamp.id;
+        let is_overwrite = first.path.is_empty() && first.is_overwrite();
+        let is_deletion = is_overwrite && first.is_removal();
+        let header = header(place.sort.as_ref());
+
+        let mut log = Log { key: place.key.clone(), edits: Vec::new() };
+        let mut new = Vec::new();
+        let numbers: Vec<&Edit> =
+            plan.edits.iter().filter(|edit| edit.is_numeric_addition()).collect();
+        let create = plan.edits.iter().find(|edit| edit.action == Action::Create);
+        for (position, number) in (0..).zip(&numbers) {
+            let edits: Vec<Edit> = create.into_iter().chain([*number]).cloned().collect();
+            new.push((Tag::number(id, position), encode(&log.key, &edits)));
+        }
+        if !is_deletion {
+            log.edits = carry_over(&item.log.edits, &plan.edits);
+        }
+        // A number entry suffices to make the item exist.
+        let is_implied = |edit: &Edit| edit.action == Action::Create && !numbers.is_empty();
+        if !log.edits.iter().all(is_implied) {
+            let carried = if is_overwrite { &[] } else { slot.entries.as_slice() };
+            let parts = encode_state(&mut log, MAX_SKU.saturating_sub(header.len() + 1), plan)?;
+            new.extend(Tag::states(id, carried).zip(parts));
+        }
+        let new = new.into_iter().map(|(tag, log)| Entry::new(tag.at(time_ms), &header, &log));
+        let new = new.collect::<Result<Vec<_>>>()?;
+
+        // Expired additions are no longer in the item, so their entries are cancelled too.
+        let stays = |addition: &Edit| !plan.edits.iter().any(|edit| edit.overwrites(addition));
+        let is_kept = |entry: &Entry| item.additions.get(&entry.tag()).is_some_and(stays);
+        let kept = slot.entries.iter().filter(|entry| is_kept(entry));
+        if new.len() + kept.clone().count() > slot.entries.len() {
+            self.check_entries(new.len() + kept.clone().count())?;
+        }
+        self.check_sent(new.len() + kept.filter(|entry| entry.is_sent()).count())?;
+
+        let (kept, replaced): (Vec<_>, Vec<_>) = slot.entries.drain(..).partition(is_kept);
+        self.cancel_entries(&replaced);
+        slot.entries = kept;
+        slot.entries.extend(new);
+        item.log = log;
+        item.additions.retain(|_, addition| stays(addition));
+        let tags = (0..).map(|position| Tag::number(id, position));
+        item.additions.extend(tags.zip(numbers.into_iter().cloned()));
+        item.advance(&plan.written);
+        Ok(())
+    }
+
+    /// Cancels entries. One that was never sent is cancelled too, so that a retry of its write is
+    /// recognized; for that, one state entry per write is enough.
+    fn cancel_entries(&mut self, entries: &[Entry]) {
+        let mut writes = BTreeSet::new();
+        for entry in entries {
+            let tag = entry.tag();
+            if entry.origin != Origin::New || !tag.is_state() || writes.insert(tag.write) {
+                self.cancel.insert(entry.addition.add_id);
+            }
+            self.cancelled_writes.insert(tag.write);
+        }
+    }
+
+    /// Sends the entries again that hold the edits of the write `id`: they may be on one disk only.
+    fn resend(&mut self, slot: &mut Slot, id: u64) -> Result<()> {
+        let is_needed =
+            |entry: &Entry| entry.tag().is_state() || entry.tag().write == Tag::write_of(id);
+        let sent = slot.entries.iter().filter(|entry| entry.is_sent() || is_needed(entry));
+        self.check_sent(sent.count())?;
+        for entry in &mut slot.entries {
+            if entry.origin == Origin::Read && is_needed(entry) {
+                entry.origin = Origin::Resent;
+            }
+        }
+        self.has_retry = true;
+        Ok(())
+    }
+
+    /// Checks that the cart has room for one more item with `count` entries.
+    fn check_entries(&self, count: usize) -> Result<()> {
+        let others: usize = self.slots.values().map(|slot| slot.entries.len()).sum();
+        if others + count <= MAX_ENTRIES {
+            return Ok(());
+        }
+        let why = format!(
+            "A partition key holds at most {MAX_ENTRIES} items and numeric additions; delete \
+             items, overwrite the numbers with SET, or use an atomic table"
+        );
+        Err(ApiError::new(Kind::CollectionFull, why))
+    }
+
+    /// Checks that the change has room for `count` additions of one more item.
+    fn check_sent(&self, count: usize) -> Result<()> {
+        let others = self.slots.values().flat_map(|slot| &slot.entries);
+        if others.filter(|entry| entry.is_sent()).count() + count <= MAX_ADDITIONS {
+            return Ok(());
+        }
+        let why = format!("More than {MAX_ADDITIONS} entries of one partition key change at once");
+        Err(ApiError::new(Kind::Internal, why))
+    }
+
+    fn is_retry(&self, slot: &Slot, item: &Item, id: u64) -> bool {
+        let write = Tag::write_of(id);
+        let has_entry = self.cancelled_writes.contains(&write)
+            || slot.entries.iter().any(|entry| entry.tag().write == write);
+        has_entry && !Mutant::RetryCountsTwice.is_on() || item.contains(id)
+    }
+
+    /// Returns whether an entry is the state entry of a late attempt.
+    fn is_late(&self, entry: &Entry) -> bool {
+        entry.tag().is_state() && self.cancelled_writes.contains(&entry.tag().write)
+    }
+
+    /// Decodes an entry. A late attempt may have read other entries than the attempt that was
+    /// cancelled, and has cancelled them in turn, so the edits that it carries over still count.
+    fn log(&self, entry: &Entry) -> Result<Log> {
+        let mut log = Log::decode(entry.split()?.1.as_bytes())?;
+        if self.is_late(entry) {
+            log.edits.retain(|edit| Tag::write_of(edit.stamp.id) != entry.tag().write);
+        }
+        Ok(log)
+    }
+
+    /// Decodes and merges the entries of an item.
+    fn merge(&self, slot: &Slot) -> Result<Item> {
+        let mut logs = Vec::new();
+        let mut additions: BTreeMap<Tag, Edit> = BTreeMap::new();
+        for entry in &slot.entries {
+            let mut log = self.log(entry)?;
+            if !entry.tag().is_state() {
+                let addition = log.edits.pop().ok_or_else(|| not_an_item("an entry is empty"))?;
+                if additions.get(&entry.tag()).is_none_or(|other| other.stamp < addition.stamp) {
+                    additions.insert(entry.tag(), addition);
+                }
+            }
+            logs.push(log);
+        }
+        Ok(Item::new(Log::merge(logs), additions))
+    }
+
+    fn visible(&self, slot: &Slot, reading: Reading) -> Result<Option<Attributes>> {
+        Ok(match &slot.item {
+            Some(item) => item.visible(reading),
+            None => self.merge(slot)?.visible(reading),
+        })
+    }
+}
+
+impl Entry {
+    fn new(add_id: AddId, header: &str, log: &str) -> Result<Self> {
+        let sku = format!("{header}\n{log}");
+        if sku.len() > MAX_SKU {
+            return Err(too_large());
+        }
+        let addition = Addition { add_id, sku: sku.into(), quantity: 1 };
+        Ok(Self { addition, origin: Origin::New })
+    }
+
+    fn tag(&self) -> Tag {
+        Tag::of(self.addition.add_id)
+    }
+
+    fn is_sent(&self) -> bool {
+        self.origin != Origin::Read
+    }
+
+    /// Returns the header and the encoded log.
+    fn split(&self) -> Result<(&str, &str)> {
+        let Addition { add_id, sku, .. } = &self.addition;
+        sku.split_once('\n').ok_or_else(|| not_an_item(&format!("{add_id} has no sort key")))
+    }
+}
+
+impl Tag {
+    const BITS: u32 = 80;
+    const VARIANT_BITS: u32 = 24;
+    /// The bit of [`Self::variant`] that marks a state entry.
+    const STATE: u32 = 1 << (Self::VARIANT_BITS - 1);
+
+    /// Returns the tag of an add_id.
+    pub(super) fn of(add_id: AddId) -> Self {
+        let write = Self::write_of((add_id.0 >> Self::VARIANT_BITS) as u64);
+        Self { write, variant: add_id.0 as u32 & ((1 << Self::VARIANT_BITS) - 1) }
+    }
+
+    /// Returns the tag of a write's number entry.
+    fn number(id: u64, position: u32) -> Self {
+        Self { write: Self::write_of(id), variant: position }
+    }
+
+    /// Returns the tags for the state entries of a write that carries over `carried`.
+    fn states(id: u64, carried: &[Entry]) -> impl Iterator<Item = Self> + use<> {
+        let carried: BTreeSet<Self> =
+            carried.iter().map(Entry::tag).filter(|tag| tag.is_state()).collect();
+        let mut hash = Context::new(&SHA256);
+        carried.iter().for_each(|tag| hash.update(&tag.at(0).0.to_be_bytes()));
+        let hash = hash.finish();
+        let hash = u32::from_be_bytes(std::array::from_fn(|at| hash.as_ref()[at]));
+        (0..).map(move |position| Self {
+            write: Self::write_of(id),
+            variant: Self::STATE | hash.wrapping_add(position) & (Self::STATE - 1),
+        })
+    }
+
+    /// Returns the bits of a write's id that its tags contain.
+    fn write_of(id: u64) -> u64 {
+        id & ((1 << (Self::BITS - Self::VARIANT_BITS)) - 1)
+    }
+
+    /// Returns the add_id with this tag and a time in milliseconds since the Unix epoch.
+    pub(super) fn at(self, time_ms: u64) -> AddId {
+        let tag = u128::from(self.write) << Self::VARIANT_BITS | u128::from(self.variant);
+        AddId(u128::from(time_ms) << Self::BITS | tag)
+    }
+
+    fn is_state(self) -> bool {
+        self.variant & Self::STATE != 0
+    }
+}
+
+/// Returns the edits of the state entries after a write.
+///
+/// The write's own edits do not count if it is late. Only its removals and overwrites may therefore
+/// drop earlier edits here; readers compact the rest.
+fn carry_over(earlier: &[Edit], own: &[Edit]) -> Vec<Edit> {
+    let own = own.iter().filter(|edit| !edit.is_numeric_addition()).cloned();
+    let (additions, others): (Vec<_>, Vec<_>) =
+        own.partition(|edit| matches!(edit.action, Action::Create | Action::Insert(_)));
+    let mut log = Log { key: Attributes::new(), edits: [earlier, &others].concat() };
+    log.compact();
+    log.edits.extend(additions);
+    log.edits.sort_by(Edit::order);
+    log.edits
+}
+
+/// Encodes the log of a write's state entries in parts of at most `max_bytes`.
+fn encode_state(log: &mut Log, max_bytes: usize, plan: &Plan) -> Result<Vec<String>> {
+    let max_parts = if plan.shrinks() { usize::MAX } else { MAX_STATE_ENTRIES };
+    let encode =
+        |log: &Log| log.encode_in_parts(max_bytes).filter(|parts| parts.len() <= max_parts);
+    log.shrink_to_fit(encode).ok_or_else(too_large)
+}
+
+/// Returns the text before the newline in an item's entries: its sort key as a JSON string.
+fn header(sort: Option<&Scalar>) -> String {
+    let text = match sort {
+        None => String::new(),
+        Some(Scalar::S(text)) => text.clone(),
+        Some(Scalar::N(number)) => number.to_string(),
+        Some(Scalar::B(bytes)) => bytes.clone().into(),
+    };
+    serde_json::Value::String(text).to_string()
+}
+
+fn too_large() -> ApiError {
+    ApiError::invalid(format!(
+        "Item size has exceeded the maximum allowed size: in a table with a sort key, a PutItem or \
+         one value of an update may take {MAX_SKU} bytes as JSON with its key, and an item with \
+         the history of its updates {} bytes",
+        MAX_SKU * MAX_STATE_ENTRIES
+    ))
+}
