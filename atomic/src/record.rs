@@ -70,11 +70,6 @@ impl Record {
         })
     }
 
-    /// Returns the value if a read may report it without a round (A2).
-    pub fn into_decided(self) -> Option<Versioned> {
-        self.is_decided().then_some(self.state.current)
-    }
-
     /// Merges two siblings to the higher promise and the value of the higher accepted ballot.
     #[must_use]
     pub fn merge(self, other: Self) -> Self {
@@ -88,6 +83,7 @@ impl Record {
         postcard::to_extend(self, MAGIC.to_vec()).expect("writing to a vector cannot fail")
     }
 
+    /// Returns whether a read may report the value without a round (A2).
     pub(crate) fn is_decided(&self) -> bool {
         self.is_marked || self.accepted == Ballot::default()
     }

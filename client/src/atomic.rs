@@ -108,12 +108,6 @@ impl Atomic {
         self.run(key, proposer, &mut |_| Update::Abort).await
     }
 
-    /// Returns the value that the siblings from a strict read show, if it is known to be decided.
-    /// After `None`, call [`Atomic::get`], which decides the value or reports what is wrong.
-    pub fn decided(siblings: &[Vec<u8>]) -> Option<Versioned> {
-        Record::decode(siblings).ok()?.into_decided()
-    }
-
     /// Replaces the value with `new` if it equals `expected`, and returns the new value and
     /// version. `None` stands for a missing or deleted key.
     ///

@@ -30,6 +30,7 @@
 //! | [`model`] | the `impl Model` |
 //! | [`world`], `checks` | the data model: state and actions, and the evaluation of properties |
 //! | [`decrees`] | the membership model: members vote on layout changes |
+//! | [`atomic`] | the model of atomic registers, which is independent of the other two |
 //! | [`presets`], [`budget`] | the clusters that are checked, and their fault budgets |
 //! | [`observer`] | witnesses and coverage, which are counted outside the state |
 //! | [`explore`] | checker runs, random walks and the Explorer |
@@ -53,6 +54,7 @@
 //!   carry the round, as the core ensures.
 //! * Client k starts after client k − 1, which breaks the symmetry between clients.
 
+pub mod atomic;
 pub mod budget;
 mod checks;
 pub mod cli;

@@ -2,6 +2,7 @@
 //! directories.
 
 mod access;
+mod atomic;
 mod availability;
 mod backups;
 mod bench;

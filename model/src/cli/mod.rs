@@ -1,6 +1,7 @@
-//! The model's command line: `list`, `check`, `replay` and `explore`. `cartwheel model` and this
-//! crate's binary call the same [`run`].
+//! The model's command line: `list`, `check`, `replay`, `explore` and `atomic`. `cartwheel model`
+//! and this crate's binary call the same [`run`].
 
+mod atomic;
 mod check;
 mod drawn;
 mod pool;
@@ -18,6 +19,7 @@ use cartwheel_args::{parse_duration, parse_size};
 use cartwheel_protocol::rules::{Mutant, NoMutants};
 use clap::{Args as ClapArgs, Subcommand};
 
+pub use self::atomic::AtomicArgs;
 pub use crate::report::Outcome;
 use crate::{
     counterexample::replay::{Replay, Scenario},
@@ -46,6 +48,8 @@ pub enum ModelCommand {
     Replay(ReplayArgs),
     /// Step through a preset or a counterexample in the browser
     Explore(Explore),
+    /// Check that atomic registers are linearizable
+    Atomic(AtomicArgs),
 }
 
 /// The arguments of `replay`.
@@ -204,6 +208,7 @@ pub fn run(args: &Args, out: &mut dyn Write) -> Result<Outcome, Error> {
         },
         ModelCommand::Replay(args) => replay(args, out),
         ModelCommand::Explore(args) => serve(args, out),
+        ModelCommand::Atomic(args) => atomic::run(args, out),
     };
     out.flush()?;
     outcome
@@ -221,6 +226,7 @@ fn list(out: &mut dyn Write) -> Result<Outcome, Error> {
     }
     writeln!(out, "\nMutants, each with the preset and the property that catch it:")?;
     rules::write(None, out)?;
+    atomic::list(out)?;
     Ok(Outcome::Holds)
 }
 

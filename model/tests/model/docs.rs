@@ -7,8 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use cartwheel_model::{mutants::Caught, report::rules::RULES};
-use cartwheel_protocol::rules::Mutant;
+use cartwheel_model::{atomic::preset_catching, mutants::Caught, report::rules::RULES};
 
 const INTRODUCTION: &str = "\
 # Mutants
@@ -32,6 +31,15 @@ The model catches every mutant. The simulator misses `cut-before-drop` and `mend
 which need larger carts or more lost disks than it generates.
 ";
 
+const ATOMIC_INTRODUCTION: &str = "
+## Atomic registers
+
+Each of these leads to a history that is not linearizable, which `model atomic --mutant NAME` shows.
+
+| Mutant | Rule | The bug | Preset |
+| --- | --- | --- | --- |
+";
+
 fn in_repository(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)
 }
@@ -41,7 +49,7 @@ fn read(path: &str) -> String {
 }
 
 /// Returns the doc comment of a mutant in the source that declares it.
-fn description(source: &str, mutant: Mutant) -> String {
+fn description(source: &str, mutant: &str) -> String {
     let declaration = format!(" = \"{mutant}\" of ");
     let above = source.lines().rev().skip_while(|line| !line.contains(&declaration)).skip(1);
     let mut lines: Vec<&str> = above.map_while(|line| line.trim().strip_prefix("/// ")).collect();
@@ -58,9 +66,17 @@ fn page_of_mutants() -> String {
         page += "| Mutant | The bug | Preset | Violated property |\n| --- | --- | --- | --- |\n";
         for caught in Caught::all().filter(|caught| caught.mutant.rule() == rule.id) {
             let Caught { mutant, preset, property } = caught;
-            let bug = description(&source, *mutant);
+            let bug = description(&source, mutant.name());
             page += &format!("| `{mutant}` | {bug} | `{preset}` | {property} |\n");
         }
+    }
+    let source = read("atomic/src/config.rs");
+    page += ATOMIC_INTRODUCTION;
+    for &mutant in cartwheel_atomic::Mutant::ALL {
+        let name = mutant.name();
+        let bug = description(&source, name);
+        let preset = preset_catching(mutant).name;
+        page += &format!("| `{name}` | {} | {bug} | `{preset}` |\n", mutant.rule());
     }
     page
 }

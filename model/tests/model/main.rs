@@ -1,6 +1,7 @@
 //! Tests of the model: its command line, its presets and replays, and the mutants that it must
 //! catch.
 
+mod atomic;
 mod cli;
 mod docs;
 mod drawn;

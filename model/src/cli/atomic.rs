@@ -1,0 +1,95 @@
+//! `model atomic`: checks the presets of the atomic register.
+
+use std::io::{self, Write};
+
+use cartwheel_atomic::Mutant;
+use cartwheel_protocol::rules::NoMutants;
+use clap::Args;
+
+use super::{Error, Outcome};
+use crate::{
+    atomic::{PRESETS, Preset, Verdict, check, preset_catching},
+    suggest::suggest,
+};
+
+/// The arguments of `atomic`.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = "Examples:
+  cartwheel model atomic                          check all presets of the atomic register
+  cartwheel model atomic --mutant no-final-get    see what a broken rule leads to
+
+Exit codes: 0 every history is linearizable (with --mutant: the mutant is caught), 1 otherwise,
+254 bad arguments.")]
+pub struct AtomicArgs {
+    /// Preset names, as shown by `model list` [default: all, or the one that catches --mutant]
+    pub presets: Vec<String>,
+    /// Break one rule and expect a violation (needs a build with `--features mutants`)
+    #[arg(long, value_name = "NAME")]
+    pub mutant: Option<String>,
+}
+
+pub(super) fn run(args: &AtomicArgs, out: &mut dyn Write) -> Result<Outcome, Error> {
+    let mutant = args.mutant.as_deref().map(mutant_named).transpose()?;
+    let presets: Vec<&Preset> = match (args.presets.as_slice(), mutant) {
+        ([], None) => PRESETS.iter().collect(),
+        ([], Some(mutant)) => vec![preset_catching(mutant)],
+        (names, _) => names.iter().map(|name| preset_named(name)).collect::<Result<_, _>>()?,
+    };
+    let mut outcome = Outcome::Holds;
+    for preset in presets {
+        let config = match mutant {
+            Some(mutant) => preset.config().with_mutant(mutant).ok_or(NoMutants)?,
+            None => preset.config(),
+        };
+        let report = check(preset, config);
+        let (result, is_expected) = match (&report.verdict, mutant) {
+            (Verdict::Holds, None) => ("holds", true),
+            (Verdict::Vacuous(_), None) => ("VACUOUS", false),
+            (Verdict::Violated(_), None) => ("VIOLATED", false),
+            (Verdict::Violated(_), Some(_)) => ("caught", true),
+            (Verdict::Holds | Verdict::Vacuous(_), Some(_)) => ("NOT CAUGHT", false),
+        };
+        let seconds = report.elapsed.as_secs_f64();
+        writeln!(out, "{:24} {:>9} states {seconds:>6.1} s  {result}", preset.name, report.states)?;
+        match &report.verdict {
+            Verdict::Holds => {}
+            Verdict::Violated(trace) => writeln!(out, "\n{trace}\n")?,
+            Verdict::Vacuous(missing) => writeln!(out, "  never reached: {}", missing.join("; "))?,
+        }
+        if !is_expected {
+            outcome = Outcome::Violated;
+        }
+    }
+    Ok(outcome)
+}
+
+/// Writes the atomic register's part of `model list`.
+pub(super) fn list(out: &mut dyn Write) -> io::Result<()> {
+    writeln!(out, "\nPresets of `model atomic`:")?;
+    for preset in PRESETS {
+        writeln!(out, "  {:24} {}", preset.name, preset.summary)?;
+    }
+    writeln!(
+        out,
+        "\nMutants of `model atomic`, each with its rule and the preset that catches it:"
+    )?;
+    for &mutant in Mutant::ALL {
+        writeln!(out, "  {:32} {} {}", mutant.name(), mutant.rule(), preset_catching(mutant).name)?;
+    }
+    Ok(())
+}
+
+fn preset_named(name: &str) -> Result<&'static Preset, String> {
+    let names = PRESETS.iter().map(|preset| preset.name);
+    Preset::named(name).ok_or_else(|| unknown("preset", name, names))
+}
+
+fn mutant_named(name: &str) -> Result<Mutant, String> {
+    let mutant = Mutant::ALL.iter().copied().find(|mutant| mutant.name() == name);
+    mutant.ok_or_else(|| unknown("mutant", name, Mutant::ALL.iter().map(|mutant| mutant.name())))
+}
+
+fn unknown(kind: &str, name: &str, names: impl Iterator<Item = &'static str>) -> String {
+    let hint = suggest(name, names, "`cartwheel model list` shows them all");
+    format!("unknown {kind} `{name}` of the atomic register; {hint}")
+}

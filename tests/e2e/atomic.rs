@@ -1,0 +1,117 @@
+//! Atomic registers of the client library, on live nodes.
+
+use std::time::{Duration, Instant};
+
+use cartwheel_client::{Atomic, AtomicError, Client, Error, Options, Refusal, Update, Versioned};
+use futures::future::join_all;
+use tokio::time::sleep;
+
+use crate::{
+    cluster::{TestCluster, run},
+    command::cartwheel,
+};
+
+const CLIENTS: u64 = 8;
+const DRAWS_PER_CLIENT: u64 = 10;
+
+/// Long enough that no operation gives up on a busy machine.
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+#[test]
+fn atomic_registers_are_linearizable_and_need_a_quorum() {
+    run(async {
+        let cluster = TestCluster::start_with_few_partitions(3).await;
+        let addresses = cluster.nodes.addresses();
+        let client = Client::connect(addresses.iter().map(ToString::to_string)).await;
+        let client = client.expect("a client");
+        let atomic = client.atomic(Options::default().within(TIMEOUT));
+
+        concurrent_increments_draw_distinct_numbers(&atomic).await;
+        swaps_check_their_condition_and_deletions_count(&atomic).await;
+        bad_requests_are_rejected_without_effect(&client, &atomic).await;
+        last_write_wins_buckets_are_rejected(&client, &addresses[0].to_string()).await;
+
+        cluster.kill(0).await;
+        let written = atomic.update(b"counter", increment).await.expect("two owners are a quorum");
+        assert_eq!(written.version, CLIENTS * DRAWS_PER_CLIENT + 1);
+
+        cluster.kill(1).await;
+        let hasty = client.atomic(Options::default().within(Duration::from_millis(300)));
+        let refused = hasty.update(b"counter", increment).await;
+        assert!(matches!(refused, Err(AtomicError::Unavailable(_))), "{refused:?}");
+        cluster.nodes.stop().await;
+    });
+}
+
+async fn concurrent_increments_draw_distinct_numbers(atomic: &Atomic) {
+    let draw = async |_| {
+        let mut numbers = Vec::new();
+        for _ in 0..DRAWS_PER_CLIENT {
+            let drawn = atomic.update(b"counter", increment).await.expect("an increment");
+            assert_eq!(number(drawn.value.as_deref()), drawn.version);
+            numbers.push(drawn.version);
+        }
+        numbers
+    };
+    let mut numbers = join_all((0..CLIENTS).map(draw)).await.concat();
+    numbers.sort_unstable();
+    assert_eq!(numbers, Vec::from_iter(1..=CLIENTS * DRAWS_PER_CLIENT));
+}
+
+async fn swaps_check_their_condition_and_deletions_count(atomic: &Atomic) {
+    assert_eq!(atomic.get(b"lock").await, Ok(Versioned::default()));
+    let held = Versioned { value: Some(b"ann".to_vec()), version: 1 };
+    assert_eq!(atomic.compare_and_swap(b"lock", None, Some(b"ann")).await, Ok(held.clone()));
+    let refused = atomic.compare_and_swap(b"lock", None, Some(b"bob")).await;
+    assert_eq!(refused, Err(AtomicError::ConditionFailed(held)));
+    let released = Versioned { value: None, version: 2 };
+    assert_eq!(atomic.compare_and_swap(b"lock", Some(b"ann"), None).await, Ok(released.clone()));
+    assert_eq!(atomic.get(b"lock").await, Ok(released));
+}
+
+async fn bad_requests_are_rejected_without_effect(client: &Client, atomic: &Atomic) {
+    let value = vec![0; Atomic::MAX_VALUE + 1];
+    let oversized = atomic.compare_and_swap(b"large", None, Some(&value)).await;
+    assert_rejected(oversized, "holds at most 1040384");
+    let largest = atomic.compare_and_swap(b"large", None, Some(&value[1..])).await;
+    assert_eq!(largest.map(|written| written.version), Ok(1));
+
+    let strict = Options::default().strict().within(TIMEOUT);
+    client.put(b"plain", None, b"red", &strict).await.expect("a plain put");
+    assert_rejected(atomic.update(b"plain", increment).await, "not an atomic register");
+    assert_eq!(client.get(b"plain", &strict).await.expect("a plain get").values, [b"red"]);
+}
+
+async fn last_write_wins_buckets_are_rejected(client: &Client, node: &str) {
+    let create = ["bucket", "create", "lww", "--conflict", "last-write-wins", "--node", node];
+    let (code, output) = cartwheel(&create);
+    assert_eq!(code, 0, "{output}");
+    let lww = client.atomic(Options::bucket("lww").within(TIMEOUT));
+    let began = Instant::now();
+    loop {
+        match lww.update(b"counter", increment).await {
+            // The coordinator has not adopted the new layout yet.
+            Err(AtomicError::Rejected(Error::Refused(Refusal::UnknownBucket)))
+                if began.elapsed() < TIMEOUT =>
+            {
+                sleep(Duration::from_millis(50)).await
+            }
+            result => return assert_rejected(result, "last-write-wins"),
+        }
+    }
+}
+
+#[track_caller]
+fn assert_rejected(result: Result<Versioned, AtomicError>, reason: &str) {
+    let error = result.expect_err(reason);
+    let is_rejected = matches!(error, AtomicError::Rejected(_));
+    assert!(is_rejected && error.to_string().contains(reason), "{error:?}");
+}
+
+fn increment(old: Option<&[u8]>) -> Update {
+    Update::Set((number(old) + 1).to_be_bytes().to_vec())
+}
+
+fn number(value: Option<&[u8]>) -> u64 {
+    value.map_or(0, |bytes| u64::from_be_bytes(bytes.try_into().expect("eight bytes")))
+}
