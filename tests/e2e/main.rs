@@ -18,6 +18,7 @@ mod dynamodb;
 mod fuzz;
 mod large_objects;
 mod layouts;
+mod listing;
 mod members;
 mod reaping;
 mod reference;
