@@ -79,7 +79,7 @@ impl Position {
         self
     }
 
-    /// Encodes the position like [`record_key_bytes`](cartwheel_protocol::format::record_key_bytes).
+    /// Encodes the position like [`cartwheel_protocol::format::record_key_bytes`].
     pub fn encode(&self, bucket: &str) -> Vec<u8> {
         let partition = self.partition.to_be_bytes();
         [&partition, bucket.as_bytes(), &[0], &self.leaf.to_be_bytes(), &self.name].concat()

@@ -86,8 +86,8 @@ impl Client {
     /// certificate.
     ///
     /// The listing shows every key that a strict read would find, also while the layout changes.
-    /// Without [`Options::strict`] it also reads at least N − W + 1 owners, for the bucket's default
-    /// W. It can miss a write that is still held as hints, and it is not a snapshot.
+    /// Without [`Options::strict`] it also reads at least N − W + 1 owners, for the bucket's
+    /// default W. It can miss a write that is still held as hints, and it is not a snapshot.
     /// [`Options::timeout`] applies to each page.
     pub fn list(&self, prefix: &[u8], options: &Options) -> Listing<'_> {
         Listing {

@@ -158,7 +158,8 @@ pub(super) enum Mutant {
 #[cfg(test)]
 thread_local! {
     /// The mutant that is switched on in the current thread.
-    pub(super) static MUTANT: std::cell::Cell<Option<Mutant>> = const { std::cell::Cell::new(None) };
+    pub(super) static MUTANT: std::cell::Cell<Option<Mutant>> =
+        const { std::cell::Cell::new(None) };
 }
 
 impl Mutant {

@@ -246,7 +246,7 @@ mod tests {
             Self { storage, stored: BTreeSet::new() }
         }
 
-        /// Writes or removes those of the keys `{prefix}0` to `{prefix}{count}` that are the shard's.
+        /// Writes or removes the shard's share of `count` numbered keys with this prefix.
         fn write(&mut self, bucket: &str, prefix: &str, count: usize, record: Option<&Record>) {
             for number in 0..count {
                 let name = format!("{prefix}{number}");
