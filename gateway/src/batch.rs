@@ -1,17 +1,21 @@
-//! `BatchGetItem` and `BatchWriteItem`. The items of a batch are processed independently.
+//! `BatchGetItem` and `BatchWriteItem`. Items of one record share a read, and a commit.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
-use futures::future::{join_all, try_join_all};
+use futures::future::join_all;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use crate::{
     api::parse,
     call::Call,
-    error::{ApiError, Result},
+    error::{ApiError, Kind, Result},
+    items::Write,
     operations::Reading,
-    storage::Write,
+    storage::ItemWrite,
     tables::Place,
     value::{Attributes, check_item},
 };
@@ -58,14 +62,12 @@ impl Call<'_> {
             let table = self.gateway.table(&name).await?;
             let places = keys.iter().map(|key| table.place(key)).collect::<Result<Vec<_>>>()?;
             check_distinct(places.iter())?;
-            let found = places.iter().map(|place| self.find(&table, place, &reading));
-            let found: Vec<_> = try_join_all(found).await?.into_iter().flatten().collect();
-            responses.insert(name, found);
+            responses.insert(name, self.find(&table, &places, &reading).await?);
         }
         Ok(json!({ "Responses": responses, "UnprocessedKeys": {} }))
     }
 
-    /// Validates all writes before it begins one.
+    /// Validates all writes before it begins one. A batch is not atomic.
     pub(crate) async fn batch_write(&self, request: Json) -> Result<Json> {
         let BatchWriteItem { request_items } = parse(request)?;
         check_count(request_items.values().map(Vec::len).sum(), MAX_WRITES)?;
@@ -81,18 +83,42 @@ impl Call<'_> {
                     }
                     WriteRequest::DeleteRequest { key } => (table.place(&key)?, Write::Delete),
                 };
-                writes.push((table.clone(), place, write, id.nth(writes.len())));
+                let write = self.item_write(table.clone(), place, write, id.nth(writes.len()));
+                write.validate()?;
+                writes.push(write);
             }
         }
-        check_distinct(writes.iter().map(|(_, place, ..)| place))?;
-        let write = |(table, place, write, id): (std::sync::Arc<_>, _, _, _)| async move {
-            self.write(&table, &place, write, id).await
-        };
-        let writing = writes.into_iter().map(write);
-        // Each is over, so that none goes on behind an answer.
-        join_all(writing).await.into_iter().collect::<Result<Vec<_>>>()?;
-        Ok(json!({ "UnprocessedItems": {} }))
+        check_distinct(writes.iter().map(|write| &write.place))?;
+        let results = join_all(self.write_all(&writes)).await;
+        let errors = results.into_iter().map(Result::err);
+        Ok(json!({ "UnprocessedItems": unprocessed(&writes, errors)? }))
     }
+}
+
+/// Returns `UnprocessedItems`: the writes that failed transiently, as requests by table name.
+///
+/// As in DynamoDB, the batch fails as a whole if no write succeeded, or if one failed in a way that
+/// a retry cannot fix.
+pub(crate) fn unprocessed(
+    writes: &[Arc<ItemWrite>],
+    errors: impl IntoIterator<Item = Option<ApiError>>,
+) -> Result<BTreeMap<&str, Vec<Json>>> {
+    let mut requests: BTreeMap<&str, Vec<Json>> = BTreeMap::new();
+    let mut failed = 0;
+    for (write, error) in writes.iter().zip(errors) {
+        let Some(error) = error else { continue };
+        failed += 1;
+        if failed == writes.len() || !matches!(error.kind, Kind::Internal | Kind::Throttled) {
+            return Err(error);
+        }
+        let request = if let Write::Put(item) = &write.write {
+            json!({ "PutRequest": { "Item": item } })
+        } else {
+            json!({ "DeleteRequest": { "Key": write.place.key } })
+        };
+        requests.entry(&write.table.name).or_default().push(request);
+    }
+    Ok(requests)
 }
 
 fn check_distinct<'a>(mut places: impl Iterator<Item = &'a Place>) -> Result<()> {

@@ -2,15 +2,23 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Mutex, PoisonError},
+    sync::{Arc, Mutex, PoisonError},
 };
 
 use cartwheel_client::Client;
+use futures::TryFutureExt;
 use ring::digest::{Context, SHA256};
 use serde_json::{Value as Json, json};
 use uuid::Uuid;
 
-use crate::{Gateway, storage::Storage, tables::Table};
+use crate::{
+    Gateway,
+    error::Result,
+    items::{Write, Written},
+    storage::{ItemWrite, Storage},
+    tables::{Place, Table},
+    value::bytes_of,
+};
 
 /// The bytes of one read capacity unit.
 const READ_UNIT: usize = 4_096;
@@ -49,8 +57,34 @@ impl<'a> Call<'a> {
         Self { gateway, client, invocation, body, consumed: Mutex::default() }
     }
 
+    /// Returns a reader of the table's items at the current time.
     pub(crate) fn storage(&self, table: &'a Table) -> Storage<'a> {
-        Storage { client: self.client, table }
+        Storage { client: self.client, table, now: self.gateway.now() }
+    }
+
+    /// Prepares a write at the current time.
+    pub(crate) fn item_write(
+        &self,
+        table: Arc<Table>,
+        place: Place,
+        write: Write,
+        id: WriteId,
+    ) -> Arc<ItemWrite> {
+        Arc::new(ItemWrite { table, place, write, id, now: self.gateway.now() })
+    }
+
+    /// Queues `writes`. Returns a future for the result of each, which counts its capacity units.
+    pub(crate) fn write_all<'w>(
+        &'w self,
+        writes: &'w [Arc<ItemWrite>],
+    ) -> Vec<impl Future<Output = Result<Written>> + 'w> {
+        let results = self.gateway.writes.submit(self.client, writes).into_iter().zip(writes);
+        let counted = results.map(|(result, write)| {
+            result.inspect_ok(move |Written { old, new }| {
+                self.count_write(&write.table, bytes_of(old).max(bytes_of(new)));
+            })
+        });
+        counted.collect()
     }
 
     /// The id of the request's write. The body is part of it: a client that uses one invocation id
@@ -72,7 +106,7 @@ impl<'a> Call<'a> {
     }
 
     /// Counts a write of so many bytes, as DynamoDB would bill it.
-    pub(crate) fn count_write(&self, table: &Table, bytes: usize) {
+    fn count_write(&self, table: &Table, bytes: usize) {
         self.count(table, bytes.div_ceil(WRITE_UNIT).max(1) as f64);
     }
 

@@ -7,7 +7,7 @@ use axum::{
     http::{StatusCode, header::CONTENT_TYPE},
     response::{IntoResponse, Response},
 };
-use cartwheel_client::{Error as ClientError, Refusal};
+use cartwheel_client::Error as ClientError;
 use serde_json::json;
 
 /// Media type of requests and responses.
@@ -49,6 +49,8 @@ pub(crate) enum Kind {
     InUse,
     /// The items of one partition key are too many.
     CollectionFull,
+    /// Too many writes wait for one key. Clients repeat the request by themselves, with backoff.
+    Throttled,
     /// The cluster did not answer in time. Clients repeat the request by themselves.
     Internal,
 }
@@ -70,11 +72,6 @@ impl ApiError {
 /// an addition has the same id.
 impl From<ClientError> for ApiError {
     fn from(error: ClientError) -> Self {
-        if let ClientError::Refused(Refusal::CartFull(most)) = error {
-            let advice = "delete items, or SET the numbers that were added to";
-            let why = format!("A partition key holds {most} items and ADDs at most; {advice}");
-            return Self::new(Kind::CollectionFull, why);
-        }
         Self::new(Kind::Internal, error.to_string())
     }
 }
@@ -97,6 +94,7 @@ impl IntoResponse for ApiError {
             Kind::NotFound => (400, DYNAMODB, "ResourceNotFoundException"),
             Kind::InUse => (400, DYNAMODB, "ResourceInUseException"),
             Kind::CollectionFull => (400, DYNAMODB, "ItemCollectionSizeLimitExceededException"),
+            Kind::Throttled => (400, DYNAMODB, "ProvisionedThroughputExceededException"),
             Kind::Internal => (500, DYNAMODB, "InternalServerError"),
         };
         let body = json!({ "__type": format!("{space}#{name}"), "message": self.message });

@@ -1,16 +1,17 @@
 //! Operations on single items.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
+use futures::future::try_join_all;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use crate::{
     api::parse,
-    call::{Call, WriteId},
+    call::Call,
     error::{ApiError, INVALID, Result},
     expression::{Path, Scope, project, projection, update},
-    storage::{Write, Written},
+    items::{Write, Written},
     tables::{Place, Table},
     value::{Attributes, Value, bytes_of, check_item},
 };
@@ -84,29 +85,38 @@ impl Call<'_> {
     pub(crate) async fn get_item(&self, request: Json) -> Result<Json> {
         let GetItem { table_name, key, reading } = parse(request)?;
         let table = self.gateway.table(&table_name).await?;
-        let found = self.find(&table, &table.place(&key)?, &reading).await?;
+        let found = self.find(&table, &[table.place(&key)?], &reading).await?.pop();
         Ok(found.map_or_else(|| json!({}), |item| json!({ "Item": item })))
     }
 
-    /// Reads an item, as far as the request wants it.
+    /// Returns the projections of those items at `places` that exist. Each record is read once.
     pub(crate) async fn find(
         &self,
         table: &Table,
-        place: &Place,
+        places: &[Place],
         reading: &Reading,
-    ) -> Result<Option<Attributes>> {
+    ) -> Result<Vec<Attributes>> {
         let mut scope = Scope::new(reading.expression_attribute_names.clone(), BTreeMap::new());
         let text = &reading.projection_expression;
         let names = &reading.attributes_to_get;
         let paths = wanted_paths(text.as_deref(), names.as_deref(), &mut scope)?;
         scope.finish()?;
-        let items = self.storage(table).items(&place.record, reading.consistent_read).await?;
-        let item = items.into_iter().find(|item| table.sort_key(item) == place.sort);
-        self.count_read(table, item.as_ref().map_or(0, bytes_of), reading.consistent_read);
-        Ok(match (item, paths) {
-            (Some(item), Some(paths)) => Some(project(&item, &paths)),
-            (item, _) => item,
-        })
+        let mut sort_keys: BTreeMap<&[u8], Vec<_>> = BTreeMap::new();
+        for place in places {
+            sort_keys.entry(&place.record).or_default().push(place.sort.as_ref());
+        }
+        let is_strict = reading.consistent_read;
+        let storage = self.storage(table);
+        let reads = sort_keys.iter().map(|(record, keys)| storage.find(record, keys, is_strict));
+        let mut items = Vec::new();
+        for item in try_join_all(reads).await?.into_iter().flatten() {
+            self.count_read(table, item.as_ref().map_or(0, bytes_of), is_strict);
+            items.extend(item.map(|item| match &paths {
+                Some(paths) => project(&item, paths),
+                None => item,
+            }));
+        }
+        Ok(items)
     }
 
     pub(crate) async fn put_item(&self, request: Json) -> Result<Json> {
@@ -115,7 +125,7 @@ impl Call<'_> {
         check_item(&item)?;
         let table = self.gateway.table(&table_name).await?;
         let place = table.place_of_item(&item)?;
-        let written = self.write(&table, &place, Write::Put(item), self.write_id()).await?;
+        let written = self.write(table, place, Write::Put(item)).await?;
         Ok(returned(return_values, written, &[]))
     }
 
@@ -124,7 +134,7 @@ impl Call<'_> {
         check_returned(return_values)?;
         let table = self.gateway.table(&table_name).await?;
         let place = table.place(&key)?;
-        let written = self.write(&table, &place, Write::Delete, self.write_id()).await?;
+        let written = self.write(table, place, Write::Delete).await?;
         Ok(returned(return_values, written, &[]))
     }
 
@@ -142,20 +152,13 @@ impl Call<'_> {
             let why = format!("{INVALID} Cannot update attribute {}.", path.attribute);
             return Err(ApiError::invalid(format!("{why} This attribute is part of the key")));
         }
-        let written = self.write(&table, &place, Write::Update(changes), self.write_id()).await?;
+        let written = self.write(table, place, Write::Update(changes)).await?;
         Ok(returned(request.return_values, written, &paths))
     }
 
-    pub(crate) async fn write(
-        &self,
-        table: &Table,
-        place: &Place,
-        write: Write,
-        id: WriteId,
-    ) -> Result<Written> {
-        let written = self.storage(table).write(place, write, id).await?;
-        self.count_write(table, bytes_of(&written.old).max(bytes_of(&written.new)));
-        Ok(written)
+    async fn write(&self, table: Arc<Table>, place: Place, write: Write) -> Result<Written> {
+        let writes = [self.item_write(table, place, write, self.write_id())];
+        self.write_all(&writes).remove(0).await
     }
 }
 

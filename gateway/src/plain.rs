@@ -208,6 +208,7 @@ impl From<ApiError> for Failure {
             }
             Kind::NoToken | Kind::UnknownKey | Kind::WrongSignature => StatusCode::UNAUTHORIZED,
             Kind::Denied => StatusCode::FORBIDDEN,
+            Kind::Throttled => StatusCode::TOO_MANY_REQUESTS,
             Kind::Timeout => StatusCode::REQUEST_TIMEOUT,
             Kind::NotFound | Kind::InUse | Kind::CollectionFull | Kind::Internal => {
                 StatusCode::SERVICE_UNAVAILABLE

@@ -22,9 +22,6 @@ use crate::{
     storage::{CARTS, REGISTERS, Storage},
 };
 
-/// The time for which an expired item is left alone, in seconds. A write that extends its life may
-/// still be on its way, and the sweeper's clock may be ahead.
-const GRACE_S: u64 = 3_600;
 /// The time in which each gateway goes through all partitions.
 const SWEEP_PERIOD: Duration = Duration::from_secs(24 * 3_600);
 /// The number of steps into which a gateway divides that work.
@@ -92,7 +89,7 @@ async fn sweep(
                     SweepAction::Stays => Ok(()),
                     SweepAction::Checked(_) if !now().is_cluster_time => Ok(()),
                     SweepAction::Checked(table) => {
-                        let deleted = Storage { client, table }.delete_expired(&key, GRACE_S).await;
+                        let deleted = Storage { client, table, now: now() }.sweep(&key).await;
                         deleted.map(|count| swept.expired += count)
                     }
                     SweepAction::Deleted => {

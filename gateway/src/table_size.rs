@@ -53,9 +53,10 @@ impl Gateway {
             let sizes = Arc::clone(&self.table_sizes);
             let client = client.clone();
             let table = table.clone();
+            let now = self.now();
             tokio::spawn(async move {
                 let _turn = sizes.turn.lock().await;
-                let measured = measure(Storage { client: &client, table: &table }).await;
+                let measured = measure(Storage { client: &client, table: &table, now }).await;
                 let size = measured.unwrap_or_else(|error| {
                     tracing::debug!(%error, table = table.name, "the last size estimate is kept");
                     size

@@ -16,6 +16,7 @@ mod dev;
 mod durability;
 mod dynamodb;
 mod fuzz;
+mod item_writes;
 mod large_objects;
 mod layouts;
 mod listing;

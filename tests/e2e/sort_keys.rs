@@ -39,7 +39,7 @@ fn lines(to: SocketAddr, operation: &str, mut request: Value) -> Vec<i32> {
 }
 
 /// Runs a command that must succeed, and returns its output.
-fn run(cluster: &TestCluster, command: &str) -> String {
+pub(crate) fn run(cluster: &TestCluster, command: &str) -> String {
     let command = format!("{command} --timeout 60s --node {}", cluster.nodes.addresses()[0]);
     let (code, said) = cartwheel(&command.split(' ').collect::<Vec<_>>());
     assert_eq!(code, 0, "{command}: {said}");

@@ -23,12 +23,8 @@ pub(crate) use self::{
 use crate::{
     error::{ApiError, Kind},
     mutants::Mutant,
-    storage::{CARTS, Moment, REGISTERS},
-    value::{Attributes, Value},
+    storage::{CARTS, REGISTERS},
 };
-
-/// A time of expiry that lies more than five years back means "never", as in DynamoDB.
-const OLDEST_EXPIRY_S: u64 = 5 * 365 * 24 * 3_600;
 
 /// A table.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -90,20 +86,6 @@ impl Table {
     /// The attribute that says when an item expires.
     pub(crate) fn expiry(&self) -> Option<&str> {
         self.expires.as_deref()
-    }
-
-    /// Whether an item's time was over `ago_s` seconds ago.
-    pub(crate) fn has_expired(&self, item: &Attributes, ago_s: u64) -> bool {
-        let then_s = || Moment::after(None).seconds().saturating_sub(ago_s);
-        self.expires.is_some() && self.had_expired(item, then_s())
-    }
-
-    /// Whether an item's time was over in this second since 1970.
-    pub(crate) fn had_expired(&self, item: &Attributes, then_s: u64) -> bool {
-        let Some(Value::N(at)) = self.expires.as_ref().and_then(|name| item.get(name)) else {
-            return false;
-        };
-        at.is_at_most(then_s) && !at.is_at_most(then_s.saturating_sub(OLDEST_EXPIRY_S))
     }
 }
 

@@ -1,0 +1,85 @@
+//! Reading and committing one record: the only requests that item storage makes.
+
+use cartwheel_client::{AddId, Addition, Cart, Client, Context, Error, Options};
+
+use crate::{
+    items::{Commit, Stored},
+    tables::Table,
+};
+
+/// The store of records. Tests substitute one that counts, delays and fails requests.
+pub(crate) trait Cluster: Clone + Send + Sync + 'static {
+    /// Reads a record. Returns its content and, for a register, its causal context.
+    fn read_record(
+        &self,
+        table: &Table,
+        key: &[u8],
+        is_strict: bool,
+    ) -> impl Future<Output = Result<(Stored, Option<Context>), Error>> + Send;
+
+    /// Stores `commit` at a sloppy quorum. `context` is that of the read it was computed from.
+    fn commit(
+        &self,
+        table: &Table,
+        key: &[u8],
+        context: Option<Context>,
+        commit: Commit,
+    ) -> impl Future<Output = Result<(), Error>> + Send;
+}
+
+impl Cluster for Client {
+    async fn read_record(
+        &self,
+        table: &Table,
+        key: &[u8],
+        is_strict: bool,
+    ) -> Result<(Stored, Option<Context>), Error> {
+        let options = Options { strict: is_strict, ..Options::bucket(table.bucket()) };
+        if table.sort.is_none() {
+            let found = self.get(key, &options).await?;
+            return Ok((Stored::Register(found.values), Some(found.context)));
+        }
+        let shown = self.cart_with(key, options).show().await?;
+        let additions = shown.items.into_iter().flat_map(|item| item.additions).collect();
+        Ok((Stored::Cart { additions, cancelled: shown.cancelled }, None))
+    }
+
+    async fn commit(
+        &self,
+        table: &Table,
+        key: &[u8],
+        context: Option<Context>,
+        mut commit: Commit,
+    ) -> Result<(), Error> {
+        let options = || Options::bucket(table.bucket());
+        loop {
+            let result = match &commit {
+                Commit::Nothing => Ok(()),
+                Commit::Put(value) => {
+                    self.put(key, context.as_ref(), value, &options()).await.map(drop)
+                }
+                Commit::PutSibling(value) => self.put(key, None, value, &options()).await.map(drop),
+                Commit::Delete => self.delete(key, context.as_ref(), &options()).await.map(drop),
+                Commit::Change { cancel, add } => {
+                    change(&self.cart_with(key, options()), cancel, add).await
+                }
+            };
+            // A refusal for age is definite, so the additions can be sent under newer ids (T1).
+            let floor = result.as_ref().err().and_then(Error::floor);
+            if !floor.is_some_and(|floor| commit.move_above(floor)) {
+                return result;
+            }
+        }
+    }
+}
+
+/// Changes a cart. A merge can leave more entries than one change may cancel. The surplus is
+/// cancelled afterwards, so that nothing is removed before its replacement is durable.
+async fn change(cart: &Cart, cancel: &[AddId], add: &[Addition]) -> Result<(), Error> {
+    let mut chunks = cancel.chunks(Cart::MAX_CANCELS);
+    cart.change(chunks.next().unwrap_or_default(), add).await?;
+    for chunk in chunks {
+        cart.cancel(chunk).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,317 @@
+//! Write queues: all writes that wait for one record share one read and one commit (rule G8).
+//!
+//! A queue exists only while a task serves it. That task, not the HTTP request, makes the requests
+//! to the cluster, so a client that disconnects abandons nobody else. It takes the waiting writes
+//! *before* it starts a read: a write therefore sees everything that a read of its own would see.
+//!
+//! A write whose answer depends on the old value moves to a second queue of the same record, which
+//! reads strictly (rule G2). The two queues race like two gateways do, which rule G1 makes safe,
+//! and the always-writable writes never wait for the owners.
+
+use std::{
+    collections::{HashMap, VecDeque, hash_map::Entry},
+    mem,
+    panic::AssertUnwindSafe,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use cartwheel_client::{Error as ClientError, Refusal};
+use futures::FutureExt;
+use tokio::sync::oneshot;
+
+use super::cluster::Cluster;
+use crate::{
+    call::WriteId,
+    clock::Now,
+    error::{ApiError, Kind, Result},
+    items::{Commit, Record, Stored, Write, WriteError, Written},
+    tables::{Place, Table},
+    value::bytes_of,
+};
+
+/// The most writes that wait in one queue. Further ones are throttled.
+pub(super) const MAX_WAITING: usize = 512;
+/// The bytes of old and new items after which a commit takes no further write. Each write's result
+/// stays in memory until the commit is acknowledged.
+pub(super) const MAX_RESULT_BYTES: usize = 8 << 20;
+/// How often writes are applied to a new read after the cart turned out fuller than it was read.
+const MAX_REREADS: usize = 2;
+
+/// The write queues of one gateway.
+#[derive(Default)]
+pub(crate) struct WriteQueues {
+    queues: Mutex<HashMap<QueueKey, VecDeque<Waiting>>>,
+}
+
+/// One write of one item.
+pub(crate) struct ItemWrite {
+    pub(crate) table: Arc<Table>,
+    pub(crate) place: Place,
+    pub(crate) write: Write,
+    pub(crate) id: WriteId,
+    /// The time of its arrival.
+    pub(crate) now: Now,
+}
+
+#[derive(Clone, Eq, Hash, PartialEq)]
+struct QueueKey {
+    /// The record's key, which begins with its table's id.
+    record: Vec<u8>,
+    is_strict: bool,
+}
+
+struct Waiting {
+    write: Arc<ItemWrite>,
+    reply: oneshot::Sender<Outcome>,
+}
+
+type Outcome = std::result::Result<Written, WriteError>;
+
+/// The writes of one commit, with the outcomes that hold if the commit succeeds.
+type Applied = Vec<(Waiting, Outcome)>;
+
+impl WriteQueues {
+    /// Queues `writes` at once, so that those of one record share a read. Returns a future for the
+    /// result of each. A write whose future is dropped may or may not take effect.
+    ///
+    /// A result is [`Kind::Throttled`] if the queue was full and nothing was written, and
+    /// [`Kind::Internal`] if the cluster did not answer; the outcome is then unknown.
+    pub(crate) fn submit<'a, C: Cluster>(
+        self: &'a Arc<Self>,
+        cluster: &'a C,
+        writes: &'a [Arc<ItemWrite>],
+    ) -> Vec<impl Future<Output = Result<Written>> + use<'a, C>> {
+        let replies = self.enqueue(cluster, writes, false);
+        let result = |(write, reply)| self.result(cluster, write, reply);
+        writes.iter().zip(replies).map(result).collect()
+    }
+
+    /// Waits for the outcome of a write, and repeats it on a strict read if it needs the owners.
+    async fn result(
+        self: &Arc<Self>,
+        cluster: &impl Cluster,
+        write: &Arc<ItemWrite>,
+        reply: oneshot::Receiver<Outcome>,
+    ) -> Result<Written> {
+        let mut outcome = reply.await;
+        if matches!(outcome, Ok(Err(WriteError::NeedsOwners))) {
+            outcome = self.enqueue(cluster, std::slice::from_ref(write), true).remove(0).await;
+        }
+        match outcome {
+            Ok(Ok(written)) => Ok(written),
+            Ok(Err(WriteError::Refused(error))) => Err(error),
+            Ok(Err(WriteError::NeedsOwners)) | Err(_) => {
+                Err(ApiError::new(Kind::Internal, "The write failed because of a bug in the node"))
+            }
+        }
+    }
+
+    /// Appends writes to their queues, and starts a task for each queue that is new.
+    fn enqueue(
+        self: &Arc<Self>,
+        cluster: &impl Cluster,
+        writes: &[Arc<ItemWrite>],
+        is_strict: bool,
+    ) -> Vec<oneshot::Receiver<Outcome>> {
+        let mut replies = Vec::with_capacity(writes.len());
+        let mut new_queues = Vec::new();
+        let mut queues = self.lock();
+        for write in writes {
+            let (reply, receiver) = oneshot::channel();
+            replies.push(receiver);
+            let waiting = Waiting { write: write.clone(), reply };
+            let key = QueueKey { record: write.place.record.clone(), is_strict };
+            let queue = match queues.entry(key) {
+                Entry::Occupied(queue) => queue.into_mut(),
+                Entry::Vacant(queue) => {
+                    new_queues.push(queue.key().clone());
+                    queue.insert(VecDeque::new())
+                }
+            };
+            // The memory of a request that was dropped no longer counts against any budget.
+            queue.retain(Waiting::is_awaited);
+            if queue.len() < MAX_WAITING {
+                queue.push_back(waiting);
+            } else {
+                waiting.fail(throttled());
+            }
+        }
+        drop(queues);
+        for key in new_queues {
+            tokio::spawn(self.clone().serve(cluster.clone(), key));
+        }
+        replies
+    }
+
+    /// Serves a queue until it is empty, and removes it.
+    async fn serve(self: Arc<Self>, cluster: impl Cluster, key: QueueKey) {
+        while let Some(batch) = self.take(&key) {
+            // A panic drops the replies of its batch. The queue must not be left without a task.
+            let served = AssertUnwindSafe(write_batch(&cluster, &key, batch)).catch_unwind();
+            if served.await.is_err() {
+                tracing::error!("a batch of writes failed with a panic");
+            }
+        }
+    }
+
+    /// Takes all writes from a queue, or removes the queue if it has none.
+    fn take(&self, key: &QueueKey) -> Option<VecDeque<Waiting>> {
+        let mut queues = self.lock();
+        let batch = mem::take(queues.get_mut(key)?);
+        if batch.is_empty() {
+            queues.remove(key);
+            return None;
+        }
+        Some(batch)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<QueueKey, VecDeque<Waiting>>> {
+        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether no record has a queue.
+    #[cfg(test)]
+    pub(super) fn is_idle(&self) -> bool {
+        self.lock().is_empty()
+    }
+}
+
+impl ItemWrite {
+    /// Checks that the write would be accepted by an empty record. Stores nothing.
+    pub(crate) fn validate(&self) -> Result<()> {
+        let mut record = Record::decode(&self.table, empty(&self.table), true, self.now)?;
+        match record.write(&self.place, &self.write, self.id) {
+            Ok(_) | Err(WriteError::NeedsOwners) => Ok(()),
+            Err(WriteError::Refused(error)) => Err(error),
+        }
+    }
+
+    /// Whether the write has its effect without a read. With a sort key, a deletion cancels only
+    /// what it has read.
+    fn may_skip_read(&self) -> bool {
+        self.table.sort.is_none() || !matches!(self.write, Write::Delete)
+    }
+}
+
+impl Waiting {
+    fn is_awaited(&self) -> bool {
+        !self.reply.is_closed()
+    }
+
+    fn answer(self, outcome: Outcome) {
+        // Sending fails if the client has disconnected, which leaves nobody to inform.
+        drop(self.reply.send(outcome));
+    }
+
+    fn fail(self, error: ApiError) {
+        self.answer(Err(WriteError::Refused(error)));
+    }
+}
+
+/// Answers all writes of a batch. That takes one read and one commit, unless the batch is too
+/// large for one commit or a cart was filled concurrently.
+async fn write_batch(cluster: &impl Cluster, key: &QueueKey, mut batch: VecDeque<Waiting>) {
+    let mut rereads = 0;
+    loop {
+        batch.retain(Waiting::is_awaited);
+        // The last arrival has the newest table settings, and a time at which all were in progress.
+        let Some(last) = batch.back().map(|waiting| waiting.write.clone()) else { return };
+        let table = &*last.table;
+        let read = cluster.read_record(table, &key.record, key.is_strict).await;
+        let (stored, context, read_error) = match read {
+            Ok((stored, context)) => (stored, context, None),
+            // An update removes only what it overwrites, even if it has read nothing (rule G1).
+            Err(error) if !key.is_strict && is_unreadable(&error) => {
+                (empty(table), None, Some(ApiError::from(error)))
+            }
+            Err(error) => return fail_all(batch, &error.into()),
+        };
+        let (applied, commit) = match Record::decode(table, stored, key.is_strict, last.now) {
+            Ok(record) => apply(record, &mut batch, read_error.as_ref()),
+            Err(error) => return fail_all(batch, &error),
+        };
+        let Err(error) = cluster.commit(table, &key.record, context, commit).await else {
+            applied.into_iter().for_each(|(waiting, outcome)| waiting.answer(outcome));
+            continue;
+        };
+        applied.into_iter().rev().for_each(|(waiting, _)| batch.push_front(waiting));
+        // In a full cart the coordinator held other entries than the read showed, and has stored
+        // nothing. A new read tells which of the writes still fit.
+        if !matches!(error, ClientError::Refused(Refusal::CartFull(_))) || rereads == MAX_REREADS {
+            return fail_all(batch, &error.into());
+        }
+        rereads += 1;
+    }
+}
+
+/// Applies as many writes from the front of `batch` as one commit can hold, and answers those that
+/// need not wait for it. `read_error` is set if the record is empty because its read failed.
+fn apply(
+    mut record: Record<'_>,
+    batch: &mut VecDeque<Waiting>,
+    read_error: Option<&ApiError>,
+) -> (Applied, Commit) {
+    let mut applied = Applied::new();
+    let mut bytes = 0;
+    while bytes < MAX_RESULT_BYTES
+        && let Some(waiting) = batch.pop_front()
+    {
+        if let Some(error) = read_error.filter(|_| !waiting.write.may_skip_read()) {
+            waiting.fail(error.clone());
+            continue;
+        }
+        let ItemWrite { place, write, id, .. } = &*waiting.write;
+        match (record.write(place, write, *id), read_error) {
+            (Ok(written), _) => {
+                bytes += bytes_of(&written.old) + bytes_of(&written.new);
+                applied.push((waiting, Ok(written)));
+            }
+            // A strict read would fail like the sloppy one.
+            (Err(WriteError::NeedsOwners), Some(error)) => waiting.fail(error.clone()),
+            // The commit is full. On a fresh record, the write fits or gets its own error.
+            (Err(WriteError::Refused(error)), _)
+                if error.kind == Kind::Internal && !applied.is_empty() =>
+            {
+                batch.push_front(waiting);
+                break;
+            }
+            // The refusal may be due to an earlier write, and holds only if that is committed.
+            (Err(error @ WriteError::Refused(_)), _) if !applied.is_empty() => {
+                applied.push((waiting, Err(error)));
+            }
+            (Err(error), _) => waiting.answer(Err(error)),
+        }
+    }
+    (applied, record.into_commit())
+}
+
+/// Whether a read failed for lack of readable replicas. A write may still find its quorum: W may
+/// be smaller than R, and a corrupt replica accepts writes but answers no read.
+fn is_unreadable(error: &ClientError) -> bool {
+    matches!(
+        error,
+        ClientError::Unavailable { .. }
+            | ClientError::Unreachable(_)
+            | ClientError::Refused(Refusal::Damaged)
+    )
+}
+
+/// The content of a record that was never written.
+pub(super) fn empty(table: &Table) -> Stored {
+    match table.sort {
+        Some(_) => Stored::Cart { additions: Vec::new(), cancelled: Vec::new() },
+        None => Stored::Register(Vec::new()),
+    }
+}
+
+fn fail_all(writes: impl IntoIterator<Item = Waiting>, error: &ApiError) {
+    writes.into_iter().for_each(|waiting| waiting.fail(error.clone()));
+}
+
+fn throttled() -> ApiError {
+    let why = format!(
+        "{MAX_WAITING} writes to this partition key are already waiting at this node; nothing was \
+         written. Retry with backoff, or spread the writes over more keys"
+    );
+    ApiError::new(Kind::Throttled, why)
+}
