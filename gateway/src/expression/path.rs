@@ -58,48 +58,6 @@ impl Path {
         }
     }
 
-    /// Puts a value there, beyond the end of a list at its end, or removes what is there.
-    ///
-    /// # Errors
-    /// What lies on the way is no map or list.
-    pub(crate) fn set(&self, attributes: &mut Attributes, value: Option<Value>) -> Result<()> {
-        let Some((last, way)) = self.steps.split_last() else {
-            match value {
-                Some(value) => drop(attributes.insert(self.attribute.clone(), value)),
-                None => drop(attributes.remove(&self.attribute)),
-            }
-            return Ok(());
-        };
-        let invalid = || {
-            ApiError::invalid(
-                "The document path provided in the update expression is invalid for update",
-            )
-        };
-        let mut place = attributes.get_mut(&self.attribute).ok_or_else(invalid)?;
-        for step in way {
-            place = match (place, step) {
-                (Value::M(map), Step::Key(key)) => map.get_mut(key),
-                (Value::L(list), Step::Index(index)) => list.get_mut(*index),
-                _ => None,
-            }
-            .ok_or_else(invalid)?;
-        }
-        match (place, last, value) {
-            (Value::M(map), Step::Key(key), Some(value)) => drop(map.insert(key.clone(), value)),
-            (Value::M(map), Step::Key(key), None) => drop(map.remove(key)),
-            (Value::L(list), Step::Index(index), Some(value)) => match list.get_mut(*index) {
-                Some(place) => *place = value,
-                None => list.push(value),
-            },
-            (Value::L(list), Step::Index(index), None) if *index < list.len() => {
-                list.remove(*index);
-            }
-            (Value::L(_), Step::Index(_), None) => {}
-            _ => return Err(invalid()),
-        }
-        Ok(())
-    }
-
     /// Whether one lies within the other: an update cannot change both.
     pub(crate) fn overlaps(&self, other: &Self) -> bool {
         let common = self.steps.len().min(other.steps.len());
@@ -119,7 +77,7 @@ impl Step {
 
     /// Like [`Self::find`], but for changing the value.
     pub(crate) fn find_mut<'a>(&self, parent: &'a mut Value) -> Option<&'a mut Value> {
-        match (parent, self) {
+        match (&mut *parent, self) {
             (Value::M(map), Self::Key(key)) => map.get_mut(key),
             (Value::L(list), Self::Index(index)) => list.get_mut(*index),
             _ => None,

@@ -1,7 +1,15 @@
 //! Tests of expressions, with texts from DynamoDB's documentation.
 
+use uuid::Uuid;
+
 use super::*;
-use crate::value::Attributes;
+use crate::{
+    call::WriteId,
+    clock::Now,
+    items::{Record, Stored, Write, WriteError},
+    tables::Table,
+    value::Attributes,
+};
 
 fn scope() -> Scope {
     let names = [("#pr", "ProductReviews"), ("#one", "One")];
@@ -16,18 +24,21 @@ fn item() -> Attributes {
     serde_json::from_str(json).expect("an item")
 }
 
-/// Applies the `SET` and `REMOVE` clauses of an expression.
+/// Applies an update expression to [`item`], and returns the new item.
 fn apply(expression: &str) -> Result<Attributes> {
-    let before = item();
-    let mut after = item();
-    for change in update(expression, &mut scope())? {
-        match change {
-            Change::Set(path, operand) => path.set(&mut after, Some(operand.evaluate(&before)?))?,
-            Change::Remove(path) => path.set(&mut after, None)?,
-            Change::Add(..) | Change::Delete(..) => {}
-        }
+    let table = Table::example("Products");
+    let key: Attributes = serde_json::from_str(r#"{"id": {"S": "1"}}"#).expect("a key");
+    let place = table.place(&key)?;
+    let now = Now { micros: 1, is_cluster_time: true };
+    let mut record = Record::decode(&table, Stored::Register(Vec::new()), true, now)?;
+    let put = Write::Put(item().into_iter().chain(key).collect());
+    record.write(&place, &put, WriteId(Uuid::new_v4())).expect("a valid item");
+    let write = Write::Update(update(expression, &mut scope())?);
+    match record.write(&place, &write, WriteId(Uuid::new_v4())) {
+        Ok(written) => Ok(written.new),
+        Err(WriteError::Refused(error)) => Err(error),
+        Err(WriteError::NeedsOwners) => panic!("the read was strict"),
     }
-    Ok(after)
 }
 
 fn json(attributes: &Attributes, name: &str) -> String {

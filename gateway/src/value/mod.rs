@@ -164,11 +164,6 @@ impl Number {
         Self(BigDecimal::zero())
     }
 
-    /// Whether it is no more than a whole number.
-    pub(crate) fn is_at_most(&self, number: u64) -> bool {
-        self.0 <= number
-    }
-
     /// Converts seconds to whole microseconds. Returns `None` if they are negative or too many.
     pub(crate) fn seconds_as_micros(&self) -> Option<u64> {
         (&self.0 * BigDecimal::from(1_000_000)).to_u64()
@@ -262,22 +257,6 @@ impl TryFrom<String> for Binary {
 impl From<Binary> for String {
     fn from(bytes: Binary) -> Self {
         STANDARD.encode(bytes.0)
-    }
-}
-
-impl<T: Ord> Set<T> {
-    /// The union.
-    pub(crate) fn with(mut self, other: Self) -> Self {
-        self.0.extend(other.0);
-        self.0.sort_unstable();
-        self.0.dedup();
-        self
-    }
-
-    /// What is left without the other's elements; `None` if nothing is.
-    pub(crate) fn without(mut self, other: &Self) -> Option<Self> {
-        self.0.retain(|element| other.0.binary_search(element).is_err());
-        (!self.0.is_empty()).then_some(self)
     }
 }
 
