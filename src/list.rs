@@ -16,7 +16,7 @@ use crate::{
   cartwheel list --limit 100 --after colour    # the next page
 
 Keys are listed in partition order. A key that so far exists only as a hint is not listed. Keys that
-contain \\x00 belong to tables of the DynamoDB API.")]
+begin with \\xff belong to tables of the DynamoDB API.")]
 pub(crate) struct Args {
     /// Bucket
     #[arg(long, default_value = "default", value_name = "NAME")]
