@@ -164,7 +164,10 @@ impl Update<'_> {
         if operand.reads_item() {
             self.require_owners()?;
         }
-        Ok(operand.evaluate(self.item)?)
+        let value = operand.evaluate(self.item)?;
+        // Concurrent additions can overflow a number, which could not be decoded again.
+        value.check(0)?;
+        Ok(value)
     }
 
     fn require_owners(&self) -> Result<()> {
