@@ -154,25 +154,42 @@ def corner(name, operation, **request):
     compare(name, operation, "corners", **request)
 
 
+def expect(name, expected, operation, **request):
+    """Checks an answer that dynalite cannot give."""
+    ours, why = ask(clients[0], operation, request)
+    verdict = "behave" if ours == expected else "WRONG"
+    counts["corners", verdict] = counts.get(("corners", verdict), 0) + 1
+    if verdict == "WRONG":
+        print(f"{name} ({request['TableName']}):\n  here     {ours} {why}\n  expected {expected}")
+
+
 def updates(table, key_of):
     """Updates of a missing item, and of list elements past the end."""
-    def update(text, key):
+    def update(text, key, equivalent=None):
         at = {"TableName": table, "Key": key}
-        corner(text, "UpdateItem",
-               **with_values(text, UpdateExpression=text, ReturnValues="ALL_NEW", **at))
+        request = with_values(text, UpdateExpression=text, ReturnValues="ALL_NEW", **at)
+        corner(text, "UpdateItem", **request,
+               equivalent=request | {"UpdateExpression": equivalent or text})
         corner(f"after {text}", "GetItem", ConsistentRead=True, **at)
 
-    for text in ("REMOVE b", "DELETE s :set", "REMOVE b DELETE s :set", "REMOVE b SET c = :n",
-                 "DELETE s :set ADD c :n", "ADD s :set", "REMOVE m.b", "REMOVE l[0]",
-                 "SET l[0] = :n", "SET c = if_not_exists(c, :n)"):
+    for text in ("REMOVE b", "DELETE s :set", "REMOVE b DELETE s :set"):
+        # DynamoDB creates no item here, but dynalite does.
+        at = {"TableName": table, "Key": key_of(text)}
+        request = with_values(text, UpdateExpression=text, ReturnValues="ALL_NEW", **at)
+        expect(text, {}, "UpdateItem", **request)
+        expect(f"after {text}", {}, "GetItem", ConsistentRead=True, **at)
+    for text in ("REMOVE b SET c = :n", "DELETE s :set ADD c :n", "ADD s :set", "REMOVE m.b",
+                 "REMOVE l[0]", "SET l[0] = :n", "SET c = if_not_exists(c, :n)"):
         update(text, key_of(text))
+    # DynamoDB's indexes refer to the list before the update, but dynalite shifts them as it goes.
+    equivalents = {"REMOVE l[0], l[1]": "REMOVE l[1], l[0]"}
     for parts in ([], ["a", "b"]):
         for text in ("SET l[9] = :s, l[5] = :n", "SET l[5] = :n, l[9] = :s",
                      "SET l[2] = :s, l[0] = :n, l[1] = :big", "SET l[9] = :s REMOVE l[0]",
                      "REMOVE l[7]", "REMOVE l[0], l[1]", "REMOVE l", "DELETE s :set"):
             for client in clients:
                 client.put_item(TableName=table, Item=key_of("list") | typed({"l": parts}))
-            update(text, key_of("list"))
+            update(text, key_of("list"), equivalents.get(text))
 
 
 def batches(table, key_of):

@@ -133,6 +133,9 @@ async fn unsupported_features_are_refused_by_name() {
     };
     let no_such_table = json!({ "TableName": "Other", "Key": product("milk") });
     let nested = update("ADD sizes.large :n", &json!({ ":n": { "N": "1" } }));
+    let mut unused_definition = schema("Other");
+    let definition = |name| json!({ "AttributeName": name, "AttributeType": "S" });
+    unused_definition["AttributeDefinitions"] = json!([definition("id"), definition("price")]);
     let deep = (0..200).fold(json!({ "S": "x" }), |inner, _| json!({ "L": [inner] }));
     for (operation, request, kind, why) in [
         ("UpdateItem", nested, "ValidationException", "would not count once"),
@@ -154,6 +157,8 @@ async fn unsupported_features_are_refused_by_name() {
         ("GetItem", no_such_table, "ResourceNotFoundException", "Other"),
         ("Scan", json!({ "IndexName": "ByPrice" }), "ValidationException", "no indexes"),
         ("PutItem", with("Itme", json!({})), "ValidationException", "Itme: unknown field"),
+        ("ListTables", json!({ "Limit": 101 }), "ValidationException", "between 1 and 100"),
+        ("CreateTable", unused_definition, "ValidationException", "AttributeDefinitions"),
         ("ExecuteStatement", json!({}), "ValidationException", "PartiQL"),
         ("TransactWriteItems", json!({}), "ValidationException", "transactions"),
         ("FlyToTheMoon", json!({}), "UnknownOperationException", "FlyToTheMoon"),
@@ -344,6 +349,21 @@ async fn plain_routes_show_carts_and_siblings_and_serve_no_other_host() {
     ask(first, "PUT", &format!("buckets/default/keys/colour?context={context}"), "green");
     let found = ask(second, "GET", "buckets/default/keys/colour", "");
     assert_eq!(found["values"], json!([{ "text": "green" }]));
+
+    // No route reaches a table's record or the reserved bucket, even without access keys.
+    let record = format!("%FF{}milk", "%00".repeat(16));
+    for (method, path, refusal) in [
+        ("POST", format!("carts/{record}/items"), 400),
+        ("DELETE", format!("carts/{record}/items/milk"), 400),
+        ("PUT", format!("buckets/default/keys/{record}"), 400),
+        ("DELETE", format!("buckets/default/keys/{record}"), 400),
+        ("GET", format!("copies/default/{record}"), 400),
+        ("PUT", "buckets/system/keys/table%2FProducts".to_owned(), 403),
+        ("DELETE", "buckets/system/keys/table%2FProducts".to_owned(), 403),
+        ("GET", "copies/system/table%2FProducts".to_owned(), 403),
+    ] {
+        assert_eq!(plain(first, method, &path, "localhost", add).0, refusal, "{method} {path}");
+    }
 
     let (status, answer) = plain(first, "GET", "buckets/no/keys/k", "127.0.0.1", "");
     assert!(status == 400 && answer["error"].is_string(), "{answer}");

@@ -98,7 +98,10 @@ impl Gateway {
         let ListTables { exclusive_start_table_name: after, limit } = parse(request)?;
         let mut names = self.table_names().await?;
         names.retain(|name| caller.sees(name) && after.as_ref().is_none_or(|after| name > after));
-        let limit = limit.unwrap_or(MAX_NAMES).clamp(1, MAX_NAMES);
+        let limit = limit.unwrap_or(MAX_NAMES);
+        if !(1..=MAX_NAMES).contains(&limit) {
+            return Err(ApiError::invalid(format!("Limit must be between 1 and {MAX_NAMES}")));
+        }
         let has_more = names.len() > limit;
         names.truncate(limit);
         let last = names.last().filter(|_| has_more).cloned();

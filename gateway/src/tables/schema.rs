@@ -75,6 +75,10 @@ impl Schema {
                 _ => wrong("each key must be in AttributeDefinitions, as S, N or B"),
             }
         };
+        if self.attribute_definitions.len() > self.key_schema.len() {
+            let why = "AttributeDefinitions must define only the attributes in KeySchema";
+            return Err(ApiError::invalid(format!("{INVALID} {why}")));
+        }
         match self.key_schema.as_slice() {
             [hash] => Ok((defined(hash, "HASH")?, None)),
             [hash, range] if hash.attribute_name != range.attribute_name => {
