@@ -138,7 +138,7 @@ async fn unsupported_features_are_refused_by_name() {
     unused_definition["AttributeDefinitions"] = json!([definition("id"), definition("price")]);
     let deep = (0..200).fold(json!({ "S": "x" }), |inner, _| json!({ "L": [inner] }));
     for (operation, request, kind, why) in [
-        ("UpdateItem", nested, "ValidationException", "would not count once"),
+        ("UpdateItem", nested, "ValidationException", "invalid for update"),
         ("PutItem", with("Item", json!({ "id": deep })), "ValidationException", "nesting"),
         (
             "PutItem",
