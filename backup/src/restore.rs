@@ -61,7 +61,7 @@ struct Target {
 ///
 /// # Errors
 /// [`BackupError::Refused`] if a target bucket is not empty or another restore is filling it;
-/// nothing has changed. After any other error the call can be repeated.
+/// nothing was restored. After any other error the call can be repeated.
 pub async fn restore(
     client: &Client,
     dir: &BackupDir,
@@ -112,8 +112,8 @@ pub async fn restore(
     while let Some(done) = writing.next().await {
         done?;
     }
-    open(client, &targets, within).await?;
-    let buckets = targets.values().map(|target| target.bucket.name.clone()).collect();
+    let buckets: Vec<_> = targets.values().map(|target| target.bucket.name.clone()).collect();
+    open(client, &buckets, within).await?;
     Ok(Restored { buckets, records: at.records })
 }
 
@@ -180,29 +180,51 @@ async fn close(
     within: Duration,
 ) -> Result<(), BackupError> {
     let mut changes = Vec::new();
+    let mut closing = Vec::new();
     let mut must_be_empty = Vec::new();
     for (old, Target { bucket, name }) in targets {
         let restore = name.restore.0.get();
         let closes = StagedChange::BucketRestore { name: bucket.name.clone(), restore };
         match directory.bucket(&bucket.name) {
             None => changes.extend([StagedChange::BucketCreate(bucket.clone()), closes]),
-            Some(known) if known.is_closed() => check_own(client, &targets[old]).await?,
+            Some(known) if known.is_closed() => {
+                check_own(client, &targets[old]).await?;
+                continue;
+            }
             Some(known) => {
                 check_definition(known, bucket)?;
                 must_be_empty.push(known.clone());
                 changes.push(closes);
             }
         }
+        closing.push(bucket.name.clone());
     }
-    if !must_be_empty.is_empty()
-        && let Some(key) = first_key(client, directory, &must_be_empty, within).await?
+    check_empty(client, directory, &must_be_empty, within).await?;
+    change(client, &closing, changes, within, BucketEntry::is_closed).await?;
+    // Clients could write until now. A table that they created would be merged with the backup's
+    // table of that name, and the items of one of the two would be lost.
+    let still_empty = check_empty(client, directory, &must_be_empty, within).await;
+    if still_empty.is_err() {
+        open(client, &closing, within).await?;
+    }
+    still_empty
+}
+
+/// Refuses buckets in which any node holds a key.
+async fn check_empty(
+    client: &Client,
+    directory: &Arc<Directory>,
+    buckets: &[BucketEntry],
+    within: Duration,
+) -> Result<(), BackupError> {
+    if !buckets.is_empty()
+        && let Some(key) = first_key(client, directory, buckets, within).await?
     {
         let why = format!("bucket {} is not empty: it contains {key}", key.bucket);
         let advice = if key.bucket.as_str() == SYSTEM_BUCKET { NEW_CLUSTER } else { ANOTHER_NAME };
         return Err(BackupError::Refused(format!("{why}; {advice}")));
     }
-    let is_done = |bucket: &BucketEntry| bucket.is_closed();
-    change(client, targets, changes, within, is_done).await
+    Ok(())
 }
 
 /// Refuses a bucket that another restore fills: it refuses a write that changes nothing.
@@ -223,23 +245,16 @@ fn check_definition(known: &BucketEntry, wanted: &BucketEntry) -> Result<(), Bac
     Err(BackupError::Refused(format!("{why}; {ANOTHER_NAME}")))
 }
 
-async fn open(
-    client: &Client,
-    targets: &BTreeMap<String, Target>,
-    within: Duration,
-) -> Result<(), BackupError> {
-    let opens = |target: &Target| StagedChange::BucketRestore {
-        name: target.bucket.name.clone(),
-        restore: 0,
-    };
-    let changes = targets.values().map(opens).collect();
-    change(client, targets, changes, within, |bucket| !bucket.is_closed()).await
+async fn open(client: &Client, buckets: &[String], within: Duration) -> Result<(), BackupError> {
+    let opens = |name: &String| StagedChange::BucketRestore { name: name.clone(), restore: 0 };
+    let changes = buckets.iter().map(opens).collect();
+    change(client, buckets, changes, within, |bucket| !bucket.is_closed()).await
 }
 
 /// Stages changes, and waits until the layout shows them in all buckets.
 async fn change(
     client: &Client,
-    targets: &BTreeMap<String, Target>,
+    buckets: &[String],
     changes: Vec<StagedChange>,
     within: Duration,
     is_done: impl Fn(&BucketEntry) -> bool,
@@ -253,8 +268,8 @@ async fn change(
     loop {
         // A node that is away for a moment is asked again.
         if let Ok(directory) = client.refresh().await {
-            let mut buckets = targets.values().map(|target| directory.bucket(&target.bucket.name));
-            if buckets.all(|bucket| bucket.is_some_and(&is_done)) {
+            let mut entries = buckets.iter().map(|name| directory.bucket(name));
+            if entries.all(|bucket| bucket.is_some_and(&is_done)) {
                 return wait_for_all(client, directory.layout, within).await;
             }
         }
