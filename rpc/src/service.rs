@@ -74,6 +74,9 @@ pub trait LocalNode: fmt::Debug + Send + Sync {
     /// Returns the node's id, or `None` while it is not serving.
     fn id(&self) -> Option<NodeId>;
 
+    /// Returns whether the node is serving, and is a member in its own view.
+    fn is_member(&self) -> bool;
+
     /// Returns the node's wall clock, as the time since the Unix epoch.
     fn clock(&self) -> Duration;
 

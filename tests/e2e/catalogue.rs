@@ -3,6 +3,7 @@
 
 use std::net::SocketAddr;
 
+use cartwheel_client::Client;
 use serde_json::{Value, json};
 
 use crate::{
@@ -11,7 +12,7 @@ use crate::{
     cluster::TestCluster,
     command::cartwheel,
     dynamodb::{ask, exchange, http, post, schema, send},
-    running::eventually,
+    running::{MAX_WAIT, eventually},
 };
 
 /// Sends a request with an access key, and returns the status and the answer.
@@ -100,6 +101,42 @@ async fn deletions_wait_for_an_absent_node_and_a_node_that_is_cut_off_remembers(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_has_left_uses_no_deleted_table_and_no_revoked_key() {
+    let options = [("http", "127.0.0.1:0"), ("require-keys", "true")];
+    let cluster = TestCluster::start_with(4, &options).await;
+    let node = cluster.nodes.addresses()[0].to_string();
+    let run = |command: &[&str]| {
+        let (code, said) = cartwheel(&[command, &["--node", &node]].concat());
+        assert_eq!(code, 0, "{command:?}: {said}");
+        said
+    };
+    let admin = key(&node, &["--right", "admin"]);
+    let leaked = key(&node, &[]);
+    let ok = |node, operation, request: &Value| {
+        let (status, answer) = call(http(&cluster, node), &admin, operation, request);
+        assert_eq!(status, 200, "{operation}: {answer}");
+        answer
+    };
+    ok(0, "CreateTable", &schema("Orders"));
+    // The listing completes the fourth node's memory.
+    ok(3, "ListTables", &json!({}));
+
+    // Nobody asks a forgotten node to confirm, and its next refresh may be seconds away.
+    run(&["member", "leave", "n4"]);
+    run(&["wait", "--timeout", "60s"]);
+    run(&["access-key", "revoke", &leaked.0]);
+    ok(0, "DeleteTable", &json!({ "TableName": "Orders" }));
+    ok(0, "CreateTable", &schema("Orders"));
+
+    let item = json!({ "id": { "S": "o1" } });
+    let put = json!({ "TableName": "Orders", "Item": item });
+    ok(3, "PutItem", &put);
+    let read = json!({ "TableName": "Orders", "Key": item, "ConsistentRead": true });
+    assert_eq!(ok(0, "GetItem", &read)["Item"], item, "the write went to the new table");
+    assert_refused(call(http(&cluster, 3), &leaked, "PutItem", &put), "access key is not valid");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn tables_are_not_limited_together_and_a_backup_restores_them() {
     let old = TestCluster::start_with_gateways().await;
     let [first, second] = [0, 1].map(|node| http(&old, node));
@@ -148,4 +185,33 @@ async fn tables_are_not_limited_together_and_a_backup_restores_them() {
     assert_eq!(ask(http(&new, 1), "GetItem", &read)["Item"], item);
     let (_, said) = cartwheel(&["access-key", "list", "--node", &into]);
     assert!(said.contains(&id), "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_table_that_is_created_while_a_restore_begins_is_not_merged_with_the_restored_one() {
+    let old = TestCluster::start_with_gateways().await;
+    ask(http(&old, 0), "CreateTable", &schema("Orders"));
+    let dir = tempfile::tempdir().expect("a directory");
+    let backup = dir.path().join("backup").display().to_string();
+    let from = old.nodes.addresses()[0].to_string();
+    let (code, said) = cartwheel(&["backup", "--to", &backup, "--node", &from]);
+    assert_eq!(code, 0, "{said}");
+    old.nodes.stop().await;
+
+    let new = TestCluster::start_with_gateways().await;
+    let gateway = http(&new, 0);
+    ask(gateway, "ListTables", &json!({}));
+    let into = new.nodes.addresses()[0].to_string();
+    let client = Client::connect([into.clone()]).await.expect("the node answers");
+    let restore = std::thread::spawn(move || cartwheel(&["restore", &backup, "--node", &into]));
+    // Once its change is staged, the restore has found the buckets empty, but they are still open.
+    while !restore.is_finished()
+        && client.members(MAX_WAIT).await.expect("the node answers").staged.is_empty()
+    {}
+    let (status, answer) = send(gateway, "CreateTable", 1, &schema("Orders"));
+    let (code, said) = restore.join().expect("the command ends");
+    let is_refused = code == 1 && said.contains("bucket system is not empty");
+    assert!(is_refused || (code == 0 && status != 200), "{code}: {said}; {answer}");
+    let buckets = client.refresh().await.expect("the node answers").buckets.clone();
+    assert!(buckets.iter().all(|bucket| !bucket.is_closed()), "{buckets:?}");
 }

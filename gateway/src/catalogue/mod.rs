@@ -71,7 +71,7 @@ impl Gateway {
         let key = table_record(name)?;
         let entry = match self.read_record(&key).await {
             Ok(record) => record.entry,
-            Err(error) => Some(self.catalogue.memory().look_up(&key).found().ok_or(error)?),
+            Err(error) => Some(self.recall(&key).found().ok_or(error)?),
         };
         entry.and_then(Entry::into_table).ok_or_else(|| not_found(name))
     }
@@ -108,7 +108,7 @@ impl Gateway {
         let table = Arc::new(table);
         let key = table_record(&table.name)?;
         // Applications create their tables at every start, also next to a node that is cut off.
-        if let Some(existing) = self.catalogue.memory().look_up(&key).found() {
+        if let Some(existing) = self.recall(&key).found() {
             record::create(Some(existing), &table)?;
         }
         let record = self.change_record(&key, |current| record::create(current, &table)).await?;
@@ -154,13 +154,24 @@ impl Gateway {
 
     /// Returns the entry under `key`, unless there is none or it is being deleted.
     async fn look_up(&self, key: &str) -> Result<Option<Entry>> {
-        let lookup = self.catalogue.memory().look_up(key);
-        Ok(match lookup {
+        Ok(match self.recall(key) {
             Lookup::Found(entry) => Some(entry),
             Lookup::Gone => None,
             // Boxed, because this is rare and every request would carry its future.
             Lookup::Unknown => Box::pin(self.read_record(key)).await?.into_live(),
         })
+    }
+
+    /// Returns what requests may assume about `key` without asking the cluster.
+    ///
+    /// A node that has left the layout can be forgotten at any moment, and deletions then no longer
+    /// wait for it. It must distrust its memory at once, not only after its next refresh.
+    fn recall(&self, key: &str) -> Lookup {
+        if self.local.as_ref().is_some_and(|node| node.is_member()) {
+            self.catalogue.memory().look_up(key)
+        } else {
+            Lookup::Unknown
+        }
     }
 
     /// Reads the decided value of a record, and remembers it.

@@ -6,7 +6,10 @@ use std::{
 };
 
 use cartwheel_protocol::{id::NodeId, request::Request};
-use cartwheel_rpc::service::{LocalAnswer, LocalNode, RequestError};
+use cartwheel_rpc::{
+    members::Standing,
+    service::{LocalAnswer, LocalNode, RequestError},
+};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::Pages;
@@ -31,6 +34,11 @@ impl OwnNode {
 impl LocalNode for OwnNode {
     fn id(&self) -> Option<NodeId> {
         self.pages.upgrade()?.serving().map(|(node, _)| node.id())
+    }
+
+    fn is_member(&self) -> bool {
+        let Some(pages) = self.pages.upgrade() else { return false };
+        pages.serving().is_some_and(|(node, _)| node.standing() == Standing::Member)
     }
 
     fn clock(&self) -> Duration {
