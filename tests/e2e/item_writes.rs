@@ -110,8 +110,8 @@ fn a_batch_with_an_invalid_item_writes_nothing(node: SocketAddr) {
 async fn an_update_that_only_fallbacks_answer_removes_nothing() {
     let cluster = TestCluster::start_with(5, &[("http", "127.0.0.1:0")]).await;
     create(http(&cluster, 0));
-    let expression = "ADD skus :sku SET entries = list_append(if_not_exists(entries, :none), :entry), \
-                      n = if_not_exists(n, :zero) + :one";
+    let expression = "ADD skus :sku SET n = if_not_exists(n, :zero) + :one, \
+                      entries = list_append(if_not_exists(entries, :none), :entry)";
     let add = |node, sku: &str| {
         let values = json!({ ":sku": { "SS": [sku] }, ":entry": { "L": [{ "S": sku }] },
             ":none": { "L": [] }, ":zero": { "N": "0" }, ":one": { "N": "1" } });
@@ -133,9 +133,9 @@ async fn an_update_that_only_fallbacks_answer_removes_nothing() {
     }
     add(fallbacks[0], "late");
     for owner in &owners {
-        cluster.restart(*owner).await;
+        cluster.restart_and_wait(*owner).await;
     }
-    run(&cluster, "quiet");
+    run(&cluster, "wait");
     let item = get(http(&cluster, 0), "Products", "ann");
     assert_eq!(["skus", "entries", "n"].map(|name| count(&item[name])), [Some(6); 3], "{item}");
 }
