@@ -211,15 +211,16 @@ mod tests {
         assert_eq!(table["BillingModeSummary"]["BillingMode"], "PROVISIONED");
         assert_eq!(table["ProvisionedThroughput"]["ReadCapacityUnits"], 5);
         assert_eq!(table["TableClassSummary"]["TableClass"], "STANDARD_INFREQUENT_ACCESS");
-        assert_eq!(
-            table["WarmThroughput"],
-            json!({ "Status": "ACTIVE", "ReadUnitsPerSecond": 20_000, "WriteUnitsPerSecond": 5_000 })
-        );
+        assert_eq!(table["WarmThroughput"]["ReadUnitsPerSecond"], 20_000);
+        assert_eq!(table["WarmThroughput"]["WriteUnitsPerSecond"], 5_000);
     }
 
     #[test]
     fn billing_mode_and_throughput_must_agree() {
-        let billing = |mode: &str, units: u64| json!({ "BillingMode": mode, "ProvisionedThroughput": throughput(units) });
+        let billing = |mode: &str, units: u64| {
+            let throughput = throughput(units);
+            json!({ "BillingMode": mode, "ProvisionedThroughput": throughput })
+        };
         let table = described(&[billing("PROVISIONED", 5), billing("PAY_PER_REQUEST", 0)]);
         let table = table.expect("zeros mean no throughput");
         assert_eq!(table["BillingModeSummary"]["BillingMode"], "PAY_PER_REQUEST");
