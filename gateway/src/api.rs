@@ -16,7 +16,7 @@ use serde_json::Value as Json;
 
 use crate::{
     Gateway,
-    access::{self, Caller},
+    access::{self, Caller, Right},
     call::Call,
     error::{ApiError, JSON, Kind, Result},
     fields::Operation,
@@ -33,7 +33,7 @@ pub(crate) async fn dynamodb(
     let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     let target = text("x-amz-target").unwrap_or_default();
     match gateway.answer(&caller, target, text("amz-sdk-invocation-id"), &body).await {
-        Ok(answer) => ([(CONTENT_TYPE, JSON)], answer.to_string()).into_response(),
+        Ok(answer) => ([(CONTENT_TYPE, JSON)], answer).into_response(),
         Err(error) => error.into_response(),
     }
 }
@@ -54,7 +54,7 @@ impl Gateway {
         target: &str,
         invocation: Option<&str>,
         body: &[u8],
-    ) -> Result<Json> {
+    ) -> Result<Bytes> {
         let operation = Operation::from_target(target)?;
         let mut request: Json = serde_json::from_slice(body)
             .map_err(|error| ApiError::new(Kind::Serialization, error.to_string()))?;
@@ -64,6 +64,7 @@ impl Gateway {
         let capacity = request["ReturnConsumedCapacity"].as_str().filter(|kind| *kind != "NONE");
         let in_detail = capacity.map(|kind| kind == "INDEXES");
         let call = Call::new(self, self.client().await?, invocation, body);
+        self.await_first_poll().await;
         // Without boxing, every request would move a future as large as the largest operation's.
         let answering = match operation {
             Operation::CreateTable => self.create_table(request).boxed(),
@@ -95,7 +96,9 @@ impl Gateway {
             answer["ConsumedCapacity"] =
                 if is_batch { consumed.into() } else { consumed.pop().into() };
         }
-        Ok(answer)
+        let text = answer.to_string();
+        // A write has taken effect, so its response, which is one item at most, is never refused.
+        if operation.right() == Right::Read { self.bodies.respond(text) } else { Ok(text.into()) }
     }
 
     /// The client of the cluster, connected when it is first needed.

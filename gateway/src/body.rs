@@ -8,6 +8,9 @@
 //! Each stage has its own pool, so a request never waits for a pool of which it holds a part.
 //! Senders that are not authenticated yet have a separate pool and a short deadline, so they cannot
 //! delay the others.
+//!
+//! The response to a read can be far larger than its request, and stays in memory until the client
+//! has read it. It counts against the second pool, but is refused instead of waiting for it.
 
 use std::{
     io::{self, Read},
@@ -36,8 +39,8 @@ const MAX_VALUES: usize = 1_000_000;
 /// The maximum nesting of a JSON body. Each of an item's 32 levels takes two.
 const MAX_DEPTH: usize = 100;
 
-/// A body of this size is received without a reservation, so that stalled uploads cannot block
-/// small requests. The connection limit bounds their total.
+/// A body of this size is received or sent without a reservation, so that stalled clients cannot
+/// block small requests. The connection limit bounds their total.
 const SMALL_BYTES: usize = 16 << 10;
 /// A body that needs this much memory is decoded without a reservation.
 const SMALL_DECODED_BYTES: usize = 32 << 10;
@@ -82,6 +85,12 @@ pub(crate) struct Buffered {
 pub(crate) struct Reservation {
     _permit: OwnedSemaphorePermit,
     _in_node_budget: Option<Box<dyn Send + Sync>>,
+}
+
+/// A response that has not been sent completely.
+struct Unsent {
+    text: String,
+    _reservation: Reservation,
 }
 
 #[derive(Debug)]
@@ -174,6 +183,30 @@ impl Bodies {
         inflate(&body.bytes, &mut inflated)?;
         Ok(Buffered { bytes: inflated.into(), reservation })
     }
+
+    /// Reserves the memory of a response until the returned bytes are dropped.
+    ///
+    /// # Errors
+    /// [`Kind::Throttled`] if that memory is in use.
+    pub(crate) fn respond(&self, mut text: String) -> Result<Bytes> {
+        if text.len() <= SMALL_BYTES {
+            return Ok(text.into());
+        }
+        text.shrink_to_fit();
+        // On a small node, a response that exceeds the pool must still be possible.
+        let bytes = text.len().min(self.decoded.bytes / 2);
+        let reservation = self.decoded.try_reserve(bytes).ok_or_else(|| {
+            let why = "the node has no memory for this response now; retry, or raise its --memory";
+            ApiError::new(Kind::Throttled, why)
+        })?;
+        Ok(Bytes::from_owner(Unsent { text, _reservation: reservation }))
+    }
+}
+
+impl AsRef<[u8]> for Unsent {
+    fn as_ref(&self) -> &[u8] {
+        self.text.as_bytes()
+    }
 }
 
 impl Pool {
@@ -188,10 +221,18 @@ impl Pool {
                 ))
             })?;
         let permit = self.free.clone().acquire_many_owned(permits).await;
-        Ok(Reservation {
-            _permit: permit.expect("the semaphore is never closed"),
-            _in_node_budget: self.node.as_ref().and_then(|node| node.count_body(bytes)),
-        })
+        Ok(self.count(permit.expect("the semaphore is never closed")))
+    }
+
+    /// Reserves `bytes` if they are free now.
+    fn try_reserve(&self, bytes: usize) -> Option<Reservation> {
+        let permit = self.free.clone().try_acquire_many_owned(bytes.try_into().ok()?);
+        permit.ok().map(|permit| self.count(permit))
+    }
+
+    fn count(&self, permit: OwnedSemaphorePermit) -> Reservation {
+        let counted = self.node.as_ref().and_then(|node| node.count_body(permit.num_permits()));
+        Reservation { _permit: permit, _in_node_budget: counted }
     }
 }
 
@@ -369,6 +410,17 @@ mod tests {
         assert!(post(&bodies, "identity", b"{}".to_vec()).now_or_never().is_some());
         drop(first);
         assert!(second.await.is_ok());
+    }
+
+    #[test]
+    fn unread_responses_are_limited_by_the_budget() {
+        let bodies = Bodies::new(8 * MIB, None);
+        let respond = |bytes| bodies.respond(" ".repeat(bytes)).map_err(|error| error.kind);
+        let unread: Vec<_> = (0..6).map(|_| respond(MIB).expect("it fits")).collect();
+        assert_eq!(respond(MIB).err(), Some(Kind::Throttled));
+        assert!(respond(SMALL_BYTES).is_ok());
+        drop(unread);
+        assert!(respond(9 * MIB).is_ok());
     }
 
     #[tokio::test]

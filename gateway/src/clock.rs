@@ -8,6 +8,10 @@
 //! A poll gives only bounds: a response takes time, and a silent member's clock may show anything.
 //! The estimate is kept while it lies within them, and otherwise moves to the nearer one. It can
 //! therefore step back, so a time that was learned from wrong clocks ends when they are corrected.
+//!
+//! The first estimate needs bounds that are close together. If one of three members is silent and
+//! the other two disagree, either may be right, and the lower bound would let a single slow clock
+//! stamp the writes of a healthy node.
 
 use std::{
     sync::{Mutex, MutexGuard, PoisonError, Weak},
@@ -15,8 +19,9 @@ use std::{
 };
 
 use cartwheel_client::{AddId, Client, ClockReading};
+use futures::FutureExt;
 use metrics::gauge;
-use tokio::time::sleep;
+use tokio::{sync::OnceCell, time::sleep};
 use uuid::{Builder, Uuid};
 
 use crate::{Gateway, mutants::Mutant};
@@ -27,7 +32,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The time for which a poll waits for a member.
 const POLL_TIMEOUT: Duration = Duration::from_secs(2);
-/// The distance from the cluster's time at which a node warns about its own clock.
+/// The distance from the cluster's time at which a node warns about its own clock. It is also the
+/// largest uncertainty with which that time is first learned.
 const MAX_SKEW: Duration = Duration::from_secs(5);
 
 /// A reading of the gateway's clock.
@@ -49,13 +55,18 @@ pub(crate) struct ClusterClock {
 
 /// A gateway's [`ClusterClock`], shared between its requests and the task that polls.
 #[derive(Debug, Default)]
-pub(crate) struct SharedClock(Mutex<ClusterClock>);
+pub(crate) struct SharedClock {
+    estimate: Mutex<ClusterClock>,
+    /// Set when the first poll has ended, whatever its result.
+    first_poll: OnceCell<()>,
+}
 
 /// Returns the cluster's time since the Unix epoch, for tools that run outside a node. `within` is
 /// the time for which a member may be silent.
 ///
 /// # Errors
-/// Returns a message if no majority of the members responds.
+/// Returns a message unless a majority of the members responds, with clocks that determine the
+/// time.
 pub async fn cluster_time(client: &Client, within: Duration) -> Result<Duration, String> {
     let readings = client.clocks(within).await;
     let mut clock = ClusterClock::default();
@@ -63,7 +74,8 @@ pub async fn cluster_time(client: &Client, within: Duration) -> Result<Duration,
     clock.time(Instant::now()).ok_or_else(|| {
         let have = readings.iter().flatten().count();
         let all = readings.len();
-        format!("the cluster's time needs a majority, but only {have} of {all} members responded")
+        let why = if 2 * have > all { "their clocks disagree" } else { "it needs a majority" };
+        format!("the cluster's time is unknown: {have} of {all} members responded, and {why}")
     })
 }
 
@@ -107,10 +119,15 @@ impl ClusterClock {
         let latest = |reading: &ClockReading| reading.time.saturating_add(at - reading.sent);
         let lower = nth_latest(readings.iter().flatten().map(earliest), rank);
         let upper = readings.iter().map(|reading| reading.as_ref().map_or(Duration::MAX, latest));
-        let upper = nth_latest(upper, rank).filter(|_| !Mutant::TimeNeverStepsBack.is_on());
+        let upper = nth_latest(upper, rank).unwrap_or(Duration::MAX);
+        let is_vague = lower.is_some_and(|lower| upper.saturating_sub(lower) > MAX_SKEW);
+        if self.learned.is_none() && is_vague && !Mutant::LearnsFromVagueBounds.is_on() {
+            return;
+        }
+        let upper = if Mutant::TimeNeverStepsBack.is_on() { Duration::MAX } else { upper };
         // `None` is less than any time, so this is the later of the two that are known.
         let time = self.time(at).max(lower);
-        self.learned = time.map(|time| (at, time.min(upper.unwrap_or(Duration::MAX))));
+        self.learned = time.map(|time| (at, time.min(upper)));
     }
 
     /// Returns the cluster's time at `at`, or else what `own_clock` reads.
@@ -129,7 +146,7 @@ impl ClusterClock {
 
 impl SharedClock {
     fn lock(&self) -> MutexGuard<'_, ClusterClock> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.estimate.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -138,6 +155,14 @@ impl Gateway {
     pub(crate) fn now(&self) -> Now {
         let clock = *self.clock.lock();
         clock.now(Instant::now(), || self.own_clock())
+    }
+
+    /// Waits until the members' clocks have been polled once, so that a node that has just started
+    /// does not stamp writes with its own clock although it could know better.
+    pub(crate) async fn await_first_poll(&self) {
+        // Boxed, because every request would carry the future of a poll.
+        let poll = || Box::pin(self.poll_clocks().map(drop));
+        self.clock.first_poll.get_or_init(poll).await;
     }
 
     /// Reads the node's wall clock, which includes its `clock_offset`.
@@ -169,6 +194,7 @@ impl Gateway {
 pub(crate) async fn follow_cluster_time(gateway: Weak<Gateway>) {
     let mut was_skewed = false;
     while let Some(gateway) = gateway.upgrade() {
+        gateway.await_first_poll().await;
         let time = gateway.poll_clocks().await;
         gauge!("cartwheel_cluster_time_known").set(f64::from(u8::from(time.is_some())));
         if let Some(time) = time {
@@ -236,7 +262,7 @@ mod tests {
         let origin = Instant::now();
         let mut clock = ClusterClock::default();
         let mut highest = Duration::ZERO;
-        let mut has_heard_majority = false;
+        let mut is_determined = false;
         let mut previous = None;
         for (elapsed, poll) in [STEP, 2 * STEP].into_iter().zip(polls) {
             let at = origin + elapsed;
@@ -251,11 +277,15 @@ mod tests {
             let responses = readings.iter().flatten().count();
             let expected = reached_by_majority(poll);
             highest = highest.max(expected);
-            has_heard_majority |= 2 * responses > poll.len();
+            let with_silent_at = |silent: Duration| {
+                let assumed = |&(clock, responds)| (if responds { clock } else { silent }, true);
+                reached_by_majority(&poll.iter().map(assumed).collect())
+            };
+            is_determined |= with_silent_at(Duration::ZERO) == with_silent_at(Duration::MAX);
             let agreeing = poll.iter().filter(|state| **state == (expected, true)).count();
             let is_evident = responses == poll.len() || 2 * agreeing > poll.len();
-            if now.is_cluster_time != has_heard_majority {
-                return Err("the time is known once a majority has responded");
+            if now.is_cluster_time != is_determined {
+                return Err("the time is known once the silent members cannot change it");
             } else if !now.is_cluster_time && time != poll[0].0 {
                 return Err("until then the node's own clock is used");
             } else if now.is_cluster_time && time > highest {
@@ -298,6 +328,7 @@ mod tests {
             Mutant::MajorityOfResponses,
             Mutant::DelayCountsAsTime,
             Mutant::TimeNeverStepsBack,
+            Mutant::LearnsFromVagueBounds,
         ] {
             assert!(mutant.with(explore).is_err(), "{mutant:?} survives");
         }

@@ -59,6 +59,8 @@ pub(crate) enum Mutant {
     DelayCountsAsTime,
     /// A time that was learned too high is never corrected.
     TimeNeverStepsBack,
+    /// The time is first learned from a bare majority whose clocks disagree.
+    LearnsFromVagueBounds,
 }
 
 #[cfg(test)]
