@@ -22,6 +22,11 @@ use crate::{
 const MAX_CONCURRENCY: usize = 32;
 /// The most bytes of a page's items.
 const MAX_BYTES: usize = 1 << 20;
+/// The maximum number of records that a page reads. Without it, a long run of tiny, deleted or
+/// expired items would make every attempt at the page time out.
+const MAX_RECORDS: usize = 4_096;
+/// The maximum of `TotalSegments`, as in DynamoDB.
+const MAX_SEGMENTS: u32 = 1_000_000;
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -29,10 +34,8 @@ struct Scan {
     table_name: String,
     limit: Option<i64>,
     exclusive_start_key: Option<Attributes>,
-    #[serde(default)]
-    segment: u32,
-    #[serde(default = "one")]
-    total_segments: u32,
+    segment: Option<u32>,
+    total_segments: Option<u32>,
     #[serde(default)]
     consistent_read: bool,
     select: Option<String>,
@@ -70,13 +73,10 @@ struct Page {
     items: Vec<Attributes>,
     count: usize,
     scanned: usize,
+    records: usize,
     bytes: usize,
-    /// The key of the last item, once the page is full.
+    /// The key after which the next page begins, once this one is full.
     last: Option<Attributes>,
-}
-
-fn one() -> u32 {
-    1
 }
 
 impl Call<'_> {
@@ -107,12 +107,7 @@ impl Call<'_> {
     }
 
     pub(crate) async fn scan(&self, request: Json) -> Result<Json> {
-        let (request, selection, key) = read(parse(request)?)?;
-        if key.is_some() || request.segment >= request.total_segments {
-            return Err(ApiError::invalid(
-                "Scan has no KeyConditionExpression, and Segment is less than TotalSegments",
-            ));
-        }
+        let (request, selection, _) = read(parse(request)?)?;
         let table = self.gateway.table(&request.table_name).await?;
         let page = self.scan_page(&table, &request, &selection).await?;
         self.count_read(&table, page.bytes, request.consistent_read);
@@ -126,26 +121,30 @@ impl Call<'_> {
         selection: &Selection,
     ) -> Result<Page> {
         let options = Options::bucket(table.bucket());
-        let segment = request.partitions(self.client.partitions());
-        let mut listing = self.client.list(&table.prefix(), &options).partitions(segment);
+        let segment = request.partitions(self.client.partitions())?;
+        let mut listing = self.client.list(&table.prefix(), &options).partitions(segment.clone());
         let after = request.start(table)?;
         if let Some(after) = &after {
+            let partition = self.client.partition_of(table.bucket(), &after.record);
+            if partition.is_some_and(|partition| !segment.contains(&partition)) {
+                return Err(ApiError::invalid("ExclusiveStartKey does not belong to this Segment"));
+            }
             listing = listing.starting_at(&after.record);
         }
         let mut page = Page::default();
         while let Some(listed) = listing.next_page().await? {
             let storage = self.storage(table);
             for records in listed.chunks(MAX_CONCURRENCY.min(selection.limit)) {
-                let read = records.iter().map(|of| storage.items(&of.key, request.consistent_read));
+                // A sloppy read could miss a listed record (rule G6), and the listing has needed
+                // the owners anyway.
+                let read = records.iter().map(|of| storage.items(&of.key, true));
                 for (record, mut items) in records.iter().zip(try_join_all(read).await?) {
                     if let Some(after) = after.as_ref().filter(|after| after.record == record.key) {
                         items.retain(|item| table.sort_key(item) > after.sort);
                     }
-                    for item in items {
-                        page.add(item, table, selection)?;
-                        if page.last.is_some() {
-                            return Ok(page);
-                        }
+                    page.add_record(&record.key, items, table, selection)?;
+                    if page.last.is_some() {
+                        return Ok(page);
                     }
                 }
             }
@@ -161,11 +160,18 @@ impl Scan {
     }
 
     /// Returns the partitions of the request's segment, in a cluster of `count` partitions.
-    fn partitions(&self, count: u32) -> Range<u32> {
-        let start_of = |segment: u32| {
-            (u64::from(segment) * u64::from(count) / u64::from(self.total_segments)) as u32
-        };
-        start_of(self.segment)..start_of(self.segment + 1)
+    fn partitions(&self, count: u32) -> Result<Range<u32>> {
+        match (self.segment, self.total_segments) {
+            (None, None) => Ok(0..count),
+            (Some(segment), Some(total @ ..=MAX_SEGMENTS)) if segment < total => {
+                let start_of = |at| (u64::from(at) * u64::from(count) / u64::from(total)) as u32;
+                Ok(start_of(segment)..start_of(segment + 1))
+            }
+            _ => Err(ApiError::invalid(format!(
+                "Segment and TotalSegments must be given together; Segment must be less than \
+                 TotalSegments, which is at most {MAX_SEGMENTS}"
+            ))),
+        }
     }
 }
 
@@ -204,6 +210,29 @@ fn read(request: Scan) -> Result<(Scan, Selection, Option<Condition>)> {
 }
 
 impl Page {
+    /// Adds the items of one record, until the page is full.
+    fn add_record(
+        &mut self,
+        record: &[u8],
+        items: Vec<Attributes>,
+        table: &Table,
+        selection: &Selection,
+    ) -> Result<()> {
+        self.records += 1;
+        let last = (self.records >= MAX_RECORDS).then(|| match items.last() {
+            Some(item) => Some(table.key_of(item)),
+            None => table.some_key_in(record),
+        });
+        for item in items {
+            self.add(item, table, selection)?;
+            if self.last.is_some() {
+                return Ok(());
+            }
+        }
+        self.last = last.flatten();
+        Ok(())
+    }
+
     fn add(&mut self, item: Attributes, table: &Table, selection: &Selection) -> Result<()> {
         self.scanned += 1;
         self.bytes += bytes_of(&item);
@@ -232,5 +261,52 @@ impl Page {
             answer["LastEvaluatedKey"] = json!(last);
         }
         answer
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use uuid::Uuid;
+
+    use super::*;
+
+    fn request(mut fields: Json) -> (Scan, Selection) {
+        fields["TableName"] = "Orders".into();
+        let (scan, selection, _) = read(parse(fields).expect("a request")).expect("it is valid");
+        (scan, selection)
+    }
+
+    #[test]
+    fn segment_and_total_segments_are_valid_only_together() {
+        for (fields, expected) in [
+            (json!({}), Some(0..16)),
+            (json!({ "Segment": 1, "TotalSegments": 4 }), Some(4..8)),
+            (json!({ "TotalSegments": 4 }), None),
+            (json!({ "Segment": 0 }), None),
+            (json!({ "Segment": 4, "TotalSegments": 4 }), None),
+            (json!({ "Segment": 0, "TotalSegments": MAX_SEGMENTS + 1 }), None),
+        ] {
+            assert_eq!(request(fields.clone()).0.partitions(16).ok(), expected, "{fields}");
+        }
+    }
+
+    #[test]
+    fn page_of_records_without_items_ends_at_a_key_of_the_last() {
+        let (_, selection) = request(json!({}));
+        for key_type in ["S", "N", "B"] {
+            for sort in [Json::Null, json!({ "key": "at", "key_type": key_type })] {
+                let table = json!({ "name": "Orders", "id": Uuid::nil(), "created_s": 0,
+                    "key": "id", "key_type": key_type, "sort": sort });
+                let table: Table = parse(table).expect("a table");
+                let record = [table.prefix(), b"-1.5".to_vec()].concat();
+                let mut page = Page::default();
+                for _ in 0..MAX_RECORDS {
+                    assert_eq!(page.last, None);
+                    page.add_record(&record, Vec::new(), &table, &selection).expect("no filter");
+                }
+                let last = page.last.expect("the page is full");
+                assert_eq!(table.place(&last).map(|place| place.record), Ok(record));
+            }
+        }
     }
 }

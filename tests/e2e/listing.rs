@@ -133,6 +133,12 @@ async fn scans_and_stale_clients_list_every_item_while_three_nodes_become_six() 
 
     let segments = || (0..3).map(|segment| scan(node, segment, 3)).collect::<Option<Vec<_>>>();
     assert_each_item_once(&until("a scan in segments", segments).await.concat());
+    let resumes = |segment: &u32| {
+        let request = json!({ "TableName": "Products", "Segment": segment, "TotalSegments": 3,
+            "ExclusiveStartKey": { "id": { "S": "0" } } });
+        send(node, "Scan", 1, &request).0 != 400
+    };
+    assert_eq!((0..3).filter(resumes).count(), 1, "a start key belongs to one segment");
     let described = || -> Option<Value> {
         let table = ask(node, "DescribeTable", &json!({ "TableName": "Products" }))["Table"].take();
         (table["ItemCount"] == ITEMS).then_some(table)

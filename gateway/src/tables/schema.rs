@@ -7,7 +7,7 @@ use uuid::Uuid;
 use super::Table;
 use crate::{
     error::{ApiError, INVALID, Result},
-    value::{Attributes, Scalar, Value},
+    value::{Attributes, Binary, Scalar, Value},
 };
 
 /// The longest key of a record, and the longest sort key, in bytes.
@@ -104,6 +104,17 @@ impl KeyAttribute {
         Err(ApiError::invalid(format!("{INVALID} {why}")))
     }
 
+    /// Returns this attribute with the value whose [`Scalar::bytes`] are `bytes`.
+    fn decode(&self, bytes: &[u8]) -> Option<(String, Value)> {
+        let text = || String::from_utf8(bytes.to_vec()).ok();
+        let value = match self.key_type.as_str() {
+            "S" => Value::S(text()?),
+            "N" => Value::N(text()?.try_into().ok()?),
+            _ => Value::B(Binary(bytes.to_vec())),
+        };
+        Some((self.name.clone(), value))
+    }
+
     fn of(&self, item: &Attributes) -> Result<Scalar> {
         let missing = || format!("{INVALID} Missing the key {} in the item", self.name);
         self.scalar(item.get(&self.name).ok_or_else(|| ApiError::invalid(missing()))?)
@@ -153,6 +164,15 @@ impl Table {
         }
         record.extend(value);
         Ok(record)
+    }
+
+    /// Returns a primary key that belongs to `record`, with an arbitrary sort key. Returns `None`
+    /// if no key of this table does.
+    pub(crate) fn some_key_in(&self, record: &[u8]) -> Option<Attributes> {
+        let partition = self.partition.decode(record.strip_prefix(self.prefix().as_slice())?);
+        let sort = self.sort.iter().map(|sort| sort.decode(b"0"));
+        let key = sort.chain([partition]).collect::<Option<Attributes>>()?;
+        self.place(&key).is_ok_and(|place| place.record == record).then_some(key)
     }
 
     /// Returns the prefix of the keys of all its records.
