@@ -250,10 +250,12 @@ impl<O: Outbound> Shard<O> {
                 let _ = reply.send(page);
                 Some(1)
             }
+            // The client has had its quorum from other nodes, or has given up.
+            ShardEvent::List { reply, .. } if reply.is_closed() => Some(1),
             ShardEvent::List { query, reply } => {
                 let storage = &mut self.parts.storage;
                 let page = storage.view().map(|view| (view, storage.list(&query)));
-                // The client may have had its quorum from other nodes.
+                // The client may have gone away meanwhile.
                 let _ = reply.send(page);
                 Some(1)
             }

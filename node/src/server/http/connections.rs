@@ -1,8 +1,8 @@
-//! HTTP connection limit: at the limit, the oldest connection without a successful request is
-//! closed.
+//! HTTP connection limit: at the limit, the oldest connection whose last request did not succeed
+//! is closed.
 //!
-//! Timeouts are not enough. A client that polls `/health` or never reads its responses could hold a
-//! connection forever, and enough such clients would block the port.
+//! Timeouts are not enough. A client that polls `/health`, or whose access key was revoked, could
+//! hold a connection forever, and enough such clients would block the port.
 
 use std::{
     collections::VecDeque,
@@ -10,37 +10,49 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
+    time::Duration,
 };
 
-use futures::FutureExt;
+use futures::{FutureExt, future::select};
 use metrics::counter;
-use tokio::task::JoinHandle;
+use tokio::{sync::Notify, task::JoinHandle, time::timeout};
 
 /// The connections' tasks, oldest first.
 pub(super) struct Connections {
     limit: usize,
+    /// The time without a new request after which a connection is closed. It ends clients that do
+    /// not read their response, and frees that response.
+    max_pause: Duration,
     open: VecDeque<(Caller, JoinHandle<()>)>,
 }
 
-/// The other end of a connection: anonymous until one of its requests succeeds.
+/// The other end of a connection: anonymous unless its last request succeeded.
 #[derive(Clone, Default)]
-pub(super) struct Caller(Arc<AtomicBool>);
+pub(super) struct Caller {
+    is_known: Arc<AtomicBool>,
+    request_began: Arc<Notify>,
+}
 
 impl Caller {
-    /// Notes that the caller was let in.
-    pub(super) fn mark_known(&self) {
-        self.0.store(true, Ordering::Relaxed);
+    /// Records that a request has arrived.
+    pub(super) fn begin_request(&self) {
+        self.request_began.notify_one();
     }
 
-    /// Returns whether one of its requests has succeeded.
+    /// Records whether the caller's last request was authenticated and succeeded.
+    pub(super) fn set_known(&self, is_known: bool) {
+        self.is_known.store(is_known, Ordering::Relaxed);
+    }
+
+    /// Returns whether its last request succeeded.
     pub(super) fn is_known(&self) -> bool {
-        self.0.load(Ordering::Relaxed)
+        self.is_known.load(Ordering::Relaxed)
     }
 }
 
 impl Connections {
-    pub(super) fn new(limit: usize) -> Self {
-        Self { limit, open: VecDeque::new() }
+    pub(super) fn new(limit: usize, max_pause: Duration) -> Self {
+        Self { limit, max_pause, open: VecDeque::new() }
     }
 
     /// Serves a new connection in a task, or drops it if known callers have all the room.
@@ -56,7 +68,14 @@ impl Connections {
             task.abort();
         }
         let caller = Caller::default();
-        self.open.push_back((caller.clone(), tokio::spawn(serve(caller).boxed())));
+        let serving = serve(caller.clone()).boxed();
+        let request_began = caller.request_began.clone();
+        let max_pause = self.max_pause;
+        let stalled = async move {
+            while timeout(max_pause, request_began.notified()).await.is_ok() {}
+            tracing::debug!("an HTTP connection has stalled and is closed");
+        };
+        self.open.push_back((caller, tokio::spawn(select(serving, stalled.boxed()).map(drop))));
     }
 }
 
@@ -70,15 +89,22 @@ mod tests {
     fn open(connections: &mut Connections, is_known: bool) -> oneshot::Sender<()> {
         let (sender, receiver) = oneshot::channel();
         connections.spawn(|caller| {
-            is_known.then(|| caller.mark_known());
+            caller.set_known(is_known);
             async move { drop(receiver.await) }
         });
         sender
     }
 
     #[tokio::test]
+    async fn known_connection_that_makes_no_progress_is_closed() {
+        let mut connections = Connections::new(3, Duration::ZERO);
+        let mut stalled = open(&mut connections, true);
+        assert!(timeout(Duration::from_secs(60), stalled.closed()).await.is_ok());
+    }
+
+    #[tokio::test]
     async fn oldest_anonymous_connection_is_evicted_and_known_ones_never() {
-        let mut connections = Connections::new(3);
+        let mut connections = Connections::new(3, Duration::MAX);
         let mut all: Vec<_> =
             [true, false, false].map(|known| open(&mut connections, known)).into();
         for (closed, next) in [(vec![1], 3), (vec![1, 2], 4), (vec![1, 2, 5], 5)] {

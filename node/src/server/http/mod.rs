@@ -57,6 +57,8 @@ const PAUSE: Duration = Duration::from_millis(50);
 const HEADERS_WITHIN: Duration = Duration::from_secs(30);
 /// Time within which a request must be there as a whole and answered.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(60);
+/// Time that a client has at least to read a response and to begin its next request.
+const READ_WITHIN: Duration = Duration::from_secs(60);
 /// Limit of a request's headers, in bytes.
 const HEADER_BYTES: usize = 32 << 10;
 
@@ -133,7 +135,7 @@ pub(crate) fn private(pages: &Arc<Pages>) -> Router {
 /// Serves the pages, within TLS if there is a certificate, until the task is aborted. Whoever
 /// connects is not known yet: their number and their headers are bounded, and they give way.
 pub(crate) async fn serve(listener: TcpListener, tls: Option<Tls>, pages: Arc<Pages>) {
-    let mut connections = Connections::new(CONNECTIONS);
+    let mut connections = Connections::new(CONNECTIONS, ANSWERED_WITHIN + READ_WITHIN);
     loop {
         let (stream, from) = match listener.accept().await {
             Ok(accepted) => accepted,
@@ -176,7 +178,9 @@ async fn route(
     caller: &Caller,
     mut request: Request<Incoming>,
 ) -> Result<Response, Infallible> {
+    caller.begin_request();
     if request.uri().path() == "/health" {
+        caller.set_known(false);
         return Ok(health_page(pages).into_response());
     }
     let Some(routes) = pages.routes.get() else { return Ok(StatusCode::NOT_FOUND.into_response()) };
@@ -185,9 +189,7 @@ async fn route(
     }
     let answered = timeout(ANSWERED_WITHIN, routes.clone().call(request)).await;
     let answer = answered.unwrap_or_else(|_| Ok(StatusCode::REQUEST_TIMEOUT.into_response()))?;
-    if answer.status().is_success() {
-        caller.mark_known();
-    }
+    caller.set_known(answer.status().is_success());
     Ok(answer)
 }
 
