@@ -12,7 +12,10 @@
 //! entry's [`Tag`], by which retries are recognized. An attempt is *late* if it arrives after an
 //! entry of its write was cancelled, and then its own edits do not count.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+};
 
 use cartwheel_client::{AddId, Addition, MAX_ADDITIONS, MAX_SKU};
 use ring::digest::{Context, SHA256};
@@ -47,6 +50,8 @@ pub(super) struct Cart {
     cancelled_writes: BTreeSet<u64>,
     /// The ids to cancel.
     cancel: BTreeSet<AddId>,
+    /// The late attempts of which nothing counts, with the headers of their items.
+    void: Vec<(String, AddId)>,
     /// Whether a retry was recognized.
     has_retry: bool,
 }
@@ -93,6 +98,7 @@ impl Cart {
             cancelled,
             cancelled_writes: cancelled_tags.iter().map(|tag| tag.write).collect(),
             cancel: BTreeSet::new(),
+            void: Vec::new(),
             has_retry: false,
         };
         for addition in additions {
@@ -102,7 +108,7 @@ impl Cart {
                     && (cart.log(&entry)?.edits.is_empty() || Mutant::LateAttemptIsVoid.is_on());
             if is_void {
                 // The attempt must be cancelled before a reap round forgets that it is late.
-                cart.cancel.insert(entry.addition.add_id);
+                cart.void.push((entry.split()?.0.to_owned(), entry.addition.add_id));
             } else {
                 cart.slots.entry(entry.split()?.0.to_owned()).or_default().entries.push(entry);
             }
@@ -177,13 +183,23 @@ impl Cart {
     }
 
     /// Returns the change that stores the writes and cancels late attempts.
-    pub(super) fn into_commit(self) -> Commit {
+    ///
+    /// A cancellation that was read may be on one disk only, and so may the state entry that
+    /// replaces what it cancelled. Whatever relies on the first is sent together with the second.
+    pub(super) fn into_commit(mut self) -> Commit {
+        for (header, add_id) in mem::take(&mut self.void) {
+            if self.maybe_resend_states(|of| of == header) {
+                self.cancel.insert(add_id);
+            }
+        }
+        // A cancelled id does not tell its item.
+        let repeats_cancelled = self.has_retry && self.maybe_resend_states(|_| true);
         let entries = self.slots.into_values().flat_map(|slot| slot.entries);
         let add: Vec<_> = entries.filter(Entry::is_sent).map(|entry| entry.addition).collect();
         let mut cancel = Vec::from_iter(self.cancel);
         // Cancelling a number entry late does less harm than leaving a replaced state entry.
         cancel.sort_by_key(|id| !Tag::of(*id).is_state());
-        if self.has_retry {
+        if repeats_cancelled {
             // What the earlier attempt cancelled may be on one disk only.
             let room = MAX_CANCELLED.saturating_sub(cancel.len());
             cancel.extend(self.cancelled.iter().rev().take(room));
@@ -278,6 +294,23 @@ impl Cart {
         }
         self.has_retry = true;
         Ok(())
+    }
+
+    /// Sends the state entries of the items with these headers again. Returns `false`, and changes
+    /// nothing, if one change has no room for them.
+    fn maybe_resend_states(&mut self, is_wanted: impl Fn(&str) -> bool) -> bool {
+        let is_unsent = |entry: &Entry| entry.tag().is_state() && !entry.is_sent();
+        let slots = self.slots.iter().filter(|(header, _)| is_wanted(header));
+        let unsent = slots.flat_map(|(_, slot)| &slot.entries).filter(|entry| is_unsent(entry));
+        if self.check_sent(unsent.count()).is_err() {
+            return false;
+        }
+        let slots = self.slots.iter_mut().filter(|(header, _)| is_wanted(header));
+        for entry in slots.flat_map(|(_, slot)| &mut slot.entries).filter(|entry| is_unsent(entry))
+        {
+            entry.origin = Origin::Resent;
+        }
+        true
     }
 
     /// Checks that the cart has room for one more item with `count` entries.
@@ -424,16 +457,14 @@ impl Tag {
 
 /// Returns the edits of the state entries after a write.
 ///
-/// The write's own edits do not count if it is late. Only its removals and overwrites may therefore
-/// drop earlier edits here; readers compact the rest.
+/// The write's own edits do not count if it is late, and the attempt that does count may have an
+/// earlier timestamp. They therefore drop only the edits that they overwrite entirely, and take no
+/// members out of earlier values; readers compact the rest.
 fn carry_over(earlier: &[Edit], own: &[Edit]) -> Vec<Edit> {
-    let own = own.iter().filter(|edit| !edit.is_numeric_addition()).cloned();
-    let (additions, others): (Vec<_>, Vec<_>) =
-        own.partition(|edit| matches!(edit.action, Action::Create | Action::Insert(_)));
-    let mut log = Log { key: Attributes::new(), edits: [earlier, &others].concat() };
+    let mut log = Log { key: Attributes::new(), edits: earlier.to_vec() };
     log.compact();
-    log.edits.extend(additions);
-    log.edits.sort_by(Edit::order);
+    log.edits.retain(|edit| !own.iter().any(|new| new.overwrites(edit)));
+    log.edits.extend(own.iter().filter(|edit| !edit.is_numeric_addition()).cloned());
     log.edits
 }
 
