@@ -126,7 +126,8 @@ impl Item {
         let is_old = |edit: &Edit| {
             reading.has_passed(edit.stamp.micros.saturating_add(MARKER_LIFETIME_MICROS))
         };
-        if self.value.is_empty() && self.edits().all(is_old) {
+        // An addition whose parent is missing stays: a merge can still bring the parent back.
+        if self.edits().all(|edit| edit.is_removal() && is_old(edit)) {
             self.log.edits.clear();
             self.additions.clear();
         }
@@ -273,7 +274,8 @@ impl Item {
         });
         let mut edits: Vec<_> =
             self.log.edits.iter().map(|edit| (edit.stamp, edit)).chain(additions).collect();
-        edits.sort_by_key(|(position, _)| *position);
+        // Additions behind the same overwrite keep their order: the first one's default counts.
+        edits.sort_by_key(|(position, edit)| (*position, edit.is_numeric_addition(), edit.stamp));
         edits.into_iter().map(|(_, edit)| edit).collect()
     }
 }
