@@ -16,7 +16,8 @@ jobs:
       fail-fast: false
       matrix:
         stage:
-          [simulator, mutants, campaigns, items, clients, memory, gossip, fuzz, benchmarks, docs, dist]
+          [simulator, mutants, campaigns, items, item_model, clients, memory, gossip, fuzz,
+           benchmarks, docs, dist]
     steps:
       - uses: actions/checkout@v4
       - uses: dtolnay/rust-toolchain@stable

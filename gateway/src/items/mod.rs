@@ -195,4 +195,6 @@ impl From<ApiError> for WriteError {
 }
 
 #[cfg(test)]
+mod model;
+#[cfg(test)]
 mod tests;
