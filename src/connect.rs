@@ -6,6 +6,7 @@ use cartwheel_args::{duration_in, unknown_name};
 use cartwheel_client::{
     Client, ClientConfig, Connecting, Error, Options, Refusal, Tls, service::Directory,
 };
+use cartwheel_protocol::id::ClusterId;
 
 use crate::exit::{Exit, Failure};
 
@@ -25,6 +26,9 @@ pub(crate) struct Target {
         env = NODE_VARIABLE, hide_env_values = true, default_values = DEV_NODES,
         hide_default_value = true, help_heading = "Connection")]
     pub(crate) node: Vec<String>,
+    /// Refuse nodes of any other cluster than this one, whose id `init` printed
+    #[arg(long, value_name = "ID", value_parser = parse_cluster, help_heading = "Connection")]
+    cluster: Option<ClusterId>,
     #[command(flatten)]
     pub(crate) certificate: Certificate,
     /// Timeout of each request
@@ -57,6 +61,11 @@ pub(crate) fn parse_address(text: &str) -> Result<String, String> {
         Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok() => Ok(text.into()),
         Some(_) | None => Err(format!("expected HOST:PORT, such as {DEFAULT_NODE}")),
     }
+}
+
+fn parse_cluster(text: &str) -> Result<ClusterId, &'static str> {
+    let id = u64::from_str_radix(text, 16).ok().filter(|_| text.len() == 16);
+    id.map(ClusterId).ok_or("expected 16 hexadecimal digits")
 }
 
 impl Certificate {
@@ -118,7 +127,8 @@ impl KeyFormat {
 impl Target {
     /// How to connect to nodes.
     pub(crate) fn connecting(&self) -> Result<Connecting, Failure> {
-        Ok(Connecting { tls: self.certificate.read()?, ..Connecting::default() })
+        let tls = self.certificate.read()?;
+        Ok(Connecting { tls, cluster: self.cluster, ..Connecting::default() })
     }
 
     /// Connects to the first node that answers.

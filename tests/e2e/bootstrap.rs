@@ -50,6 +50,11 @@ fn node_waits_for_init_and_bootstraps_only_once() {
     assert_eq!(until(&ask, &format!("cartwheel init {address}")), 255, "clients are told");
     let (code, said) = cartwheel(&["init", &address]);
     assert!(code == 0 && said.contains("too few members"), "{code}: {said}");
+    let id = said.split("cluster ").nth(1).and_then(|rest| rest.get(..16)).expect("its id");
+    let ring_of = |cluster| cartwheel(&["ring", "--node", &address, "--cluster", cluster]);
+    assert_eq!(ring_of(id).0, 0);
+    let (code, said) = ring_of("00000000000000ff");
+    assert!(code == 255 && said.contains(id), "another cluster is refused: {code}: {said}");
     let (code, said) = cartwheel(&["init", &address]);
     assert!(code == 1 && said.contains("already belongs to cluster"), "{code}: {said}");
 

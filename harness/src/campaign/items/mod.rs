@@ -48,6 +48,8 @@ const COMMAND_REQUESTS: u32 = 3;
 /// A client of the gateways of a cluster whose nodes require access keys.
 pub(super) struct ItemClient<'a> {
     cluster: &'a ProcessCluster,
+    /// Keeps `access-key` from acting on an impostor's cluster (rule I1).
+    cluster_id: u64,
     binary: &'a Path,
     /// The wall clock at the history's time 0, since 1970.
     epoch: Duration,
@@ -95,8 +97,10 @@ impl<'a> ItemClient<'a> {
         epoch: Duration,
         within: Duration,
     ) -> anyhow::Result<Self> {
+        let cluster_id = cluster.client().connect().await?.refresh().await?.cluster;
         let client = Self {
             cluster,
+            cluster_id,
             binary,
             epoch,
             http: http_client(),
@@ -295,6 +299,7 @@ impl<'a> ItemClient<'a> {
             let mut command = Command::new(self.binary);
             command.arg("access-key").args(arguments).arg("--json");
             command.arg(format!("--node={address}"));
+            command.arg(format!("--cluster={:016x}", self.cluster_id));
             command.arg(format!("--timeout={}ms", within.as_millis().min(60_000)));
             command.env_remove("CARTWHEEL_TLS").stdin(Stdio::null()).kill_on_drop(true);
             let output = timeout(within * COMMAND_REQUESTS, command.output()).await;
