@@ -62,10 +62,9 @@ type Fields = &'static [(&'static str, Rule)];
 /// The prefix of every operation's name in the `X-Amz-Target` header.
 const TARGET_PREFIX: &str = "DynamoDB_20120810.";
 
-const NO_CONDITIONS: &str = "conditions need an agreement that an always writable store does not \
-                             have; write without one, and count with ADD";
-const NO_TRANSACTIONS: &str =
-    "transactions need an agreement that an always writable store does not have";
+const NO_CONDITIONS: &str = "conditional writes need consensus, which tables do not use so that \
+                             they stay writable; write without a condition, and count with ADD";
+const NO_TRANSACTIONS: &str = "transactions need consensus, which tables do not use";
 const NO_INDEXES: &str = "there are no indexes";
 const NO_STREAMS: &str = "there are no streams";
 const NO_GLOBAL_TABLES: &str = "there are no global tables";

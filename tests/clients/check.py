@@ -58,7 +58,7 @@ try:
     table.put_item(Item=item, ConditionExpression=Attr("id").not_exists())
     raise SystemExit("a condition was taken, and not kept")
 except db.meta.client.exceptions.ClientError as error:
-    assert "agreement" in str(error), error
+    assert "consensus" in str(error), error
 
 os.environ["CARTWHEEL"] = f"http://127.0.0.1:{port}"
 shop = runpy.run_path(os.path.join(os.path.dirname(__file__), "../../examples/python/shop.py"))["app"]

@@ -144,7 +144,7 @@ async fn unsupported_features_are_refused_by_name() {
             "PutItem",
             with("ConditionExpression", json!("a = b")),
             "ValidationException",
-            "agreement",
+            "consensus",
         ),
         ("PutItem", with("Item", json!({})), "ValidationException", "Missing the key id"),
         ("PutItem", with("Item", json!({ "id": { "N": "x" } })), "ValidationException", "numeric"),

@@ -321,7 +321,7 @@ impl Cart {
         }
         let why = format!(
             "A partition key holds at most {MAX_ENTRIES} items and numeric additions; delete \
-             items, overwrite the numbers with SET, or use an atomic table"
+             items, or overwrite the numbers with SET"
         );
         Err(ApiError::new(Kind::CollectionFull, why))
     }

@@ -212,7 +212,7 @@ impl Item {
                 return Err(ApiError::invalid(format!(
                     "The attribute {name} has reached the limit of {MAX_CUMULATIVE} numeric \
                      additions, list appends and edits by list index since it was last \
-                     overwritten; overwrite it with SET or PutItem, or use an atomic table"
+                     overwritten; overwrite it with SET or PutItem"
                 )));
             }
         }

@@ -455,7 +455,7 @@ fn markers_give_way_to_live_data() {
 fn cumulative_edits_are_limited_per_attribute() {
     let full = Replica::new(false).batch(1, MAX_CUMULATIVE, |_| "ADD n :1".to_owned());
     let error = refusal(full.attempt(2, 2, "SET n = n + :1", false));
-    assert!(error.message.contains("1000") && error.message.contains("atomic table"), "{error}");
+    assert!(error.message.contains("1000") && error.message.contains("overwrite it"), "{error}");
     assert_eq!(full.after(2, "ADD m :1").shown(), "m=1 n=1000");
     let reset = full.batch(2, 2, |n| ["SET n = :0", "ADD n :1"][n].to_owned());
     assert_eq!(reset.shown(), "n=1");
