@@ -97,7 +97,7 @@ pub const PRESETS: &[Preset] = &[
     },
     Preset {
         name: "reads",
-        summary: "one client writes while another reads twice; a get fails and a put times out",
+        summary: "one writer and a client that reads twice; a get fails and a put times out",
         clients: &[&[(Append(b'a'), 2)], &[(Read, 2), (Read, 1)]],
         failed_gets: 1,
         unknown_puts: 1,
@@ -106,7 +106,7 @@ pub const PRESETS: &[Preset] = &[
     },
     Preset {
         name: "deletion",
-        summary: "a lock is taken and deleted while another client tries it; a put times out",
+        summary: "a lock is taken and deleted while a rival tries it; a put times out",
         clients: &[&[(Lock(b'a'), 1), (Delete, 1)], &[(Lock(b'b'), 2)]],
         unknown_puts: 1,
         witnesses: &[AllWritten, ConditionFailed, OwnWriteFound],
