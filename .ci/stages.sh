@@ -19,3 +19,20 @@ summary() {
     printf '\nAll stages passed:\n'
     printf '%s\n' "${timings[@]}"
 }
+
+# Succeeds if `campaign --network kernel` can run here, after installing its packages where that is
+# possible. Otherwise it prints why the stage is skipped.
+has_kernel_network() {
+    if ! command -v ip >/dev/null || ! command -v nft >/dev/null; then
+        if [ "$(id -u)" != 0 ] || ! apt-get update -qq ||
+            ! DEBIAN_FRONTEND=noninteractive apt-get install -qq -y iproute2 nftables; then
+            echo "skipped: iproute2 and nftables are missing and cannot be installed"
+            return 1
+        fi
+    fi
+    local flags=-Urn
+    if [ "$(id -u)" = 0 ]; then flags=-n; fi
+    unshare "$flags" sh -c 'ip link add name br0 type bridge && nft add table inet t' && return
+    echo "skipped: this machine allows no network namespace with a bridge and nftables"
+    return 1
+}

@@ -9,7 +9,7 @@ use cartwheel_checker::cart::Item;
 use cartwheel_harness::{
     cluster::{
         Action, Answer, Call, CallError, Cluster,
-        process::{ClusterSpec, ProcessCluster},
+        process::{ClusterSpec, NetworkKind, ProcessCluster},
     },
     fault::{Kill, NodeNumber},
 };
@@ -54,7 +54,7 @@ impl TestCluster {
 
     /// The same with links that can be cut.
     pub(crate) async fn start_linked(nodes: usize, options: &[(&str, &str)]) -> Self {
-        Self::start_as(nodes, options, |spec| spec.has_proxies = true).await
+        Self::start_as(nodes, options, |spec| spec.network = NetworkKind::Proxy).await
     }
 
     async fn start_as(

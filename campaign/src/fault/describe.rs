@@ -76,10 +76,12 @@ pub struct Condition<'a> {
     pub paused: &'a [NodeNumber],
     /// Nodes whose disks are full.
     pub full_disks: &'a [NodeNumber],
-    /// Links that are cut or slow.
+    /// Links that are cut, slow or lossy.
     pub links: &'a [Link],
     /// What is wrong with those links.
     pub link_fault: LinkFault,
+    /// Nodes that exchange no packets with the clients.
+    pub cut_from_clients: &'a [NodeNumber],
     /// Wall clocks that are wrong.
     pub clocks: Option<&'a Clock>,
 }
@@ -93,6 +95,8 @@ pub struct LinkFault {
     pub delay: Duration,
     /// Throughput limit of each connection, in bytes per second.
     pub bytes_per_s: Option<u64>,
+    /// The probability that a packet is dropped, in percent.
+    pub loss_percent: u8,
 }
 
 /// The events of one fault in a history.

@@ -15,12 +15,14 @@ mod names;
 mod nemesis;
 mod shape;
 
+mod client_cut;
 mod clock;
 mod clone;
 mod corrupt;
 mod disk_full;
 mod impostor;
 mod kill;
+mod loss;
 mod membership;
 mod partition;
 mod pause;
@@ -60,6 +62,8 @@ nemeses! {
     corrupt: Corrupt;
     reap: Reap;
     slow: Slow;
+    loss: Loss;
+    client_cut: ClientCut;
     impostor: Impostor;
     clock: Clock;
     readdress: Readdress;

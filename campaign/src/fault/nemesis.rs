@@ -39,6 +39,8 @@ pub enum Need {
     SecondCopy,
     /// A disk of its own for each node. Only root may mount them.
     OwnDisks,
+    /// A network that filters packets: `--network kernel`.
+    KernelNetwork,
     /// Real processes: a simulated cluster has no such fault.
     Processes,
 }

@@ -68,7 +68,7 @@ impl Describe for Slow {
 
     fn condition(&self) -> Condition<'_> {
         let delay = Duration::from_millis(self.delay_ms.into());
-        let link_fault = LinkFault { cut: None, delay, bytes_per_s: self.bytes_per_s };
+        let link_fault = LinkFault { delay, bytes_per_s: self.bytes_per_s, ..LinkFault::default() };
         Condition { links: &self.links, link_fault, ..Condition::default() }
     }
 }

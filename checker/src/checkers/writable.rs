@@ -32,11 +32,13 @@ const MAX_DESCRIBED: usize = 100;
 /// The event that begins a fault of wall clocks.
 const CLOCK_SKEW: &str = "skew-clocks";
 /// Faults that pass: the events that begin and end them.
-const TRANSIENT: [(&str, &str); 12] = [
+const TRANSIENT: [(&str, &str); 14] = [
     ("kill", "start"),
     ("pause", "resume"),
     ("start-partition", "stop-partition"),
     ("slow-links", "restore-links"),
+    ("start-loss", "stop-loss"),
+    ("start-client-cut", "stop-client-cut"),
     ("start-rolling-restart", "stop-rolling-restart"),
     ("start-zone-cut", "stop-zone-cut"),
     ("zone-kill", "zone-start"),

@@ -58,9 +58,12 @@ pub struct Phase {
     pub longest_gap_ms: f64,
 }
 
-/// Whether the nemesis works on a benchmark's cluster, which has one zone and mounts no disks.
+/// Whether the nemesis works on a benchmark's cluster, which has one zone, mounts no disks and
+/// runs on loopback.
 fn is_supported(nemesis: &Nemesis) -> bool {
-    !nemesis.needs(Need::Zones) && !nemesis.needs(Need::OwnDisks)
+    !nemesis.needs(Need::Zones)
+        && !nemesis.needs(Need::OwnDisks)
+        && !nemesis.needs(Need::KernelNetwork)
 }
 
 /// Lists the names that `--during` accepts.

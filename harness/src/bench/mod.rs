@@ -33,7 +33,7 @@ use crate::{
         requests::{Requests, Sampler},
     },
     campaign::Stop,
-    cluster::process::{ClusterSpec, ProcessCluster, SharedClient},
+    cluster::process::{ClusterSpec, NetworkKind, ProcessCluster, SharedClient},
     fault::Need,
     runtime,
 };
@@ -65,8 +65,9 @@ fn measure(args: &BenchArgs, binary: &Path, dir: &Path) -> anyhow::Result<Report
     }
     if let Some(nemesis) = args.during {
         let fault = during::draw(args, nemesis)?;
-        let has_proxies = nemesis.needs(Need::Links);
-        let spec = ClusterSpec { has_proxies, ..cluster_spec(args, binary, dir) };
+        let network =
+            if nemesis.needs(Need::Links) { NetworkKind::Proxy } else { NetworkKind::Direct };
+        let spec = ClusterSpec { network, ..cluster_spec(args, binary, dir) };
         let cluster = runtime.block_on(ProcessCluster::start(&spec))?;
         let measured = runtime.block_on(during::measure(args, &cluster, &fault));
         runtime.block_on(cluster.stop());

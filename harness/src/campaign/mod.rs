@@ -8,6 +8,7 @@
 mod args;
 mod items;
 mod key_traces;
+mod network;
 mod series;
 mod simulated;
 mod store;
@@ -33,7 +34,9 @@ use self::items::ItemClient;
 use crate::{
     cluster::{
         Cluster,
-        process::{ClusterSpec, ProcessCluster, gateway_option, make_private},
+        process::{
+            ClusterSpec, NetworkKind, ProcessCluster, gateway_option, isolate, make_private,
+        },
     },
     history::{FaultInterval, Recorder},
     progress::{Progress, say},
@@ -84,6 +87,11 @@ pub fn run(args: &CampaignArgs, binary: &Path) -> Outcome {
         let why = format!("--nemesis: disk-full needs a disk of its own for each node: {why:#}");
         return failed(BAD_ARGUMENTS, why);
     }
+    if args.network == NetworkKind::Kernel
+        && let Err(why) = isolate()
+    {
+        return failed(BAD_ARGUMENTS, format!("--network kernel: {why:#}"));
+    }
     let campaign = || {
         if args.on == Backend::Simulator {
             return simulated::run(args, &plan);
@@ -123,7 +131,7 @@ async fn run_on_processes(
     let spec = ClusterSpec {
         zones: args.zones.into(),
         options,
-        has_proxies: true,
+        network: args.network,
         has_key_traces: !has_gateways,
         own_disks: plan.needs_own_disks(),
         ..ClusterSpec::in_dir(binary, args.nodes.into(), dir.path())
@@ -139,7 +147,8 @@ async fn run_on_processes(
     let history = dir.join("history.jsonl");
     let recorder = Recorder::create(&history).with_context(|| history.display().to_string())?;
     let mut epoch = Duration::ZERO;
-    let (run, mishaps) = match stop.unless(ProcessCluster::start(&spec)).await {
+    let mut network_report = None;
+    let (mut run, mishaps) = match stop.unless(ProcessCluster::start(&spec)).await {
         None => {
             let why = "interrupted before the nodes answered".to_owned();
             (Run::nothing(FinalPhase::unknown(vec![why])), Vec::new())
@@ -161,13 +170,19 @@ async fn run_on_processes(
                 drive(&cluster, None, plan, &recorder, &stop, epoch).await
             };
             cluster.stop().await;
+            network_report = cluster.network_report();
             let kept = cluster.keep_disks().await;
             let mut mishaps = cluster.mishaps();
             mishaps.extend(kept.err().map(|error| format!("a disk was not kept: {error:#}")));
             (run, mishaps)
         }
     };
-    let faults = recorder.faults();
+    let mut faults = recorder.faults();
+    if let Some(report) = &network_report {
+        network::discount_idle_faults(report, &mut run, &mut faults);
+        dir.write_json("network.json", report)?;
+        say(&network::describe(report));
+    }
     recorder.finish().with_context(|| history.display().to_string())?;
     interrupts.abort();
     let key_traces = Some((spec.logs.as_path(), epoch));

@@ -22,7 +22,7 @@ use crate::{
     campaign::Stop,
     cluster::{
         Cluster,
-        process::{ClusterSpec, ProcessCluster},
+        process::{ClusterSpec, NetworkKind, ProcessCluster},
     },
     fault::NodeNumber,
     progress::say,
@@ -143,7 +143,7 @@ async fn serve(
         first_http_port,
         partitions: Some((u32::from(args.nodes) * 4).next_power_of_two().max(MIN_PARTITIONS)),
         options: args.node_option.clone(),
-        has_proxies: true,
+        network: NetworkKind::Proxy,
         ..ClusterSpec::in_dir(binary, args.nodes.into(), dir)
     };
     let Some(cluster) = stop.unless(ProcessCluster::start(&spec)).await else {

@@ -57,7 +57,8 @@ impl Links {
     }
 
     /// Makes every link sound. Connections that were lost stay lost.
-    pub fn heal(&self) {
+    #[cfg(test)]
+    pub(super) fn heal(&self) {
         self.table.send_modify(|table| {
             for state in Arc::make_mut(table).values_mut() {
                 *state = LinkState { losses: state.losses, ..LinkState::default() };

@@ -321,7 +321,8 @@ fn round_step(min: f64) -> f64 {
 }
 
 fn is_network(fault: &Fault) -> bool {
-    !fault.condition().links.is_empty()
+    let condition = fault.condition();
+    !condition.links.is_empty() || !condition.cut_from_clients.is_empty()
 }
 
 /// The nodes in whose lanes a fault appears. For a network fault, these are the nodes with the most

@@ -34,6 +34,8 @@ impl SimulatedCluster {
             | Fault::Pause(_)
             | Fault::Partition(_)
             | Fault::Slow(_)
+            | Fault::Loss(_)
+            | Fault::ClientCut(_)
             | Fault::ZoneCut(_)
             | Fault::ZoneKill(_)
             | Fault::DiskFull(_)

@@ -1,6 +1,7 @@
 //! The flags of `cartwheel campaign`, their validation, and the plan that they produce.
 
 mod command;
+mod network;
 
 use std::{path::PathBuf, time::Duration};
 
@@ -13,7 +14,7 @@ use clap::Args;
 use uuid::Uuid;
 
 use crate::{
-    cluster::process::RESERVE_MIB,
+    cluster::process::{NetworkKind, RESERVE_MIB},
     fault::{NEMESES, Need, Nemesis},
     schedule::{Schedule, ScheduleParams},
     workload::{Mix, Workload, items::MAX_ELEMENTS},
@@ -37,6 +38,7 @@ const EXAMPLES: &str = "Examples:
   cartwheel campaign --nodes 6 --zones 3 --nemesis kill,zone,zone-destroy
   cartwheel campaign --workload lww-cart --nemesis none      # a control that must fail
   cartwheel campaign --workload items --nemesis kill,pause,partition,clock,membership
+  cartwheel campaign --network kernel --nemesis kill,partition,loss,client-cut
   cartwheel campaign --seeds 1..20 --time-limit 30s
   cartwheel campaign --schedule store/latest/schedule.json
   cartwheel campaign --w 1 --carts 2 --node-option gossip-every=200ms
@@ -65,6 +67,10 @@ pub struct CampaignArgs {
     #[arg(long, default_value = "3s", value_name = "DURATION",
         value_parser = duration_in("100ms", "1h"), help_heading = "Faults")]
     pub fault_every: Duration,
+    /// Silently cut the clients off from all nodes once, for this long (needs --network kernel)
+    #[arg(long, value_name = "DURATION", value_parser = duration_in("1s", "1h"),
+        conflicts_with = "schedule", help_heading = "Faults")]
+    pub long_cut: Option<Duration>,
     /// Replay the schedule.json of an earlier campaign instead of generating faults
     #[arg(long, value_name = "FILE", help_heading = "Faults")]
     pub schedule: Option<PathBuf>,
@@ -72,6 +78,10 @@ pub struct CampaignArgs {
     #[arg(long, value_enum, default_value_t = Backend::Processes, value_name = "BACKEND",
         hide_possible_values = true, help_heading = "Cluster")]
     pub on: Backend,
+    /// Network: proxy (loopback, no privileges), or kernel (namespaces, nftables and TLS)
+    #[arg(long, value_enum, default_value_t = NetworkKind::Proxy, value_name = "KIND",
+        hide_possible_values = true, help_heading = "Cluster")]
+    pub network: NetworkKind,
     /// Initial number of nodes
     #[arg(long, default_value_t = 5, value_name = "N",
         value_parser = clap::value_parser!(u16).range(1..=32), help_heading = "Cluster")]
@@ -211,6 +221,7 @@ impl CampaignArgs {
             Some(_) => schedule.nemeses(),
             None => self.nemesis.0.clone(),
         };
+        self.check_network(&[nemeses.clone(), schedule.nemeses()].concat())?;
         let in_use = if self.workload == Workload::Items { ITEMS } else { CARTS };
         Ok(CampaignPlan {
             seed,
@@ -327,7 +338,9 @@ impl CampaignArgs {
             fault_every_ms: self.fault_every.as_millis() as u64,
             may_lose: self.may_lose(),
         };
-        let Some(path) = &self.schedule else { return Ok(Schedule::generate(seed, &params)) };
+        let Some(path) = &self.schedule else {
+            return self.with_long_cut(Schedule::generate(seed, &params), &params);
+        };
         let bad = |why: String| BadArguments::Field {
             field: "--schedule",
             value: path.display().to_string(),

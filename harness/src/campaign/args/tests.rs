@@ -114,3 +114,31 @@ fn bad_values_are_named_with_what_is_allowed() {
     let paused = parse("--node-option engine=memory --nemesis pause").expect("good arguments");
     assert!(paused.plan(1).is_ok(), "nobody is killed");
 }
+
+#[test]
+fn a_network_refuses_what_it_cannot_carry_out() {
+    for (words, expected) in [
+        ("--nemesis kill,loss", "kernel, because loss needs nftables"),
+        ("--long-cut 30s", "kernel, because client-cut needs nftables"),
+        ("--network kernel --nemesis slow", "no nemesis slow"),
+        ("--network kernel --nemesis impostor", "no nemesis impostor"),
+        ("--network kernel --nemesis readdress", "no nemesis readdress"),
+        ("--network kernel --nemesis clone", "no nemesis clone"),
+        ("--network kernel --zones 3 --nemesis zone-destroy", "no nemesis zone-destroy"),
+        ("--network kernel --workload items", "do not support TLS"),
+        ("--network kernel --on simulator", "no such flag with --on simulator"),
+        ("--network kernel --long-cut 45s", "--time-limit 65s or more"),
+    ] {
+        let error = parse(words).expect(words).plan(1).expect_err(words).to_string();
+        assert!(error.contains(expected), "{words}: {error}");
+    }
+}
+
+#[test]
+fn a_long_cut_is_added_to_the_schedule() {
+    let args = parse("--network kernel --nodes 3 --long-cut 40s").expect("good arguments");
+    let faults = args.plan(1).expect("a plan").schedule.faults;
+    let cut = faults.iter().find(|planned| planned.for_ms == 40_000).expect("the long cut");
+    assert_eq!(cut.fault.to_string(), "client-cut n1 n2 n3");
+    assert!(faults.is_sorted_by_key(|planned| planned.at_ms));
+}

@@ -1,14 +1,17 @@
-//! A cluster of real processes on this machine: one `serve` for each node, optionally behind a
-//! fault-injecting proxy.
+//! A cluster of real processes on this machine: one `serve` for each node, on a [`Host`] and a
+//! network of some [`NetworkKind`].
 //!
 //! Each node occupies a [`NodeSlot`], and the [`Roster`] maps slots to node ids. `faults` injects
 //! and heals faults. Long-running operations (membership changes, rolling restarts, reaping) are
 //! advanced by [`Cluster::poll`] in `supervise`.
 
+mod bootstrap;
 mod changes;
 mod disks;
 mod faults;
 pub(crate) mod gateways;
+mod host;
+mod network;
 mod node;
 mod roster;
 mod shared_client;
@@ -34,6 +37,8 @@ use tokio::sync::Mutex as AsyncMutex;
 pub use changes::Changes;
 pub use disks::{Disk, RESERVE_MIB, make_private};
 pub(crate) use gateways::gateway_option;
+pub use host::Host;
+pub use network::{FaultPackets, NetworkKind, NetworkReport, isolate};
 pub use node::NodeProcess;
 pub use roster::Roster;
 pub use shared_client::SharedClient;
@@ -41,11 +46,11 @@ pub use slot::{NodeSlot, Role};
 pub(crate) use spec::reserve;
 pub use spec::{ClusterSpec, Origin, Prepared};
 
-use self::faults::links;
+use self::network::Network;
 use crate::{
     cluster::{Answer, Call, CallError, Cluster, rolling::Rolling},
     fault::{Fault, NodeNumber},
-    proxy::{Links, Proxy},
+    proxy::Proxy,
 };
 
 /// Timeout for a node's first answer, and for the first one after its faults have ended.
@@ -66,7 +71,9 @@ pub struct ProcessCluster {
     spec: ClusterSpec,
     slots: AsyncMutex<NodeSlots>,
     roster: Arc<Roster>,
-    links: Arc<Links>,
+    network: Network,
+    /// The settings of the harness's connections to nodes.
+    connecting: Connecting,
     client: SharedClient,
     /// The addresses of the nodes with which it began.
     addresses: Vec<SocketAddr>,
@@ -89,30 +96,35 @@ impl ProcessCluster {
     /// # Errors
     /// A node cannot be formatted or started, or does not answer in time.
     pub async fn start(spec: &ClusterSpec) -> anyhow::Result<Self> {
-        let prepared = spec.prepare().await?;
-        let links = Arc::new(Links::default());
+        let mut prepared = spec.prepare().await?;
+        let network = Network::new(spec.network).await?;
+        let connecting = spec.connecting().await?;
         let roster = Arc::new(Roster::default());
         let mut addresses = Vec::new();
         let mut proxies = Vec::new();
-        for node in &prepared {
+        for node in &mut prepared {
             roster.maybe_put(node.number, &node.id).context("a store without an id")?;
-            let proxy = match spec.has_proxies {
-                true => {
-                    Some(links::start_proxy(spec.port(node.number), node, &links, &roster).await?)
-                }
-                false => None,
-            };
+            let proxy = network.attach(node, spec.port(node.number), &roster).await?;
             let address = proxy.as_ref().map_or(node.listen, Proxy::address);
             roster.set_address(node.number, address);
             addresses.push(address);
             proxies.push(proxy);
         }
-        let processes = spec.processes(&prepared, &addresses)?;
+        let uses_init = spec.network == NetworkKind::Kernel;
+        let processes = if uses_init {
+            let origin = Origin::Seeds { addresses: &addresses, joins: true };
+            prepared.iter().map(|node| spec.process(node, node.listen, origin)).collect()
+        } else {
+            spec.processes(&prepared, &addresses)?
+        };
         let mut slots = NodeSlots::new();
         for ((node, process), proxy) in prepared.into_iter().zip(processes).zip(proxies) {
             let mut slot = NodeSlot::new(node, process, proxy);
             slot.process.start()?;
             slots.insert(slot.number, slot);
+        }
+        if uses_init {
+            spec.bootstrap(*addresses.first().context("a cluster without nodes")?).await?;
         }
         roster.set_members(|_| true);
         let known = addresses.iter().map(ToString::to_string).collect();
@@ -121,8 +133,9 @@ impl ProcessCluster {
             spec: spec.clone(),
             slots: AsyncMutex::new(slots),
             roster: Arc::clone(&roster),
-            links,
-            client: SharedClient::with_roster(known, roster),
+            network,
+            connecting: connecting.clone(),
+            client: SharedClient::with_roster(known, roster, connecting),
             addresses,
             active: Mutex::default(),
             changes: Mutex::default(),
@@ -148,6 +161,11 @@ impl ProcessCluster {
     /// The cluster's own client, which is reconnected when a fault changes the nodes' addresses.
     pub(crate) fn client(&self) -> &SharedClient {
         &self.client
+    }
+
+    /// Returns the measurements of the network, if it is a kernel network.
+    pub fn network_report(&self) -> Option<NetworkReport> {
+        self.network.report()
     }
 
     /// The ids of the processes that run.
@@ -217,7 +235,7 @@ impl ProcessCluster {
     async fn ask_status(&self, address: SocketAddr) -> Result<Status, String> {
         let address = address.to_string();
         let asked = async {
-            let connection = NodeConnection::open(&address, &Connecting::default()).await?;
+            let connection = NodeConnection::open(&address, &self.connecting).await?;
             connection.status(ANSWER_WITHIN).await
         };
         asked.await.map_err(|closed| closed.to_string())
@@ -301,7 +319,12 @@ impl Cluster for ProcessCluster {
     }
 
     fn call(&self, call: Call) -> LocalBoxFuture<'_, Result<Answer, CallError>> {
-        Box::pin(self.client.call(call))
+        Box::pin(async move {
+            let began = Instant::now();
+            let answer = self.client.call(call).await;
+            self.network.note_call(began.elapsed(), answer.is_ok());
+            answer
+        })
     }
 
     fn clients_clock_ms(&self) -> i64 {
@@ -314,11 +337,7 @@ impl Cluster for ProcessCluster {
         fault: &'a Fault,
     ) -> LocalBoxFuture<'a, anyhow::Result<bool>> {
         Box::pin(async move {
-            let needs_links = !fault.condition().links.is_empty();
-            anyhow::ensure!(
-                self.spec.has_proxies || !needs_links,
-                "{fault}: the cluster was started without proxies, so its links cannot be touched"
-            );
+            self.network.check(fault)?;
             self.begin_fault(id, fault).await
         })
     }
@@ -356,7 +375,6 @@ impl Cluster for ProcessCluster {
             for id in active {
                 self.end_fault(id).await?;
             }
-            self.links.heal();
             Ok(())
         })
     }

@@ -10,10 +10,9 @@ use std::{
 
 use anyhow::Context;
 use rustix::process::{Pid, Signal, kill_process};
-use tokio::{
-    process::{Child, Command},
-    time::timeout,
-};
+use tokio::{process::Child, time::timeout};
+
+use crate::cluster::process::Host;
 
 /// The length of the end of a log that is quoted if a node exits unexpectedly, in bytes.
 const LOG_TAIL: usize = 600;
@@ -22,6 +21,7 @@ const LOG_TAIL: usize = 600;
 #[derive(Debug)]
 pub struct NodeProcess {
     name: String,
+    host: Host,
     binary: PathBuf,
     arguments: Vec<String>,
     log: PathBuf,
@@ -37,7 +37,23 @@ impl NodeProcess {
     /// A node that is not started yet. Its output is appended to `log`.
     pub fn new(name: String, binary: &Path, arguments: Vec<String>, log: PathBuf) -> Self {
         let binary = binary.to_owned();
-        Self { name, binary, arguments, log, log_start: 0, clock_ms: 0, child: None, paused: false }
+        Self {
+            name,
+            host: Host::default(),
+            binary,
+            arguments,
+            log,
+            log_start: 0,
+            clock_ms: 0,
+            child: None,
+            paused: false,
+        }
+    }
+
+    /// Runs the process on this host instead of beside the harness.
+    #[must_use]
+    pub fn on(self, host: Host) -> Self {
+        Self { host, ..self }
     }
 
     /// Starts the process. The system kills it when the calling *thread* ends, so this thread must
@@ -49,7 +65,9 @@ impl NodeProcess {
         let open = || File::options().create(true).append(true).open(&self.log);
         let log = open().with_context(|| format!("{}", self.log.display()))?;
         self.log_start = log.metadata()?.len();
-        let child = Command::new(&self.binary)
+        let child = self
+            .host
+            .command(&self.binary)
             .args(&self.arguments)
             .args((self.clock_ms != 0).then(|| format!("--clock-offset={}ms", self.clock_ms)))
             .stdin(Stdio::null())

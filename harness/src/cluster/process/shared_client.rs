@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use anyhow::Context as _;
 use cartwheel_checker::cart::Item;
 use cartwheel_client::{
-    AddId, Addition, Client, Context, Error, Held, NodeId, Options, Target, add_id_text,
-    parse_add_id, service::Directory,
+    AddId, Addition, Client, ClientConfig, Connecting, Context, Error, Held, NodeId, Options,
+    Target, add_id_text, parse_add_id, service::Directory,
 };
 use tokio::sync::OnceCell;
 
@@ -18,6 +18,7 @@ use crate::{
 /// One client of the library and its connections, for all clients of a cluster.
 pub struct SharedClient {
     roster: Arc<Roster>,
+    connecting: Connecting,
     connected: Mutex<Arc<Connected>>,
 }
 
@@ -31,12 +32,16 @@ struct Connected {
 impl SharedClient {
     /// A client for a running cluster, of which some nodes' addresses are known.
     pub fn new(addresses: Vec<String>) -> Self {
-        Self::with_roster(addresses, Arc::default())
+        Self::with_roster(addresses, Arc::default(), Connecting::default())
     }
 
     /// A client for the nodes of a roster. The addresses are those of its first nodes.
-    pub fn with_roster(addresses: Vec<String>, roster: Arc<Roster>) -> Self {
-        let client = Self { roster, connected: Mutex::default() };
+    pub fn with_roster(
+        addresses: Vec<String>,
+        roster: Arc<Roster>,
+        connecting: Connecting,
+    ) -> Self {
+        let client = Self { roster, connecting, connected: Mutex::default() };
         client.reconnect(addresses);
         client
     }
@@ -54,7 +59,11 @@ impl SharedClient {
     /// No node tells the layout.
     pub async fn connect(&self) -> Result<Client, Error> {
         let connected = Arc::clone(&self.connected.lock().unwrap_or_else(PoisonError::into_inner));
-        let connect = || Box::pin(Client::connect(&connected.addresses));
+        let connect = || {
+            let config =
+                ClientConfig { connecting: self.connecting.clone(), ..ClientConfig::default() };
+            Box::pin(Client::connect_with(&connected.addresses, config))
+        };
         connected.client.get_or_try_init(connect).await.cloned()
     }
 

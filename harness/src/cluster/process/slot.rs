@@ -6,7 +6,7 @@ use std::{net::SocketAddr, path::PathBuf};
 use tokio::net::TcpSocket;
 
 use crate::{
-    cluster::process::{Disk, NodeProcess, Prepared},
+    cluster::process::{Disk, Host, NodeProcess, Prepared},
     fault::{NodeNumber, ZoneNumber},
     proxy::Proxy,
 };
@@ -19,6 +19,8 @@ pub struct NodeSlot {
     pub number: NodeNumber,
     /// Its zone.
     pub zone: ZoneNumber,
+    /// Where the node runs.
+    pub host: Host,
     /// The address on which the node listens.
     pub listen: SocketAddr,
     /// The address under which others reach it: its proxy's, if it has one.
@@ -56,6 +58,7 @@ impl NodeSlot {
         Self {
             number: node.number,
             zone: node.zone,
+            host: node.host,
             listen: node.listen,
             address: proxy.as_ref().map_or(node.listen, Proxy::address),
             data: node.data,

@@ -14,7 +14,7 @@ use tokio::{net::TcpSocket, process::Command};
 use uuid::Uuid;
 
 use crate::{
-    cluster::process::{disks::Disk, node::NodeProcess, slot::NodeSlot},
+    cluster::process::{Host, NetworkKind, disks::Disk, node::NodeProcess, slot::NodeSlot},
     fault::{NodeNumber, ZoneNumber},
     workload::{CART_BUCKET, LWW_BUCKET, PAPER_BUCKET},
 };
@@ -40,9 +40,8 @@ pub struct ClusterSpec {
     pub partitions: Option<u32>,
     /// Further options of `serve`, without dashes, with their values.
     pub options: Vec<(String, String)>,
-    /// Whether a proxy stands on every link between nodes, so that links can be cut and slowed
-    /// down.
-    pub has_proxies: bool,
+    /// The network between the nodes, which determines the possible link faults.
+    pub network: NetworkKind,
     /// Whether nodes keep key traces of what becomes of each entry, in directories beside their
     /// logs.
     pub has_key_traces: bool,
@@ -59,6 +58,8 @@ pub struct Prepared {
     pub zone: ZoneNumber,
     /// Its id, as the cluster file writes it.
     pub id: String,
+    /// Where it will run.
+    pub host: Host,
     /// The address on which it will listen.
     pub listen: SocketAddr,
     /// The directory of its store.
@@ -126,7 +127,16 @@ impl Prepared {
     /// A node that starts again in its slot, which keeps port and disk.
     pub(super) fn again(slot: &NodeSlot, id: String) -> Self {
         let NodeSlot { number, zone, listen, .. } = *slot;
-        Self { number, zone, id, listen, data: slot.data.clone(), disk: None, reserved: None }
+        Self {
+            number,
+            zone,
+            id,
+            host: slot.host.clone(),
+            listen,
+            data: slot.data.clone(),
+            disk: None,
+            reserved: None,
+        }
     }
 }
 
@@ -144,7 +154,7 @@ impl ClusterSpec {
             first_http_port: None,
             partitions: None,
             options: Vec::new(),
-            has_proxies: false,
+            network: NetworkKind::Direct,
             has_key_traces: false,
             own_disks: false,
         }
@@ -167,7 +177,7 @@ impl ClusterSpec {
                 None => self.format(&data, number).await?,
             };
             // Where there are proxies they have the known ports.
-            let port = if self.has_proxies { 0 } else { self.port(number) };
+            let port = if self.network == NetworkKind::Proxy { 0 } else { self.port(number) };
             let (listen, reserved) = match port {
                 1.. => (SocketAddr::from(([127, 0, 0, 1], port)), None),
                 0 => {
@@ -175,7 +185,9 @@ impl ClusterSpec {
                     (address, Some(socket))
                 }
             };
-            prepared.push(Prepared { number, zone, id, listen, data, disk, reserved });
+            self.issue_certificate("node", &number.to_string()).await?;
+            let host = Host::default();
+            prepared.push(Prepared { number, zone, id, host, listen, data, disk, reserved });
         }
         Ok(prepared)
     }
@@ -197,7 +209,9 @@ impl ClusterSpec {
         let (data, disk) = self.home(number)?;
         let id = self.format(&data, number).await?;
         let (listen, socket) = reserve().context("there is no free port")?;
-        Ok(Prepared { number, zone, id, listen, data, disk, reserved: Some(socket) })
+        self.issue_certificate("node", &number.to_string()).await?;
+        let host = Host::default();
+        Ok(Prepared { number, zone, id, host, listen, data, disk, reserved: Some(socket) })
     }
 
     /// The directory for the store of a slot, and the disk on which it lies if it has one of its
@@ -247,6 +261,7 @@ impl ClusterSpec {
         let name = node.number.to_string();
         let log = self.logs.join(format!("{name}.log"));
         NodeProcess::new(name, &self.binary, self.arguments(node, address, origin), log)
+            .on(node.host.clone())
     }
 
     fn cluster_path(&self) -> PathBuf {
@@ -321,6 +336,9 @@ impl ClusterSpec {
                 // With a name it can come up as a new node if its store cannot be opened.
                 arguments.extend(["--name".to_owned(), node.number.to_string()]);
             }
+        }
+        if let Some(dir) = self.certificate(&node.number.to_string()) {
+            arguments.extend(["--tls".to_owned(), dir.display().to_string()]);
         }
         if let Some(first) = self.first_http_port {
             let http = format!("127.0.0.1:{}", first + node.number.0 as u16);
@@ -399,7 +417,7 @@ mod tests {
 
     use tokio::net::{TcpListener, TcpSocket};
 
-    use super::{ClusterFile, ClusterSpec, Origin, Prepared, reserve};
+    use super::{ClusterFile, ClusterSpec, Host, Origin, Prepared, reserve};
     use crate::fault::{NodeNumber, ZoneNumber};
 
     #[tokio::test]
@@ -429,6 +447,7 @@ mod tests {
             number: NodeNumber(0),
             zone,
             id: "n3fa".to_owned(),
+            host: Host::default(),
             listen,
             data: PathBuf::from("here/data/n1"),
             disk: None,

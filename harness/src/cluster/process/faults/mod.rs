@@ -7,7 +7,6 @@ mod copies;
 mod corrupt_files;
 mod corrupt_stores;
 mod impostors;
-pub(super) mod links;
 mod new_nodes;
 mod readdress;
 
@@ -34,12 +33,15 @@ impl ProcessCluster {
             return Ok(false);
         }
         self.active().insert(id, fault.clone());
-        let changed = self.enforce(fault.condition()).await?;
+        let mut changed = self.network.begin(id, fault, &self.active_faults()).await?;
+        changed |= self.enforce(fault.condition()).await?;
         match fault {
             Fault::Kill(_)
             | Fault::Pause(_)
             | Fault::Partition(_)
             | Fault::Slow(_)
+            | Fault::Loss(_)
+            | Fault::ClientCut(_)
             | Fault::ZoneCut(_)
             | Fault::ZoneKill(_)
             | Fault::DiskFull(_) => return Ok(changed),
@@ -115,6 +117,8 @@ impl ProcessCluster {
             | Fault::Pause(_)
             | Fault::Partition(_)
             | Fault::Slow(_)
+            | Fault::Loss(_)
+            | Fault::ClientCut(_)
             | Fault::ZoneCut(_)
             | Fault::ZoneKill(_)
             | Fault::DiskFull(_)
@@ -128,6 +132,7 @@ impl ProcessCluster {
             | Fault::RollingRestart(_)
             | Fault::Readdress(_) => {}
         }
+        self.network.end(id, &fault, &self.active_faults()).await?;
         self.enforce(fault.condition()).await.map(drop)
     }
 
@@ -137,6 +142,8 @@ impl ProcessCluster {
         match fault {
             Fault::Partition(_)
             | Fault::Slow(_)
+            | Fault::Loss(_)
+            | Fault::ClientCut(_)
             | Fault::ZoneCut(_)
             | Fault::Join(_)
             | Fault::Reap(_)
@@ -161,10 +168,10 @@ impl ProcessCluster {
         }
     }
 
-    /// Puts the nodes and links of a condition that holds now, or holds no more, into the state
+    /// Puts the nodes and disks of a condition that holds now, or holds no more, into the state
     /// that all active faults together demand. Returns whether that changed any.
     async fn enforce(&self, changed: Condition<'_>) -> anyhow::Result<bool> {
-        let mut any = links::enforce(&self.links, self.active().values(), changed.links);
+        let mut any = false;
         for node in changed.killed.iter().chain(changed.paused) {
             any |= self.enforce_on_process(*node).await?;
         }
@@ -245,6 +252,10 @@ impl ProcessCluster {
         };
         disk.set_full(full)?;
         Ok(true)
+    }
+
+    fn active_faults(&self) -> Vec<Fault> {
+        self.active().values().cloned().collect()
     }
 
     /// Whether an equal fault is active.

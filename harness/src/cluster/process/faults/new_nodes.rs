@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use cartwheel_client::{members::StagedChange, service::Seat};
 
 use crate::{
-    cluster::process::{NodeSlot, Origin, Prepared, ProcessCluster, Role, faults::links},
+    cluster::process::{NodeSlot, Origin, Prepared, ProcessCluster, Role},
     fault::{NodeNumber, Rejoin, ZoneNumber},
     proxy::Proxy,
 };
@@ -26,12 +26,9 @@ impl ProcessCluster {
         joins: bool,
     ) -> anyhow::Result<()> {
         let seeds = self.seeds(number).await;
-        let node = self.spec.prepare_fresh(number, zone).await?;
+        let mut node = self.spec.prepare_fresh(number, zone).await?;
         self.roster.maybe_put(number, &node.id).context("a store without an id")?;
-        let proxy = match self.spec.has_proxies {
-            true => Some(links::start_proxy(0, &node, &self.links, &self.roster).await?),
-            false => None,
-        };
+        let proxy = self.network.attach(&mut node, 0, &self.roster).await?;
         let address = proxy.as_ref().map_or(node.listen, Proxy::address);
         self.roster.set_address(number, address);
         let origin = Origin::Seeds { addresses: &seeds, joins };

@@ -4,7 +4,7 @@ use anyhow::Context as _;
 use cartwheel_client::NodeId;
 
 use crate::{
-    cluster::process::{NodeSlot, Prepared, ProcessCluster, Role, faults::links, spec::reserve},
+    cluster::process::{NodeSlot, Prepared, ProcessCluster, Role, spec::reserve},
     fault::NodeNumber,
     proxy::Proxy,
 };
@@ -55,11 +55,8 @@ impl ProcessCluster {
     async fn move_slot(&self, slot: &mut NodeSlot) -> anyhow::Result<()> {
         let id = NodeId(self.node_id(slot.number)?).to_string();
         let (listen, reserved) = reserve().context("there is no free port")?;
-        let node = Prepared { listen, ..Prepared::again(slot, id) };
-        let proxy = match self.spec.has_proxies {
-            true => Some(links::start_proxy(0, &node, &self.links, &self.roster).await?),
-            false => None,
-        };
+        let mut node = Prepared { listen, ..Prepared::again(slot, id) };
+        let proxy = self.network.attach(&mut node, 0, &self.roster).await?;
         self.roster.set_address(slot.number, proxy.as_ref().map_or(listen, Proxy::address));
         slot.move_to(listen, reserved, proxy);
         Ok(())

@@ -1,4 +1,4 @@
-//! Link faults: starts each node's proxy and applies the active faults to its links.
+//! The proxied network: starts each node's proxy and applies the active faults to its links.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// Starts a proxy that leads to a node; with port 0 the system chooses one.
-pub(crate) async fn start_proxy(
+pub(super) async fn start_proxy(
     port: u16,
     node: &Prepared,
     links: &Arc<Links>,

@@ -1,0 +1,61 @@
+//! `client-cut`: all packets between the clients and some nodes are dropped.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    fault::{
+        Condition, Events, Need, Nemesis, NodeNumber,
+        describe::{Describe, node_names, spaced},
+    },
+    schedule::{Drawn, Planner},
+};
+
+/// The probability that a cut separates the clients from all nodes instead of one.
+const ALL_NODES: f64 = 0.3;
+
+pub(super) static NEMESIS: Nemesis = Nemesis {
+    name: "client-cut",
+    about: "cut the clients off from one node or all (needs --network kernel)",
+    needs: &[Need::Processes, Need::KernelNetwork],
+    costs_disks: false,
+    restarts_nodes: false,
+    lasts_ms: 1_000..=5_000,
+    draw,
+};
+
+/// The clients are silently cut off from some nodes, which still reach their peers.
+#[derive(Clone, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct ClientCut {
+    /// The nodes that the clients cannot reach.
+    pub nodes: Vec<NodeNumber>,
+}
+
+fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Drawn> {
+    if planner.is_under_way(&NEMESIS, at_ms) {
+        return None;
+    }
+    let mut nodes = planner.members.all();
+    if !planner.rng.chance(ALL_NODES) {
+        nodes = vec![*planner.rng.pick(&nodes)?];
+    }
+    Some(Drawn::new(at_ms, ClientCut { nodes }))
+}
+
+impl Describe for ClientCut {
+    fn text(&self) -> String {
+        format!("client-cut {}", spaced(&self.nodes))
+    }
+
+    fn events(&self) -> Events {
+        Events::new("start-client-cut", "stop-client-cut", node_names(&self.nodes))
+    }
+
+    fn nodes(&self) -> Vec<NodeNumber> {
+        self.nodes.clone()
+    }
+
+    fn condition(&self) -> Condition<'_> {
+        Condition { cut_from_clients: &self.nodes, ..Condition::default() }
+    }
+}

@@ -1,0 +1,64 @@
+//! The results of a kernel network: rule counters as evidence, and the clients' recovery time.
+
+use cartwheel_campaign::driver::Run;
+
+use crate::{cluster::process::NetworkReport, history::FaultInterval, report::counted};
+
+/// Removes the faults whose rules matched no packet from the counts and from `intervals`. If no
+/// fault of a nemesis is left, the verdict is unknown.
+pub(super) fn discount_idle_faults(
+    report: &NetworkReport,
+    run: &mut Run,
+    intervals: &mut Vec<FaultInterval>,
+) {
+    for idle in report.faults.iter().filter(|counted| counted.packets == 0) {
+        if let Some(count) = run.faults.get_mut(idle.fault.nemesis().name) {
+            *count = count.saturating_sub(1);
+        }
+        if let Some(index) = intervals.iter().position(|interval| interval.fault == idle.fault) {
+            intervals.remove(index);
+        }
+    }
+}
+
+/// Describes the report in a line or two.
+pub(super) fn describe(report: &NetworkReport) -> String {
+    let packets = report.faults.iter().map(|fault| fault.packets).sum();
+    let acted = report.faults.iter().filter(|fault| fault.packets > 0).count();
+    let mut text = format!(
+        "nftables dropped or rejected {} in {acted} of {}",
+        counted(packets, "packet"),
+        counted(report.faults.len() as u64, "link fault")
+    );
+    if let Some(ms) = report.client_recovery_ms {
+        text += &format!("\nlongest wait of the clients for service after a healed cut: {ms} ms");
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use cartwheel_campaign::driver::FinalPhase;
+
+    use super::*;
+    use crate::{
+        cluster::process::FaultPackets,
+        fault::{ClientCut, Fault, NodeNumber},
+    };
+
+    #[test]
+    fn a_fault_that_matched_no_packet_does_not_count() {
+        let cut = |node| Fault::from(ClientCut { nodes: vec![NodeNumber(node)] });
+        let faults = [(0, 0), (1, 9)].map(|(n, packets)| FaultPackets { fault: cut(n), packets });
+        let report = NetworkReport { faults: faults.to_vec(), client_recovery_ms: None };
+        let mut run = Run::nothing(FinalPhase::unknown(Vec::new()));
+        run.faults.insert("client-cut", 2);
+        let interval = |node| FaultInterval { fault: cut(node), from: Duration::ZERO, to: None };
+        let mut intervals = vec![interval(0), interval(1)];
+        discount_idle_faults(&report, &mut run, &mut intervals);
+        assert_eq!(run.faults["client-cut"], 1);
+        assert_eq!(intervals.into_iter().map(|left| left.fault).collect::<Vec<_>>(), [cut(1)]);
+    }
+}

@@ -1,0 +1,62 @@
+//! Bootstrap as in the operations guide: certificates, `serve --seed --join` and `init`. Clusters
+//! on a kernel network start this way; the others use a cluster file and no TLS.
+
+use std::{net::SocketAddr, path::PathBuf};
+
+use anyhow::Context as _;
+use cartwheel_client::{Connecting, Tls};
+use tokio::process::Command;
+
+use crate::{
+    cluster::process::{ClusterSpec, NetworkKind, host::output},
+    workload::{LWW_BUCKET, PAPER_BUCKET},
+};
+
+/// The name of the certificate that the harness and its clients use.
+const ADMIN: &str = "harness";
+/// The timeout of `init` and of each request of `bucket create`.
+const TIMEOUT: &str = "60s";
+
+impl ClusterSpec {
+    /// The directory of the certificate with this name, or `None` if the cluster has no TLS.
+    pub(super) fn certificate(&self, name: &str) -> Option<PathBuf> {
+        (self.network == NetworkKind::Kernel).then(|| self.certificates().join(name))
+    }
+
+    /// Issues a certificate, if the cluster has TLS. The first call creates the CA.
+    pub(super) async fn issue_certificate(&self, role: &str, name: &str) -> anyhow::Result<()> {
+        if self.certificate(name).is_some() {
+            let mut command = Command::new(&self.binary);
+            output(command.args(["cert", role, name, "--dir"]).arg(self.certificates())).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the harness's connection settings, with a new certificate if the cluster has TLS.
+    pub(super) async fn connecting(&self) -> anyhow::Result<Connecting> {
+        self.issue_certificate("admin", ADMIN).await?;
+        let tls = self.certificate(ADMIN).as_deref().map(Tls::read).transpose()?;
+        Ok(Connecting { tls, ..Connecting::default() })
+    }
+
+    /// Runs `init` against a node, which waits until all seeds have joined, and creates the
+    /// workloads' buckets.
+    pub(super) async fn bootstrap(&self, first: SocketAddr) -> anyhow::Result<()> {
+        let certificate = self.certificate(ADMIN).context("the cluster has no TLS")?;
+        let steps: [&[&str]; 3] = [
+            &["init"],
+            &["bucket", "create", PAPER_BUCKET, "--conflict", "siblings"],
+            &["bucket", "create", LWW_BUCKET, "--conflict", "last-write-wins"],
+        ];
+        for step in steps {
+            let mut command = Command::new(&self.binary);
+            command.args(step).args(["--node", &first.to_string(), "--timeout", TIMEOUT]);
+            output(command.arg("--tls").arg(&certificate)).await?;
+        }
+        Ok(())
+    }
+
+    fn certificates(&self) -> PathBuf {
+        self.data.join("certs")
+    }
+}

@@ -1,0 +1,170 @@
+//! The kernel network: a namespace for each node, joined by a bridge in the harness's namespace.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
+};
+
+use anyhow::ensure;
+use futures::future::try_join_all;
+use serde::Serialize;
+
+use super::{
+    namespaces::{Namespace, is_isolated},
+    nftables::{self, End, Rule},
+    recovery::Recovery,
+};
+use crate::{
+    cluster::process::host::{Host, output},
+    fault::{Fault, NodeNumber},
+};
+
+/// The port of every node.
+const PORT: u16 = 7400;
+/// The prefix length of the subnet.
+const PREFIX_LENGTH: u8 = 16;
+
+/// What a kernel network has measured: the contents of `network.json`.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct NetworkReport {
+    /// The link faults, in the order in which they ended.
+    pub faults: Vec<FaultPackets>,
+    /// The longest time from healing a cut of the clients until a call succeeded, in milliseconds.
+    pub client_recovery_ms: Option<u128>,
+}
+
+/// A link fault and its rule counters.
+#[derive(Clone, Debug, Serialize)]
+pub struct FaultPackets {
+    /// The fault.
+    pub fault: Fault,
+    /// The number of packets that its rules dropped or rejected.
+    pub packets: u64,
+}
+
+/// The namespaces and rules of one cluster.
+pub(in crate::cluster::process) struct KernelNetwork {
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    namespaces: BTreeMap<NodeNumber, Namespace>,
+    /// The rules of the active faults, oldest first.
+    rules: Vec<Rule>,
+    ended: Vec<FaultPackets>,
+    recovery: Recovery,
+}
+
+impl State {
+    /// The host of an end, or `None` for a node that has not been added yet.
+    fn host(&self, end: End) -> Option<Host> {
+        match end {
+            End::Clients => Some(Host::default()),
+            End::Node(node) => Some(Host::in_namespace(&self.namespaces.get(&node)?.path())),
+        }
+    }
+}
+
+impl KernelNetwork {
+    /// Creates the bridge, which has the clients' address.
+    pub(super) async fn new() -> anyhow::Result<Self> {
+        ensure!(is_isolated(), "a kernel network needs a network namespace of its own");
+        let harness = Host::default();
+        ip(&harness, "link add name switch type bridge").await?;
+        // Otherwise the bridge takes a port's MAC address, which changes when a node is added.
+        ip(&harness, "link set dev switch address 02:00:00:00:00:01").await?;
+        bring_up(&harness, "switch", End::Clients).await?;
+        Ok(Self { state: Mutex::default() })
+    }
+
+    /// Creates a node's namespace and connects it to the bridge. Returns its host and its address.
+    pub(super) async fn add_host(&self, node: NodeNumber) -> anyhow::Result<(Host, SocketAddr)> {
+        let namespace = Namespace::new()?;
+        let path = namespace.path();
+        let harness = Host::default();
+        ip(&harness, &format!("link add name {node} type veth peer name eth0 netns {path}"))
+            .await?;
+        ip(&harness, &format!("link set dev {node} master switch up")).await?;
+        let host = Host::in_namespace(&path);
+        let end = End::Node(node);
+        bring_up(&host, "eth0", end).await?;
+        self.state().namespaces.insert(node, namespace);
+        self.install(&BTreeSet::from([end])).await?;
+        Ok((host, SocketAddr::from((end.address(), PORT))))
+    }
+
+    /// Installs the rules of a fault. Returns whether it has any.
+    pub(super) async fn begin(&self, id: usize, fault: &Fault) -> anyhow::Result<bool> {
+        let rules = Rule::of(id, fault);
+        let ends: BTreeSet<_> = rules.iter().map(|rule| rule.to).collect();
+        if ends.contains(&End::Clients) {
+            self.state().recovery.cut();
+        }
+        self.state().rules.extend(rules);
+        self.install(&ends).await?;
+        Ok(!ends.is_empty())
+    }
+
+    /// Removes the rules of a fault and reads its counters.
+    pub(super) async fn end(&self, id: usize, fault: &Fault) -> anyhow::Result<()> {
+        let ends: BTreeSet<_> = Rule::of(id, fault).iter().map(|rule| rule.to).collect();
+        if ends.is_empty() {
+            return Ok(());
+        }
+        self.state().rules.retain(|rule| rule.fault != id);
+        self.install(&ends).await?;
+        if ends.contains(&End::Clients) {
+            self.state().recovery.heal(Instant::now());
+        }
+        let hosts: Vec<_> = ends.iter().filter_map(|end| self.state().host(*end)).collect();
+        let counts = try_join_all(hosts.iter().map(|host| nftables::packets(host, id))).await?;
+        let packets = counts.into_iter().sum();
+        self.state().ended.push(FaultPackets { fault: fault.clone(), packets });
+        Ok(())
+    }
+
+    /// Notes that a client's call has just ended after this time.
+    pub(super) fn note_call(&self, took: Duration, is_ok: bool) {
+        let now = Instant::now();
+        self.state().recovery.call(now - took, now, is_ok);
+    }
+
+    /// Returns the measurements so far.
+    pub(super) fn report(&self) -> NetworkReport {
+        let state = self.state();
+        let client_recovery_ms = state.recovery.longest().map(|time| time.as_millis());
+        NetworkReport { faults: state.ended.clone(), client_recovery_ms }
+    }
+
+    /// Brings the tables of these ends up to date.
+    async fn install(&self, ends: &BTreeSet<End>) -> anyhow::Result<()> {
+        let table = |end: &End| {
+            let state = self.state();
+            let rules: Vec<_> =
+                state.rules.iter().filter(|rule| rule.to == *end).copied().collect();
+            Some((state.host(*end)?, rules))
+        };
+        let tables: Vec<_> = ends.iter().filter_map(table).collect();
+        let updates = tables.iter().map(|(host, rules)| nftables::replace_rules(host, rules));
+        try_join_all(updates).await.map(drop)
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Gives an interface the address of an end, and brings it and loopback up.
+async fn bring_up(host: &Host, interface: &str, end: End) -> anyhow::Result<()> {
+    ip(host, &format!("address add {}/{PREFIX_LENGTH} dev {interface}", end.address())).await?;
+    ip(host, &format!("link set dev {interface} up")).await?;
+    ip(host, "link set dev lo up").await
+}
+
+async fn ip(host: &Host, arguments: &str) -> anyhow::Result<()> {
+    output(host.command("ip").args(arguments.split(' '))).await.map(drop)
+}

@@ -1,0 +1,130 @@
+//! Networks: how nodes reach each other, and how faults act on their links.
+
+mod kernel;
+mod namespaces;
+mod nftables;
+mod proxied;
+mod recovery;
+
+use std::{sync::Arc, time::Duration};
+
+use anyhow::ensure;
+
+pub use kernel::{FaultPackets, NetworkReport};
+pub use namespaces::isolate;
+
+use self::kernel::KernelNetwork;
+use crate::{
+    cluster::process::{Prepared, Roster},
+    fault::{Fault, Need},
+    proxy::{Links, Proxy},
+};
+
+/// The kind of network between the nodes of a cluster.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, clap::ValueEnum)]
+pub enum NetworkKind {
+    /// Loopback, without link faults.
+    #[value(skip)]
+    Direct,
+    /// Loopback, with a fault-injecting proxy in front of each node.
+    Proxy,
+    /// A network namespace for each node, with TLS and nftables. Call [`isolate`] first.
+    Kernel,
+}
+
+/// The network of a running cluster.
+pub(super) enum Network {
+    Direct,
+    Proxy(Arc<Links>),
+    Kernel(KernelNetwork),
+}
+
+impl Network {
+    /// Creates a network without nodes.
+    pub(super) async fn new(kind: NetworkKind) -> anyhow::Result<Self> {
+        Ok(match kind {
+            NetworkKind::Direct => Self::Direct,
+            NetworkKind::Proxy => Self::Proxy(Arc::default()),
+            NetworkKind::Kernel => Self::Kernel(KernelNetwork::new().await?),
+        })
+    }
+
+    /// Connects a node. It either gets a host and an address of its own, or a proxy at `port` (0
+    /// lets the system choose), which is returned.
+    pub(super) async fn attach(
+        &self,
+        node: &mut Prepared,
+        port: u16,
+        roster: &Arc<Roster>,
+    ) -> anyhow::Result<Option<Proxy>> {
+        match self {
+            Self::Direct => Ok(None),
+            Self::Proxy(links) => proxied::start_proxy(port, node, links, roster).await.map(Some),
+            Self::Kernel(kernel) => {
+                (node.host, node.listen) = kernel.add_host(node.number).await?;
+                Ok(None)
+            }
+        }
+    }
+
+    /// Checks that this network can carry out a fault.
+    pub(super) fn check(&self, fault: &Fault) -> anyhow::Result<()> {
+        let condition = fault.condition();
+        let needs_kernel = fault.nemesis().needs(Need::KernelNetwork);
+        let is_possible = match self {
+            Self::Direct => !needs_kernel && condition.links.is_empty(),
+            Self::Proxy(_) => !needs_kernel,
+            Self::Kernel(_) => !matches!(fault, Fault::Slow(_)),
+        };
+        ensure!(is_possible, "{fault}: the cluster's network cannot carry out this fault");
+        Ok(())
+    }
+
+    /// Applies a fault's effect on links; `active` includes it. Returns whether a link changed.
+    pub(super) async fn begin(
+        &self,
+        id: usize,
+        fault: &Fault,
+        active: &[Fault],
+    ) -> anyhow::Result<bool> {
+        match self {
+            Self::Direct => Ok(false),
+            Self::Proxy(links) => {
+                Ok(proxied::enforce(links, active.iter(), fault.condition().links))
+            }
+            Self::Kernel(kernel) => kernel.begin(id, fault).await,
+        }
+    }
+
+    /// Removes a fault's effect on links; `active` no longer includes it.
+    pub(super) async fn end(
+        &self,
+        id: usize,
+        fault: &Fault,
+        active: &[Fault],
+    ) -> anyhow::Result<()> {
+        match self {
+            Self::Direct => {}
+            Self::Proxy(links) => {
+                proxied::enforce(links, active.iter(), fault.condition().links);
+            }
+            Self::Kernel(kernel) => kernel.end(id, fault).await?,
+        }
+        Ok(())
+    }
+
+    /// Notes that a client's call has just ended after this time.
+    pub(super) fn note_call(&self, took: Duration, is_ok: bool) {
+        if let Self::Kernel(kernel) = self {
+            kernel.note_call(took, is_ok);
+        }
+    }
+
+    /// Returns what a kernel network has measured.
+    pub(super) fn report(&self) -> Option<NetworkReport> {
+        match self {
+            Self::Direct | Self::Proxy(_) => None,
+            Self::Kernel(kernel) => Some(kernel.report()),
+        }
+    }
+}

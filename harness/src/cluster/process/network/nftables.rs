@@ -1,0 +1,150 @@
+//! nftables rules for link faults.
+//!
+//! Each host filters the packets that it receives, so a sender gets no error from its own kernel.
+//! Each fault has a named counter on every host where it has a rule.
+
+use std::{collections::BTreeMap, fmt, net::Ipv4Addr};
+
+use anyhow::Context as _;
+
+use crate::{
+    cluster::process::host::{Host, output},
+    fault::{Connections, Fault, NodeNumber},
+};
+
+/// The harness's table, on each host.
+const TABLE: &str = "inet cartwheel";
+/// The subnet of clients and nodes, from the range that RFC 2544 reserves for tests.
+const SUBNET: Ipv4Addr = Ipv4Addr::new(198, 18, 0, 0);
+
+/// One end of a link.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(super) enum End {
+    /// The harness, in which all clients run.
+    Clients,
+    Node(NodeNumber),
+}
+
+impl End {
+    /// Its IP address: 198.18.0.1 for the clients, and 198.18.1.N for node nN.
+    pub(super) fn address(self) -> Ipv4Addr {
+        let offset = match self {
+            Self::Clients => 1,
+            Self::Node(node) => 257 + node.0 as u32,
+        };
+        Ipv4Addr::from_bits(SUBNET.to_bits() + offset)
+    }
+}
+
+/// What a rule does to packets.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Action {
+    Drop,
+    Reset,
+    Lose { percent: u8 },
+}
+
+/// A fault's rule for the packets that one end receives from another.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) struct Rule {
+    /// The fault's number in the schedule.
+    pub(super) fault: usize,
+    pub(super) to: End,
+    from: End,
+    action: Action,
+}
+
+impl Rule {
+    /// Returns the rules of a fault, or none if it affects no link.
+    pub(super) fn of(id: usize, fault: &Fault) -> Vec<Self> {
+        let condition = fault.condition();
+        let action = match condition.link_fault.cut {
+            Some(Connections::Stall) => Action::Drop,
+            Some(Connections::Reset) => Action::Reset,
+            None => Action::Lose { percent: condition.link_fault.loss_percent },
+        };
+        let rule = |from, to, action| Self { fault: id, to, from, action };
+        let mut rules = Vec::new();
+        for link in condition.links {
+            rules.push(rule(End::Node(link.from), End::Node(link.to), action));
+        }
+        for node in condition.cut_from_clients {
+            rules.push(rule(End::Clients, End::Node(*node), Action::Drop));
+            rules.push(rule(End::Node(*node), End::Clients, Action::Drop));
+        }
+        rules
+    }
+}
+
+impl fmt::Display for Rule {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (filter, verdict) = match self.action {
+            Action::Drop => (String::new(), "drop"),
+            // The resets with which the other end rejects packets must get through.
+            Action::Reset => (" tcp flags & rst == 0".to_owned(), "reject with tcp reset"),
+            Action::Lose { percent: 100.. } => (String::new(), "drop"),
+            Action::Lose { percent } => (format!(" numgen random mod 100 < {percent}"), "drop"),
+        };
+        let from = self.from.address();
+        write!(f, "ip saddr {from}{filter} counter name fault{} {verdict}", self.fault)
+    }
+}
+
+/// Replaces the rules of a host in one transaction. Counters keep their values.
+pub(super) async fn replace_rules(host: &Host, rules: &[Rule]) -> anyhow::Result<()> {
+    let mut script = vec![
+        format!("add table {TABLE}"),
+        format!("add chain {TABLE} input {{ type filter hook input priority 0; }}"),
+        format!("flush chain {TABLE} input"),
+    ];
+    // The newest rule comes first, so that an older fault on the same link does not hide it.
+    for rule in rules.iter().rev() {
+        script.push(format!("add counter {TABLE} fault{}", rule.fault));
+        script.push(format!("add rule {TABLE} input {rule}"));
+    }
+    output(host.command("nft").arg(script.join("; "))).await.map(drop)
+}
+
+/// Returns the number of packets that a fault's rules have matched on a host.
+pub(super) async fn packets(host: &Host, fault: usize) -> anyhow::Result<u64> {
+    let list = format!("list counter {TABLE} fault{fault}");
+    let listed = output(host.command("nft").args(["--json", &list])).await?;
+    let listed: BTreeMap<String, Vec<serde_json::Value>> = serde_json::from_slice(&listed)?;
+    let count = listed.values().flatten().find_map(|item| item["counter"]["packets"].as_u64());
+    count.with_context(|| format!("`nft {list}` shows no packet count"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fault::{ClientCut, Kill, Link, Loss, Partition, Shape};
+
+    fn rules(fault: impl Into<Fault>) -> Vec<String> {
+        let rules = Rule::of(7, &fault.into());
+        rules.iter().map(|rule| format!("{}: {rule}", rule.to.address())).collect()
+    }
+
+    #[test]
+    fn receivers_filter_by_sender() {
+        let links = vec![Link { from: NodeNumber(0), to: NodeNumber(2) }];
+        let cut = |connections| Partition { shape: Shape::OneWay, connections, cut: links.clone() };
+        let link = "198.18.1.3: ip saddr 198.18.1.1";
+        assert_eq!(rules(cut(Connections::Stall)), [format!("{link} counter name fault7 drop")]);
+        assert_eq!(
+            rules(cut(Connections::Reset)),
+            [format!("{link} tcp flags & rst == 0 counter name fault7 reject with tcp reset")]
+        );
+        assert_eq!(
+            rules(Loss { percent: 20, links }),
+            [format!("{link} numgen random mod 100 < 20 counter name fault7 drop")]
+        );
+        assert_eq!(
+            rules(ClientCut { nodes: vec![NodeNumber(1)] }),
+            [
+                "198.18.1.2: ip saddr 198.18.0.1 counter name fault7 drop",
+                "198.18.0.1: ip saddr 198.18.1.2 counter name fault7 drop"
+            ]
+        );
+        assert!(rules(Kill { node: NodeNumber(0) }).is_empty());
+    }
+}
