@@ -69,12 +69,18 @@ impl Client {
     ) -> Result<T, Error> {
         let calling = async {
             let connection = self.routes().connection(address).await?;
-            call(&connection).await.map_err(|closed| closed.to_string())
+            call(&connection).await.map_err(|closed| {
+                if matches!(closed, Closed::Silent(_)) {
+                    self.routes().suspect(address);
+                }
+                closed.to_string()
+            })
         };
         let answered = tokio::time::timeout(within, calling).await;
         let answered = answered.unwrap_or_else(|_| {
             let why = format!("no response within {within:?}");
             self.routes().mark_failed(address, &why);
+            self.routes().suspect(address);
             Err(why)
         });
         answered.map_err(|why| Error::Unreachable(format!("{address}: {why}")))

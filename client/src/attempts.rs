@@ -32,10 +32,18 @@ use crate::{
 /// The result of an operation.
 pub(crate) type OperationResult = Result<Response, Error>;
 
-/// One attempt under way.
-type AttemptFuture<'a> = Pin<Box<dyn Future<Output = (String, Attempt)> + Send + 'a>>;
+/// Where an attempt was sent.
+#[derive(Clone, Debug, Eq, PartialEq)]
+struct Asked {
+    address: String,
+    /// Which connection to that address; see [`Routes::generation`].
+    generation: u64,
+}
 
-/// The attempts under way; each ends with its address.
+/// One attempt under way.
+type AttemptFuture<'a> = Pin<Box<dyn Future<Output = (Asked, Attempt)> + Send + 'a>>;
+
+/// The attempts under way; each ends with its destination.
 ///
 /// `FuturesUnordered` wakes itself after it has polled all its futures. An application's
 /// `join_all` takes that as a wish to yield, and then each request leaves in a write of its own.
@@ -44,7 +52,7 @@ struct Running<'a>(Vec<AttemptFuture<'a>>);
 
 impl Running<'_> {
     /// Waits for the next attempt to end; `None` if none is under way.
-    async fn next(&mut self) -> Option<(String, Attempt)> {
+    async fn next(&mut self) -> Option<(Asked, Attempt)> {
         poll_fn(|context| {
             for at in 0..self.0.len() {
                 if let Poll::Ready(ended) = self.0[at].as_mut().poll(context) {
@@ -67,8 +75,8 @@ pub(crate) struct Attempts<'a> {
     /// How long to wait for a node before also trying the next one.
     hedge_delay: Duration,
     running: Running<'a>,
-    /// The addresses of the running attempts.
-    asked: Vec<String>,
+    /// The destinations of the running attempts.
+    asked: Vec<Asked>,
     outcome: Outcome,
 }
 
@@ -93,7 +101,7 @@ impl<'a> Attempts<'a> {
             if let Some(end) = self.try_candidates().await {
                 return end;
             }
-            if matches!(self.target, Target::Only(_)) || self.left().is_zero() {
+            if !self.can_fail_over() || self.left().is_zero() {
                 return self.give_up().await;
             }
             if let Some(end) = self.pause(pause.min(self.left())).await {
@@ -124,17 +132,19 @@ impl<'a> Attempts<'a> {
         }
     }
 
-    /// Asks one node after the other. A read that a node has not answered goes on there; a cart
-    /// operation is begun again, for its copies may have been lost on the way.
+    /// Asks one node after the other. A read that a node has not answered goes on there, unless
+    /// its connection was discarded; a cart operation is sent again, for its copies may have been
+    /// lost on the way.
     async fn try_candidates(&mut self) -> Option<OperationResult> {
         for address in self.routes().candidates(&self.request.key, self.target) {
-            if self.outcome.is_read() && self.asked.contains(&address) {
+            let asked = Asked { generation: self.routes().generation(&address), address };
+            if self.outcome.is_read() && self.asked.contains(&asked) {
                 continue;
             }
             if self.left().is_zero() {
                 return None;
             }
-            self.start(address);
+            self.start(asked);
             if let Some(end) = self.wait().await {
                 return Some(end);
             }
@@ -142,18 +152,19 @@ impl<'a> Attempts<'a> {
         None
     }
 
-    fn start(&mut self, address: String) {
+    fn start(&mut self, asked: Asked) {
         let left = self.left();
         let timeout_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX).max(1);
         let request = Request { timeout_ms, ..self.request.clone() };
         let client = self.client;
-        let connect_timeout = self.hedge_delay.min(left);
+        let connect_timeout = if self.can_fail_over() { self.hedge_delay.min(left) } else { left };
         let within = left + client.config.grace;
-        self.asked.push(address.clone());
+        self.asked.push(asked.clone());
         self.running.0.push(Box::pin(async move {
-            let attempt = attempt(client.routes(), &address, &request, connect_timeout, within);
+            let address = &asked.address;
+            let attempt = attempt(client.routes(), address, &request, connect_timeout, within);
             let attempt = attempt.await;
-            (address, attempt)
+            (asked, attempt)
         }));
     }
 
@@ -161,11 +172,11 @@ impl<'a> Attempts<'a> {
     /// unless a response is arriving.
     async fn wait(&mut self) -> Option<OperationResult> {
         let mut received: usize = 0;
-        while self.outcome.may_repeat() {
+        while self.outcome.may_repeat() && self.can_fail_over() {
             match timeout(self.hedge_delay, self.running.next()).await {
                 Ok(ended) => return self.record(ended),
                 Err(_) => {
-                    let sums = self.asked.iter().map(|address| self.routes().received(address));
+                    let sums = self.asked.iter().map(|at| self.routes().received(&at.address));
                     let before = std::mem::replace(&mut received, sums.sum());
                     if received == 0 || received == before {
                         self.note_silence();
@@ -199,9 +210,9 @@ impl<'a> Attempts<'a> {
         Err(Error::of_failure(self.outcome.give_up()))
     }
 
-    fn record(&mut self, ended: Option<(String, Attempt)>) -> Option<OperationResult> {
-        let (address, attempt) = ended?;
-        if let Some(at) = self.asked.iter().position(|asked| *asked == address) {
+    fn record(&mut self, ended: Option<(Asked, Attempt)>) -> Option<OperationResult> {
+        let (asked, attempt) = ended?;
+        if let Some(at) = self.asked.iter().position(|running| *running == asked) {
             self.asked.swap_remove(at);
         }
         let end = match attempt {
@@ -221,10 +232,15 @@ impl<'a> Attempts<'a> {
     /// Notes that no node has answered in time. Whatever others say, a write may take effect there.
     fn note_silence(&mut self) {
         let why = format!("timed out after {:?}", self.hedge_delay);
-        for address in &self.asked {
+        for Asked { address, .. } in &self.asked {
             self.routes().mark_failed(address, &why);
         }
         self.outcome.record_silence(why);
+    }
+
+    /// Whether other nodes may be tried. If not, nothing is gained by giving up on a slow one.
+    fn can_fail_over(&self) -> bool {
+        !matches!(self.target, Target::Only(_))
     }
 
     fn left(&self) -> Duration {
@@ -339,7 +355,8 @@ mod tests {
         let poll =
             |running: &mut Running| pin!(running.next()).poll(&mut Context::from_waker(&waker));
         assert_eq!(poll(&mut running), Poll::Ready(None));
-        let ended = ("second".to_owned(), Attempt::NotSent("closed".into()));
+        let asked = Asked { address: "second".to_owned(), generation: 0 };
+        let ended = (asked, Attempt::NotSent("closed".into()));
         running.0 = vec![Box::pin(pending()), Box::pin(ready(ended.clone()))];
         assert_eq!(poll(&mut running), Poll::Ready(Some(ended)));
         assert_eq!(poll(&mut running), Poll::Pending);

@@ -42,7 +42,8 @@ pub struct Connecting {
     pub formats: Formats,
     /// The timeout for establishing a connection. Defaults to one second.
     pub connect: Duration,
-    /// The timeout for the handshake. Defaults to one second.
+    /// The timeout for the handshake, and for the probe after which a [`Client`](crate::Client)
+    /// replaces a silent connection. Defaults to one second.
     pub handshake: Duration,
     /// The client certificate and trusted CA, or `None` for plain TCP.
     pub tls: Option<Tls>,

@@ -4,12 +4,16 @@
 //! A key's owners are tried first, then the other members. An owner with overdue responses moves
 //! behind the other owners, and a node that failed recently moves to the end. A node at which a
 //! request was abandoned stays there until it answers a background probe.
+//!
+//! A connection on which a probe times out is discarded and the node is dialled again: after a
+//! partition that drops packets, TCP's retransmission backoff can keep the old connection silent
+//! for as long again as the partition lasted.
 
 use std::{
     collections::{BTreeMap, HashSet},
     sync::{
         Arc, Mutex, MutexGuard, PoisonError, Weak,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::{Duration, Instant},
 };
@@ -79,8 +83,9 @@ struct Endpoint {
     /// probe, so that no application write is risked on it.
     is_suspected: AtomicBool,
     connection: Mutex<Option<Arc<Connection>>>,
-    /// The dial under way. Whoever waits for it moves it on: behind a lock all would wait for a
-    /// request that its application does not poll.
+    /// The number of connections that were discarded because a probe timed out.
+    generation: AtomicU64,
+    /// The dial in progress, which all requests share.
     dialling: Mutex<Option<WeakShared<Dial>>>,
     failed: Mutex<Option<(Instant, String)>>,
     unanswered: Mutex<Unanswered>,
@@ -252,12 +257,17 @@ impl Routes {
     }
 
     /// Moves a node to the end of the order, and probes it in the background until it responds.
-    fn suspect(self: &Arc<Self>, address: &str) {
+    pub(crate) fn suspect(self: &Arc<Self>, address: &str) {
         let endpoint = self.endpoint(address);
         let Ok(runtime) = Handle::try_current() else { return };
         if !endpoint.is_suspected.swap(true, Ordering::Relaxed) {
             runtime.spawn(probe_until_reachable(Arc::downgrade(self), address.to_owned()));
         }
+    }
+
+    /// Returns a number that changes whenever the connection to `address` is discarded as dead.
+    pub(crate) fn generation(&self, address: &str) -> u64 {
+        self.endpoint(address).generation.load(Ordering::Relaxed)
     }
 
     /// The number of bytes that have arrived of an answer that is not complete yet; 0 where it is
@@ -280,7 +290,7 @@ impl Routes {
     /// Fetches the directory from the first node that answers, and keeps it if it is not older than
     /// the known one.
     pub(crate) fn refresh(
-        &self,
+        self: &Arc<Self>,
         within: Duration,
     ) -> BoxFuture<'_, Result<Arc<Directory>, String>> {
         Box::pin(async move {
@@ -311,7 +321,7 @@ impl Routes {
 
     /// Like [`Routes::refresh`], but asks only the node at `address`.
     pub(crate) async fn refresh_from(
-        &self,
+        self: &Arc<Self>,
         address: &str,
         within: Duration,
     ) -> Result<Arc<Directory>, String> {
@@ -357,16 +367,35 @@ impl Routes {
         lock(&self.refreshed).is_none_or(|at| at.elapsed() >= FAILURE_PENALTY)
     }
 
-    async fn directory_of(&self, address: &str, within: Duration) -> Result<Directory, String> {
+    async fn directory_of(
+        self: &Arc<Self>,
+        address: &str,
+        within: Duration,
+    ) -> Result<Directory, String> {
         let connection = self.connection(address).await?;
         let within = within.min(self.connecting.handshake);
         let answered = connection.directory(within).await.map_err(|closed: Closed| {
             self.mark_failed(address, &closed.to_string());
+            if matches!(closed, Closed::Silent(_)) {
+                self.suspect(address);
+            }
             closed.to_string()
         })?;
         let directory = answered.ok_or_else(|| "the node has no layout yet".to_owned())?;
         directory.check().map_err(|bad| bad.to_string())?;
         Ok(directory)
+    }
+
+    /// Returns whether the node responds with a layout. Discards the connection if the probe times
+    /// out, unless it was queued behind a large response that is still arriving.
+    async fn probe(&self, address: &str) -> bool {
+        let Ok(connection) = self.connection(address).await else { return false };
+        let received = connection.received();
+        let answer = connection.directory(self.connecting.handshake).await;
+        if matches!(answer, Err(Closed::Silent(_))) && connection.received() == received {
+            self.endpoint(address).discard(&connection);
+        }
+        matches!(answer, Ok(Some(_)))
     }
 
     fn has_failed_recently(&self, address: &str, now: Instant) -> bool {
@@ -381,7 +410,8 @@ impl Routes {
 }
 
 impl Endpoint {
-    /// Returns the dial that is under way, or begins one.
+    /// Returns the dial in progress, or starts one. It runs in a task of its own, so a dial that
+    /// takes longer than one request waits still yields a connection for the next.
     fn dial(self: &Arc<Self>, address: &str, connecting: Connecting) -> Shared<Dial> {
         let mut dialling = lock(&self.dialling);
         if let Some(dial) = dialling.as_ref().and_then(WeakShared::upgrade) {
@@ -389,7 +419,17 @@ impl Endpoint {
         }
         let dial = self.clone().open(address.to_owned(), connecting).boxed().shared();
         *dialling = dial.downgrade();
+        drop(dialling);
+        tokio::spawn(dial.clone());
         dial
+    }
+
+    /// Stops using a connection. It closes when its requests in flight have ended: the node may
+    /// only be paused, and closing it now would make the outcome of their writes unknown.
+    fn discard(&self, dead: &Arc<Connection>) {
+        if lock(&self.connection).take_if(|current| Arc::ptr_eq(current, dead)).is_some() {
+            self.generation.fetch_add(1, Ordering::Relaxed);
+        }
     }
 
     async fn open(
@@ -437,7 +477,7 @@ impl Endpoint {
 /// Asks a node for its layout until it answers, or the client is gone.
 async fn probe_until_reachable(routes: Weak<Routes>, address: String) {
     while let Some(routes) = routes.upgrade() {
-        if routes.directory_of(&address, FAILURE_PENALTY).await.is_ok() {
+        if routes.probe(&address).await {
             // A failure counts on for its time: a node whose shards hang still tells its layout.
             return routes.endpoint(&address).is_suspected.store(false, Ordering::Relaxed);
         }

@@ -28,7 +28,7 @@ async fn client_of(cluster: &Cluster, hedge_delay: Duration) -> Client {
 }
 
 /// The response to a read of one value of so many bytes.
-fn found(bytes: usize) -> Response {
+pub(crate) fn found(bytes: usize) -> Response {
     let dot = Dot { actor: Actor { incarnation: Incarnation(1), n: 1 }, counter: 1 };
     let value = Value { put_id: PutId(1), time_us: 0, bytes: vec![7; bytes].into() };
     let seen = VersionVector::from_dots([dot]);

@@ -5,5 +5,6 @@
 mod connection;
 mod hedging;
 mod identity;
+mod reconnect;
 mod retry;
 mod support;

@@ -65,6 +65,11 @@ pub(crate) struct Node {
     pub(crate) withholds_layout: OnceLock<Arc<Notify>>,
     /// The number of requests that were cancelled while the node was silent.
     pub(crate) cancelled: AtomicUsize,
+    /// The number of connections that it has accepted.
+    pub(crate) accepted: AtomicUsize,
+    /// If set, the latency of each handshake.
+    pub(crate) handshake_latency: OnceLock<Duration>,
+    cut: Notify,
 }
 
 /// Counts a request as cancelled when it is dropped.
@@ -84,6 +89,12 @@ impl Node {
     /// Forgets all reactions that are left.
     pub(crate) fn clear(&self) {
         self.acts.lock().unwrap().clear();
+    }
+
+    /// Leaves the existing connections open but silent for ever, like TCP in retransmission
+    /// backoff. New connections are served.
+    pub(crate) fn silence_connections(&self) {
+        self.cut.notify_waiters();
     }
 
     pub(crate) fn requests(&self) -> Vec<Request> {
@@ -178,6 +189,11 @@ async fn serve(listener: TcpListener, welcome: Welcome, node: Arc<Node>) {
 }
 
 async fn serve_client(mut stream: TcpStream, welcome: Welcome, node: Arc<Node>) {
+    let cut = node.cut.notified();
+    node.accepted.fetch_add(1, Ordering::Relaxed);
+    if let Some(latency) = node.handshake_latency.get() {
+        tokio::time::sleep(*latency).await;
+    }
     let greeted = handshake::receive(&mut stream, Duration::from_secs(5), |_| {
         handshake::Answer::Welcome(welcome)
     })
@@ -195,7 +211,12 @@ async fn serve_client(mut stream: TcpStream, welcome: Welcome, node: Arc<Node>) 
         let serve = Link(node.clone()).serve();
         async move { request.unwrap().execute(serve).await }
     });
-    serving.await;
+    tokio::pin!(serving);
+    tokio::select! {
+        biased;
+        () = cut => std::future::pending().await,
+        () = &mut serving => {}
+    }
 }
 
 /// Puts a slow link before a stream.

@@ -1,0 +1,92 @@
+//! Connections that go silent without being closed, and dials that are slow.
+
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use cartwheel_client::{Client, ClientConfig, Connecting, Options, Target};
+use tokio::sync::Notify;
+
+use crate::{
+    hedging::found,
+    support::{Act, Cluster, WRITTEN, node_id, until},
+};
+
+const SHORT: Duration = Duration::from_millis(50);
+const LONG: Duration = Duration::from_secs(30);
+
+/// A cluster of which only the first node is left, and a client that is connected to it.
+async fn single_node() -> (Cluster, Client) {
+    let mut cluster = Cluster::start().await;
+    cluster.kill(1).await;
+    cluster.kill(2).await;
+    let client = Client::connect(cluster.addresses.clone()).await.unwrap();
+    (cluster, client)
+}
+
+async fn until_redialled(cluster: &Cluster) {
+    until("a second dial", || cluster.nodes[0].accepted.load(Ordering::Relaxed) > 1).await;
+}
+
+#[tokio::test]
+async fn silent_connection_is_replaced_after_a_write_times_out() {
+    let (cluster, client) = single_node().await;
+    cluster.nodes[0].silence_connections();
+    cluster.nodes[0].will([Act::Answer(WRITTEN)]);
+    client.put(b"k", None, b"v", &Options::default().within(SHORT)).await.unwrap_err();
+    until_redialled(&cluster).await;
+    client.put(b"k", None, b"v", &Options::default().within(LONG)).await.unwrap();
+}
+
+#[tokio::test]
+async fn silent_connection_is_replaced_after_an_admin_call_times_out() {
+    let (cluster, client) = single_node().await;
+    cluster.nodes[0].silence_connections();
+    client.members_at(&cluster.addresses[0], SHORT).await.unwrap_err();
+    until_redialled(&cluster).await;
+    client.members_at(&cluster.addresses[0], LONG).await.unwrap();
+}
+
+#[tokio::test]
+async fn read_in_flight_moves_to_the_new_connection() {
+    let (cluster, client) = single_node().await;
+    cluster.nodes[0].silence_connections();
+    cluster.nodes[0].will([Act::Answer(found(3))]);
+    let read = client.get(b"k", &Options::default().within(LONG)).await;
+    assert_eq!(read.unwrap().values, [vec![7; 3]]);
+}
+
+#[tokio::test]
+async fn write_in_flight_survives_the_replacement_of_its_connection() {
+    let (cluster, client) = single_node().await;
+    let resumed = Arc::new(Notify::new());
+    cluster.nodes[0].will([Act::When(resumed.clone(), WRITTEN)]);
+    cluster.nodes[0].withholds_layout.set(Arc::default()).unwrap();
+    let options = Options::default().within(LONG);
+    let (put, ()) = tokio::join!(client.put(b"k", None, b"v", &options), async {
+        client.refresh().await.unwrap_err();
+        until_redialled(&cluster).await;
+        resumed.notify_one();
+    });
+    put.unwrap();
+}
+
+/// Each attempt used to abandon its dial after the hedge delay.
+#[tokio::test]
+async fn dial_may_take_longer_than_the_hedge_delay() {
+    for target in [Target::Owners, Target::Only(node_id(1))] {
+        let mut cluster = Cluster::start().await;
+        let connecting = Connecting { connect: LONG, handshake: LONG, ..Connecting::default() };
+        let config = ClientConfig { connecting, hedge_delay: SHORT, ..ClientConfig::default() };
+        let client = Client::connect_with(cluster.addresses.clone(), config).await.unwrap();
+        let node = cluster.nodes[1].clone();
+        node.handshake_latency.set(6 * SHORT).unwrap();
+        node.will([Act::Answer(found(3))]);
+        cluster.kill(0).await;
+        cluster.kill(2).await;
+        let options = Options { target, ..Options::default().within(LONG) };
+        client.get(b"k", &options).await.unwrap();
+        assert_eq!(node.accepted.load(Ordering::Relaxed), 1, "{target:?}");
+    }
+}
