@@ -66,13 +66,8 @@ fn a_live_campaign_on_a_broken_rule_loses_additions_and_says_so() {
     let store = tempfile::tempdir().expect("a folder");
     let folder = store.path().to_str().expect("a path in UTF-8");
     let campaign = ["campaign", "--mutant", "replicate-only-new-entry", "--seed", "1"];
-    let (code, said) = cartwheel(
-        &[
-            &campaign[..],
-            &["--time-limit", "12s", "--wait-for-additions", "500", "--store", folder],
-        ]
-        .concat(),
-    );
+    let (code, said) =
+        cartwheel(&[&campaign[..], &["--time-limit", "12s", "--store", folder]].concat());
     let results = std::fs::read(store.path().join("latest/results.json"));
     let results = results.unwrap_or_else(|error| panic!("no results ({error}); it said:\n{said}"));
     let results: Value = serde_json::from_slice(&results).expect("results are JSON");

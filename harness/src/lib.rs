@@ -13,5 +13,6 @@ mod options;
 pub mod proxy;
 pub mod report;
 pub mod runtime;
+mod stall;
 
 pub use cartwheel_campaign::{fault, history, progress, rng, schedule, workload};

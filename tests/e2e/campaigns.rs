@@ -7,12 +7,9 @@ use serde_json::Value;
 
 use crate::{command::cartwheel, running::Running};
 
-/// Flags for a campaign that must be valid. A write that could have been acknowledged and was not
-/// makes it invalid, so clients wait longer than the machine may stand still. Too few additions
-/// make it unknown, so the schedule waits for them. At this rate several campaigns fit on two
-/// processors.
-pub(crate) const RELAXED_TIMEOUTS: [&str; 8] =
-    ["--rate", "100", "--timeout", "10s", "--wait-for-additions", "200", "--quiet-within", "3m"];
+/// Flags for a campaign that must be valid. At this rate several campaigns of a debug build fit on
+/// two processors, and have time to converge.
+pub(crate) const RELAXED_TIMEOUTS: [&str; 4] = ["--rate", "100", "--quiet-within", "3m"];
 
 /// Runs a campaign in a directory of its own. Returns its exit code, its results and its output.
 pub(crate) fn campaign(store: &Path, arguments: &[&str]) -> (i32, Value, String) {
@@ -53,7 +50,7 @@ fn short_campaign_with_faults_is_valid_and_writes_all_its_files() {
     for key in ["stale", "availability", "command", "workload", "attempt-count"] {
         assert!(!results[key].is_null(), "{key} is missing: {results}");
     }
-    for file in ["history.jsonl", "history.edn", "results.json", "schedule.json"] {
+    for file in ["history.jsonl", "history.edn", "results.json", "schedule.json", "summary.md"] {
         assert!(store.path().join("latest").join(file).exists(), "{file} is missing");
     }
     let judged = Command::new(env!("CARGO_BIN_EXE_cartwheel"))
@@ -79,7 +76,7 @@ fn the_control_that_must_fail_fails_without_any_fault() {
     let store = tempfile::tempdir().expect("a directory");
     let arguments =
         ["--workload", "lww-cart", "--nemesis", "none", "--time-limit", "5s", "--seed", "3"];
-    let enough = ["--wait-for-additions", "500"];
+    let enough = ["--rate", "800"];
     let (code, results, said) = campaign(store.path(), &[&arguments[..], &enough].concat());
     assert_eq!((code, &results["valid?"]), (1, &Value::Bool(false)), "{said}");
     assert!(results["lost-count"].as_u64() > Some(0), "{said}");
@@ -96,7 +93,7 @@ fn the_control_that_must_fail_fails_without_any_fault() {
 fn the_papers_cart_loses_no_addition_and_at_most_brings_removed_ones_back() {
     let store = tempfile::tempdir().expect("a directory");
     let arguments = ["--workload", "paper-cart", "--nemesis", "kill,pause", "--time-limit", "8s"];
-    let more = ["--seed", "5", "--fault-every", "1500ms", "--wait-for-additions", "100"];
+    let more = ["--seed", "5", "--fault-every", "1500ms"];
     let (code, results, said) = campaign(store.path(), &[&arguments[..], &more].concat());
     assert_eq!(results["workload"], "paper-cart");
     assert!(results["acknowledged-count"].as_u64() > Some(30), "too little was tried: {said}");

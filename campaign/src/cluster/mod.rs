@@ -91,6 +91,12 @@ pub trait Cluster {
 
     /// Nodes that ended although no fault ended them, each with its last log lines.
     fn mishaps(&self) -> Vec<String>;
+
+    /// The ids of the nodes' processes on this machine that no fault has paused, which are watched
+    /// for stalls. `None` if they are not known at the moment.
+    fn running_pids(&self) -> Option<Vec<u32>> {
+        None
+    }
 }
 
 /// One operation of a client.

@@ -35,7 +35,7 @@ pub(super) fn missing_evidence(
     if acknowledged < fewest {
         missing_evidence.push(format!(
             "only {acknowledged} additions were acknowledged, and fewer than {fewest} prove \
-             nothing: let --time-limit be longer or --rate higher, or give --wait-for-additions"
+             nothing: raise --time-limit or --rate"
         ));
     }
     missing_evidence

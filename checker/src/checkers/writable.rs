@@ -10,6 +10,9 @@
 //!
 //! A fault counts against every node that it could affect: both ends of a cut link, and all nodes
 //! during a rolling restart. A failure that a fault may have caused is therefore never reported.
+//!
+//! A failed write is also not judged if it overlaps a [`Stall`] of the machine that the harness has
+//! measured. Such writes are counted separately.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,6 +30,11 @@ use crate::{
 /// The time for which nodes still count as disturbed after a fault, in nanoseconds: processes
 /// start, connections come back, opinions change.
 pub const RECOVERY_NS: i64 = 5_000_000_000;
+/// The event that records a [`Stall`].
+pub const STALL: &str = "stall";
+/// The time in which a cluster works off a stall, as a multiple of its length. It is at most
+/// [`RECOVERY_NS`].
+const STALL_RECOVERY: i64 = 4;
 /// Limit of the refused writes that are described. All are counted.
 const MAX_DESCRIBED: usize = 100;
 /// The event that begins a fault of wall clocks.
@@ -78,6 +86,42 @@ pub struct Writable {
     pub refused_count: u64,
     /// The first writes that were not acknowledged.
     pub refused: Vec<Refused>,
+    /// The number of failed writes that were not judged because of a stall, by its cause.
+    pub stalled: BTreeMap<String, u64>,
+}
+
+/// A time in which the machine kept the harness or a node from running. It is the value of a
+/// [`STALL`] event, which is recorded when the stall is over.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Stall {
+    /// Its start on the history's clock, in nanoseconds.
+    pub from: i64,
+    /// Its end.
+    pub to: i64,
+    /// What was measured, such as `cpu-wait`.
+    pub cause: String,
+}
+
+impl Stall {
+    fn parse(value: &Value) -> Option<Self> {
+        let Value::Vector(fields) = value else { return None };
+        let [Value::Text(cause), Value::Int(from), Value::Int(to)] = &fields[..] else {
+            return None;
+        };
+        Some(Self { from: *from, to: *to, cause: cause.clone() })
+    }
+
+    /// The time by which the cluster has recovered from it.
+    fn recovered(&self) -> i64 {
+        let length = self.to.saturating_sub(self.from);
+        self.to.saturating_add(length.saturating_mul(STALL_RECOVERY).min(RECOVERY_NS))
+    }
+}
+
+impl From<Stall> for Value {
+    fn from(Stall { from, to, cause }: Stall) -> Self {
+        Self::Vector(vec![Self::Text(cause), Self::Int(from), Self::Int(to)])
+    }
 }
 
 /// A write that was refused without need.
@@ -110,7 +154,7 @@ impl Writable {
 pub fn check<'a>(events: impl IntoIterator<Item = &'a Event>, may_miss: usize) -> Writable {
     let mut checker = WritableChecker { may_miss, ..WritableChecker::default() };
     events.into_iter().for_each(|event| checker.observe(event));
-    checker.found
+    checker.finish()
 }
 
 /// The same for a history file of either format; one of JSON lines is not kept in memory.
@@ -125,7 +169,7 @@ pub fn check_file(path: impl AsRef<Path>, may_miss: usize) -> Result<Writable, R
             let mut checker = WritableChecker { may_miss, ..WritableChecker::default() };
             JsonLines::new(reader)
                 .try_for_each(|event| event.map(|event| checker.observe(&event)))?;
-            Ok(checker.found)
+            Ok(checker.finish())
         }
         Format::Edn => Ok(check(&read_history(path)?, may_miss)),
     }
@@ -137,12 +181,27 @@ struct WritableChecker {
     faults: Faults,
     /// The beginnings of the writes in flight, by process.
     open: BTreeMap<u64, i64>,
+    stalls: Vec<Stall>,
+    /// The writes that failed despite a quorum. They are judged at the end, because a stall is
+    /// recorded after the failures that it causes.
+    failed: Vec<FailedWrite>,
     found: Writable,
+}
+
+#[derive(Debug)]
+struct FailedWrite {
+    invoked: i64,
+    completed: i64,
+    refused: Refused,
 }
 
 impl WritableChecker {
     fn observe(&mut self, event: &Event) {
         let process = match &event.process {
+            // A malformed stall excuses nothing.
+            Process::Named(_) if event.f == STALL => {
+                return self.stalls.extend(Stall::parse(&event.value));
+            }
             Process::Named(_) => return self.faults.observe(event),
             Process::Client(process) => *process,
         };
@@ -162,17 +221,37 @@ impl WritableChecker {
         {
             return;
         }
-        self.found.judged_count += 1;
         if event.event_type == EventType::Ok {
+            self.found.judged_count += 1;
             return;
         }
-        self.found.refused_count += 1;
-        if self.found.refused.len() < MAX_DESCRIBED {
-            let f = event.f.clone();
-            let node = event.node.clone();
-            let error = event.error.clone();
-            self.found.refused.push(Refused { index: event.index, f, node, error });
+        let f = event.f.clone();
+        let node = event.node.clone();
+        let error = event.error.clone();
+        let refused = Refused { index: event.index, f, node, error };
+        self.failed.push(FailedWrite { invoked, completed: event.time, refused });
+    }
+
+    /// Judges the failed writes that no stall explains.
+    fn finish(self) -> Writable {
+        let Self { mut stalls, failed, mut found, .. } = self;
+        stalls.sort_by_key(|stall| stall.from);
+        for FailedWrite { invoked, completed, refused } in failed {
+            let begun = &stalls[..stalls.partition_point(|stall| stall.from <= completed)];
+            let recent = |stall: &&Stall| invoked <= stall.to.saturating_add(RECOVERY_NS);
+            let overlaps = |stall: &&Stall| invoked <= stall.recovered();
+            let overlapping = begun.iter().rev().take_while(recent).filter(overlaps);
+            if let Some(stall) = overlapping.max_by_key(|stall| stall.to.abs_diff(stall.from)) {
+                *found.stalled.entry(stall.cause.clone()).or_default() += 1;
+                continue;
+            }
+            found.judged_count += 1;
+            found.refused_count += 1;
+            if found.refused.len() < MAX_DESCRIBED {
+                found.refused.push(refused);
+            }
         }
+        found
     }
 }
 
@@ -367,6 +446,29 @@ mod tests {
             "nobody knows what that is"
         );
         assert!(!is_violation(&[(10, "kill", "n1".into())], Some("n1")), "while it is asked");
+    }
+
+    /// A stall between these milliseconds, recorded after the write has failed.
+    fn stall(from_ms: i64, to_ms: i64) -> (i64, &'static str, Value) {
+        let cause = "cpu-wait".to_owned();
+        (20, STALL, Stall { from: from_ms * 1_000_000, to: to_ms * 1_000_000, cause }.into())
+    }
+
+    #[test]
+    fn write_that_fails_in_a_stall_or_its_recovery_is_counted_and_not_judged() {
+        for stall in [stall(10_200, 10_900), stall(0, 19_000), stall(7_000, 8_000)] {
+            let found = refused(&[stall], None, 1);
+            assert_eq!((found.judged_count, found.verdict()), (0, Verdict::Unknown));
+            assert_eq!(found.stalled, BTreeMap::from([("cpu-wait".to_owned(), 1)]));
+        }
+    }
+
+    #[test]
+    fn stall_at_another_time_excuses_nothing() {
+        assert!(is_violation(&[stall(11_001, 19_000)], None), "it began later");
+        assert!(is_violation(&[stall(8_800, 9_000)], None), "a short one is soon worked off");
+        assert!(is_violation(&[stall(0, 4_900)], None), "recovery is limited");
+        assert!(is_violation(&[(9, STALL, Value::Nil)], None), "it has no times");
     }
 
     #[test]

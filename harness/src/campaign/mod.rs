@@ -41,7 +41,7 @@ use crate::{
     history::{FaultInterval, Recorder},
     progress::{Progress, say},
     report::{self, Explained},
-    runtime,
+    runtime, stall,
     workload::{Workload, items::ItemApi},
 };
 
@@ -207,7 +207,7 @@ async fn drive(
     let began = cluster.now();
     let gate = Gate::default();
     let campaign = Campaign { cluster, item_api, plan, recorder, stop, gate: &gate, epoch };
-    let mut run = campaign.drive();
+    let mut run = Box::pin(stall::record_during(cluster, recorder, campaign.drive()));
     let mut shows = tokio::time::interval(SHOW_EVERY);
     let mut is_final = false;
     let mut last_shown = began;

@@ -15,7 +15,7 @@ use cartwheel_checker::{
 };
 
 /// Nemesis events that are not faults.
-const NOT_FAULTS: [&str; 3] = ["heal", "quiet", "waits-for"];
+const NOT_FAULTS: [&str; 4] = ["heal", "quiet", "waits-for", writable::STALL];
 
 /// What was read from a history file.
 #[derive(Debug, Default)]

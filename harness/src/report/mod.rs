@@ -1,6 +1,7 @@
-//! Reports: the verdict for the terminal, a self-contained HTML page, and JUnit XML for CI servers.
+//! Reports: the verdict for the terminal, a self-contained HTML page, and JUnit XML and Markdown
+//! for CI servers.
 //!
-//! All three show the same list of properties. The checkers decide the verdict; this module only
+//! All of them show the same list of properties. The checkers decide the verdict; this module only
 //! explains it, from their results and from the history.
 
 mod chart;
@@ -8,6 +9,7 @@ mod diagram;
 mod history;
 mod items;
 mod junit;
+mod markdown;
 mod page;
 mod property;
 mod story;
@@ -89,8 +91,8 @@ struct Finished<'a, C> {
     history: &'a History,
 }
 
-/// Writes `report.html` and `junit.xml` into a campaign's directory, which contains its history.
-/// Returns the summary to print.
+/// Writes `report.html`, `junit.xml` and `summary.md` into a campaign's directory, which contains
+/// its history. Returns the summary to print.
 ///
 /// # Errors
 /// The history cannot be read, or a file cannot be written.
@@ -109,6 +111,8 @@ pub(crate) fn write(
     let xml = dir.join("junit.xml");
     fs::write(&xml, junit::render(results, &summary.properties)?)
         .with_context(|| xml.display().to_string())?;
+    let text = dir.join("summary.md");
+    fs::write(&text, markdown::render(&summary)).with_context(|| text.display().to_string())?;
     Ok(summary)
 }
 

@@ -40,7 +40,7 @@ pub struct Summary {
     pub(super) reasons: Vec<Row>,
     pub(super) stories: Vec<Story>,
     /// Rows that are always printed, on one line each so that commands can be copied.
-    facts: Vec<Row>,
+    pub(super) facts: Vec<Row>,
     /// Rows that only `--verbose` prints.
     pub(super) details: Vec<Row>,
 }
@@ -129,6 +129,7 @@ impl Summary {
             summary.reasons.insert(0, ("invariant", violation.clone()));
         }
         summary.stories = check.stories(history, &writable, &results.lives);
+        summary.reasons.extend(not_judged(&writable));
         let untested = check.never_succeeded();
         if !untested.is_empty() {
             summary.reasons.push(("not tested", untested.join(", ")));
@@ -248,6 +249,15 @@ fn subject(results: &Results<impl Check>, backend: Backend) -> String {
 fn list(counts: &BTreeMap<&str, u64>) -> String {
     let counts: Vec<_> = counts.iter().map(|(name, count)| format!("{count} {name}")).collect();
     if counts.is_empty() { "none".to_owned() } else { counts.join(", ") }
+}
+
+/// Reports the failed writes that stalls explain, by cause.
+fn not_judged(writable: &Writable) -> Option<Row> {
+    let causes = writable.stalled.iter().map(|(cause, count)| (cause.as_str(), *count)).collect();
+    let count = writable.stalled.values().sum();
+    let writes = counted(count, "write");
+    let text = format!("{writes} that failed while the machine stalled: {}", list(&causes));
+    (count > 0).then_some(("not judged", text))
 }
 
 fn availability(check: &impl Check, history: &History) -> Option<Row> {

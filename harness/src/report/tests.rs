@@ -121,6 +121,30 @@ fn an_inconclusive_campaign_gets_no_tick_in_any_report() {
 }
 
 #[test]
+fn writes_that_were_not_judged_are_reported_with_the_cause() {
+    let events = events(false);
+    let mut results = results(&events, &[]);
+    let stalled = [("cpu-wait".to_owned(), 2), ("disk-wait".to_owned(), 1)].into();
+    results.always_writable = Some(Writable { judged_count: 2, stalled, ..Writable::default() });
+    let (summary, page) = report(&events, &results, Backend::Processes);
+    let expected = "3 writes that failed while the machine stalled: 2 cpu-wait, 1 disk-wait";
+    for text in [summary.lines(false, false).join("\n"), page, markdown::render(&summary)] {
+        assert!(text.contains(expected), "{text}");
+    }
+}
+
+#[test]
+fn markdown_has_the_verdict_and_escapes_what_it_quotes() {
+    let events = events(true);
+    let (summary, _) = report(&events, &results(&events, &["a\n# log"]), Backend::Processes);
+    let text = markdown::render(&summary);
+    assert!(text.starts_with("### INVALID: "), "{text}");
+    for part in ["\n- ✗ ", "\n- \\- ", r"in \<c\> was", "a # log"] {
+        assert!(text.contains(part), "{part} is missing:\n{text}");
+    }
+}
+
+#[test]
 fn a_loss_is_explained_with_names_and_recorded_facts() {
     let events = events(true);
     let mut results = results(&events, &[]);

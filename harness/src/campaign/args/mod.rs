@@ -26,6 +26,8 @@ pub(super) const N: u8 = 3;
 const MAJORITY: u8 = majority(N);
 /// The minimum number of acknowledged additions in a valid campaign.
 const MIN_ADDITIONS: u64 = 100;
+/// The most acknowledged additions that a campaign waits for.
+const MAX_AWAITED_ADDITIONS: u64 = 500;
 /// The default number of carts in use at a time.
 const CARTS: u64 = 20;
 /// The default number of items in use at a time: few, so that clients contend for them.
@@ -150,13 +152,10 @@ pub struct CampaignArgs {
     /// Write quorum of sloppy writes [default: the bucket's]
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=3), help_heading = "Workload")]
     pub w: Option<u8>,
-    /// How long the cluster may take to converge after the faults end
+    /// How long the cluster may take to converge, and how long a slow workload may be extended
     #[arg(long, default_value = "60s", value_name = "DURATION",
         value_parser = duration_in("1s", "1h"), help_heading = "Slow machines")]
     pub quiet_within: Duration,
-    /// Slow the schedule down until this many additions are acknowledged, by at most --quiet-within
-    #[arg(long, default_value_t = 0, value_name = "N", help_heading = "Slow machines")]
-    pub wait_for_additions: u64,
     /// Directory for histories, logs and reports
     #[arg(long, default_value = "store", value_name = "DIR", help_heading = "Output")]
     pub store: PathBuf,
@@ -241,9 +240,19 @@ impl CampaignArgs {
             quiet_within: self.quiet_within,
             nemeses,
             min_additions: MIN_ADDITIONS,
-            awaited_additions: self.wait_for_additions,
+            awaited_additions: self.awaited_additions(),
             schedule,
         })
+    }
+
+    /// The acknowledged additions for which the schedule slows down: a quarter of those that the
+    /// flags call for, which a healthy machine exceeds despite faults, and enough for a verdict.
+    fn awaited_additions(&self) -> u64 {
+        if self.on == Backend::Simulator || self.add_fraction == 0.0 {
+            return 0;
+        }
+        let planned = self.rate as f64 * self.time_limit.as_secs_f64() * self.add_fraction;
+        (planned as u64 / 4).clamp(MIN_ADDITIONS, MAX_AWAITED_ADDITIONS)
     }
 
     /// Checks that the flags fit the `items` workload, if that is chosen.

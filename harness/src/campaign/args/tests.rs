@@ -25,11 +25,20 @@ fn run(args: &CampaignArgs) -> String {
 }
 
 #[test]
+fn live_campaign_waits_for_enough_additions() {
+    let awaited = |flags| parse(flags).expect("flags").plan(1).expect("a plan").awaited_additions;
+    assert_eq!(awaited(""), 500);
+    assert_eq!(awaited("--rate 100 --time-limit 16s"), 200);
+    assert_eq!(awaited("--rate 10 --time-limit 5s"), 100);
+    assert_eq!(awaited("--add-fraction 0"), 0);
+    assert_eq!(awaited("--on simulator"), 0);
+}
+
+#[test]
 fn the_printed_command_reproduces_all_flags() {
     let drawn = "--on simulator --nodes 3 --zones 3 --time-limit 7s --workload paper-cart \
         --nemesis kill,zone \
         --fault-every 700ms --concurrency 3 --rate 50 --timeout 900ms --pinned-clients 2 --carts 2 \
-        --wait-for-additions 70 \
         --cart-size 9 --add-fraction 0.7 --strict-fraction 0.2 \
         --r 2 --w 1 --quiet-within 2m \
         --mutant expire-hints --fallback-after 30ms --handoff-every 40ms --fallbacks off \

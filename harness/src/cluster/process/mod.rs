@@ -398,6 +398,12 @@ impl Cluster for ProcessCluster {
         Box::pin(self.client.owners(bucket, key))
     }
 
+    fn running_pids(&self) -> Option<Vec<u32>> {
+        let slots = self.slots.try_lock().ok()?;
+        let running = slots.values().filter(|slot| slot.is_running());
+        Some(running.filter_map(|slot| slot.process.pid()).collect())
+    }
+
     fn mishaps(&self) -> Vec<String> {
         self.mishaps.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }

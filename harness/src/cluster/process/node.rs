@@ -10,9 +10,9 @@ use std::{
 
 use anyhow::Context;
 use rustix::process::{Pid, Signal, kill_process};
-use tokio::{process::Child, time::timeout};
+use tokio::process::Child;
 
-use crate::cluster::process::Host;
+use crate::{cluster::process::Host, stall};
 
 /// The length of the end of a log that is quoted if a node exits unexpectedly, in bytes.
 const LOG_TAIL: usize = 600;
@@ -134,8 +134,8 @@ impl NodeProcess {
         Ok(())
     }
 
-    /// Sends SIGTERM, and SIGKILL if the process takes longer than `patience`. Returns what went
-    /// wrong, if anything did.
+    /// Sends SIGTERM, and SIGKILL if the process takes longer than `patience`, not counting stalls
+    /// of the machine. Returns what went wrong, if anything did.
     ///
     /// # Errors
     /// The system refuses.
@@ -146,8 +146,8 @@ impl NodeProcess {
         self.pause(false)?;
         self.signal(Signal::TERM)?;
         let Some(child) = &mut self.child else { return Ok(None) };
-        match timeout(patience, child.wait()).await {
-            Ok(status) => {
+        match stall::timeout(patience, child.id(), child.wait()).await {
+            Some(status) => {
                 let status = status?;
                 self.child = None;
                 // A process that has not logged yet may not have installed its signal handler.
@@ -155,7 +155,7 @@ impl NodeProcess {
                     && self.log.metadata()?.len() == self.log_start;
                 Ok((!status.success() && !was_starting).then(|| self.mishap(status)))
             }
-            Err(_) => {
+            None => {
                 self.kill().await?;
                 Ok(Some(format!("{} did not end within {patience:?} of SIGTERM", self.name)))
             }

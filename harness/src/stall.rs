@@ -1,0 +1,259 @@
+//! Stall detection: finds the times when the machine kept the harness or a node from running.
+//!
+//! The evidence comes from the harness's own timer and from the kernel's scheduler, never from a
+//! node's answers. A node that hangs or drops requests sleeps or computes, which is not a stall.
+//! Without Linux's `/proc`, only the timer is measured.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::{Path, PathBuf},
+    pin::pin,
+    time::{Duration, Instant},
+};
+
+use cartwheel_checker::writable::{STALL, Stall};
+
+use crate::{cluster::Cluster, history::Recorder};
+
+/// The time between two samples.
+const SAMPLE_EVERY: Duration = Duration::from_millis(100);
+/// The shortest stall that is recorded. Healthy machines have shorter ones.
+const MIN_STALL: Duration = Duration::from_millis(200);
+/// The factor by which stalls can extend a [`timeout`].
+const MAX_EXTENSION: u32 = 8;
+
+/// The evidence for a stall.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+enum Cause {
+    /// The harness's timer fired late.
+    HarnessLag,
+    /// A thread was runnable and had no CPU.
+    CpuWait,
+    /// A thread was in uninterruptible sleep.
+    DiskWait,
+    /// A signal that no nemesis sent has stopped a node.
+    StoppedNode,
+}
+
+impl Cause {
+    fn name(self) -> &'static str {
+        match self {
+            Self::HarnessLag => "harness-lag",
+            Self::CpuWait => "cpu-wait",
+            Self::DiskWait => "disk-wait",
+            Self::StoppedNode => "stopped-node",
+        }
+    }
+}
+
+/// Runs `work`, and records in the history the stalls that occur meanwhile.
+pub(crate) async fn record_during<T>(
+    cluster: &dyn Cluster,
+    recorder: &Recorder,
+    work: impl Future<Output = T>,
+) -> T {
+    let mut work = pin!(work);
+    let mut sampler = Sampler::new();
+    let mut current = OpenStall::after(cluster.now());
+    let mut pids = Vec::new();
+    loop {
+        pids = cluster.running_pids().unwrap_or(pids);
+        // Reading `/proc` on another thread does not delay the clients.
+        let mut sample = pin!(sampler.next(&pids));
+        let (cause, output) = tokio::select! {
+            cause = &mut sample => (cause, None),
+            output = &mut work => (sample.await, Some(output)),
+        };
+        let now = cluster.now();
+        if let Some(cause) = cause {
+            current.extend(now, cause);
+        }
+        if cause.is_none() || output.is_some() {
+            let ended = std::mem::replace(&mut current, OpenStall::after(now));
+            if let Some(stall) = ended.finish() {
+                recorder.nemesis(now, STALL, stall);
+            }
+        }
+        if let Some(output) = output {
+            return output;
+        }
+    }
+}
+
+/// Waits for `work`, which depends on the process `pid`. Returns `None` after `limit`, not counting
+/// stalls, which extend the limit at most [`MAX_EXTENSION`] times.
+pub(crate) async fn timeout<T>(
+    limit: Duration,
+    pid: Option<u32>,
+    work: impl Future<Output = T>,
+) -> Option<T> {
+    let expiry = async {
+        let samples = limit.div_duration_f64(SAMPLE_EVERY).ceil() as u32;
+        let mut sampler = Sampler::new();
+        let mut healthy = 0;
+        for _ in 0..samples.saturating_mul(MAX_EXTENSION) {
+            healthy += u32::from(sampler.next(pid.as_slice()).await.is_none());
+            if healthy == samples {
+                break;
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        output = work => Some(output),
+        () = expiry => None,
+    }
+}
+
+/// Consecutive samples that showed a stall.
+struct OpenStall {
+    from: Duration,
+    to: Duration,
+    /// The time attributed to each cause.
+    causes: BTreeMap<Cause, Duration>,
+}
+
+impl OpenStall {
+    fn after(from: Duration) -> Self {
+        Self { from, to: from, causes: BTreeMap::new() }
+    }
+
+    fn extend(&mut self, to: Duration, cause: Cause) {
+        *self.causes.entry(cause).or_default() += to - self.to;
+        self.to = to;
+    }
+
+    /// Returns the stall with its main cause, unless it is too short.
+    fn finish(self) -> Option<Stall> {
+        let (cause, _) = self.causes.into_iter().max_by_key(|(_, time)| *time)?;
+        let ns = |time: Duration| i64::try_from(time.as_nanos()).unwrap_or(i64::MAX);
+        let stall = Stall { from: ns(self.from), to: ns(self.to), cause: cause.name().to_owned() };
+        (self.to - self.from >= MIN_STALL).then_some(stall)
+    }
+}
+
+/// Compares each sample of the threads with the previous one.
+struct Sampler {
+    sampled: Instant,
+    threads: BTreeMap<PathBuf, Thread>,
+}
+
+impl Sampler {
+    fn new() -> Self {
+        Self { sampled: Instant::now(), threads: BTreeMap::new() }
+    }
+
+    /// Waits for the next sample of the harness and these processes. Returns a cause if one of
+    /// their threads was held up for at least half of the time since the previous sample.
+    async fn next(&mut self, pids: &[u32]) -> Option<Cause> {
+        tokio::time::sleep_until((self.sampled + SAMPLE_EVERY).into()).await;
+        let pids = [pids, &[std::process::id()]].concat();
+        let read = move || pids.into_iter().flat_map(threads_of).collect();
+        let threads = tokio::task::spawn_blocking(read).await.expect("reading does not panic");
+        let before = std::mem::replace(&mut self.threads, threads);
+        let now = Instant::now();
+        let elapsed = now - std::mem::replace(&mut self.sampled, now);
+        let held_up = |(path, thread): (_, &Thread)| thread.held_up(before.get(path)?, elapsed);
+        let lag = (elapsed >= 2 * SAMPLE_EVERY).then_some(Cause::HarnessLag);
+        self.threads.iter().filter_map(held_up).max().or(lag)
+    }
+}
+
+/// The scheduler's statistics of one thread.
+#[derive(Clone, Copy, Debug)]
+struct Thread {
+    /// What keeps it from running, unless it sleeps by its own choice.
+    waits: Option<Cause>,
+    /// Its CPU time.
+    ran: Duration,
+    /// Its time on a run queue. The kernel adds a wait only when it is over.
+    queued: Duration,
+}
+
+impl Thread {
+    /// Parses a thread's `stat` and `schedstat` files; see proc(5).
+    fn parse(stat: &str, schedstat: &str) -> Option<Self> {
+        let (_, after_name) = stat.rsplit_once(") ")?;
+        let waits = match after_name.chars().next()? {
+            'R' => Some(Cause::CpuWait),
+            'D' => Some(Cause::DiskWait),
+            'T' => Some(Cause::StoppedNode),
+            _ => None,
+        };
+        let mut times = schedstat.split(' ').map(|ns| ns.parse().ok().map(Duration::from_nanos));
+        let ran = times.next()??;
+        let queued = times.next()??;
+        // A kernel that keeps no statistics reports zeros, which are no evidence.
+        (!ran.is_zero()).then_some(Self { waits, ran, queued })
+    }
+
+    /// Returns what held the thread up for at least half of the time since `before`.
+    fn held_up(&self, before: &Self, elapsed: Duration) -> Option<Cause> {
+        if self.ran == before.ran && self.waits.is_some() && before.waits.is_some() {
+            return self.waits;
+        }
+        (self.queued.saturating_sub(before.queued) >= elapsed / 2).then_some(Cause::CpuWait)
+    }
+}
+
+/// Reads the threads of a process. Those that have ended meanwhile are left out.
+fn threads_of(pid: u32) -> Vec<(PathBuf, Thread)> {
+    let read = |task: &Path| {
+        let file = |name| fs::read_to_string(task.join(name)).ok();
+        Thread::parse(&file("stat")?, &file("schedstat")?)
+    };
+    let tasks = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    tasks.filter_map(|task| Some((task.path(), read(&task.path())?))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Compares two samples 100 ms apart: a state, and milliseconds of running and of queueing.
+    fn held_up(before: (char, u64, u64), after: (char, u64, u64)) -> Option<Cause> {
+        let thread = |(state, ran, queued)| {
+            let stat = format!("7 (a) S b) {state} 1 7");
+            Thread::parse(&stat, &format!("{ran}000000 {queued}000000 3\n")).expect("a thread")
+        };
+        thread(after).held_up(&thread(before), SAMPLE_EVERY)
+    }
+
+    #[test]
+    fn thread_that_cannot_run_is_stalled() {
+        assert_eq!(held_up(('R', 5, 0), ('R', 5, 0)), Some(Cause::CpuWait));
+        assert_eq!(held_up(('S', 5, 0), ('S', 9, 60)), Some(Cause::CpuWait));
+        assert_eq!(held_up(('D', 5, 0), ('D', 5, 0)), Some(Cause::DiskWait));
+        assert_eq!(held_up(('T', 5, 0), ('T', 5, 0)), Some(Cause::StoppedNode));
+    }
+
+    #[test]
+    fn thread_that_hangs_or_works_is_not_stalled() {
+        assert_eq!(held_up(('S', 5, 0), ('S', 5, 0)), None, "a deadlock");
+        assert_eq!(held_up(('R', 5, 0), ('R', 95, 10)), None, "an endless loop");
+        assert_eq!(held_up(('D', 5, 0), ('D', 6, 0)), None, "one fsync after another");
+        assert_eq!(held_up(('S', 5, 0), ('R', 5, 0)), None, "just woken");
+        assert!(Thread::parse("7 (a) R 1", "0 0 0\n").is_none(), "no statistics");
+    }
+
+    #[test]
+    fn short_stall_is_dropped_and_long_one_has_its_main_cause() {
+        let stall = |samples: &[(u64, Cause)]| {
+            let mut stall = OpenStall::after(Duration::from_secs(1));
+            samples.iter().for_each(|(ms, cause)| stall.extend(Duration::from_millis(*ms), *cause));
+            stall.finish()
+        };
+        assert_eq!(stall(&[]), None);
+        assert_eq!(stall(&[(1_100, Cause::CpuWait)]), None);
+        let long = Stall { from: 1_000_000_000, to: 4_100_000_000, cause: "harness-lag".into() };
+        assert_eq!(stall(&[(4_000, Cause::HarnessLag), (4_100, Cause::CpuWait)]), Some(long));
+    }
+
+    #[tokio::test]
+    async fn blocked_harness_is_stalled() {
+        let mut sampler = Sampler::new();
+        sampler.sampled -= Duration::from_secs(1);
+        assert_eq!(sampler.next(&[]).await, Some(Cause::HarnessLag));
+    }
+}
