@@ -18,6 +18,16 @@ jobs:
           components: rustfmt, clippy
       - run: bash .ci/run
 
+  campaign:
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+      - uses: dtolnay/rust-toolchain@stable
+      - uses: ./
+        with:
+          args: --nemesis kill,pause,partition,membership
+
   deny:
     runs-on: ubuntu-latest
     steps:

@@ -1,0 +1,90 @@
+name: Cartwheel campaign
+description: Runs a fault-injection campaign, writes a job summary and uploads the report.
+
+inputs:
+  args:
+    description: Flags of `cartwheel campaign`, separated by white space, without quotes or --store.
+    default: ""
+  binary:
+    description: Path of a `cartwheel` binary. By default the action builds and caches its own.
+    default: ""
+  artifact:
+    description: Name of the uploaded report, which must be unique within a workflow run.
+    default: campaign
+
+outputs:
+  exit-code:
+    description: 0 valid, 1 invalid, 2 unknown, 254 bad arguments, 255 crashed.
+    value: ${{ steps.campaign.outputs.exit-code }}
+  store:
+    description: The directory with the histories, logs and reports.
+    value: ${{ steps.campaign.outputs.store }}
+
+runs:
+  using: composite
+  steps:
+    # A tag or branch can move, so the cache key is a hash of the sources. The binary also depends
+    # on the C library of the runner's image.
+    - name: Compute the cache key
+      id: key
+      if: inputs.binary == ''
+      shell: bash
+      run: |
+        cd "$GITHUB_ACTION_PATH"
+        hash=$(find . \( -name .git -o -path ./target -o -path ./docs \) -prune -o -type f -print0 |
+          LC_ALL=C sort -z | xargs -0 sha256sum | sha256sum | cut -c 1-32)
+        echo "key=cartwheel-${ImageOS:-$RUNNER_OS}-$RUNNER_ARCH-$hash" >>"$GITHUB_OUTPUT"
+
+    - name: Restore the binary
+      id: cache
+      if: inputs.binary == ''
+      uses: actions/cache/restore@v4
+      with:
+        path: ${{ runner.temp }}/cartwheel-install
+        key: ${{ steps.key.outputs.key }}
+
+    - name: Build the binary
+      if: inputs.binary == '' && steps.cache.outputs.cache-hit != 'true'
+      shell: bash
+      run: |
+        cargo install --locked --path "$GITHUB_ACTION_PATH" --root "$RUNNER_TEMP/cartwheel-install"
+
+    # Saved before the campaign, so that a failing job also fills the cache.
+    - name: Save the binary
+      if: inputs.binary == '' && steps.cache.outputs.cache-hit != 'true'
+      uses: actions/cache/save@v4
+      with:
+        path: ${{ runner.temp }}/cartwheel-install
+        key: ${{ steps.key.outputs.key }}
+
+    - name: Run the campaign
+      id: campaign
+      shell: bash
+      env:
+        ARGS: ${{ inputs.args }}
+        BINARY: ${{ inputs.binary }}
+      run: |
+        store=$(mktemp -d "$RUNNER_TEMP/campaign.XXXXXX")
+        echo "store=$store" >>"$GITHUB_OUTPUT"
+        read -ra args <<<"${ARGS//$'\n'/ }"
+        binary=${BINARY:-$RUNNER_TEMP/cartwheel-install/bin/cartwheel}
+        code=0
+        "$binary" campaign "${args[@]}" --store "$store" || code=$?
+        echo "exit-code=$code" >>"$GITHUB_OUTPUT"
+        # The link would put the last run into the artifact twice.
+        rm -f "$store/latest"
+        shopt -s nullglob
+        for summary in "$store"/*/*/summary.md; do
+          cat "$summary" >>"$GITHUB_STEP_SUMMARY"
+        done
+        if [ "$code" -gt 2 ]; then
+          echo "### No verdict: exit code $code (see the log)" >>"$GITHUB_STEP_SUMMARY"
+        fi
+        exit "$code"
+
+    - name: Upload the report
+      if: ${{ !cancelled() && steps.campaign.outputs.store != '' }}
+      uses: actions/upload-artifact@v4
+      with:
+        name: ${{ inputs.artifact }}
+        path: ${{ steps.campaign.outputs.store }}
