@@ -5,6 +5,7 @@ use cartwheel_harness::campaign::{self, CampaignArgs};
 
 use crate::{
     binary,
+    connect::parse_address,
     exit::{Exit, Failure},
     serve,
 };
@@ -13,6 +14,10 @@ use crate::{
 pub(crate) fn run(args: &CampaignArgs) -> Result<Exit, Failure> {
     if let Some(path) = &args.schedule {
         path.metadata().map_err(|error| Failure::unreadable(path, &error))?;
+    }
+    for address in &args.running.against {
+        let invalid = |why| format!("invalid value '{address}' for --against: {why}");
+        parse_address(address).map_err(|why| Failure::arguments(invalid(why)))?;
     }
     binary::check_mutant(args.mutant.as_deref())?;
     serve::check_node_options(&args.node_options())?;

@@ -146,7 +146,7 @@ async fn tables_are_shown_read_and_written_as_the_access_key_allows() {
 }
 
 /// Makes a certificate in `directory/certs`, and returns its directory.
-fn certificate(dir: &Path, role: &str, name: &str) -> String {
+pub(crate) fn certificate(dir: &Path, role: &str, name: &str) -> String {
     let certs = dir.join("certs").display().to_string();
     let (code, said) = cartwheel(&["cert", role, name, "--dir", &certs]);
     assert_eq!(code, 0, "{said}");

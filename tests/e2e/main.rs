@@ -2,6 +2,7 @@
 //! directories.
 
 mod access;
+mod against;
 mod atomic;
 mod availability;
 mod backups;

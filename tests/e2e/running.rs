@@ -49,6 +49,11 @@ impl Running {
         Self { child, lines }
     }
 
+    /// The id of the process.
+    pub(crate) fn pid(&self) -> u32 {
+        self.child.id()
+    }
+
     /// Waits for a line with a word. Returns all lines up to that one.
     pub(crate) fn until(&self, word: &str) -> Vec<String> {
         let deadline = Instant::now() + MAX_WAIT;

@@ -30,7 +30,7 @@ pub use final_phase::FinalPhase;
 pub use gate::Gate;
 pub use operations::PlannedOperation;
 pub use plan::{CampaignPlan, majority};
-pub use results::{AdditionTraces, Check, Findings, Results, Totals, TraceStep};
+pub use results::{AdditionTraces, Against, Check, Findings, Results, Totals, TraceStep};
 pub use stop::Stop;
 
 use self::{injector::Injector, items::Items, worker::Worker};

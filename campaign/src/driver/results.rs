@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::{
     driver::{CampaignPlan, Run, evidence},
-    fault::NEMESES,
+    fault::{NEMESES, NodeNumber},
 };
 
 /// Per-node traces of additions, by add_id.
@@ -57,6 +57,18 @@ pub struct Totals {
     pub ok_writes: u64,
 }
 
+/// A cluster that ran before the campaign, and the campaign's place in it.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Against {
+    /// The real name and address of each node, by its name in the history.
+    pub nodes: BTreeMap<NodeNumber, String>,
+    /// The prefix that turns a cart's name in the history into its key.
+    pub key_prefix: String,
+    /// Whether the history contains all faults. If not, failed writes are not judged.
+    pub are_faults_known: bool,
+}
+
 /// The contents of `results.json`: the checker's results and the campaign that they are about.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
@@ -76,6 +88,9 @@ pub struct Results<C = cart::Results> {
     pub workload: &'static str,
     /// The number of nodes at the beginning.
     pub nodes: usize,
+    /// The cluster, if the harness did not start it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub against: Option<Against>,
     /// How long clients worked, in seconds.
     pub time_limit_s: u64,
     /// How many faults of each nemesis changed something, and how many membership changes were
@@ -156,6 +171,7 @@ impl<C: Check> Results<C> {
             seed: plan.seed,
             workload: plan.workload.name(),
             nodes: plan.schedule.nodes,
+            against: None,
             time_limit_s: plan.time_limit.as_secs(),
             faults: NEMESES
                 .iter()

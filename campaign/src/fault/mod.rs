@@ -9,6 +9,7 @@
 #[macro_use]
 mod table;
 
+mod command;
 mod describe;
 mod lost_disk;
 mod names;
@@ -38,6 +39,7 @@ mod zone_destroy;
 #[cfg(test)]
 mod tests;
 
+pub use command::CommandFault;
 pub use corrupt::Damage;
 pub use describe::{Condition, Cost, Events, LinkFault};
 pub use names::{Link, NodeNumber, ZoneNumber};

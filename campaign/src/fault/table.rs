@@ -17,6 +17,9 @@ macro_rules! nemeses {
                 #[doc = concat!("See [`struct@", stringify!($Fault), "`].")]
                 $Fault($Fault),
             )+)+
+            /// See [`CommandFault`]. It has no row in the table.
+            #[serde(skip_deserializing)]
+            Command(CommandFault),
         }
 
         impl Fault {
@@ -24,12 +27,14 @@ macro_rules! nemeses {
             pub fn nemesis(&self) -> &'static Nemesis {
                 match self {
                     $($(Self::$Fault(_))|+ => &$file::NEMESIS,)+
+                    Self::Command(_) => &command::NEMESIS,
                 }
             }
 
             fn describe(&self) -> &dyn describe::Describe {
                 match self {
                     $($(Self::$Fault(fault) => fault,)+)+
+                    Self::Command(fault) => fault,
                 }
             }
         }

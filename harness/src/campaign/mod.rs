@@ -5,6 +5,7 @@
 //! that fails to restart or an error in the harness, the nodes are still stopped and the results so
 //! far are written.
 
+mod against;
 mod args;
 mod items;
 mod key_traces;
@@ -21,11 +22,12 @@ use std::{
 
 use anyhow::Context;
 use cartwheel_campaign::driver::{
-    AdditionTraces, Campaign, CampaignPlan, FinalPhase, Findings, Gate, Results, Run, Totals,
+    AdditionTraces, Against, Campaign, CampaignPlan, FinalPhase, Findings, Gate, Results, Run,
+    Totals,
 };
 use cartwheel_checker::{Verdict, cart, writable};
 
-pub use args::{Backend, BadArguments, CampaignArgs, Nemeses};
+pub use args::{Backend, BadArguments, CampaignArgs, Nemeses, against::AgainstArgs};
 pub use cartwheel_campaign::driver::Stop;
 pub use series::run_series;
 pub use store::RunDir;
@@ -97,7 +99,11 @@ pub fn run(args: &CampaignArgs, binary: &Path) -> Outcome {
             return simulated::run(args, &plan);
         }
         let runtime = runtime::new()?;
-        let outcome = runtime.block_on(run_on_processes(args, &plan, binary));
+        let outcome = if args.running.against.is_empty() {
+            runtime.block_on(run_on_processes(args, &plan, binary))
+        } else {
+            runtime.block_on(against::run(args, &plan))
+        };
         // Nothing is left on the runtime that would have to end.
         runtime.shutdown_background();
         outcome
@@ -109,6 +115,7 @@ pub fn run(args: &CampaignArgs, binary: &Path) -> Outcome {
             totals: Some(totals),
             dir: Some(dir),
         },
+        Ok(Err(error)) if error.is::<BadArguments>() => failed(BAD_ARGUMENTS, error.to_string()),
         Ok(Err(error)) => failed(CRASHED, format!("{error:#}")),
         Err(_) => failed(CRASHED, "the campaign panicked (see above)".to_owned()),
     }
@@ -186,7 +193,7 @@ async fn run_on_processes(
     recorder.finish().with_context(|| history.display().to_string())?;
     interrupts.abort();
     let key_traces = Some((spec.logs.as_path(), epoch));
-    let judged = Observations { faults, mishaps, violation: None, key_traces };
+    let judged = Observations { faults, mishaps, key_traces, ..Observations::default() };
     let totals = check_history(args, plan, &dir, run, judged)?;
     if totals.verdict == Verdict::Valid && !args.keep_data {
         std::fs::remove_dir_all(&spec.data).context("the nodes' stores cannot be removed")?;
@@ -196,7 +203,7 @@ async fn run_on_processes(
 
 /// Drives the cluster, and shows the progress.
 async fn drive(
-    cluster: &ProcessCluster,
+    cluster: &dyn Cluster,
     item_api: Option<&dyn ItemApi>,
     plan: &CampaignPlan,
     recorder: &Recorder,
@@ -253,6 +260,7 @@ struct Observations<'a> {
     violation: Option<String>,
     /// The directory of the nodes' key traces, and the time at which the history began.
     key_traces: Option<(&'a Path, Duration)>,
+    against: Option<Against>,
 }
 
 /// Checks the history on disk, writes the reports and prints the verdict.
@@ -270,12 +278,15 @@ fn check_history(
         return publish(args, dir, &results, &judged.faults);
     }
     let mut found = findings(args, plan, dir, cart::check_file(&history), &judged);
-    let always_writable = plan.may_miss().map(|may_miss| writable::check_file(&history, may_miss));
+    let are_faults_known = judged.against.as_ref().is_none_or(|against| against.are_faults_known);
+    let may_miss = plan.may_miss().filter(|_| are_faults_known);
+    let always_writable = may_miss.map(|may_miss| writable::check_file(&history, may_miss));
     found.always_writable = always_writable.transpose()?;
     if let Some((nodes, epoch)) = judged.key_traces {
         found.lives = key_traces::of_anomalies(&found.check, nodes, epoch);
     }
     let mut results = Results::new(plan, run, found);
+    results.against = judged.against;
     if judged.key_traces.is_some() && results.check.valid == Verdict::Invalid {
         say("trying to reproduce the failure in the simulator");
         results.simulated = Some(simulated::also_fails(args, plan.seed));

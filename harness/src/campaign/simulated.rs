@@ -43,7 +43,7 @@ pub(super) fn run(args: &CampaignArgs, plan: &CampaignPlan) -> anyhow::Result<(T
     let Played { run, mishaps, violation } = play(args, plan, &recorder)?;
     let faults = recorder.faults();
     recorder.finish().with_context(|| history.display().to_string())?;
-    let judged = Observations { faults, mishaps, violation, key_traces: None };
+    let judged = Observations { faults, mishaps, violation, ..Observations::default() };
     let totals = check_history(args, plan, &dir, run, judged)?;
     Ok((totals, dir.path().to_owned()))
 }

@@ -1,5 +1,6 @@
 //! Clusters of real processes, and the [`Cluster`] interface that they implement.
 
 pub mod process;
+pub mod running;
 
 pub use cartwheel_campaign::cluster::*;

@@ -134,6 +134,11 @@ impl Summary {
         if !untested.is_empty() {
             summary.reasons.push(("not tested", untested.join(", ")));
         }
+        if results.against.as_ref().is_some_and(|against| !against.are_faults_known) {
+            let text = "failed writes are not judged: the harness injected no faults, and does not \
+                        know whether anybody else did";
+            summary.reasons.push(("note", text.to_owned()));
+        }
 
         let mut by_nemesis = BTreeMap::new();
         for interval in faults {
@@ -239,7 +244,11 @@ fn story_lines(story: &Story) -> Vec<String> {
 
 fn subject(results: &Results<impl Check>, backend: Backend) -> String {
     let Results { workload, time_limit_s, seed, .. } = results;
-    let node = if backend == Backend::Simulator { "simulated node" } else { "node" };
+    let node = match backend {
+        Backend::Simulator => "simulated node",
+        Backend::Processes if results.against.is_some() => "running node",
+        Backend::Processes => "node",
+    };
     let nodes = counted(results.nodes as u64, node);
     let mutant = results.mutant.as_ref().map(|name| format!(", mutant {name}")).unwrap_or_default();
     format!("{workload} workload, {nodes}, {time_limit_s} s, seed {seed}{mutant}")
@@ -316,6 +325,10 @@ fn campaign_details(results: &Results<impl Check>) -> Vec<Row> {
     completed.retain(|name, count| name.ends_with("-completed") && *count > 0);
     if !completed.is_empty() {
         rows.push(("membership", list(&completed)));
+    }
+    if let Some(against) = &results.against {
+        rows.extend(against.nodes.iter().map(|(name, node)| ("node", format!("{name} is {node}"))));
+        rows.push(("key prefix", against.key_prefix.clone()));
     }
     rows.push(("version", format!("Cartwheel {}", results.version)));
     rows

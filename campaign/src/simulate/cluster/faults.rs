@@ -40,6 +40,7 @@ impl SimulatedCluster {
             | Fault::ZoneKill(_)
             | Fault::DiskFull(_)
             | Fault::Impostor(_) => return changed,
+            Fault::Command(_) => return false,
             Fault::Join(join) => self.join(join.node, join.zone),
             Fault::Leave(leave) => {
                 self.state().roles.insert(leave.node, Role::Drains);

@@ -20,6 +20,13 @@ pub(in crate::campaign) struct Typed {
     words: Vec<String>,
 }
 
+impl Typed {
+    /// Whether this flag was given with a value other than its default.
+    pub(in crate::campaign) fn contains(&self, flag: &str) -> bool {
+        self.words.iter().any(|word| word == flag)
+    }
+}
+
 impl CampaignArgs {
     /// Remembers the command line from which these arguments were parsed, for
     /// [`command`](Self::command). Its first word is the binary.

@@ -1,5 +1,6 @@
 //! The flags of `cartwheel campaign`, their validation, and the plan that they produce.
 
+pub(super) mod against;
 mod command;
 mod network;
 
@@ -41,6 +42,7 @@ const EXAMPLES: &str = "Examples:
   cartwheel campaign --workload lww-cart --nemesis none      # a control that must fail
   cartwheel campaign --workload items --nemesis kill,pause,partition,clock,membership
   cartwheel campaign --network kernel --nemesis kill,partition,loss,client-cut
+  cartwheel campaign --against db1:7400,db2:7400 --tls certs/ann --faults faults.toml
   cartwheel campaign --seeds 1..20 --time-limit 30s
   cartwheel campaign --schedule store/latest/schedule.json
   cartwheel campaign --w 1 --carts 2 --node-option gossip-every=200ms
@@ -111,6 +113,9 @@ pub struct CampaignArgs {
     #[arg(long, value_name = "NAME=VALUE", value_parser = crate::options::parse,
         help_heading = "Cluster")]
     pub node_option: Vec<(String, String)>,
+    /// The cluster, if it already runs.
+    #[command(flatten)]
+    pub running: against::AgainstArgs,
     /// Workload: cart, items (the DynamoDB API), paper-cart (the paper's merge) or lww-cart
     /// (last-write-wins, which must fail)
     #[arg(long, default_value = "cart", value_name = "NAME", help_heading = "Workload")]
@@ -159,7 +164,7 @@ pub struct CampaignArgs {
     /// Directory for histories, logs and reports
     #[arg(long, default_value = "store", value_name = "DIR", help_heading = "Output")]
     pub store: PathBuf,
-    /// Keep the nodes' data directories even if the verdict is valid
+    /// Keep the nodes' data directories, or the carts of --against, even if the verdict is valid
     #[arg(long, help_heading = "Output")]
     pub keep_data: bool,
     /// Print all statistics and explain more anomalies

@@ -64,6 +64,7 @@ impl ProcessCluster {
                 self.start_fresh(replace.new, zone, false).await?;
                 self.replace(self.node_id(replace.old)?, replace.new).await?;
             }
+            Fault::Command(_) => anyhow::bail!("{fault} needs --against"),
             Fault::Weight(weight) => {
                 let change = StagedChange::Weight(self.node_id(weight.node)?, weight.weight);
                 self.changes().begin(change, Some("weights-completed"));
@@ -125,6 +126,7 @@ impl ProcessCluster {
             | Fault::Clock(_)
             | Fault::Join(_)
             | Fault::Leave(_)
+            | Fault::Command(_)
             | Fault::Weight(_)
             | Fault::Wipe(_)
             | Fault::ZoneDestroy(_)
@@ -146,6 +148,7 @@ impl ProcessCluster {
             | Fault::ClientCut(_)
             | Fault::ZoneCut(_)
             | Fault::Join(_)
+            | Fault::Command(_)
             | Fault::Reap(_)
             | Fault::RollingRestart(_)
             | Fault::Readdress(_) => true,

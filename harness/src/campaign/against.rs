@@ -1,0 +1,275 @@
+//! `campaign --against`: a campaign on a cluster that already runs.
+//!
+//! The plan follows the cluster's own members and quorums. An active fault is healed however the
+//! campaign ends, and the carts are emptied if the verdict is valid.
+
+use std::{
+    panic::{AssertUnwindSafe, resume_unwind},
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context as _, ensure};
+use cartwheel_campaign::driver::{Against, CampaignPlan, Totals};
+use cartwheel_checker::Verdict;
+use cartwheel_client::{Tls, service::BucketEntry};
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
+
+use super::{
+    BadArguments, CampaignArgs, Observations, RunDir, Stop, check_history, drive, unix_time,
+};
+use crate::{
+    cluster::{
+        Cluster,
+        running::{Commands, FaultFile, RunningCluster},
+    },
+    history::Recorder,
+    progress::say,
+    report::{counted, relative},
+    runtime,
+    schedule::{Planned, Schedule},
+    workload::{CART_BUCKET, Workload},
+};
+
+/// The script in `--store` that heals the active fault.
+const HEAL_SCRIPT: &str = "heal.sh";
+
+/// Runs the campaign. `plan` is adapted to the cluster first.
+///
+/// # Errors
+/// [`BadArguments`] if the flags do not fit the cluster. Any other error if the cluster is
+/// unreachable, the results cannot be written, or the carts cannot be emptied.
+pub(super) async fn run(
+    args: &CampaignArgs,
+    plan: &CampaignPlan,
+) -> anyhow::Result<(Totals, PathBuf)> {
+    check_flags(args)?;
+    let tls = args.running.tls.as_deref().map(read_tls).transpose()?;
+    let file = args.running.faults.as_deref().map(read_faults).transpose()?.unwrap_or_default();
+    let stop = Stop::default();
+    let addresses = &args.running.against;
+    let cluster = RunningCluster::connect(addresses.clone(), tls, plan.quiet_within, stop.clone());
+    let cluster = cluster.await.context("--against")?;
+    let bucket = cluster.layout()?.bucket(CART_BUCKET).cloned();
+    let bucket = bucket.with_context(|| format!("the cluster has no bucket '{CART_BUCKET}'"))?;
+    let members = cluster.members();
+    let faults = file.schedule(plan.seed, &members, args.fault_every, args.time_limit);
+    let faults = faults.map_err(|why| {
+        let value = cartwheel_args::format_duration(args.time_limit);
+        bad("--time-limit", value, format!("enough time for --faults: {why}"))
+    })?;
+    let plan = adapt(plan, &bucket, members.len(), faults)?;
+
+    let dir = RunDir::create(&args.store, args.workload.name())?;
+    dir.write_json("schedule.json", &plan.schedule)?;
+    let logs = dir.join("nodes");
+    std::fs::create_dir(&logs).with_context(|| logs.display().to_string())?;
+    let heal_script = std::path::absolute(args.store.join(HEAL_SCRIPT))?;
+    let commands = Commands::new(file, logs.join("faults.log"), heal_script.clone());
+    let cluster = cluster.with_commands(commands);
+    announce(&cluster, &plan, &bucket, &dir);
+
+    let history = dir.join("history.jsonl");
+    let recorder = Recorder::create(&history).with_context(|| history.display().to_string())?;
+    let epoch = unix_time().saturating_sub(cluster.now());
+    let interrupts = tokio::spawn(runtime::request_on_interrupt(stop.clone()));
+    let run = AssertUnwindSafe(drive(&cluster, None, &plan, &recorder, &stop, epoch));
+    let run = run.catch_unwind().await;
+    // The driver does not heal after a failed command or a panic.
+    let unhealed = cluster.heal().await.err().map(|error| {
+        format!("a fault is still active: {error:#}; to heal it, run sh {}", heal_script.display())
+    });
+    unhealed.iter().for_each(|why| say(why));
+    let run = run.unwrap_or_else(|panic| resume_unwind(panic));
+    let carts = recorder.carts();
+    let faults = recorder.faults();
+    recorder.finish().with_context(|| history.display().to_string())?;
+
+    let against = Against {
+        nodes: cluster.nodes().into_iter().collect(),
+        key_prefix: cluster.prefix().to_owned(),
+        are_faults_known: args.running.faults.is_some(),
+    };
+    let judged = Observations {
+        faults,
+        mishaps: unhealed.into_iter().collect(),
+        against: Some(against),
+        ..Observations::default()
+    };
+    let totals = check_history(args, &plan, &dir, run, judged)?;
+    let count = counted(carts.len() as u64, "cart");
+    let place = format!("{count} under {} in the bucket {CART_BUCKET}", cluster.prefix());
+    if totals.verdict == Verdict::Valid && !args.keep_data {
+        let emptied = stream::iter(&carts)
+            .map(|cart| cluster.empty_cart(cart, plan.timeout))
+            .buffer_unordered(plan.concurrency as usize)
+            .try_collect::<()>();
+        let emptied = stop.unless(emptied).await.context("interrupted").flatten();
+        emptied.with_context(|| format!("could not empty the {place}"))?;
+        say(&format!("\nemptied the {place}"));
+    } else {
+        say(&format!("\nkept the {place}"));
+    }
+    interrupts.abort();
+    Ok((totals, dir.path().to_owned()))
+}
+
+fn bad(field: &'static str, value: impl ToString, allowed: impl Into<String>) -> BadArguments {
+    BadArguments::Field { field, value: value.to_string(), allowed: allowed.into() }
+}
+
+/// Checks what can be checked without the cluster.
+fn check_flags(args: &CampaignArgs) -> Result<(), BadArguments> {
+    if args.workload != Workload::Cart {
+        let why = "the other workloads need buckets or tables of their own";
+        return Err(bad(
+            "--workload",
+            args.workload,
+            format!("cart with --against, because {why}"),
+        ));
+    }
+    if args.running.faults.is_none() && args.typed.contains("--fault-every") {
+        let value = cartwheel_args::format_duration(args.fault_every);
+        return Err(bad("--fault-every", value, "no such flag with --against, or also --faults"));
+    }
+    let script = args.store.join(HEAL_SCRIPT);
+    if script.exists() {
+        let script = script.display();
+        let allowed = format!("no active fault of another campaign; to heal it, run sh {script}");
+        return Err(bad("--store", args.store.display(), allowed));
+    }
+    Ok(())
+}
+
+fn read_tls(dir: &Path) -> Result<Tls, BadArguments> {
+    Tls::read(dir).map_err(|why| {
+        bad("--tls", dir.display(), format!("a directory with tls.crt, tls.key and ca.crt ({why})"))
+    })
+}
+
+fn read_faults(path: &Path) -> Result<FaultFile, BadArguments> {
+    FaultFile::read(path).map_err(|why| {
+        let allowed = format!("[[fault]] tables with name, begin and heal: {why:#}");
+        bad("--faults", path.display(), allowed)
+    })
+}
+
+/// Returns the plan with the bucket's quorums, the cluster's size and the user's faults.
+fn adapt(
+    plan: &CampaignPlan,
+    bucket: &BucketEntry,
+    nodes: usize,
+    faults: Vec<Planned>,
+) -> anyhow::Result<CampaignPlan> {
+    ensure!(bucket.w > 0, "the bucket '{CART_BUCKET}' is closed for a restore");
+    let replicas = nodes.min(bucket.n.into());
+    let needed = bucket.strict_r.max(bucket.strict_w).max(bucket.r).max(bucket.w);
+    ensure!(
+        usize::from(needed) <= replicas,
+        "the quorums of the bucket '{CART_BUCKET}' need {needed} nodes, and the cluster has {nodes}"
+    );
+    for (flag, quorum) in [("--r", plan.r), ("--w", plan.w)] {
+        if let Some(quorum) = quorum.filter(|quorum| usize::from(*quorum) > replicas) {
+            let allowed = format!("1 to {replicas}, the number of replicas in this cluster");
+            return Err(bad(flag, quorum, allowed).into());
+        }
+    }
+    // Strict writes keep the bucket's W, which the check of failed writes would not know about.
+    if let Some(w) = plan.w.filter(|w| *w < bucket.w && bucket.w > bucket.strict_w) {
+        let allowed = format!("at least {}, because the bucket's W exceeds a majority", bucket.w);
+        return Err(bad("--w", w, allowed).into());
+    }
+    Ok(CampaignPlan {
+        n: bucket.n,
+        r: plan.r.or(Some(bucket.r)),
+        w: plan.w.or(Some(bucket.w)),
+        nemeses: faults.first().map(|planned| planned.fault.nemesis()).into_iter().collect(),
+        schedule: Schedule { nodes, faults, quiet_at_ms: Vec::new(), ..plan.schedule.clone() },
+        ..plan.clone()
+    })
+}
+
+/// Prints what is tested, and where its keys are in case the harness is killed.
+fn announce(cluster: &RunningCluster, plan: &CampaignPlan, bucket: &BucketEntry, dir: &RunDir) {
+    for (number, node) in cluster.nodes() {
+        say(&format!("{number} is {node}"));
+    }
+    let r = plan.r.unwrap_or(bucket.r);
+    let w = plan.w.unwrap_or(bucket.w);
+    say(&format!(
+        "bucket {CART_BUCKET}, N={} R={r} W={w}, keys under {}",
+        plan.n,
+        cluster.prefix()
+    ));
+    say(&format!(
+        "{}, {} for {} s, in {}",
+        counted(plan.schedule.faults.len() as u64, "fault"),
+        plan.workload,
+        plan.time_limit.as_secs(),
+        relative(dir.path()).display()
+    ));
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Args as _, Command, FromArgMatches as _};
+
+    use super::*;
+
+    fn parse(flags: &str) -> Result<CampaignArgs, clap::Error> {
+        let line = format!("cartwheel campaign {flags}");
+        let command = CampaignArgs::augment_args(Command::new("campaign"));
+        let matches = command.try_get_matches_from(line.split(' ').skip(1))?;
+        CampaignArgs::from_arg_matches(&matches)?.with_command_line(line.split(' ').map(Into::into))
+    }
+
+    #[test]
+    fn flags_that_do_not_apply_are_refused_by_name() {
+        for flag in ["--nodes 3", "--nemesis kill", "--on simulator", "--node-option a=b"] {
+            let error = parse(&format!("--against a:1 {flag}")).expect_err(flag).to_string();
+            assert!(error.contains(flag.split(' ').next().expect("a name")), "{error}");
+        }
+        for flags in ["--tls certs", "--faults f.toml", "--faults f.toml --nodes 3"] {
+            assert!(parse(flags).is_err(), "{flags}");
+        }
+        for (flag, value) in [("--workload", "lww-cart"), ("--fault-every", "1s")] {
+            let args = parse(&format!("--against a:1 {flag} {value}")).expect("valid flags");
+            assert!(check_flags(&args).expect_err(flag).to_string().contains(flag));
+        }
+    }
+
+    #[test]
+    fn unhealed_fault_of_an_earlier_campaign_is_refused() {
+        let store = tempfile::tempdir().expect("a directory");
+        let args = parse("--against a:1").expect("valid flags");
+        let args = CampaignArgs { store: store.path().to_owned(), ..args };
+        check_flags(&args).expect("nothing is left");
+        std::fs::write(store.path().join(HEAL_SCRIPT), "").expect("a file");
+        assert!(check_flags(&args).expect_err("a fault is left").to_string().contains(HEAL_SCRIPT));
+    }
+
+    #[test]
+    fn plan_follows_the_buckets_quorums() {
+        let bucket = |n: u8, w| BucketEntry {
+            name: CART_BUCKET.to_owned(),
+            n,
+            is_cart: true,
+            is_last_write_wins: false,
+            is_spread_over_zones: false,
+            strict_r: n.div_ceil(2),
+            strict_w: n / 2 + 1,
+            cancelled_bound: 2_048,
+            r: 1,
+            w,
+        };
+        let adapted = |flags, bucket, nodes| {
+            let plan = parse(flags).expect("valid flags").plan(1).expect("a plan");
+            adapt(&plan, &bucket, nodes, Vec::new()).map(|plan| plan.may_miss()).ok()
+        };
+        assert_eq!(adapted("--against a:1", bucket(5, 3), 7), Some(Some(2)));
+        assert_eq!(adapted("--against a:1", bucket(3, 3), 7), Some(Some(0)));
+        assert_eq!(adapted("--against a:1", bucket(3, 2), 1), None);
+        assert_eq!(adapted("--against a:1", bucket(3, 0), 3), None);
+        assert_eq!(adapted("--against a:1 --w 3", bucket(2, 2), 3), None);
+        assert_eq!(adapted("--against a:1 --w 1", bucket(3, 3), 3), None);
+    }
+}

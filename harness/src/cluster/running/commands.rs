@@ -1,0 +1,192 @@
+//! Execution of user-defined faults, one at a time.
+//!
+//! Before a fault begins, its heal command is written to a script, which is removed once the fault
+//! is healed. If the harness is killed or healing fails, the script remains for the operator.
+
+use std::{
+    fs::{self, OpenOptions},
+    io::Write as _,
+    path::PathBuf,
+    process::Stdio,
+    time::Duration,
+};
+
+use anyhow::{Context as _, bail, ensure};
+use cartwheel_args::format_duration;
+use cartwheel_client::service::Seat;
+use rustix::process::{Pid, Signal, kill_process_group};
+use tokio::{process::Command, sync::Mutex};
+
+use super::fault_file::{Definition, FaultFile, Scope};
+
+/// The number of final output lines that an error quotes.
+const QUOTED_LINES: usize = 10;
+
+/// Runs the commands of a [`FaultFile`].
+#[derive(Debug)]
+pub struct Commands {
+    file: FaultFile,
+    log: PathBuf,
+    heal_script: PathBuf,
+    active: Mutex<Option<Active>>,
+}
+
+/// A fault whose `begin` has started and whose `heal` has not succeeded.
+#[derive(Debug)]
+struct Active {
+    definition: Definition,
+    variables: Vec<(&'static str, String)>,
+}
+
+impl Commands {
+    /// Commands and their output are appended to `log`. `heal_script` exists while a fault is
+    /// active.
+    pub fn new(file: FaultFile, log: PathBuf, heal_script: PathBuf) -> Self {
+        Self { file, log, heal_script, active: Mutex::default() }
+    }
+
+    /// Begins the fault `name`, on `node` if its scope is a node. It is active even if this fails.
+    pub(super) async fn begin(&self, name: &str, node: &Seat) -> anyhow::Result<()> {
+        let definition = self.file.definition(name)?.clone();
+        let variables = match definition.scope {
+            Scope::Node => variables(node),
+            Scope::Cluster => Vec::new(),
+        };
+        let mut active = self.active.lock().await;
+        ensure!(active.is_none(), "the previous fault is not healed");
+        let fault = Active { definition, variables };
+        let written = self.write_heal_script(&fault);
+        written.with_context(|| self.heal_script.display().to_string())?;
+        let fault = active.insert(fault);
+        self.run(&fault.definition.begin, fault).await
+    }
+
+    /// Heals the active fault, if there is one. It stays active if this fails.
+    pub(super) async fn heal(&self) -> anyhow::Result<()> {
+        let mut active = self.active.lock().await;
+        let Some(fault) = &*active else { return Ok(()) };
+        self.run(&fault.definition.heal, fault).await?;
+        *active = None;
+        fs::remove_file(&self.heal_script).with_context(|| self.heal_script.display().to_string())
+    }
+
+    fn write_heal_script(&self, fault: &Active) -> std::io::Result<()> {
+        let quoted = |text: &str| format!("'{}'", text.replace('\'', r"'\''"));
+        let mut lines = vec![
+            format!("# Heals the fault '{}', then removes this script.", fault.definition.name),
+            "set -e".to_owned(),
+            format!("cd {}", quoted(&std::env::current_dir()?.to_string_lossy())),
+        ];
+        let export = |(name, value): &(&str, String)| format!("export {name}={}", quoted(value));
+        lines.extend(fault.variables.iter().map(export));
+        lines.push(format!("sh -ec {}", quoted(&fault.definition.heal)));
+        lines.push(format!("rm {}", quoted(&self.heal_script.to_string_lossy())));
+        // An existing script belongs to another campaign.
+        writeln!(fs::File::create_new(&self.heal_script)?, "{}", lines.join("\n"))
+    }
+
+    /// Runs a command. Its output goes to a file, because a daemon that it starts would keep a pipe
+    /// open. It has its own process group, so that Ctrl-C does not interrupt it halfway.
+    async fn run(&self, command: &str, fault: &Active) -> anyhow::Result<()> {
+        let log = OpenOptions::new().create(true).append(true).open(&self.log);
+        let mut log = log.with_context(|| self.log.display().to_string())?;
+        let variables = fault.variables.iter().map(|(name, value)| format!("{name}={value} "));
+        writeln!(log, "$ {}{command}", variables.collect::<String>())?;
+        let start = log.metadata()?.len() as usize;
+        let mut child = Command::new("sh")
+            .args(["-ec", command])
+            .envs(fault.variables.iter().cloned())
+            .stdin(Stdio::null())
+            .stdout(log.try_clone()?)
+            .stderr(log)
+            .process_group(0)
+            .spawn()
+            .context("cannot start sh")?;
+        let failure = match wait(&mut child, fault.definition.timeout).await? {
+            Some(status) if status.success() => return Ok(()),
+            Some(status) => format!("failed ({status})"),
+            None => format!("timed out after {}", format_duration(fault.definition.timeout)),
+        };
+        let log = fs::read(&self.log)?;
+        let output = String::from_utf8_lossy(log.get(start..).unwrap_or_default());
+        let lines: Vec<_> = output.lines().collect();
+        let last_lines = lines[lines.len().saturating_sub(QUOTED_LINES)..].join("\n");
+        bail!("`{}` {failure} with the output {last_lines:?}", command.trim())
+    }
+}
+
+/// Waits for a process to exit. After `timeout`, kills its process group and returns `None`.
+async fn wait(
+    child: &mut tokio::process::Child,
+    timeout: Duration,
+) -> std::io::Result<Option<std::process::ExitStatus>> {
+    if let Ok(status) = tokio::time::timeout(timeout, child.wait()).await {
+        return status.map(Some);
+    }
+    if let Some(group) = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)) {
+        kill_process_group(group, Signal::KILL)?;
+    }
+    child.wait().await.map(|_| None)
+}
+
+/// The environment variables that describe a node to a command.
+fn variables(node: &Seat) -> Vec<(&'static str, String)> {
+    let (host, port) = node.address.rsplit_once(':').unwrap_or((&node.address, ""));
+    vec![
+        ("NODE_NAME", node.name.clone()),
+        ("NODE_HOST", host.trim_matches(['[', ']']).to_owned()),
+        ("NODE_PORT", port.to_owned()),
+        ("NODE_ZONE", node.zone.clone()),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+
+    fn commands(dir: &Path, fields: &str) -> Commands {
+        let fields = fields.replace("DIR", &dir.to_string_lossy());
+        let file = FaultFile::parse(&format!("[[fault]]\nname = 'f'\n{fields}")).expect("valid");
+        Commands::new(file, dir.join("log"), dir.join("heal.sh"))
+    }
+
+    fn node() -> Seat {
+        let address = "[::1]:7400".to_owned();
+        Seat { node: 1, name: "it's".to_owned(), address, zone: "z1".to_owned(), weight: 1 }
+    }
+
+    #[tokio::test]
+    async fn failed_begin_quotes_its_output_and_is_healed() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let fields = "begin = 'echo $NODE_HOST $NODE_PORT >&2; exit 3'\nheal = 'touch DIR/healed'";
+        let commands = commands(dir.path(), fields);
+        let error = commands.begin("f", &node()).await.expect_err("it fails").to_string();
+        assert!(error.contains("exit status: 3") && error.contains("\"::1 7400\""), "{error}");
+        commands.heal().await.expect("it heals");
+        assert!(dir.path().join("healed").exists());
+        assert!(!dir.path().join("heal.sh").exists());
+    }
+
+    #[tokio::test]
+    async fn failed_heal_leaves_a_script_that_heals() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let commands = commands(dir.path(), "begin = 'true'\nheal = 'echo $NODE_NAME >DIR/sub/x'");
+        commands.begin("f", &node()).await.expect("it begins");
+        commands.heal().await.expect_err("the directory is missing");
+        fs::create_dir(dir.path().join("sub")).expect("a directory");
+        let script = dir.path().join("heal.sh");
+        assert!(Command::new("sh").arg(&script).status().await.expect("it runs").success());
+        assert_eq!(fs::read_to_string(dir.path().join("sub/x")).expect("healed"), "it's\n");
+        assert!(!script.exists());
+    }
+
+    #[tokio::test]
+    async fn hanging_command_times_out() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let commands = commands(dir.path(), "begin = 'sleep 600'\nheal = ':'\ntimeout = '100ms'");
+        let error = commands.begin("f", &node()).await.expect_err("it hangs").to_string();
+        assert!(error.contains("timed out after 100ms"), "{error}");
+    }
+}

@@ -1,0 +1,190 @@
+//! The file of `--faults`: user-defined faults, and the seeded schedule that is drawn from them.
+
+use std::{path::Path, time::Duration};
+
+use anyhow::{Context as _, ensure};
+use cartwheel_args::{duration_in, format_duration};
+use serde::{Deserialize, Deserializer, de::Error as _};
+
+use crate::{
+    fault::{CommandFault, Fault, NodeNumber},
+    rng::Rng,
+    schedule::Planned,
+};
+
+/// The stream of the seed that the schedule is drawn from.
+const STREAM: u64 = 0xc0aa_a2d5;
+
+/// The user's faults. The default has none.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct FaultFile {
+    #[serde(rename = "fault")]
+    faults: Vec<Definition>,
+}
+
+/// One `[[fault]]` of the file.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Definition {
+    pub(super) name: String,
+    /// The shell command that injects the fault.
+    pub(super) begin: String,
+    /// The shell command that heals it. It also runs after `begin` has failed.
+    pub(super) heal: String,
+    #[serde(default)]
+    pub(super) scope: Scope,
+    /// The time from the start of `begin` to the start of `heal`.
+    #[serde(default = "seconds::<5>", deserialize_with = "duration")]
+    duration: Duration,
+    /// The time limit of each command.
+    #[serde(default = "seconds::<60>", deserialize_with = "duration")]
+    pub(super) timeout: Duration,
+}
+
+/// What a fault disturbs.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Scope {
+    /// One node, which the schedule chooses.
+    #[default]
+    Node,
+    /// Any number of nodes.
+    Cluster,
+}
+
+fn seconds<const N: u64>() -> Duration {
+    Duration::from_secs(N)
+}
+
+fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
+    duration_in("100ms", "1h")(&String::deserialize(deserializer)?).map_err(D::Error::custom)
+}
+
+impl FaultFile {
+    /// Reads and validates a file.
+    ///
+    /// # Errors
+    /// The file is unreadable, is not of the expected form, or defines no fault.
+    pub fn read(path: &Path) -> anyhow::Result<Self> {
+        Self::parse(&std::fs::read_to_string(path)?)
+    }
+
+    pub(super) fn parse(text: &str) -> anyhow::Result<Self> {
+        let file: Self = toml::from_str(text)?;
+        ensure!(!file.faults.is_empty(), "it has no [[fault]]");
+        for (at, Definition { name, begin, heal, .. }) in file.faults.iter().enumerate() {
+            let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '-';
+            ensure!(
+                !name.is_empty() && name.chars().all(is_plain),
+                "the name '{name}' must consist of letters, digits and -"
+            );
+            let is_unique = file.faults[..at].iter().all(|other| other.name != *name);
+            ensure!(is_unique, "two faults have the name '{name}'");
+            ensure!(
+                !begin.trim().is_empty() && !heal.trim().is_empty(),
+                "'{name}' needs a command for both begin and heal"
+            );
+        }
+        Ok(file)
+    }
+
+    pub(super) fn definition(&self, name: &str) -> anyhow::Result<&Definition> {
+        let found = self.faults.iter().find(|definition| definition.name == name);
+        found.with_context(|| format!("the fault '{name}' is not defined"))
+    }
+
+    /// Draws the faults of a seed. They never overlap, and the mean pause before each is `pause`.
+    /// Every fault has its turn before any is repeated.
+    ///
+    /// # Errors
+    /// `time_limit` is too short for each fault to run once.
+    pub fn schedule(
+        &self,
+        seed: u64,
+        nodes: &[NodeNumber],
+        pause: Duration,
+        time_limit: Duration,
+    ) -> anyhow::Result<Vec<Planned>> {
+        let longest_round: Duration =
+            self.faults.iter().map(|definition| pause * 3 / 2 + definition.duration).sum();
+        ensure!(
+            longest_round <= time_limit,
+            "running each fault once may take {}; raise --time-limit or lower --fault-every",
+            format_duration(longest_round)
+        );
+        let pause_ms = pause.as_millis() as u64;
+        let mut rng = Rng::of(seed, STREAM);
+        let mut planned = Vec::new();
+        let mut round: Vec<&Definition> = Vec::new();
+        let mut at_ms = 0;
+        loop {
+            if round.is_empty() {
+                round.extend(&self.faults);
+                rng.shuffle(&mut round);
+            }
+            let Some(definition) = round.pop() else { return Ok(planned) };
+            at_ms += rng.between(pause_ms / 2, pause_ms * 3 / 2);
+            let for_ms = definition.duration.as_millis() as u64;
+            if Duration::from_millis(at_ms + for_ms) > time_limit {
+                return Ok(planned);
+            }
+            let nodes = match definition.scope {
+                Scope::Node => rng.pick(nodes).copied().into_iter().collect(),
+                Scope::Cluster => nodes.to_vec(),
+            };
+            let fault = Fault::Command(CommandFault { name: definition.name.clone(), nodes });
+            planned.push(Planned { at_ms, for_ms, fault });
+            at_ms += for_ms;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cartwheel_checker::writable::is_known_fault;
+
+    use super::*;
+
+    const STOP: &str = "[[fault]]\nname = 'stop'\nbegin = 'a'\nheal = 'b'\n";
+    const NODES: [NodeNumber; 3] = [NodeNumber(0), NodeNumber(1), NodeNumber(2)];
+
+    #[test]
+    fn invalid_files_are_rejected_with_the_reason() {
+        let cases = [
+            (String::new(), "missing field `fault`"),
+            ("fault = []".to_owned(), "no [[fault]]"),
+            (STOP.replace("heal = 'b'", ""), "missing field `heal`"),
+            (STOP.replace("'b'", "' '"), "both begin and heal"),
+            (STOP.replace("stop", "a b"), "letters, digits"),
+            (STOP.repeat(2), "two faults have the name 'stop'"),
+            (format!("{STOP}lasts = '1s'"), "unknown field `lasts`"),
+            (format!("{STOP}duration = '5'"), "duration"),
+            (format!("{STOP}scope = 'zone'"), "`node` or `cluster`"),
+        ];
+        for (text, reason) in cases {
+            let error = FaultFile::parse(&text).expect_err(&text).to_string();
+            assert!(error.contains(reason), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn schedules_are_seeded_complete_and_without_overlaps() {
+        let both = format!("{STOP}{}scope = 'cluster'", STOP.replace("stop", "cut"));
+        let file = FaultFile::parse(&both).expect("a valid file");
+        let draw = |seed, limit| file.schedule(seed, &NODES, seconds::<2>(), limit);
+        for seed in 0..50 {
+            let planned = draw(seed, seconds::<16>()).expect("both fit");
+            assert_eq!(planned, draw(seed, seconds::<16>()).expect("both fit"));
+            let mut sizes: Vec<_> = planned.iter().map(|one| one.fault.nodes().len()).collect();
+            sizes.sort_unstable();
+            assert_eq!(sizes, [1, 3], "seed {seed}");
+            assert!(planned[0].at_ms + planned[0].for_ms < planned[1].at_ms, "seed {seed}");
+            let events = planned[0].fault.events();
+            assert!(is_known_fault(events.begin, events.end));
+        }
+        assert_ne!(draw(1, seconds::<60>()).ok(), draw(2, seconds::<60>()).ok());
+        let error = draw(1, seconds::<15>()).expect_err("too short").to_string();
+        assert!(error.contains("16s"), "{error}");
+    }
+}
