@@ -35,6 +35,7 @@ mod wait;
 
 use std::process::ExitCode;
 
+use cartwheel_protocol::format::Formats;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, error::ErrorKind};
 
 use crate::exit::Exit;
@@ -134,6 +135,9 @@ fn parse() -> Result<Cli, Exit> {
     } else {
         env!("CARGO_PKG_VERSION")
     };
+    // `campaign --binary` parses this line.
+    let Formats { oldest, newest } = Formats::SPOKEN;
+    let version: &str = format!("{version} (formats {oldest} to {newest})").leak();
     let matches = help::group_commands(Cli::command()).version(version).try_get_matches();
     matches.and_then(|matches| Cli::from_arg_matches(&matches)).map_err(|error| {
         let asked = matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion);

@@ -31,3 +31,4 @@ mod shopper;
 mod slots;
 mod sort_keys;
 mod status;
+mod upgrades;

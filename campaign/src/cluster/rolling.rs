@@ -2,7 +2,7 @@
 
 use std::{collections::VecDeque, time::Duration};
 
-use crate::fault::NodeNumber;
+use crate::fault::{Build, NodeNumber};
 
 /// Timeout of one node, after which the next one begins all the same.
 const DONE_WITHIN: Duration = Duration::from_secs(15);
@@ -12,6 +12,8 @@ const DONE_WITHIN: Duration = Duration::from_secs(15);
 pub enum Job {
     /// It restarts, and is done when it serves.
     Restart,
+    /// It restarts on this binary, and is done when it serves.
+    Switch(Build),
     /// It carries through its reap rounds.
     Reap {
         /// The least age of cancelled additions that are reaped.

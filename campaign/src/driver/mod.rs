@@ -14,6 +14,7 @@ mod operations;
 mod plan;
 mod results;
 mod stop;
+mod versions;
 mod worker;
 
 #[cfg(test)]
@@ -32,6 +33,7 @@ pub use operations::PlannedOperation;
 pub use plan::{CampaignPlan, majority};
 pub use results::{AdditionTraces, Against, Check, Findings, Results, Totals, TraceStep};
 pub use stop::Stop;
+pub use versions::{Binaries, Binary, RunningSince, Versions};
 
 use self::{injector::Injector, items::Items, worker::Worker};
 use crate::{
@@ -72,6 +74,8 @@ pub struct Run {
     pub quiet_points: u64,
     /// The final phase.
     pub final_phase: FinalPhase,
+    /// Which binary each node ran. Whoever started the nodes fills it in.
+    pub node_versions: Option<Versions>,
 }
 
 impl Run {
@@ -79,7 +83,7 @@ impl Run {
     pub fn nothing(final_phase: FinalPhase) -> Self {
         let faults = BTreeMap::new();
         let completed = BTreeMap::new();
-        Self { faults, completed, quiet_points: 0, final_phase }
+        Self { faults, completed, quiet_points: 0, final_phase, node_versions: None }
     }
 }
 
@@ -131,7 +135,7 @@ impl Campaign<'_> {
         final_phase.missing.extend(injected.unsettled);
         let completed = self.cluster.completed();
         let quiet_points = injected.quiet_points;
-        Run { faults: injected.faults, completed, quiet_points, final_phase }
+        Run { faults: injected.faults, completed, quiet_points, final_phase, node_versions: None }
     }
 
     /// The cluster's time at which something is due that was planned for `after` the beginning. If

@@ -6,7 +6,7 @@ use cartwheel_checker::{Verdict, cart, items, writable::Writable};
 use serde::Serialize;
 
 use crate::{
-    driver::{CampaignPlan, Run, evidence},
+    driver::{CampaignPlan, Run, Versions, evidence},
     fault::{NEMESES, NodeNumber},
 };
 
@@ -80,8 +80,11 @@ pub struct Results<C = cart::Results> {
     /// Whether writes were taken whenever there was a quorum for them; missing if that was not
     /// judged. It is part of the verdict.
     pub always_writable: Option<Writable>,
-    /// The version of Cartwheel that was tested.
+    /// The version of the harness, and of the nodes unless `node_versions` is present.
     pub version: &'static str,
+    /// Which binary each node ran, if they did not start on the harness's own.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node_versions: Option<Versions>,
     /// The seed from which everything random followed.
     pub seed: u64,
     /// The workload of the clients.
@@ -168,6 +171,7 @@ impl<C: Check> Results<C> {
             check,
             always_writable,
             version: env!("CARGO_PKG_VERSION"),
+            node_versions: run.node_versions,
             seed: plan.seed,
             workload: plan.workload.name(),
             nodes: plan.schedule.nodes,

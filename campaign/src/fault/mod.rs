@@ -32,6 +32,7 @@ mod reap;
 mod rollback;
 mod rolling_restart;
 mod slow;
+mod upgrade;
 mod wipe;
 mod zone;
 mod zone_destroy;
@@ -46,6 +47,7 @@ pub use names::{Link, NodeNumber, ZoneNumber};
 pub use nemesis::{Need, Nemesis};
 pub use reap::OLDER_THAN as REAP_OLDER_THAN;
 pub use shape::{Connections, Shape};
+pub use upgrade::Build;
 pub use wipe::Rejoin;
 
 pub(crate) use membership::Change;
@@ -71,4 +73,5 @@ nemeses! {
     readdress: Readdress;
     clone: CloneStore;
     rollback: Rollback;
+    upgrade: Upgrade;
 }

@@ -41,6 +41,8 @@ pub enum Need {
     OwnDisks,
     /// A network that filters packets: `--network kernel`.
     KernelNetwork,
+    /// A second binary to upgrade from.
+    OldBinary,
     /// Real processes: a simulated cluster has no such fault.
     Processes,
 }

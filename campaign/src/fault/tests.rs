@@ -9,7 +9,7 @@ use crate::{
         Connections, Corrupt, Damage, Fault, Join, Kill, Link, NEMESES, Nemesis, NodeNumber,
         Partition, Reap, Shape, Slow, ZoneDestroy, ZoneNumber,
     },
-    schedule::{Schedule, ScheduleParams},
+    schedule::{Planned, Schedule, ScheduleParams},
 };
 
 /// A fault as JSON, after it was read back.
@@ -73,6 +73,26 @@ fn nemesis_names_are_unique_and_parse() {
     }
     let unknown = "flood".parse::<&Nemesis>().expect_err("there is none");
     assert!(unknown.contains("expected one of kill, pause, partition"), "{unknown}");
+}
+
+#[test]
+fn a_downgrade_follows_when_the_upgrade_has_had_time_for_all_nodes() {
+    let params = ScheduleParams {
+        nodes: 5,
+        zones: 1,
+        time_limit_ms: 60_000,
+        nemeses: vec![&super::kill::NEMESIS, &super::upgrade::NEMESIS],
+        fault_every_ms: 3_000,
+        may_lose: 1,
+    };
+    for seed in 0..20 {
+        let faults = Schedule::generate(seed, &params).faults;
+        let is = |planned: &Planned, event| planned.fault.events().begin == event;
+        let back = faults.iter().position(|planned| is(planned, "start-downgrade"));
+        let before = &faults[..back.expect("a downgrade")];
+        let upgrades = before.iter().filter(|planned| is(planned, "start-upgrade"));
+        assert!(upgrades.map(|planned| planned.for_ms).sum::<u64>() >= 7_500, "seed {seed}");
+    }
 }
 
 /// Drawn, not listed: a new nemesis is in it by its row of the table.

@@ -124,6 +124,11 @@ impl<'a> Planner<'a> {
         self.faults.iter().filter(move |planned| is_active(planned, at_ms)).map(|p| &p.fault)
     }
 
+    /// The faults so far, in order. One that has ended keeps its length.
+    pub(crate) fn faults(&self) -> &[Planned] {
+        &self.faults
+    }
+
     /// The last fault of this nemesis.
     pub(crate) fn last_of(&self, nemesis: &Nemesis) -> Option<&Fault> {
         let mut faults = self.faults.iter().rev().map(|planned| &planned.fault);

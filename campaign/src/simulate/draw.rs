@@ -191,7 +191,7 @@ fn draw_schedule(
         Need::Zones => zones > 1,
         Need::SecondCopy => copies > 1,
         Need::Links | Need::OwnDisks => true,
-        Need::Processes | Need::KernelNetwork => false,
+        Need::Processes | Need::KernelNetwork | Need::OldBinary => false,
     };
     let may_act = |nemesis: &&&'static Nemesis| {
         let is_asked = only.is_empty() || only.contains(&nemesis.name);

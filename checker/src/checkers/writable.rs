@@ -40,7 +40,7 @@ const MAX_DESCRIBED: usize = 100;
 /// The event that begins a fault of wall clocks.
 const CLOCK_SKEW: &str = "skew-clocks";
 /// Faults that pass: the events that begin and end them.
-const TRANSIENT: [(&str, &str); 15] = [
+const TRANSIENT: [(&str, &str); 17] = [
     ("kill", "start"),
     ("pause", "resume"),
     ("start-partition", "stop-partition"),
@@ -48,6 +48,8 @@ const TRANSIENT: [(&str, &str); 15] = [
     ("start-loss", "stop-loss"),
     ("start-client-cut", "stop-client-cut"),
     ("start-rolling-restart", "stop-rolling-restart"),
+    ("start-upgrade", "stop-upgrade"),
+    ("start-downgrade", "stop-downgrade"),
     ("start-zone-cut", "stop-zone-cut"),
     ("zone-kill", "zone-start"),
     ("fill-disk", "free-disk"),

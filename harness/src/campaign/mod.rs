@@ -7,6 +7,7 @@
 
 mod against;
 mod args;
+mod binaries;
 mod items;
 mod key_traces;
 mod network;
@@ -22,8 +23,8 @@ use std::{
 
 use anyhow::Context;
 use cartwheel_campaign::driver::{
-    AdditionTraces, Against, Campaign, CampaignPlan, FinalPhase, Findings, Gate, Results, Run,
-    Totals,
+    AdditionTraces, Against, Binaries, Campaign, CampaignPlan, FinalPhase, Findings, Gate, Results,
+    Run, Totals, Versions,
 };
 use cartwheel_checker::{Verdict, cart, writable};
 
@@ -82,6 +83,10 @@ pub fn run(args: &CampaignArgs, binary: &Path) -> Outcome {
         Ok(plan) => plan,
         Err(error) => return failed(BAD_ARGUMENTS, error.to_string()),
     };
+    let binaries = match binaries::identify(args, &plan, binary) {
+        Ok(binaries) => binaries,
+        Err(error) => return failed(BAD_ARGUMENTS, format!("{error:#}")),
+    };
     if args.on == Backend::Processes
         && plan.needs_own_disks()
         && let Err(why) = make_private()
@@ -100,7 +105,7 @@ pub fn run(args: &CampaignArgs, binary: &Path) -> Outcome {
         }
         let runtime = runtime::new()?;
         let outcome = if args.running.against.is_empty() {
-            runtime.block_on(run_on_processes(args, &plan, binary))
+            runtime.block_on(run_on_processes(args, &plan, binary, binaries))
         } else {
             runtime.block_on(against::run(args, &plan))
         };
@@ -125,6 +130,7 @@ async fn run_on_processes(
     args: &CampaignArgs,
     plan: &CampaignPlan,
     binary: &Path,
+    binaries: Option<Binaries>,
 ) -> anyhow::Result<(Totals, PathBuf)> {
     let stop = Stop::default();
     let interrupts = tokio::spawn(runtime::request_on_interrupt(stop.clone()));
@@ -136,6 +142,8 @@ async fn run_on_processes(
         options.extend([gateway_option(), ("require-keys".to_owned(), "true".to_owned())]);
     }
     let spec = ClusterSpec {
+        binary: binaries.as_ref().map_or(binary, |both| &both.old.path).to_owned(),
+        new_binary: binaries.as_ref().map(|both| both.new.path.clone()),
         zones: args.zones.into(),
         options,
         network: args.network,
@@ -163,7 +171,7 @@ async fn run_on_processes(
         Some(cluster) => {
             let cluster = cluster?;
             epoch = unix_time().saturating_sub(cluster.now());
-            let run = if has_gateways {
+            let mut run = if has_gateways {
                 let client = ItemClient::start(&cluster, binary, epoch, plan.quiet_within);
                 let not_begun = |why| Run::nothing(FinalPhase::unknown(vec![why]));
                 match stop.unless(client).await {
@@ -176,6 +184,8 @@ async fn run_on_processes(
             } else {
                 drive(&cluster, None, plan, &recorder, &stop, epoch).await
             };
+            run.node_versions =
+                binaries.map(|binaries| Versions { binaries, nodes: cluster.versions().clone() });
             cluster.stop().await;
             network_report = cluster.network_report();
             let kept = cluster.keep_disks().await;

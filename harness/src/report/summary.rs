@@ -145,6 +145,8 @@ impl Summary {
             *by_nemesis.entry(interval.fault.nemesis().name).or_default() += 1;
         }
         summary.facts.push(("faults", list(&by_nemesis)));
+        let versions = results.node_versions.as_ref();
+        summary.facts.extend(versions.map(|versions| ("versions", versions.summary())));
         summary.facts.extend(availability(check, history));
         summary.facts.push(("report", page.display().to_string()));
         summary.facts.push(("reproduce", results.command.clone()));

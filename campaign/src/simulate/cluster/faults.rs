@@ -77,6 +77,7 @@ impl SimulatedCluster {
                 self.roll(id, Job::Reap { older_than }, &reap.nodes);
             }
             Fault::RollingRestart(restart) => self.roll(id, Job::Restart, &restart.nodes),
+            Fault::Upgrade(upgrade) => self.roll(id, Job::Switch(upgrade.to), &upgrade.nodes),
             Fault::Readdress(readdress) => self.readdress(&readdress.nodes),
             Fault::Clock(_) => {
                 let job = Job::Reap { older_than: crate::fault::REAP_OLDER_THAN };
@@ -352,14 +353,14 @@ impl SimulatedCluster {
 
     fn is_done(&self, node: NodeNumber, job: Job) -> bool {
         match job {
-            Job::Restart => self.simulation().is_up(node.0),
+            Job::Restart | Job::Switch(_) => self.simulation().is_up(node.0),
             Job::Reap { .. } => !self.simulation().reaps(node.0),
         }
     }
 
     fn begin_job(&self, node: NodeNumber, job: Job) -> bool {
         match job {
-            Job::Restart => {
+            Job::Restart | Job::Switch(_) => {
                 if !self.simulation().is_up(node.0) {
                     return false;
                 }

@@ -9,6 +9,7 @@ const OWN_CLUSTER_FLAGS: &[&str] = &[
     "nemesis",
     "schedule",
     "on",
+    "binary",
     "nodes",
     "zones",
     "network",

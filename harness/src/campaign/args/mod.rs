@@ -43,6 +43,7 @@ const EXAMPLES: &str = "Examples:
   cartwheel campaign --workload items --nemesis kill,pause,partition,clock,membership
   cartwheel campaign --network kernel --nemesis kill,partition,loss,client-cut
   cartwheel campaign --against db1:7400,db2:7400 --tls certs/ann --faults faults.toml
+  cartwheel campaign --binary old/cartwheel --nemesis upgrade,kill
   cartwheel campaign --seeds 1..20 --time-limit 30s
   cartwheel campaign --schedule store/latest/schedule.json
   cartwheel campaign --w 1 --carts 2 --node-option gossip-every=200ms
@@ -86,6 +87,9 @@ pub struct CampaignArgs {
     #[arg(long, value_enum, default_value_t = NetworkKind::Proxy, value_name = "KIND",
         hide_possible_values = true, help_heading = "Cluster")]
     pub network: NetworkKind,
+    /// Start the nodes on this Cartwheel binary, such as an older release [default: this binary]
+    #[arg(long, value_name = "FILE", help_heading = "Cluster")]
+    pub binary: Option<PathBuf>,
     /// Initial number of nodes
     #[arg(long, default_value_t = 5, value_name = "N",
         value_parser = clap::value_parser!(u16).range(1..=32), help_heading = "Cluster")]

@@ -30,6 +30,7 @@ use std::{
 };
 
 use anyhow::{Context as _, bail};
+use cartwheel_campaign::driver::RunningSince;
 use cartwheel_client::{Connecting, Connection as NodeConnection, service::Status};
 use futures::future::LocalBoxFuture;
 use tokio::sync::Mutex as AsyncMutex;
@@ -82,6 +83,8 @@ pub struct ProcessCluster {
     changes: Mutex<Changes>,
     /// Rolling jobs, by the numbers of their faults.
     rolling: Mutex<BTreeMap<usize, Rolling>>,
+    /// Which binary each node has run.
+    versions: Mutex<BTreeMap<NodeNumber, Vec<RunningSince>>>,
     /// The number of completed reap rounds of all runs that were followed.
     reap_rounds: AtomicU64,
     /// Processes beside the nodes, by the slots whose addresses or copied stores they have.
@@ -140,6 +143,7 @@ impl ProcessCluster {
             active: Mutex::default(),
             changes: Mutex::default(),
             rolling: Mutex::default(),
+            versions: Mutex::default(),
             reap_rounds: AtomicU64::default(),
             foreign_processes: Mutex::default(),
             mishaps: Mutex::default(),
@@ -348,6 +352,7 @@ impl Cluster for ProcessCluster {
 
     fn poll(&self) -> LocalBoxFuture<'_, anyhow::Result<()>> {
         Box::pin(async move {
+            self.record_versions().await;
             self.poll_rolling().await?;
             self.poll_damaged().await?;
             self.poll_members().await

@@ -86,6 +86,16 @@ impl NodeProcess {
         std::mem::replace(&mut self.clock_ms, ahead_ms) != ahead_ms
     }
 
+    /// The binary that it runs.
+    pub fn binary(&self) -> &Path {
+        &self.binary
+    }
+
+    /// Sets the binary, from its next start on.
+    pub fn set_binary(&mut self, binary: &Path) {
+        binary.clone_into(&mut self.binary);
+    }
+
     /// The process's id while it runs.
     pub fn pid(&self) -> Option<u32> {
         self.child.as_ref().and_then(Child::id)

@@ -24,6 +24,8 @@ use crate::{
 pub struct ClusterSpec {
     /// The binary that formats and serves.
     pub binary: PathBuf,
+    /// The binary to which the nemesis `upgrade` rolls the nodes.
+    pub new_binary: Option<PathBuf>,
     /// The number of nodes.
     pub nodes: usize,
     /// The number of zones to which the nodes are dealt out in turn.
@@ -146,6 +148,7 @@ impl ClusterSpec {
     pub fn in_dir(binary: &Path, nodes: usize, dir: &Path) -> Self {
         Self {
             binary: binary.to_owned(),
+            new_binary: None,
             nodes,
             zones: 1,
             data: dir.join("data"),

@@ -1,6 +1,7 @@
 //! Supervision of long-running operations: membership changes, rolling restarts and reap rounds.
 
 use std::{
+    path::Path,
     sync::atomic::Ordering,
     time::{Duration, Instant, SystemTime},
 };
@@ -87,7 +88,8 @@ impl ProcessCluster {
             }
             Next::Begin(node) => {
                 let begun = match job {
-                    Job::Restart => self.restart(node).await?,
+                    Job::Restart => self.restart(node, None).await?,
+                    Job::Switch(to) => self.switch_binary(node, to).await?,
                     Job::Reap { older_than } => self.begin_to_reap(node, older_than).await,
                 };
                 if !begun {
@@ -106,7 +108,8 @@ impl ProcessCluster {
         let address = self.slots.lock().await.get(&node).map(|slot| slot.address);
         let Some(address) = address else { return true };
         match job {
-            Job::Restart => self.check_ready(node, address).await.is_ok(),
+            Job::Switch(_) if !self.has_run_long_enough(node) => false,
+            Job::Restart | Job::Switch(_) => self.check_ready(node, address).await.is_ok(),
             // A run of reap rounds ends with its process.
             Job::Reap { .. } if !self.is_running(node).await => true,
             Job::Reap { .. } => {
@@ -143,12 +146,22 @@ impl ProcessCluster {
         if ahead_ms < 0 { SystemTime::now() - ahead } else { SystemTime::now() + ahead }
     }
 
-    /// Ends a node in order and starts it again, unless it is down or paused.
-    async fn restart(&self, node: NodeNumber) -> anyhow::Result<bool> {
+    /// Restarts a node gracefully, on `binary` if one is given. Returns `false` if the node is down
+    /// or paused, or runs `binary` already.
+    pub(super) async fn restart(
+        &self,
+        node: NodeNumber,
+        binary: Option<&Path>,
+    ) -> anyhow::Result<bool> {
         let mut slots = self.slots.lock().await;
         let can_restart =
             |slot: &&mut NodeSlot| slot.is_in_use() && slot.is_running() && !slot.damaged;
         let Some(slot) = slots.get_mut(&node).filter(can_restart) else { return Ok(false) };
+        match binary {
+            Some(binary) if binary == slot.process.binary() => return Ok(false),
+            Some(binary) => slot.process.set_binary(binary),
+            None => {}
+        }
         if let Some(mishap) = slot.process.stop(STOP_WITHIN).await? {
             self.note_mishap(mishap);
         }

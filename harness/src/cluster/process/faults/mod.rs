@@ -9,6 +9,7 @@ mod corrupt_stores;
 mod impostors;
 mod new_nodes;
 mod readdress;
+mod upgrades;
 
 use std::time::Duration;
 
@@ -87,6 +88,9 @@ impl ProcessCluster {
             Fault::RollingRestart(restart) => {
                 return self.begin_rolling(id, Job::Restart, &restart.nodes).await;
             }
+            Fault::Upgrade(upgrade) => {
+                return self.begin_rolling(id, Job::Switch(upgrade.to), &upgrade.nodes).await;
+            }
             Fault::Readdress(readdress) => return self.readdress(&readdress.nodes).await,
             Fault::Clock(_) => {
                 let job = Job::Reap { older_than: REAP_OLDER_THAN };
@@ -132,6 +136,7 @@ impl ProcessCluster {
             | Fault::ZoneDestroy(_)
             | Fault::Reap(_)
             | Fault::RollingRestart(_)
+            | Fault::Upgrade(_)
             | Fault::Readdress(_) => {}
         }
         self.network.end(id, &fault, &self.active_faults()).await?;
@@ -151,6 +156,7 @@ impl ProcessCluster {
             | Fault::Command(_)
             | Fault::Reap(_)
             | Fault::RollingRestart(_)
+            | Fault::Upgrade(_)
             | Fault::Readdress(_) => true,
             Fault::Kill(_) | Fault::Pause(_) | Fault::Impostor(_) | Fault::Clock(_) => {
                 let slots = self.slots.lock().await;

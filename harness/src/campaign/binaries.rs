@@ -1,0 +1,79 @@
+//! `--binary`: identifies the binary on which the nodes start, and checks that it is compatible
+//! with the harness's own.
+
+use std::{ops::RangeInclusive, path::Path, process::Stdio, time::Duration};
+
+use anyhow::{Context as _, bail, ensure};
+use cartwheel_campaign::driver::{Binaries, Binary, CampaignPlan};
+use tokio::{process::Command, time::timeout};
+
+use super::{Backend, CampaignArgs};
+use crate::{fault::Need, runtime};
+
+/// The timeout of `--version`.
+const VERSION_WITHIN: Duration = Duration::from_secs(30);
+
+/// Returns the two binaries of a campaign with `--binary`; `own` is the harness's.
+///
+/// # Errors
+/// A nemesis needs `--binary` and it is missing, or the file is no compatible Cartwheel binary.
+pub(super) fn identify(
+    args: &CampaignArgs,
+    plan: &CampaignPlan,
+    own: &Path,
+) -> anyhow::Result<Option<Binaries>> {
+    let upgrades = plan.nemeses.iter().any(|nemesis| nemesis.needs(Need::OldBinary));
+    let Some(path) = &args.binary else {
+        ensure!(!upgrades, "the nemesis upgrade needs --binary FILE, the binary to upgrade from");
+        return Ok(None);
+    };
+    ensure!(args.on == Backend::Processes, "--binary needs --on processes");
+    let invalid = || format!("invalid value '{}' for --binary", path.display());
+    let runtime = runtime::of_one_thread()?;
+    let (old, theirs) = runtime.block_on(inspect(path)).with_context(invalid)?;
+    let (new, ours) = runtime.block_on(inspect(own)).context("cannot identify this binary")?;
+    ensure!(
+        theirs.start() <= ours.end() && ours.start() <= theirs.end(),
+        "{}: it supports formats {} to {} and this binary {} to {}; expected a version that has \
+         a format in common with this one",
+        invalid(),
+        theirs.start(),
+        theirs.end(),
+        ours.start(),
+        ours.end()
+    );
+    ensure!(
+        !upgrades || old.path != new.path,
+        "{}: it is this binary; the nemesis upgrade needs another version, or a copy",
+        invalid()
+    );
+    Ok(Some(Binaries { old, new }))
+}
+
+/// Runs `--version`, and returns the binary with the range of formats that it supports.
+async fn inspect(path: &Path) -> anyhow::Result<(Binary, RangeInclusive<u8>)> {
+    let path = path.canonicalize().context("expected the path of a Cartwheel binary")?;
+    let mut command = Command::new(&path);
+    let output = command.arg("--version").stdin(Stdio::null()).kill_on_drop(true).output();
+    let output = timeout(VERSION_WITHIN, output)
+        .await
+        .with_context(|| format!("--version did not end within {VERSION_WITHIN:?}"))?
+        .context("expected an executable Cartwheel binary")?;
+    let text = String::from_utf8_lossy(&output.stdout);
+    let line = text.lines().next().unwrap_or_default();
+    let Some((version, formats)) = parse_version(line).filter(|_| output.status.success()) else {
+        bail!(
+            "expected a Cartwheel binary, whose --version prints 'cartwheel VERSION (formats A to \
+             B)'; it printed '{line:.80}' ({})",
+            output.status
+        );
+    };
+    Ok((Binary { path, version: version.to_owned() }, formats))
+}
+
+/// Parses `cartwheel 0.1.0 (formats 1 to 2)`.
+fn parse_version(line: &str) -> Option<(&str, RangeInclusive<u8>)> {
+    let (version, formats) = line.strip_prefix("cartwheel ")?.split_once(" (formats ")?;
+    let (oldest, newest) = formats.strip_suffix(')')?.split_once(" to ")?;
+    Some((version, oldest.parse().ok()?..=newest.parse().ok()?))
+}
