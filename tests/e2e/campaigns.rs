@@ -127,8 +127,9 @@ fn ctrl_c_ends_a_campaign_with_verdict_unknown_and_keeps_its_files() {
     };
     let results: Value = serde_json::from_str(&file("results.json")).expect("results are JSON");
     assert_eq!(results["valid?"], "unknown", "{results}");
-    assert!(results["acknowledged-count"].as_u64() > Some(0), "{results}");
-    assert!(file("history.jsonl").lines().count() > 100, "{said}");
+    let acknowledged = results["acknowledged-count"].as_u64().expect("a count");
+    assert!(acknowledged > 0, "{results}");
+    assert!(file("history.jsonl").lines().count() as u64 >= 2 * acknowledged, "{said}");
     assert!(said.contains("interrupted") && said.contains("--seed 9"), "{said}");
     let data = fs::read_dir(store.path().join("latest/data")).expect("data folders are kept");
     for node in data {
