@@ -14,6 +14,7 @@ use cartwheel_checker::{
     Event, EventType, HistoryWriter, Process, Value,
     cart::{self, CartValue},
     items::Request,
+    writable::{STALL, Stall},
 };
 
 use crate::fault::Fault;
@@ -34,6 +35,7 @@ struct Log {
     acknowledged: u64,
     /// The faults that took effect, by their number in the schedule.
     faults: BTreeMap<usize, FaultInterval>,
+    stalls: Vec<Stall>,
 }
 
 /// Where events go.
@@ -140,6 +142,7 @@ impl Recorder {
             carts: BTreeMap::new(),
             acknowledged: 0,
             faults: BTreeMap::new(),
+            stalls: Vec::new(),
         };
         Self { log: Mutex::new(log) }
     }
@@ -215,6 +218,17 @@ impl Recorder {
     /// Records an event of the nemesis.
     pub fn nemesis(&self, now: Duration, f: &str, value: impl Into<Value>) {
         self.log().append(now, Event::nemesis(f, value), None);
+    }
+
+    /// Records a stall of the machine that has ended.
+    pub fn stall(&self, now: Duration, stall: Stall) {
+        self.log().stalls.push(stall.clone());
+        self.nemesis(now, STALL, stall);
+    }
+
+    /// The stalls that have been recorded so far.
+    pub fn stalls(&self) -> Vec<Stall> {
+        self.log().stalls.clone()
     }
 
     /// Records that fault `id` of the schedule took effect.

@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use cartwheel_checker::writable::{STALL, Stall};
+use cartwheel_checker::writable::Stall;
 
 use crate::{cluster::Cluster, history::Recorder};
 
@@ -72,7 +72,7 @@ pub(crate) async fn record_during<T>(
         if cause.is_none() || output.is_some() {
             let ended = std::mem::replace(&mut current, OpenStall::after(now));
             if let Some(stall) = ended.finish() {
-                recorder.nemesis(now, STALL, stall);
+                recorder.stall(now, stall);
             }
         }
         if let Some(output) = output {

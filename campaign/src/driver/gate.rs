@@ -23,6 +23,11 @@ pub struct Gate {
 }
 
 impl Gate {
+    /// Whether clients have to wait.
+    pub(super) fn is_shut(&self) -> bool {
+        self.is_shut.get()
+    }
+
     /// Waits until the gate is open.
     pub(super) async fn opened(&self) {
         while self.is_shut.get() {

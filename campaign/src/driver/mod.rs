@@ -13,6 +13,7 @@ mod items;
 mod operations;
 mod plan;
 mod results;
+mod sla;
 mod stop;
 mod versions;
 mod worker;
@@ -20,7 +21,7 @@ mod worker;
 #[cfg(test)]
 mod tests;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{cell::RefCell, collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::{
     future::{Either, LocalBoxFuture, join, select},
@@ -32,14 +33,19 @@ pub use gate::Gate;
 pub use operations::PlannedOperation;
 pub use plan::{CampaignPlan, majority};
 pub use results::{AdditionTraces, Against, Check, Findings, Results, Totals, TraceStep};
+pub use sla::{Samples, Sla, SlaResults};
 pub use stop::Stop;
 pub use versions::{Binaries, Binary, RunningSince, Versions};
 
-use self::{injector::Injector, items::Items, worker::Worker};
+use self::{
+    injector::Injector,
+    items::Items,
+    worker::{Shared, Worker},
+};
 use crate::{
     cluster::Cluster,
     history::Recorder,
-    workload::{Carts, items::ItemApi},
+    workload::{Carts, VersionCounts, items::ItemApi},
 };
 
 /// The time between two polls of the cluster.
@@ -76,6 +82,10 @@ pub struct Run {
     pub final_phase: FinalPhase,
     /// Which binary each node ran. Whoever started the nodes fills it in.
     pub node_versions: Option<Versions>,
+    /// The timing of every request, if the plan has an SLA.
+    pub samples: Samples,
+    /// How many versions the reads of registers returned.
+    pub versions: VersionCounts,
 }
 
 impl Run {
@@ -83,7 +93,15 @@ impl Run {
     pub fn nothing(final_phase: FinalPhase) -> Self {
         let faults = BTreeMap::new();
         let completed = BTreeMap::new();
-        Self { faults, completed, quiet_points: 0, final_phase, node_versions: None }
+        Self {
+            faults,
+            completed,
+            quiet_points: 0,
+            final_phase,
+            node_versions: None,
+            samples: Samples::default(),
+            versions: VersionCounts::default(),
+        }
     }
 }
 
@@ -122,12 +140,23 @@ impl Campaign<'_> {
         }
         let began = self.cluster.now();
         let carts = Arc::new(Carts::new(self.plan.carts, self.plan.cart_size));
+        let shared = Shared {
+            began,
+            carts,
+            samples: RefCell::default(),
+            versions: VersionCounts::default(),
+        };
         let workers = (0..self.plan.concurrency)
-            .map(|thread| Worker::new(self, thread, began, Arc::clone(&carts), items).run());
+            .map(|thread| Worker::new(self, thread, &shared, items).run());
         let injector = Injector::new(self, began);
         // Unlike `join_all` this polls only the workers that were woken.
         let workers = workers.collect::<FuturesOrdered<_>>().collect::<Vec<_>>();
         let (processes, injected) = join(workers, injector.run()).await;
+        let samples = Samples {
+            requests: shared.samples.take(),
+            is_partial: self.stop.is_requested(),
+            stalls: Vec::new(),
+        };
         let mut final_phase = match injected.failed {
             Some(failed) => FinalPhase::unknown(vec![failed]),
             None => self.final_phase(&processes, items).await,
@@ -135,7 +164,15 @@ impl Campaign<'_> {
         final_phase.missing.extend(injected.unsettled);
         let completed = self.cluster.completed();
         let quiet_points = injected.quiet_points;
-        Run { faults: injected.faults, completed, quiet_points, final_phase, node_versions: None }
+        Run {
+            faults: injected.faults,
+            completed,
+            quiet_points,
+            final_phase,
+            node_versions: None,
+            samples,
+            versions: shared.versions,
+        }
     }
 
     /// The cluster's time at which something is due that was planned for `after` the beginning. If

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::{
-    driver::PlannedOperation,
+    driver::{PlannedOperation, Sla},
     fault::{Need, Nemesis},
     schedule::Schedule,
     workload::{Mix, Workload},
@@ -25,6 +25,8 @@ pub struct CampaignPlan {
     pub concurrency: u64,
     /// The number of operations that all clients together begin in a second.
     pub rate: f64,
+    /// The latency that the cluster must meet. With an SLA the clients run open loop.
+    pub sla: Option<Sla>,
     /// How long clients work.
     pub time_limit: Duration,
     /// How often each operation is chosen.

@@ -6,8 +6,9 @@ use cartwheel_checker::{Verdict, cart, items, writable::Writable};
 use serde::Serialize;
 
 use crate::{
-    driver::{CampaignPlan, Run, Versions, evidence},
+    driver::{CampaignPlan, Run, SlaResults, Versions, evidence},
     fault::{NEMESES, NodeNumber},
+    workload::{VersionCounts, Workload},
 };
 
 /// Per-node traces of additions, by add_id.
@@ -80,6 +81,12 @@ pub struct Results<C = cart::Results> {
     /// Whether writes were taken whenever there was a quorum for them; missing if that was not
     /// judged. It is part of the verdict.
     pub always_writable: Option<Writable>,
+    /// Whether the SLA was met, if there is one. It is part of the verdict.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sla: Option<SlaResults>,
+    /// How many versions the reads of the `paper-cart` workload returned.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub versions: Option<VersionCounts>,
     /// The version of the harness, and of the nodes unless `node_versions` is present.
     pub version: &'static str,
     /// Which binary each node ran, if they did not start on the harness's own.
@@ -156,6 +163,8 @@ impl<C: Check> Results<C> {
         if missing.is_empty() {
             missing = evidence::missing_evidence(plan, &run.faults, check.totals().acknowledged);
         }
+        let sla = plan.sla.map(|sla| sla.judge(&run.samples));
+        missing.extend(sla.as_ref().and_then(|sla| sla.error.clone()));
         let doubts: Vec<_> = missing.iter().chain(&mishaps).cloned().collect();
         let (verdict, error) = check.conclusion_mut();
         if !doubts.is_empty() {
@@ -166,10 +175,15 @@ impl<C: Check> Results<C> {
         if is_refused || violation.is_some() {
             *verdict = Verdict::Invalid;
         }
+        if let Some(sla) = &sla {
+            *verdict = verdict.and(sla.valid);
+        }
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         Self {
             check,
             always_writable,
+            sla,
+            versions: (plan.workload == Workload::PaperCart).then_some(run.versions),
             version: env!("CARGO_PKG_VERSION"),
             node_versions: run.node_versions,
             seed: plan.seed,

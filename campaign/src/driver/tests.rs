@@ -3,14 +3,18 @@
 use std::time::Duration;
 
 use cartwheel_checker::{Verdict, cart, writable};
+use cartwheel_simulator::{Cluster as Simulation, Settings};
 
 use crate::{
     cluster::fake::{FakeCluster, Flaws},
     driver::{Campaign, CampaignPlan, FinalPhase, Findings, Gate, Results, Run, Stop},
-    fault::{Fault, Join, Kill, Leave, NEMESES, Nemesis, NodeNumber, Rejoin, Wipe, ZoneNumber},
+    fault::{
+        Fault, Join, Kill, Leave, NEMESES, Nemesis, NodeNumber, Pause, Rejoin, Wipe, ZoneNumber,
+    },
     history::Recorder,
     schedule::{Planned, Schedule, ScheduleParams},
-    workload::{Mix, Workload},
+    simulate::SimulatedCluster,
+    workload::{Mix, Workload, buckets},
 };
 
 fn params() -> ScheduleParams {
@@ -31,6 +35,7 @@ fn plan(workload: Workload) -> CampaignPlan {
         workload,
         concurrency: 4,
         rate: 2_000.0,
+        sla: None,
         time_limit: Duration::from_millis(700),
         mix: Mix::default(),
         pinned_clients: 1,
@@ -89,6 +94,51 @@ fn found(check: cart::Results, always_writable: Option<writable::Writable>) -> F
     Findings { check, always_writable, mishaps, violation: None, lives, mutant: None, command }
 }
 
+/// Runs four seconds of one pinned client with an SLA on a simulated cluster.
+fn campaign_with_sla(faults: Vec<Planned>) -> Results {
+    let mut plan = CampaignPlan {
+        sla: Some("p99<300ms".parse().expect("an SLA")),
+        concurrency: 1,
+        rate: 100.0,
+        time_limit: Duration::from_secs(4),
+        timeout: Duration::from_millis(800),
+        quiet_within: Duration::from_secs(60),
+        ..plan_of(&[], &[])
+    };
+    plan.schedule.faults = faults;
+    let settings = Settings { buckets: buckets(3, false), ..Settings::new(1, 5) };
+    let epoch = Duration::from_micros(settings.epoch_us);
+    let cluster = SimulatedCluster::new(Simulation::new(settings).expect("a layout"));
+    let recorder = Recorder::in_memory();
+    let campaign = Campaign {
+        cluster: &cluster,
+        item_api: None,
+        plan: &plan,
+        recorder: &recorder,
+        stop: &Stop::default(),
+        gate: &Gate::default(),
+        epoch,
+    };
+    let run = cluster.run(campaign.drive()).expect("no invariant is violated");
+    Results::new(&plan, run, found(recorder.into_history().check(), None))
+}
+
+#[test]
+fn a_paused_node_misses_the_sla_with_every_request_that_was_due_meanwhile() {
+    let healthy = campaign_with_sla(Vec::new());
+    assert_eq!(healthy.check.valid, Verdict::Valid, "{:?}", healthy.check.error);
+    let fault = Pause { node: NodeNumber(0) }.into();
+    let paused = campaign_with_sla(vec![Planned { at_ms: 1_000, for_ms: 2_000, fault }]);
+    // The checker would report an error if two concurrent requests shared a process.
+    assert_eq!(paused.check.error, None);
+    assert_eq!((paused.check.valid, paused.check.lost_count), (Verdict::Invalid, 0));
+    let sla = paused.sla.expect("it was judged");
+    assert_eq!(sla.request_count, healthy.sla.expect("it was judged").request_count);
+    // All but the last 300 ms of the pause cause misses. A closed loop would have had two or three.
+    assert!((160..=180).contains(&(sla.failed_count + sla.slow_count)), "{sla:?}");
+    assert!(sla.failed_count > 0 && sla.slow_count > 0, "{sla:?}");
+}
+
 async fn results(workload: Workload, flaws: Flaws) -> Results {
     campaign(workload, flaws, &Stop::default()).await.0
 }
@@ -129,6 +179,7 @@ async fn carts_in_registers_keep_additions_with_siblings_and_lose_them_without()
     let paper = results(Workload::PaperCart, Flaws::default()).await;
     assert_eq!(paper.check.lost_count, 0, "{:?}", paper.check.lost);
     assert!(paper.check.acknowledged_count > 50);
+    assert!(paper.versions.is_some_and(|versions| versions.reads()[0] > 0));
     let lww = Flaws { last_write_wins: true, ..Flaws::default() };
     let lww = results(Workload::LwwCart, lww).await;
     assert_eq!(lww.check.valid, Verdict::Invalid);

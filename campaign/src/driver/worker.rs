@@ -1,15 +1,23 @@
 //! Workers: each is one client of a campaign and issues one operation at a time.
+//!
+//! By default a client runs closed loop: it waits for each response before its next request. With
+//! an SLA it runs open loop, and forks another worker whenever a request is due and all are busy.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    cell::{Cell, RefCell},
+    sync::Arc,
+    time::Duration,
+};
 
 use cartwheel_checker::cart::CartValue;
+use futures::stream::{self, StreamExt as _};
 
 use crate::{
-    driver::{Campaign, PlannedOperation, items::Items},
+    driver::{Campaign, PlannedOperation, items::Items, sla::Sample},
     fault::NodeNumber,
     history::Invocation,
     rng::Rng,
-    workload::{CallOptions, Carts, Generator},
+    workload::{CallOptions, Carts, Generator, VersionCounts},
 };
 
 /// The streams of the seed that workers draw from: one each, from here on.
@@ -17,29 +25,47 @@ const WORKERS: u64 = 0x0c11_e275;
 /// One of this many clients has a wrong clock while clients' clocks are wrong.
 const WRONG_CLOCKS: u64 = 3;
 
+/// The state that all workers of a campaign share.
+pub(super) struct Shared {
+    /// The cluster's time at which the clients began.
+    pub(super) began: Duration,
+    pub(super) carts: Arc<Carts>,
+    pub(super) samples: RefCell<Vec<Sample>>,
+    pub(super) versions: VersionCounts,
+}
+
+/// An operation that failed or whose outcome is unknown.
+struct Failure {
+    /// The operation to try instead, if its add_id was refused as too old.
+    retry: Option<CartValue>,
+}
+
 /// A thread of clients, as Jepsen has them: after an operation of unknown outcome it goes on as
 /// another process.
 pub(super) struct Worker<'a> {
     campaign: &'a Campaign<'a>,
     thread: u64,
     process: u64,
-    began: Duration,
+    shared: &'a Shared,
     generator: Generator,
     /// The source of the requests in the `items` workload, which replaces `generator`.
     items: Option<&'a Items<'a>>,
 }
 
 impl<'a> Worker<'a> {
+    /// Creates a worker that starts as `process`. Process `p` belongs to thread `p` modulo the
+    /// number of clients.
     pub(super) fn new(
         campaign: &'a Campaign<'a>,
-        thread: u64,
-        began: Duration,
-        carts: Arc<Carts>,
+        process: u64,
+        shared: &'a Shared,
         items: Option<&'a Items<'a>>,
     ) -> Self {
-        let rng = Rng::of(campaign.plan.seed, WORKERS + thread);
+        let rng = Rng::of(campaign.plan.seed, WORKERS + process);
+        let carts = Arc::clone(&shared.carts);
         let generator = Generator::new(rng, campaign.plan.mix, carts, campaign.epoch);
-        Self { campaign, thread, process: thread, began, generator, items }
+        let thread = process % campaign.plan.concurrency;
+        Self { campaign, thread, process, shared, generator, items }
     }
 
     /// Works until the time limit. Returns the process that the thread has become.
@@ -50,14 +76,18 @@ impl<'a> Worker<'a> {
         }
         let interval = plan.concurrency as f64 / plan.rate.max(0.001);
         let mut jitter = Rng::of(plan.seed, !(WORKERS + self.thread));
-        let mut at = self.began + Duration::from_secs_f64(interval * jitter.unit());
+        let mut at = self.shared.began + Duration::from_secs_f64(interval * jitter.unit());
+        let mut pause = || Duration::from_secs_f64(interval * (0.5 + jitter.unit()));
+        if plan.sla.is_some() {
+            return self.run_open_loop(at, pause).await;
+        }
         loop {
             let due = at;
             let ready = async {
                 cluster.sleep_until(due).await;
                 gate.opened().await;
             };
-            let end = |at| self.campaign.due(self.began, plan.time_limit, at);
+            let end = |at| self.campaign.due(self.shared.began, plan.time_limit, at);
             let is_over = at >= end(at) || stop.unless(ready).await.is_none();
             // While the gate was shut the end moved as well.
             at = at.max(cluster.now());
@@ -68,9 +98,54 @@ impl<'a> Worker<'a> {
             self.operate().await;
             gate.leave();
             // A worker that was held up does not catch up: clients wait for their answers.
-            at =
-                (at + Duration::from_secs_f64(interval * (0.5 + jitter.unit()))).max(cluster.now());
+            at = (at + pause()).max(cluster.now());
         }
+    }
+
+    /// Sends a request at `first` and after every `pause`, whether or not earlier ones have been
+    /// answered, and records their timing. Returns an unused process of this thread.
+    async fn run_open_loop(self, first: Duration, mut pause: impl FnMut() -> Duration) -> u64 {
+        let Self { campaign, thread, shared, items, .. } = self;
+        let Campaign { cluster, plan, stop, gate, .. } = *campaign;
+        let arrivals = stream::unfold(first, |mut due| {
+            let pause = pause();
+            async move {
+                stop.unless(cluster.sleep_until(due)).await?;
+                if gate.is_shut() {
+                    // No request is due during a quiet point.
+                    stop.unless(gate.opened()).await?;
+                    due = cluster.now();
+                }
+                if due >= campaign.due(shared.began, plan.time_limit, due) {
+                    return None;
+                }
+                gate.enter();
+                Some((due, due + pause))
+            }
+        });
+        let last_process = Cell::new(thread);
+        let new_process = || {
+            last_process.set(last_process.get() + plan.concurrency);
+            last_process.get()
+        };
+        let idle = &RefCell::new(vec![self]);
+        let send = |due: Duration| async move {
+            let worker = idle.borrow_mut().pop();
+            let mut worker =
+                worker.unwrap_or_else(|| Self::new(campaign, new_process(), shared, items));
+            let process = worker.process;
+            let sent = cluster.now();
+            let is_ok = worker.operate_on_cart().await;
+            shared.samples.borrow_mut().push(Sample { due, sent, ended: cluster.now(), is_ok });
+            gate.leave();
+            if worker.process != process {
+                // Another worker of this thread may already be the next process.
+                worker.process = new_process();
+            }
+            idle.borrow_mut().push(worker);
+        };
+        arrivals.for_each_concurrent(None, send).await;
+        new_process()
     }
 
     /// Executes the planned operations of this thread, each at its time.
@@ -78,7 +153,7 @@ impl<'a> Worker<'a> {
         let Campaign { cluster, plan, stop, gate, .. } = *self.campaign;
         let thread = self.thread;
         for operation in operations.iter().filter(|operation| operation.thread == thread) {
-            let at = self.began + Duration::from_micros(operation.at_us) + gate.paused_for();
+            let at = self.shared.began + Duration::from_micros(operation.at_us) + gate.paused_for();
             let ready = async {
                 cluster.sleep_until(at).await;
                 gate.opened().await;
@@ -98,20 +173,26 @@ impl<'a> Worker<'a> {
                 CallOptions { node, only, strict, r: plan.r, w: plan.w, timeout: plan.timeout };
             gate.enter();
             // What is to be tried instead of a refused addition is planned too.
-            let _: Option<CartValue> = self.execute(&invocation, operation.value(), options).await;
+            let _: Result<(), Failure> =
+                self.execute(&invocation, operation.value(), options).await;
             gate.leave();
         }
         self.process
     }
 
     async fn operate(&mut self) {
-        let Campaign { cluster, plan, .. } = *self.campaign;
-        if let Some(items) = self.items {
-            if !items.operate(self.process, self.route()).await {
-                self.process += plan.concurrency;
-            }
+        let Some(items) = self.items else {
+            self.operate_on_cart().await;
             return;
+        };
+        if !items.operate(self.process, self.route()).await {
+            self.process += self.campaign.plan.concurrency;
         }
+    }
+
+    /// Executes the next operation on a cart. Returns whether it succeeded.
+    async fn operate_on_cart(&mut self) -> bool {
+        let Campaign { cluster, plan, .. } = *self.campaign;
         let is_wrong = self.thread.is_multiple_of(WRONG_CLOCKS);
         self.generator.set_clock(if is_wrong { cluster.clients_clock_ms() } else { 0 });
         let operation = self.generator.next(cluster.now());
@@ -127,27 +208,31 @@ impl<'a> Worker<'a> {
         let options = CallOptions { node, only, strict: operation.strict, r, w, timeout };
         let mut value = operation.value;
         // As the client library does, an addition that is too old is made anew with a newer id.
-        while let Some(newer) = self.execute(&invocation, value, options).await {
-            value = newer;
+        loop {
+            match self.execute(&invocation, value, options).await {
+                Ok(()) => return true,
+                Err(Failure { retry: None }) => return false,
+                Err(Failure { retry: Some(newer) }) => value = newer,
+            }
         }
     }
 
-    /// Executes one operation. Returns what is to be tried instead.
+    /// Executes one operation and records it in the history.
     async fn execute(
         &mut self,
         invocation: &Invocation,
         value: CartValue,
         options: CallOptions,
-    ) -> Option<CartValue> {
+    ) -> Result<(), Failure> {
         let Campaign { cluster, plan, recorder, .. } = *self.campaign;
         recorder.invoke(cluster.now(), invocation, value.clone());
-        let done = plan.workload.execute(cluster, &value, options).await;
+        let done = plan.workload.execute(cluster, &value, options, &self.shared.versions).await;
         let now = cluster.now();
         let error = match done {
             Ok(answer) => {
                 recorder.ok(now, invocation, answer.clone());
                 self.generator.answered(now, Some(&answer));
-                return None;
+                return Ok(());
             }
             Err(error) => error,
         };
@@ -159,7 +244,7 @@ impl<'a> Worker<'a> {
         } else if newer.is_none() {
             self.generator.answered(now, None);
         }
-        newer
+        Err(Failure { retry: newer })
     }
 
     /// The node that is asked first, and whether no other is asked after it.

@@ -8,6 +8,7 @@
 
 mod members;
 mod planner;
+mod single;
 
 #[cfg(test)]
 mod tests;

@@ -333,3 +333,20 @@ fn a_second_has_no_room_for_a_fault() {
         ScheduleParams { nemeses: nemeses("kill"), time_limit_ms: 1_000, ..default_params() };
     assert_eq!(Schedule::generate(1, &params).faults, []);
 }
+
+#[test]
+fn single_faults_never_overlap_and_partitions_isolate_one_node() {
+    let params = default_params();
+    for seed in 0..20 {
+        let schedule = Schedule::generate(seed, &params).with_single_faults();
+        schedule.check(&params).expect("it fits");
+        assert_eq!(schedule.nemeses(), params.nemeses);
+        assert!(schedule.faults.is_sorted_by(|one, next| one.at_ms + one.for_ms < next.at_ms));
+        for planned in &schedule.faults {
+            let Fault::Partition(partition) = &planned.fault else { continue };
+            let is_isolated = |node| partition.cut.iter().all(|l| l.from == node || l.to == node);
+            assert!((0..params.nodes).map(NodeNumber).any(is_isolated), "{partition:?}");
+            assert_eq!(partition.cut.len(), 2 * (params.nodes - 1));
+        }
+    }
+}

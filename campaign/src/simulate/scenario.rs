@@ -207,6 +207,7 @@ impl Scenario {
     pub fn plan(&self) -> CampaignPlan {
         let Self { seed, future: _, cluster, clients, schedule, operations } = self;
         CampaignPlan {
+            sla: None,
             seed: *seed,
             workload: clients.workload,
             concurrency: clients.concurrency,

@@ -7,7 +7,7 @@ use cartwheel_checker::cart::{CartValue, Item};
 
 use crate::{
     cluster::{Action, Answer, CallError, Cluster},
-    workload::{CallOptions, unexpected},
+    workload::{CallOptions, VersionCounts, unexpected},
 };
 
 /// Changes a cart. Only the put can leave the outcome unknown.
@@ -16,6 +16,7 @@ pub(super) async fn change(
     bucket: &str,
     operation: &CartValue,
     options: CallOptions,
+    versions: &VersionCounts,
 ) -> Result<(), CallError> {
     let cart = operation.cart();
     let began = cluster.now();
@@ -25,6 +26,7 @@ pub(super) async fn change(
     let Answer::Register { values, context, .. } = answer else {
         return Err(nothing_yet(unexpected("a register was read and something else answered")));
     };
+    versions.record(values.len());
     let mut items = merge(&values).map_err(nothing_yet)?;
     let (cancel, add) = match operation {
         CartValue::Add { item, .. } => (&[][..], Some(item)),

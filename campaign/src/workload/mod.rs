@@ -8,6 +8,7 @@ mod blob;
 mod carts;
 pub mod items;
 mod mix;
+mod versions;
 
 use std::{fmt, str::FromStr, time::Duration};
 
@@ -17,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 pub use carts::Carts;
 pub use mix::{Generator, Mix, Operation};
+pub use versions::VersionCounts;
 
 use crate::{
     cluster::{Action, Answer, Call, CallError, Cluster, OwnCopy},
@@ -85,6 +87,8 @@ pub struct Shown {
     pub items: Vec<Item>,
     /// The copy that was read, if it was one node's own.
     pub copy: Option<OwnCopy>,
+    /// The number of versions that were merged; 0 if the cart is not stored in a register.
+    pub versions: usize,
 }
 
 impl Workload {
@@ -110,7 +114,8 @@ impl Workload {
         }
     }
 
-    /// Executes one operation on a cart, and returns the value of its completion.
+    /// Executes one operation on a cart, and returns the value of its completion. Its reads of a
+    /// register are counted in `versions`.
     ///
     /// # Errors
     /// It did not happen, or its outcome is unknown: see [`CallError::definite`].
@@ -119,9 +124,11 @@ impl Workload {
         cluster: &dyn Cluster,
         operation: &CartValue,
         options: CallOptions,
+        versions: &VersionCounts,
     ) -> Result<CartValue, CallError> {
         if let CartValue::Read { cart, .. } = operation {
             let shown = self.show(cluster, cart, Action::Read, options).await?;
+            versions.record(shown.versions);
             return Ok(CartValue::Read { cart: cart.clone(), items: Some(shown.items) });
         }
         match self {
@@ -130,7 +137,7 @@ impl Workload {
                 cluster.call(options.call(self.bucket(), operation.cart(), action)).await?;
             }
             Self::PaperCart | Self::LwwCart => {
-                blob::change(cluster, self.bucket(), operation, options).await?;
+                blob::change(cluster, self.bucket(), operation, options, versions).await?;
             }
         }
         Ok(operation.clone())
@@ -150,9 +157,10 @@ impl Workload {
         let definite = |error: CallError| CallError { definite: true, ..error };
         let call = options.call(self.bucket(), cart, action);
         match cluster.call(call).await.map_err(definite)? {
-            Answer::Cart { items, copy } => Ok(Shown { items, copy }),
+            Answer::Cart { items, copy } => Ok(Shown { items, copy, versions: 0 }),
             Answer::Register { values, copy, .. } => {
-                Ok(Shown { items: blob::merge(&values).map_err(definite)?, copy })
+                let items = blob::merge(&values).map_err(definite)?;
+                Ok(Shown { items, copy, versions: values.len() })
             }
             Answer::Written => Err(definite(unexpected("a read was answered as a write"))),
         }

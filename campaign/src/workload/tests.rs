@@ -10,7 +10,7 @@ use crate::{
         fake::{FakeCluster, Flaws},
     },
     fault::NodeNumber,
-    workload::{CallOptions, Workload},
+    workload::{CallOptions, VersionCounts, Workload},
 };
 
 const OPTIONS: CallOptions = CallOptions {
@@ -30,9 +30,17 @@ fn add(add_id: &str) -> CartValue {
     CartValue::Add { cart: "c".to_owned(), item: item(add_id) }
 }
 
+async fn execute(
+    workload: Workload,
+    cluster: &FakeCluster,
+    operation: &CartValue,
+) -> Result<CartValue, CallError> {
+    workload.execute(cluster, operation, OPTIONS, &VersionCounts::default()).await
+}
+
 async fn shown(workload: Workload, cluster: &FakeCluster) -> Vec<Item> {
     let read = CartValue::Read { cart: "c".to_owned(), items: None };
-    let answer = workload.execute(cluster, &read, OPTIONS).await.expect("a read");
+    let answer = execute(workload, cluster, &read).await.expect("a read");
     let CartValue::Read { items: Some(items), .. } = answer else { panic!("{answer:?}") };
     items
 }
@@ -42,13 +50,13 @@ async fn every_workload_adds_cancels_changes_and_shows() {
     for workload in Workload::ALL {
         let cluster = FakeCluster::new(3, Flaws::default());
         for add_id in ["a", "b", "c"] {
-            workload.execute(&cluster, &add(add_id), OPTIONS).await.expect("added");
+            execute(workload, &cluster, &add(add_id)).await.expect("added");
         }
         let cancel = CartValue::Cancel { cart: "c".to_owned(), add_ids: vec!["a".to_owned()] };
-        workload.execute(&cluster, &cancel, OPTIONS).await.expect("cancelled");
+        execute(workload, &cluster, &cancel).await.expect("cancelled");
         let cancel = vec!["b".to_owned()];
         let change = CartValue::Change { cart: "c".to_owned(), cancel, add: Some(item("d")) };
-        let answer = workload.execute(&cluster, &change, OPTIONS).await.expect("changed");
+        let answer = execute(workload, &cluster, &change).await.expect("changed");
         assert_eq!(answer, change);
         assert_eq!(shown(workload, &cluster).await, [item("c"), item("d")], "{workload}");
     }
@@ -60,8 +68,8 @@ async fn concurrent_puts_of_a_cart_in_a_register_become_siblings_that_merge() {
     let one = add("a");
     let other = add("b");
     let (one, other) = tokio::join!(
-        Workload::PaperCart.execute(&cluster, &one, OPTIONS),
-        Workload::PaperCart.execute(&cluster, &other, OPTIONS),
+        execute(Workload::PaperCart, &cluster, &one),
+        execute(Workload::PaperCart, &cluster, &other),
     );
     one.and(other).expect("both added");
     assert_eq!(shown(Workload::PaperCart, &cluster).await, [item("a"), item("b")]);
@@ -72,7 +80,7 @@ async fn only_a_write_can_leave_an_unknown_outcome() {
     let flaws = Flaws { silent_every: Some(1), ..Flaws::default() };
     for workload in Workload::ALL {
         let cluster = FakeCluster::new(3, flaws);
-        let error = workload.execute(&cluster, &add("a"), OPTIONS).await.expect_err("silence");
+        let error = execute(workload, &cluster, &add("a")).await.expect_err("silence");
         assert_eq!(error, CallError::new(false, "silence"));
         assert_eq!(shown(workload, &cluster).await, [item("a")]);
     }
@@ -87,4 +95,19 @@ fn strict_calls_leave_the_quorum_to_the_bucket() {
     let strict = CallOptions { strict: true, node: Some(NodeNumber(1)), ..OPTIONS };
     let call = strict.call("carts", "c", Action::Read);
     assert_eq!((call.quorum, call.strict, call.node), (None, true, Some(NodeNumber(1))));
+}
+
+#[tokio::test]
+async fn versions_are_counted_for_reads_and_for_the_read_before_a_write() {
+    let cluster = FakeCluster::new(3, Flaws::default());
+    let versions = VersionCounts::default();
+    let [a, b, c] = &["a", "b", "c"].map(add);
+    let read = &CartValue::Read { cart: "c".to_owned(), items: None };
+    let run = |operation| Workload::PaperCart.execute(&cluster, operation, OPTIONS, &versions);
+    // Both writers read an empty cart, and create siblings that the third one merges.
+    futures::future::try_join(run(a), run(b)).await.expect("added");
+    for operation in [read, c, read] {
+        run(operation).await.expect("it succeeds");
+    }
+    assert_eq!(versions.reads(), [1, 2, 0, 0]);
 }

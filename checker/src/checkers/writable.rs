@@ -115,7 +115,7 @@ impl Stall {
     }
 
     /// The time by which the cluster has recovered from it.
-    fn recovered(&self) -> i64 {
+    pub fn recovered(&self) -> i64 {
         let length = self.to.saturating_sub(self.from);
         self.to.saturating_add(length.saturating_mul(STALL_RECOVERY).min(RECOVERY_NS))
     }

@@ -228,7 +228,7 @@ async fn drive(
     let mut shows = tokio::time::interval(SHOW_EVERY);
     let mut is_final = false;
     let mut last_shown = began;
-    let run = loop {
+    let mut run = loop {
         tokio::select! {
             run = &mut run => break run,
             _ = shows.tick() => {
@@ -245,6 +245,7 @@ async fn drive(
         }
     };
     progress.finish();
+    run.samples.stalls = recorder.stalls();
     run
 }
 
@@ -332,7 +333,6 @@ fn publish<C: Explained>(
     results: &Results<C>,
     faults: &[FaultInterval],
 ) -> anyhow::Result<Totals> {
-    dir.write_json("results.json", results)?;
     let summary = report::write(dir, results, args.on, faults)?;
     dir.write_edn()?;
     say("");

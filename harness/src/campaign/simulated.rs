@@ -51,7 +51,10 @@ pub(super) fn run(args: &CampaignArgs, plan: &CampaignPlan) -> anyhow::Result<(T
 fn play(args: &CampaignArgs, plan: &CampaignPlan, recorder: &Recorder) -> anyhow::Result<Played> {
     let settings = settings(args, plan)?;
     let epoch = Duration::from_micros(settings.epoch_us);
-    let cluster = SimulatedCluster::new(Simulation::new(settings).context("the layout")?);
+    let mut cluster = SimulatedCluster::new(Simulation::new(settings).context("the layout")?);
+    if plan.sla.is_some() {
+        cluster.disable_probes();
+    }
     let stop = &Stop::default();
     let gate = &Gate::default();
     let campaign =
@@ -98,7 +101,9 @@ fn fails(args: &CampaignArgs, seed: u64) -> anyhow::Result<bool> {
     let recorder = Recorder::in_memory();
     let played = play(args, &plan, &recorder)?;
     let check = recorder.into_history().check();
-    Ok(played.violation.is_some() || check.valid == Verdict::Invalid)
+    let misses_sla =
+        plan.sla.is_some_and(|sla| sla.judge(&played.run.samples).valid == Verdict::Invalid);
+    Ok(played.violation.is_some() || misses_sla || check.valid == Verdict::Invalid)
 }
 
 /// The cluster that the flags ask for.

@@ -12,6 +12,7 @@ mod junit;
 mod markdown;
 mod page;
 mod property;
+mod statistics;
 mod story;
 mod summary;
 mod words;
@@ -24,11 +25,14 @@ use cartwheel_campaign::{
     history::FaultInterval,
 };
 use cartwheel_checker::{cart, writable::Writable};
+use serde::Serialize;
 
 pub use summary::Summary;
 pub(crate) use words::{counted, relative};
 
-use self::{history::History, property::Property, story::Story, summary::Row};
+use self::{
+    history::History, property::Property, statistics::Statistics, story::Story, summary::Row,
+};
 use crate::campaign::{Backend, RunDir};
 
 /// The results of a workload's checker, as reports explain them. `writable` has the results of the
@@ -51,6 +55,11 @@ pub(crate) trait Explained: Check {
     /// The kinds of requests that never succeeded, if the properties do not show that.
     fn never_succeeded(&self) -> Vec<&'static str> {
         Vec::new()
+    }
+
+    /// The longest time without an acknowledged write, if the checker measures it.
+    fn longest_write_gap_ms(&self) -> Option<f64> {
+        None
     }
 
     /// The statistics that `--verbose` prints.
@@ -78,6 +87,10 @@ impl Explained for cart::Results {
         story::times_ns(self, &writable.refused, history)
     }
 
+    fn longest_write_gap_ms(&self) -> Option<f64> {
+        self.availability.longest_gap_ms
+    }
+
     fn details(&self, history: &History) -> Vec<Row> {
         summary::cart_details(self, history)
     }
@@ -91,8 +104,16 @@ struct Finished<'a, C> {
     history: &'a History,
 }
 
-/// Writes `report.html`, `junit.xml` and `summary.md` into a campaign's directory, which contains
-/// its history. Returns the summary to print.
+/// The contents of `results.json`.
+#[derive(Serialize)]
+struct ResultsFile<'a, C> {
+    #[serde(flatten)]
+    results: &'a Results<C>,
+    statistics: &'a Statistics,
+}
+
+/// Writes `results.json`, `report.html`, `junit.xml` and `summary.md` into a campaign's directory,
+/// which contains its history. Returns the summary to print.
 ///
 /// # Errors
 /// The history cannot be read, or a file cannot be written.
@@ -103,9 +124,12 @@ pub(crate) fn write(
     faults: &[FaultInterval],
 ) -> anyhow::Result<Summary> {
     let history = History::read(&dir.join("history.jsonl"), |_| true)?;
+    let statistics = Statistics::new(&results.check, &history);
+    dir.write_json("results.json", &ResultsFile { results, statistics: &statistics })?;
     let campaign = Finished { results, backend, faults, history: &history };
     let page = dir.join("report.html");
-    let summary = Summary::of_campaign(&campaign, &relative(&page));
+    let mut summary = Summary::of_campaign(&campaign, &relative(&page));
+    summary.details.splice(0..0, statistics.details());
     fs::write(&page, page::render(&campaign, &summary, &logs(dir)))
         .with_context(|| page.display().to_string())?;
     let xml = dir.join("junit.xml");

@@ -14,6 +14,7 @@ use super::{
     Explained, Finished,
     history::History,
     property::{self, Property, Status},
+    statistics,
     story::{self, Story},
     words::{counted, millis, percent, seconds, thousands, wrap},
 };
@@ -121,6 +122,7 @@ impl Summary {
         let is_conclusive = totals.error.is_none();
         let writable = results.always_writable.clone().unwrap_or_default();
         summary.properties = check.properties(history, &writable);
+        summary.properties.extend(results.sla.as_ref().map(statistics::sla));
         if backend == Backend::Simulator {
             let is_violated = results.violation.is_some();
             summary.properties.push(property::invariants(is_violated, is_conclusive));
@@ -148,6 +150,7 @@ impl Summary {
         let versions = results.node_versions.as_ref();
         summary.facts.extend(versions.map(|versions| ("versions", versions.summary())));
         summary.facts.extend(availability(check, history));
+        summary.facts.extend(results.versions.as_ref().and_then(statistics::versions));
         summary.facts.push(("report", page.display().to_string()));
         summary.facts.push(("reproduce", results.command.clone()));
         summary.facts.extend(results.simulated.clone().map(|text| ("simulator", text)));

@@ -4,7 +4,7 @@ use std::{
 };
 
 use cartwheel_campaign::{
-    driver::{AdditionTraces, FinalPhase, Findings, Run, TraceStep},
+    driver::{AdditionTraces, FinalPhase, Findings, Run, SlaResults, TraceStep},
     fault::{Kill, NodeNumber},
     simulate::Scenario,
 };
@@ -275,4 +275,26 @@ fn an_items_campaign_explains_its_anomalies_and_names_what_it_did_not_test() {
     }
     assert!(page.contains(story) && page.contains("Steps of the anomaly"), "{page}");
     assert!(summary.lines(false, false).len() <= MAX_LINES);
+}
+
+#[test]
+fn a_missed_sla_is_shown_in_the_summary_the_page_and_junit() {
+    let events = events(false);
+    let mut results = results(&events, &[]);
+    results.sla = Some(SlaResults {
+        valid: Verdict::Invalid,
+        error: None,
+        objective: "p99<300ms".to_owned(),
+        request_count: 1_000,
+        slow_count: 20,
+        failed_count: 1,
+        allowed_count: 10,
+        latency_ms: Some(450.0),
+    });
+    let (summary, page) = report(&events, &results, Backend::Processes);
+    let text = "300ms missed at 450 ms: 20 slow and 1 failed of 1,000 requests, 10 allowed";
+    assert!(summary.lines(false, false).contains(&format!("  ✗ SLA p99<{text}")));
+    assert!(page.contains(&format!("SLA p99&lt;{text}")));
+    let xml = junit::render(&results, &summary.properties).expect("XML");
+    assert!(xml.contains(&format!("<failure message=\"SLA p99&lt;{text}")), "{xml}");
 }

@@ -44,7 +44,9 @@ impl SimulatedCluster {
         let strict = call.strict;
         let timeout_ms = 0;
         let request = Request { key: key.clone(), operation, quorum, strict, timeout_ms };
-        self.try_foreign_context(&request, call.node, call.timeout).await;
+        if self.sends_probes {
+            self.try_foreign_context(&request, call.node, call.timeout).await;
+        }
         let response = self.attempt(request, call.node, call.only, call.timeout).await;
         Ok(match response.map_err(failed)? {
             Response::Found { object, context, .. } => {

@@ -40,6 +40,8 @@ pub struct SimulatedCluster {
     simulation: RefCell<Simulation>,
     waiting: RefCell<Waiting>,
     state: RefCell<State>,
+    /// Whether the client sometimes precedes a write by a request that must be refused.
+    sends_probes: bool,
 }
 
 /// Reap rounds that nodes begin in their turn, beside those of faults.
@@ -108,7 +110,14 @@ impl SimulatedCluster {
             simulation: RefCell::new(simulation),
             waiting: RefCell::default(),
             state: RefCell::new(State { members, used, ..State::default() }),
+            sends_probes: true,
         }
+    }
+
+    /// Stops the client from testing the nodes with invalid requests, which adds to the latency of
+    /// its writes.
+    pub fn disable_probes(&mut self) {
+        self.sends_probes = false;
     }
 
     /// Has nodes reap by this schedule.

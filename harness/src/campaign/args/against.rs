@@ -14,6 +14,7 @@ const OWN_CLUSTER_FLAGS: &[&str] = &[
     "zones",
     "network",
     "long_cut",
+    "single_faults",
     "fallbacks",
     "fallback_after",
     "handoff_every",

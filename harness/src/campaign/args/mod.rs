@@ -8,7 +8,7 @@ use std::{path::PathBuf, time::Duration};
 
 use cartwheel_args::{duration_in, format_duration};
 use cartwheel_campaign::{
-    driver::{CampaignPlan, majority},
+    driver::{CampaignPlan, Sla, majority},
     simulate::SeedRange,
 };
 use clap::Args;
@@ -44,6 +44,7 @@ const EXAMPLES: &str = "Examples:
   cartwheel campaign --network kernel --nemesis kill,partition,loss,client-cut
   cartwheel campaign --against db1:7400,db2:7400 --tls certs/ann --faults faults.toml
   cartwheel campaign --binary old/cartwheel --nemesis upgrade,kill
+  cartwheel campaign --sla 'p99.9<300ms' --rate 500 --single-faults --pinned-clients 0
   cartwheel campaign --seeds 1..20 --time-limit 30s
   cartwheel campaign --schedule store/latest/schedule.json
   cartwheel campaign --w 1 --carts 2 --node-option gossip-every=200ms
@@ -76,6 +77,9 @@ pub struct CampaignArgs {
     #[arg(long, value_name = "DURATION", value_parser = duration_in("1s", "1h"),
         conflicts_with = "schedule", help_heading = "Faults")]
     pub long_cut: Option<Duration>,
+    /// Kill, pause or isolate only one node at a time
+    #[arg(long, conflicts_with_all = ["schedule", "long_cut"], help_heading = "Faults")]
+    pub single_faults: bool,
     /// Replay the schedule.json of an earlier campaign instead of generating faults
     #[arg(long, value_name = "FILE", help_heading = "Faults")]
     pub schedule: Option<PathBuf>,
@@ -135,6 +139,10 @@ pub struct CampaignArgs {
     #[arg(long, default_value_t = 400, value_name = "N",
         value_parser = clap::value_parser!(u64).range(1..=100_000), help_heading = "Workload")]
     pub rate: u64,
+    /// Make a latency percentile part of the verdict, such as 'p99.9<300ms'. Clients then run open
+    /// loop, and failed requests count as misses
+    #[arg(long, value_name = "OBJECTIVE", help_heading = "Workload")]
+    pub sla: Option<Sla>,
     /// Timeout of each operation
     #[arg(long, default_value = "2s", value_name = "DURATION",
         value_parser = duration_in("10ms", "1m"), help_heading = "Workload")]
@@ -236,6 +244,7 @@ impl CampaignArgs {
             workload: self.workload,
             concurrency: self.concurrency,
             rate: self.rate as f64,
+            sla: self.sla,
             time_limit: self.time_limit,
             mix: Mix { adds: self.add_fraction, strict: self.strict_fraction, ..Mix::default() },
             pinned_clients: self.pinned_clients,
@@ -274,6 +283,9 @@ impl CampaignArgs {
         } else if let Some(quorum) = self.r.or(self.w) {
             let allowed = "no such flag, because the DynamoDB API has no quorum per request";
             (if self.r.is_some() { "--r" } else { "--w" }, quorum.to_string(), allowed.to_owned())
+        } else if let Some(sla) = self.sla {
+            let allowed = "no such flag, because some requests of --workload items must fail";
+            ("--sla", sla.to_string(), allowed.to_owned())
         } else if self.cart_size > MAX_ELEMENTS.into() {
             let allowed = format!("1 to {MAX_ELEMENTS} with --workload items");
             ("--cart-size", self.cart_size.to_string(), allowed)
@@ -309,6 +321,9 @@ impl CampaignArgs {
         };
         let allowed = if self.nodes < 2 && needs(Need::Links) {
             "kill, pause or none, because a single node has no network links".to_owned()
+        } else if self.single_faults && self.nemesis.0.iter().any(|n| !Nemesis::DEFAULT.contains(n))
+        {
+            "only kill, pause and partition with --single-faults".to_owned()
         } else if self.zones < 2 && needs(Need::Zones) {
             format!("{}, or --zones 2 or more", without(Need::Zones))
         } else if self.on == Backend::Simulator && needs(Need::Processes) {
@@ -357,7 +372,10 @@ impl CampaignArgs {
             may_lose: self.may_lose(),
         };
         let Some(path) = &self.schedule else {
-            return self.with_long_cut(Schedule::generate(seed, &params), &params);
+            let schedule = Schedule::generate(seed, &params);
+            let schedule =
+                if self.single_faults { schedule.with_single_faults() } else { schedule };
+            return self.with_long_cut(schedule, &params);
         };
         let bad = |why: String| BadArguments::Field {
             field: "--schedule",

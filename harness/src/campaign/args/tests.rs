@@ -97,6 +97,7 @@ fn bad_values_are_named_with_what_is_allowed() {
         ("--nemesis kill,partiton", "did you mean 'partition'?"),
         ("--time-limit 30", "needs a unit, such as 30ms, 30s or 30m"),
         ("--strict-fraction 1.5", "expected a number from 0 to 1"),
+        ("--sla p99.9", "such as 'p99.9<300ms'"),
         ("--node-option shards", "expected NAME=VALUE"),
     ] {
         let said = parse(words).expect_err(words);
@@ -109,6 +110,8 @@ fn bad_values_are_named_with_what_is_allowed() {
     assert!(said("--nemesis wipe --w 1").contains("--w 2 or more"));
     assert!(said("--nemesis zone").contains("--zones 2 or more"));
     assert!(said("--workload items --on simulator").contains("for --on: expected processes"));
+    assert!(said("--workload items --sla p99<1s").contains("for --sla: expected no such flag"));
+    assert!(said("--nemesis kill,slow --single-faults").contains("only kill, pause and partition"));
     assert!(said("--workload items --w 3").contains("no quorum per request"));
     assert!(said("--workload items --cart-size 64").contains("expected 1 to 63"));
     let alone = said("--nodes 1 --w 1");

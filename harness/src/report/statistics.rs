@@ -1,0 +1,240 @@
+//! Statistics: the figures by which campaigns with different quorums or stores are compared.
+
+use std::collections::BTreeMap;
+
+use cartwheel_campaign::{driver::SlaResults, workload::VersionCounts};
+use cartwheel_checker::{EventType, Verdict};
+use serde::Serialize;
+
+use super::{
+    Explained,
+    history::{History, Operation, quantile},
+    property::{Property, Status},
+    summary::Row,
+    words::{counted, millis, percent, thousands},
+};
+
+/// The object `statistics` of `results.json`. It has the same keys for every workload; a figure
+/// that was not measured is `null`. Fractions are from 0 to 1, and final reads are left out.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) struct Statistics {
+    acknowledged_count: u64,
+    lost_count: u64,
+    /// The cart items whose removal was acknowledged.
+    removed_count: Option<u64>,
+    /// The fraction of writes that were acknowledged.
+    write_availability: Option<f64>,
+    /// The fraction of cart reads that succeeded.
+    read_availability: Option<f64>,
+    longest_write_gap_ms: Option<f64>,
+    /// The fraction of successful cart reads that missed an addition or a removal which had been
+    /// acknowledged before they began.
+    stale_read_fraction: Option<f64>,
+    latency_ms: Option<Percentiles>,
+    read_latency_ms: Option<Percentiles>,
+    write_latency_ms: Option<Percentiles>,
+    #[serde(skip)]
+    reads: Reads,
+}
+
+/// Percentiles of the latency of successful operations, in milliseconds.
+#[derive(Clone, Copy, Debug, Serialize)]
+struct Percentiles {
+    p50: f64,
+    p99: f64,
+    #[serde(rename = "p99.9")]
+    p999: f64,
+    max: f64,
+}
+
+/// Counts of cart reads.
+#[derive(Debug, Default)]
+struct Reads {
+    attempted: u64,
+    ok: u64,
+    stale: u64,
+}
+
+/// The history indices of the first such events of one addition.
+#[derive(Debug, Default)]
+struct Addition {
+    acknowledged: Option<u64>,
+    /// The invocation of a removal that may have taken effect.
+    removal_invoked: Option<u64>,
+    removal_acknowledged: Option<u64>,
+}
+
+/// Additions by cart and add_id.
+type Additions<'a> = BTreeMap<&'a str, BTreeMap<&'a str, Addition>>;
+
+impl Statistics {
+    /// Computes the statistics of a history in which all operations were kept.
+    pub(super) fn new(check: &impl Explained, history: &History) -> Self {
+        let totals = check.totals();
+        let additions = additions(history);
+        let operations = || history.operations.iter().filter(|operation| !operation.is_final);
+        let mut reads = Reads::default();
+        for read in operations().filter(|operation| operation.is_read()) {
+            reads.attempted += 1;
+            reads.ok += u64::from(read.is_ok());
+            reads.stale += u64::from(read.is_ok() && is_stale(read, &additions));
+        }
+        let all = additions.values().flat_map(BTreeMap::values);
+        let removed = all.filter(|addition| addition.removal_acknowledged.is_some());
+        let is_cart_write = |it: &&Operation| !it.is_read() && !it.cart().is_empty();
+        let fraction = |part: u64, whole: u64| (whole > 0).then(|| part as f64 / whole as f64);
+        Self {
+            acknowledged_count: totals.acknowledged,
+            lost_count: totals.lost,
+            removed_count: (!additions.is_empty()).then(|| removed.count() as u64),
+            write_availability: fraction(totals.ok_writes, totals.writes),
+            read_availability: fraction(reads.ok, reads.attempted),
+            longest_write_gap_ms: check.longest_write_gap_ms(),
+            stale_read_fraction: fraction(reads.stale, reads.ok),
+            latency_ms: Percentiles::of(operations()),
+            read_latency_ms: Percentiles::of(operations().filter(|it| it.is_read())),
+            write_latency_ms: Percentiles::of(operations().filter(is_cart_write)),
+            reads,
+        }
+    }
+
+    /// The rows that `--verbose` prints in addition to those of the checker.
+    pub(super) fn details(&self) -> Vec<Row> {
+        let mut rows = Vec::new();
+        if self.read_latency_ms.is_none() && self.write_latency_ms.is_none() {
+            rows.extend(self.latency_ms.map(|latency| ("latency", latency.text())));
+        }
+        rows.extend(self.read_latency_ms.map(|latency| ("read latency", latency.text())));
+        rows.extend(self.write_latency_ms.map(|latency| ("write latency", latency.text())));
+        let Reads { attempted, ok, stale } = self.reads;
+        if ok > 0 {
+            let succeeded = format!("{} of {}", percent(ok, attempted), thousands(attempted));
+            let stale = format!("{} of them ({})", thousands(stale), percent(stale, ok));
+            rows.push(("reads", format!("{succeeded} succeeded; {stale} were stale")));
+        }
+        let removed = self.removed_count.map(|count| counted(count, "item"));
+        rows.extend(removed.map(|items| ("removed", format!("{items} with an acknowledgement"))));
+        rows
+    }
+}
+
+impl Percentiles {
+    fn of<'a>(operations: impl Iterator<Item = &'a Operation>) -> Option<Self> {
+        let successful = operations.filter(|operation| operation.is_ok());
+        let mut latencies: Vec<_> = successful.filter_map(Operation::latency_ms).collect();
+        latencies.sort_by(f64::total_cmp);
+        let at = |share| quantile(&latencies, share);
+        Some(Self { p50: at(0.5)?, p99: at(0.99)?, p999: at(0.999)?, max: at(1.0)? })
+    }
+
+    fn text(self) -> String {
+        let [p50, p99, p999, max] = [self.p50, self.p99, self.p999, self.max].map(millis);
+        format!("p50 {p50}, p99 {p99}, p99.9 {p999}, max {max}")
+    }
+}
+
+fn additions(history: &History) -> Additions<'_> {
+    let lower = |first: &mut Option<u64>, index: u64| {
+        *first = Some(first.map_or(index, |first| first.min(index)));
+    };
+    let mut additions = Additions::new();
+    for operation in history.operations.iter().filter(|it| it.outcome != EventType::Fail) {
+        if let Some(item) = operation.added().filter(|_| operation.is_ok()) {
+            let cart = additions.entry(operation.cart()).or_default();
+            let addition = cart.entry(&item.add_id).or_default();
+            lower(&mut addition.acknowledged, operation.completed.index);
+        }
+        for add_id in operation.removed() {
+            let addition =
+                additions.entry(operation.cart()).or_default().entry(add_id).or_default();
+            lower(&mut addition.removal_invoked, operation.invoked.index);
+            if operation.is_ok() {
+                lower(&mut addition.removal_acknowledged, operation.completed.index);
+            }
+        }
+    }
+    additions
+}
+
+/// Whether a successful read missed an addition or a removal that was acknowledged before it began.
+fn is_stale(read: &Operation, additions: &Additions<'_>) -> bool {
+    let before = |event: Option<u64>, index: u64| event.is_some_and(|event| event < index);
+    additions.get(read.cart()).into_iter().flatten().any(|(add_id, addition)| {
+        if read.returned().iter().any(|item| item.add_id == *add_id) {
+            before(addition.removal_acknowledged, read.invoked.index)
+        } else {
+            before(addition.acknowledged, read.invoked.index)
+                && !before(addition.removal_invoked, read.completed.index)
+        }
+    })
+}
+
+/// The shares of reads by the number of versions that they returned; `None` without reads.
+pub(super) fn versions(counts: &VersionCounts) -> Option<Row> {
+    let total = counts.reads().iter().sum();
+    let [one, two, three, more] = counts.reads().map(|reads| percent(reads, total));
+    let reads = counted(total, "read");
+    let text = format!("{one} of {reads} saw one, {two} two, {three} three, {more} more");
+    (total > 0).then_some(("versions", text))
+}
+
+/// The SLA as a property.
+pub(super) fn sla(results: &SlaResults) -> Property {
+    let SlaResults { objective, .. } = results;
+    let (status, outcome) = match results.valid {
+        Verdict::Valid => (Status::Holds, "met"),
+        Verdict::Invalid => (Status::Violated, "missed"),
+        Verdict::Unknown => (Status::Unknown, "unknown"),
+    };
+    let latency = results.latency_ms.map(|ms| format!(" at {}", millis(ms))).unwrap_or_default();
+    let requests = counted(results.request_count, "request");
+    let [slow, failed, allowed] =
+        [results.slow_count, results.failed_count, results.allowed_count].map(thousands);
+    let sentence = format!(
+        "SLA {objective} {outcome}{latency}: {slow} slow and {failed} failed of {requests}, \
+         {allowed} allowed"
+    );
+    Property { claim: "latency met the SLA", status, sentence }
+}
+
+#[cfg(test)]
+mod tests {
+    use cartwheel_checker::{
+        Event,
+        cart::{self, CartValue, Item},
+    };
+
+    use super::*;
+
+    #[test]
+    fn reads_are_stale_only_if_they_miss_what_was_acknowledged_before_they_began() {
+        let item = Item { add_id: "a".into(), sku: "milk".into(), quantity: 1 };
+        let add = CartValue::Add { cart: "c".into(), item: item.clone() };
+        let cancel = CartValue::Cancel { cart: "c".into(), add_ids: vec!["a".into()] };
+        let read = |outcome, items: &[Item]| {
+            let value = |items| CartValue::Read { cart: "c".into(), items };
+            let invoke = Event::cart(EventType::Invoke, 1, value(None));
+            [invoke, Event::cart(outcome, 1, value(Some(items.to_vec())))]
+        };
+        // After each step of the writer, one read returns the item and one does not.
+        let mut events = Vec::new();
+        for write in [add, cancel] {
+            for step in [EventType::Invoke, EventType::Ok] {
+                events.push(Event::cart(step, 0, write.clone()));
+                events.extend(read(EventType::Ok, std::slice::from_ref(&item)));
+                events.extend(read(EventType::Ok, &[]));
+            }
+        }
+        events.extend(read(EventType::Fail, &[]));
+        events.extend(read(EventType::Ok, &[]).map(Event::with_final));
+        let timed = |(event, index): (Event, u64)| event.at(index, index as i64 * 1_000_000);
+        let events: Vec<_> = events.into_iter().zip(0..).map(timed).collect();
+        let statistics = Statistics::new(&cart::check(&events), &History::new(events, |_| true));
+        assert_eq!(statistics.stale_read_fraction, Some(2.0 / 8.0));
+        assert_eq!(statistics.read_availability, Some(8.0 / 9.0));
+        assert_eq!(statistics.removed_count, Some(1));
+        assert_eq!(statistics.read_latency_ms.map(|latency| latency.max), Some(1.0));
+        assert_eq!(statistics.write_latency_ms.map(|latency| latency.p50), Some(5.0));
+    }
+}
