@@ -36,3 +36,10 @@ has_kernel_network() {
     echo "skipped: this machine allows no network namespace with a bridge and nftables"
     return 1
 }
+
+# Succeeds if `campaign --nemesis power` can run here. Otherwise it prints why power is skipped.
+has_power_loss() {
+    [ "$(id -u)" = 0 ] && command -v mkfs.ext4 >/dev/null && losetup --find >/dev/null && return
+    echo "skipped: power needs root, mkfs.ext4 and loop devices"
+    return 1
+}

@@ -19,7 +19,6 @@ pub(crate) fn run(args: &CampaignArgs) -> Result<Exit, Failure> {
         let invalid = |why| format!("invalid value '{address}' for --against: {why}");
         parse_address(address).map_err(|why| Failure::arguments(invalid(why)))?;
     }
-    binary::check_mutant(args.mutant.as_deref())?;
     serve::check_node_options(&args.node_options())?;
     let args = args.clone().with_command_line(std::env::args_os()).map_err(Failure::arguments)?;
     let outcome = campaign::run_series(&args, &binary::path()?);

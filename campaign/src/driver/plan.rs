@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::{
     driver::{PlannedOperation, Sla},
-    fault::{Need, Nemesis},
+    fault::Nemesis,
     schedule::Schedule,
     workload::{Mix, Workload},
 };
@@ -72,11 +72,5 @@ impl CampaignPlan {
         // With fewer owners no strict write has its quorum.
         let spare = owners.checked_sub(quorum.into())?;
         is_judged.then_some(spare)
-    }
-
-    /// Whether a nemesis needs a disk of its own for each node.
-    pub fn needs_own_disks(&self) -> bool {
-        let mut faults = self.schedule.faults.iter().map(|planned| &planned.fault);
-        faults.any(|fault| fault.nemesis().needs(Need::OwnDisks))
     }
 }

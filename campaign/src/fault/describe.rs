@@ -35,7 +35,8 @@ pub(super) trait Describe {
 }
 
 /// A fault's cost, in the terms of the promise: fewer than half of the nodes are down at any
-/// moment, at most w − 1 disks are lost between two quiet points, and three members stay.
+/// moment (unless all lose power), at most w − 1 disks are lost between two quiet points, and three
+/// members stay.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Cost<'a> {
     /// The nodes that are down or paused while it lasts. A fault for good keeps them down for about

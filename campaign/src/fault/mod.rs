@@ -27,6 +27,7 @@ mod loss;
 mod membership;
 mod partition;
 mod pause;
+mod power;
 mod readdress;
 mod reap;
 mod rollback;
@@ -74,4 +75,5 @@ nemeses! {
     clone: CloneStore;
     rollback: Rollback;
     upgrade: Upgrade;
+    power: Power;
 }

@@ -39,6 +39,8 @@ pub enum Need {
     SecondCopy,
     /// A disk of its own for each node. Only root may mount them.
     OwnDisks,
+    /// Disks that drop unsynced writes on demand: ext4 on loop devices, or simulated disks.
+    LoopDevices,
     /// A network that filters packets: `--network kernel`.
     KernelNetwork,
     /// A second binary to upgrade from.

@@ -4,7 +4,8 @@
 //! faults. Every schedule stays within the *fault budget*: fewer than half of the nodes are down or
 //! paused at once, at most W − 1 disks are lost between two quiet points, at least three members
 //! remain, and all faults end before the time limit. At a *quiet point* no fault is active, clients
-//! pause, and the campaign's clock stops until the replicas have converged.
+//! pause, and the campaign's clock stops until the replicas have converged. The budget has one
+//! exception: all nodes may lose power together.
 
 mod members;
 mod planner;

@@ -283,7 +283,14 @@ proptest! {
             prop_assert!(params.nemeses.contains(&planned.fault.nemesis()));
             let (mut busy, count) = disturbed(&schedule, planned.at_ms);
             let max = max_nodes_down(members(&schedule, planned.at_ms));
-            prop_assert!(count <= max, "{:?} of {}: {:?}", busy, max, planned);
+            let is_blackout = |other: &Planned| {
+                matches!(other.fault, Fault::Power(_))
+                    && other.fault.nodes() == busy
+                    && count == members(&schedule, other.at_ms)
+                    && (other.at_ms..other.at_ms + other.for_ms).contains(&planned.at_ms)
+            };
+            let is_allowed = count <= max || schedule.faults.iter().any(is_blackout);
+            prop_assert!(is_allowed, "{:?} of {}: {:?}", busy, max, planned);
             busy.sort_unstable();
             busy.dedup();
             prop_assert_eq!(busy.len(), disturbed(&schedule, planned.at_ms).0.len());

@@ -192,6 +192,8 @@ fn draw_schedule(
         Need::SecondCopy => copies > 1,
         Need::Links | Need::OwnDisks => true,
         Need::Processes | Need::KernelNetwork | Need::OldBinary => false,
+        // Every simulated crash already drops unsynced writes.
+        Need::LoopDevices => false,
     };
     let may_act = |nemesis: &&&'static Nemesis| {
         let is_asked = only.is_empty() || only.contains(&nemesis.name);

@@ -194,6 +194,7 @@ impl Summary {
     /// there are always some.
     pub fn uncovered(&self) -> Vec<String> {
         let nemeses = NEMESES.iter().filter(|nemesis| !nemesis.needs(Need::Processes));
+        let nemeses = nemeses.filter(|nemesis| !nemesis.needs(Need::LoopDevices));
         let cells = nemeses.flat_map(|nemesis| {
             let covered = self.covered.get(nemesis.name).copied().unwrap_or_default();
             let empty = WAYS.iter().zip(covered).filter(|(_, count)| *count == 0);

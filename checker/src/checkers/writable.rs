@@ -40,7 +40,7 @@ const MAX_DESCRIBED: usize = 100;
 /// The event that begins a fault of wall clocks.
 const CLOCK_SKEW: &str = "skew-clocks";
 /// Faults that pass: the events that begin and end them.
-const TRANSIENT: [(&str, &str); 17] = [
+const TRANSIENT: [(&str, &str); 18] = [
     ("kill", "start"),
     ("pause", "resume"),
     ("start-partition", "stop-partition"),
@@ -52,6 +52,7 @@ const TRANSIENT: [(&str, &str); 17] = [
     ("start-downgrade", "stop-downgrade"),
     ("start-zone-cut", "stop-zone-cut"),
     ("zone-kill", "zone-start"),
+    ("power-off", "power-on"),
     ("fill-disk", "free-disk"),
     ("reap", "after-reap"),
     ("start-command", "stop-command"),

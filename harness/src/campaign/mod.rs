@@ -37,9 +37,7 @@ use self::items::ItemClient;
 use crate::{
     cluster::{
         Cluster,
-        process::{
-            ClusterSpec, NetworkKind, ProcessCluster, gateway_option, isolate, make_private,
-        },
+        process::{ClusterSpec, DiskKind, NetworkKind, ProcessCluster, gateway_option, isolate},
     },
     history::{FaultInterval, Recorder},
     progress::{Progress, say},
@@ -88,11 +86,9 @@ pub fn run(args: &CampaignArgs, binary: &Path) -> Outcome {
         Err(error) => return failed(BAD_ARGUMENTS, format!("{error:#}")),
     };
     if args.on == Backend::Processes
-        && plan.needs_own_disks()
-        && let Err(why) = make_private()
+        && let Err(why) = DiskKind::for_nemeses(&plan.schedule.nemeses()).prepare()
     {
-        let why = format!("--nemesis: disk-full needs a disk of its own for each node: {why:#}");
-        return failed(BAD_ARGUMENTS, why);
+        return failed(BAD_ARGUMENTS, format!("--nemesis: {why:#}"));
     }
     if args.network == NetworkKind::Kernel
         && let Err(why) = isolate()
@@ -137,7 +133,8 @@ async fn run_on_processes(
     let dir = RunDir::create(&args.store, args.workload.name())?;
     dir.write_json("schedule.json", &plan.schedule)?;
     let has_gateways = plan.workload == Workload::Items;
-    let mut options = args.options_on_disks(plan.needs_own_disks());
+    let disk = DiskKind::for_nemeses(&plan.schedule.nemeses());
+    let mut options = args.options_on_disks(disk != DiskKind::Directory);
     if has_gateways {
         options.extend([gateway_option(), ("require-keys".to_owned(), "true".to_owned())]);
     }
@@ -148,7 +145,7 @@ async fn run_on_processes(
         options,
         network: args.network,
         has_key_traces: !has_gateways,
-        own_disks: plan.needs_own_disks(),
+        disk,
         ..ClusterSpec::in_dir(binary, args.nodes.into(), dir.path())
     };
     say(&format!(

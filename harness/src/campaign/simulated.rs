@@ -122,7 +122,11 @@ fn settings(args: &CampaignArgs, plan: &CampaignPlan) -> anyhow::Result<Settings
             Ok(duration.as_millis().try_into()?)
         };
         match name.as_str() {
-            "mutant" => core.rules = Rules::with_mutant(Mutant::named(&value))?,
+            "mutant" => {
+                let mutant = Mutant::named(&value)
+                    .with_context(|| format!("simulated nodes do not support mutant {value}"))?;
+                core.rules = Rules::with_mutant(Some(mutant))?;
+            }
             "fallbacks" => core.fallbacks = value == "on",
             "fallback-after" => core.fallback_after_ms = millis()?,
             "handoff-every" => core.handoff_every_ms = millis()?,

@@ -16,7 +16,7 @@ use cartwheel_args::unknown_name;
 use cartwheel_protocol::{
     Config as CoreConfig,
     id::ClusterId,
-    rules::{Mutant, NoMutants, Rules},
+    rules::{HAS_MUTANTS, Mutant, NoMutants, Rules},
 };
 use cartwheel_rpc::tls::Tls;
 
@@ -100,15 +100,28 @@ impl ConfigError {
     }
 }
 
+/// The mutant whose storage engine acknowledges commits without fsync. It breaks no rule of the
+/// protocol, and only a power loss reveals it.
+const SKIP_FSYNC: &str = "skip-fsync";
+
 impl NodeConfig {
+    /// Whether the node runs the mutant `skip-fsync`. Always false in a build without mutants.
+    pub(crate) fn skips_fsync(&self) -> bool {
+        HAS_MUTANTS && self.mutant.as_deref() == Some(SKIP_FSYNC)
+    }
+
     /// Rules of the protocol that the node keeps: all, or all but the mutant's.
     ///
     /// # Errors
     /// When there is no such mutant, or this build has none.
     pub fn rules(&self) -> Result<Rules, ConfigError> {
         let Some(name) = &self.mutant else { return Ok(Rules::sound()) };
+        if name == SKIP_FSYNC {
+            return if self.skips_fsync() { Ok(Rules::sound()) } else { Err(NoMutants.into()) };
+        }
         let mutant = Mutant::named(name).ok_or_else(|| {
-            let names: Vec<&str> = Mutant::ALL.iter().map(|mutant| mutant.name()).collect();
+            let names = Mutant::ALL.iter().map(|mutant| mutant.name());
+            let names: Vec<&str> = names.chain([SKIP_FSYNC]).collect();
             ConfigError::Invalid(unknown_name("mutant", name, &names))
         })?;
         Ok(Rules::with_mutant(Some(mutant))?)

@@ -118,8 +118,8 @@ pub struct Options {
     /// Memory for the engine's cache and write buffers, in bytes. sled's own default is 1 GiB, too
     /// much for a machine that runs a whole cluster.
     pub cache_bytes: u64,
-    /// Whether a commit ends in `fdatasync`. Only the test that shows what is lost without it turns
-    /// it off.
+    /// Whether a commit ends in `fdatasync`. Only the mutant `skip-fsync`, and the test that shows
+    /// what is lost without it, turn it off.
     #[doc(hidden)]
     pub fdatasync: bool,
 }

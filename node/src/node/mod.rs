@@ -143,7 +143,7 @@ impl Node {
         let common = Common {
             id: store.id.id,
             incarnation,
-            core: core.clone(),
+            core,
             engine: Arc::new(WatchedEngine { engine: store.engine.clone(), space: space.clone() }),
             trees: TreeFile::of(&config).take(&store),
             fail_stop: fail_stop(options.on_failure),
@@ -156,7 +156,6 @@ impl Node {
             config,
             cluster,
             identity,
-            core,
             incarnation,
             store,
             peers,
@@ -265,7 +264,6 @@ struct Starting {
     config: NodeConfig,
     cluster: ClusterId,
     identity: Identity,
-    core: Arc<CoreConfig>,
     incarnation: Incarnation,
     store: Store,
     peers: Arc<TcpPeers>,
@@ -286,7 +284,7 @@ struct Starting {
 impl Starting {
     /// Starts membership, then the services.
     fn serve(self) -> Result<Node, NodeError> {
-        let Self { config, cluster, identity, core, incarnation, store, peers, router, .. } = self;
+        let Self { config, cluster, identity, incarnation, store, peers, router, .. } = self;
         let Self {
             throttle,
             space,
@@ -324,7 +322,7 @@ impl Starting {
             engine: store.engine.clone(),
             space: space.clone(),
             throttle: throttle.clone(),
-            mutant: core.rules.broken(),
+            mutant: config.mutant.clone(),
             seeds: config.seed.clone(),
             router: router.clone(),
             snapshot: snapshot_now,

@@ -11,7 +11,7 @@ use cartwheel_protocol::{
     id::{AddId, ClusterId, Incarnation, NodeId},
     membership::{MemberMessage, Sighting},
     request::Request,
-    rules::{HAS_MUTANTS, Mutant},
+    rules::HAS_MUTANTS,
 };
 use cartwheel_rpc::{
     catalogue::{CatalogueCopy, ConfirmError, Revision},
@@ -56,7 +56,7 @@ pub(crate) struct NodeHandle {
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) space: Arc<Space>,
     pub(crate) throttle: Arc<Throttle>,
-    pub(crate) mutant: Option<Mutant>,
+    pub(crate) mutant: Option<String>,
     pub(crate) seeds: Vec<String>,
     pub(crate) router: Arc<Router>,
     pub(crate) snapshot: watch::Receiver<Snapshot>,
@@ -300,7 +300,7 @@ impl NodeService for NodeHandle {
             view: self.view_text(),
             engine: self.engine_kind.to_string(),
             is_draining: self.is_draining(),
-            mutant: self.mutant.map(|mutant| mutant.name().to_owned()),
+            mutant: self.mutant.clone(),
             suspected: ids(&self.snapshot.borrow().suspected),
             connected: ids(&self.peers.connected()),
             counts: self.counts(),

@@ -124,7 +124,9 @@ async fn open_store(
 ) -> Result<Store, NodeError> {
     let data = config.data.clone();
     let cache_mib = config.cache_mib() - config.record_cache_mib();
-    let open = move || Ok(open_checked(&data, binding, cache_mib)?);
+    let fdatasync = !config.skips_fsync();
+    let options = crate::engine::Options { cache_bytes: cache_mib << 20, fdatasync };
+    let open = move || Ok(open_checked(&data, binding, &options)?);
     match read_disk(open.clone()).await {
         Err(NodeError::Store(StoreError::Unusable { why, .. })) if can_auto_replace(config) => {
             tracing::warn!(%why, "the store is unusable; asking to replace this node");

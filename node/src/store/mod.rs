@@ -298,14 +298,13 @@ pub(crate) struct Store {
 
 impl Store {
     /// Opens and locks the store. It is not bound before [`Store::begin`].
-    pub(crate) fn open(data: &Path, asked: Binding, cache_mib: u64) -> Result<Self, StoreError> {
+    pub(crate) fn open(data: &Path, asked: Binding, options: &Options) -> Result<Self, StoreError> {
         let (id, served) = read_identity(data)?;
         let lock = lock(data)?;
         if let Some(served) = served {
             check_binding(data, served, asked)?;
         }
-        let options = Options { cache_bytes: cache_mib << 20, ..Options::default() };
-        let engine = engine::open(asked.engine, &asked.engine.dir(data), &options)?;
+        let engine = engine::open(asked.engine, &asked.engine.dir(data), options)?;
         check_key_space(data, engine.as_ref())?;
         let has_served = served.is_some();
         let was_clean = data.join(CLEAN).exists() || !has_served;

@@ -22,7 +22,7 @@ use super::{
 };
 use crate::{
     committer::check_steps,
-    engine::{Engine, EngineError},
+    engine::{Engine, EngineError, Options},
     system::durable,
 };
 
@@ -36,9 +36,9 @@ const SUCCESSOR: &str = "successor";
 pub(crate) fn open_checked(
     data: &Path,
     asked: Binding,
-    cache_mib: u64,
+    options: &Options,
 ) -> Result<Store, StoreError> {
-    let opened = Store::open(data, asked, cache_mib).and_then(|store| {
+    let opened = Store::open(data, asked, options).and_then(|store| {
         check_metadata(store.engine.as_ref())?;
         Ok(store)
     });
@@ -168,10 +168,10 @@ mod tests {
 
     /// Opens a store. One that cannot serve again is set aside for a new node.
     fn reopen(data: &Path, asked: Binding) -> Result<Store, StoreError> {
-        match open_checked(data, asked, 1) {
+        match open_checked(data, asked, &Options::default()) {
             Err(StoreError::Unusable { why, .. }) => {
                 set_aside(data, &why)?;
-                open_checked(data, asked, 1)
+                open_checked(data, asked, &Options::default())
             }
             opened => opened,
         }
@@ -183,8 +183,11 @@ mod tests {
         let data = dir.path().join("data");
         let damage = || fs::remove_file(data.join("sled").join("db")).expect("its log");
         let open = |may_replace| {
-            let store =
-                if may_replace { reopen(&data, HOME) } else { open_checked(&data, HOME, 1) }?;
+            let store = if may_replace {
+                reopen(&data, HOME)
+            } else {
+                open_checked(&data, HOME, &Options::default())
+            }?;
             store.begin()?;
             Ok::<_, StoreError>(store.id.clone())
         };
@@ -229,13 +232,14 @@ mod tests {
         let data = dir.path().join("data");
         let mut last = format_store(&data, "n1").expect("a store").id;
         for note in [vec![STEP_PREFIX, 0, 0], vec![STEP_PREFIX + 1]] {
-            let store = Store::open(&data, HOME, 1).expect("it opens");
+            let store = Store::open(&data, HOME, &Options::default()).expect("it opens");
             store.begin().expect("it serves");
             let mut batch = Batch::new();
             batch.write(note.into(), Some(vec![1, 2, 3].into()));
             store.engine.commit(batch).expect("it is written");
             drop(store);
-            let message = open_checked(&data, HOME, 1).err().expect("it is refused");
+            let message =
+                open_checked(&data, HOME, &Options::default()).err().expect("it is refused");
             assert!(message.to_string().contains("data"), "{message}");
             let new = reopen(&data, HOME).expect("a new store");
             assert_ne!(new.id.id, last);
@@ -251,14 +255,17 @@ mod tests {
         let data = dir.path().join("data");
         let begun = || {
             let id = format_store(&data, "n1").expect("a store").id;
-            let store = Store::open(&data, HOME, 1).expect("it opens");
+            let store = Store::open(&data, HOME, &Options::default()).expect("it opens");
             store.begin().expect("it serves");
             (id, store)
         };
         let (first, store) = begun();
         drop(store);
         fs::write(data.join("sled").join("damaged"), "page 7\n").expect("a note");
-        let message = open_checked(&data, HOME, 1).err().expect("it is refused").to_string();
+        let message = open_checked(&data, HOME, &Options::default())
+            .err()
+            .expect("it is refused")
+            .to_string();
         assert!(message.contains("page 7") && message.contains("rule W1"), "{message}");
         assert_ne!(reopen(&data, HOME).expect("a new store").id.id, first);
 
@@ -284,12 +291,12 @@ mod tests {
             error.expect("it is refused")
         };
         format_store(&data, "n1").expect("a store");
-        drop(Store::open(&data, HOME, 1).expect("a start that fails later"));
+        drop(Store::open(&data, HOME, &Options::default()).expect("a start that fails later"));
         fs::remove_file(data.join("sled").join("db")).expect("its log");
         let error = refused(HOME);
         assert!(matches!(error, StoreError::Engine(EngineError::CannotOpen { .. })), "{error}");
         fs::remove_dir_all(data.join("sled")).expect("it was never served");
-        let serves = Store::open(&data, HOME, 1).expect("its first run");
+        let serves = Store::open(&data, HOME, &Options::default()).expect("its first run");
         serves.begin().expect("it is noted");
         assert!(matches!(refused(HOME), StoreError::InUse { .. }));
         drop(serves);

@@ -12,7 +12,7 @@ fn dir() -> tempfile::TempDir {
 
 /// Opens a store and begins to serve it.
 fn open(data: &Path, asked: Binding) -> Result<Store, StoreError> {
-    let store = Store::open(data, asked, 1)?;
+    let store = Store::open(data, asked, &Options::default())?;
     store.begin()?;
     Ok(store)
 }
@@ -105,7 +105,7 @@ fn a_store_of_another_layout_is_refused_and_both_are_named() {
 fn a_store_that_was_opened_and_never_served_takes_another_layout() {
     let dir = dir();
     format_store(dir.path(), "n1").expect("a store");
-    drop(Store::open(dir.path(), HOME, 1).expect("a start that fails later"));
+    drop(Store::open(dir.path(), HOME, &Options::default()).expect("a start that fails later"));
     let corrected = Binding { layout: EDITED, ..HOME };
     drop(open(dir.path(), corrected).expect("nothing was noted"));
     assert!(refused(open(dir.path(), HOME)).contains("the file was edited"));
@@ -156,7 +156,7 @@ fn memory_engine_store_cannot_serve_twice() {
     let data = dir.path().join("data");
     format_store(&data, "n1").expect("a store");
     let in_memory = Binding { engine: EngineKind::Memory, ..HOME };
-    drop(Store::open(&data, in_memory, 1).expect("a start that fails later"));
+    drop(Store::open(&data, in_memory, &Options::default()).expect("a start that fails later"));
     drop(open(&data, in_memory).expect("its only run"));
     let message = refused(open(&data, in_memory));
     assert!(message.contains("rule W1") && message.contains("format it again"), "{message}");

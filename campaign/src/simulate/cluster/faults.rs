@@ -38,6 +38,7 @@ impl SimulatedCluster {
             | Fault::ClientCut(_)
             | Fault::ZoneCut(_)
             | Fault::ZoneKill(_)
+            | Fault::Power(_)
             | Fault::DiskFull(_)
             | Fault::Impostor(_) => return changed,
             Fault::Command(_) => return false,

@@ -39,6 +39,7 @@ const EXAMPLES: &str = "Examples:
   cartwheel campaign --time-limit 10s --nemesis kill --seed 7
   cartwheel campaign --nodes 6 --time-limit 2m --nemesis kill,pause,partition,membership,wipe
   cartwheel campaign --nodes 6 --zones 3 --nemesis kill,zone,zone-destroy
+  cartwheel campaign --nemesis power,kill,partition          # as root
   cartwheel campaign --workload lww-cart --nemesis none      # a control that must fail
   cartwheel campaign --workload items --nemesis kill,pause,partition,clock,membership
   cartwheel campaign --network kernel --nemesis kill,partition,loss,client-cut
@@ -114,7 +115,7 @@ pub struct CampaignArgs {
     #[arg(long, value_name = "DURATION", value_parser = duration_in("1ms", "1h"),
         help_heading = "Cluster")]
     pub handoff_every: Option<Duration>,
-    /// Break this protocol rule on purpose (requires a build with mutants)
+    /// Break a protocol rule on purpose, or skip-fsync (requires a build with mutants)
     #[arg(long, value_name = "NAME", help_heading = "Cluster")]
     pub mutant: Option<String>,
     /// Set an option of `serve` on every node; may be repeated

@@ -36,7 +36,7 @@ use futures::future::LocalBoxFuture;
 use tokio::sync::Mutex as AsyncMutex;
 
 pub use changes::Changes;
-pub use disks::{Disk, RESERVE_MIB, make_private};
+pub use disks::{Disk, DiskKind, RESERVE_MIB};
 pub(crate) use gateways::gateway_option;
 pub use host::Host;
 pub use network::{FaultPackets, NetworkKind, NetworkReport, isolate};

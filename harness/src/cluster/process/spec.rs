@@ -14,7 +14,12 @@ use tokio::{net::TcpSocket, process::Command};
 use uuid::Uuid;
 
 use crate::{
-    cluster::process::{Host, NetworkKind, disks::Disk, node::NodeProcess, slot::NodeSlot},
+    cluster::process::{
+        Host, NetworkKind,
+        disks::{Disk, DiskKind},
+        node::NodeProcess,
+        slot::NodeSlot,
+    },
     fault::{NodeNumber, ZoneNumber},
     workload::{CART_BUCKET, LWW_BUCKET, PAPER_BUCKET},
 };
@@ -47,8 +52,8 @@ pub struct ClusterSpec {
     /// Whether nodes keep key traces of what becomes of each entry, in directories beside their
     /// logs.
     pub has_key_traces: bool,
-    /// Whether each store lies on a [`Disk`] of its own, which can be full.
-    pub own_disks: bool,
+    /// What holds each store. The caller has called [`DiskKind::prepare`].
+    pub disk: DiskKind,
 }
 
 /// A node that is ready to be started.
@@ -159,7 +164,7 @@ impl ClusterSpec {
             options: Vec::new(),
             network: NetworkKind::Direct,
             has_key_traces: false,
-            own_disks: false,
+            disk: DiskKind::Directory,
         }
     }
 
@@ -221,11 +226,8 @@ impl ClusterSpec {
     /// own.
     fn home(&self, number: NodeNumber) -> anyhow::Result<(PathBuf, Option<Disk>)> {
         let dir = self.data.join(number.to_string());
-        if !self.own_disks {
-            return Ok((dir, None));
-        }
-        let disk = Disk::mount(&dir)?;
-        Ok((disk.store(), Some(disk)))
+        let disk = self.disk.mount(&dir)?;
+        Ok((disk.as_ref().map_or(dir, Disk::store), disk))
     }
 
     /// Writes the cluster file, in which each node has the address that others dial. Returns the

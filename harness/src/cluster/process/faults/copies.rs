@@ -28,6 +28,7 @@ impl ProcessCluster {
             let copy = copy_of(&slot.data);
             erase(&copy)?;
             disks::copy(&slot.data, &copy).with_context(|| copy.display().to_string())?;
+            slot.disk.iter().try_for_each(disks::Disk::sync)?;
         }
         self.enforce_on_process(number).await.map(|_| ())
     }

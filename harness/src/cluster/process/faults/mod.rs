@@ -8,6 +8,7 @@ mod corrupt_files;
 mod corrupt_stores;
 mod impostors;
 mod new_nodes;
+mod power;
 mod readdress;
 mod upgrades;
 
@@ -35,7 +36,11 @@ impl ProcessCluster {
         }
         self.active().insert(id, fault.clone());
         let mut changed = self.network.begin(id, fault, &self.active_faults()).await?;
-        changed |= self.enforce(fault.condition()).await?;
+        changed |= if let Fault::Power(power) = fault {
+            self.cut_power(&power.nodes).await?
+        } else {
+            self.enforce(fault.condition()).await?
+        };
         match fault {
             Fault::Kill(_)
             | Fault::Pause(_)
@@ -45,6 +50,7 @@ impl ProcessCluster {
             | Fault::ClientCut(_)
             | Fault::ZoneCut(_)
             | Fault::ZoneKill(_)
+            | Fault::Power(_)
             | Fault::DiskFull(_) => return Ok(changed),
             Fault::Join(join) => {
                 self.start_fresh(join.node, join.zone, true).await?;
@@ -126,6 +132,7 @@ impl ProcessCluster {
             | Fault::ClientCut(_)
             | Fault::ZoneCut(_)
             | Fault::ZoneKill(_)
+            | Fault::Power(_)
             | Fault::DiskFull(_)
             | Fault::Clock(_)
             | Fault::Join(_)
@@ -152,6 +159,7 @@ impl ProcessCluster {
             | Fault::Loss(_)
             | Fault::ClientCut(_)
             | Fault::ZoneCut(_)
+            | Fault::Power(_)
             | Fault::Join(_)
             | Fault::Command(_)
             | Fault::Reap(_)
