@@ -295,7 +295,10 @@ fn check_history(
     }
     let mut results = Results::new(plan, run, found);
     results.against = judged.against;
-    if judged.key_traces.is_some() && results.check.valid == Verdict::Invalid {
+    if judged.key_traces.is_some()
+        && args.network == NetworkKind::Proxy
+        && results.check.valid == Verdict::Invalid
+    {
         say("trying to reproduce the failure in the simulator");
         results.simulated = Some(simulated::also_fails(args, plan.seed));
     }

@@ -325,8 +325,9 @@ impl Cluster for ProcessCluster {
     fn call(&self, call: Call) -> LocalBoxFuture<'_, Result<Answer, CallError>> {
         Box::pin(async move {
             let began = Instant::now();
+            let pinned = call.node.filter(|_| call.only);
             let answer = self.client.call(call).await;
-            self.network.note_call(began.elapsed(), answer.is_ok());
+            self.network.note_call(pinned, began.elapsed(), answer.is_ok());
             answer
         })
     }

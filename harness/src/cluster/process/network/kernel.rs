@@ -32,7 +32,7 @@ const PREFIX_LENGTH: u8 = 16;
 pub struct NetworkReport {
     /// The link faults, in the order in which they ended.
     pub faults: Vec<FaultPackets>,
-    /// The longest time from healing a cut of the clients until a call succeeded, in milliseconds.
+    /// The longest time from healing a cut of the clients until all were served, in milliseconds.
     pub client_recovery_ms: Option<u128>,
 }
 
@@ -127,10 +127,10 @@ impl KernelNetwork {
         Ok(())
     }
 
-    /// Notes that a client's call has just ended after this time.
-    pub(super) fn note_call(&self, took: Duration, is_ok: bool) {
+    /// Notes that a client's call has just ended. `pinned` is the only node that it could use.
+    pub(super) fn note_call(&self, pinned: Option<NodeNumber>, took: Duration, is_ok: bool) {
         let now = Instant::now();
-        self.state().recovery.call(now - took, now, is_ok);
+        self.state().recovery.call(pinned, now - took, now, is_ok);
     }
 
     /// Returns the measurements so far.

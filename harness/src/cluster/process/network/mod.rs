@@ -16,7 +16,7 @@ pub use namespaces::isolate;
 use self::kernel::KernelNetwork;
 use crate::{
     cluster::process::{Prepared, Roster},
-    fault::{Fault, Need},
+    fault::{Fault, Need, NodeNumber},
     proxy::{Links, Proxy},
 };
 
@@ -113,10 +113,10 @@ impl Network {
         Ok(())
     }
 
-    /// Notes that a client's call has just ended after this time.
-    pub(super) fn note_call(&self, took: Duration, is_ok: bool) {
+    /// Notes that a client's call has just ended. `pinned` is the only node that it could use.
+    pub(super) fn note_call(&self, pinned: Option<NodeNumber>, took: Duration, is_ok: bool) {
         if let Self::Kernel(kernel) = self {
-            kernel.note_call(took, is_ok);
+            kernel.note_call(pinned, took, is_ok);
         }
     }
 
