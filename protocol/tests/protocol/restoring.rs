@@ -14,6 +14,7 @@ use cartwheel_protocol::{
     version::{Actor, Dot, VersionVector},
     view::View,
 };
+use cartwheel_simulator::scripted::{Replicas, Setup};
 
 use crate::support::{
     layouts::{layout, view},
@@ -58,11 +59,15 @@ fn ask(replica: &mut Replica, disk: &mut Disk, operation: Operation) -> Response
     reply.expect("one node answers at once")
 }
 
-fn restored(restore: RestoreId) -> Operation {
-    let dot = Dot { actor: RESTORED, counter: 1 };
+fn old_value(counter: u64) -> (Dot, Entry) {
     let value = Value { put_id: PutId(1), time_us: 0, bytes: (*b"old").into() };
+    (Dot { actor: RESTORED, counter }, Entry::Value(value))
+}
+
+fn restored(restore: RestoreId) -> Operation {
+    let (dot, entry) = old_value(1);
     let seen = VersionVector::from_dots([dot]);
-    let object = Object::from_parts(seen, vec![(dot, Entry::Value(value))], Vec::new());
+    let object = Object::from_parts(seen, vec![(dot, entry)], Vec::new());
     Operation::Restore { restore, object }
 }
 
@@ -141,6 +146,34 @@ fn a_deleted_bucket_takes_nothing_never_opens_and_is_reaped_with_all_that_is_liv
         assert!(deleted.layout().step(&[command], false).is_err());
     }
     assert!(reaps(&mut replica, &mut disk));
+}
+
+#[test]
+fn a_deleted_bucket_is_reaped_even_if_a_restored_clock_does_not_cover_its_entries() {
+    let set_restore = |cluster: &mut Replicas, restore| {
+        let name = BucketName::new("default").expect("a name");
+        let command = Command::BucketRestore { name, restore: Some(restore) };
+        cluster.change(&[command], &[]).expect("the bucket is there");
+        cluster.finish().expect("a change is under way");
+        for node in cluster.ids() {
+            cluster.adopt(node);
+        }
+        cluster.run_until_idle();
+    };
+    let records = |cluster: &Replicas| -> usize {
+        cluster.ids().into_iter().map(|node| cluster.records(node)).sum()
+    };
+    let mut cluster = Replicas::new(&Setup::default());
+    set_restore(&mut cluster, mine());
+    let seen = VersionVector::from_dots([Dot { actor: RESTORED, counter: 1 }]);
+    let object = Object::from_parts(seen, vec![old_value(2)], Vec::new());
+    let restore = Operation::Restore { restore: mine(), object };
+    cluster.request(NodeId(1), sloppy(key("default", "k"), restore));
+    cluster.run_until_idle();
+    assert_eq!(records(&cluster), 3);
+    set_restore(&mut cluster, RestoreId::NEVER);
+    cluster.reap(NodeId(1), None);
+    assert_eq!(records(&cluster), 0);
 }
 
 #[test]
