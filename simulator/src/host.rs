@@ -9,7 +9,7 @@ use cartwheel_properties::claims::stages_own_forget;
 use cartwheel_protocol::{
     Replica, Ticket, Timer,
     bucket::{Bucket, Spread},
-    id::{AddId, NodeId},
+    id::{AddId, Incarnation, NodeId},
     key::{Partition, RecordKey},
     layout::{Command, Member},
     membership::{Contacts, MemberTicket, MemberTimer, Membership},
@@ -191,7 +191,47 @@ pub(crate) fn member(host: usize, disks_lost: u64, zone: usize) -> Member {
     }
 }
 
+/// The low bits of an incarnation, which count the runs of its host.
+const RUN_BITS: u32 = 12;
+
+/// The incarnation of a host's run, counted from 1.
+pub(crate) fn incarnation(host: usize, run: u64) -> Incarnation {
+    Incarnation((host as u64 + 1) << RUN_BITS | run)
+}
+
+/// Replaces the incarnations in request ids by the names of their nodes: `r1@i3001` becomes
+/// `r1@n3`. Request numbers are unique in a simulated cluster, so the ids remain distinct.
+pub fn with_node_names(text: &str) -> String {
+    let mut named = String::with_capacity(text.len());
+    let mut is_in_id = false;
+    for piece in text.split_inclusive(|letter: char| !letter.is_alphanumeric()) {
+        let word = piece.trim_end_matches(|letter: char| !letter.is_alphanumeric());
+        let separator = &piece[word.len()..];
+        let run = word.strip_prefix('i').and_then(|hex| u64::from_str_radix(hex, 16).ok());
+        match run.map(|run| run >> RUN_BITS).filter(|node| is_in_id && *node > 0) {
+            Some(node) => named += &format!("n{node}{separator}"),
+            None => named += piece,
+        }
+        is_in_id = separator == "@" || (is_in_id && separator == "/");
+    }
+    named
+}
+
 /// The address of a host after it has moved so many times.
 pub(crate) fn address(host: usize, moves: u32) -> Arc<str> {
     format!("host{}:{}", host + 1, 7_400 + moves).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use cartwheel_protocol::id::RequestId;
+
+    use super::*;
+
+    #[test]
+    fn request_ids_name_their_nodes() {
+        let id = RequestId { caller: incarnation(2, 1), coordinator: incarnation(9, 2), number: 7 };
+        let named = with_node_names(&format!("n1 → Put b/i3001 {id} {{i3001.1:1}}"));
+        assert_eq!(named, "n1 → Put b/i3001 r7@n3/n10 {i3001.1:1}");
+    }
 }

@@ -58,5 +58,6 @@ pub use cluster::{
     scripted,
 };
 pub use event::Answer;
+pub use host::with_node_names;
 pub use rng::Rng;
 pub use settings::{Adversary, DiskSpeed, Network, Settings, Span};

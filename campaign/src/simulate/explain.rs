@@ -6,7 +6,7 @@
 
 use std::{fmt::Write as _, time::Duration};
 
-use cartwheel_simulator::protocol::rules::Rules;
+use cartwheel_simulator::{Property, protocol::rules::Rules};
 
 use super::{
     Failure, Kind, Scenario,
@@ -43,7 +43,7 @@ pub fn explain(scenario: &Scenario, failure: &Failure, rules: Rules) -> String {
             .iter()
             .skip(skipped)
             .for_each(|entry_events| line("", &entry_events.to_string()));
-    } else {
+    } else if !is_false_claim(failure.kind) {
         line("nodes", "at the end");
         played.nodes.iter().for_each(|node| line("", node));
     }
@@ -75,6 +75,23 @@ pub fn explain(scenario: &Scenario, failure: &Failure, rules: Rules) -> String {
         line("", &format!("and {} more", actions.len() - MAX_LINES));
     }
     story
+}
+
+/// Whether one step made a claim that its node's disk contradicts. The state of the other nodes
+/// does not explain such a failure.
+fn is_false_claim(kind: Kind) -> bool {
+    matches!(
+        kind,
+        Kind::Violation(
+            Property::AcknowledgementsAreTrue
+                | Property::AnswersAreTrue
+                | Property::DrainedIsEmpty
+                | Property::BackupsAreComplete
+                | Property::CaughtUpHoldsStrictWrites
+                | Property::VerdictsAreTrue
+                | Property::FloorsBind
+        )
+    )
 }
 
 /// Operations and faults in the order of time.

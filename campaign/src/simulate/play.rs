@@ -9,7 +9,7 @@ use std::{
 use cartwheel_checker::{Event, EventType, Value, Verdict, writable};
 use cartwheel_simulator::{
     Behaviour, Cluster as Simulation, Counts, EntryEvent, Property, Settings, Subject,
-    protocol::rules::Rules,
+    protocol::rules::Rules, with_node_names,
 };
 
 use super::{Scenario, subject};
@@ -174,6 +174,10 @@ fn play_with(
     } else {
         simulation.last_steps().map(str::to_owned).collect()
     };
+    let mut behaviour = simulation.behaviour().cloned();
+    for line in behaviour.iter_mut().flat_map(|behaviour| &mut behaviour.description) {
+        *line = with_node_names(line);
+    }
     Played {
         failure,
         counts: simulation.counts(),
@@ -182,7 +186,7 @@ fn play_with(
         moments: cluster.moments(),
         lasted: Duration::from_micros(simulation.now_us()),
         trace: simulation.trace(),
-        behaviour: simulation.behaviour().cloned(),
+        behaviour,
         history,
         nodes: simulation.describe(),
         entry_events: simulation.entry_events().to_vec(),

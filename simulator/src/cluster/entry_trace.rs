@@ -16,7 +16,7 @@ use cartwheel_protocol::{
     view::View,
 };
 
-use crate::cluster::Cluster;
+use crate::{cluster::Cluster, host::with_node_names};
 
 /// An entry that is worth following.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -110,7 +110,7 @@ impl Cluster {
     pub(crate) fn note_step(&mut self, host: usize, what: impl FnOnce() -> String) {
         let Some(watch) = &mut self.watched else { return };
         let at_us = self.now_us;
-        let what = what();
+        let what = with_node_names(&what());
         if at_us > watch.subject.until_us {
             return;
         }
@@ -183,7 +183,8 @@ impl Cluster {
         };
         let durable = watch.holds.iter().filter(|holds| holds.durable && holds.written).count();
         watch.steps_to_change.clone_from(&watch.steps);
-        watch.events.push(EntryEvent { at_us: self.now_us, host, what, cause: cause(), durable });
+        let cause = with_node_names(&cause());
+        watch.events.push(EntryEvent { at_us: self.now_us, host, what, cause, durable });
     }
 }
 

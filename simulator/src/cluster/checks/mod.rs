@@ -26,7 +26,7 @@ use cartwheel_protocol::{
 
 pub(crate) use self::{quorums::Probes, rounds::Rounds, views::Known};
 use super::{Cluster, entry_trace::shows};
-use crate::host::{Host, Write};
+use crate::host::{Host, Write, with_node_names};
 
 /// The disks of a cluster, or only those of nodes that run.
 pub(crate) struct Disks<'a> {
@@ -203,7 +203,7 @@ impl Cluster {
 
     pub(crate) fn record_violation(&mut self, checked: Result<(), Violation>) {
         if let (Err(violation), None) = (checked, &self.violation) {
-            self.violation = Some(violation);
+            self.violation = Some(Violation { why: with_node_names(&violation.why), ..violation });
         }
     }
 }
