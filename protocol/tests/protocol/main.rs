@@ -5,6 +5,7 @@ mod catching_up;
 mod exchange_reads;
 mod former_owners;
 mod handing_over;
+mod limits;
 mod many_marks;
 mod merge_laws;
 mod metadata;
