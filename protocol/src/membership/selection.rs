@@ -130,10 +130,11 @@ impl<'a> Circumstances<'a> {
         Self { view, layout, suspected, below_quorum: Plan::below_quorum(layout, suspected) }
     }
 
-    /// Tries the changes one after the other, the older first.
+    /// Tries the changes one after the other: those that amend the change under way, then the
+    /// others, the older first.
     fn select(&self, staged: &[Staged]) -> Selection {
         let mut staged = staged.to_vec();
-        staged.sort_unstable_by_key(|staged| (staged.base, staged.id));
+        staged.sort_unstable_by_key(|staged| (!self.amends(staged), staged.base, staged.id));
         let mut selection = Selection {
             commands: Vec::new(),
             withdrawn: self.withdrawn(&staged),
@@ -152,12 +153,19 @@ impl<'a> Circumstances<'a> {
         selection
     }
 
-    /// The ids of all withdrawals that count, and of the changes that they withdraw.
+    /// Whether a change takes out a dead node that the change under way counts on. It does not wait
+    /// for that change to finish, so no change that waits, such as the node's leave, precedes it.
+    fn amends(&self, staged: &Staged) -> bool {
+        let Some(node) = staged.command().and_then(Command::dead_node) else { return false };
+        let is_counted_on = self.view.next().is_some_and(|next| next.member(node).is_some());
+        is_counted_on && self.suspected.contains(&node)
+    }
+
+    /// The ids of all withdrawals that count, and of the changes that they withdraw. Such a
+    /// change need not be staged here: it may have become moot, or gossip may still bring it.
     fn withdrawn(&self, staged: &[Staged]) -> Vec<u128> {
-        let is_staged = |id: &u128| staged.iter().any(|staged| staged.id == *id);
         let counting = staged.iter().filter(|staged| !is_settled(self.view, staged));
-        let pairs = counting
-            .filter_map(|staged| staged.withdrawn().filter(is_staged).map(|id| [staged.id, id]));
+        let pairs = counting.filter_map(|staged| staged.withdrawn().map(|id| [staged.id, id]));
         pairs.flatten().collect()
     }
 

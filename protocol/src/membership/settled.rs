@@ -20,13 +20,18 @@ use crate::{
 
 /// Whether nothing is to be done for a staged change any more: a decree settled it in this view or
 /// before, it is moot, or it is too old to know.
+///
+/// In a joint view a command must be moot in both layouts: it may undo the change under way, or
+/// concern a node that only the next layout lists.
 pub(crate) fn is_settled(view: &View, staged: &Staged) -> bool {
     let settled = &view.change().settled;
     let is_old = staged.base.saturating_add(Staged::TOO_OLD) <= view.layout().number();
     // As long as every settled id is remembered, it is known that this one was not settled.
     let is_too_old = is_old && settled.len() >= Change::MAX_SETTLED;
     let is_over = match &staged.change {
-        StagedChange::Change { command, .. } => is_moot(view.layout(), command),
+        StagedChange::Change { command, .. } => {
+            view.layouts().all(|layout| is_moot(layout, command))
+        }
         StagedChange::Withdraw(id) => {
             let mut under_way = view.change().commands.iter();
             settled.contains(id) && !under_way.any(|staged| staged.id == *id)

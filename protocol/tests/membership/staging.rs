@@ -99,3 +99,47 @@ fn an_old_change_is_dropped_only_where_it_may_have_been_settled_and_forgotten() 
         assert_eq!(node.staged().count(), usize::from(is_kept) + 1);
     }
 }
+
+/// A membership whose view is the joint view of this command.
+fn during(command: Command) -> Membership {
+    let cluster = in_two_zones();
+    let view = cluster.view(1).expect("a view");
+    let commands = [change(1, 1, command)].into();
+    let decree = Decree::Joint { commands, withdrawn: [].into(), reaped: view.reaped() };
+    let joint = outcome(view, &decree).expect("the command applies");
+    let mut node = Membership::new(NodeId(1), MemberConfig::new("n1", "host1:7400"));
+    node.step(MemberInput::Start(Some(Arc::new(Saved::new(Arc::new(joint))))), &mut Vec::new());
+    node
+}
+
+#[test]
+fn a_command_that_only_the_next_layout_needs_is_kept() {
+    for (under_way, command) in [
+        (Command::Weight(NodeId(3), 2), Command::Weight(NodeId(3), 1)),
+        (Command::Join(in_two_zones().member(9)), Command::Forget(NodeId(9))),
+    ] {
+        let mut node = during(under_way.clone());
+        let staged = change(7, 1, command);
+        node.step(MemberInput::Stage(staged.clone()), &mut Vec::new());
+        assert!(node.staged().any(|kept| *kept == staged), "{staged} during {under_way}");
+    }
+}
+
+#[test]
+fn the_withdrawal_of_a_change_that_is_no_longer_staged_is_settled() -> Result<(), String> {
+    let mut cluster = in_two_zones();
+    cluster.stage(1, change(1, 1, Command::Weight(NodeId(3), 1)));
+    cluster.stage(1, Staged { id: 2, base: 1, change: StagedChange::Withdraw(1) });
+    cluster.wait(10_000, "nothing is staged", Members::is_settled)
+}
+
+#[test]
+fn a_staged_leave_does_not_block_the_removal_of_a_dead_joiner() {
+    let mut node = during(Command::Join(in_two_zones().member(9)));
+    node.step(MemberInput::Evidence(Evidence::Closed(NodeId(9))), &mut Vec::new());
+    let leave = change(7, 1, Command::Leave(NodeId(9)));
+    let remove = change(8, 1, Command::Remove(NodeId(9)));
+    let preview = node.preview(&[leave, remove.clone()]).expect("it has a view");
+    let dispositions = preview.dispositions;
+    assert!(dispositions.contains(&(remove, Disposition::Next)), "{dispositions:?}");
+}
