@@ -12,7 +12,7 @@ use cartwheel_protocol::{
     id::{AddId, Incarnation, NodeId},
     key::{Partition, RecordKey},
     layout::{Command, Member},
-    membership::{Contacts, MemberTicket, MemberTimer, Membership},
+    membership::{Contacts, MemberTicket, MemberTimer, Membership, Staged},
     request::Request,
     shard_of,
     view::{Era, View, ViewId},
@@ -61,6 +61,8 @@ pub(crate) struct Host {
 pub(crate) struct Process {
     pub(crate) run: Run,
     pub(crate) membership: Membership,
+    /// The changes that the node has accepted from operators and still has staged.
+    pub(crate) accepted: Vec<Staged>,
     pub(crate) member_timers: BTreeMap<MemberTimer, u64>,
     pub(crate) contacts: Contacts,
     /// The hosts to which the node is connected, by the node there.

@@ -68,6 +68,9 @@ pub struct Adversary {
     pub damage_ppm: u64,
     /// Chance that a client's request is followed by a change of some member's weight.
     pub change_ppm: u64,
+    /// Chance that a node is given random operator commands in a gossip period. They may withdraw
+    /// any change, so nothing else may change the members.
+    pub command_ppm: u64,
     /// Whether an operator accepts the loss of every damaged record and removed node at once.
     /// Within the fault budget that loses nothing.
     pub accepts_losses: bool,
@@ -83,6 +86,7 @@ impl fmt::Display for Adversary {
             (self.unfit_crash_ppm > 0, "crashes nodes that are not fit in a reap round"),
             (self.damage_ppm > 0, "damages records"),
             (self.change_ppm > 0, "changes weights"),
+            (self.command_ppm > 0, "issues and withdraws operator commands"),
             (self.accepts_losses, "accepts losses"),
         ];
         let used: Vec<&str> = means.iter().filter(|(is, _)| *is).map(|(_, what)| *what).collect();

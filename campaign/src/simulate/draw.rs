@@ -58,6 +58,7 @@ impl Scenario {
             4 | 5 => scenario.target_layout_changes(&mut rng),
             6 => scenario.make_owners_late(&mut rng),
             7 => scenario.target_sources(&mut rng),
+            15 => scenario.target_commands(&mut rng),
             _ => {}
         }
         // Independent of all of the above, so that every kind of scenario meets them.

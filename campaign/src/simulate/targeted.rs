@@ -54,6 +54,16 @@ impl Scenario {
         self.clients.removes = rng.between(20, 90) as u8;
     }
 
+    /// Operators issue and withdraw commands of all kinds, and amend the changes under way.
+    pub(super) fn target_commands(&mut self, rng: &mut Rng) {
+        let mut adversary = self.make_small(rng);
+        let nemeses: [&[&str]; 3] = [&[], &["kill"], &["partition"]];
+        self.plan_faults(1, rng.pick(&nemeses).copied().unwrap_or_default(), rng);
+        adversary.command_ppm = rng.between(30_000, 300_000);
+        adversary.jam_ppm /= 4;
+        self.cluster.adversary = Some(adversary);
+    }
+
     /// The sources of catching up and repairing are few: one is enough, or one goes for good.
     pub(super) fn target_sources(&mut self, rng: &mut Rng) {
         let mut adversary = self.make_small(rng);

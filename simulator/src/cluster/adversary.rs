@@ -175,7 +175,12 @@ impl Cluster {
         }
         let mut rng = self.random(Purpose::Strike, host as u64);
         let command = Command::Weight(self.hosts[host].id(), 1 << rng.below(4));
-        self.stage(host, FIRST_CHANGE + u128::from(self.counts.strikes), command).is_ok()
+        self.stage(host, self.strike_id(), command).is_ok()
+    }
+
+    /// The id for a change that the next strike stages.
+    pub(super) fn strike_id(&self) -> u128 {
+        FIRST_CHANGE + u128::from(self.counts.strikes)
     }
 }
 

@@ -2,10 +2,12 @@
 //!
 //! The other modules extend [`Cluster`] by concern: `steps` executes the core's effects, `links`
 //! and `peers` model the network, `nodes` and `adversary` inject faults, `operator` runs
-//! administrative commands, and `checks`, `quiet` and `entry_trace` observe the result.
+//! administrative commands, `commands` draws random ones, and `checks`, `quiet` and `entry_trace`
+//! observe the result.
 
 mod adversary;
 mod checks;
+mod commands;
 pub(crate) mod entry_trace;
 pub(crate) mod links;
 mod member_trace;
@@ -27,14 +29,14 @@ use cartwheel_protocol::{
     id::NodeId,
     key::Partitions,
     layout::{Layout, LayoutError, Member},
-    membership::{MemberEffect, MemberInput, Saved},
+    membership::{MemberEffect, MemberInput, MemberTimer, Saved},
     request::{Operation, Request},
     shard_of,
     view::{View, ViewId},
 };
 
 use self::{
-    checks::{Probes, Rounds},
+    checks::{Listings, Probes, Rounds},
     entry_trace::Watch,
     links::Wire,
     scripted::Part,
@@ -81,6 +83,7 @@ pub struct Cluster {
     member_trace: Option<member_trace::MemberTrace>,
     pub(crate) ledger: Ledger,
     pub(crate) decrees: Decrees,
+    pub(crate) listings: Listings,
     pub(crate) rounds: Rounds,
     pub(crate) probes: Probes,
     /// The newest view that a shard of each node has ever adopted.
@@ -217,6 +220,7 @@ impl Cluster {
             member_trace: None,
             ledger: Ledger::default(),
             decrees: Decrees::default(),
+            listings: Listings::default(),
             rounds: Rounds::default(),
             probes: Probes::default(),
             adopted: BTreeMap::new(),
@@ -342,6 +346,9 @@ impl Cluster {
                     process.member_timers.remove(&timer);
                     self.note_runs(of.host);
                     self.step_member(of.host, MemberInput::Timeout(timer));
+                    if timer == MemberTimer::Gossip {
+                        self.maybe_issue_commands(of.host);
+                    }
                 }
             }
             Event::Synced { of, step } => self.synced(of, step),

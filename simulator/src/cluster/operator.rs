@@ -29,11 +29,20 @@ impl Cluster {
     /// # Errors
     /// The reason why the node does not take it, as an operator is told.
     pub fn stage(&mut self, host: usize, id: u128, command: Command) -> Result<(), String> {
+        let accept_loss = self.accepts_losses() && matches!(command, Command::Remove(_));
+        self.stage_change(host, id, StagedChange::Change { command, accept_loss })
+    }
+
+    /// Stages a command or a withdrawal, like [`Cluster::stage`].
+    pub(super) fn stage_change(
+        &mut self,
+        host: usize,
+        id: u128,
+        change: StagedChange,
+    ) -> Result<(), String> {
         let process = self.hosts[host].process.as_ref().filter(|_| self.hosts[host].answers());
         let membership = &process.ok_or("the node does not answer")?.membership;
         let view = membership.view().ok_or("the node has no view")?;
-        let accept_loss = self.accepts_losses() && matches!(command, Command::Remove(_));
-        let change = StagedChange::Change { command, accept_loss };
         let staged = Staged { id, base: view.layout().number(), change };
         let mut all: Vec<Staged> = membership.staged().cloned().collect();
         if all.iter().all(|known| known.id != id) {

@@ -1,9 +1,10 @@
 //! Invariant checks, run after each step on the records that it touched.
 //!
 //! This file checks durability, and replica convergence once the cluster is quiet. The submodules
-//! check the claims that nodes make, their identity, write availability, reap rounds and
-//! agreement on views.
+//! check the claims that nodes make, their identity, write availability, reap rounds, membership
+//! changes and agreement on views.
 
+mod changes;
 mod claims;
 mod identity;
 mod quorums;
@@ -24,7 +25,7 @@ use cartwheel_protocol::{
     view::ViewId,
 };
 
-pub(crate) use self::{quorums::Probes, rounds::Rounds, views::Known};
+pub(crate) use self::{changes::Listings, quorums::Probes, rounds::Rounds, views::Known};
 use super::{Cluster, entry_trace::shows};
 use crate::host::{Host, Write, with_node_names};
 

@@ -1,0 +1,148 @@
+//! Checks of membership changes: a node keeps what it has accepted, a view keeps the nodes that may
+//! hold data, and the failure detector follows a node's own observations.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use cartwheel_properties::{Property, Violation};
+use cartwheel_protocol::{
+    id::NodeId,
+    layout::{Command, Layout},
+    membership::{Evidence, MemberInput, Staged, StagedChange},
+    view::{Change, View},
+};
+
+use crate::cluster::Cluster;
+
+/// Ghost state: the history of the nodes that views have listed.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Listings {
+    /// The outcome of the latest decree.
+    latest: Option<Arc<View>>,
+    /// The nodes that a view has listed and a later one has not.
+    forgotten: BTreeSet<NodeId>,
+}
+
+impl Cluster {
+    /// Checks that a decree unlists a node only by finishing a change that forgets it.
+    pub(crate) fn check_listed(&mut self, view: &Arc<View>) {
+        let latest = &mut self.listings.latest;
+        if latest.as_ref().is_some_and(|latest| latest.id().era() >= view.id().era()) {
+            return;
+        }
+        let Some(before) = latest.replace(view.clone()) else { return };
+        for node in before.listed().into_iter().filter(|node| !view.lists(*node)) {
+            self.listings.forgotten.insert(node);
+            let forgets = |staged: &Staged| command_of(staged) == Some(&Command::Forget(node));
+            if view.next().is_some() || !before.change().commands.iter().any(forgets) {
+                let why = format!(
+                    "{} lists {node} and {} does not, although no change has forgotten it.",
+                    before.id(),
+                    view.id()
+                );
+                self.report_violation(Property::NodesStayListed, why);
+            }
+        }
+    }
+
+    /// Notes a change that a node is about to accept from an operator.
+    pub(crate) fn note_accepted(&mut self, host: usize, input: &MemberInput) {
+        if let MemberInput::Stage(staged) = input
+            && let Some(process) = &mut self.hosts[host].process
+            && process.membership.staged().count() < Staged::MAX
+        {
+            process.accepted.push(staged.clone());
+        }
+    }
+
+    /// Checks that a node drops an accepted change only when nothing is left to do for it.
+    pub(crate) fn check_accepted(&mut self, host: usize) {
+        let node = self.hosts[host].id();
+        let Some(process) = &mut self.hosts[host].process else { return };
+        let membership = &process.membership;
+        let is_dropped = |change: &mut Staged| membership.staged().all(|of| of.id != change.id);
+        let dropped: Vec<Staged> = process.accepted.extract_if(.., is_dropped).collect();
+        let is_lost = |staged: &Staged| {
+            membership.view().is_none_or(|view| !self.listings.is_complete(view, staged))
+        };
+        if let Some(lost) = dropped.into_iter().find(is_lost) {
+            let why = format!(
+                "{node} has accepted {lost} and dropped it, although it is neither carried out nor \
+                 withdrawn."
+            );
+            self.report_violation(Property::AcceptedChangesAreKept, why);
+        }
+    }
+
+    /// Checks a node's opinion of a peer right after its own observation of that peer.
+    pub(crate) fn check_suspicion(&mut self, host: usize, evidence: Evidence) {
+        let Some(process) = &self.hosts[host].process else { return };
+        let (peer, has_failed) = match evidence {
+            Evidence::Silent(peer) | Evidence::Closed(peer) => (peer, true),
+            Evidence::Answered(peer) | Evidence::Opened(peer) => (peer, false),
+        };
+        if process.membership.suspected().contains(&peer) != has_failed {
+            let node = self.hosts[host].id();
+            let opinion = if has_failed { "does not suspect" } else { "still suspects" };
+            let why = format!("{node} observes \"{evidence}\" and {opinion} {peer}.");
+            self.report_violation(Property::SuspicionFollowsEvidence, why);
+        }
+    }
+
+    fn report_violation(&mut self, property: Property, why: String) {
+        self.record_violation(Err(Violation { property, about: None, why }));
+    }
+}
+
+impl Listings {
+    /// Whether a node with this view has nothing left to do for a change.
+    fn is_complete(&self, view: &View, staged: &Staged) -> bool {
+        let settled = &view.change().settled;
+        let may_have_expired = settled.len() >= Change::MAX_SETTLED
+            && view.layout().number().saturating_sub(staged.base) >= Staged::TOO_OLD;
+        let is_needless = match &staged.change {
+            StagedChange::Withdraw(id) => settled.contains(id),
+            // The change under way may be finished or aborted, so both layouts count.
+            StagedChange::Change { command, .. } => {
+                view.layouts().all(|layout| self.is_needless(layout, command))
+            }
+        };
+        settled.contains(&staged.id) || may_have_expired || is_needless
+    }
+
+    /// Whether a layout already is as a command requests, or the command's node has left for good.
+    fn is_needless(&self, layout: &Layout, command: &Command) -> bool {
+        let has_left = |node: &NodeId| {
+            self.forgotten.contains(node) || layout.draining().iter().any(|of| of.id == *node)
+        };
+        let has_joined = |node: &NodeId| layout.member(*node).is_some() || has_left(node);
+        match command {
+            Command::Join(new) => has_joined(&new.id),
+            Command::Leave(node) | Command::Remove(node) => has_left(node),
+            Command::Replace { old, new } => has_left(old) || has_joined(&new.id),
+            Command::Forget(node) => self.forgotten.contains(node) || !layout.lists(*node),
+            Command::Weight(node, weight) => {
+                has_left(node) || layout.member(*node).is_some_and(|of| of.weight == *weight)
+            }
+            Command::Zone(node, zone) => {
+                has_left(node) || layout.member(*node).is_some_and(|of| of.zone == *zone)
+            }
+            Command::Address(node, address) => {
+                has_left(node) || layout.member(*node).is_some_and(|of| of.address == *address)
+            }
+            Command::BucketCreate(bucket) => layout.buckets().contains(bucket),
+            Command::BucketSet { name, r, w } => {
+                layout.bucket(name).is_some_and(|of| of.r == *r && of.w == *w)
+            }
+            Command::BucketRestore { name, restore } => {
+                layout.bucket(name).is_some_and(|of| of.restore == *restore)
+            }
+        }
+    }
+}
+
+fn command_of(staged: &Staged) -> Option<&Command> {
+    match &staged.change {
+        StagedChange::Change { command, .. } => Some(command),
+        StagedChange::Withdraw(_) => None,
+    }
+}

@@ -1,0 +1,108 @@
+//! Random operator commands: the adversary changes zones, weights and buckets, adds nodes that
+//! never start, and withdraws changes, also while a change is under way.
+//!
+//! A joiner that never starts cannot catch up, so its change stays open for amendments. When the
+//! adversary pauses, it cleans up as an operator would, and the cluster must then become quiet.
+
+use cartwheel_protocol::{
+    bucket::{Bucket, BucketName},
+    id::Zone,
+    layout::{Command, Member},
+    membership::{Disposition, Membership, Staged, StagedChange},
+    view::View,
+};
+
+use super::{Cluster, Purpose};
+use crate::{host::member, rng::Rng};
+
+/// The number of staged changes at which a node is given no further random ones.
+const MAX_STAGED: usize = 6;
+/// The lowest host number of a joiner that never starts. No such host exists.
+const FIRST_DEAD_JOINER: usize = 1 << 20;
+/// The bucket that is created and changed. No client uses it.
+const SPARE_BUCKET: &str = "spare";
+
+impl Cluster {
+    /// Stages a few random changes at a node, or cleans up if the adversary is paused.
+    pub(super) fn maybe_issue_commands(&mut self, host: usize) {
+        let chance_ppm = self.settings.adversary.map_or(0, |adversary| adversary.command_ppm);
+        if chance_ppm == 0 {
+            return;
+        }
+        let Some(process) = &self.hosts[host].process else { return };
+        let staged: Vec<Staged> = process.membership.staged().cloned().collect();
+        let Some(view) = process.membership.view().cloned() else { return };
+        let mut changes = self.clean_up(&process.membership, &view, &staged);
+        if !self.is_adversary_paused {
+            let mut rng = self.random(Purpose::Strike, host as u64);
+            if rng.below(1_000_000) >= chance_ppm {
+                return;
+            }
+            changes.retain(|_| rng.chance(0.3));
+            if staged.len() < MAX_STAGED {
+                let count = rng.between(1, 3);
+                changes.extend((0..count).filter_map(|_| self.draw(&view, &staged, &mut rng)));
+            }
+        }
+        let is_withdrawn = |id| staged.iter().any(|of| of.change == StagedChange::Withdraw(id));
+        for change in changes {
+            if staged.iter().all(|staged| staged.change != change || is_withdrawn(staged.id)) {
+                // A refusal is a valid answer to a random command.
+                let is_accepted = self.stage_change(host, self.strike_id(), change).is_ok();
+                self.counts.strikes += u64::from(is_accepted);
+            }
+        }
+    }
+
+    /// Draws a change; `None` if the drawn kind does not apply.
+    fn draw(&self, view: &View, staged: &[Staged], rng: &mut Rng) -> Option<StagedChange> {
+        let newest = view.next().unwrap_or(view.layout());
+        let node = rng.pick(newest.members())?.id;
+        let listed = newest.members().iter().chain(newest.draining());
+        let dead = listed.map(|member| member.id).find(|node| self.host_of(*node).is_none());
+        let name = BucketName::new(SPARE_BUCKET).expect("a valid name");
+        let model = self.settings.buckets.first()?;
+        let quorum = |rng: &mut Rng| rng.between(1, model.n.into()) as u8;
+        let command = match (rng.below(10), dead) {
+            (0, _) => Command::Weight(node, 1 << rng.below(3)),
+            (1, _) => {
+                // The others stay in the first zone, so that removing a dead joiner loses no zone.
+                let node = self.hosts[rng.below(2) as usize].id();
+                Command::Zone(node, Zone(format!("z{}", rng.between(1, 2)).into()))
+            }
+            (2, _) if newest.bucket(&name).is_none() => {
+                Command::BucketCreate(Bucket { name, ..model.clone() })
+            }
+            (2, _) => Command::BucketSet { name, r: quorum(rng), w: quorum(rng) },
+            (3..=5, None) => {
+                // One joiner per layout, so that the living members remain a majority.
+                let host = FIRST_DEAD_JOINER + view.layout().number() as usize;
+                Command::Join(Member { weight: 4, ..member(host, 0, 0) })
+            }
+            (3, Some(dead)) => Command::Leave(dead),
+            (4, Some(dead)) => Command::Remove(dead),
+            (5, Some(dead)) => Command::Forget(dead),
+            _ => {
+                let open = staged.iter().chain(view.change().commands.iter());
+                let commands = open.filter(|of| matches!(of.change, StagedChange::Change { .. }));
+                let ids: Vec<u128> = commands.map(|staged| staged.id).collect();
+                return rng.pick(&ids).copied().map(StagedChange::Withdraw);
+            }
+        };
+        Some(StagedChange::Change { command, accept_loss: false })
+    }
+
+    /// The changes that withdraw refused commands, and remove and forget dead joiners.
+    fn clean_up(&self, membership: &Membership, view: &View, all: &[Staged]) -> Vec<StagedChange> {
+        let newest = view.next().unwrap_or(view.layout());
+        let is_dead = |member: &&Member| self.host_of(member.id).is_none();
+        let removals = newest.members().iter().filter(is_dead).map(|of| Command::Remove(of.id));
+        let forgets = newest.draining().iter().filter(is_dead).map(|of| Command::Forget(of.id));
+        let commands = removals.chain(forgets);
+        let commands = commands.map(|command| StagedChange::Change { command, accept_loss: false });
+        let preview = (!all.is_empty()).then(|| membership.preview(all)).flatten();
+        let dispositions = preview.into_iter().flat_map(|preview| preview.dispositions);
+        let refused = dispositions.filter(|(_, why)| matches!(why, Disposition::Refused(_)));
+        commands.chain(refused.map(|(staged, _)| StagedChange::Withdraw(staged.id))).collect()
+    }
+}
