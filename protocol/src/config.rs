@@ -32,6 +32,9 @@ pub struct Config {
     pub handoff_page: usize,
     /// Records in a page of a backup; the page ends sooner if they are large.
     pub backup_page: usize,
+    /// Bytes of objects at which a page of any background work ends, however few records it has.
+    /// The record that reaches the limit is the page's last one.
+    pub page_bytes: usize,
     /// Partitions of a shard that catch up at the same time.
     pub catch_up_parallel: usize,
     /// The place in the preference list of the owner that is asked first when a partition is caught
@@ -122,6 +125,7 @@ impl Config {
             handoff_every_ms: 500,
             handoff_page: 64,
             backup_page: 256,
+            page_bytes: 256 << 10,
             catch_up_parallel: 8,
             first_source: 0,
             catch_up_retry_ms: 500,
@@ -166,6 +170,7 @@ impl Config {
             "max-loss-requests" => Some(&mut self.max_loss_requests),
             "tree-page" => Some(&mut self.tree_page),
             "reap-page" => Some(&mut self.reap_page),
+            "page-bytes" => Some(&mut self.page_bytes),
             "max-marks" => Some(&mut self.max_marks),
             "mend-parallel" => Some(&mut self.repair_parallel),
             "max-pending" => Some(&mut self.max_pending),

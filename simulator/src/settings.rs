@@ -55,6 +55,10 @@ pub struct Adversary {
     pub jam_us: u64,
     /// Chance that one kind of message to one node is jammed: lost, or held until the jam is over.
     pub jam_ppm: u64,
+    /// Chance that a message, or a duplicate of it, is withheld until its receiver has restarted,
+    /// adopted another view or reaped a record. If it is a page for a node that catches up, that
+    /// node may also crash.
+    pub withhold_ppm: u64,
     /// Whether owners are kept from having writes: most replicas are lost or late, and all repairs
     /// are lost.
     pub starves: bool,
@@ -81,6 +85,7 @@ impl fmt::Display for Adversary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let means = [
             (self.jam_ppm > 0, "jams messages"),
+            (self.withhold_ppm > 0, "withholds messages"),
             (self.starves, "keeps writes from owners"),
             (self.crash_ppm > 0, "crashes nodes that save a view or a vote"),
             (self.unfit_crash_ppm > 0, "crashes nodes that are not fit in a reap round"),

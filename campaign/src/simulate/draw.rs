@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use cartwheel_simulator::{DiskSpeed, Network, Span};
+use cartwheel_simulator::{DiskSpeed, Network, Span, protocol::MAX_TREE_DEPTH};
 
 use super::scenario::{ClientPlan, ClusterPlan, Scenario};
 use crate::{
@@ -33,6 +33,8 @@ const SIZES: [(&str, &[usize]); 7] = [
     ("large-object-bytes", &[1, 100, 300, 800, 2_000]),
     ("max-replied", &[1, 2, 8]),
 ];
+/// Page sizes in bytes that a few carts reach.
+const PAGE_BYTES: (&str, &[usize]) = ("page-bytes", &[1, 200, 400, 800, 2_000]);
 /// The settings of the core that choose which peers are asked, each with the values that it may
 /// have.
 const CHOICES: [(&str, &[usize]); 3] =
@@ -58,6 +60,8 @@ impl Scenario {
             4 | 5 => scenario.target_layout_changes(&mut rng),
             6 => scenario.make_owners_late(&mut rng),
             7 => scenario.target_sources(&mut rng),
+            8 => scenario.target_late_pages(&mut rng),
+            9 => scenario.target_late_objects(&mut rng),
             15 => scenario.target_commands(&mut rng),
             _ => {}
         }
@@ -66,6 +70,16 @@ impl Scenario {
         scenario.cluster.limits.extend(draw_limits(&CHOICES, &mut rng));
         if rng.chance(0.5) {
             scenario.use_second_bucket(&mut rng);
+        }
+        scenario.cluster.limits.extend(draw_limits(&[PAGE_BYTES], &mut rng));
+        scenario.cluster.tree_depth =
+            rng.chance(0.5).then(|| rng.between(0, MAX_TREE_DEPTH.into()) as u8);
+        if let Some(adversary) = &mut scenario.cluster.adversary
+            && adversary.withhold_ppm == 0
+            && adversary.command_ppm == 0
+            && rng.chance(0.25)
+        {
+            adversary.withhold_ppm = rng.between(1_000, 50_000);
         }
         scenario
     }
@@ -184,6 +198,7 @@ fn draw_cluster(n: u8, has_zones: bool, rng: &mut Rng) -> ClusterPlan {
         fallbacks: true,
         adversary: None,
         retry_ms: None,
+        tree_depth: None,
         limits,
         network: rng.chance(0.6).then(|| Network {
             delay_us: Span::new(50, rng.between(200, 20_000)),

@@ -6,6 +6,7 @@ use std::{collections::BTreeMap, fmt, str::FromStr, time::Duration};
 use cartwheel_simulator::{
     Adversary, DiskSpeed, Network, Settings,
     protocol::{
+        MAX_TREE_DEPTH,
         bucket::{Bucket, BucketName, Kind},
         key::Partitions,
         rules::Rules,
@@ -87,6 +88,9 @@ pub struct ClusterPlan {
     /// Pause before sources and judges are asked again, in milliseconds; the core's if missing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry_ms: Option<u32>,
+    /// The depth of the Merkle trees; the core's if missing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tree_depth: Option<u8>,
     /// The schedule by which nodes reap; none if missing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reaping: Option<Reaping>,
@@ -201,6 +205,8 @@ impl Scenario {
         core.fallback_after_ms = cluster.fallback_after_ms;
         core.handoff_every_ms = cluster.handoff_every_ms;
         core.anti_entropy_rest_ms = cluster.anti_entropy_rest_ms;
+        core.tree_depth =
+            cluster.tree_depth.map_or(core.tree_depth, |depth| depth.min(MAX_TREE_DEPTH));
         if let Some(ms) = cluster.retry_ms {
             (core.repair_retry_ms, core.catch_up_retry_ms, core.reap_retry_ms) = (ms, ms, ms);
         }

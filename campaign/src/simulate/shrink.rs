@@ -138,13 +138,14 @@ impl Shrinking {
 
     /// Makes the cluster plainer, one setting after the other.
     fn simplify_cluster(&mut self) {
-        let simpler: [fn(&mut Scenario); 17] = [
+        let simpler: [fn(&mut Scenario); 19] = [
             |scenario| scenario.cluster.adversary = None,
             |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.crash_ppm = 0),
             |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.unfit_crash_ppm = 0),
             |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.damage_ppm = 0),
             |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.change_ppm = 0),
             |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.jam_ppm = 0),
+            |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.withhold_ppm = 0),
             |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.starves = false),
             |scenario| scenario.cluster.writes_all = false,
             |scenario| scenario.cluster.uses_other = false,
@@ -156,6 +157,7 @@ impl Shrinking {
             |scenario| scenario.cluster.shards = 1,
             |scenario| scenario.cluster.partitions = 2,
             |scenario| scenario.cluster.limits.clear(),
+            |scenario| scenario.cluster.tree_depth = None,
         ];
         for simplify in simpler {
             let mut smaller = self.scenario.clone();

@@ -64,6 +64,31 @@ impl Scenario {
         self.cluster.adversary = Some(adversary);
     }
 
+    /// Nodes crash while they catch up, and pages that they requested arrive after the restart.
+    pub(super) fn target_late_pages(&mut self, rng: &mut Rng) {
+        self.target_layout_changes(rng);
+        self.cluster.limits.insert("handoff-page".to_owned(), rng.between(1, 3) as usize);
+        // Several pages are merged during one fsync, so a crash loses them.
+        let sync_us = Span::new(5_000, rng.between(10_000, 40_000));
+        self.cluster.disk = Some(DiskSpeed { sync_us, ..DiskSpeed::SOUND });
+        if let Some(adversary) = &mut self.cluster.adversary {
+            (adversary.jam_ppm, adversary.crash_ppm) = (0, 0);
+            adversary.withhold_ppm = rng.between(50_000, 300_000);
+        }
+    }
+
+    /// Writes and read repairs, whole or as deltas, arrive after their entries were reaped.
+    pub(super) fn target_late_objects(&mut self, rng: &mut Rng) {
+        self.target_reaping(rng);
+        if rng.chance(0.7) {
+            self.cluster.limits.insert("large-object-bytes".to_owned(), 1);
+        }
+        let withhold_ppm = rng.between(100_000, 500_000);
+        let crash_ppm = sometimes(0.5, 60_000, rng);
+        self.cluster.adversary =
+            Some(Adversary { withhold_ppm, crash_ppm, ..Adversary::default() });
+    }
+
     /// The sources of catching up and repairing are few: one is enough, or one goes for good.
     pub(super) fn target_sources(&mut self, rng: &mut Rng) {
         let mut adversary = self.make_small(rng);

@@ -63,6 +63,14 @@ fn a_quiet_point_is_reached_although_nodes_reap_on_a_close_schedule() {
 }
 
 #[test]
+fn seeds_vary_page_bytes_and_tree_depth_and_withhold_messages() {
+    let clusters: Vec<_> = (0..200).map(|seed| Scenario::draw(seed).cluster).collect();
+    assert!(clusters.iter().any(|of| of.limits.contains_key("page-bytes")));
+    assert!((0..=3).all(|depth| clusters.iter().any(|of| of.tree_depth == Some(depth))));
+    assert!(clusters.iter().filter_map(|of| of.adversary).any(|of| of.withhold_ppm > 0));
+}
+
+#[test]
 fn many_seeds_store_carts_in_two_buckets_with_pages_of_one_record() {
     let scenarios = (0..200).map(Scenario::draw).filter(|of| of.cluster.uses_other);
     let scenarios: Vec<Scenario> = scenarios.collect();

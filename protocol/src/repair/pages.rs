@@ -9,6 +9,7 @@
 use alloc::{sync::Arc, vec::Vec};
 
 use crate::{
+    config::Config,
     env::Env,
     key::{Key, Partition, RecordKey},
     merkle::{Branch, TreeId},
@@ -17,12 +18,26 @@ use crate::{
     versions::object::{Digest, Object},
 };
 
-/// A page ends when its objects take about this many bytes.
-pub(crate) const PAGE_BYTES: usize = 1 << 18;
 /// Records that are read at a time, at first and at most: should they be large, not much more than
 /// fits is read. A single one may take as much memory as a node can spare.
 pub(super) const MIN_READ: usize = 1;
 pub(super) const MAX_READ: usize = 16;
+
+/// The limits of a page, which ends at the first one that it reaches.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PageLimit {
+    /// The number of records that are read.
+    pub(crate) records: usize,
+    /// The approximate size of their objects.
+    pub(crate) bytes: usize,
+}
+
+impl PageLimit {
+    /// At most `records` records, within the configured size of all pages.
+    pub(crate) fn new(config: &Config, records: usize) -> Self {
+        Self { records, bytes: config.page_bytes }
+    }
+}
 
 /// A page of what is stored.
 pub(crate) struct Page {
@@ -61,18 +76,18 @@ pub(crate) struct KeyPageReply {
     pub(crate) wanted: Arc<[Key]>,
 }
 
-/// Reads at most `limit` records, beginning with the key `from`.
-pub(crate) fn read<S: Storage>(storage: &S, from: RecordKey, limit: usize) -> Page {
+/// Reads a page, beginning with the key `from`.
+pub(crate) fn read<S: Storage>(storage: &S, from: RecordKey, limit: PageLimit) -> Page {
     gather(storage, from, None, limit, |_| true)
 }
 
-/// Reads at most `limit` records of a partition, beginning after a key or with the first one, and
-/// keeps those that fit.
+/// Reads a page of a partition, beginning after a key or with the first one, and keeps the records
+/// that fit.
 pub(crate) fn read_partition<S: Storage>(
     storage: &S,
     partition: Partition,
     after: Option<&Key>,
-    limit: usize,
+    limit: PageLimit,
     fits: impl Fn(&Key) -> bool,
 ) -> PartitionPage {
     let from = match after {
@@ -85,21 +100,20 @@ pub(crate) fn read_partition<S: Storage>(
     PartitionPage { records: records.collect(), last: page.last.map(|place| place.key) }
 }
 
-/// Reads at most `limit` records, until their objects take [`PAGE_BYTES`], and keeps those that
-/// fit.
+/// Reads records up to the limit, and keeps those that fit.
 fn gather<S: Storage>(
     storage: &S,
     from: RecordKey,
     until: Option<Partition>,
-    limit: usize,
+    limit: PageLimit,
     fits: impl Fn(&RecordKey) -> bool,
 ) -> Page {
     let mut records = Vec::new();
     let mut bytes = 0;
-    let mut left = limit;
+    let mut left = limit.records;
     let mut from = from;
     loop {
-        let count = left.min((limit - left).clamp(MIN_READ, MAX_READ));
+        let count = left.min((limit.records - left).clamp(MIN_READ, MAX_READ));
         left -= count;
         let read = storage.scan(&from, until, count);
         let may_have_more = read.len() == count;
@@ -110,7 +124,7 @@ fn gather<S: Storage>(
             if fits(&place) {
                 records.push((place, stored));
             }
-            if bytes >= PAGE_BYTES {
+            if bytes >= limit.bytes {
                 return Page { records, last };
             }
         }
@@ -153,6 +167,7 @@ mod tests {
     };
 
     const KEYS: usize = 40;
+    const PAGE_BYTES: usize = 256 << 10;
 
     /// Keys of two partitions, all but one in the first, each with a value of `bytes` bytes.
     fn stored(bytes: usize) -> BTreeMap<RecordKey, Record> {
@@ -177,6 +192,7 @@ mod tests {
         limit: usize,
         fits: impl Fn(&Key) -> bool,
     ) -> (Vec<usize>, Vec<Key>) {
+        let limit = PageLimit { records: limit, bytes: PAGE_BYTES };
         let mut sizes = Vec::new();
         let mut keys = Vec::new();
         let mut after = None;

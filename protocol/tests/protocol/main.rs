@@ -18,3 +18,4 @@ mod scripts;
 mod support;
 mod vectors_and_contexts;
 mod views_between;
+mod writes_in_flight;

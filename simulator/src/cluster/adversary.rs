@@ -7,6 +7,7 @@
 
 use cartwheel_protocol::{
     Way,
+    id::NodeId,
     key::RecordKey,
     layout::Command,
     membership::MemberMessage,
@@ -29,6 +30,15 @@ const POWER_LOSS_ONE_IN: u64 = 2;
 const ACCEPTS_WITHIN_MS: u32 = 2_000;
 /// The ids of the adversary's changes lie above those of operators.
 const FIRST_CHANGE: u128 = 1 << 100;
+/// The number of messages that are withheld from one host at most.
+const MAX_WITHHELD: usize = 256;
+/// The longest time from the release of a withheld message to its arrival, in microseconds.
+const RELEASED_WITHIN_US: u64 = 2_000;
+/// The chance that a withheld message is released when a shard of its receiver adopts a view, as it
+/// also does after a restart.
+pub(super) const RELEASE_AT_VIEW: f64 = 0.2;
+/// The chance that a withheld message is released when its receiver reaps a record.
+pub(super) const RELEASE_AT_REAP: f64 = 0.2;
 
 impl Cluster {
     /// Pauses the adversary until a client writes again.
@@ -38,6 +48,7 @@ impl Cluster {
         {
             return;
         }
+        (0..self.hosts.len()).for_each(|host| self.release_withheld(host, 1.0));
         // Damage that nobody reads is found by a scan after many minutes, or at the next start.
         for host in 0..self.hosts.len() {
             if self.hosts[host].disk.records().values().any(|stored| *stored == Stored::Damaged) {
@@ -81,6 +92,46 @@ impl Cluster {
         }
         self.counts.jammed += 1;
         rng.chance(0.5).then(|| jam_us - shifted_us % jam_us)
+    }
+
+    /// Sometimes withholds a message or its duplicate; returns whether the original is withheld.
+    ///
+    /// The protocol assumes no bound on delays, since a message may wait in the queue of a paused
+    /// or disconnected sender. A random delay rarely ends just after the event that makes the
+    /// message stale, so these events release it.
+    pub(super) fn withhold(&mut self, to: usize, sender: NodeId, envelope: &Envelope) -> bool {
+        let chance_ppm = self.adversary().map_or(0, |adversary| adversary.withhold_ppm);
+        if chance_ppm == 0 {
+            return false;
+        }
+        let mut rng = self.random(Purpose::Strike, to as u64);
+        let withheld = self.withheld.entry(to).or_default();
+        if rng.below(1_000_000) >= chance_ppm || withheld.len() == MAX_WITHHELD {
+            return false;
+        }
+        withheld.push((sender, envelope.clone()));
+        self.counts.jammed += 1;
+        let receiver = &self.hosts[to];
+        if let (Envelope::Shard(message), Some(process)) = (envelope, &receiver.process)
+            && matches!(message.copies(receiver.id()), Some((Way::CaughtUp, _)))
+            && receiver.disk.has_tail()
+            && rng.chance(0.3)
+        {
+            self.events.add(self.now_us, Event::Strike { of: process.run, strike: Strike::Crash });
+        }
+        !envelope.may_be_duplicated() || rng.chance(0.2)
+    }
+
+    /// Releases each message that is withheld from a host with this probability.
+    pub(super) fn release_withheld(&mut self, to: usize, probability: f64) {
+        let Some(mut withheld) = self.withheld.remove(&to) else { return };
+        let mut rng = self.random(Purpose::Strike, to as u64);
+        let released: Vec<_> = withheld.extract_if(.., |_| rng.chance(probability)).collect();
+        for (from, envelope) in released {
+            let at_us = self.now_us + rng.below(RELEASED_WITHIN_US);
+            self.events.add(at_us, Event::Envelope { to, from, envelope });
+        }
+        self.withheld.insert(to, withheld);
     }
 
     /// A node has saved a view or a vote.

@@ -122,6 +122,9 @@ impl Cluster {
             wire.busy_until_us = now + backlog_us + takes;
             delay_us += backlog_us + takes;
         }
+        if self.withhold(to, sender, &envelope) {
+            return;
+        }
         let Some(jammed_us) = self.jam(from, to, &envelope) else { return };
         let network = self.settings.network;
         let mut rng = self.random(Purpose::Delay, to as u64);
@@ -153,7 +156,7 @@ impl Cluster {
 }
 
 impl Envelope {
-    fn may_be_duplicated(&self) -> bool {
+    pub(super) fn may_be_duplicated(&self) -> bool {
         match self {
             Self::Shard(message) => message.may_be_duplicated(),
             Self::Member(_) => true,

@@ -79,6 +79,8 @@ pub struct Cluster {
     mishaps: Vec<String>,
     is_adversary_paused: bool,
     has_lost_power: bool,
+    /// The messages that the adversary withholds from each host, with their senders.
+    withheld: BTreeMap<usize, Vec<(NodeId, Envelope)>>,
     pub(crate) watched: Option<Watch>,
     member_trace: Option<member_trace::MemberTrace>,
     pub(crate) ledger: Ledger,
@@ -108,7 +110,7 @@ pub struct Counts {
     pub held: u64,
     /// Messages for which there was no connection.
     pub unconnected: u64,
-    /// Messages that the adversary has jammed.
+    /// Messages that the adversary has jammed or withheld.
     pub jammed: u64,
     /// Crashes, damaged records and changes that the adversary has caused.
     pub strikes: u64,
@@ -216,6 +218,7 @@ impl Cluster {
             mishaps: Vec::new(),
             is_adversary_paused: false,
             has_lost_power: false,
+            withheld: BTreeMap::new(),
             watched: None,
             member_trace: None,
             ledger: Ledger::default(),

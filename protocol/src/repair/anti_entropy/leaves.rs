@@ -13,7 +13,7 @@ use crate::{
     key::{Key, Partition, RecordKey},
     merkle::Branch,
     record::Storage,
-    repair::pages::{self, MAX_READ, MIN_READ, PAGE_BYTES, PartitionPage},
+    repair::pages::{self, MAX_READ, MIN_READ, PageLimit, PartitionPage},
 };
 
 /// The keys under some branches of a tree.
@@ -46,19 +46,18 @@ impl<'a> Leaves<'a> {
         Self { buckets, n, ranges }
     }
 
-    /// Reads at most `limit` records after a key, until their objects take [`PAGE_BYTES`], and
-    /// keeps those under the leaves.
+    /// Reads a page after a key, and keeps the records under the leaves.
     pub(super) fn read(
         &self,
         storage: &impl Storage,
         partition: Partition,
         after: Option<&Key>,
-        limit: usize,
+        limit: PageLimit,
     ) -> PartitionPage {
         let mut last = after.cloned().unwrap_or_else(|| RecordKey::start_of(partition).key);
         let mut records = Vec::new();
         let mut bytes = 0;
-        let mut left = limit;
+        let mut left = limit.records;
         let mut since_seek = 0;
         loop {
             let from = match self.next(&last) {
@@ -81,7 +80,7 @@ impl<'a> Leaves<'a> {
                     Next::Here => records.push((last.clone(), stored)),
                     Next::Seek(_) => {}
                 }
-                if bytes >= PAGE_BYTES {
+                if bytes >= limit.bytes {
                     return PartitionPage { records, last: Some(last) };
                 }
             }
@@ -160,7 +159,8 @@ mod tests {
             keys in vec((0..3_u32, any_key()), 0..900),
             branches in vec((any_key(), prop_oneof![1 => Just(0), 40 => 1..=MAX_DEPTH]), 0..30),
             mut after in proptest::option::of(any_key()),
-            limit in 1..40_usize,
+            records in 1..40_usize,
+            bytes in 1..4_000_usize,
         ) {
             let like = Bucket::built_in()[0].clone();
             let buckets = [("a", 3), ("b", 2), ("d", 3)]
@@ -176,10 +176,11 @@ mod tests {
                 .filter(|key| branches.iter().any(|it| Branch::of(key, it.depth) == *it))
                 .collect();
             let leaves = Leaves::new(&buckets, 3, &branches);
+            let limit = PageLimit { records, bytes };
             let mut found = Vec::new();
             loop {
                 let page = leaves.read(&storage, Partition(1), after.as_ref(), limit);
-                prop_assert!(storage.1.take() <= limit);
+                prop_assert!(storage.1.take() <= records);
                 found.extend(page.records.into_iter().map(|(key, _)| key));
                 // The cursor is sent, and hashed again where it arrives.
                 let Some(last) = page.last.map(|key| Key::new(key.bucket, key.name)) else { break };

@@ -36,7 +36,7 @@ use crate::{
             exchange::{ComparedPairs, Exchange, Pair, ResumePoint, Stage},
             leaves::Leaves,
         },
-        pages::{self, KeyPage, KeyPageReply, PartitionPage},
+        pages::{self, KeyPage, KeyPageReply, PageLimit, PartitionPage},
     },
     rules::Mutant,
     step::{Compared, Timer},
@@ -416,7 +416,7 @@ fn read_leaves<S: Storage>(
     after: Option<&Key>,
 ) -> PartitionPage {
     let leaves = Leaves::new(env.view.layout().buckets(), n, leaves);
-    leaves.read(env.storage, partition, after, env.config.tree_page)
+    leaves.read(env.storage, partition, after, PageLimit::new(env.config, env.config.tree_page))
 }
 
 /// Answers a peer that compares sums with this node's tree.

@@ -50,7 +50,8 @@ pub(crate) fn scan_page<S: Storage>(env: &mut Env<'_, S>) {
         env.trees.queue_rescan();
     }
     let Some(from) = env.trees.next_page(owners) else { return schedule_rescan(env) };
-    let page = pages::read(env.storage, from, env.config.tree_page);
+    let page =
+        pages::read(env.storage, from, pages::PageLimit::new(env.config, env.config.tree_page));
     for (key, stored) in page.records {
         let stored = records::inspect(env, &key, stored);
         env.trees.pass_below(owners, key.partition);

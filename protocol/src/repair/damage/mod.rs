@@ -115,7 +115,8 @@ fn ask_for_acceptances<S: Storage>(env: &mut Env<'_, S>, asked: &[RecordKey]) {
 
 fn search_page<S: Storage>(env: &mut Env<'_, S>) {
     let Some(from) = env.marks.next_page() else { return };
-    let page = pages::read(env.storage, from, env.config.handoff_page);
+    let page =
+        pages::read(env.storage, from, pages::PageLimit::new(env.config, env.config.handoff_page));
     let max = env.config.max_marks;
     let mut next = page.last.map(RecordKey::successor);
     for (key, stored) in page.records {

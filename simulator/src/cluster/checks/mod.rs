@@ -70,9 +70,11 @@ impl Copies for Disks<'_> {
     }
 }
 
+/// The object of a record, unless it is empty. A fallback stores the empty object as the hint of a
+/// delete without a context, and keeps it if it becomes an owner. That is the same as no record.
 fn object_of(stored: &Stored) -> Option<&Object> {
     match stored {
-        Stored::Found(record) => Some(&record.object),
+        Stored::Found(record) => Some(&record.object).filter(|object| **object != Object::new()),
         Stored::Absent | Stored::Damaged => None,
     }
 }
@@ -108,7 +110,9 @@ impl Cluster {
             why,
         };
         for host in self.hosts.iter().filter(|host| host.process.is_some()) {
-            for (key, stored) in host.disk.records() {
+            let is_empty =
+                |stored: &Stored| matches!(stored, Stored::Found(_)) && object_of(stored).is_none();
+            for (key, stored) in host.disk.records().iter().filter(|(_, of)| !is_empty(of)) {
                 let n = view.bucket(&key.key.bucket).map_or(0, |bucket| bucket.n);
                 if view.owns(host.id(), key.partition, n) && differs(key, host.id(), stored) {
                     return Err(violation(key, format!("another one at {}", host.id())));

@@ -8,13 +8,14 @@ use cartwheel_protocol::{
     id::NodeId,
     key::RecordKey,
     object::Digest,
-    reap_page::Reapable,
+    reap_page::{ReapScope, Reapable},
     record::{Record, Stored},
     shard_of,
+    version::Actor,
     view::{View, ViewId},
 };
 
-use crate::{cluster::Cluster, disk::Disk, event::Run};
+use crate::{cluster::Cluster, disk::Disk, event::Run, host::Host};
 
 /// The fitness of nodes in all rounds so far.
 #[derive(Clone, Debug, Default)]
@@ -73,6 +74,8 @@ impl Cluster {
             "it was not when it came to that view"
         } else if self.rounds.unsynced.iter().any(|(round, of, _)| (*round, *of) == (view, run)) {
             "what it has judged is not on disk"
+        } else if prunes_live_actor(at, view) {
+            "the round prunes a vector-clock entry of its present run"
         } else {
             return Ok(());
         };
@@ -89,6 +92,18 @@ impl Cluster {
         let why = format!("{} is reaped without a round in which all nodes were fit", key.key);
         Err(Violation { property: Property::VerdictsAreTrue, about: None, why })
     }
+}
+
+/// Whether the round of a view prunes an actor of the host's running process (rule V6).
+fn prunes_live_actor(host: &Host, round: ViewId) -> bool {
+    let is_live = |actor: &Actor| Some(actor.incarnation) == host.disk.incarnation;
+    let shards = host.process.iter().flat_map(|process| &process.shards);
+    let views = shards.filter_map(|shard| shard.view.as_deref());
+    let pages = views.filter(|view| view.id() == round).filter_map(View::page);
+    pages.flat_map(|page| page.items.iter()).any(|item| match &item.scope {
+        ReapScope::Whole => false,
+        ReapScope::Spent(actors) => actors.iter().any(is_live),
+    })
 }
 
 /// Whether an owner holds exactly the object that a page names, or another node nothing readable.
