@@ -1,7 +1,7 @@
 //! Cluster health: the status of every node, and the one-line summary that `cartwheel status`
 //! prints.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use cartwheel_rpc::{
     members::{Members, RowSeen, ShardSeen},
@@ -95,7 +95,8 @@ pub fn verdict(members: &Members, answers: &[(RowSeen, Answer)]) -> String {
     ];
     let reasons =
         reasons.into_iter().filter_map(|(nodes, what)| Some(format!("{what} {}", nodes?)));
-    let reasons: Vec<String> = reasons.collect();
+    let mut reasons: Vec<String> = reasons.collect();
+    reasons.extend(problems(answers));
     let mut under_way = Vec::new();
     under_way.extend(view.next.map(|next| format!("changing to layout {next}")));
     let drains: Vec<_> = view.draining.iter().map(|node| members.name_of(*node)).collect();
@@ -116,6 +117,20 @@ pub fn verdict(members: &Members, answers: &[(RowSeen, Answer)]) -> String {
         .chain(under_way)
         .collect::<Vec<_>>()
         .join("; ")
+}
+
+/// Returns the problems that the nodes report, each once, after the names of those nodes.
+fn problems(answers: &[(RowSeen, Answer)]) -> Vec<String> {
+    let mut reporters: BTreeMap<&str, Vec<&RowSeen>> = BTreeMap::new();
+    for (row, answer) in answers {
+        for problem in answer.iter().flat_map(|(status, _)| &status.problems) {
+            reporters.entry(problem).or_default().push(row);
+        }
+    }
+    reporters
+        .into_iter()
+        .filter_map(|(problem, rows)| Some(format!("{}: {problem}", names(&rows)?)))
+        .collect()
 }
 
 fn sum(members: &Members, of: fn(&ShardSeen) -> u64) -> u64 {
@@ -192,6 +207,12 @@ mod tests {
             }
         });
         assert_eq!(said, "not healthy: a table deletion or key revocation waits for n4; layout 2");
+        let said = judged(|node, answer| {
+            if let (1 | 2, Ok((status, _))) = (node, answer) {
+                status.problems = vec!["the certificate has expired".into()];
+            }
+        });
+        assert_eq!(said, "not healthy: n1, n2: the certificate has expired; layout 2");
         let newcomer = Members { name: "n9".into(), ..Members::default() };
         assert_eq!(verdict(&newcomer, &[]), "not healthy: n9 has no layout yet");
     }

@@ -257,6 +257,9 @@ pub struct Status {
     /// The ids of the nodes for which a table's deletion or an access key's revocation waits, as
     /// far as this node's gateway knows.
     pub unconfirmed: Vec<u64>,
+    /// What needs an operator on this node: one sentence each, without the node's name or a final
+    /// period. Any problem makes the cluster `not healthy`.
+    pub problems: Vec<String>,
 }
 
 impl Status {

@@ -306,6 +306,7 @@ impl NodeService for NodeHandle {
             counts: self.counts(),
             seeds: self.seeds.clone(),
             unconfirmed: self.catalogue.iter().flat_map(|copy| copy.unconfirmed()).collect(),
+            problems: Vec::new(),
         }
     }
 }
