@@ -244,7 +244,7 @@ fn gateway(site: Site) -> (Router, Arc<dyn CatalogueCopy>) {
 #[command(after_help = "Examples:
   cartwheel format --data /var/lib/cartwheel --name n1")]
 pub(crate) struct FormatArgs {
-    /// Data directory; it must be empty or not exist
+    /// Data directory; it must be empty, except for lost+found, or not exist
     #[arg(long)]
     data: PathBuf,
     /// Name of the node; its id is random

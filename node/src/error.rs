@@ -8,7 +8,11 @@ use std::{
 
 use cartwheel_protocol::{id::NodeId, layout::LayoutError, membership::Sighting};
 
-use crate::{config::ConfigError, engine::EngineError, store::StoreError};
+use crate::{
+    config::ConfigError,
+    engine::EngineError,
+    store::{SALVAGE_ADVICE, StoreError},
+};
 
 /// Reason why a node cannot start or go on.
 #[derive(Debug, thiserror::Error)]
@@ -42,9 +46,9 @@ pub enum NodeError {
     #[error(
         "the store is behind: other nodes have seen {known}, which it lacks. It was rolled back \
          or is an old copy, so as {node} it would lose acknowledged writes; nothing was changed. \
-         To replace the node, move the data directory away and start with --name, --seed and \
-         --join. Only if the newer state is lost everywhere, such as after a power failure on all \
-         disks, start once with --accept-rollback"
+         To replace the node, start with --name, --seed and --join. Only if the newer state is \
+         lost everywhere, such as after a power failure on all disks, start once with \
+         --accept-rollback"
     )]
     Behind {
         /// Id of the node.
@@ -52,17 +56,33 @@ pub enum NodeError {
         /// Run that the store lacks, or has not all of.
         known: Sighting,
     },
-    /// The store cannot serve, and the other nodes cannot do without it.
+    /// The store is unusable, and the members have not agreed to replace it.
     #[error(
-        "cannot replace {node} yet, so its store was left in place: {why}. Start the other nodes \
-         first. If their stores are unusable too, keep all of them: together they may still \
-         contain every acknowledged write"
+        "the store in {} is unusable, and was left in place because the cluster has not agreed to \
+         replace it ({why}). Start the other nodes. {SALVAGE_ADVICE}",
+        path.display()
     )]
     NoReplacement {
-        /// Id of the node.
-        node: NodeId,
-        /// Last reason that was heard.
+        /// Directory of the store.
+        path: PathBuf,
+        /// Last answer of each seed.
         why: String,
+    },
+    /// The store is unusable, and a new one does not fit beside it.
+    #[error(
+        "the store in {} is unusable, and was left in place because a new one needs about \
+         {needed_mib}MiB beside it and {free_mib}MiB are free. Add space, or start once with \
+         --discard-unusable-store to delete it after the cluster has agreed to replace it; see \
+         \"A store is corrupt\" in the operations guide",
+        path.display()
+    )]
+    NoRoom {
+        /// Directory of the store.
+        path: PathBuf,
+        /// Estimated space for the new store, in MiB.
+        needed_mib: u64,
+        /// Free space of the file system, in MiB.
+        free_mib: u64,
     },
     /// The node cannot listen on an address.
     #[error(
@@ -99,7 +119,10 @@ impl NodeError {
                 source.kind(),
                 ErrorKind::AddrInUse | ErrorKind::AddrNotAvailable | ErrorKind::PermissionDenied
             ),
-            Self::Behind { .. } | Self::NoReplacement { .. } | Self::System { .. } => false,
+            Self::Behind { .. }
+            | Self::NoReplacement { .. }
+            | Self::NoRoom { .. }
+            | Self::System { .. } => false,
         }
     }
 }

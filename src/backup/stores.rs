@@ -12,7 +12,7 @@ use cartwheel_backup::{
     stores::{Store, back_up_stores},
 };
 use cartwheel_client::service::Directory;
-use cartwheel_node::Salvage;
+use cartwheel_node::{Salvage, set_aside_stores};
 use cartwheel_protocol::{
     id::{ClusterId, NodeId},
     key::{Partition, RecordKey},
@@ -44,6 +44,7 @@ pub(super) fn run(args: &Args, to: &Path) -> Result<Exit, Failure> {
     for dir in &args.from_stores {
         dir.metadata().map_err(|error| Failure::unreadable(dir, &error))?;
     }
+    warn_of_omitted_stores(&args.from_stores);
     let mut copies = OsString::from(to);
     copies.push(".stores");
     let copies = PathBuf::from(copies);
@@ -54,6 +55,17 @@ pub(super) fn run(args: &Args, to: &Path) -> Result<Exit, Failure> {
     // Each store removes its copy; what a crash left stays, and is named if it is in the way.
     let _ = fs::remove_dir(&copies);
     backed_up
+}
+
+/// Names the stores that were set aside in `dirs` and are not among them. They are not included
+/// automatically, because an old store can bring back deleted data.
+fn warn_of_omitted_stores(dirs: &[PathBuf]) {
+    // A directory that cannot be listed is reported when its store is opened.
+    let stores = dirs.iter().flat_map(|dir| set_aside_stores(dir).unwrap_or_default());
+    for store in stores.filter(|store| !dirs.contains(store)) {
+        let store = store.display();
+        output::warning(format!("{store} is an older store; pass it too to include its data"));
+    }
 }
 
 fn back_up(args: &Args, to: &Path, copies: &Path) -> Result<Exit, Failure> {

@@ -193,6 +193,9 @@ node_options! {
         /// Serve a store that was rolled back to an earlier state, for one start. Writes that it
         /// acknowledged after that state may be lost.
         accept_rollback: bool = false, Switch;
+        /// Delete an unusable store if a new one does not fit beside it, once the cluster has
+        /// agreed to replace it. Writes that only this store has are lost.
+        discard_unusable_store: bool = false, Switch;
     }
     Experts "Testing" {
         /// Use sloppy quorums and hinted handoff. If false, a write fails when too few primary

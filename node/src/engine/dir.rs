@@ -55,7 +55,7 @@ pub(super) fn caught<T>(path: &Path, open: impl FnOnce() -> T) -> Result<T, Engi
 }
 
 /// Space of the file system that holds a directory.
-pub(super) fn space(path: &Path) -> Result<DiskSpace, EngineError> {
+pub(crate) fn space(path: &Path) -> Result<DiskSpace, EngineError> {
     let stat = rustix::fs::statvfs(path).map_err(io::Error::from)?;
     let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
     Ok(DiskSpace { free_bytes: bytes(stat.f_bavail), total_bytes: bytes(stat.f_blocks) })

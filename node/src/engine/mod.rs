@@ -29,7 +29,10 @@ use std::{
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::{dir::copy_store, fjall::truncate_corrupt_journals};
+pub(crate) use self::{
+    dir::{copy_store, space as disk_space},
+    fjall::truncate_corrupt_journals,
+};
 pub use self::{fjall::FjallEngine, layer::Layer, memory::MemoryEngine, sled::SledEngine};
 
 /// An ordered map of bytes on a disk.

@@ -9,8 +9,8 @@ use crate::{
     config::NodeConfig,
     error::NodeError,
     server::http::Routes,
-    startup::replacement::{await_successor, can_auto_replace},
-    store::{quarantine::set_aside, served_cluster, store_id},
+    startup::replacement::{Predecessor, can_auto_replace, replace},
+    store::{served_cluster, store_id},
     system::process,
 };
 
@@ -35,7 +35,7 @@ impl fmt::Display for ExitReason {
 
 /// Runs a node until SIGTERM or SIGINT. A second signal at least a second later ends it without
 /// waiting for requests or the disk. Its HTTP port has further `routes`. Logs go to the caller's
-/// tracing subscriber, which should filter `tarpc=warn`.
+/// tracing subscriber, which should filter `tarpc=warn`. The process's umask becomes 077.
 ///
 /// If the store fails or a shard panics, the process ends with
 /// [`EXIT_FAIL_STOP`](crate::EXIT_FAIL_STOP).
@@ -48,6 +48,7 @@ pub fn run(config: NodeConfig, routes: Option<Routes>) -> Result<ExitReason, Nod
     if config.die_with_parent {
         process::die_with_parent().map_err(system("die_with_parent"))?;
     }
+    process::keep_files_private();
     process::allow_open_files(config.connections);
     let runtime = match config.io_threads {
         1 => tokio::runtime::Builder::new_current_thread().enable_all().build(),
@@ -96,8 +97,7 @@ async fn start(config: NodeConfig, routes: Option<Routes>) -> Result<Node, NodeE
             let old = store_id(&config.data)?;
             tracing::warn!(%behind, "asking the cluster whether this node can be replaced");
             let Some(cluster) = served_cluster(&config.data)? else { return Err(behind) };
-            await_successor(&config, cluster, &old).await?;
-            set_aside(&config.data, &behind)?;
+            replace(&config, Predecessor::of(old, cluster)).await?;
             Node::start(config, options()).await
         }
         started => started,

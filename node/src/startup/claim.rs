@@ -7,7 +7,6 @@
 
 use std::{
     collections::BTreeSet,
-    path::PathBuf,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -37,7 +36,6 @@ use crate::{
     store::{
         Store,
         metadata::{read_known_runs, read_own_runs, write_own_runs},
-        quarantine::forget_successor,
     },
     transport::{Identity, Runs},
 };
@@ -89,8 +87,6 @@ impl StoredRuns {
 pub(crate) struct Claimant {
     /// Identity that it will have; its runs include the one that is to begin.
     identity: Identity,
-    /// Directory of its store.
-    data: PathBuf,
     /// Addresses at which others may answer: seeds, members, and where the node itself was.
     addresses: BTreeSet<Arc<str>>,
     /// Whether an operator accepts that the store lacks what others remember.
@@ -105,8 +101,7 @@ impl Claimant {
         mut addresses: BTreeSet<Arc<str>>,
     ) -> Self {
         addresses.extend(config.seed.iter().map(|seed| seed.as_str().into()));
-        let data = config.data.clone();
-        Self { identity, data, addresses, accepts_loss: config.accept_rollback }
+        Self { identity, addresses, accepts_loss: config.accept_rollback }
     }
 
     /// Waits until the node may run, and has its store list the new run. Nobody knows a store that
@@ -133,7 +128,6 @@ impl Claimant {
         let own = |run: &Run| Sighting { node: identity.node, run: *run, address: address.clone() };
         let runs: Vec<Sighting> = identity.runs.past().runs().iter().map(own).collect();
         write_own_runs(store.engine.as_ref(), &runs)?;
-        forget_successor(&self.data)?;
         Ok(identity)
     }
 

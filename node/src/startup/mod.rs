@@ -26,7 +26,7 @@ use cartwheel_protocol::{
 use self::{
     bootstrap::{BootstrapRequest, ClusterWait, Discovery},
     listeners::Listeners,
-    replacement::{await_successor, can_auto_replace},
+    replacement::{Predecessor, can_auto_replace, renew_if_drained, replace},
 };
 use crate::{
     config::{ClusterFile, ConfigError, NodeConfig, member_line},
@@ -34,11 +34,11 @@ use crate::{
     error::NodeError,
     server::http::Routes,
     store::{
-        Binding, Store, StoreError, StoreId, format_store,
-        identity::read_identity,
+        Binding, Store, StoreError, StoreId, engine_on_disk, format_store,
+        identity::{IDENTITY, read_identity},
+        lock,
         metadata::read_saved,
-        quarantine::{open_checked, set_aside},
-        store_id,
+        quarantine::{finish_move, open_checked},
     },
     system::clock::WallClock,
 };
@@ -73,18 +73,25 @@ pub(crate) async fn prepare(
     config: NodeConfig,
     given: &mut Option<StdListener>,
 ) -> Result<Prepared, NodeError> {
-    let (mut config, file, id, served) = read_disk(move || {
+    let (mut config, file, found) = on_disk_thread(move || {
         config.check()?;
         if config.data.as_os_str().is_empty() {
             let what = "the node's data directory";
             return Err(ConfigError::Missing { name: "data", what }.into());
         }
-        let id = find_store(&config)?;
+        let found = find_store(&config);
         let file = read_cluster_file(&config.cluster)?;
-        let served = read_identity(&config.data)?.1;
-        Ok((config, file, id, served))
+        Ok((config, file, found))
     })
     .await?;
+    let (id, served) = match (found, config.name.clone()) {
+        (Err(StoreError::Unusable { why, .. }), Some(name)) if can_auto_replace(&config) => {
+            tracing::warn!(%why, "the store is unusable; asking to replace this node");
+            config.engine = config.engine.or_else(|| engine_on_disk(&config.data));
+            (replace(&config, Predecessor { name, known: None }).await?, None)
+        }
+        (found, _) => found?,
+    };
     let (cluster, waited) = match (&file, served) {
         // If the store belongs to another cluster than the file describes, opening it fails.
         (Some(file), _) => (file.cluster, None),
@@ -103,7 +110,7 @@ pub(crate) async fn prepare(
     let engine = config.engine.or(served.map(|served| served.engine)).unwrap_or(EngineKind::Fjall);
     let binding = Binding { cluster, layout, engine };
     let store = open_store(&config, binding, &id).await?;
-    read_disk(move || {
+    on_disk_thread(move || {
         let bootstraps =
             waited.as_ref().is_some_and(|(_, discovery)| discovery.bootstrap.is_some());
         let origin = match bootstraps {
@@ -115,8 +122,7 @@ pub(crate) async fn prepare(
     .await
 }
 
-/// Opens the store. If it cannot serve again, and the others decree that a new node replaces this
-/// one, it is set aside for that.
+/// Opens the store, or a new one in its place if it is unusable or its node has left the cluster.
 async fn open_store(
     config: &NodeConfig,
     binding: Binding,
@@ -127,40 +133,55 @@ async fn open_store(
     let fdatasync = !config.skips_fsync();
     let options = crate::engine::Options { cache_bytes: cache_mib << 20, fdatasync };
     let open = move || Ok(open_checked(&data, binding, &options)?);
-    match read_disk(open.clone()).await {
+    match on_disk_thread(open.clone()).await {
         Err(NodeError::Store(StoreError::Unusable { why, .. })) if can_auto_replace(config) => {
             tracing::warn!(%why, "the store is unusable; asking to replace this node");
-            await_successor(config, binding.cluster, id).await?;
-            let data = config.data.clone();
-            read_disk(move || Ok(set_aside(&data, &why)?)).await?;
-            read_disk(open).await
+            replace(config, Predecessor::of(id.clone(), binding.cluster)).await?;
         }
-        opened => opened,
+        opened => {
+            if let Some(store) = renew_if_drained(config, opened?).await? {
+                return Ok(store);
+            }
+        }
     }
+    on_disk_thread(open).await
 }
 
-/// Runs a function that reads the disk in a thread of its own.
-async fn read_disk<T: Send + 'static>(
+/// Runs a function that accesses the disk in a thread of its own.
+async fn on_disk_thread<T: Send + 'static>(
     read: impl FnOnce() -> Result<T, NodeError> + Send + 'static,
 ) -> Result<T, NodeError> {
     let task = tokio::task::spawn_blocking(read);
     task.await.map_err(|error| NodeError::System {
-        what: "cannot read the configuration",
+        what: "cannot access the data directory",
         source: std::io::Error::other(error),
     })?
 }
 
-/// Reads the identity of the store. If there is none and the configuration names the node, formats
-/// one: after the loss of its disk a node comes back as a new one.
-fn find_store(config: &NodeConfig) -> Result<StoreId, NodeError> {
-    match (store_id(&config.data), &config.name) {
-        (Err(StoreError::NotFormatted { .. }), Some(name)) => {
-            let store = format_store(&config.data, name)?;
-            tracing::info!(node = %store.id, name, "created a new store");
-            Ok(store)
+/// Reads the identity of the store, and to what it is bound. If there is no store and the
+/// configuration names the node, formats one: after the loss of its disk a node comes back as a new
+/// one. Records without a readable identity are [`StoreError::Unusable`].
+fn find_store(config: &NodeConfig) -> Result<(StoreId, Option<Binding>), StoreError> {
+    let data = &config.data;
+    finish_move(data)?;
+    let has_engine = engine_on_disk(data).is_some();
+    let why = match read_identity(data) {
+        Err(StoreError::NotFormatted { .. }) if has_engine => {
+            let reason = "the file is missing".to_owned();
+            StoreError::Identity { path: data.join(IDENTITY), reason }
         }
-        (found, _) => Ok(found?),
+        Err(why @ (StoreError::NotFormatted { .. } | StoreError::Identity { .. })) => why,
+        found => return found,
+    };
+    if has_engine {
+        // A process that still serves the store must not be replaced.
+        drop(lock(data)?);
+        return Err(StoreError::Unusable { path: data.clone(), why: Box::new(why) });
     }
+    let Some(name) = &config.name else { return Err(why) };
+    let store = format_store(data, name)?;
+    tracing::info!(node = %store.id, name, "created a new store");
+    Ok((store, None))
 }
 
 fn read_cluster_file(path: &Path) -> Result<Option<ClusterFile>, ConfigError> {

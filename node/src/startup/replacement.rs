@@ -4,12 +4,18 @@
 //! If many stores were rolled back or corrupted at once and each replaced itself independently,
 //! data held only by those stores would leave the cluster. The node therefore asks the members to
 //! agree on its replacement. If they do not, it exits and leaves its store in place.
+//!
+//! A node that has left the cluster also needs a new id to [rejoin](renew_if_drained).
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
 
 use cartwheel_protocol::{
     format::Formats,
     id::{ClusterId, NodeId},
+    membership::Saved,
 };
 use cartwheel_rpc::{
     codec::Frames,
@@ -21,10 +27,16 @@ use cartwheel_rpc::{
 use tarpc::{client, context};
 use tokio::time::sleep;
 
+use super::on_disk_thread;
 use crate::{
     config::NodeConfig,
+    engine::disk_space,
     error::NodeError,
-    store::{StoreId, quarantine::successor_of},
+    store::{
+        SALVAGE_ADVICE, Store, StoreError, StoreId, has_records,
+        metadata::read_saved,
+        quarantine::{Disposal, allocated_bytes, replace_store, successor_of},
+    },
     transport::Limits,
 };
 
@@ -39,38 +51,148 @@ pub(crate) fn can_auto_replace(config: &NodeConfig) -> bool {
     config.name.is_some() && !config.seed.is_empty()
 }
 
-/// Has the members decree that its successor replaces `old`, whose store is the configured one.
+/// Node whose store is unusable.
+#[derive(Clone, Debug)]
+pub(crate) struct Predecessor {
+    pub(crate) name: String,
+    /// Its cluster and id. If its identity file is unreadable, the seeds look them up by name.
+    pub(crate) known: Option<(ClusterId, NodeId)>,
+}
+
+impl Predecessor {
+    /// Returns the node of a store that has served `cluster`.
+    pub(crate) fn of(store: StoreId, cluster: ClusterId) -> Self {
+        Self { name: store.name, known: Some((cluster, store.id)) }
+    }
+}
+
+/// Replaces the configured store by an empty one, once the members have decreed that a new node
+/// replaces `old`. Returns the new store's identity.
 ///
 /// # Errors
-/// [`NodeError::NoReplacement`] with the last reason, when there is no decree in time.
-pub(crate) async fn await_successor(
-    config: &NodeConfig,
-    cluster: ClusterId,
-    old: &StoreId,
-) -> Result<(), NodeError> {
-    let new = successor_of(&config.data)?;
-    let mut replacement = Replacement { config, cluster, old: old.id, new, changes: Vec::new() };
-    let began = Instant::now();
-    loop {
-        let mut why = String::new();
-        for seed in &config.seed {
-            match replacement.ask(seed).await {
-                Ok(()) => return Ok(()),
-                Err(reason) => why = format!("{seed}: {reason}"),
-            }
-        }
-        if began.elapsed() >= TIMEOUT {
-            replacement.withdraw().await;
-            return Err(NodeError::NoReplacement { node: old.id, why });
-        }
-        sleep(ASK_EVERY).await;
+/// [`NodeError::NoRoom`] and [`NodeError::NoReplacement`], which leave the store in place, and
+/// errors of the file system.
+pub(crate) async fn replace(config: &NodeConfig, old: Predecessor) -> Result<StoreId, NodeError> {
+    // Space is checked first: after the decree, the cluster waits for the new node.
+    let owned = config.clone();
+    let (disposal, new) =
+        on_disk_thread(move || Ok((disposal(&owned)?, successor_of(&owned.data)?))).await?;
+    let successor = StoreId { id: new, name: old.name.clone() };
+    Replacement { config, old, new, changes: Vec::new() }.await_decree(TIMEOUT).await?;
+    let data = config.data.clone();
+    on_disk_thread(move || {
+        replace_store(&data, &successor, disposal)?;
+        Ok(successor)
+    })
+    .await
+}
+
+/// Decides what happens to the old store. The new one is expected to grow as large, and needs room
+/// for compactions and for the free-space reserve as well.
+fn disposal(config: &NodeConfig) -> Result<Disposal, NodeError> {
+    let path = config.data.clone();
+    let size = allocated_bytes(&path).map_err(StoreError::io(&path))?;
+    let needed = size.saturating_add(config.reserve_bytes().unwrap_or(0).max(size / 2));
+    let free = disk_space(&path)?.free_bytes;
+    if free >= needed {
+        Ok(Disposal::SetAside)
+    } else if config.discard_unusable_store {
+        Ok(Disposal::Delete)
+    } else {
+        Err(NodeError::NoRoom { path, needed_mib: needed.div_ceil(1 << 20), free_mib: free >> 20 })
     }
+}
+
+/// Deletes the store of a node that has left the cluster and is configured to join, and formats a
+/// new one. Returns `None` then, and otherwise the untouched store.
+///
+/// The store must hold no record, and a seed must confirm that the cluster has forgotten the node.
+/// A node with records starts under its old id and hands them off.
+pub(crate) async fn renew_if_drained(
+    config: &NodeConfig,
+    store: Store,
+) -> Result<Option<Store>, NodeError> {
+    if !(config.join && can_auto_replace(config) && store.has_served) {
+        return Ok(Some(store));
+    }
+    let engine = store.engine.clone();
+    let me = store.id.id;
+    let left_in = on_disk_thread(move || {
+        let saved = read_saved(engine.as_ref())?;
+        let has_left = |saved: &Saved| saved.was_member && !saved.view.is_member(me);
+        let Some(saved) = saved.filter(has_left) else { return Ok(None) };
+        Ok((!has_records(engine.as_ref())?).then(|| saved.view.layout().number()))
+    });
+    let Some(layout) = left_in.await? else { return Ok(Some(store)) };
+    for seed in &config.seed {
+        let answer = ask_for_members(config, seed, Some(store.binding.cluster)).await;
+        match answer.and_then(|answer| may_rejoin(&answer.members, &store.id, layout)) {
+            Ok(()) => {
+                tracing::info!(old = %me, "this node has left the cluster; joining as a new node");
+                let data = config.data.clone();
+                return on_disk_thread(move || {
+                    let name = store.id.name.clone();
+                    drop(store);
+                    let successor = StoreId { id: successor_of(&data)?, name };
+                    replace_store(&data, &successor, Disposal::Delete)?;
+                    Ok(None)
+                })
+                .await;
+            }
+            Err(why) => tracing::warn!(seed, why, "this node has left and cannot rejoin yet"),
+        }
+    }
+    Ok(Some(store))
+}
+
+/// Checks that the cluster has forgotten `old`, whose last layout has the number `layout`, and that
+/// its name is free: a new node would evict a namesake as soon as that is suspected.
+fn may_rejoin(members: &Members, old: &StoreId, layout: u64) -> Result<(), String> {
+    if members.view.as_ref().is_none_or(|view| view.layout < layout) {
+        return Err(format!("the seed does not have layout {layout} yet"));
+    }
+    if members.drains(old.id.0) {
+        return Err("it is still listed as draining".to_owned());
+    }
+    if members.rows.iter().any(|row| row.name == old.name && members.lists(row.node)) {
+        return Err(format!("a member is named {}", old.name));
+    }
+    Ok(())
+}
+
+/// A seed's view of its cluster.
+struct SeedAnswer {
+    client: ClientApiClient,
+    cluster: ClusterId,
+    members: Members,
+}
+
+/// Requests the members from `seed`, which must belong to `cluster` if that is known.
+async fn ask_for_members(
+    config: &NodeConfig,
+    seed: &str,
+    cluster: Option<ClusterId>,
+) -> Result<SeedAnswer, String> {
+    let tls = config.certificate().map_err(|error| error.to_string())?;
+    let hello = Hello { kind: Kind::Client, cluster, formats: Formats::SPOKEN, layout: None };
+    let Limits { connect, handshake, .. } = Limits::default();
+    let dialled = dial(seed, &hello, tls.as_ref(), connect, handshake).await;
+    let (stream, welcome) = dialled.map_err(|closed| closed.to_string())?;
+    let transport = Frames::of_dialler(welcome.format).over(stream);
+    let client = ClientApiClient::new(client::Config::default(), transport).spawn();
+    let members = client.members(context::current()).await.map_err(|error| error.to_string())?;
+    Ok(SeedAnswer { client, cluster: welcome.cluster, members })
+}
+
+/// Looks up the node that a store without a readable identity belonged to.
+fn named(members: &Members, name: &str) -> Result<NodeId, String> {
+    let row = members.node(name).or_else(|| members.rows.iter().find(|row| row.name == name));
+    row.map(|row| NodeId(row.node)).ok_or_else(|| format!("its cluster has no node named {name}"))
 }
 
 struct Replacement<'a> {
     config: &'a NodeConfig,
-    cluster: ClusterId,
-    old: NodeId,
+    old: Predecessor,
     new: NodeId,
     /// Replacement, once a member has staged it. The same one is staged again and again: the
     /// members that know it may end.
@@ -78,20 +200,53 @@ struct Replacement<'a> {
 }
 
 impl Replacement<'_> {
+    /// Asks the seeds until the replacement is decreed, for at most `timeout`.
+    async fn await_decree(mut self, timeout: Duration) -> Result<(), NodeError> {
+        let began = Instant::now();
+        let mut logged = BTreeSet::new();
+        loop {
+            let mut answers = Vec::new();
+            for seed in &self.config.seed {
+                match self.ask(seed).await {
+                    Ok(()) => return Ok(()),
+                    Err(reason) => answers.push(format!("{seed}: {reason}")),
+                }
+            }
+            let why = answers.join("; ");
+            if began.elapsed() >= timeout {
+                self.withdraw().await;
+                return Err(NodeError::NoReplacement { path: self.config.data.clone(), why });
+            }
+            if logged.insert(why.clone()) {
+                tracing::warn!(
+                    "waiting for the cluster to replace this node ({why}). {SALVAGE_ADVICE}"
+                );
+            }
+            sleep(ASK_EVERY).await;
+        }
+    }
+
+    async fn members_at(&self, seed: &str) -> Result<SeedAnswer, String> {
+        ask_for_members(self.config, seed, self.old.known.map(|(cluster, _)| cluster)).await
+    }
+
     /// Asks one member whether the replacement is decreed, and stages it if not. The error is what
     /// is waited for, or why the member does not answer.
     async fn ask(&mut self, seed: &str) -> Result<(), String> {
-        let member = self.connect(seed).await?;
-        let members = member.members(context::current()).await;
-        let members = members.map_err(|error| error.to_string())?;
+        let SeedAnswer { client: member, cluster, members } = self.members_at(seed).await?;
         if members.view.is_none() {
             return Err("it has no view yet".to_owned());
         }
-        if !members.lists(self.old.0) || members.lists(self.new.0) {
+        let old = match self.old.known {
+            Some((_, old)) => old,
+            None => named(&members, &self.old.name)?,
+        };
+        self.old.known = Some((cluster, old));
+        if !members.lists(old.0) || members.lists(self.new.0) {
             return Ok(());
         }
         let changes = if self.changes.is_empty() {
-            self.replacement(self.seat(&members)?)
+            Self::replacement(old, self.seat(old, &members)?)
         } else {
             self.changes.clone()
         };
@@ -104,34 +259,21 @@ impl Replacement<'_> {
 
     /// The changes that give the new node the place of the old one, which is where this process is:
     /// the layout may still have the store where it was before.
-    fn replacement(&self, seat: Seat) -> Vec<NewChange> {
-        let old = self.old.0;
+    fn replacement(NodeId(old): NodeId, seat: Seat) -> Vec<NewChange> {
         let place = StagedChange::Address(old, seat.address.clone());
         let changes = [place, StagedChange::Replace { old, new: seat }];
         changes.map(|change| NewChange::new(change, false)).into()
     }
 
-    async fn connect(&self, seed: &str) -> Result<ClientApiClient, String> {
-        let formats = Formats::SPOKEN;
-        let tls = self.config.certificate().map_err(|error| error.to_string())?;
-        let hello =
-            Hello { kind: Kind::Client, cluster: Some(self.cluster), formats, layout: None };
-        let Limits { connect, handshake, .. } = Limits::default();
-        let dialled = dial(seed, &hello, tls.as_ref(), connect, handshake).await;
-        let (stream, welcome) = dialled.map_err(|closed| closed.to_string())?;
-        let transport = Frames::of_dialler(welcome.format).over(stream);
-        Ok(ClientApiClient::new(client::Config::default(), transport).spawn())
-    }
-
     /// The new node's place, if a majority that lives can decide on it.
-    fn seat(&self, members: &Members) -> Result<Seat, String> {
+    fn seat(&self, old: NodeId, members: &Members) -> Result<Seat, String> {
         let listed = || members.rows.iter().filter(|row| members.lists(row.node));
         let all = listed().count();
         let living = listed().filter(|row| !row.is_suspected).count();
         if 2 * living <= all {
             return Err(format!("{living} of {all} members are up, and a majority is required"));
         }
-        let row = listed().find(|row| row.node == self.old.0 && row.is_suspected);
+        let row = listed().find(|row| row.node == old.0 && row.is_suspected);
         let row = row.ok_or("the node is not suspected yet")?;
         Ok(Seat {
             node: self.new.0,
@@ -147,7 +289,7 @@ impl Replacement<'_> {
         let Some(replacement) = self.changes.last() else { return };
         let withdrawal = NewChange::new(StagedChange::Withdraw(replacement.id), false);
         for seed in &self.config.seed {
-            if let Ok(member) = self.connect(seed).await
+            if let Ok(SeedAnswer { client: member, .. }) = self.members_at(seed).await
                 && let Ok(Ok(_)) =
                     member.stage(context::current(), vec![withdrawal.clone()], false).await
             {
@@ -159,13 +301,14 @@ impl Replacement<'_> {
 
 #[cfg(test)]
 mod tests {
-    use cartwheel_rpc::members::RowSeen;
+    use cartwheel_rpc::members::{RowSeen, ViewSeen};
 
     use super::*;
 
     fn members(suspected: &[u64]) -> Members {
         let row = |node| RowSeen {
             node,
+            name: format!("node-{node}"),
             zone: Some("z1".to_owned()),
             weight: Some(1),
             is_suspected: suspected.contains(&node),
@@ -177,13 +320,47 @@ mod tests {
     #[test]
     fn replacement_needs_a_live_majority_that_suspects_the_node() {
         let config = &NodeConfig::default();
-        let cluster = ClusterId(7);
-        let old = NodeId(1);
-        let new = NodeId(9);
-        let replacement = Replacement { config, cluster, old, new, changes: Vec::new() };
-        let asked = |suspected: &[u64]| replacement.seat(&members(suspected)).map(|seat| seat.zone);
+        let old = Predecessor { name: "node-1".to_owned(), known: None };
+        let replacement = Replacement { config, old, new: NodeId(9), changes: Vec::new() };
+        let asked = |suspected: &[u64]| {
+            replacement.seat(NodeId(1), &members(suspected)).map(|seat| seat.zone)
+        };
         assert_eq!(asked(&[1, 2]), Ok("z1".to_owned()));
         assert!(asked(&[2]).expect_err("it seems to live").contains("not suspected yet"));
         assert!(asked(&[1, 2, 3]).expect_err("no majority").contains("2 of 5 members are up"));
+    }
+
+    #[tokio::test]
+    async fn without_a_decree_the_error_names_the_salvage_recipe() {
+        let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
+        socket.bind(([127, 0, 0, 1], 0).into()).expect("a port that refuses connections");
+        let seed = socket.local_addr().expect("an address").to_string();
+        let config = &NodeConfig { seed: vec![seed.clone()], ..NodeConfig::default() };
+        let old = Predecessor { name: "node-1".to_owned(), known: None };
+        let replacement = Replacement { config, old, new: NodeId(9), changes: Vec::new() };
+        let error = replacement.await_decree(Duration::ZERO).await.expect_err("nobody agrees");
+        for part in [&seed, "backup --from-stores", "A majority of the disks is lost"] {
+            assert!(error.to_string().contains(part), "{part} is missing in: {error}");
+        }
+    }
+
+    #[test]
+    fn store_without_identity_needs_a_node_of_its_name() {
+        assert_eq!(named(&members(&[]), "node-2"), Ok(NodeId(2)));
+        let unknown = named(&members(&[]), "node-6").expect_err("the seeds may be wrong");
+        assert!(unknown.contains("no node named node-6"), "{unknown}");
+    }
+
+    #[test]
+    fn node_rejoins_only_if_it_is_forgotten_and_its_name_is_free() {
+        let asked = |name: &str, layout, draining: &[u64]| {
+            let view = ViewSeen { layout, draining: draining.to_vec(), ..ViewSeen::default() };
+            let members = Members { view: Some(view), ..members(&[]) };
+            may_rejoin(&members, &StoreId { id: NodeId(6), name: name.to_owned() }, 4)
+        };
+        assert_eq!(asked("node-6", 4, &[]), Ok(()));
+        assert!(asked("node-6", 3, &[]).expect_err("a stale seed").contains("layout 4"));
+        assert!(asked("node-6", 4, &[6]).expect_err("not forgotten").contains("draining"));
+        assert!(asked("node-5", 4, &[]).expect_err("a namesake").contains("named node-5"));
     }
 }

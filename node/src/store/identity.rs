@@ -16,8 +16,8 @@ use crate::{engine::EngineKind, system::durable};
 pub(crate) const FORMAT: u32 = 1;
 pub(crate) const IDENTITY: &str = "node.toml";
 
-/// Content of the identity file.
-#[derive(Clone, Deserialize, Serialize)]
+/// Content of the identity file, without its checksum.
+#[derive(Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 struct Identity {
     format: u32,
@@ -29,45 +29,41 @@ struct Identity {
     layout: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     engine: Option<EngineKind>,
-    /// Checksum of all other fields as they are written: 16 hexadecimal digits. Nothing else would
-    /// notice a flipped bit.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    checksum: Option<String>,
 }
 
-impl Identity {
-    fn text(&self) -> Result<String, String> {
-        toml::to_string(self).map_err(|error| error.to_string())
-    }
+/// Returns the file's last line, which has the checksum of the text before it.
+fn checksum_line(fields: &str) -> String {
+    format!("checksum = \"{:016x}\"\n", xxh3_64(fields.as_bytes()))
+}
 
-    /// Computes the checksum that the file must have.
-    fn compute_checksum(&self) -> Result<String, String> {
-        let text = Self { checksum: None, ..self.clone() }.text()?;
-        Ok(format!("{:016x}", xxh3_64(text.as_bytes())))
+/// Returns the text before the checksum, or why the file is corrupt.
+fn verified(text: &str) -> Result<&str, String> {
+    if text.is_empty() {
+        return Err("the file is empty".to_owned());
     }
+    let corrupt = |why| format!("{why}: the file is corrupt or was edited");
+    let at = text.rfind("checksum = ").ok_or_else(|| corrupt("no checksum"))?;
+    let (fields, line) = text.split_at(at);
+    if line == checksum_line(fields) { Ok(fields) } else { Err(corrupt("checksum mismatch")) }
 }
 
 /// Reads the identity of the store in `data`, and to what it is bound.
 pub(crate) fn read_identity(data: &Path) -> Result<(StoreId, Option<Binding>), StoreError> {
     let path = data.join(IDENTITY);
-    let text = match fs::read_to_string(&path) {
-        Ok(text) => text,
+    let text = match fs::read(&path) {
+        Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             return Err(StoreError::NotFormatted { path: data.to_owned() });
         }
         Err(source) => return Err(StoreError::Io { path, source }),
     };
     let bad = |reason: String| StoreError::Identity { path: path.clone(), reason };
-    let identity: Identity =
-        toml::from_str(&text).map_err(|error| bad(error.message().replace('\n', " ")))?;
-    let computed = identity.compute_checksum().map_err(&bad)?;
-    if identity.checksum.as_ref() != Some(&computed) {
-        let stored = identity.checksum.as_deref().unwrap_or("missing");
-        return Err(bad(format!(
-            "checksum mismatch (stored {stored}, computed {computed}): the file is corrupt or was \
-             edited; restore it, or format a new store, which is a new node"
-        )));
-    }
+    let fields = verified(&text).map_err(&bad)?;
+    // An intact file that cannot be parsed was written by another version, so it is not corrupt.
+    let identity: Identity = toml::from_str(fields).map_err(|error| StoreError::OtherFormat {
+        path: data.to_owned(),
+        found: format!("{IDENTITY} has other fields ({})", error.message().replace('\n', " ")),
+    })?;
     if identity.format != FORMAT {
         let found = format!("it has format {}", identity.format);
         return Err(StoreError::OtherFormat { path: data.to_owned(), found });
@@ -103,18 +99,17 @@ pub(crate) fn write_identity(
     served: Option<Binding>,
 ) -> Result<(), StoreError> {
     let path = data.join(IDENTITY);
-    let mut identity = Identity {
+    let identity = Identity {
         format: FORMAT,
         id: store.id.to_string(),
         name: store.name.clone(),
         cluster: served.map(|served| served.cluster.to_string()),
         layout: served.and_then(|served| served.layout).map(|layout| layout.to_string()),
         engine: served.map(|served| served.engine),
-        checksum: None,
     };
-    let bad = |reason| StoreError::Identity { path: path.clone(), reason };
-    identity.checksum = Some(identity.compute_checksum().map_err(bad)?);
-    let text = identity.text().map_err(bad)?;
+    let fields = toml::to_string(&identity)
+        .map_err(|error| StoreError::Identity { path: path.clone(), reason: error.to_string() })?;
+    let text = format!("{fields}{}", checksum_line(&fields));
     durable::write(&path, &text).map_err(|source| StoreError::Io { path, source })
 }
 
@@ -150,15 +145,16 @@ mod tests {
     #[test]
     fn store_of_another_format_is_refused_also_by_salvage() {
         let dir = tempfile::tempdir().expect("a directory");
-        written(dir.path());
-        let path = dir.path().join(IDENTITY);
-        let text = fs::read_to_string(&path).expect("text");
-        let mut identity = Identity { format: 9, ..toml::from_str(&text).expect("an identity") };
-        identity.checksum = identity.compute_checksum().ok();
-        fs::write(&path, identity.text().expect("TOML")).expect("a file");
-        assert!(refused(dir.path()).contains("it has format 9"));
-        let salvaged = crate::Salvage::open(dir.path(), &dir.path().join("copy"));
-        assert!(matches!(salvaged, Err(StoreError::OtherFormat { .. })));
+        for (fields, found) in [
+            ("format = 9\nid = \"n1\"\nname = \"n1\"\n", "it has format 9"),
+            ("format = 9\nshape = 1\n", "unknown field `shape`"),
+        ] {
+            let text = format!("{fields}{}", checksum_line(fields));
+            fs::write(dir.path().join(IDENTITY), text).expect("a file");
+            assert!(refused(dir.path()).contains(found), "{}", refused(dir.path()));
+            let salvaged = crate::Salvage::open(dir.path(), &dir.path().join("copy"));
+            assert!(matches!(salvaged, Err(StoreError::OtherFormat { .. })));
+        }
     }
 
     #[test]
@@ -170,31 +166,24 @@ mod tests {
         let text = fs::read_to_string(&path).expect("text");
         fs::write(&path, text.replace("n1f2e", "n1f2f")).expect("a file");
         let message = refused(dir.path());
-        assert!(
-            message.contains("checksum") && message.contains("format a new store"),
-            "{message}"
-        );
+        assert!(message.contains("checksum mismatch"), "{message}");
         let bare: Vec<&str> = text.lines().filter(|line| !line.starts_with("checksum")).collect();
         fs::write(&path, bare.join("\n")).expect("a file");
-        assert!(refused(dir.path()).contains("stored missing"));
+        assert!(refused(dir.path()).contains("no checksum"));
     }
 
     #[test]
-    fn flipped_bit_never_changes_the_identity() {
+    fn every_flipped_bit_is_reported_as_corruption() {
         let dir = tempfile::tempdir().expect("a directory");
-        let whole = written(dir.path());
+        written(dir.path());
         let path = dir.path().join(IDENTITY);
         let bytes = fs::read(&path).expect("bytes");
-        let mut refused = 0;
         for bit in 0..8 * bytes.len() {
             let mut flipped = bytes.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
             fs::write(&path, flipped).expect("a file");
-            match read_identity(dir.path()) {
-                Ok(read) => assert_eq!(read, (whole.0.clone(), Some(whole.1)), "bit {bit}"),
-                Err(_) => refused += 1,
-            }
+            let read = read_identity(dir.path());
+            assert!(matches!(read, Err(StoreError::Identity { .. })), "bit {bit}: {read:?}");
         }
-        assert!(refused > 6 * bytes.len(), "{refused} of {} flips were noticed", 8 * bytes.len());
     }
 }

@@ -7,7 +7,11 @@
 //! trees            Merkle trees saved by a clean shutdown; removed at startup
 //! catalogue        the gateway's copy of tables and access keys, if there is an HTTP port
 //! sled/ or fjall/  the storage engine's files
+//! successor        id of the node that is to replace this one; removed when a store serves
+//! set-aside-N/     former stores, which were unusable
 //! ```
+//!
+//! The records and the catalogue contain access-key secrets, so only their owner may read them.
 //!
 //! The node id is chosen at random when the directory is formatted and never changes, so a wiped
 //! disk is a new node (rule W1). In the engine, the first byte of a key tells its kind: the
@@ -20,8 +24,9 @@ mod salvage;
 pub(crate) mod tree_file;
 
 use std::{
-    fs::{self, File, TryLockError},
+    fs::{self, File, Permissions, TryLockError},
     io,
+    os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
     sync::Arc,
     thread::sleep,
@@ -37,6 +42,7 @@ use cartwheel_protocol::{
 };
 
 use self::identity::{FORMAT, IDENTITY, read_identity, write_identity};
+pub use self::quarantine::set_aside_stores;
 pub use self::salvage::{Records, Salvage};
 use crate::{
     committer::STEP_PREFIX,
@@ -54,6 +60,11 @@ const CLEAN: &str = "clean-shutdown";
 const LOCK_WAIT: Duration = Duration::from_secs(1);
 /// Interval between attempts to lock.
 const LOCK_RETRY: Duration = Duration::from_millis(10);
+
+/// Advice for an operator whose cluster cannot replace a store.
+pub(crate) const SALVAGE_ADVICE: &str = "If a majority of the stores is unusable, keep all data \
+    directories and salvage them with `cartwheel backup --from-stores`; see \"A majority of the \
+    disks is lost\" in the operations guide";
 
 const _: () = assert!(RECORDS > STEP_PREFIX, "the committer's keys are apart");
 
@@ -152,9 +163,8 @@ pub enum StoreError {
     },
     /// The store has served, and cannot serve any more.
     #[error(
-        "{why}; keeping its old id would lose acknowledged writes (rule W1). Start with --name, \
-         --seed and --join to quarantine {} and rejoin as a new node, or move the directory away \
-         and format a new store",
+        "the store in {} is unusable: {why}. To set it aside and rejoin as a new node, start with \
+         --name, --seed and --join. {SALVAGE_ADVICE}",
         path.display()
     )]
     Unusable {
@@ -202,6 +212,11 @@ pub enum StoreError {
 }
 
 impl StoreError {
+    /// Returns a function that attributes an I/O error to `path`.
+    pub(crate) fn io(path: &Path) -> impl Fn(io::Error) -> Self {
+        |source| Self::Io { path: path.to_owned(), source }
+    }
+
     /// Whether the store is sound, and the configuration does not fit it.
     pub(crate) fn is_configuration(&self) -> bool {
         match self {
@@ -232,42 +247,44 @@ pub(crate) struct Binding {
     pub(crate) engine: EngineKind,
 }
 
-/// Formats a store in `data`, a directory that is empty or absent, with a random id.
+/// Formats a store with a new id in `data`, a directory that is absent or empty except for
+/// `lost+found` and stores that were set aside.
 ///
 /// # Errors
 /// [`StoreError::NotEmpty`], [`StoreError::Name`], [`StoreError::Io`].
 pub fn format_store(data: &Path, name: &str) -> Result<StoreId, StoreError> {
-    format_store_of(data, StoreId { id: NodeId(rand::random()), name: name.to_owned() })
-}
-
-/// Formats a store for this node.
-pub(crate) fn format_store_of(data: &Path, store: StoreId) -> Result<StoreId, StoreError> {
-    let name = &store.name;
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
     if name.is_empty() || name.len() > 64 || !name.bytes().all(allowed) {
-        return Err(StoreError::Name(name.clone()));
+        return Err(StoreError::Name(name.to_owned()));
     }
-    let failed = |source| StoreError::Io { path: data.to_owned(), source };
+    let failed = StoreError::io(data);
     let not_empty = |found| StoreError::NotEmpty { path: data.to_owned(), found };
-    durable::create_dir(data).map_err(failed)?;
-    match read_identity(data) {
-        Ok((store, _)) => {
-            return Err(not_empty(format!("the store of {} {}", store.name, store.id)));
-        }
-        Err(StoreError::NotFormatted { .. }) => {}
+    durable::create_dir(data).map_err(&failed)?;
+    quarantine::finish_move(data)?;
+    match store_id(data) {
+        Ok(store) => return Err(not_empty(format!("the store of {} {}", store.name, store.id))),
+        Err(StoreError::NotFormatted { .. } | StoreError::Identity { .. }) => {}
         Err(error) => return Err(error),
     }
-    // A file that a crash or a full disk left of an earlier attempt is overwritten.
+    // What a crash or a full disk left of an earlier attempt is overwritten. An identity file with
+    // any content is not: it may be a configuration file of the same name.
     let half = durable::temporary(Path::new(IDENTITY));
-    for entry in fs::read_dir(data).map_err(failed)? {
-        let name = entry.map_err(failed)?.file_name();
-        if half == Path::new(&name) {
-            continue;
+    for entry in quarantine::store_entries(data).map_err(&failed)? {
+        let name = entry.file_name();
+        let is_blank = || fs::read(entry.path()).map(|bytes| bytes.iter().all(|byte| *byte == 0));
+        if !(name == half || name == IDENTITY && is_blank().map_err(&failed)?) {
+            return Err(not_empty(format!("no store, but there is {}", name.to_string_lossy())));
         }
-        return Err(not_empty(format!("no store, but there is {}", name.to_string_lossy())));
     }
+    let id = quarantine::chosen_successor(data)?.unwrap_or_else(|| NodeId(rand::random()));
+    let store = StoreId { id, name: name.to_owned() };
     write_identity(data, &store, None)?;
     Ok(store)
+}
+
+/// Returns the engine whose files are in `data`, if any.
+pub(crate) fn engine_on_disk(data: &Path) -> Option<EngineKind> {
+    EngineKind::ON_DISK.into_iter().find(|kind| kind.dir(data).is_dir())
 }
 
 /// Reads the identity of the store in `data`.
@@ -305,6 +322,8 @@ impl Store {
             check_binding(data, served, asked)?;
         }
         let engine = engine::open(asked.engine, &asked.engine.dir(data), options)?;
+        restrict_to_owner(&asked.engine.dir(data));
+        restrict_to_owner(&data.join(CATALOGUE));
         check_key_space(data, engine.as_ref())?;
         let has_served = served.is_some();
         let was_clean = data.join(CLEAN).exists() || !has_served;
@@ -316,6 +335,7 @@ impl Store {
     /// written, and only when nothing else can keep the node from starting: every later run must
     /// ask for the same.
     pub(crate) fn begin(&self) -> Result<(), StoreError> {
+        quarantine::forget_successor(&self.data)?;
         if !self.has_served {
             write_identity(&self.data, &self.id, Some(self.binding))?;
         }
@@ -332,6 +352,20 @@ impl Store {
     pub(crate) fn mark_clean(&self, run: Incarnation) -> Result<(), StoreError> {
         let path = self.data.join(CLEAN);
         durable::write(&path, &format!("{run}\n")).map_err(|source| StoreError::Io { path, source })
+    }
+}
+
+/// Removes the permissions of group and others from `path`, if it exists. A copy or a volume
+/// manager may have added them. A failure is only logged, because some file systems have no modes.
+fn restrict_to_owner(path: &Path) {
+    let restricted = fs::metadata(path).and_then(|metadata| {
+        fs::set_permissions(path, Permissions::from_mode(metadata.permissions().mode() & !0o077))
+    });
+    if let Err(error) = restricted
+        && error.kind() != io::ErrorKind::NotFound
+    {
+        let path = path.display();
+        tracing::warn!(%error, "cannot restrict {path} to its owner; it contains access keys");
     }
 }
 
@@ -378,6 +412,11 @@ pub(crate) fn check_key_space(data: &Path, engine: &dyn Engine) -> Result<(), St
     let Some((key, _)) = page.first() else { return Ok(()) };
     let found = format!("it holds keys of another format (prefix {:#04x})", key[0]);
     Err(StoreError::OtherFormat { path: data.to_owned(), found })
+}
+
+/// Returns whether the engine holds any record, hints and tombstones included.
+pub(crate) fn has_records(engine: &dyn Engine) -> Result<bool, EngineError> {
+    Ok(!engine.scan(&[RECORDS], None, 1)?.is_empty())
 }
 
 /// Key of a record in the engine.

@@ -1,15 +1,17 @@
-//! Quarantine: moves an unusable store aside and formats a new one in its place (rule W1).
+//! Quarantine: sets an unusable store aside and formats a new one in its place (rule W1).
 //!
 //! A node whose records are missing or unreadable must not return under its old id, because it
 //! would deny writes that it acknowledged. Once the cluster agrees (`startup/replacement.rs`), a
-//! new node with an empty store takes over its name and address. Nothing is deleted: the old
-//! directory stays next to the new one.
+//! new node with an empty store takes over its name and address.
+//!
+//! The data directory may be a mount point, so it is never renamed. The store's files move into a
+//! staging directory inside it, which is then renamed to `set-aside-N`. Creating the staging
+//! directory commits the move: after a crash, the next start [finishes](finish_move) it.
 
 use std::{
-    ffi::OsString,
-    fmt,
-    fs::{self, File},
+    fs::{self, DirEntry},
     io,
+    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
 };
 
@@ -17,8 +19,11 @@ use cartwheel_protocol::id::NodeId;
 use cartwheel_rpc::ids::parse_node_id;
 
 use super::{
-    Binding, Store, StoreError, StoreId, format_store_of, identity::read_identity, lock,
+    Binding, LOCK, Store, StoreError, StoreId,
+    identity::{read_identity, write_identity},
+    lock,
     metadata::read_saved,
+    store_id,
 };
 use crate::{
     committer::check_steps,
@@ -26,8 +31,32 @@ use crate::{
     system::durable,
 };
 
-/// File in the directory of a store: the id of the node that is to replace its own.
+/// File in the data directory with the id that its next store gets.
 const SUCCESSOR: &str = "successor";
+/// Prefix of the directories that hold former stores, staging directories included.
+const SET_ASIDE: &str = "set-aside-";
+/// Directory that `mkfs` and `fsck` create at the root of a file system.
+const LOST_AND_FOUND: &str = "lost+found";
+/// Unit of a file's block count, in bytes.
+const BLOCK_BYTES: u64 = 512;
+
+/// What happens to the files of a store that is replaced.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Disposal {
+    /// They are kept in `set-aside-N`.
+    SetAside,
+    /// They are deleted.
+    Delete,
+}
+
+impl Disposal {
+    fn staging(self, data: &Path) -> PathBuf {
+        data.join(match self {
+            Self::SetAside => format!("{SET_ASIDE}moving"),
+            Self::Delete => format!("{SET_ASIDE}deleting"),
+        })
+    }
+}
 
 /// Opens a store as [`Store::open`] does, and refuses one whose records are gone or unreadable as
 /// [`StoreError::Unusable`]: another node can take its place (rule W1).
@@ -50,47 +79,129 @@ pub(crate) fn open_checked(
     }
 }
 
-/// Id of the node that is to replace that of a store. It is chosen once: the others may decree it
-/// while no process waits for that.
+/// Returns the id of the node that is to replace that of a store. It is chosen once, because the
+/// members may decree the replacement while no process waits for it.
 pub(crate) fn successor_of(data: &Path) -> Result<NodeId, StoreError> {
-    let path = data.join(SUCCESSOR);
-    let failed = |source| StoreError::Io { path: path.clone(), source };
-    let chosen = match fs::read_to_string(&path) {
-        Ok(text) => parse_node_id(text.trim()),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-        Err(error) => return Err(failed(error)),
-    };
-    if let Some(chosen) = chosen {
+    if let Some(chosen) = chosen_successor(data)? {
         return Ok(chosen);
     }
     let new = NodeId(rand::random());
-    durable::write(&path, &new.to_string()).map_err(failed)?;
+    let path = data.join(SUCCESSOR);
+    durable::write(&path, &new.to_string()).map_err(StoreError::io(&path))?;
     Ok(new)
 }
 
-/// Notes that a store serves after all, so that nothing replaces its node.
-pub(crate) fn forget_successor(data: &Path) -> Result<(), StoreError> {
+/// Reads the id that [`successor_of`] has chosen, if any.
+pub(super) fn chosen_successor(data: &Path) -> Result<Option<NodeId>, StoreError> {
     let path = data.join(SUCCESSOR);
-    match fs::remove_file(&path) {
-        Err(source) if source.kind() != io::ErrorKind::NotFound => {
-            Err(StoreError::Io { path, source })
-        }
-        Ok(()) | Err(_) => Ok(()),
+    match fs::read(&path) {
+        Ok(bytes) => Ok(parse_node_id(String::from_utf8_lossy(&bytes).trim())),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(source) => Err(StoreError::Io { path, source }),
     }
 }
 
-/// Moves a store aside, and formats one for its [successor](successor_of) in its place and under
-/// its name.
-pub(crate) fn set_aside(data: &Path, why: &dyn fmt::Display) -> Result<(), StoreError> {
-    let (old, _) = read_identity(data)?;
-    let new = successor_of(data)?;
-    let aside = move_aside(data)?;
-    let new = format_store_of(data, StoreId { id: new, name: old.name })?;
-    tracing::warn!(
-        %why, old = %old.id, new = %new.id, name = new.name, aside = %aside.display(),
-        "the store is unusable and was quarantined; starting as a new node with the same name"
-    );
+/// Forgets the chosen successor. Call it before a store serves, so that no id is used twice.
+pub(super) fn forget_successor(data: &Path) -> Result<(), StoreError> {
+    let path = data.join(SUCCESSOR);
+    durable::remove(&path).map_err(StoreError::io(&path))
+}
+
+/// Disposes of the store in `data`, and formats one for `successor` in its place.
+pub(crate) fn replace_store(
+    data: &Path,
+    successor: &StoreId,
+    disposal: Disposal,
+) -> Result<(), StoreError> {
+    let _lock = lock(data)?;
+    // Another process may have waited for the same replacement, and carried it out.
+    if store_id(data).is_ok_and(|store| store.id == successor.id) {
+        return Ok(());
+    }
+    let staging = disposal.staging(data);
+    durable::create_dir(&staging).map_err(StoreError::io(&staging))?;
+    move_files(data, disposal).map_err(StoreError::io(data))?;
+    write_identity(data, successor, None)
+}
+
+/// Finishes a [`replace_store`] that a crash interrupted, if any. `data` then holds no store.
+pub(crate) fn finish_move(data: &Path) -> Result<(), StoreError> {
+    for disposal in [Disposal::SetAside, Disposal::Delete] {
+        if disposal.staging(data).is_dir() {
+            let _lock = lock(data)?;
+            move_files(data, disposal).map_err(StoreError::io(data))?;
+        }
+    }
     Ok(())
+}
+
+/// Moves the store's files into the staging directory, and then renames or deletes that.
+fn move_files(data: &Path, disposal: Disposal) -> io::Result<()> {
+    let staging = disposal.staging(data);
+    for entry in store_entries(data)? {
+        fs::rename(entry.path(), staging.join(entry.file_name()))?;
+    }
+    // The staging directory must outlast every file that a power loss could move back.
+    durable::sync_dir(&staging)?;
+    durable::sync_dir(data)?;
+    match disposal {
+        Disposal::SetAside => {
+            let mut names = (1_u32..).map(|number| data.join(format!("{SET_ASIDE}{number}")));
+            let aside = names.find(|name| !name.exists()).expect("some number is free");
+            fs::rename(&staging, &aside)?;
+            tracing::warn!(
+                "the old store was set aside as {}; delete it once `cartwheel wait` succeeds",
+                aside.display()
+            );
+        }
+        Disposal::Delete => {
+            fs::remove_dir_all(&staging)?;
+            tracing::warn!("the old store in {} was deleted", data.display());
+        }
+    }
+    durable::sync_dir(data)
+}
+
+/// Lists the entries of a data directory, without those that outlast its store.
+pub(super) fn store_entries(data: &Path) -> io::Result<Vec<DirEntry>> {
+    let mut entries = fs::read_dir(data)?.collect::<io::Result<Vec<_>>>()?;
+    let half_written = durable::temporary(Path::new(SUCCESSOR));
+    entries.retain(|entry| {
+        let name = entry.file_name();
+        let stays = [LOCK, SUCCESSOR, LOST_AND_FOUND].iter().any(|stays| name == *stays);
+        !(stays || name == half_written || is_set_aside(entry))
+    });
+    Ok(entries)
+}
+
+fn is_set_aside(entry: &DirEntry) -> bool {
+    entry.file_name().to_string_lossy().starts_with(SET_ASIDE)
+}
+
+/// Lists the former stores that were set aside in the data directory `data`, sorted by name.
+///
+/// # Errors
+/// [`StoreError::Io`] if the directory cannot be listed.
+pub fn set_aside_stores(data: &Path) -> Result<Vec<PathBuf>, StoreError> {
+    let entries = fs::read_dir(data).and_then(Iterator::collect::<io::Result<Vec<_>>>);
+    let entries = entries.map_err(StoreError::io(data))?;
+    let mut stores: Vec<_> =
+        entries.iter().filter(|entry| is_set_aside(entry)).map(DirEntry::path).collect();
+    stores.sort();
+    Ok(stores)
+}
+
+/// Returns the disk space that the store in `data` occupies, in bytes. Holes do not count.
+pub(crate) fn allocated_bytes(data: &Path) -> io::Result<u64> {
+    fn of(entry: &DirEntry) -> io::Result<u64> {
+        let metadata = entry.metadata()?;
+        if metadata.is_dir() {
+            fs::read_dir(entry.path())?.map(|entry| of(&entry?)).sum()
+        } else {
+            Ok(metadata.blocks() * BLOCK_BYTES)
+        }
+    }
+    store_entries(data)?.iter().map(of).sum()
 }
 
 /// Checks that the node's own notes beside the records can be read. Without its view, or its
@@ -126,51 +237,34 @@ fn is_unusable(error: &StoreError) -> bool {
     }
 }
 
-/// Moves a store's directory aside: to the first free name beside it.
-fn move_aside(data: &Path) -> Result<PathBuf, StoreError> {
-    let failed = |source| StoreError::Io { path: data.to_owned(), source };
-    // Nobody serves the store, and nobody else is about to move it.
-    let _lock = lock(data)?;
-    // If the directory is a link, its target is moved, and the new directory is created there.
-    let dir = data.canonicalize().map_err(failed)?;
-    for number in 1_u32.. {
-        let mut aside = OsString::from(&dir);
-        aside.push(format!(".set-aside-{number}"));
-        let aside = PathBuf::from(aside);
-        if aside.exists() {
-            continue;
-        }
-        fs::rename(&dir, &aside).map_err(failed)?;
-        fs::create_dir(&dir).map_err(failed)?;
-        // A power loss must not bring the old directory back once the new node has acknowledged
-        // writes.
-        if let Some(parent) = dir.parent() {
-            File::open(parent).and_then(|parent| parent.sync_all()).map_err(failed)?;
-        }
-        return Ok(aside);
-    }
-    unreachable!("some name is free")
-}
-
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
     use cartwheel_protocol::id::ClusterId;
 
     use super::*;
-    use crate::{
-        committer::STEP_PREFIX,
-        engine::EngineKind,
-        store::{format_store, store_id},
-    };
+    use crate::{committer::STEP_PREFIX, engine::EngineKind, store::format_store};
 
     const HOME: Binding = Binding { cluster: ClusterId(7), layout: None, engine: EngineKind::Sled };
+
+    fn set_aside(data: &Path) -> Result<(), StoreError> {
+        let successor = StoreId { id: successor_of(data)?, name: "n1".to_owned() };
+        replace_store(data, &successor, Disposal::SetAside)
+    }
+
+    fn names(dir: &Path) -> Vec<String> {
+        let entries = fs::read_dir(dir).expect("a directory").flatten();
+        let mut names: Vec<String> =
+            entries.map(|entry| entry.file_name().to_string_lossy().into()).collect();
+        names.sort();
+        names
+    }
 
     /// Opens a store. One that cannot serve again is set aside for a new node.
     fn reopen(data: &Path, asked: Binding) -> Result<Store, StoreError> {
         match open_checked(data, asked, &Options::default()) {
-            Err(StoreError::Unusable { why, .. }) => {
-                set_aside(data, &why)?;
+            Err(StoreError::Unusable { .. }) => {
+                set_aside(data)?;
                 open_checked(data, asked, &Options::default())
             }
             opened => opened,
@@ -196,12 +290,12 @@ mod tests {
             assert_eq!(open(true).expect("a sound store").id, ids[number - 1]);
             damage();
             let message = open(false).expect_err("it may not be quarantined").to_string();
-            for part in ["--name, --seed and --join", "rule W1", "data"] {
+            for part in ["--name, --seed and --join", "--from-stores", "data"] {
                 assert!(message.contains(part), "{part} is missing in: {message}");
             }
             let new = open(true).expect("a new store");
             assert!(new.name == "n1" && !ids.contains(&new.id), "{new:?}");
-            let aside = dir.path().join(format!("data.set-aside-{number}"));
+            let aside = data.join(format!("set-aside-{number}"));
             assert_eq!(store_id(&aside).expect("the old store").id, ids[number - 1]);
             assert!(aside.join("sled").join("conf").exists(), "nothing was deleted");
             ids.push(new.id);
@@ -220,8 +314,44 @@ mod tests {
         forget_successor(&data).expect("it is forgotten");
         let chosen_anew = successor_of(&data).expect("an id");
         assert_ne!(chosen_anew, chosen);
-        set_aside(&data, &"a test").expect("it is moved");
-        assert_eq!(store_id(&data).expect("a new store").id, chosen_anew);
+        for _process in 0..2 {
+            set_aside(&data).expect("it is moved");
+            assert_eq!(store_id(&data).expect("a new store").id, chosen_anew);
+            assert_eq!(set_aside_stores(&data).expect("a list"), [data.join("set-aside-1")]);
+        }
+    }
+
+    #[test]
+    fn interrupted_move_is_finished_whichever_files_were_moved() {
+        const FILES: [&str; 3] = ["catalogue", "node.toml", "sled"];
+        for disposal in [Disposal::SetAside, Disposal::Delete] {
+            for moved in 0..1 << FILES.len() {
+                let dir = tempfile::tempdir().expect("a directory");
+                let data = dir.path();
+                fs::create_dir(data.join(LOST_AND_FOUND)).expect("a new file system");
+                let old = format_store(data, "n1").expect("a store");
+                fs::create_dir(data.join("sled")).expect("an engine");
+                fs::write(data.join("catalogue"), "keys").expect("a file");
+                let successor = successor_of(data).expect("an id");
+                let staging = disposal.staging(data);
+                fs::create_dir(&staging).expect("the move begins");
+                for (bit, name) in FILES.iter().enumerate() {
+                    if moved >> bit & 1 == 1 {
+                        fs::rename(data.join(name), staging.join(name)).expect("it is moved");
+                    }
+                }
+
+                assert_eq!(format_store(data, "n1").expect("a new store").id, successor);
+                let mut expected = vec![LOCK, LOST_AND_FOUND, "node.toml", SUCCESSOR];
+                if disposal == Disposal::SetAside {
+                    let aside = data.join("set-aside-1");
+                    assert_eq!(names(&aside), FILES);
+                    assert_eq!(store_id(&aside).expect("the old store"), old);
+                    expected.insert(3, "set-aside-1");
+                }
+                assert_eq!(names(data), expected);
+            }
+        }
     }
 
     #[test]
@@ -266,7 +396,7 @@ mod tests {
             .err()
             .expect("it is refused")
             .to_string();
-        assert!(message.contains("page 7") && message.contains("rule W1"), "{message}");
+        assert!(message.contains("page 7") && message.contains("--join"), "{message}");
         assert_ne!(reopen(&data, HOME).expect("a new store").id.id, first);
 
         fs::remove_dir_all(&data).expect("the new store");
@@ -302,7 +432,6 @@ mod tests {
         drop(serves);
         let elsewhere = Binding { cluster: ClusterId(8), ..HOME };
         assert!(matches!(refused(elsewhere), StoreError::OtherCluster { .. }));
-        let beside = fs::read_dir(dir.path()).expect("a directory").count();
-        assert_eq!(beside, 1, "nothing was set aside");
+        assert!(set_aside_stores(&data).expect("a list").is_empty());
     }
 }

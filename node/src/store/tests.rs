@@ -151,6 +151,35 @@ fn interrupted_format_can_be_repeated() {
 }
 
 #[test]
+fn blank_identity_without_records_is_overwritten_but_other_content_is_not() {
+    let dir = dir();
+    let path = dir.path().join(IDENTITY);
+    for blank in ["", "\0\0\0"] {
+        fs::write(&path, blank).expect("a crash came here");
+        format_store(dir.path(), "n1").expect("a store");
+    }
+    fs::write(&path, "memory = \"1GiB\"").expect("a configuration file");
+    let error = format_store(dir.path(), "n1").expect_err("it is not empty");
+    assert!(error.to_string().contains(IDENTITY), "{error}");
+}
+
+#[test]
+fn opening_a_store_restricts_its_secrets_to_the_owner() {
+    let dir = dir();
+    format_store(dir.path(), "n1").expect("a store");
+    drop(open(dir.path(), HOME).expect("a first run"));
+    fs::write(dir.path().join(CATALOGUE), "keys").expect("a file");
+    let paths = ["sled", CATALOGUE].map(|name| dir.path().join(name));
+    for path in &paths {
+        fs::set_permissions(path, Permissions::from_mode(0o775)).expect("it is shared");
+    }
+    open(dir.path(), HOME).expect("a second run");
+    for path in &paths {
+        assert_eq!(fs::metadata(path).expect("it exists").permissions().mode() & 0o777, 0o700);
+    }
+}
+
+#[test]
 fn memory_engine_store_cannot_serve_twice() {
     let dir = dir();
     let data = dir.path().join("data");

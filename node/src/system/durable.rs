@@ -1,8 +1,9 @@
 //! Durable files: writes and directories that survive a power loss.
 
 use std::{
-    fs::{self, File},
+    fs::{self, DirBuilder, File},
     io::{self, Write as _},
+    os::unix::fs::DirBuilderExt as _,
     path::{Path, PathBuf},
 };
 
@@ -31,13 +32,13 @@ pub(crate) fn temporary(path: &Path) -> PathBuf {
 }
 
 /// Creates a directory and its parents, each durable in the one above: otherwise a power loss could
-/// take the directory with all durable files in it.
+/// take the directory with all durable files in it. Only the owner has access to them.
 pub(crate) fn create_dir(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
     }
     let there = path.ancestors().find(|dir| dir.exists()).map(Path::to_owned);
-    fs::create_dir_all(path)?;
+    DirBuilder::new().recursive(true).mode(0o700).create(path)?;
     for dir in path.ancestors().skip(1) {
         sync_dir(dir)?;
         if Some(dir) == there.as_deref() {

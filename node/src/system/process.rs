@@ -1,4 +1,4 @@
-//! Process settings: death with the parent process, and the limits of open files and memory.
+//! Process settings: death with the parent process, the umask, and limits of files and memory.
 
 use std::{fs, io, path::Path};
 
@@ -26,6 +26,14 @@ pub(crate) fn die_with_parent() -> io::Result<()> {
 #[cfg(not(target_os = "linux"))]
 pub(crate) fn die_with_parent() -> io::Result<()> {
     Err(io::Error::other("there is no way to die with the parent on this system"))
+}
+
+/// Sets the umask so that only the owner can access the files that this process creates. The
+/// storage engines have no option for that, and their files contain access-key secrets.
+pub(crate) fn keep_files_private() {
+    use rustix::{fs::Mode, process::umask};
+
+    umask(Mode::RWXG | Mode::RWXO);
 }
 
 /// File descriptors other than those of clients' connections: peers, the store's files, logs.

@@ -88,17 +88,17 @@ pub(crate) async fn within<T>(what: &str, look: impl AsyncFn() -> Option<T>) -> 
     }
 }
 
-async fn client(cluster: &Cluster, nodes: &[usize]) -> Client {
+pub(crate) async fn client(cluster: &Cluster, nodes: &[usize]) -> Client {
     let addresses = nodes.iter().map(|node| cluster.configs[*node].listen.to_string());
     Client::connect(addresses).await.expect("a node answers")
 }
 
-fn id(cluster: &Cluster, node: usize) -> u64 {
+pub(crate) fn id(cluster: &Cluster, node: usize) -> u64 {
     cluster.node(node).status().node
 }
 
 /// Stages a change and waits until it is carried out.
-async fn change(client: &Client, change: StagedChange) {
+pub(crate) async fn change(client: &Client, change: StagedChange) {
     let change = stage(client, change).await.expect("the change is staged");
     within("the change is done", async || {
         let progress = client.progress(&change, TIMEOUT).await.ok()?;
@@ -115,7 +115,7 @@ async fn stage(client: &Client, change: StagedChange) -> Result<NewChange, Stage
 }
 
 /// Waits until a node is a member.
-async fn is_member(client: &Client, node: u64) {
+pub(crate) async fn is_member(client: &Client, node: u64) {
     within("the node is a member", async || {
         let members = client.members(TIMEOUT).await.ok()?;
         let view = members.view.filter(|view| view.next.is_none())?;
@@ -125,7 +125,7 @@ async fn is_member(client: &Client, node: u64) {
     .await;
 }
 
-async fn quiet(client: &Client) {
+pub(crate) async fn quiet(client: &Client) {
     let ended = client.quiet(2 * TIMEOUT, |_| {}).await;
     ended.expect("the cluster becomes quiet");
 }
@@ -276,7 +276,7 @@ async fn a_node_whose_store_cannot_be_opened_takes_its_old_place_as_a_new_node()
     let directory = client.refresh().await.expect("a layout");
     assert!(directory.member(NodeId(old)).is_none() && directory.members.len() == 3);
     all_are_there(&client, &cluster, &[0, 1, 2], &acknowledged).await;
-    let aside = data.with_file_name("n3.set-aside-1");
+    let aside = data.join("set-aside-1");
     let kept = cartwheel_node::store_id(&aside).expect("the old store is kept");
     assert_eq!(kept.id, NodeId(old));
 }

@@ -21,6 +21,7 @@ mod losses;
 #[cfg(target_os = "linux")]
 mod process;
 mod reaping;
+mod replacement;
 mod serving;
 #[cfg(target_os = "linux")]
 mod space;

@@ -56,6 +56,7 @@ fn child() {
             let mut files = getrlimit(Resource::Nofile);
             files.current = Some(GIVEN_FILES);
             setrlimit(Resource::Nofile, files).expect("it can ask for less");
+            rustix::process::umask(rustix::fs::Mode::empty());
             let config = NodeConfig::from_layers(Some(Path::new(&file)), Flags::default());
             let reason = run(config.expect("a good configuration"), None).expect("the node serves");
             std::process::exit(if reason.drained { 0 } else { 3 });
@@ -263,4 +264,19 @@ fn state(process: Pid) -> Option<(String, i32)> {
     // The binary's name before them may contain spaces.
     let mut fields = stat.rsplit(')').next()?.split_whitespace();
     Some((fields.next()?.to_owned(), fields.next()?.parse().ok()?))
+}
+
+#[test]
+fn files_of_a_node_are_private_whatever_its_umask() {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    let one = One::new(false);
+    let _process = one.start(false);
+    let data = one.dir.path().join("data");
+    let identity = || std::fs::read_to_string(data.join("node.toml")).expect("a file");
+    one.wait("the store is bound", || identity().contains("cluster"));
+    for name in ["", "node.toml", "lock", "sled", "sled/db"] {
+        let mode = std::fs::metadata(data.join(name)).expect("it exists").permissions().mode();
+        assert_eq!(mode & 0o077, 0, "{name:?} has mode {mode:o}");
+    }
 }

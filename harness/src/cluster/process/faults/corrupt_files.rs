@@ -37,9 +37,13 @@ pub(super) fn apply(damage: &Damage, dir: &Path) -> io::Result<Vec<String>> {
 }
 
 /// Collects the files of a directory and its subdirectories, each with its number of written bytes.
+/// Stores that were set aside are skipped, because no node reads them.
 fn collect(dir: &Path, files: &mut Vec<(PathBuf, u64)>) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
+        if entry.file_name().to_string_lossy().starts_with("set-aside-") {
+            continue;
+        }
         if entry.file_type()?.is_dir() {
             collect(&entry.path(), files)?;
         } else {

@@ -1,0 +1,118 @@
+//! Nodes that return as new nodes: with an unusable store, or after they have left the cluster.
+
+use std::fs;
+
+use cartwheel_client::{NodeId, members::StagedChange};
+use cartwheel_node::{EngineKind, NodeError, set_aside_stores, store_id};
+
+use crate::{
+    changes::{change, client, id, is_member, quiet, within},
+    cluster::{Cluster, add, put},
+};
+
+/// Starts a cluster with one addition on every owner, and kills its last node.
+async fn with_last_node_down(nodes: usize) -> Cluster {
+    let mut cluster = Cluster::start(nodes, EngineKind::Fjall).await;
+    cluster.client(0).await.write(&add("ann", 1, "milk", 1)).await;
+    quiet(&client(&cluster, &[0]).await).await;
+    cluster.kill(nodes - 1).await;
+    cluster
+}
+
+/// Gives a node the options `--name`, `--seed` and `--join`.
+fn allow_joining(cluster: &mut Cluster, node: usize) {
+    cluster.configs[node].name = Some(format!("n{}", node + 1));
+    cluster.configs[node].seed = vec![cluster.configs[0].listen.to_string()];
+    cluster.configs[node].join = true;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn store_with_an_unreadable_identity_is_set_aside_inside_its_directory() {
+    let mut cluster = with_last_node_down(3).await;
+    let data = cluster.configs[2].data.clone();
+    let old = store_id(&data).expect("a store").id;
+    fs::create_dir(data.join("lost+found")).expect("a mount point");
+    fs::remove_file(data.join("node.toml")).expect("it exists");
+    for content in [&b"\xff garbled"[..], b""] {
+        let refused = cluster.restart(2).await.expect_err("it has no seed").to_string();
+        for part in ["node.toml", "--name, --seed and --join", "backup --from-stores"] {
+            assert!(refused.contains(part), "{part} is missing in: {refused}");
+        }
+        fs::write(data.join("node.toml"), content).expect("a file");
+    }
+
+    allow_joining(&mut cluster, 2);
+    cluster.restart(2).await.expect("a new node");
+    let client = client(&cluster, &[0]).await;
+    is_member(&client, id(&cluster, 2)).await;
+    let directory = client.refresh().await.expect("a layout");
+    assert!(directory.member(old).is_none() && directory.members.len() == 3);
+    assert!(data.join("set-aside-1/fjall").is_dir() && data.join("lost+found").is_dir());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn store_without_room_beside_it_stays_unless_it_may_be_discarded() {
+    let mut cluster = with_last_node_down(3).await;
+    let data = cluster.configs[2].data.clone();
+    let old = store_id(&data).expect("a store");
+    fs::write(data.join("fjall/damaged"), "page 7").expect("a marker");
+    allow_joining(&mut cluster, 2);
+    let disk = rustix::fs::statvfs(&data).expect("a file system");
+    cluster.configs[2].free_space_reserve_mib = Some(((disk.f_blocks * disk.f_frsize) >> 20) as _);
+    let refused = cluster.restart(2).await.expect_err("the reserve is the whole disk");
+    assert!(matches!(refused, NodeError::NoRoom { .. }), "{refused}");
+    assert!(refused.to_string().contains("--discard-unusable-store"), "{refused}");
+    assert_eq!(store_id(&data).expect("the old store"), old);
+    assert!(!data.join("successor").exists(), "no replacement was requested");
+
+    cluster.configs[2].discard_unusable_store = true;
+    cluster.restart(2).await.expect("a new node");
+    assert_ne!(NodeId(id(&cluster, 2)), old.id);
+    assert!(set_aside_stores(&data).expect("a list").is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn node_that_left_rejoins_on_its_old_directory() {
+    let mut cluster = Cluster::start(4, EngineKind::Fjall).await;
+    let client = client(&cluster, &[0]).await;
+    for key in 0..20 {
+        cluster.client(3).await.write(&put(&format!("k{key}"), b"v")).await;
+    }
+    let old = id(&cluster, 3);
+    change(&client, StagedChange::Leave(old)).await;
+    cluster.kill(3).await;
+    cluster.restart(3).await.expect("the store is sound");
+    assert_eq!(id(&cluster, 3), old, "it was not asked to join");
+    cluster.kill(3).await;
+
+    allow_joining(&mut cluster, 3);
+    cluster.restart(3).await.expect("a new node");
+    assert_ne!(id(&cluster, 3), old);
+    is_member(&client, id(&cluster, 3)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn forgotten_node_keeps_its_store_while_it_holds_records() {
+    let mut cluster = Cluster::start(4, EngineKind::Fjall).await;
+    let client = client(&cluster, &[0]).await;
+    for key in 0..20 {
+        cluster.client(3).await.write(&put(&format!("k{key}"), b"v")).await;
+    }
+    let old = id(&cluster, 3);
+    cluster.kill(3).await;
+    change(&client, StagedChange::Remove(old)).await;
+    change(&client, StagedChange::Forget(old)).await;
+    // With two owners of every key down, the node learns of its removal but cannot hand off.
+    cluster.kill(1).await;
+    cluster.kill(2).await;
+    allow_joining(&mut cluster, 3);
+    for _ in 0..2 {
+        cluster.restart(3).await.expect("the store is sound");
+        assert_eq!(id(&cluster, 3), old);
+        within("the node knows of its removal", async || {
+            cluster.node(3).status().view.contains("removed").then_some(())
+        })
+        .await;
+        cluster.kill(3).await;
+    }
+}
