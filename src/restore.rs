@@ -1,13 +1,25 @@
-//! `cartwheel restore`: writes a backup into new buckets.
+//! `cartwheel restore`: restores the buckets, tables and access keys of a backup.
+//!
+//! The backup crate moves records and the gateway crate knows tables; this command joins them.
 
-use std::path::PathBuf;
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
 
-use cartwheel_backup::restore;
+use cartwheel_backup::{
+    BackupDir, BackupError,
+    restore::{self, Restore, Tables, system_records},
+};
+use cartwheel_client::{Client, catalogue::SYSTEM_BUCKET};
+use cartwheel_gateway::{
+    KeyOutcome, RestoreError, SavedCatalogue, TableRestore, abort_table_restores,
+};
 use serde_json::json;
 
 use crate::{
     backup::{failure, open, show},
-    connect::{Target, block_on},
+    connect::{self, Target, block_on},
     exit::{Exit, Failure},
     output,
     progress::Progress,
@@ -16,46 +28,237 @@ use crate::{
 /// Arguments of `cartwheel restore`.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
-  cartwheel restore /backups/monday
+  cartwheel restore /backups/monday --with-access-keys
+  cartwheel restore /backups/monday --table Orders --as Orders-monday
   cartwheel restore /backups/monday --bucket carts --as carts-monday
+  cartwheel restore --abort
 
-A restore never overwrites data. It writes only to new buckets, or to empty ones with the same
-definition, and closes them to clients until it completes. Repeat the command to resume after an
-interruption. To recover deleted keys, restore the bucket under another name and copy them from it.
+A restore verifies the backup and the cluster before it changes anything, and never overwrites data.
+A table needs a free name, and is invisible until it is complete. A bucket must be new or empty, and
+is closed to clients until it is complete. After an interruption, repeat the command or abort it.
 
-Exit codes: 0 done, 1 refused or corrupt, 254 bad arguments, 255 the cluster is unreachable.")]
+Exit codes: 0 done, 1 refused or corrupt, 2 restored from a backup that may lack writes, 254 bad
+arguments, 255 the cluster is unreachable.")]
 pub(crate) struct Args {
     /// Backup directory
-    dir: PathBuf,
-    /// Restore only this bucket
-    #[arg(long)]
+    #[arg(required_unless_present = "abort")]
+    dir: Option<PathBuf>,
+    /// Restore only this bucket, without the tables in it
+    #[arg(long, group = "only")]
     bucket: Option<String>,
-    /// Restore the bucket under this name [default: its name in the backup]
-    #[arg(long = "as", value_name = "NAME", requires = "bucket")]
+    /// Restore only this table
+    #[arg(long, group = "only")]
+    table: Option<String>,
+    /// Restore the bucket or table under this name [default: its name in the backup]
+    #[arg(long = "as", value_name = "NAME", requires = "only")]
     as_name: Option<String>,
+    /// Also restore the access keys, and list them; with `--bucket system`, restore nothing else
+    #[arg(long)]
+    with_access_keys: bool,
+    /// Abort every unfinished restore: discard its records, open its buckets, free its table names
+    #[arg(long, conflicts_with_all = ["dir", "only", "as_name", "with_access_keys"])]
+    abort: bool,
     #[command(flatten)]
     target: Target,
 }
 
+/// Names in the backup, each with its name in the cluster.
+type Names = BTreeMap<String, String>;
+
+/// What a restore has written.
+struct Restored {
+    records: u64,
+    buckets: Vec<String>,
+    access_keys: BTreeMap<String, KeyOutcome>,
+}
+
+/// The gateway's tables, as the backup crate needs them.
+struct TableKeys<'a>(&'a TableRestore<'a>);
+
 /// Runs `cartwheel restore`.
 pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
-    block_on(async {
-        let dir = open(&args.dir)?;
-        let client = args.target.connect().await?;
-        let mut shown = Progress::new("partitions");
-        let only = args.bucket.as_deref();
-        let as_name = args.as_name.as_deref();
-        let within = args.target.timeout;
-        let on_progress = |at| show(&mut shown, at);
-        let restored = restore(&client, &dir, only, as_name, within, on_progress).await;
-        drop(shown);
-        let restored = restored.map_err(failure)?;
-        if args.target.json {
-            output::json(&json!({ "buckets": restored.buckets, "records": restored.records }))?;
-        } else {
-            let buckets = restored.buckets.join(", ");
-            output::line(format!("restored {} records into {buckets}", restored.records));
+    match &args.dir {
+        Some(path) => block_on(restore(args, path)),
+        None => block_on(abort(&args.target)),
+    }
+}
+
+async fn restore(args: &Args, path: &Path) -> Result<Exit, Failure> {
+    let dir = open(path)?;
+    let client = args.target.connect().await?;
+    let saved = verify(&dir)?;
+    let (buckets, tables) = select(args, &dir, &saved)?;
+    let tables = TableRestore::plan(&client, &saved, &tables, args.table.is_none()).await;
+    let tables = tables.map_err(table_failure)?;
+    let keys = TableKeys(&tables);
+    let plan = Restore::plan(&client, &dir, &buckets, &keys, args.target.timeout).await;
+    let access_keys = args.with_access_keys.then_some(&saved);
+    let mut plan = plan.map_err(failure)?;
+    plan.close().await.map_err(|error| {
+        let is_refused = matches!(error, BackupError::Refused(_));
+        if is_refused { failure(error) } else { unfinished(&failure(error)) }
+    })?;
+    let restored =
+        fill(&client, plan, &tables, access_keys).await.map_err(|why| unfinished(&why))?;
+    report(args, &saved, &tables, &restored)?;
+    Ok(Exit::Done)
+}
+
+/// Verifies every file of the backup, and returns its tables and access keys.
+fn verify(dir: &BackupDir) -> Result<SavedCatalogue, Failure> {
+    let mut shown = Progress::new("files verified");
+    let mut done = 0;
+    let verified = dir.verify(|_| {
+        done += 1;
+        shown.at(done, dir.manifest().parts.len() as u64, String::new);
+    });
+    let records = verified.and_then(|()| system_records(dir)).map_err(failure)?;
+    SavedCatalogue::decode(&dir.manifest().id, &records).map_err(table_failure)
+}
+
+/// Returns the buckets and the tables that the arguments select.
+fn select(args: &Args, dir: &BackupDir, saved: &SavedCatalogue) -> Result<(Names, Names), Failure> {
+    let saved_buckets = || dir.manifest().buckets.iter().map(|bucket| bucket.name.as_str());
+    if args.with_access_keys && !saved_buckets().any(|name| name == SYSTEM_BUCKET) {
+        let why = format!("the backup has no access keys: it lacks the bucket {SYSTEM_BUCKET}");
+        return Err(Failure::new(Exit::Failed, why));
+    }
+    let pair = |name: &str| (name.to_owned(), args.as_name.as_deref().unwrap_or(name).to_owned());
+    match (args.bucket.as_deref(), args.table.as_deref()) {
+        (Some(SYSTEM_BUCKET), _) if args.with_access_keys && args.as_name.is_none() => {
+            Ok((Names::new(), Names::new()))
         }
-        Ok(Exit::Done)
-    })
+        (Some(bucket), _) => Ok(([pair(bucket)].into(), Names::new())),
+        (None, Some(table)) => Ok((Names::new(), [pair(table)].into())),
+        (None, None) => {
+            let buckets = saved_buckets().filter(|name| *name != SYSTEM_BUCKET).map(pair);
+            Ok((buckets.collect(), saved.table_names().into_iter().map(pair).collect()))
+        }
+    }
+}
+
+/// Writes everything. The buckets open last, so that the command can be repeated until then.
+async fn fill(
+    client: &Client,
+    plan: Restore<'_>,
+    tables: &TableRestore<'_>,
+    access_keys: Option<&SavedCatalogue>,
+) -> Result<Restored, Failure> {
+    tables.reserve().await.map_err(table_failure)?;
+    let mut shown = Progress::new("partitions");
+    let records = tokio::select! {
+        written = plan.write(|at| show(&mut shown, at)) => written.map_err(failure)?,
+        aborted = tables.keep_reserved() => return Err(table_failure(aborted)),
+    };
+    let access_keys = match access_keys {
+        Some(saved) => saved.restore_access_keys(client).await.map_err(connect::failure)?,
+        None => BTreeMap::new(),
+    };
+    tables.publish().await.map_err(table_failure)?;
+    let buckets = plan.open().await.map_err(failure)?;
+    Ok(Restored { records, buckets, access_keys })
+}
+
+fn report(
+    args: &Args,
+    saved: &SavedCatalogue,
+    tables: &TableRestore<'_>,
+    Restored { records, buckets, access_keys }: &Restored,
+) -> Result<(), Failure> {
+    let omitted_keys = saved.access_keys().len() - access_keys.len();
+    let access_keys =
+        access_keys.iter().map(|(id, outcome)| (id, &saved.access_keys()[id], outcome));
+    if args.target.json {
+        let access_keys = access_keys.map(|(id, key, outcome)| {
+            json!({ "id": id, "right": key.right, "prefix": key.prefix,
+                "expires_s": key.expires_s, "is_restored": *outcome == KeyOutcome::Restored })
+        });
+        return output::json(&json!({
+            "records": records,
+            "buckets": buckets,
+            "tables": tables.names(),
+            "kept_tables": tables.kept(),
+            "access_keys": access_keys.collect::<Vec<_>>(),
+            "omitted_access_keys": omitted_keys,
+        }));
+    }
+    output::line(format_args!("records restored: {records}"));
+    for name in buckets {
+        output::line(format_args!("bucket {name}: restored"));
+    }
+    for name in tables.names() {
+        output::line(format_args!("table {name}: restored"));
+    }
+    for name in tables.kept() {
+        output::line(format_args!(
+            "table {name}: unchanged; it was restored from this backup before"
+        ));
+    }
+    for (id, key, outcome) in access_keys {
+        let outcome = match outcome {
+            KeyOutcome::Restored => "restored",
+            KeyOutcome::Revoked => "not restored; this cluster has revoked it",
+        };
+        let names = if key.prefix.is_empty() { "all names" } else { &key.prefix };
+        output::line(format_args!("access key {id} ({}, {names}): {outcome}", key.right));
+    }
+    if omitted_keys > 0 && args.bucket.is_none() && args.table.is_none() {
+        output::line(format_args!(
+            "access keys not restored: {omitted_keys}; to add them, repeat with --bucket \
+             {SYSTEM_BUCKET} --with-access-keys"
+        ));
+    }
+    Ok(())
+}
+
+async fn abort(target: &Target) -> Result<Exit, Failure> {
+    let client = target.connect().await?;
+    let tables = abort_table_restores(&client).await.map_err(connect::failure)?;
+    let buckets = restore::abort(&client, target.timeout).await.map_err(failure)?;
+    if target.json {
+        output::json(&json!({ "buckets": buckets, "tables": tables }))?;
+        return Ok(Exit::Done);
+    }
+    for name in &buckets {
+        output::line(format_args!(
+            "bucket {name}: aborted; it is open, without the restored records"
+        ));
+    }
+    for name in &tables {
+        output::line(format_args!("table {name}: aborted; the next sweep deletes its items"));
+    }
+    if buckets.is_empty() && tables.is_empty() {
+        output::line("no restore is unfinished");
+    }
+    Ok(Exit::Done)
+}
+
+fn unfinished(failure: &Failure) -> Failure {
+    let advice = "repeat the command, or run `cartwheel restore --abort`";
+    Failure::new(failure.exit, format!("{failure}; the restore is unfinished: {advice}"))
+}
+
+fn table_failure(error: RestoreError) -> Failure {
+    match error {
+        RestoreError::Refused(why) => Failure::new(Exit::Failed, why),
+        RestoreError::Cluster(error) => connect::failure(error),
+    }
+}
+
+impl Tables for TableKeys<'_> {
+    fn buckets(&self) -> Vec<&str> {
+        self.0.buckets()
+    }
+
+    fn is_saved_item(&self, bucket: &str, key: &[u8]) -> bool {
+        self.0.is_saved_item(bucket, key)
+    }
+
+    fn is_existing_item(&self, bucket: &str, key: &[u8]) -> bool {
+        self.0.is_existing_item(bucket, key)
+    }
+
+    fn new_key(&self, bucket: &str, key: &[u8]) -> Option<Vec<u8>> {
+        self.0.new_key(bucket, key)
+    }
 }

@@ -7,7 +7,7 @@ use cartwheel_client::{
     copies::{CopyPage, CopyQuery},
     service::{BucketEntry, Directory},
 };
-use cartwheel_protocol::{id::NodeId, key::Key};
+use cartwheel_protocol::id::NodeId;
 use futures::future::{join_all, try_join_all};
 
 use crate::{
@@ -15,7 +15,7 @@ use crate::{
     dir::BackupDir,
     error::BackupError,
     manifest::{Away, Origin},
-    merge::Merger,
+    merge::{Merged, Merger},
     part::PartWriter,
     walk::{Progress, Walk},
 };
@@ -82,49 +82,49 @@ pub async fn back_up(
     walk.complete()
 }
 
-/// The first key of these buckets that any node holds, if there is one. All nodes must answer.
-pub(crate) async fn first_key(
+/// Calls `visit` with every page of records of these buckets, merged from all nodes. It fails if a
+/// node does not answer.
+pub(crate) async fn scan(
     client: &Client,
-    directory: &Arc<Directory>,
     buckets: &[BucketEntry],
     within: Duration,
-) -> Result<Option<Key>, BackupError> {
-    // What is in other buckets is read too where there are several: one walk costs less than many.
+    visit: impl AsyncFn(Merged) -> Result<(), BackupError>,
+) -> Result<(), BackupError> {
+    if buckets.is_empty() {
+        return Ok(());
+    }
+    // With several buckets all records are read, because one pass costs less than many.
     let only = if let [bucket] = buckets { Some(bucket.name.clone()) } else { None };
     let merger = Merger::new(buckets)?;
-    let cluster = Cluster { client: client.clone(), directory: directory.clone(), within };
-    let mut collectors = cluster.collectors();
+    let directory = client.refresh().await.map_err(|why| BackupError::Cluster(why.to_string()))?;
     let mut partitions = 0..directory.partitions;
+    let mut collectors = Cluster { client: client.clone(), directory, within }.collectors();
     while !partitions.is_empty() {
         let reading =
             collectors.iter_mut().zip(partitions.by_ref()).map(|(collector, partition)| {
                 let query = CopyQuery { partition, bucket: only.clone(), after: None };
-                first_key_in(collector, &merger, query)
+                scan_partition(collector, &merger, query, &visit)
             });
-        if let Some(key) = try_join_all(reading).await?.into_iter().flatten().next() {
-            return Ok(Some(key));
-        }
+        try_join_all(reading).await?;
     }
-    Ok(None)
+    Ok(())
 }
 
-/// The first key of a partition that any node holds, if there is one.
-async fn first_key_in<N: Nodes>(
+async fn scan_partition<N: Nodes>(
     collector: &mut Collector<N>,
     merger: &Merger,
     mut query: CopyQuery,
-) -> Result<Option<Key>, BackupError> {
+    visit: &impl AsyncFn(Merged) -> Result<(), BackupError>,
+) -> Result<(), BackupError> {
     collector.begin(query.partition);
     loop {
         let range = collector.range(&query, merger).await?;
         if let Some(node) = range.away.first() {
-            let why = format!("cannot check that the buckets are empty: {node} is unreachable");
+            let why = format!("cannot read the buckets on every node: {node} is unreachable");
             return Err(BackupError::Refused(why));
         }
-        if let Some(place) = range.merged.into_keys().next() {
-            return Ok(Some(place.key));
-        }
-        let Some(next) = range.next else { return Ok(None) };
+        visit(range.merged).await?;
+        let Some(next) = range.next else { return Ok(()) };
         query.after = Some(next.into());
     }
 }

@@ -7,7 +7,7 @@
 //!
 //! * [`cluster`] backs up a live cluster by reading every node, hints included.
 //! * [`stores`] backs up the stores of stopped nodes.
-//! * [`restore()`] writes a backup into new or empty buckets.
+//! * [`restore`] writes a backup into new or empty buckets, and the items of tables under new keys.
 //! * [`dir`] and [`part`] implement the directory and the file format.
 
 pub mod cluster;
@@ -18,7 +18,7 @@ mod manifest;
 mod merge;
 pub mod part;
 mod rename;
-mod restore;
+pub mod restore;
 #[cfg(test)]
 mod samples;
 pub mod stores;
@@ -27,5 +27,4 @@ mod walk;
 pub use dir::BackupDir;
 pub use error::{BackupError, Fault};
 pub use manifest::{Away, Manifest, Origin};
-pub use restore::{Restored, restore};
 pub use walk::Progress;

@@ -230,17 +230,17 @@ impl Client {
         self.call_at(address, within, confirm).await
     }
 
-    /// Merges an object from a backup into a bucket that is closed for the restore with the id
-    /// `restore`. The write always uses a strict quorum.
+    /// Merges an object from a backup into a bucket that is closed for `restore`, or with `None`
+    /// into an open one. The write always uses a strict quorum.
     ///
     /// # Errors
-    /// Returns [`Error::Refused`] if the bucket is open or closed for another restore, and
+    /// Returns [`Error::Refused`] if the bucket is in another state or the object is invalid, and
     /// [`Error::Unknown`] if the write was not acknowledged. It is idempotent, so it is safe to
     /// retry.
     pub async fn restore(
         &self,
         key: &[u8],
-        restore: RestoreId,
+        restore: Option<RestoreId>,
         object: Object,
         options: &Options,
     ) -> Result<Written, Error> {

@@ -84,7 +84,7 @@ pub use admin::NodeReport;
 pub use atomic::{Atomic, AtomicError};
 pub use bootstrap::bootstrap_cluster;
 pub use cart::{Added, Cart, Item, Removed, Shown};
-pub use cartwheel_atomic::{Update, Versioned};
+pub use cartwheel_atomic::{Record as AtomicRecord, Update, Versioned};
 /// Protocol types that appear in this crate's API.
 pub use cartwheel_protocol::{
     id::{AddId, NodeId},

@@ -57,6 +57,9 @@ use cartwheel_client::{Client, Tls, catalogue::CatalogueCopy, service::LocalNode
 use tokio::sync::OnceCell;
 
 pub use self::access::{AccessKey, Revocation, Right, create_key, list_keys, revoke_key};
+pub use self::catalogue::{
+    KeyOutcome, RestoreError, SavedCatalogue, TableRestore, abort_table_restores,
+};
 pub use self::clock::cluster_time;
 pub use self::sweep::{Swept, sweep_cluster};
 use self::{body::Bodies, catalogue::LocalCatalogue};

@@ -16,7 +16,7 @@ use uuid::Uuid;
 
 use crate::{
     Gateway,
-    catalogue::{Catalogue, SweepAction},
+    catalogue::{Catalogue, SweepAction, abort_abandoned_restores},
     clock::{Now, cluster_time},
     error::Result,
     storage::{CARTS, REGISTERS, Storage},
@@ -69,6 +69,7 @@ async fn sweep(
     mut on_progress: impl FnMut(f64, Swept),
 ) -> Result<Swept> {
     let mut swept = Swept::default();
+    abort_abandoned_restores(client, now()).await?;
     let mut catalogue = Catalogue::read(client).await?;
     let mut read_at = Instant::now();
     if !catalogue.needs_sweeping() {

@@ -227,6 +227,7 @@ impl Outcome {
                 | Refusal::CartFull(_)
                 | Refusal::TooManyCancels { .. }
                 | Refusal::TooManyAdditions(_)
+                | Refusal::UncoveredEntry
                 | Refusal::TooManySiblings(_)
                 | Refusal::ForeignContext
                 | Refusal::TooOld(_)

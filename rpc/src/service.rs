@@ -7,7 +7,7 @@
 use std::{fmt, iter, pin::Pin, time::Duration};
 
 use cartwheel_protocol::{
-    bucket::{Bucket, BucketName, Conflict, Kind, Spread},
+    bucket::{Bucket, BucketName, Conflict, Kind, RestoreId, Spread},
     id::{ClusterId, NodeId},
     key::{Key, Partition, Partitions},
     layout::Layout,
@@ -177,6 +177,8 @@ pub struct Directory {
     pub members: Vec<Seat>,
     /// The buckets, sorted by name.
     pub buckets: Vec<BucketEntry>,
+    /// The names of the closed buckets, each with the restore for which it is closed.
+    pub restores: Vec<(String, RestoreId)>,
     /// The number of owners listed per partition. A bucket uses the first N of them.
     pub width: u8,
     /// The owners of all partitions in partition order, as `width` indexes into `members` each.
@@ -290,6 +292,8 @@ impl Directory {
         let partitions = layout.partitions();
         let owners = partitions.iter().flat_map(|partition| layout.owner_indexes(partition));
         let owners: Vec<u16> = owners.copied().collect();
+        let buckets = || layout.buckets().iter().filter(|bucket| !bucket.is_deleted());
+        let restores = buckets().filter_map(|of| Some((of.name.to_string(), of.restore?)));
         Self {
             cluster: cluster.0,
             layout: layout.number(),
@@ -297,12 +301,8 @@ impl Directory {
             hash: layout.hash().0,
             partitions: partitions.count(),
             members: members.collect(),
-            buckets: layout
-                .buckets()
-                .iter()
-                .filter(|of| !of.is_deleted())
-                .map(BucketEntry::new)
-                .collect(),
+            buckets: buckets().map(BucketEntry::new).collect(),
+            restores: restores.collect(),
             width: (owners.len() / partitions.count() as usize) as u8,
             owners,
             next: None,
@@ -345,6 +345,11 @@ impl Directory {
     /// Returns the bucket `name`, if it exists.
     pub fn bucket(&self, name: &str) -> Option<&BucketEntry> {
         self.buckets.iter().find(|bucket| bucket.name == name)
+    }
+
+    /// Returns the restore for which the bucket `name` is closed, if it is.
+    pub fn restore_of(&self, name: &str) -> Option<RestoreId> {
+        self.restores.iter().find(|(bucket, _)| bucket == name).map(|(_, restore)| *restore)
     }
 
     /// Returns the member with the id `node`, if there is one.

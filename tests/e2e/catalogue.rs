@@ -170,7 +170,7 @@ async fn tables_are_not_limited_together_and_a_backup_restores_them() {
     assert_eq!(code, 0, "{said}");
     let exposed = ["restore", &backup, "--bucket", "system", "--as", "open", "--node", &from];
     let (code, said) = cartwheel(&exposed);
-    assert!(code == 1 && said.contains("under another name"), "{code}: {said}");
+    assert!(code == 1 && said.contains("system is reserved"), "{code}: {said}");
     old.nodes.stop().await;
 
     let new = TestCluster::start_with_gateways().await;
@@ -178,7 +178,7 @@ async fn tables_are_not_limited_together_and_a_backup_restores_them() {
     let read = json!({ "TableName": "Orders", "Key": item, "ConsistentRead": true });
     assert_refused(send(http(&new, 1), "GetItem", 1, &read), "ResourceNotFoundException");
     assert_refused(send(http(&new, 1), "DeleteTable", 1, &orders), "ResourceNotFoundException");
-    for command in [&["restore", &backup][..], &["sweep"]] {
+    for command in [&["restore", &backup, "--with-access-keys"][..], &["sweep"]] {
         let (code, said) = cartwheel(&[command, &["--node", &into]].concat());
         assert_eq!(code, 0, "{said}");
     }
@@ -191,6 +191,7 @@ async fn tables_are_not_limited_together_and_a_backup_restores_them() {
 async fn a_table_that_is_created_while_a_restore_begins_is_not_merged_with_the_restored_one() {
     let old = TestCluster::start_with_gateways().await;
     ask(http(&old, 0), "CreateTable", &schema("Orders"));
+    crate::sort_keys::run(&old, "put colour red");
     let dir = tempfile::tempdir().expect("a directory");
     let backup = dir.path().join("backup").display().to_string();
     let from = old.nodes.addresses()[0].to_string();
@@ -204,14 +205,15 @@ async fn a_table_that_is_created_while_a_restore_begins_is_not_merged_with_the_r
     let into = new.nodes.addresses()[0].to_string();
     let client = Client::connect([into.clone()]).await.expect("the node answers");
     let restore = std::thread::spawn(move || cartwheel(&["restore", &backup, "--node", &into]));
-    // Once its change is staged, the restore has found the buckets empty, but they are still open.
+    // Once its change is staged, the restore has found the name free, but not reserved it.
     while !restore.is_finished()
         && client.members(MAX_WAIT).await.expect("the node answers").staged.is_empty()
     {}
     let (status, answer) = send(gateway, "CreateTable", 1, &schema("Orders"));
     let (code, said) = restore.join().expect("the command ends");
-    let is_refused = code == 1 && said.contains("bucket system is not empty");
+    let is_refused = code == 1 && said.contains("table Orders already exists");
     assert!(is_refused || (code == 0 && status != 200), "{code}: {said}; {answer}");
+    crate::sort_keys::run(&new, "restore --abort");
     let buckets = client.refresh().await.expect("the node answers").buckets.clone();
     assert!(buckets.iter().all(|bucket| !bucket.is_closed()), "{buckets:?}");
 }

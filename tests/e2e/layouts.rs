@@ -224,6 +224,7 @@ fn layouts_that_miss_a_target_are_noticed() {
         partitions: owners.len() as u32,
         members: (0..members).map(|node| seat(node, node % zones)).collect(),
         buckets: Vec::new(),
+        restores: Vec::new(),
         width: 3,
         owners: owners.concat(),
     };

@@ -25,6 +25,7 @@ mod members;
 mod reaping;
 mod reference;
 mod refusals;
+mod restores;
 mod running;
 mod schedules;
 mod shopper;

@@ -7,11 +7,14 @@
 //! could reuse a restored actor for the next write to the key. The restored version vector would
 //! already cover the new dot, and the next merge would drop an acknowledged write.
 //!
-//! Each live entry therefore gets its own actor, with an incarnation that no node ever had: the
-//! restore's id. The id is derived from the backup and the bucket, so a restarted restore produces
-//! the same dots and is idempotent. The target bucket was empty, so the version vector need not
-//! cover older writes. For the same reason, a large object can be split into pieces that each fit
-//! into a request.
+//! Each live entry therefore gets its own actor, with an incarnation that no node ever had. The key
+//! had no entries, so the version vector need not cover older writes. For the same reason, a large
+//! object can be split into pieces that each fit into a request.
+//!
+//! In a closed bucket the incarnation follows from the restore's id, which the layout stores. A
+//! resumed restore thus produces the same dots, and an abort can tell which dots to remove. A
+//! restore that begins after an abort has another id, because the abort's tombstones cover the old
+//! dots.
 
 use cartwheel_protocol::{
     bucket::RestoreId,
@@ -19,50 +22,86 @@ use cartwheel_protocol::{
     object::{Entry, Object},
     version::{Actor, Dot, VersionVector},
 };
-use xxhash_rust::xxh3::xxh3_128;
-
-/// The number under which a backup comes into a bucket of a cluster.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) struct Name {
-    /// It marks the closed bucket.
-    pub(crate) restore: RestoreId,
-    incarnation: Incarnation,
-}
+use xxhash_rust::xxh3::xxh3_64;
 
 /// A piece ends when its entries take about this many bytes. A request takes 16 MiB, and one entry
 /// about 1 MiB at most.
 const PIECE_BYTES: usize = 4 << 20;
+/// The bits of an add_id that follow its timestamp.
+const ID_BITS: u32 = 80;
 
-impl Name {
-    /// The same for the same backup, cluster and bucket.
-    pub(crate) fn new(backup: &str, cluster: u64, bucket: &str) -> Self {
-        let hash = xxh3_128(format!("{backup} {cluster:016x} {bucket}").as_bytes());
-        let number = ((hash >> 64) as u32).clamp(1, RestoreId::NEVER.0.get() - 1);
-        let restore = RestoreId::new(number).expect("it is at least 1");
-        Self { restore, incarnation: Incarnation(hash as u64) }
-    }
+/// Returns the id of a restore of the backup `backup` that begins in the layout with this number.
+/// It is even; the next number is the id of its abort.
+pub(crate) fn restore_id(backup: &str, layout: u64) -> RestoreId {
+    let hash = xxh3_64(format!("{backup} {layout}").as_bytes()) as u32;
+    RestoreId::new(hash.clamp(2, RestoreId::NEVER.0.get() - 2) & !1).expect("it is at least 2")
+}
 
-    /// The object under new names, in pieces that together are the whole. There is none if nothing
-    /// is left of it but what it has seen.
-    pub(crate) fn pieces(self, object: &Object) -> Vec<Object> {
-        let mut pieces = Vec::new();
-        let mut cancelled = object.cancelled().to_vec();
-        let mut entries = Vec::new();
-        let mut bytes = 0;
-        for (number, (_, entry)) in (1..).zip(object.entries()) {
-            let actor = Actor { incarnation: self.incarnation, n: number };
-            entries.push((Dot { actor, counter: 1 }, entry.clone()));
-            bytes += size_of(entry);
-            if bytes >= PIECE_BYTES {
-                pieces.push(piece(std::mem::take(&mut entries), std::mem::take(&mut cancelled)));
-                bytes = 0;
-            }
+/// Returns the id for which a bucket is closed while `restore` is aborted.
+pub(crate) fn abort_id(restore: RestoreId) -> RestoreId {
+    RestoreId(restore.0 | 1)
+}
+
+/// Returns the incarnation of the dots that a restore writes, given its id or that of its abort.
+pub(crate) fn incarnation(restore: RestoreId) -> Incarnation {
+    Incarnation(xxh3_64(&abort_id(restore).0.get().to_le_bytes()))
+}
+
+/// Returns the object with new dots, in pieces that merge to the whole. There is none if the object
+/// has only a version vector.
+pub(crate) fn pieces(object: &Object, incarnation: Incarnation) -> Vec<Object> {
+    let mut pieces = Vec::new();
+    let mut cancelled = object.cancelled().to_vec();
+    let mut entries = Vec::new();
+    let mut bytes = 0;
+    for (n, (_, entry)) in (1..).zip(object.entries()) {
+        entries.push((Dot { actor: Actor { incarnation, n }, counter: 1 }, entry.clone()));
+        bytes += size_of(entry);
+        if bytes >= PIECE_BYTES {
+            pieces.push(piece(std::mem::take(&mut entries), std::mem::take(&mut cancelled)));
+            bytes = 0;
         }
-        if !entries.is_empty() || !cancelled.is_empty() {
-            pieces.push(piece(entries, cancelled));
-        }
-        pieces
     }
+    if !entries.is_empty() || !cancelled.is_empty() {
+        pieces.push(piece(entries, cancelled));
+    }
+    pieces
+}
+
+/// Returns the object whose merge removes from `stored` what was written under `incarnation`, or
+/// `None` if nothing was.
+pub(crate) fn tombstone(stored: &Object, incarnation: Incarnation) -> Option<Object> {
+    let dots = stored.seen().dots().iter().filter(|dot| dot.actor.incarnation == incarnation);
+    let seen = VersionVector::from_dots(dots.copied());
+    (!seen.is_empty()).then(|| Object::from_parts(seen, Vec::new(), Vec::new()))
+}
+
+/// Returns the object with other ids for those additions that the target key has `cancelled`
+/// (sorted). An aborted restore of a later backup leaves such cancellations, and a merge would drop
+/// the additions.
+pub(crate) fn avoiding(object: &Object, cancelled: &[AddId], incarnation: Incarnation) -> Object {
+    // The mask leaves the timestamp, version and variant of a UUID as they are.
+    let mask = u128::from(incarnation.0 >> 2 | 1);
+    let is_cancelled = |add_id| cancelled.binary_search(&add_id).is_ok();
+    map_add_ids(object, |add_id| if is_cancelled(add_id) { AddId(add_id.0 ^ mask) } else { add_id })
+}
+
+/// Returns the object with all additions above the reap floor (rule T1). Only the timestamp of an
+/// add_id changes, because tables recognize an entry by the other bits.
+pub(crate) fn above(object: &Object, floor: AddId) -> Object {
+    let time = u128::from(floor.time_ms() + 1) << ID_BITS;
+    let moved = |add_id: AddId| AddId(time | add_id.0 & ((1 << ID_BITS) - 1));
+    map_add_ids(object, |add_id| if add_id <= floor { moved(add_id) } else { add_id })
+}
+
+fn map_add_ids(object: &Object, map: impl Fn(AddId) -> AddId) -> Object {
+    let mut entries = object.entries().to_vec();
+    for (_, entry) in &mut entries {
+        if let Entry::Addition(addition) = entry {
+            addition.add_id = map(addition.add_id);
+        }
+    }
+    Object::from_parts(object.seen().clone(), entries, object.cancelled().to_vec())
 }
 
 fn piece(entries: Vec<(Dot, Entry)>, cancelled: Vec<AddId>) -> Object {

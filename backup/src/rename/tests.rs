@@ -15,8 +15,8 @@ fn merging(kind: Kind) -> Merging {
     Merging::of(&bucket, Rules::sound())
 }
 
-fn name() -> Name {
-    Name::new("backup", 7, "new")
+fn renamed(object: &Object) -> Vec<Object> {
+    pieces(object, incarnation(restore_id("backup", 7)))
 }
 
 /// A register of which a shard of run 1 has written the third value.
@@ -36,7 +36,7 @@ fn values_after_a_put(restored: &Object) -> usize {
 #[test]
 fn a_write_of_another_shard_is_covered_by_the_old_names_and_not_by_the_new_ones() {
     assert_eq!(values_after_a_put(&colours()), 2, "the acknowledged put is lost");
-    let pieces = name().pieces(&colours());
+    let pieces = renamed(&colours());
     let [restored] = &pieces[..] else { panic!("{pieces:?}") };
     assert_eq!(values_after_a_put(restored), 3);
 }
@@ -44,14 +44,38 @@ fn a_write_of_another_shard_is_covered_by_the_old_names_and_not_by_the_new_ones(
 #[test]
 fn restarted_restore_is_idempotent() {
     let merging = merging(Kind::Register);
-    let [first] = &name().pieces(&colours())[..] else { panic!("one piece") };
-    let [again] = &name().pieces(&colours())[..] else { panic!("one piece") };
+    let [first] = &renamed(&colours())[..] else { panic!("one piece") };
+    let [again] = &renamed(&colours())[..] else { panic!("one piece") };
     assert_eq!(first.merge(again, merging).entries().len(), 2);
     // What a client has replaced meanwhile does not come back.
     let emptied = first.delete(first.seen());
     assert!(emptied.merge(again, merging).entries().is_empty());
-    let others = [Name::new("other", 7, "new"), Name::new("backup", 8, "new")];
-    assert!(others.iter().all(|other| other.restore != name().restore));
+}
+
+#[test]
+fn an_abort_removes_only_restored_entries_and_does_not_hide_the_next_restore() {
+    let merging = merging(Kind::Register);
+    let clients = register(&[dot(3, 1)], &[(dot(3, 1), "green")]);
+    let stored = clients.merge(&renamed(&colours())[0], merging);
+    let aborted = incarnation(abort_id(restore_id("backup", 7)));
+    assert_eq!(tombstone(&clients, aborted), None);
+    let left = stored.merge(&tombstone(&stored, aborted).expect("it was written"), merging);
+    assert_eq!(left.entries(), clients.entries());
+    for next in [restore_id("backup", 8), restore_id("other", 7)] {
+        let again = left.merge(&pieces(&colours(), incarnation(next))[0], merging);
+        assert_eq!(again.entries().len(), 3);
+    }
+}
+
+#[test]
+fn only_the_timestamps_at_or_below_the_floor_are_raised() {
+    let id = |time_ms: u128, rest: u128| time_ms << 80 | rest;
+    let floor = AddId(id(9, 5));
+    for (old, new) in
+        [(id(2, 1 << 79), id(10, 1 << 79)), (id(9, 5), id(10, 5)), (id(9, 6), id(9, 6))]
+    {
+        assert_eq!(above(&cart(dot(1, 1), old), floor), cart(dot(1, 1), new));
+    }
 }
 
 #[test]
@@ -59,7 +83,7 @@ fn pieces_of_a_large_object_merge_in_any_order() {
     let value = "v".repeat(1 << 20);
     let dots: Vec<Dot> = (1..=10).map(|counter| dot(1, counter)).collect();
     let values: Vec<(Dot, &str)> = dots.iter().map(|dot| (*dot, value.as_str())).collect();
-    let pieces = name().pieces(&register(&[dot(1, 10)], &values));
+    let pieces = renamed(&register(&[dot(1, 10)], &values));
     assert_eq!(pieces.len(), 3);
     assert!(pieces.iter().all(|piece| size(piece) < PIECE_BYTES + (2 << 20)));
     let whole = pieces.iter().rev().fold(Object::new(), |whole, piece| {
@@ -74,7 +98,7 @@ fn cancellations_are_restored_and_register_tombstones_are_not() {
     let merging = merging(Kind::Cart);
     let added = cart(dot(1, 1), 5);
     let removed = added.change(merging, &[AddId(5)], None);
-    let [restored] = &name().pieces(&removed)[..] else { panic!("one piece") };
+    let [restored] = &renamed(&removed)[..] else { panic!("one piece") };
     assert!(restored.knows(AddId(5)), "a late retry would bring the addition back");
-    assert_eq!(name().pieces(&register(&[dot(1, 3)], &[])), []);
+    assert_eq!(renamed(&register(&[dot(1, 3)], &[])), []);
 }

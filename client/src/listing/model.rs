@@ -128,6 +128,7 @@ fn directory(phase: Phase) -> Directory {
         partitions: 1,
         members: (1..=NON_OWNER).map(seat).collect(),
         buckets: vec![bucket],
+        restores: Vec::new(),
         width: 3,
         owners: owners.map(|node| node as u16 - 1).into(),
         next: (phase == Phase::Joint).then(|| Box::new(directory(Phase::New))),

@@ -33,6 +33,7 @@ fn routes() -> Arc<Routes> {
         partitions: 1,
         members: (1..=4).map(seat).collect(),
         buckets: vec![bucket],
+        restores: Vec::new(),
         width: 3,
         owners: vec![0, 1, 2],
     };

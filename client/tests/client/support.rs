@@ -303,6 +303,7 @@ impl Cluster {
             partitions: 1,
             members: self.addresses.iter().enumerate().map(seat).collect(),
             buckets: vec![bucket("carts", true), bucket("default", false)],
+            restores: Vec::new(),
             width: 3,
             owners: vec![0, 1, 2],
         }

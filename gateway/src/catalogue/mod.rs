@@ -23,12 +23,16 @@ mod model;
 mod record;
 mod refresh;
 mod registry;
+mod restore;
 mod sweep;
 
 use std::{sync::Arc, time::Duration};
 
 use tokio::time::timeout;
 
+pub use self::restore::{
+    KeyOutcome, RestoreError, SavedCatalogue, TableRestore, abort_table_restores,
+};
 use self::{
     memory::{Lookup, News},
     record::{ACCESS_KEYS, Record, TABLES},
@@ -37,6 +41,7 @@ pub(crate) use self::{
     record::{Entry, access_key_record},
     refresh::{LocalCatalogue, maintain},
     registry::Registry,
+    restore::abort_abandoned_restores,
     sweep::{Catalogue, SweepAction},
 };
 use crate::{
@@ -152,7 +157,7 @@ impl Gateway {
         record.entry.and_then(Entry::into_table).ok_or_else(|| not_found(name))
     }
 
-    /// Returns the entry under `key`, unless there is none or it is being deleted.
+    /// Returns the entry under `key`, unless there is none or it is being deleted or restored.
     async fn look_up(&self, key: &str) -> Result<Option<Entry>> {
         Ok(match self.recall(key) {
             Lookup::Found(entry) => Some(entry),

@@ -2,7 +2,7 @@
 //!
 //! | Key | Entry |
 //! | --- | --- |
-//! | `table/NAME` | the table that has this name now |
+//! | `table/NAME` | the table that has this name now, or is being restored under it |
 //! | `access-key/ID` | an access key |
 //! | `deleted-table/ID` | a mark that the items under this table id may be swept |
 
@@ -34,6 +34,13 @@ const MAX_TABLE_BYTES: usize = 128 << 10;
 pub(crate) enum Entry {
     /// A table, which may be marked as being deleted.
     Table(Arc<Table>),
+    /// A table whose items are being restored. Its name is taken, but requests do not find it.
+    Restoring {
+        /// The table that it will become.
+        table: Arc<Table>,
+        /// The cluster's time at which the restore last renewed it, in seconds since 1970.
+        renewed_s: u64,
+    },
     /// An access key. It has no secret while it is being revoked.
     AccessKey(Arc<AccessKey>),
     /// The mark of a deleted table's id.
@@ -55,7 +62,7 @@ impl Entry {
         match self {
             Self::Table(table) => table.is_deleting,
             Self::AccessKey(key) => key.is_revoked(),
-            Self::DeletedTable => false,
+            Self::Restoring { .. } | Self::DeletedTable => false,
         }
     }
 
@@ -63,7 +70,7 @@ impl Entry {
     pub(super) fn into_table(self) -> Option<Arc<Table>> {
         match self {
             Self::Table(table) => Some(table),
-            Self::AccessKey(_) | Self::DeletedTable => None,
+            Self::Restoring { .. } | Self::AccessKey(_) | Self::DeletedTable => None,
         }
     }
 
@@ -71,7 +78,7 @@ impl Entry {
     pub(crate) fn into_access_key(self) -> Option<Arc<AccessKey>> {
         match self {
             Self::AccessKey(key) => Some(key),
-            Self::Table(_) | Self::DeletedTable => None,
+            Self::Table(_) | Self::Restoring { .. } | Self::DeletedTable => None,
         }
     }
 
@@ -82,9 +89,9 @@ impl Entry {
 }
 
 impl Record {
-    /// Returns the entry, unless it is being deleted.
+    /// Returns the entry, unless it is being deleted or restored.
     pub(super) fn into_live(self) -> Option<Entry> {
-        self.entry.filter(|entry| !entry.is_deleting())
+        self.entry.filter(|entry| !entry.is_deleting() && !matches!(entry, Entry::Restoring { .. }))
     }
 
     /// Returns the name of this state, for a record stored under `key`.
@@ -103,6 +110,10 @@ pub(super) fn create(current: Option<Entry>, table: &Arc<Table>) -> Result<Entry
     match current {
         None => within_limit(table.clone()),
         Some(entry) if entry.is_deleting() => Err(being_deleted(&table.name)),
+        Some(Entry::Restoring { .. }) => {
+            let why = format!("Table is being restored: {}; see `cartwheel restore`", table.name);
+            Err(ApiError::new(Kind::InUse, why))
+        }
         Some(_) => Err(ApiError::new(Kind::InUse, format!("Table already exists: {}", table.name))),
     }
 }

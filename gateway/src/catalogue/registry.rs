@@ -184,7 +184,8 @@ fn decode(key: &str, found: &Versioned) -> Result<Record, Error> {
     Ok(Record { version: found.version, entry: decode_entry(key, found.value.as_deref())? })
 }
 
-fn decode_entry(key: &str, value: Option<&[u8]>) -> Result<Option<Entry>, Error> {
+/// Decodes the value of the register `key`.
+pub(super) fn decode_entry(key: &str, value: Option<&[u8]>) -> Result<Option<Entry>, Error> {
     let entry = value.map(serde_json::from_slice).transpose();
     entry.map_err(|error| Error::BadValue(format!("{SYSTEM_BUCKET}/{key}: {error}")))
 }

@@ -15,6 +15,7 @@ use super::{
 };
 use crate::{
     error::Result,
+    storage::{CARTS, REGISTERS},
     tables::{Table, table_id_of},
 };
 
@@ -22,6 +23,7 @@ use crate::{
 #[derive(Debug, Default)]
 pub(crate) struct Catalogue {
     live: BTreeMap<Uuid, Arc<Table>>,
+    restoring: BTreeSet<Uuid>,
     deleted: BTreeSet<Uuid>,
 }
 
@@ -45,12 +47,14 @@ impl Catalogue {
         Ok(Self::new(Registry(client).entries("").await?))
     }
 
-    fn new(entries: Vec<(String, Entry)>) -> Self {
+    /// Builds the catalogue from entries with their whole keys.
+    pub(super) fn new(entries: Vec<(String, Entry)>) -> Self {
         let mut catalogue = Self::default();
         for (key, entry) in entries {
             match entry {
                 Entry::Table(table) if table.is_deleting => catalogue.deleted.extend([table.id]),
                 Entry::Table(table) => catalogue.live.extend([(table.id, table)]),
+                Entry::Restoring { table, .. } => catalogue.restoring.extend([table.id]),
                 Entry::DeletedTable => {
                     let id =
                         key.strip_prefix(DELETED_TABLES).and_then(|id| Uuid::try_parse(id).ok());
@@ -67,11 +71,23 @@ impl Catalogue {
         !self.live.is_empty() || !self.deleted.is_empty()
     }
 
+    /// Returns the tables of which no deletion is recorded.
+    pub(super) fn tables(&self) -> impl Iterator<Item = &Arc<Table>> {
+        self.live.values().filter(|table| !self.deleted.contains(&table.id))
+    }
+
+    /// Returns whether a record belongs to a table, including a deleted or incomplete one.
+    pub(super) fn is_item(&self, bucket: &str, record: &[u8]) -> bool {
+        let is_known = |id| {
+            self.live.contains_key(&id)
+                || self.restoring.contains(&id)
+                || self.deleted.contains(&id)
+        };
+        [REGISTERS, CARTS].contains(&bucket) && table_id_of(record).is_some_and(is_known)
+    }
+
     /// Returns what to do with the record `record` of `bucket`. An unknown table id may be newer
-    /// than this listing, so its records stay.
-    ///
-    /// A live table wins over a mark of its id. A backup is no snapshot, so one taken during a
-    /// deletion can restore both.
+    /// than this listing, so its records stay, as do those of a table that is being restored.
     pub(crate) fn sweep_action(&self, bucket: &str, record: &[u8]) -> SweepAction<'_> {
         let Some(id) = table_id_of(record) else { return SweepAction::Stays };
         match self.live.get(&id) {
@@ -88,20 +104,19 @@ mod tests {
 
     #[test]
     fn only_records_under_an_id_that_is_shown_as_deleted_are_deleted() {
-        let [live, restored, mut deleting, deleted, newer] = ["Orders"; 5].map(Table::example);
+        let [live, restoring, mut deleting, deleted, newer] = ["Orders"; 5].map(Table::example);
         deleting.is_deleting = true;
         let entry = |table: &Table| (String::new(), Entry::Table(Arc::new(table.clone())));
         let mark = |table: &Table| (format!("{DELETED_TABLES}{}", table.id), Entry::DeletedTable);
         let catalogue = Catalogue::new(vec![
             entry(&live),
-            entry(&restored),
-            mark(&restored),
+            (String::new(), Entry::Restoring { table: Arc::new(restoring.clone()), renewed_s: 0 }),
             entry(&deleting),
             mark(&deleted),
         ]);
         let action = |table: &Table| catalogue.sweep_action(table.bucket(), &table.prefix());
         assert_eq!(action(&live), SweepAction::Checked(&live));
-        assert_eq!(action(&restored), SweepAction::Checked(&restored));
+        assert_eq!(action(&restoring), SweepAction::Stays);
         assert_eq!(action(&deleting), SweepAction::Deleted);
         assert_eq!(action(&deleted), SweepAction::Deleted);
         assert_eq!(action(&newer), SweepAction::Stays);

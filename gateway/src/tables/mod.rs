@@ -49,6 +49,9 @@ pub(crate) struct Table {
     expires: Option<String>,
     #[serde(default)]
     settings: Settings,
+    /// The backup and the id of the table in it from which this table was restored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) restored_from: Option<(String, Uuid)>,
 }
 
 impl Table {
@@ -68,6 +71,19 @@ impl Table {
             sort,
             expires: None,
             settings: Settings::default(),
+            restored_from: None,
+        }
+    }
+
+    /// Returns the table that restores this one from the backup `backup`: it has the same schema
+    /// and settings, and a new id.
+    pub(crate) fn restored_as(&self, name: &str, backup: &str, created_s: u64) -> Self {
+        Self {
+            name: name.to_owned(),
+            id: Uuid::new_v4(),
+            created_s,
+            restored_from: Some((backup.to_owned(), self.id)),
+            ..self.clone()
         }
     }
 

@@ -70,11 +70,12 @@ pub enum Operation {
     /// Give up what only damaged copies of the record held, at the asked node, which owns one: its
     /// mark goes when all other owners have told what they hold (W1). For operators.
     AcceptLoss,
-    /// Merge what a backup holds of the key into a closed bucket (I5). Nobody but the restore has
-    /// written there, and the writes that it brings have names of its own.
+    /// Merge an object from a backup into the key (I5). Its dots must be of actors that only this
+    /// restore uses, and its version vector must cover its entries.
     Restore {
-        /// The restore that fills the bucket.
-        restore: RestoreId,
+        /// The restore for which the bucket is closed, or `None` for an open bucket. There the key
+        /// must be one that no client knows yet, and the reap floor applies to the additions (T1).
+        restore: Option<RestoreId>,
         /// The object, or a part of it.
         object: Object,
     },
@@ -202,6 +203,8 @@ pub enum Refusal {
     },
     /// The change carries this many additions; 1,000 are allowed.
     TooManyAdditions(usize),
+    /// A restored object has an entry that its own version vector does not cover.
+    UncoveredEntry,
 }
 
 impl Operation {
@@ -252,16 +255,20 @@ impl Operation {
         }
     }
 
-    /// The additions that it makes.
-    pub(crate) fn additions(&self) -> &[Addition] {
+    /// Returns the oldest add_id to which the reap floor applies (T1). A restore into a closed
+    /// bucket needs no floor: the bucket is not reaped, and refuses late copies once it is open.
+    pub(crate) fn oldest_addition(&self) -> Option<AddId> {
         match self {
             Self::Get
             | Self::GetLocal
             | Self::Put { .. }
             | Self::Delete { .. }
             | Self::AcceptLoss
-            | Self::Restore { .. } => &[],
-            Self::Change { add, .. } => add,
+            | Self::Restore { restore: Some(_), .. } => None,
+            Self::Restore { restore: None, object } => {
+                object.additions().first().map(|added| added.add_id)
+            }
+            Self::Change { add, .. } => add.iter().map(|added| added.add_id).min(),
         }
     }
 
@@ -297,7 +304,12 @@ impl fmt::Display for Request {
             Operation::Get => write!(f, "get {}", self.key),
             Operation::GetLocal => write!(f, "get-local {}", self.key),
             Operation::AcceptLoss => write!(f, "accept-loss {}", self.key),
-            Operation::Restore { restore, object } => write!(f, "{restore} {} {object}", self.key),
+            Operation::Restore { restore: Some(restore), object } => {
+                write!(f, "{restore} {} {object}", self.key)
+            }
+            Operation::Restore { restore: None, object } => {
+                write!(f, "restore {} {object}", self.key)
+            }
             Operation::Put { put_id, value, context, .. } => {
                 write!(f, "put {} {put_id}={}", self.key, value.escape_ascii())?;
                 context.iter().try_for_each(|context| write!(f, " {context}"))
@@ -410,6 +422,9 @@ impl fmt::Display for Refusal {
             ),
             Self::Closed => f.write_str(CLOSED),
             Self::OtherRestore => f.write_str(OTHER_RESTORE),
+            Self::UncoveredEntry => {
+                f.write_str("the object's version vector must cover all of its entries")
+            }
             Self::Unavailable { have, need } => {
                 write!(f, "unavailable: {have} of {need} answered in time; the outcome is unknown")
             }

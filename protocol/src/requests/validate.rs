@@ -38,12 +38,12 @@ pub(crate) fn quorum_of(
     check_quorum(request, bucket)
 }
 
-/// Refuses clients in a closed bucket, and a restore in any other than its own. Operators may look
-/// at what a node holds.
+/// Refuses clients in a closed bucket, and a restore unless the bucket is in the state that it
+/// expects. Operators may look at what a node holds.
 fn check_open(operation: &Operation, bucket: &Bucket) -> Result<(), Refusal> {
     match operation {
         _ if bucket.is_deleted() && !operation.is_local() => Err(Refusal::UnknownBucket),
-        Operation::Restore { restore, .. } if bucket.restore == Some(*restore) => Ok(()),
+        Operation::Restore { restore, .. } if bucket.restore == *restore => Ok(()),
         Operation::Restore { .. } => Err(Refusal::OtherRestore),
         Operation::GetLocal | Operation::AcceptLoss => Ok(()),
         Operation::Get
@@ -79,6 +79,12 @@ fn check_operation(operation: &Operation, bucket: &Bucket) -> Result<(), Refusal
                 return Err(Refusal::TooManyAdditions(add.len()));
             }
             add.iter().try_for_each(check_addition)
+        }
+        // Such an entry would not be stored, or could never be deleted.
+        Operation::Restore { object, .. }
+            if object.entries().iter().any(|(dot, _)| !object.seen().covers(*dot)) =>
+        {
+            Err(Refusal::UncoveredEntry)
         }
         Operation::Get
         | Operation::GetLocal

@@ -5,10 +5,10 @@ use std::{collections::BTreeMap, sync::Arc};
 use cartwheel_protocol::{
     Config, CopyQuery, Effect, Effects, Fact, Input, Replica,
     bucket::{BucketName, RestoreId},
-    id::{ClusterId, Incarnation, NodeId, PutId},
+    id::{AddId, ClusterId, Incarnation, NodeId, PutId},
     key::{Partition, RecordKey},
     layout::Command,
-    object::{Entry, Object, Value},
+    object::{Addition, Entry, Object, Value},
     record::Record,
     request::{Operation, Refusal, Request, Response},
     version::{Actor, Dot, VersionVector},
@@ -68,7 +68,7 @@ fn restored(restore: RestoreId) -> Operation {
     let (dot, entry) = old_value(1);
     let seen = VersionVector::from_dots([dot]);
     let object = Object::from_parts(seen, vec![(dot, entry)], Vec::new());
-    Operation::Restore { restore, object }
+    Operation::Restore { restore: Some(restore), object }
 }
 
 /// Whether a run of reaping asks for a round.
@@ -149,31 +149,39 @@ fn a_deleted_bucket_takes_nothing_never_opens_and_is_reaped_with_all_that_is_liv
 }
 
 #[test]
-fn a_deleted_bucket_is_reaped_even_if_a_restored_clock_does_not_cover_its_entries() {
-    let set_restore = |cluster: &mut Replicas, restore| {
-        let name = BucketName::new("default").expect("a name");
-        let command = Command::BucketRestore { name, restore: Some(restore) };
-        cluster.change(&[command], &[]).expect("the bucket is there");
-        cluster.finish().expect("a change is under way");
-        for node in cluster.ids() {
-            cluster.adopt(node);
-        }
-        cluster.run_until_idle();
+fn an_object_whose_version_vector_does_not_cover_its_entries_is_refused() {
+    let closed = changed(&View::new(Arc::new(layout([1], 1))), Some(mine()));
+    let (mut replica, mut disk) = started(&closed);
+    for seen in [VersionVector::default(), VersionVector::from_dots([old_value(1).0])] {
+        let object = Object::from_parts(seen, vec![old_value(2)], Vec::new());
+        let restore = Operation::Restore { restore: Some(mine()), object };
+        let response = ask(&mut replica, &mut disk, restore);
+        assert_eq!(response, Response::Refused(Refusal::UncoveredEntry));
+    }
+    assert!(disk.is_empty());
+}
+
+#[test]
+fn a_late_restore_into_an_open_bucket_does_not_revive_a_reaped_addition() {
+    let restore = |add_id| {
+        let dot = Dot { actor: RESTORED, counter: 1 };
+        let entry = Entry::Addition(Addition { add_id, sku: "milk".into(), quantity: 1 });
+        let object =
+            Object::from_parts(VersionVector::from_dots([dot]), vec![(dot, entry)], vec![]);
+        Operation::Restore { restore: None, object }
     };
-    let records = |cluster: &Replicas| -> usize {
-        cluster.ids().into_iter().map(|node| cluster.records(node)).sum()
+    let run = |cluster: &mut Replicas, operation| {
+        cluster.request(NodeId(1), sloppy(key("carts", "k"), operation));
+        cluster.run_until_idle();
+        cluster.ids().into_iter().map(|node| cluster.records(node)).sum::<usize>()
     };
     let mut cluster = Replicas::new(&Setup::default());
-    set_restore(&mut cluster, mine());
-    let seen = VersionVector::from_dots([Dot { actor: RESTORED, counter: 1 }]);
-    let object = Object::from_parts(seen, vec![old_value(2)], Vec::new());
-    let restore = Operation::Restore { restore: mine(), object };
-    cluster.request(NodeId(1), sloppy(key("default", "k"), restore));
-    cluster.run_until_idle();
-    assert_eq!(records(&cluster), 3);
-    set_restore(&mut cluster, RestoreId::NEVER);
-    cluster.reap(NodeId(1), None);
-    assert_eq!(records(&cluster), 0);
+    assert_eq!(run(&mut cluster, restore(AddId(5))), 3);
+    let cancel = Operation::Change { cancel: [AddId(5)].into(), add: [].into(), context: None };
+    run(&mut cluster, cancel);
+    cluster.reap(NodeId(1), Some(AddId(5)));
+    assert_eq!(run(&mut cluster, restore(AddId(5))), 0);
+    assert_eq!(run(&mut cluster, restore(AddId(6))), 3);
 }
 
 #[test]

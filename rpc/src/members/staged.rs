@@ -158,9 +158,7 @@ impl StagedChange {
             }
             Self::BucketRestore { name, restore } => {
                 let restore = RestoreId::new(*restore);
-                if restore == Some(RestoreId::NEVER) {
-                    check_not_reserved(name)?;
-                }
+                check_not_reserved(name)?;
                 Command::BucketRestore { name: bucket_name(name)?, restore }
             }
         };

@@ -280,8 +280,8 @@ fn invalid_message_is_rejected() {
 fn restore_id_zero_is_rejected() {
     let (_, restore) = &requests()[5];
     let mut bytes = encode_request(restore);
-    // The version, the key `default/k` and the operation's tag precede the id of four bytes.
-    bytes.splice(12..16, [0]);
+    // The version, the key `default/k` and two tags precede the id of four bytes.
+    bytes.splice(13..17, [0]);
     assert!(reason(decode_request, bytes).contains("nonzero"));
 }
 

@@ -89,7 +89,7 @@ pub(super) fn requests() -> Vec<(&'static str, Request)> {
     let add = Addition { add_id: AddId(3), sku: Arc::from("milk"), quantity: 1 };
     let cancel = Arc::from([AddId(1), AddId(2)]);
     let change = Operation::Change { cancel, add: [add].into(), context: None };
-    let restore = RestoreId::new(0x00c0_ffee).expect("not zero");
+    let restore = RestoreId::new(0x00c0_ffee);
     let restore = Operation::Restore { restore, object: siblings() };
     vec![
         ("request get", asked(Operation::Get, None, false)),
@@ -130,6 +130,7 @@ pub(super) fn refusals() -> Vec<Refusal> {
         Refusal::Closed,
         Refusal::OtherRestore,
         Refusal::TooManyAdditions(1_001),
+        Refusal::UncoveredEntry,
     ]
 }
 

@@ -1,0 +1,93 @@
+//! The layout changes that close and open buckets.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use cartwheel_client::{
+    Client,
+    members::{Disposition, NewChange, StagedChange},
+    service::{BucketEntry, Directory},
+};
+use cartwheel_protocol::bucket::RestoreId;
+
+use super::unreachable;
+use crate::error::BackupError;
+
+/// How long a layout change may take.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(600);
+/// Nodes adopt a new layout within this time.
+pub(super) const MAX_LAYOUT_LAG: Duration = Duration::from_secs(5);
+/// The pause between two reads of the layout.
+pub(super) const POLL_EVERY: Duration = Duration::from_millis(50);
+
+/// Creates the buckets `new`, and closes each bucket in `states` for its restore, or opens it for
+/// `None`. Returns when the layout shows that.
+pub(super) async fn change(
+    client: &Client,
+    new: Vec<BucketEntry>,
+    states: &[(String, Option<RestoreId>)],
+    within: Duration,
+) -> Result<(), BackupError> {
+    if states.is_empty() {
+        return Ok(());
+    }
+    let sets = states.iter().map(|(name, restore)| StagedChange::BucketRestore {
+        name: name.clone(),
+        restore: restore.map_or(0, |restore| restore.0.get()),
+    });
+    let changes = new.into_iter().map(StagedChange::BucketCreate).chain(sets);
+    let changes = changes.map(|change| NewChange::new(change, false)).collect();
+    let staged = client.stage(changes, false, within).await.map_err(unreachable)?;
+    staged.map_err(|why| BackupError::Refused(why.to_string()))?;
+    let directory = poll(async || {
+        let directory = client.refresh().await.ok()?;
+        let is_done = states.iter().all(|(name, restore)| directory.restore_of(name) == *restore);
+        is_done.then_some(directory)
+    });
+    wait_for_all(client, directory.await?.layout, within).await
+}
+
+/// Returns the layout once no change is due or in progress: an interrupted restore may have staged
+/// one that has yet to close its buckets.
+pub(super) async fn settled(
+    client: &Client,
+    within: Duration,
+) -> Result<Arc<Directory>, BackupError> {
+    poll(async || {
+        let staged = client.members(within).await.ok()?.staged;
+        let is_due = staged.iter().any(|change| change.disposition == Disposition::Next);
+        client.refresh().await.ok().filter(|directory| !is_due && directory.next.is_none())
+    })
+    .await
+}
+
+/// Repeats `check` until it returns a value. It may also return `None` because a node is briefly
+/// unreachable.
+async fn poll<T>(check: impl AsyncFn() -> Option<T>) -> Result<T, BackupError> {
+    let began = Instant::now();
+    while began.elapsed() < CHANGE_TIMEOUT {
+        if let Some(value) = check().await {
+            return Ok(value);
+        }
+        tokio::time::sleep(POLL_EVERY).await;
+    }
+    let why = "the layout change is not progressing; see `cartwheel member list`";
+    Err(BackupError::Cluster(why.to_owned()))
+}
+
+/// Waits until every node that answers goes by this layout, or a later one.
+async fn wait_for_all(client: &Client, layout: u64, within: Duration) -> Result<(), BackupError> {
+    let began = Instant::now();
+    while began.elapsed() < MAX_LAYOUT_LAG {
+        let reports = client.survey(within).await.map_err(unreachable)?;
+        let mut views =
+            reports.iter().filter_map(|report| report.members.as_ref().ok()?.view.as_ref());
+        if views.all(|view| view.layout >= layout) {
+            break;
+        }
+        tokio::time::sleep(POLL_EVERY).await;
+    }
+    Ok(())
+}

@@ -1,0 +1,481 @@
+//! Restore of a backup (rules I5 and I6). It never merges into a key that has a value.
+//!
+//! *Plain records* keep their keys, so their bucket must be new or empty. It is closed first: the
+//! layout records which restore is filling it, nodes refuse all other requests, and reap rounds
+//! skip it. Every record is merged in as a strict write, and then the bucket is opened. An
+//! interrupted restore can be repeated, which is idempotent, or aborted.
+//!
+//! *Items* of tables get keys that no client knows yet (see [`Tables`]), so their bucket stays in
+//! use. Nobody reads, deletes or sweeps those keys, and a reap round takes only cancellations from
+//! them, as it would have done in the original. A delayed copy of a write is as harmless as that of
+//! a client's, because the reap floor applies to it (rule T1).
+//!
+//! The reserved bucket is never copied. The caller decodes it from [`system_records`].
+
+mod layout;
+mod writer;
+
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use cartwheel_client::{
+    Client, Error,
+    catalogue::SYSTEM_BUCKET,
+    new_change_id,
+    service::{BucketEntry, Directory},
+};
+use cartwheel_protocol::{
+    bucket::RestoreId,
+    id::{AddId, Incarnation},
+    key::Key,
+    object::Object,
+};
+
+use self::writer::{Write, Writer};
+use crate::{
+    cluster::scan,
+    dir::BackupDir,
+    error::BackupError,
+    merge::Merged,
+    rename::{abort_id, avoiding, incarnation, pieces, restore_id, tombstone},
+    walk::Progress,
+};
+
+const ANOTHER_NAME: &str = "restore it under another name: --bucket BUCKET --as NAME";
+
+/// The key of a register, and the values of its siblings.
+pub type Register = (Vec<u8>, Vec<Vec<u8>>);
+
+/// Cancelled add_ids by bucket and key.
+type Cancelled = BTreeMap<(String, Arc<[u8]>), Vec<AddId>>;
+
+/// What a restore needs to know about tables, whose items share buckets with plain records.
+pub trait Tables {
+    /// Returns the buckets of the tables to restore.
+    fn buckets(&self) -> Vec<&str>;
+    /// Returns whether a record of the backup belongs to one of the backup's tables.
+    fn is_saved_item(&self, bucket: &str, key: &[u8]) -> bool;
+    /// Returns whether a key belongs to one of the cluster's tables.
+    fn is_existing_item(&self, bucket: &str, key: &[u8]) -> bool;
+    /// Returns the key under which to restore an item, in the same bucket, or `None` if its table
+    /// is not restored. That key must never have been written.
+    fn new_key(&self, bucket: &str, key: &[u8]) -> Option<Vec<u8>>;
+}
+
+/// A restore whose target was checked. Call [`Self::close`], [`Self::write`] and [`Self::open`].
+pub struct Restore<'a> {
+    client: &'a Client,
+    dir: &'a BackupDir,
+    tables: &'a dyn Tables,
+    within: Duration,
+    /// The buckets to close and fill, by their names in the backup.
+    targets: BTreeMap<String, Target>,
+    /// The cancellations that the closed buckets already had.
+    cancelled: Cancelled,
+}
+
+/// A bucket to close and fill.
+struct Target {
+    /// Its definition under the new name.
+    bucket: BucketEntry,
+    restore: RestoreId,
+    state: State,
+}
+
+/// The state of a target bucket before the restore.
+#[derive(Clone, Copy, Eq, PartialEq)]
+enum State {
+    Missing,
+    Open,
+    /// An interrupted restore of the same backup has closed it.
+    Closed,
+}
+
+/// Returns the records of the reserved bucket in a backup.
+///
+/// # Errors
+/// [`BackupError`] if a file cannot be read.
+pub fn system_records(dir: &BackupDir) -> Result<Vec<Register>, BackupError> {
+    let mut records = Vec::new();
+    read_all(dir, |key, object| {
+        if key.bucket.as_str() == SYSTEM_BUCKET {
+            let values = object.values().iter().map(|value| value.bytes.to_vec()).collect();
+            records.push((key.name.to_vec(), values));
+        }
+        Ok(())
+    })?;
+    Ok(records)
+}
+
+impl<'a> Restore<'a> {
+    /// Checks that `tables` and the plain records of `buckets` can be restored from a verified
+    /// backup, and changes nothing. `buckets` maps names in the backup to names in the cluster.
+    /// `within` is the timeout of each request.
+    ///
+    /// # Errors
+    /// [`BackupError::Refused`] if the backup lacks a bucket, or the cluster cannot take it.
+    pub async fn plan(
+        client: &'a Client,
+        dir: &'a BackupDir,
+        buckets: &BTreeMap<String, String>,
+        tables: &'a dyn Tables,
+        within: Duration,
+    ) -> Result<Self, BackupError> {
+        let with_records = with_plain_records(dir, buckets, tables)?;
+        let directory = client.refresh().await.map_err(unreachable)?;
+        let mut targets = BTreeMap::new();
+        for (old, new) in buckets {
+            let bucket = BucketEntry { name: new.clone(), ..saved_bucket(dir, old)?.clone() };
+            // An open bucket to which nothing would be written stays in use.
+            if with_records.contains(old)
+                || directory.bucket(new).is_none_or(BucketEntry::is_closed)
+            {
+                targets.insert(old.clone(), target(dir, &directory, old, bucket)?);
+            }
+        }
+        let cancelled = BTreeMap::new();
+        let plan = Self { client, dir, tables, within, targets, cancelled };
+        for name in tables.buckets() {
+            saved_bucket(dir, name)?;
+            let missing = || BackupError::Refused(format!("the cluster has no bucket {name}"));
+            let bucket = directory.bucket(name).ok_or_else(missing)?;
+            if bucket.is_closed() && plan.restore_of(name).is_none() {
+                return Err(unfinished(name));
+            }
+            check_size(&directory, bucket)?;
+        }
+        plan.check_empty().await?;
+        Ok(plan)
+    }
+
+    /// Creates and closes the buckets for plain records.
+    ///
+    /// # Errors
+    /// [`BackupError::Refused`] if a client has written to one since the plan was made. The buckets
+    /// are then opened again.
+    pub async fn close(&mut self) -> Result<(), BackupError> {
+        let new = self.targets.values().filter(|target| target.state == State::Missing);
+        let new = new.map(|target| target.bucket.clone()).collect();
+        let closing = self.targets.values().filter(|target| target.state != State::Closed);
+        let mut states: Vec<_> =
+            closing.map(|target| (target.bucket.name.clone(), Some(target.restore))).collect();
+        layout::change(self.client, new, &states, self.within).await?;
+        match self.check_empty().await {
+            Ok(cancelled) => self.cancelled = cancelled,
+            Err(error) => {
+                for (_, restore) in &mut states {
+                    *restore = None;
+                }
+                layout::change(self.client, Vec::new(), &states, self.within).await?;
+                return Err(error);
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes all records at a strict quorum, and returns their number. `on_progress` is called for
+    /// each partition.
+    ///
+    /// # Errors
+    /// [`BackupError`]. The restore can then be repeated or aborted.
+    pub async fn write(&self, mut on_progress: impl FnMut(Progress)) -> Result<u64, BackupError> {
+        let manifest = self.dir.manifest();
+        let mut at = Progress { of: manifest.origin.partitions, ..Progress::default() };
+        let mut writer = Writer::new(self.client);
+        let of_items = Incarnation(new_change_id() as u64);
+        for part in &manifest.parts {
+            for record in self.dir.read(part)? {
+                let (place, object) = record?;
+                if place.partition.0 != at.partitions {
+                    at.partitions = place.partition.0;
+                    on_progress(at);
+                }
+                let writes = self.writes(&place.key, &object, of_items);
+                at.records += u64::from(!writes.is_empty());
+                for write in writes {
+                    writer.push(write).await?;
+                }
+            }
+            at.bytes += part.bytes;
+        }
+        writer.finish().await?;
+        Ok(at.records)
+    }
+
+    /// Opens the buckets, and returns their names.
+    ///
+    /// # Errors
+    /// [`BackupError::Refused`] if the restore was aborted.
+    pub async fn open(self) -> Result<Vec<String>, BackupError> {
+        let directory = self.client.refresh().await.map_err(unreachable)?;
+        let mut names = Vec::new();
+        for Target { bucket, restore, .. } in self.targets.into_values() {
+            if directory.layouts().any(|layout| layout.restore_of(&bucket.name) != Some(restore)) {
+                return Err(interfered(&bucket.name));
+            }
+            names.push(bucket.name);
+        }
+        open(self.client, &names, self.within).await?;
+        Ok(names)
+    }
+
+    /// Returns the writes that restore one record of the backup.
+    fn writes(&self, key: &Key, object: &Object, of_items: Incarnation) -> Vec<Write> {
+        let bucket = key.bucket.as_str();
+        let (bucket, name, pieces) = if self.tables.is_saved_item(bucket, &key.name) {
+            let Some(name) = self.tables.new_key(bucket, &key.name) else { return Vec::new() };
+            (bucket, name.into(), pieces(object, of_items))
+        } else {
+            let Some(target) = self.targets.get(bucket) else { return Vec::new() };
+            let cancelled = self.cancelled.get(&(target.bucket.name.clone(), key.name.clone()));
+            let incarnation = incarnation(target.restore);
+            let object = avoiding(object, cancelled.map_or(&[], Vec::as_slice), incarnation);
+            (target.bucket.name.as_str(), key.name.clone(), pieces(&object, incarnation))
+        };
+        let restore = self.restore_of(bucket);
+        let write =
+            |object| Write { bucket: bucket.to_owned(), restore, key: name.clone(), object };
+        pieces.into_iter().map(write).collect()
+    }
+
+    /// Returns the id for which this restore closes the cluster's bucket `name`, if it does.
+    fn restore_of(&self, name: &str) -> Option<RestoreId> {
+        let target = self.targets.values().find(|target| target.bucket.name == name);
+        target.map(|target| target.restore)
+    }
+
+    /// Refuses a target bucket in which a plain record has an entry that this restore did not
+    /// write. Returns the cancellations of the plain records.
+    async fn check_empty(&self) -> Result<Cancelled, BackupError> {
+        let cancelled = RefCell::new(Cancelled::new());
+        let check = async |records: Merged| {
+            for (place, object) in records {
+                let bucket = place.key.bucket.as_str();
+                if self.tables.is_existing_item(bucket, &place.key.name) {
+                    continue;
+                }
+                let own = self.restore_of(bucket).map(incarnation);
+                if object.entries().iter().any(|(dot, _)| Some(dot.actor.incarnation) != own) {
+                    let why = format!("bucket {bucket} is not empty: it contains {}", place.key);
+                    return Err(BackupError::Refused(format!("{why}; {ANOTHER_NAME}")));
+                }
+                if !object.cancelled().is_empty() {
+                    let key = (bucket.to_owned(), place.key.name.clone());
+                    cancelled.borrow_mut().insert(key, object.cancelled().to_vec());
+                }
+            }
+            Ok(())
+        };
+        let directory = self.client.refresh().await.map_err(unreachable)?;
+        let buckets = self.targets.values().map(|target| target.bucket.clone());
+        let existing: Vec<_> = buckets.filter(|of| directory.bucket(&of.name).is_some()).collect();
+        scan(self.client, &existing, self.within, check).await?;
+        Ok(cancelled.into_inner())
+    }
+}
+
+/// Aborts every unfinished restore of a bucket: deletes the plain records that it wrote, and opens
+/// the bucket. Returns the names of those buckets. `within` is the timeout of each request.
+///
+/// # Errors
+/// [`BackupError::Refused`] if a node does not answer. The call can be repeated after any error.
+pub async fn abort(client: &Client, within: Duration) -> Result<Vec<String>, BackupError> {
+    let directory = layout::settled(client, within).await?;
+    let aborting = |name: &str| directory.restore_of(name).map(abort_id);
+    let closed = directory.buckets.iter().filter(|bucket| bucket.is_closed());
+    // A closed bucket reports no quorums, without which its definition is invalid.
+    let buckets: Vec<_> =
+        closed.map(|of| BucketEntry { r: of.strict_r, w: of.strict_w, ..of.clone() }).collect();
+    let names: Vec<_> = buckets.iter().map(|bucket| bucket.name.clone()).collect();
+    // The new id fences off a restore that is still running, and its delayed writes.
+    let states = names.iter().map(|name| (name.clone(), aborting(name)));
+    let states: Vec<_> = states.filter(|(name, id)| directory.restore_of(name) != *id).collect();
+    layout::change(client, Vec::new(), &states, within).await?;
+    let delete = async |records: Merged| {
+        let mut writer = Writer::new(client);
+        for (place, stored) in records {
+            let bucket = place.key.bucket.to_string();
+            let restore = aborting(&bucket);
+            if let Some(object) = restore.and_then(|id| tombstone(&stored, incarnation(id))) {
+                writer.push(Write { bucket, restore, key: place.key.name, object }).await?;
+            }
+        }
+        writer.finish().await
+    };
+    scan(client, &buckets, within, delete).await?;
+    open(client, &names, within).await?;
+    Ok(names)
+}
+
+async fn open(client: &Client, buckets: &[String], within: Duration) -> Result<(), BackupError> {
+    let states: Vec<_> = buckets.iter().map(|name| (name.clone(), None)).collect();
+    layout::change(client, Vec::new(), &states, within).await
+}
+
+fn read_all(
+    dir: &BackupDir,
+    mut visit: impl FnMut(Key, Object) -> Result<(), BackupError>,
+) -> Result<(), BackupError> {
+    for part in &dir.manifest().parts {
+        for record in dir.read(part)? {
+            let (place, object) = record?;
+            visit(place.key, object)?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns those of `buckets` of which the backup has a plain record.
+fn with_plain_records(
+    dir: &BackupDir,
+    buckets: &BTreeMap<String, String>,
+    tables: &dyn Tables,
+) -> Result<BTreeSet<String>, BackupError> {
+    let mut found = BTreeSet::new();
+    if buckets.is_empty() {
+        return Ok(found);
+    }
+    read_all(dir, |key, object| {
+        let Some((old, new)) = buckets.get_key_value(key.bucket.as_str()) else { return Ok(()) };
+        let is_tombstone = object.entries().is_empty() && object.cancelled().is_empty();
+        if is_tombstone || tables.is_saved_item(old, &key.name) {
+            return Ok(());
+        }
+        // The backup of a single bucket has no catalogue, so its items look like plain records.
+        if tables.is_existing_item(new, &key.name) {
+            let why = format!("{key} in the backup would overwrite an item of a table");
+            return Err(BackupError::Refused(format!("{why}; {ANOTHER_NAME}")));
+        }
+        found.insert(old.clone());
+        Ok(())
+    })?;
+    Ok(found)
+}
+
+fn saved_bucket<'a>(dir: &'a BackupDir, name: &str) -> Result<&'a BucketEntry, BackupError> {
+    let buckets = &dir.manifest().buckets;
+    buckets.iter().find(|bucket| bucket.name == name).ok_or_else(|| {
+        let names: Vec<&str> = buckets.iter().map(|bucket| &*bucket.name).collect();
+        let names = names.join(", ");
+        BackupError::Refused(format!("the backup has no bucket {name}; it has {names}"))
+    })
+}
+
+/// Checks that the cluster can take the backup's bucket `old` with the definition `bucket`.
+fn target(
+    dir: &BackupDir,
+    directory: &Directory,
+    old: &str,
+    bucket: BucketEntry,
+) -> Result<Target, BackupError> {
+    let name = &bucket.name;
+    if old == SYSTEM_BUCKET || name == SYSTEM_BUCKET {
+        return Err(BackupError::Refused(format!(
+            "bucket {SYSTEM_BUCKET} is reserved; use --table or --with-access-keys"
+        )));
+    }
+    bucket.to_core().map_err(BackupError::Refused)?;
+    check_size(directory, &bucket)?;
+    let source = format!("{} {old}", dir.manifest().id);
+    let fresh = restore_id(&source, directory.layout);
+    let is_own = |id| (0..directory.layout).any(|layout| restore_id(&source, layout) == id);
+    let (restore, state) = match (directory.bucket(name), directory.restore_of(name)) {
+        (None, _) => (fresh, State::Missing),
+        (Some(_), Some(id)) if is_own(id) => (id, State::Closed),
+        (Some(_), Some(_)) => return Err(unfinished(name)),
+        (Some(known), None)
+            if *known == (BucketEntry { r: known.r, w: known.w, ..bucket.clone() }) =>
+        {
+            (fresh, State::Open)
+        }
+        (Some(_), None) => {
+            let why = format!("bucket {name} already exists with a different definition");
+            return Err(BackupError::Refused(format!("{why}; {ANOTHER_NAME}")));
+        }
+    };
+    Ok(Target { bucket, restore, state })
+}
+
+/// Refuses a bucket whose writes need more nodes or zones than the cluster has: each write would
+/// wait for them.
+fn check_size(directory: &Directory, bucket: &BucketEntry) -> Result<(), BackupError> {
+    let known = directory.bucket(&bucket.name);
+    // A closed bucket tells no `w`, and is checked for the least that a strict write needs.
+    let needed = known.map_or(bucket.w, |known| known.w).max(bucket.strict_w);
+    let zones: BTreeSet<&str> = directory.members.iter().map(|seat| &*seat.zone).collect();
+    let (count, what) = match bucket.is_spread_over_zones {
+        true => (zones.len(), "zones"),
+        false => (directory.members.len(), "nodes"),
+    };
+    if count >= usize::from(needed) {
+        return Ok(());
+    }
+    let why = format!("bucket {} needs {needed} {what} for a write", bucket.name);
+    let hint = "nothing was restored; let more nodes join first";
+    Err(BackupError::Refused(format!("{why}, and the cluster has {count}; {hint}")))
+}
+
+fn unfinished(bucket: &str) -> BackupError {
+    BackupError::Refused(format!(
+        "bucket {bucket} is closed by another restore or abort that has not finished; repeat that \
+         command, or run `cartwheel restore --abort`"
+    ))
+}
+
+fn interfered(bucket: &str) -> BackupError {
+    BackupError::Refused(format!("another restore or an abort has taken over bucket {bucket}"))
+}
+
+fn unreachable(error: Error) -> BackupError {
+    BackupError::Cluster(error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use cartwheel_client::service::{BucketEntry, Directory, Seat};
+
+    use super::check_size;
+    use crate::samples::buckets;
+
+    /// Checks a cluster with a node in each of these zones. Returns why it is too small.
+    fn refusal(zones: &[&str], known: Option<&BucketEntry>, bucket: &BucketEntry) -> String {
+        let seat = |(node, zone): (usize, &&str)| Seat {
+            node: node as u64,
+            name: format!("n{node}"),
+            address: String::new(),
+            zone: (*zone).to_owned(),
+            weight: 1,
+        };
+        let directory = Directory {
+            decree: 0,
+            next: None,
+            cluster: 1,
+            layout: 1,
+            hash: 0,
+            partitions: 0,
+            members: zones.iter().enumerate().map(seat).collect(),
+            buckets: known.into_iter().cloned().collect(),
+            restores: Vec::new(),
+            width: 0,
+            owners: Vec::new(),
+        };
+        check_size(&directory, bucket).err().map_or_else(String::new, |why| why.to_string())
+    }
+
+    #[test]
+    fn a_cluster_that_is_too_small_for_a_write_is_refused_at_once() {
+        let bucket = BucketEntry { w: 3, strict_w: 2, ..buckets()[0].clone() };
+        let said = refusal(&["z1", "z1"], None, &bucket);
+        assert!(said.contains("needs 3 nodes") && said.contains("has 2"), "{said}");
+        assert_eq!(refusal(&["z1", "z1", "z1"], None, &bucket), "");
+        let known = BucketEntry { w: 1, ..bucket.clone() };
+        assert_eq!(refusal(&["z1", "z1"], Some(&known), &bucket), "", "its own w counts");
+        assert!(refusal(&["z1"], Some(&known), &bucket).contains("needs 2 nodes"));
+        let zoned = BucketEntry { is_spread_over_zones: true, ..bucket };
+        assert!(refusal(&["z1", "z2", "z1"], None, &zoned).contains("needs 3 zones"));
+    }
+}

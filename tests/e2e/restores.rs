@@ -1,0 +1,228 @@
+//! Restores (rule I6): verification first, aborts, single tables, and access keys.
+
+use std::{collections::BTreeMap, fs, path::Path};
+
+use cartwheel_backup::{
+    BackupDir,
+    restore::{Restore, Tables, system_records},
+};
+use cartwheel_client::{Client, Options};
+use cartwheel_gateway::{SavedCatalogue, TableRestore};
+use serde_json::{Value, json};
+
+use crate::{
+    access::key,
+    cluster::TestCluster,
+    command::cartwheel,
+    dynamodb::{ask, http, schema, send},
+    running::{MAX_WAIT, eventually},
+    sort_keys::{create_lines, run},
+};
+
+/// Runs a command that must exit with 1 and print `expected`.
+fn assert_refused(cluster: &TestCluster, command: &str, expected: &str) {
+    let command = format!("{command} --node {}", cluster.nodes.addresses()[0]);
+    let (code, said) = cartwheel(&command.split(' ').collect::<Vec<_>>());
+    assert!(code == 1 && said.contains(expected), "{command}: {code}: {said}");
+}
+
+fn back_up(cluster: &TestCluster, dir: &Path, name: &str) -> String {
+    let path = dir.join(name).display().to_string();
+    run(cluster, &format!("backup --to {path}"));
+    path
+}
+
+async fn connect(cluster: &TestCluster) -> Client {
+    Client::connect([cluster.nodes.addresses()[0].to_string()]).await.expect("the node answers")
+}
+
+fn scan(cluster: &TestCluster, table: &str) -> Value {
+    let request = json!({ "TableName": table, "ConsistentRead": true });
+    ask(http(cluster, 1), "Scan", &request)["Items"].clone()
+}
+
+fn put_order(cluster: &TestCluster) -> Value {
+    let item = json!({ "id": { "S": "o1" } });
+    ask(http(cluster, 0), "CreateTable", &schema("Orders"));
+    ask(http(cluster, 0), "PutItem", &json!({ "TableName": "Orders", "Item": item }));
+    item
+}
+
+/// The command's adapter between the two crates.
+struct TableKeys<'a>(&'a TableRestore<'a>);
+
+impl Tables for TableKeys<'_> {
+    fn buckets(&self) -> Vec<&str> {
+        self.0.buckets()
+    }
+
+    fn is_saved_item(&self, bucket: &str, key: &[u8]) -> bool {
+        self.0.is_saved_item(bucket, key)
+    }
+
+    fn is_existing_item(&self, bucket: &str, key: &[u8]) -> bool {
+        self.0.is_existing_item(bucket, key)
+    }
+
+    fn new_key(&self, bucket: &str, key: &[u8]) -> Option<Vec<u8>> {
+        self.0.new_key(bucket, key)
+    }
+}
+
+/// Restores both built-in buckets and the table `Orders`, but stops after the last write and calls
+/// `meanwhile`. Returns whether the table could be published afterwards.
+async fn interrupt_restore(client: &Client, backup: &str, meanwhile: impl FnOnce()) -> bool {
+    let names = |names: &[&str]| -> BTreeMap<String, String> {
+        names.iter().map(|name| ((*name).to_owned(), (*name).to_owned())).collect()
+    };
+    let dir = BackupDir::open(Path::new(backup)).expect("a backup");
+    let records = system_records(&dir).expect("it is readable");
+    let saved = SavedCatalogue::decode(&dir.manifest().id, &records).expect("a catalogue");
+    let tables = TableRestore::plan(client, &saved, &names(&["Orders"]), true).await;
+    let tables = tables.expect("the name is free");
+    let keys = TableKeys(&tables);
+    let plan = Restore::plan(client, &dir, &names(&["carts", "default"]), &keys, MAX_WAIT).await;
+    let mut plan = plan.expect("the buckets are empty");
+    plan.close().await.expect("they close");
+    tables.reserve().await.expect("the name is reserved");
+    plan.write(|_| ()).await.expect("the records are written");
+    meanwhile();
+    tables.publish().await.is_ok()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn corrupt_and_aborted_restores_leave_the_cluster_usable_and_restorable() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let old = TestCluster::start_with_gateways().await;
+    let order = put_order(&old);
+    run(&old, "cart add ann milk");
+    run(&old, "put colour red");
+    let monday = back_up(&old, dir.path(), "monday");
+    run(&old, "cart remove ann milk");
+    run(&old, "cart add bo tea");
+    let tuesday = back_up(&old, dir.path(), "tuesday");
+    let corrupt = back_up(&old, dir.path(), "corrupt");
+    old.nodes.stop().await;
+    let part = BackupDir::open(Path::new(&corrupt)).expect("a backup").manifest().parts[0].clone();
+    let part = Path::new(&corrupt).join(part.file);
+    let mut bytes = fs::read(&part).expect("a part");
+    *bytes.last_mut().expect("a byte") ^= 1;
+    fs::write(&part, bytes).expect("it is writable");
+
+    let new = TestCluster::start_with_gateways().await;
+    let client = connect(&new).await;
+    let layout = client.refresh().await.expect("a layout").layout;
+    assert_refused(&new, &format!("restore {corrupt}"), "corrupt at byte");
+    assert_eq!(client.refresh().await.expect("a layout").layout, layout);
+    assert!(run(&new, "restore --abort").contains("no restore is unfinished"));
+
+    // Tuesday's restore leaves a cancellation of the addition that Monday's has.
+    let is_published = interrupt_restore(&client, &tuesday, || {
+        let gateway = http(&new, 1);
+        assert_eq!(ask(gateway, "ListTables", &json!({}))["TableNames"], json!([]));
+        let (_, answer) = send(gateway, "Scan", 1, &json!({ "TableName": "Orders" }));
+        assert!(answer.to_string().contains("ResourceNotFoundException"), "{answer}");
+        let (_, answer) = send(gateway, "CreateTable", 2, &schema("Orders"));
+        assert!(answer.to_string().contains("is being restored"), "{answer}");
+        assert_refused(&new, &format!("restore {monday}"), "restore --abort");
+        assert_refused(&new, &format!("restore {monday} --bucket carts"), "restore --abort");
+        let said = run(&new, "restore --abort");
+        assert!(said.contains("bucket carts: aborted") && said.contains("table Orders: aborted"));
+    });
+    assert!(!is_published.await, "an aborted table stays invisible");
+    let colours = async || client.get(b"colour", &Options::default().strict()).await;
+    assert!(colours().await.expect("the bucket is open").values.is_empty());
+    assert!(!run(&new, "cart show bo --strict").contains("tea"));
+    assert!(run(&new, "sweep").contains("and 1 keys of dropped tables"));
+
+    // The tombstones of an abort do not hide a later restore of the same backup.
+    interrupt_restore(&client, &monday, || drop(run(&new, "restore --abort"))).await;
+    // Repeating the command finishes an interrupted restore.
+    let finish = || drop(run(&new, &format!("restore {monday}")));
+    assert!(!interrupt_restore(&client, &monday, finish).await, "the table has a new id");
+    assert_eq!(colours().await.expect("the bucket is open").values, [b"red"]);
+    let cart = client.cart_with("ann", Options::bucket("carts").strict()).show().await;
+    assert_eq!(cart.expect("the bucket is open").items[0].additions.len(), 1);
+    assert!(!run(&new, "cart show bo --strict").contains("tea"));
+    run(&new, "sweep");
+    assert_eq!(scan(&new, "Orders"), json!([order]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dropped_table_is_restored_into_the_live_cluster_after_sweeping_and_reaping() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let cluster = TestCluster::start_with_gateways().await;
+    let gateway = http(&cluster, 0);
+    let client = connect(&cluster).await;
+    let order = put_order(&cluster);
+    create_lines(gateway);
+    let line = json!({ "id": { "S": "ann" }, "line": { "N": "1" } });
+    let add = |table: &str| {
+        let request = json!({ "TableName": table, "Key": line, "UpdateExpression": "ADD n :one",
+            "ExpressionAttributeValues": { ":one": { "N": "1" } } });
+        ask(gateway, "UpdateItem", &request);
+    };
+    add("Lines");
+    add("Lines");
+    run(&cluster, "cart add bo tea");
+    let backup = back_up(&cluster, dir.path(), "backup");
+    assert_refused(&cluster, &format!("restore {backup} --table Lines"), "already exists");
+    assert_refused(&cluster, &format!("restore {backup} --table Line"), "it has Lines, Orders");
+    assert_refused(&cluster, &format!("restore {backup} --table Lines --as L"), "3 to 255");
+
+    ask(gateway, "DeleteTable", &json!({ "TableName": "Lines" }));
+    run(&cluster, "sweep");
+    // Reaping a newer cancellation raises the floor above every add_id in the backup.
+    run(&cluster, "cart add cy tea");
+    let cancelled = client.cart("cy").remove("tea").await.expect("it is removed").cancelled[0];
+    let node = cluster.nodes.addresses()[0].to_string();
+    eventually("the floor has risen", || {
+        cartwheel(&["reap", "--older-than", "0s", "--node", &node]);
+        let add_id = cartwheel_client::add_id_text(cancelled);
+        let retry = ["cart", "add", "cy", "tea", "--again", &add_id, "--node", &node];
+        cartwheel(&retry).1.contains("too old")
+    });
+
+    let layout = client.refresh().await.expect("a layout").layout;
+    for table in ["Lines", "Lines --as Copy", "Orders --as Orders2"] {
+        run(&cluster, &format!("restore {backup} --table {table}"));
+    }
+    assert_eq!(client.refresh().await.expect("a layout").layout, layout, "no bucket was closed");
+    add("Lines");
+    run(&cluster, "sweep");
+    assert_eq!(scan(&cluster, "Lines")[0]["n"]["N"], "3");
+    assert_eq!(scan(&cluster, "Copy")[0]["n"]["N"], "2");
+    assert_eq!(scan(&cluster, "Orders2"), json!([order]));
+    ask(gateway, "DeleteItem", &json!({ "TableName": "Lines", "Key": line }));
+    assert_eq!(scan(&cluster, "Lines"), json!([]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tables_and_access_keys_do_not_block_a_restore_and_keys_return_only_on_request() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let new_key = |cluster: &TestCluster| key(&cluster.nodes.addresses()[0].to_string(), &[]).0;
+    let old = TestCluster::start_with_gateways().await;
+    let order = put_order(&old);
+    run(&old, "put colour red");
+    let [valid, revoked] = [&old; 2].map(new_key);
+    let backup = back_up(&old, dir.path(), "backup");
+    let only_keys = format!("restore {backup} --bucket system --with-access-keys");
+    run(&old, &format!("access-key revoke {revoked}"));
+    assert!(run(&old, &only_keys).contains(&format!("{revoked} (write, all names): not restored")));
+    assert!(!run(&old, "access-key list").contains(&revoked));
+    old.nodes.stop().await;
+
+    let new = TestCluster::start_with_gateways().await;
+    let own = new_key(&new);
+    ask(http(&new, 0), "CreateTable", &schema("Other"));
+    ask(http(&new, 0), "PutItem", &json!({ "TableName": "Other", "Item": order }));
+    assert!(run(&new, &format!("restore {backup}")).contains("access keys not restored: 2"));
+    for table in ["Orders", "Other"] {
+        assert_eq!(scan(&new, table), json!([order]));
+    }
+    assert!(run(&new, "get colour --strict").contains("red"));
+    let listed = run(&new, "access-key list");
+    assert!(listed.contains(&own) && !listed.contains(&valid), "{listed}");
+    assert!(run(&new, &only_keys).contains(&format!("{valid} (write, all names): restored")));
+    assert!(run(&new, "access-key list").contains(&valid));
+}
