@@ -4,7 +4,7 @@ use cartwheel_client::{
     NodeId,
     members::{Members, RowSeen, TreeRange, ZoneRange},
     service::Status,
-    verdict::{Answer, verdict},
+    verdict::{Answer, Verdict, verdict},
 };
 use serde_json::{Value, json};
 
@@ -25,7 +25,10 @@ const COLUMNS: [&str; 7] = ["name", "state", "zone", "address", "hints", "disk",
   cartwheel status
   cartwheel status --json --node 10.0.0.1:7400,10.0.0.2:7400
 
-Exit codes: 0 every node responded, 1 some did not, 255 none did.")]
+The cluster is healthy if every node responds, every bucket can be read and written at its default
+quorums, and nothing needs an operator.
+
+Exit codes: 0 healthy, 1 not healthy, 255 no node responded.")]
 pub(crate) struct Args {
     /// Also show the layout, staged changes, and each node's counters and Merkle trees
     #[arg(short, long)]
@@ -40,17 +43,18 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
         let client = args.target.connect().await?;
         client.states(args.target.timeout).await.map_err(failure)
     })?;
+    let Verdict { is_healthy, summary } = verdict(&members, &answers);
     if args.target.json {
-        output::json(&answers.iter().map(node_json).collect::<Vec<_>>())?;
+        let nodes: Vec<Value> = answers.iter().map(node_json).collect();
+        output::json(&json!({ "healthy": is_healthy, "summary": summary, "nodes": nodes }))?;
     } else {
-        output::line(verdict(&members, &answers));
+        output::line(summary);
         print_table(&answers);
         if args.verbose {
             print_details(&members, &answers);
         }
     }
-    let all_responded = answers.iter().all(|(_, answer)| answer.is_ok());
-    Ok(if all_responded { Exit::Done } else { Exit::Failed })
+    Ok(if is_healthy { Exit::Done } else { Exit::Failed })
 }
 
 fn node_json((row, answer): &(RowSeen, Answer)) -> Value {

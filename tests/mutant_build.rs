@@ -37,9 +37,9 @@ fn status(options: &[(&str, &str)]) -> (String, Value) {
         let cluster = ProcessCluster::start(&spec).await.expect("the node starts");
         let address = cluster.addresses()[0].to_string();
         let (code, text) = cartwheel(&["status", "--node", &address]);
-        assert_eq!(code, 0, "{text}");
+        assert_eq!(code, 1, "one node is no quorum: {text}");
         let (code, json) = cartwheel(&["status", "--json", "--node", &address]);
-        assert_eq!(code, 0, "{json}");
+        assert_eq!(code, 1, "{json}");
         cluster.stop().await;
         (text, serde_json::from_str(&json).expect("--json prints JSON"))
     })
@@ -51,14 +51,14 @@ fn version_and_status_say_that_it_is_a_build_with_mutants() {
     assert!(code == 0 && said.contains("MUTANT BUILD"), "{code}: {said}");
     let (text, json) = status(&[]);
     assert!(text.contains("MUTANT BUILD"), "{text}");
-    assert_eq!(json[0]["mutant"], Value::Null, "no rule is broken unless asked: {json}");
+    assert_eq!(json["nodes"][0]["mutant"], Value::Null, "no rule is broken unless asked: {json}");
 }
 
 #[test]
 fn the_mutant_of_a_node_stands_in_its_status() {
     let (text, json) = status(&[("mutant", "expire-hints")]);
     assert!(text.contains("expire-hints"), "{text}");
-    assert_eq!(json[0]["mutant"], "expire-hints", "{json}");
+    assert_eq!(json["nodes"][0]["mutant"], "expire-hints", "{json}");
 }
 
 #[test]

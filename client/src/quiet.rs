@@ -178,7 +178,8 @@ fn hints(reports: &[NodeReport], passes: &mut BTreeMap<(u64, usize), u64>) -> Ve
         for (at, shard) in members.shards.iter().enumerate() {
             let begun = passes.entry((row.node, at)).or_insert(shard.passes);
             *begun = shard.passes.min(*begun);
-            hints += shard.handed_over;
+            // A hint that was just delivered may not show in its receiver's report yet.
+            hints += shard.hints.max(shard.handed_over);
             looks_through |= shard.passes - *begun < QUIET_PASSES;
         }
         if hints > 0 {

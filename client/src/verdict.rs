@@ -4,8 +4,8 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use cartwheel_rpc::{
-    members::{Members, RowSeen, ShardSeen},
-    service::Status,
+    members::{Disposition, Members, RowSeen, ShardSeen, ViewSeen},
+    service::{BucketEntry, Status},
 };
 use futures::future::BoxFuture;
 use tokio::time::timeout;
@@ -22,7 +22,17 @@ pub type Answer = Result<(Status, Members), String>;
 /// The cluster's membership, and each node with its answer.
 pub type States = (Members, Vec<(RowSeen, Answer)>);
 
-/// The number of nodes that a reason names.
+/// The health of a cluster.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Verdict {
+    /// Whether every bucket can be read and written at its default quorums, and nothing needs an
+    /// operator (rule I7).
+    pub is_healthy: bool,
+    /// One line, which starts with `healthy`, or with `not healthy` and the problems found.
+    pub summary: String,
+}
+
+/// The number of nodes or buckets that a reason names.
 const MAX_NAMED: usize = 3;
 
 impl Client {
@@ -64,11 +74,11 @@ pub async fn state_of(row: &RowSeen, how: &Connecting, within: Duration) -> Answ
     timeout(within, asking).await.unwrap_or_else(|_| Err("timed out".to_owned()))
 }
 
-/// Summarizes the result of [`Client::states`] in one line, which starts with `healthy` or with
-/// `not healthy` and the problems found.
-pub fn verdict(members: &Members, answers: &[(RowSeen, Answer)]) -> String {
+/// Judges the result of [`Client::states`].
+pub fn verdict(members: &Members, answers: &[(RowSeen, Answer)]) -> Verdict {
     let Some(view) = &members.view else {
-        return format!("not healthy: {} has no layout yet", members.name);
+        let summary = format!("not healthy: {} has no layout yet", members.name);
+        return Verdict { is_healthy: false, summary };
     };
     let named = |is_so: &dyn Fn(&Answer) -> bool| {
         let rows = answers.iter().filter(|(_, answer)| is_so(answer)).map(|(row, _)| row);
@@ -82,6 +92,15 @@ pub fn verdict(members: &Members, answers: &[(RowSeen, Answer)]) -> String {
             && status.connected.is_empty()
             && members.rows.iter().any(|row| row.node != status.node && row.is_member())
     };
+    let answers_us = |node: &u64| answers.iter().any(|(row, of)| row.node == *node && of.is_ok());
+    let max_quorum = view.buckets.iter().map(quorum).max().unwrap_or(0);
+    let is_cut_off = |(status, members): &(Status, Members)| {
+        let is_unreachable = |node: &&u64| status.suspected.contains(node) && answers_us(node);
+        let unreachable = view.voters.iter().filter(is_unreachable).count();
+        unreachable > 0
+            && view.voters.len() - unreachable < max_quorum
+            && !is_isolated(status, members)
+    };
     let statuses = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
     let unconfirmed: Vec<&u64> = statuses.flat_map(|(status, _)| &status.unconfirmed).collect();
     let rows = answers.iter().map(|(row, _)| row);
@@ -89,6 +108,7 @@ pub fn verdict(members: &Members, answers: &[(RowSeen, Answer)]) -> String {
     let reasons = [
         (named(&|answer| answer.is_err()), "no answer from"),
         (answered(is_isolated), "connected to no other node:"),
+        (named(&|answer| answer.as_ref().is_ok_and(is_cut_off)), "cut off from a quorum:"),
         (answered(|status, _| status.count("short-of-space") > Some(0)), "short of disk space:"),
         (answered(|_, members| sum(members, |shard| shard.unmended) > 0), "corrupt records on"),
         (names(&awaited), "a table deletion or key revocation waits for"),
@@ -97,6 +117,11 @@ pub fn verdict(members: &Members, answers: &[(RowSeen, Answer)]) -> String {
         reasons.into_iter().filter_map(|(nodes, what)| Some(format!("{what} {}", nodes?)));
     let mut reasons: Vec<String> = reasons.collect();
     reasons.extend(problems(answers));
+    reasons.extend(unavailable_buckets(view));
+    let is_stuck = |of| matches!(of, Disposition::Blocked | Disposition::Refused);
+    let stuck = members.staged.iter().filter(|change| is_stuck(change.disposition));
+    reasons.extend(stuck.map(|change| format!("staged change '{}' {}", change.text, change.why)));
+    reasons.extend(lost_majority(view, answers_us));
     let mut under_way = Vec::new();
     under_way.extend(view.next.map(|next| format!("changing to layout {next}")));
     let drains: Vec<_> = view.draining.iter().map(|node| members.name_of(*node)).collect();
@@ -104,7 +129,7 @@ pub fn verdict(members: &Members, answers: &[(RowSeen, Answer)]) -> String {
     let owed: u64 = answers
         .iter()
         .filter_map(|(_, answer)| answer.as_ref().ok())
-        .map(|(_, members)| sum(members, |shard| shard.handed_over))
+        .map(|(_, members)| sum(members, |shard| shard.hints))
         .sum();
     under_way.extend((owed > 0).then(|| format!("{owed} hints pending")));
     let health = match answers.len() {
@@ -112,11 +137,45 @@ pub fn verdict(members: &Members, answers: &[(RowSeen, Answer)]) -> String {
         1 => "healthy: the only node answers".to_owned(),
         nodes => format!("healthy: all {nodes} nodes answer"),
     };
-    [health, format!("layout {}", view.layout)]
-        .into_iter()
-        .chain(under_way)
-        .collect::<Vec<_>>()
-        .join("; ")
+    let parts = [health, format!("layout {}", view.layout)].into_iter().chain(under_way);
+    Verdict { is_healthy: reasons.is_empty(), summary: parts.collect::<Vec<_>>().join("; ") }
+}
+
+/// Returns advice for the operator if too few members are up to decide on a layout change.
+pub fn lost_majority(view: &ViewSeen, is_up: impl Fn(&u64) -> bool) -> Option<String> {
+    let all = view.voters.len();
+    let up = view.voters.iter().filter(|node| is_up(node)).count();
+    (2 * up <= all).then(|| {
+        format!(
+            "no majority: {up} of {all} members are up, so the layout cannot change; restart the \
+             others or, if their disks are lost, follow \"A majority of the disks is lost\" in \
+             docs/how-to/operations.md"
+        )
+    })
+}
+
+/// Returns the larger of a bucket's default quorums.
+fn quorum(bucket: &BucketEntry) -> usize {
+    bucket.r.max(bucket.w).into()
+}
+
+/// Returns the reasons for which buckets refuse or fail requests even when every member is up.
+fn unavailable_buckets(view: &ViewSeen) -> Vec<String> {
+    let lacks_zones = |bucket: &BucketEntry| {
+        let mut ranges = view.zones.iter().filter(|range| range.n == bucket.n);
+        bucket.is_spread_over_zones && ranges.any(|range| range.zones < bucket.w)
+    };
+    let named = |what: &str, is_so: &dyn Fn(&BucketEntry) -> bool| {
+        let buckets = view.buckets.iter().filter(|bucket| is_so(bucket));
+        let names = list(&buckets.map(|bucket| bucket.name.as_str()).collect::<Vec<_>>())?;
+        Some(format!("{what} {names}"))
+    };
+    let reasons = [
+        named("too few members for the quorums of", &|bucket| quorum(bucket) > view.voters.len()),
+        named("too few zones for the write quorum of", &lacks_zones),
+        named("closed until a restore is finished or aborted:", &BucketEntry::is_closed),
+    ];
+    reasons.into_iter().flatten().collect()
 }
 
 /// Returns the problems that the nodes report, each once, after the names of those nodes.
@@ -137,10 +196,15 @@ fn sum(members: &Members, of: fn(&ShardSeen) -> u64) -> u64 {
     members.shards.iter().map(of).sum()
 }
 
-/// The nodes' names, or how many they are beyond the first; `None` if there are none.
+/// Lists the nodes' names, like [`list`].
 fn names(rows: &[&RowSeen]) -> Option<String> {
-    let first: Vec<&str> = rows.iter().take(MAX_NAMED).map(|row| row.name.as_str()).collect();
-    match rows.len() {
+    list(&rows.iter().map(|row| row.name.as_str()).collect::<Vec<_>>())
+}
+
+/// Lists the first names and counts the others. Returns `None` if there are none.
+fn list(names: &[&str]) -> Option<String> {
+    let first = &names[..names.len().min(MAX_NAMED)];
+    match names.len() {
         0 => None,
         count if count > MAX_NAMED => {
             Some(format!("{} and {} more", first.join(", "), count - MAX_NAMED))
@@ -151,7 +215,8 @@ fn names(rows: &[&RowSeen]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use cartwheel_rpc::members::ViewSeen;
+    use cartwheel_protocol::bucket::Bucket;
+    use cartwheel_rpc::members::{StagedSeen, ZoneRange};
 
     use super::*;
 
@@ -164,14 +229,19 @@ mod tests {
             weight: Some(1),
             ..RowSeen::default()
         };
-        let view = ViewSeen { layout: 2, ..ViewSeen::default() };
+        let buckets = Bucket::built_in().iter().map(BucketEntry::new).collect();
+        let view =
+            ViewSeen { layout: 2, voters: (1..=5).collect(), buckets, ..ViewSeen::default() };
         let shards = vec![ShardSeen::default(); 2];
         let rows = (1..=5).map(row).collect();
         Members { name: "n1".into(), view: Some(view), rows, shards, ..Members::default() }
     }
 
     fn judged(change: impl Fn(u64, &mut Answer)) -> String {
-        let members = cluster();
+        judged_in(&cluster(), change)
+    }
+
+    fn judged_in(members: &Members, change: impl Fn(u64, &mut Answer)) -> String {
         let answer = |row: &RowSeen| {
             let status = Status { node: row.node, connected: vec![9], ..Status::default() };
             let mut answer = Ok((status, members.clone()));
@@ -179,7 +249,49 @@ mod tests {
             answer
         };
         let answers: Vec<_> = members.rows.iter().map(|row| (row.clone(), answer(row))).collect();
-        verdict(&members, &answers)
+        let Verdict { is_healthy, summary } = verdict(members, &answers);
+        assert_eq!(is_healthy, summary.starts_with("healthy"), "{summary}");
+        summary
+    }
+
+    #[test]
+    fn cluster_is_not_healthy_while_a_bucket_is_unavailable() {
+        let with_view = |change: fn(&mut ViewSeen)| {
+            let mut members = cluster();
+            members.view.iter_mut().for_each(change);
+            judged_in(&members, |_, _| {})
+        };
+        assert!(with_view(|view| view.voters.truncate(2)).starts_with("healthy"));
+        assert_eq!(
+            with_view(|view| view.voters.truncate(1)),
+            "not healthy: too few members for the quorums of carts, default; layout 2"
+        );
+        let said = with_view(|view| {
+            view.buckets[0].is_spread_over_zones = true;
+            view.zones = vec![ZoneRange { n: 3, first: 0, last: 7, zones: 1 }];
+        });
+        assert_eq!(said, "not healthy: too few zones for the write quorum of carts; layout 2");
+        assert!(with_view(|view| view.buckets[1].r = 0).contains("finished or aborted: default"));
+
+        let suspecting = |suspected: &[u64]| {
+            judged(|node, answer| {
+                if let (1, Ok((status, _))) = (node, answer) {
+                    status.suspected = suspected.to_vec();
+                }
+            })
+        };
+        assert!(suspecting(&[2, 3, 4]).starts_with("healthy"));
+        assert_eq!(suspecting(&[2, 3, 4, 5]), "not healthy: cut off from a quorum: n1; layout 2");
+    }
+
+    #[test]
+    fn change_that_cannot_proceed_needs_an_operator() {
+        let with_staged = |disposition| {
+            let change = StagedSeen { disposition, ..StagedSeen::default() };
+            judged_in(&Members { staged: vec![change], ..cluster() }, |_, _| {})
+        };
+        assert!(with_staged(Disposition::Next).starts_with("healthy"));
+        assert!(with_staged(Disposition::Refused).starts_with("not healthy: staged change"));
     }
 
     #[test]
@@ -187,7 +299,7 @@ mod tests {
         assert_eq!(judged(|_, _| {}), "healthy: all 5 nodes answer; layout 2");
         let said = judged(|node, answer| {
             if let (1, Ok((_, members))) = (node, answer) {
-                members.shards[1].handed_over = 4;
+                members.shards[1].hints = 4;
             }
         });
         assert_eq!(said, "healthy: all 5 nodes answer; layout 2; 4 hints pending");
@@ -197,8 +309,8 @@ mod tests {
             (_, answer) => *answer = Err("silence".into()),
         });
         let expected = "not healthy: no answer from n3, n4, n5; connected to no other node: n1; \
-                        corrupt records on n2; layout 2";
-        assert_eq!(said, expected);
+                        corrupt records on n2; no majority: 2 of 5 members are up";
+        assert!(said.starts_with(expected), "{said}");
         let said = judged(|_, answer| *answer = Err("silence".into()));
         assert!(said.contains("no answer from n1, n2, n3 and 2 more"), "{said}");
         let said = judged(|node, answer| {
@@ -214,6 +326,6 @@ mod tests {
         });
         assert_eq!(said, "not healthy: n1, n2: the certificate has expired; layout 2");
         let newcomer = Members { name: "n9".into(), ..Members::default() };
-        assert_eq!(verdict(&newcomer, &[]), "not healthy: n9 has no layout yet");
+        assert_eq!(verdict(&newcomer, &[]).summary, "not healthy: n9 has no layout yet");
     }
 }

@@ -54,8 +54,7 @@ pub(crate) async fn status(State(gateway): State<Arc<Gateway>>) -> Result<Answer
             Ok((status, seen)) => {
                 let suspects = status.suspected.iter().map(|node| members.name_of(*node));
                 node["suspects"] = suspects.collect::<Vec<_>>().into();
-                node["hints"] =
-                    seen.shards.iter().map(|shard| shard.handed_over).sum::<u64>().into();
+                node["hints"] = seen.shards.iter().map(|shard| shard.hints).sum::<u64>().into();
                 node["bytes"] = status.count(Status::STORE_BYTES).into();
                 for kind in ["read", "write"] {
                     let count = |of: &str| status.count(&format!("foreground-{kind}-{of}"));
@@ -66,8 +65,10 @@ pub(crate) async fn status(State(gateway): State<Arc<Gateway>>) -> Result<Answer
         }
         node
     };
+    let verdict = verdict::verdict(&members, &answers);
     Ok(Answer(json!({
-        "verdict": verdict::verdict(&members, &answers),
+        "healthy": verdict.is_healthy,
+        "verdict": verdict.summary,
         "ring": {
             "layout": ring.layout,
             "partitions": ring.partitions,

@@ -202,7 +202,9 @@ mod tests {
         let described: Json = serde_json::from_str(plain::DESCRIPTION).expect("it is JSON");
         let paths = described["paths"].as_object().expect("there are paths");
         assert!(methods(&mut router, "/v1/nothing").await.is_empty());
-        for (path, operations) in paths {
+        // The node serves its probes itself, even before it has a gateway.
+        let is_probe = |path: &str| ["/health", "/ready"].contains(&path);
+        for (path, operations) in paths.iter().filter(|(path, _)| !is_probe(path)) {
             let there = methods(&mut router, path).await;
             let operations = operations.as_object().expect("an object");
             for method in operations.keys().filter(|name| *name != "parameters") {

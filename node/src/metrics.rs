@@ -112,7 +112,7 @@ const GAUGES: &[(&str, &str)] = &[
         "cartwheel_catalogue_age_seconds",
         "Time since the gateway last refreshed all tables and access keys, or since it started",
     ),
-    ("cartwheel_hints", "Hints for other nodes found by the last complete handoff pass"),
+    ("cartwheel_hints", "Hints that the node owes: one per record and owner that lacks it"),
     ("cartwheel_members", "Members in the newest layout known to the node"),
     ("cartwheel_layout", "Number of the newest layout known to the node"),
     ("cartwheel_build_info", "Always 1; the version is in the label"),

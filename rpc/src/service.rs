@@ -386,7 +386,8 @@ impl Directory {
 }
 
 impl BucketEntry {
-    fn new(bucket: &Bucket) -> Self {
+    /// Converts the protocol's bucket to its wire form.
+    pub fn new(bucket: &Bucket) -> Self {
         let (r, w) = if bucket.restore.is_some() { (0, 0) } else { (bucket.r, bucket.w) };
         Self {
             name: bucket.name.to_string(),

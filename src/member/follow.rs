@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use cartwheel_client::{Client, Progress, members::NewChange};
 use serde_json::json;
 
-use super::ChangeFlags;
+use super::{ChangeFlags, no_majority};
 use crate::{
     connect::failure,
     exit::{Exit, Failure},
@@ -57,6 +57,14 @@ pub(super) async fn follow(
             | Progress::UnderWay { .. }
             | Progress::Settled { .. }
             | Progress::Draining => {}
+        }
+        // The failure detector may notice only now that members are down. If no node responds,
+        // the progress above has said so.
+        if let Ok(members) = client.members(flags.target.timeout).await
+            && let Some(why) = no_majority(&members, &flags.target).await?
+        {
+            let pending = "the change stays pending, and continues if a majority returns";
+            return Err(Failure::new(Exit::Unknown, format!("{why}; {pending}")));
         }
         if began.elapsed() >= flags.wait {
             let why = "the change continues in the background; see `cartwheel member list`";

@@ -14,7 +14,7 @@ use cartwheel_client::{
     Client, Error,
     members::{Disposition, Members, NewChange, RowSeen, StageError, StagedChange},
     service::{Seat, Status},
-    verdict::state_of,
+    verdict::{lost_majority, state_of},
 };
 
 pub(crate) use self::buckets::{BucketArgs, bucket};
@@ -37,7 +37,8 @@ pub(crate) use show::{members_json, row_line};
   cartwheel member replace n3 n5
   cartwheel member remove n3 --accept-loss
 
-A node that is started with --seed and --join joins automatically.")]
+A node that is started with --seed and --join joins automatically. A change needs a majority of the
+members, and --force if it leaves a bucket with too few members for its quorums.")]
 pub(crate) struct MemberArgs {
     #[command(subcommand)]
     command: MemberCommand,
@@ -133,6 +134,9 @@ struct ChangeFlags {
     /// Proceed even if data on dead replicas is lost, or replicas span fewer zones
     #[arg(long)]
     accept_loss: bool,
+    /// Proceed even if a bucket is left with too few members for its quorums
+    #[arg(long)]
+    force: bool,
     /// How long to wait for completion
     #[arg(long, default_value = "10m", value_name = "DURATION",
         value_parser = duration_in("0s", "31d"))]
@@ -259,6 +263,22 @@ async fn stores(members: &Members, target: &Target) -> BTreeMap<u64, u64> {
     stores
 }
 
+/// Returns advice if the members that are up cannot decide on a change. A member is down if it is
+/// suspected and does not answer this command either.
+async fn no_majority(members: &Members, target: &Target) -> Result<Option<String>, Failure> {
+    let Some(view) = &members.view else { return Ok(None) };
+    let is_trusted = |node: &u64| members.row(*node).is_none_or(|row| !row.is_suspected);
+    if lost_majority(view, is_trusted).is_none() {
+        return Ok(None);
+    }
+    let connecting = target.connecting()?;
+    let asking = members.rows.iter().filter(|row| row.is_suspected).map(async |row| {
+        state_of(row, &connecting, target.timeout).await.is_ok().then_some(row.node)
+    });
+    let answered = futures::future::join_all(asking).await;
+    Ok(lost_majority(view, |node| is_trusted(node) || answered.contains(&Some(*node))))
+}
+
 /// Shows the plan, stages the change, and follows it.
 async fn apply(
     client: &Client,
@@ -266,7 +286,13 @@ async fn apply(
     change: StagedChange,
     flags: &ChangeFlags,
 ) -> Result<Exit, Failure> {
-    let new = NewChange::new(change, flags.accept_loss);
+    // A withdrawal is worth staging: it takes effect when the majority is back.
+    if !matches!(change, StagedChange::Withdraw(_))
+        && let Some(why) = no_majority(members, &flags.target).await?
+    {
+        return Err(Failure::new(Exit::Failed, why));
+    }
+    let new = NewChange { force: flags.force, ..NewChange::new(change, flags.accept_loss) };
     let id = new.id;
     let followed = new.clone();
     let within = flags.target.timeout;

@@ -64,7 +64,7 @@ fn node_waits_for_init_and_bootstraps_only_once() {
     assert_eq!(read(&["ff00", "--key-hex"]), serde_json::json!(["red"]));
     assert_eq!(read(&["ff00"]), serde_json::json!([]), "the text is another key");
     let (code, said) = cartwheel(&["status", "--node", &address]);
-    assert!(code == 0 && said.starts_with("healthy: the only node answers"), "{code}: {said}");
+    assert!(code == 1 && said.starts_with("not healthy: too few members"), "{code}: {said}");
 }
 
 #[test]

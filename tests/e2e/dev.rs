@@ -83,7 +83,7 @@ fn a_local_cluster_serves_commands_and_examples_and_ends_at_ctrl_c() {
     change_again(nodes[0], nodes[1]);
     bytes_come_back(dir.path(), nodes[2]);
     let status = json(nodes[0], &["status"]);
-    assert_eq!(status.as_array().map(Vec::len), Some(5), "{status}");
+    assert_eq!(status["nodes"].as_array().map(Vec::len), Some(5), "{status}");
 
     let cart = example("cart", nodes[0]);
     let after = cart.split("after a removal and an addition at once:").nth(1).expect("the end");

@@ -22,6 +22,7 @@ mod large_objects;
 mod layouts;
 mod listing;
 mod members;
+mod quorums;
 mod reaping;
 mod reference;
 mod refusals;

@@ -147,7 +147,7 @@ fn below_the_reserve_of_free_space_writes_are_refused_and_reads_go_on() {
         assert_eq!(json(&node, &["get", "k", "-r", "3"])["values"], Value::Array(Vec::new()));
         assert_eq!(json(&node, &["cart", "show", "k"])["items"], Value::Array(Vec::new()));
         let (code, said) = cartwheel(&["status", "--verbose", "--node", &node]);
-        assert!(code == 0 && said.contains("1  short-of-space"), "{said}");
+        assert!(code == 1 && said.contains("1  short-of-space"), "{said}");
         cluster.nodes.stop().await;
     });
 }

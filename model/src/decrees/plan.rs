@@ -131,7 +131,7 @@ impl DecreePlan {
         };
         let change = |(number, at): (usize, &u8)| {
             let command = Command::Weight(nodes[0], number as u32 + 2);
-            let change = StagedChange::Change { command, accept_loss: false };
+            let change = StagedChange::Change { command, accept_loss: false, force: true };
             StagedAt { at: *at, staged: Staged { id: number as u128 + 1, base: 1, change } }
         };
         DecreeSetup {

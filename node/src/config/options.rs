@@ -115,8 +115,8 @@ node_options! {
         /// Address at which others reach this node. Defaults to its address in the layout or the
         /// cluster file, or else the listen address.
         advertise: Option<String> = None, Address;
-        /// Address for the DynamoDB API, the HTTP API, the console, /metrics and /health. Disabled
-        /// by default.
+        /// Address for the DynamoDB API, the HTTP API, the console, /metrics, /health and /ready.
+        /// Disabled by default.
         http: Option<SocketAddr> = None, SocketAddress;
     }
     Operators "Security" {

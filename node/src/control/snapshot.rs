@@ -14,8 +14,11 @@ use cartwheel_protocol::{
     shard_of,
     view::{View, ViewId},
 };
-use cartwheel_rpc::members::{
-    ChangePreview, Members, RowSeen, ShardSeen, Standing, TreeRange, ViewSeen, ZoneRange,
+use cartwheel_rpc::{
+    members::{
+        ChangePreview, Members, RowSeen, ShardSeen, Standing, TreeRange, ViewSeen, ZoneRange,
+    },
+    service::BucketEntry,
 };
 
 use crate::shard::ShardStatus;
@@ -151,6 +154,7 @@ fn shard_seen(shard: &ShardStatus) -> ShardSeen {
         catching_up: shard.catching_up.load(Ordering::Relaxed) as u64,
         passes: shard.passes.load(Ordering::Acquire),
         handed_over: shard.handed_over.load(Ordering::Relaxed),
+        hints: shard.hints.load(Ordering::Relaxed),
         trees_left: shard.exchanges.left(),
         exchanges,
         equal,
@@ -160,6 +164,7 @@ fn shard_seen(shard: &ShardStatus) -> ShardSeen {
 }
 
 fn view_seen(view: &View) -> ViewSeen {
+    let buckets = view.layout().buckets().iter().filter(|bucket| !bucket.is_deleted());
     ViewSeen {
         id: view.id().to_string(),
         layout: view.layout().number(),
@@ -169,6 +174,8 @@ fn view_seen(view: &View) -> ViewSeen {
         settled: view.change().settled.to_vec(),
         draining: view.layout().draining().iter().map(|member| member.id.0).collect(),
         zones: ZoneRange::of(view.layout()),
+        voters: view.layout().members().iter().map(|member| member.id.0).collect(),
+        buckets: buckets.map(BucketEntry::new).collect(),
     }
 }
 

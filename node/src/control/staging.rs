@@ -29,8 +29,8 @@ pub(super) fn check(
     }
     let base = view.layout().number();
     let mut new = Vec::with_capacity(changes.len());
-    for NewChange { id, change, accept_loss } in changes {
-        let change = change.to_core(*accept_loss).map_err(StageError::Invalid)?;
+    for NewChange { id, change, accept_loss, force } in changes {
+        let change = change.to_core(*accept_loss, *force).map_err(StageError::Invalid)?;
         new.push(Staged { id: *id, base, change });
     }
     if let Some(why) = new.iter().find_map(|staged| replaces_by_member(view, staged)) {

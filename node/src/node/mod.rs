@@ -180,7 +180,7 @@ impl Node {
         self.address
     }
 
-    /// Address on which `/metrics` and `/health` are served.
+    /// Address on which `/metrics`, `/health` and `/ready` are served.
     #[must_use]
     pub fn http_address(&self) -> Option<SocketAddr> {
         self.http_address

@@ -89,6 +89,25 @@ impl NodeHandle {
         self.snapshot.borrow().standing
     }
 
+    /// Checks that the node has finished its own joining or replacement (rule I7). A later layout
+    /// change does not matter, unless it has taken this node out.
+    ///
+    /// # Errors
+    /// Returns why the node is not ready, as a phrase that follows the node's name.
+    pub(crate) fn readiness(&self) -> Result<(), String> {
+        let Snapshot { view, standing, .. } = self.snapshot.borrow().clone();
+        // A joining node is in the next layout only, until the change has finished.
+        let has_joined = view.is_some_and(|view| view.layout().member(self.id()).is_some());
+        let why = match standing {
+            Standing::Member if has_joined => return Ok(()),
+            Standing::Member => "is joining, and is still fetching its data",
+            Standing::NoView => "is waiting for the layout from another node",
+            Standing::Joining => "is not a member yet; see `cartwheel member list`",
+            Standing::Draining | Standing::Removed => "was removed from the cluster",
+        };
+        Err(why.to_owned())
+    }
+
     /// Id of the node's view, with its standing unless it is a member.
     pub(crate) fn view_text(&self) -> String {
         let Snapshot { view, standing, .. } = self.snapshot.borrow().clone();
@@ -110,9 +129,9 @@ impl NodeHandle {
         self.shards.iter().map(entries).max().unwrap_or(0)
     }
 
-    /// Number of hints that the last whole pass over them found.
+    /// Number of hints that the node owes.
     pub(crate) fn hints(&self) -> u64 {
-        self.shards.iter().map(|shard| shard.handed_over.load(Ordering::Relaxed)).sum()
+        self.shards.iter().map(|shard| shard.hints.load(Ordering::Relaxed)).sum()
     }
 
     /// Number of requests that the shards coordinate.

@@ -222,7 +222,7 @@ fn size(entry: &Entry) -> usize {
 mod tests {
     use std::sync::Arc;
 
-    use cartwheel_protocol::{bucket::BucketName, key::Key, view::ViewId};
+    use cartwheel_protocol::{bucket::BucketName, id::NodeId, key::Key, view::ViewId};
     use metrics::Counter;
 
     use super::*;
@@ -242,7 +242,7 @@ mod tests {
     impl Fixture {
         fn new() -> Self {
             let overlay = Overlay::new(Arc::new(MemoryEngine::new()), ShardId(1), 0);
-            let storage = ShardStorage::new(overlay, ShardId(1), 2, Counter::noop());
+            let storage = ShardStorage::new(NodeId(1), overlay, ShardId(1), 2, Counter::noop());
             Self { storage, stored: BTreeSet::new() }
         }
 

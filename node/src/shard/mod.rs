@@ -14,6 +14,7 @@
 
 mod cache;
 mod exchanges;
+mod hints;
 mod inbox;
 mod key_trace;
 mod listing;
@@ -121,8 +122,6 @@ pub(crate) struct Shard<O> {
     effects: Vec<Effect>,
     /// Number of hints handed off in the present pass.
     handed_over: u64,
-    /// Number of hints that the present pass has scanned.
-    scanned_hints: u64,
     /// Start of the turn.
     now: Instant,
 }
@@ -158,7 +157,6 @@ impl<O: Outbound> Shard<O> {
             in_flight_bytes: 0,
             effects: Vec::new(),
             handed_over: 0,
-            scanned_hints: 0,
             now: Instant::now(),
         }
     }
@@ -450,23 +448,20 @@ impl<O: Outbound> Shard<O> {
         }
     }
 
-    /// Counts the hints that a handoff step has scanned and sent, and the pass if it ends. Such a
-    /// step sends nothing but hints.
+    /// Counts the hints that a handoff step has sent, and the pass if it ends. Such a step sends
+    /// nothing but hints.
     fn count_hints(&mut self, effects: &[Effect]) {
         let is_hint = |effect: &&Effect| matches!(effect, Effect::Send { .. });
         self.handed_over += effects.iter().filter(is_hint).count() as u64;
-        self.scanned_hints += self.parts.storage.scanned_hints();
         // Within a pass the timer yields to requests, and after it not.
         let ends_pass = |effect: &Effect| {
             matches!(effect, Effect::SetTimer { timer: Timer::Handoff, yields: false, .. })
         };
         if effects.iter().any(ends_pass) {
+            self.parts.storage.end_handoff_pass();
             let status = &self.parts.status;
-            // Each count is a lower bound: a suspected owner is sent only one hint per pass, and
-            // the scan does not count the hints of earlier views.
-            let sent = std::mem::take(&mut self.handed_over);
-            let scanned = std::mem::take(&mut self.scanned_hints);
-            status.handed_over.store(sent.max(scanned), Ordering::Relaxed);
+            status.handed_over.store(std::mem::take(&mut self.handed_over), Ordering::Relaxed);
+            status.hints.store(self.parts.storage.hints(), Ordering::Relaxed);
             // Released after the count, so that whoever sees the new pass sees its hints too.
             status.passes.fetch_add(1, Ordering::Release);
         }
@@ -496,6 +491,7 @@ impl<O: Outbound> Shard<O> {
         if let Some(permille) = self.parts.replica.reaped_permille() {
             status.reaps_at.store(permille, Ordering::Relaxed);
         }
+        status.hints.store(self.parts.storage.hints(), Ordering::Relaxed);
         status.unrepaired.store(self.parts.replica.unrepaired(), Ordering::Relaxed);
         let looks = self.parts.replica.is_looking_for_damage();
         status.looks_for_damage.store(looks, Ordering::Relaxed);

@@ -24,8 +24,10 @@ pub(crate) struct ShardStatus {
     pub(crate) looks_for_damage: AtomicBool,
     /// Number of completed handoff passes over the hints.
     pub(crate) passes: AtomicU64,
-    /// Number of hints that the last of these passes found.
+    /// Number of hints that the last of these passes sent.
     pub(crate) handed_over: AtomicU64,
+    /// Number of hints that the shard owes.
+    pub(crate) hints: AtomicU64,
     /// Outcomes of the exchanges of trees.
     pub(crate) exchanges: Exchanges,
     /// Progress of the run of reap rounds, in thousandths of the partitions; 0 without a run.

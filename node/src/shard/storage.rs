@@ -7,14 +7,12 @@
 //! The core's [`Storage`] has no errors: an engine that cannot read, or cannot list its keys, stops
 //! the node (fail-stop).
 
-use std::{
-    cell::{Cell, RefCell},
-    collections::BTreeSet,
-};
+use std::{cell::RefCell, collections::BTreeSet};
 
 use bytes::Bytes;
 use cartwheel_protocol::{
     Input, format,
+    id::NodeId,
     key::{Partition, RecordKey},
     record::{Record, Storage, Stored},
     view::ViewId,
@@ -24,6 +22,7 @@ use metrics::Counter;
 
 use super::{
     cache::RecordCache,
+    hints::HintCount,
     key_trace::KeyTrace,
     listing::{PrefixIndexes, ShardPage},
 };
@@ -51,10 +50,7 @@ pub(crate) struct ShardStorage {
     /// Most entries of a version vector written so far. Rule V6 asks for this count: only reap
     /// rounds remove entries.
     clock_entries: usize,
-    /// The shard's view, once it has one.
-    view: Option<ViewId>,
-    /// Number of hints that the present step has scanned.
-    scanned_hints: Cell<u64>,
+    hints: RefCell<HintCount>,
     damaged: Counter,
     logged: RefCell<BTreeSet<Bytes>>,
     key_trace: Option<KeyTrace>,
@@ -66,7 +62,13 @@ pub(crate) fn shard_of(partition: Partition, shards: u16) -> ShardId {
 }
 
 impl ShardStorage {
-    pub(crate) fn new(overlay: Overlay, shard: ShardId, shards: u16, damaged: Counter) -> Self {
+    pub(crate) fn new(
+        me: NodeId,
+        overlay: Overlay,
+        shard: ShardId,
+        shards: u16,
+        damaged: Counter,
+    ) -> Self {
         let wrote = Vec::new();
         let logged = RefCell::default();
         let cache = RecordCache::within(0).into();
@@ -78,8 +80,7 @@ impl ShardStorage {
             shards,
             wrote,
             clock_entries: 0,
-            view: None,
-            scanned_hints: Cell::new(0),
+            hints: HintCount::new(me).into(),
             damaged,
             logged,
             key_trace: None,
@@ -98,11 +99,7 @@ impl ShardStorage {
 
     /// Begins a step with this input.
     pub(crate) fn begin_step(&mut self, input: &Input) {
-        if let Input::View(view) = input {
-            // The replica ignores a view that is older than its own.
-            self.view = self.view.max(Some(view.id()));
-        }
-        self.scanned_hints.set(0);
+        self.hints.get_mut().begin_step(input);
         self.key_trace.iter_mut().for_each(|key_trace| key_trace.begin(input));
     }
 
@@ -116,10 +113,14 @@ impl ShardStorage {
         &self.wrote
     }
 
-    /// Number of hints that the present step has scanned, one for each owner that lacks a record.
-    /// Hints of earlier views are left out, because this node may own their records by now.
-    pub(crate) fn scanned_hints(&self) -> u64 {
-        self.scanned_hints.get()
+    /// Returns the number of hints that the shard owes.
+    pub(crate) fn hints(&self) -> u64 {
+        self.hints.borrow().get()
+    }
+
+    /// Notes that the present step has ended a handoff pass.
+    pub(crate) fn end_handoff_pass(&mut self) {
+        self.hints.get_mut().end_pass();
     }
 
     /// Most entries of a version vector written so far.
@@ -148,7 +149,7 @@ impl ShardStorage {
 
     /// Returns the shard's view, once it has one.
     pub(super) fn view(&self) -> Option<ViewId> {
-        self.view
+        self.hints.borrow().view()
     }
 
     /// Returns the first `limit` encoded record keys from `from` on, each with the size of its
@@ -224,11 +225,6 @@ impl ShardStorage {
                     Stored::Damaged
                 }
             };
-            if let Stored::Found(Record { owed: Some(owed), .. }) = &stored
-                && Some(owed.view) == self.view
-            {
-                self.scanned_hints.set(self.scanned_hints.get() + owed.owners.len() as u64);
-            }
             found.push((key, stored));
         }
         after
@@ -261,8 +257,9 @@ impl Storage for ShardStorage {
 
     fn write(&mut self, key: RecordKey, record: Option<Record>) {
         debug_assert!(self.is_own(key.partition), "{key} is another shard's");
-        if self.key_trace.is_some() {
+        if self.key_trace.is_some() || self.hints.get_mut().is_hint(&key) {
             let before = self.read(&key);
+            self.hints.get_mut().wrote(&key, &before, record.as_ref());
             self.key_trace
                 .iter_mut()
                 .for_each(|key_trace| key_trace.wrote(&key, &before, record.as_ref()));
@@ -302,6 +299,7 @@ impl Storage for ShardStorage {
             let page = page.unwrap_or_else(|error| fail_stop(&error));
             next = self.take_own(page, asked, &mut found);
         }
+        self.hints.borrow_mut().scanned(from, until, &found);
         found
     }
 }
@@ -317,7 +315,7 @@ mod tests {
 
     use cartwheel_protocol::{
         bucket::BucketName,
-        id::{Incarnation, NodeId},
+        id::Incarnation,
         key::Key,
         record::Owed,
         version::{Actor, Dot},
@@ -341,7 +339,7 @@ mod tests {
 
     fn storage<E: Engine>(engine: &Arc<E>, shard: u16) -> ShardStorage {
         let overlay = Overlay::new(engine.clone(), ShardId(shard), 0);
-        ShardStorage::new(overlay, ShardId(shard), SHARDS, Counter::noop())
+        ShardStorage::new(NodeId(1), overlay, ShardId(shard), SHARDS, Counter::noop())
     }
 
     /// Commits the writes of the step to the engine.

@@ -134,6 +134,26 @@ impl Listeners {
     }
 }
 
+/// Answers `/health` and `/ready` with `why` while the node has no [`Listeners`]. Runs until
+/// dropped, which closes the port.
+pub(crate) async fn answer_probes(config: &NodeConfig, tls: Option<Tls>, why: &str) -> Infallible {
+    if let Some(address) = config.http {
+        let pages = Arc::new(Pages::default());
+        pages.wait_for(why.to_owned());
+        // The listener of a failed start may still be closing. If the port stays in use, the next
+        // start reports that.
+        let socket = loop {
+            match TcpListener::bind(address).await {
+                Ok(socket) => break socket,
+                Err(error) => tracing::debug!(%address, %error, "cannot bind the HTTP port yet"),
+            }
+            sleep(PAUSE).await;
+        };
+        http::serve(socket, tls, pages).await;
+    }
+    std::future::pending().await
+}
+
 /// Listens on the given socket, or binds a new one to `address`, which `flag` has set.
 async fn listen(
     given: Option<StdListener>,

@@ -27,7 +27,7 @@ use cartwheel_rpc::{
 use tarpc::{client, context};
 use tokio::time::sleep;
 
-use super::on_disk_thread;
+use super::{listeners::answer_probes, on_disk_thread};
 use crate::{
     config::NodeConfig,
     engine::disk_space,
@@ -78,7 +78,13 @@ pub(crate) async fn replace(config: &NodeConfig, old: Predecessor) -> Result<Sto
     let (disposal, new) =
         on_disk_thread(move || Ok((disposal(&owned)?, successor_of(&owned.data)?))).await?;
     let successor = StoreId { id: new, name: old.name.clone() };
-    Replacement { config, old, new, changes: Vec::new() }.await_decree(TIMEOUT).await?;
+    let replacement = Replacement { config, old, new, changes: Vec::new() };
+    let why = "the store is unusable; waiting for the cluster to agree on replacing this node";
+    let tls = config.certificate()?;
+    tokio::select! {
+        decreed = replacement.await_decree(TIMEOUT) => decreed?,
+        never = answer_probes(config, tls, why) => match never {},
+    }
     let data = config.data.clone();
     on_disk_thread(move || {
         replace_store(&data, &successor, disposal)?;

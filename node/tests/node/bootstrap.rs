@@ -60,15 +60,17 @@ impl Template {
         self.configs[number].listen.to_string()
     }
 
-    /// Waits until the node is not healthy for a reason that contains `word`.
+    /// Waits until the node is alive but not ready, for a reason that contains `word`.
     async fn waits(&self, number: usize, word: &str) {
         let http = self.configs[number].http.expect("it has pages");
         within(&format!("n{} waits: {word}", number + 1), async || {
             let listens = tokio::net::TcpStream::connect(http).await.is_ok();
-            let health = if listens { page(http, "/health").await } else { return None };
-            (health.starts_with("HTTP/1.1 503") && health.contains(word)).then_some(())
+            let ready = if listens { page(http, "/ready").await } else { return None };
+            (ready.starts_with("HTTP/1.1 503") && ready.contains(word)).then_some(())
         })
         .await;
+        let health = page(http, "/health").await;
+        assert!(health.starts_with("HTTP/1.1 200"), "{health}");
     }
 
     async fn bootstrap(&self, number: usize) -> Result<(), Closed> {

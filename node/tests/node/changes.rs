@@ -297,8 +297,7 @@ async fn refused_change_is_not_staged_and_valid_change_can_be_previewed() {
     assert!(refused.to_string().contains("nbad is not a member"), "{refused}");
     let refused = stage(&client, StagedChange::Zone(id(&cluster, 0), String::new())).await;
     assert!(matches!(refused, Err(StageError::Invalid(_))), "{refused:?}");
-    let plan =
-        NewChange { id: 1, change: StagedChange::Weight(id(&cluster, 0), 3), accept_loss: false };
+    let plan = NewChange::new(StagedChange::Weight(id(&cluster, 0), 3), false);
     let plan = client.stage(vec![plan], true, TIMEOUT).await.expect("a node answers");
     let plan = plan.expect("the layout takes it");
     assert_eq!((plan.from, plan.to, plan.changes.len()), (1, 2, 1));

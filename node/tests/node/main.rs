@@ -20,6 +20,7 @@ mod identity;
 mod losses;
 #[cfg(target_os = "linux")]
 mod process;
+mod readiness;
 mod reaping;
 mod replacement;
 mod serving;

@@ -66,6 +66,15 @@ pub enum LayoutError {
         /// The fewest zones that the owners of one of its keys span.
         zones: usize,
     },
+    /// A bucket would have fewer members than one of its quorums needs. Allowed with `force`.
+    BelowQuorum {
+        /// The bucket.
+        bucket: BucketName,
+        /// The quorum that could not be reached.
+        quorum: u8,
+        /// The number of members that the layout would have.
+        members: usize,
+    },
 }
 
 impl fmt::Display for LayoutError {
@@ -107,6 +116,11 @@ impl fmt::Display for LayoutError {
                 f,
                 "bucket {bucket} writes to {w} zones, but owners would span {zones}; \
                  allowed only if the loss is accepted"
+            ),
+            Self::BelowQuorum { bucket, quorum, members } => write!(
+                f,
+                "bucket {bucket} needs {quorum} members for a quorum, but the cluster would have \
+                 {members}, so its requests would fail; add members first, or force the change"
             ),
         }
     }

@@ -30,6 +30,8 @@ pub enum StagedChange {
         /// Whether the operator gives up what only the dead node holds that the command takes out
         /// (L3).
         accept_loss: bool,
+        /// Whether the command may leave a bucket with fewer members than its quorums need.
+        force: bool,
     },
     /// The staged change with this id is withdrawn. If the layout change under way carries it out,
     /// that one is amended.
@@ -70,8 +72,8 @@ impl fmt::Display for Staged {
 impl fmt::Display for StagedChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Change { command, accept_loss: false } => command.fmt(f),
-            Self::Change { command, accept_loss: true } => {
+            Self::Change { command, accept_loss: false, .. } => command.fmt(f),
+            Self::Change { command, accept_loss: true, .. } => {
                 write!(f, "{command}, accepting the loss")
             }
             Self::Withdraw(id) => write!(f, "withdraw #{:x}", *id as u32),

@@ -50,28 +50,32 @@ pub(crate) fn next_layout(present: &Layout, changes: &[Staged]) -> Result<Layout
     let mut commands = Vec::new();
     let mut last: Option<Layout> = None;
     for (at, staged) in changes.iter().enumerate() {
-        let StagedChange::Change { command, accept_loss } = &staged.change else { continue };
+        let StagedChange::Change { command, accept_loss, force } = &staged.change else { continue };
         if names_loss_only(&changes[..at], staged).is_some() {
             continue;
         }
         commands.push(command.clone());
         let before = last.as_ref().unwrap_or(present);
-        last = Some(layout_with_last(present, &commands, before, *accept_loss)?);
+        last = Some(layout_with_last(present, &commands, before, *accept_loss, *force)?);
     }
     last.map_or_else(|| present.step(&[], true), Ok)
 }
 
 /// The layout that these commands make of the present one. Unless `accept_loss`, it must keep the
-/// zones of `before`, the layout without the last command.
+/// zones of `before`, the layout without the last command; unless `force`, its quorums.
 pub(crate) fn layout_with_last(
     present: &Layout,
     commands: &[Command],
     before: &Layout,
     accept_loss: bool,
+    force: bool,
 ) -> Result<Layout, LayoutError> {
     let next = present.step(commands, true)?;
     if !accept_loss {
         next.check_zones(before)?;
+    }
+    if !force {
+        next.check_quorums(before)?;
     }
     Ok(next)
 }
@@ -79,7 +83,9 @@ pub(crate) fn layout_with_last(
 /// The node that a staged change only names as lost (L3), because changes before it in the same
 /// decree take the node out already.
 pub(crate) fn names_loss_only(before: &[Staged], staged: &Staged) -> Option<NodeId> {
-    let StagedChange::Change { command, accept_loss: true } = &staged.change else { return None };
+    let StagedChange::Change { command, accept_loss: true, .. } = &staged.change else {
+        return None;
+    };
     let node = command.dead_node()?;
     let is_removal = *command == Command::Remove(node);
     let takes_it_out =
@@ -91,7 +97,7 @@ pub(crate) fn names_loss_only(before: &[Staged], staged: &Staged) -> Option<Node
 /// The owners that the operator named as lost.
 fn accepted_losses(changes: &[Staged]) -> Arc<[NodeId]> {
     let lost = changes.iter().filter_map(|staged| match &staged.change {
-        StagedChange::Change { command, accept_loss: true } => command.dead_node(),
+        StagedChange::Change { command, accept_loss: true, .. } => command.dead_node(),
         StagedChange::Change { .. } | StagedChange::Withdraw(_) => None,
     });
     let mut lost: Vec<NodeId> = lost.collect();

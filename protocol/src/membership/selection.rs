@@ -171,7 +171,7 @@ impl<'a> Circumstances<'a> {
 
     /// Adds a change to the selection if it can be carried out after those that are in it.
     fn try_change(&self, staged: &Staged, selection: &mut Selection) -> Disposition {
-        let StagedChange::Change { command, accept_loss } = &staged.change else {
+        let StagedChange::Change { command, accept_loss, force } = &staged.change else {
             return Disposition::Done;
         };
         let is_withdrawn = selection.withdrawn.contains(&staged.id);
@@ -191,7 +191,7 @@ impl<'a> Circumstances<'a> {
         let selected = selection.commands.iter().filter_map(Staged::command);
         let commands: Vec<Command> = selected.chain([command]).cloned().collect();
         let before = selection.next.as_ref().unwrap_or(self.layout);
-        match layout_with_last(self.layout, &commands, before, *accept_loss) {
+        match layout_with_last(self.layout, &commands, before, *accept_loss, *force) {
             Ok(next) => {
                 selection.commands.push(staged.clone());
                 selection.next = Some(next);
@@ -228,7 +228,9 @@ pub(crate) fn amendment(view: &View, staged: &[Staged], suspected: &[NodeId]) ->
     let (withdrawals, withdrawn): (Vec<u128>, Vec<u128>) = withdrawals.unzip();
     let below_quorum = Plan::below_quorum(view.layout(), suspected);
     let additions = unsettled().filter(|staged| {
-        let StagedChange::Change { command, accept_loss } = &staged.change else { return false };
+        let StagedChange::Change { command, accept_loss, .. } = &staged.change else {
+            return false;
+        };
         let is_dead = |node: &NodeId| suspected.contains(node) && next.member(*node).is_some();
         let removes = command.dead_node().filter(is_dead).is_some()
             && (*accept_loss || below_quorum.is_empty());

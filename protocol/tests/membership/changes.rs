@@ -33,7 +33,7 @@ fn set<const N: usize>(nodes: [u64; N]) -> BTreeSet<u64> {
 }
 
 fn accepting(id: u128, command: Command) -> Staged {
-    Staged { id, base: 1, change: StagedChange::Change { command, accept_loss: true } }
+    Staged { id, base: 1, change: StagedChange::Change { command, accept_loss: true, force: true } }
 }
 
 fn withdraw(id: u128, of: u128) -> Staged {

@@ -15,7 +15,35 @@ use cartwheel_protocol::{
 use cartwheel_simulator::scripted::members::{Members, bucket, change};
 
 fn accepting(id: u128, command: Command) -> Staged {
-    Staged { id, base: 1, change: StagedChange::Change { command, accept_loss: true } }
+    Staged { id, base: 1, change: StagedChange::Change { command, accept_loss: true, force: true } }
+}
+
+fn unforced(id: u128, command: Command) -> Staged {
+    let change = StagedChange::Change { command, accept_loss: false, force: false };
+    Staged { id, base: 1, change }
+}
+
+#[test]
+fn two_leaves_that_are_each_allowed_do_not_shrink_the_cluster_below_its_quorums() {
+    let cluster = Members::new(0, Rules::sound(), 3, bucket(2, 2));
+    let dispositions = |changes: &[Staged]| -> Vec<Disposition> {
+        let preview = cluster.membership(1).preview(changes).expect("it has a view");
+        preview.dispositions.into_iter().map(|(_, disposition)| disposition).collect()
+    };
+    let first = unforced(1, Command::Leave(NodeId(2)));
+    let second = unforced(2, Command::Leave(NodeId(3)));
+    assert_eq!(dispositions(std::slice::from_ref(&second)), [Disposition::Next]);
+    let both = [first.clone(), second];
+    let refused = LayoutError::BelowQuorum { bucket: bucket(2, 2).name, quorum: 2, members: 1 };
+    assert_eq!(dispositions(&both), [Disposition::Next, Disposition::Refused(refused)]);
+    let view = cluster.view(1).expect("a view");
+    let decree =
+        Decree::Joint { commands: both.into(), withdrawn: [].into(), reaped: view.reaped() };
+    assert!(outcome(view, &decree).is_none(), "no member votes for it");
+
+    let forced = change(2, 1, Command::Leave(NodeId(3)));
+    let unrelated = unforced(3, Command::Weight(NodeId(1), 2));
+    assert_eq!(dispositions(&[first, forced, unrelated]), vec![Disposition::Next; 3]);
 }
 
 /// Five members of which 2 and 4 are alone in their zone.

@@ -22,7 +22,7 @@ pub use self::{
     progress::Progress,
     staged::{NewChange, StageError, StagedChange},
 };
-use crate::ids::parse_node_id;
+use crate::{ids::parse_node_id, service::BucketEntry};
 
 /// A node's membership state, as it sees it.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
@@ -99,6 +99,10 @@ pub struct ViewSeen {
     pub draining: Vec<u64>,
     /// The number of zones that partitions span, by partition range.
     pub zones: Vec<ZoneRange>,
+    /// The ids of the current layout's members. Every change needs a majority of them.
+    pub voters: Vec<u64>,
+    /// The buckets of the current layout, without the deleted ones.
+    pub buckets: Vec<BucketEntry>,
 }
 
 /// A range of partitions whose owners span the same number of zones.
@@ -150,8 +154,10 @@ pub struct ShardSeen {
     pub catching_up: u64,
     /// The number of completed hinted handoff passes.
     pub passes: u64,
-    /// The number of hints found in the last pass; 0 if the shard holds none.
+    /// The number of hints that the last pass sent.
     pub handed_over: u64,
+    /// The number of hints that the shard owes: one per record and owner that lacks it.
+    pub hints: u64,
     /// The number of partitions to scan before all Merkle trees are built.
     pub trees_left: u64,
     /// The number of exchanges in one full anti-entropy rotation; 0 if anti-entropy is disabled.

@@ -178,7 +178,7 @@ mod tests {
     };
 
     fn change(change: StagedChange) -> NewChange {
-        NewChange { id: 5, change, accept_loss: false }
+        NewChange { id: 5, change, accept_loss: false, force: false }
     }
 
     /// Layout 3 of n1 with weight 2, in zone a.

@@ -73,6 +73,8 @@ pub struct NewChange {
     /// Whether to proceed even if records held only by dead owners are lost, or partitions span
     /// fewer zones.
     pub accept_loss: bool,
+    /// Whether to proceed even if a bucket is left with fewer members than its quorums need.
+    pub force: bool,
 }
 
 /// The reason why a node rejected changes. None of them was staged.
@@ -118,9 +120,9 @@ impl StageError {
 }
 
 impl NewChange {
-    /// Wraps `change` with a newly generated id.
+    /// Wraps `change` with a newly generated id. It is not forced.
     pub fn new(change: StagedChange, accept_loss: bool) -> Self {
-        Self { id: new_change_id(), change, accept_loss }
+        Self { id: new_change_id(), change, accept_loss, force: false }
     }
 }
 
@@ -135,7 +137,11 @@ impl StagedChange {
     ///
     /// # Errors
     /// Returns a message that names the invalid field and the allowed values.
-    pub fn to_core(&self, accept_loss: bool) -> Result<membership::StagedChange, String> {
+    pub fn to_core(
+        &self,
+        accept_loss: bool,
+        force: bool,
+    ) -> Result<membership::StagedChange, String> {
         let command = match self {
             Self::Withdraw(id) => return Ok(membership::StagedChange::Withdraw(*id)),
             Self::Join(seat) => Command::Join(member(seat)?),
@@ -162,7 +168,7 @@ impl StagedChange {
                 Command::BucketRestore { name: bucket_name(name)?, restore }
             }
         };
-        Ok(membership::StagedChange::Change { command, accept_loss })
+        Ok(membership::StagedChange::Change { command, accept_loss, force })
     }
 }
 

@@ -89,7 +89,7 @@ impl Cluster {
                 return rng.pick(&ids).copied().map(StagedChange::Withdraw);
             }
         };
-        Some(StagedChange::Change { command, accept_loss: false })
+        Some(StagedChange::Change { command, accept_loss: false, force: true })
     }
 
     /// The changes that withdraw refused commands, and remove and forget dead joiners.
@@ -99,7 +99,11 @@ impl Cluster {
         let removals = newest.members().iter().filter(is_dead).map(|of| Command::Remove(of.id));
         let forgets = newest.draining().iter().filter(is_dead).map(|of| Command::Forget(of.id));
         let commands = removals.chain(forgets);
-        let commands = commands.map(|command| StagedChange::Change { command, accept_loss: false });
+        let commands = commands.map(|command| StagedChange::Change {
+            command,
+            accept_loss: false,
+            force: true,
+        });
         let preview = (!all.is_empty()).then(|| membership.preview(all)).flatten();
         let dispositions = preview.into_iter().flat_map(|preview| preview.dispositions);
         let refused = dispositions.filter(|(_, why)| matches!(why, Disposition::Refused(_)));

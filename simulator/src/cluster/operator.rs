@@ -30,7 +30,7 @@ impl Cluster {
     /// The reason why the node does not take it, as an operator is told.
     pub fn stage(&mut self, host: usize, id: u128, command: Command) -> Result<(), String> {
         let accept_loss = self.accepts_losses() && matches!(command, Command::Remove(_));
-        self.stage_change(host, id, StagedChange::Change { command, accept_loss })
+        self.stage_change(host, id, StagedChange::Change { command, accept_loss, force: true })
     }
 
     /// Stages a command or a withdrawal, like [`Cluster::stage`].

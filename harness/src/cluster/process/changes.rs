@@ -260,7 +260,7 @@ impl Change {
     }
 
     fn to_stage(&self) -> NewChange {
-        NewChange { id: self.id, change: self.change.clone(), accept_loss: false }
+        NewChange { id: self.id, change: self.change.clone(), accept_loss: false, force: true }
     }
 }
 

@@ -97,7 +97,7 @@ impl PlannedCommand {
                 false,
             ),
         };
-        StagedChange::Change { command, accept_loss }
+        StagedChange::Change { command, accept_loss, force: true }
     }
 }
 

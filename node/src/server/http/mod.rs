@@ -1,5 +1,5 @@
-//! HTTP port: serves `/health`, `/metrics`, and the routes that the caller adds, such as the
-//! gateway's. Connections, header size and request time are bounded.
+//! HTTP port: serves `/health`, `/ready`, `/metrics`, and the routes that the caller adds, such as
+//! the gateway's. Connections, header size and request time are bounded.
 
 mod connections;
 pub(crate) mod local;
@@ -22,7 +22,6 @@ use axum::{
 use cartwheel_rpc::{
     catalogue::CatalogueCopy,
     connect::set_options,
-    members::Standing,
     service::{KnownConnection, LocalNode},
     tls::Tls,
 };
@@ -119,10 +118,14 @@ impl Pages {
         self.serving.get()
     }
 
-    fn waiting(&self) -> (StatusCode, String) {
+    /// Returns the page of a node that does not serve yet: the reason for its wait with `status`,
+    /// or 503 if it is only starting.
+    fn waiting(&self, status: StatusCode) -> (StatusCode, String) {
         let why = self.waits_for.lock().unwrap_or_else(PoisonError::into_inner);
-        let why = if why.is_empty() { "the node starts" } else { why.as_str() };
-        (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n"))
+        if why.is_empty() {
+            return (StatusCode::SERVICE_UNAVAILABLE, "the node is starting\n".to_owned());
+        }
+        (status, format!("{why}\n"))
     }
 }
 
@@ -179,9 +182,14 @@ async fn route(
     mut request: Request<Incoming>,
 ) -> Result<Response, Infallible> {
     caller.begin_request();
-    if request.uri().path() == "/health" {
+    let probe = match request.uri().path() {
+        "/health" => Some(health_page(pages)),
+        "/ready" => Some(ready_page(pages)),
+        _ => None,
+    };
+    if let Some(page) = probe {
         caller.set_known(false);
-        return Ok(health_page(pages).into_response());
+        return Ok(page.into_response());
     }
     let Some(routes) = pages.routes.get() else { return Ok(StatusCode::NOT_FOUND.into_response()) };
     if caller.is_known() {
@@ -206,7 +214,9 @@ async fn metrics_page(State(pages): State<Weak<Pages>>) -> (StatusCode, String) 
     let Some(pages) = pages.upgrade() else {
         return (StatusCode::SERVICE_UNAVAILABLE, "the node has ended\n".to_owned());
     };
-    let Some((node, server)) = pages.serving.get() else { return pages.waiting() };
+    let Some((node, server)) = pages.serving.get() else {
+        return pages.waiting(StatusCode::SERVICE_UNAVAILABLE);
+    };
     let Some(recorder) = recorder() else {
         let why = "this process records its metrics elsewhere\n".to_owned();
         return (StatusCode::NOT_FOUND, why);
@@ -257,31 +267,38 @@ async fn metrics_page(State(pages): State<Weak<Pages>>) -> (StatusCode, String) 
     (StatusCode::OK, recorder.render())
 }
 
-/// 200 while the node takes requests and its disk answers.
+/// Liveness: 200 while the process and its disk work. A node that waits, joins or drains is alive,
+/// because a restart would only delay it.
 fn health_page(pages: &Pages) -> (StatusCode, String) {
-    let Some((node, _)) = pages.serving.get() else { return pages.waiting() };
-    let name = node.name();
-    let id = node.id();
-    match unhealthy_reason(node.standing(), node.is_draining(), node.space.commit_age()) {
-        None => (StatusCode::OK, format!("{name} {id} serves\n")),
-        Some(why) => (StatusCode::SERVICE_UNAVAILABLE, format!("{name} {id} {why}\n")),
+    let Some((node, _)) = pages.serving.get() else { return pages.waiting(StatusCode::OK) };
+    match (unhealthy_reason(node.is_draining(), node.space.commit_age()), node.readiness()) {
+        (Some(why), _) => probe_page(node, StatusCode::SERVICE_UNAVAILABLE, why),
+        (None, Err(why)) => probe_page(node, StatusCode::OK, &why),
+        (None, Ok(())) => probe_page(node, StatusCode::OK, "serves"),
     }
 }
 
-/// Reason why the node is unhealthy, if it is.
-fn unhealthy_reason(
-    standing: Standing,
-    is_draining: bool,
-    commit_age: Duration,
-) -> Option<&'static str> {
-    match standing {
-        _ if is_draining => Some("is shutting down"),
-        Standing::NoView => Some("waits for another node to tell the layout"),
-        Standing::Draining | Standing::Removed => Some("was removed from the cluster"),
-        Standing::Joining | Standing::Member => {
-            (commit_age >= STALL).then_some("waits for its disk: a commit hangs")
-        }
+/// Readiness: 200 while the node is alive and passes [`NodeHandle::readiness`].
+fn ready_page(pages: &Pages) -> (StatusCode, String) {
+    let unready = StatusCode::SERVICE_UNAVAILABLE;
+    let Some((node, _)) = pages.serving.get() else { return pages.waiting(unready) };
+    match (unhealthy_reason(node.is_draining(), node.space.commit_age()), node.readiness()) {
+        (Some(why), _) => probe_page(node, unready, why),
+        (None, Err(why)) => probe_page(node, unready, &why),
+        (None, Ok(())) => probe_page(node, StatusCode::OK, "is ready"),
     }
+}
+
+fn probe_page(node: &NodeHandle, status: StatusCode, text: &str) -> (StatusCode, String) {
+    (status, format!("{} {} {text}\n", node.name(), node.id()))
+}
+
+/// Reason why the node is unhealthy, if it is.
+fn unhealthy_reason(is_shutting_down: bool, commit_age: Duration) -> Option<&'static str> {
+    if is_shutting_down {
+        return Some("is shutting down");
+    }
+    (commit_age >= STALL).then_some("waits for its disk: a commit hangs")
 }
 
 #[cfg(test)]
@@ -290,16 +307,9 @@ mod tests {
 
     #[test]
     fn a_node_that_waits_for_its_disk_is_not_healthy() {
-        let member = |age| unhealthy_reason(Standing::Member, false, age);
-        assert_eq!(member(Duration::ZERO), None);
-        assert_eq!(member(STALL - Duration::from_nanos(1)), None);
-        assert!(member(STALL).is_some_and(|why| why.contains("a commit hangs")));
-        assert!(
-            unhealthy_reason(Standing::Removed, false, STALL)
-                .is_some_and(|why| why.contains("removed"))
-        );
-        assert!(
-            unhealthy_reason(Standing::Member, true, STALL).is_some_and(|why| why.contains("down"))
-        );
+        assert_eq!(unhealthy_reason(false, Duration::ZERO), None);
+        assert_eq!(unhealthy_reason(false, STALL - Duration::from_nanos(1)), None);
+        assert!(unhealthy_reason(false, STALL).is_some_and(|why| why.contains("a commit hangs")));
+        assert!(unhealthy_reason(true, STALL).is_some_and(|why| why.contains("down")));
     }
 }

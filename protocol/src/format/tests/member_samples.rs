@@ -61,7 +61,8 @@ pub(super) fn restores() -> [Command; 2] {
 }
 
 fn staged(number: u128, command: Command) -> Staged {
-    let change = StagedChange::Change { command, accept_loss: number % 2 == 1 };
+    let change =
+        StagedChange::Change { command, accept_loss: number % 2 == 1, force: number % 3 == 1 };
     Staged { id: number << 64 | 5, base: 3, change }
 }
 

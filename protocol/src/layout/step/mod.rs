@@ -95,6 +95,24 @@ impl Layout {
         Ok(())
     }
 
+    /// Checks that there are enough members for every default and strict quorum, except for the
+    /// quorums that were out of reach in `before` too: a cluster that is too small must be able to
+    /// grow, and to replace its nodes.
+    pub(crate) fn check_quorums(&self, before: &Self) -> Result<(), LayoutError> {
+        let quorums = |bucket: &Bucket| [bucket.r, bucket.w, bucket.strict_r, bucket.strict_w];
+        let members = self.members.len();
+        for bucket in self.buckets.iter().filter(|bucket| !bucket.is_deleted()) {
+            let old_quorums = before.bucket(&bucket.name).map(quorums).unwrap_or_default();
+            for (quorum, old) in quorums(bucket).into_iter().zip(old_quorums) {
+                if usize::from(quorum) > members && usize::from(old) <= before.members.len() {
+                    let bucket = bucket.name.clone();
+                    return Err(LayoutError::BelowQuorum { bucket, quorum, members });
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Whether in this layout the bucket needed as many zones as now, or more, and its owners
     /// spanned `zones` at most.
     fn was_as_short(&self, bucket: &Bucket, zones: usize) -> bool {

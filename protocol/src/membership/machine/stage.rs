@@ -86,7 +86,7 @@ impl Membership {
         let run = self.config.run.incarnation.0;
         let decree = view.id().decree;
         let id = own_id(&command) ^ (u128::from(run) << 64 | u128::from(decree));
-        let change = StagedChange::Change { command, accept_loss: false };
+        let change = StagedChange::Change { command, accept_loss: false, force: false };
         if self.staged.values().all(|staged| staged.change != change) {
             self.stage(Staged { id, base: view.layout().number(), change });
         }
@@ -124,7 +124,7 @@ impl Membership {
     /// ask again for what a decree has settled or an operator has withdrawn.
     fn stage_own(&mut self, command: Command, view: &View) {
         let id = own_id(&command);
-        let change = StagedChange::Change { command, accept_loss: false };
+        let change = StagedChange::Change { command, accept_loss: false, force: false };
         self.stage(Staged { id, base: view.layout().number(), change });
     }
 
@@ -133,7 +133,7 @@ impl Membership {
     /// To name a living one gives up what it was promised: a strict read that it answers by itself
     /// may be stale.
     pub fn names_a_living_owner(&self, change: &StagedChange) -> Option<NodeId> {
-        let StagedChange::Change { command, accept_loss: true } = change else { return None };
+        let StagedChange::Change { command, accept_loss: true, .. } = change else { return None };
         command.dead_node().filter(|node| !self.detector.suspects(*node))
     }
 

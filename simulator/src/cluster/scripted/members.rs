@@ -388,9 +388,10 @@ pub fn bucket(strict_r: u8, strict_w: u8) -> Bucket {
     Bucket { strict_r, strict_w, ..Bucket::new(name, Kind::Register, 3) }
 }
 
-/// A change that is staged on the layout `base`, and accepts no loss.
+/// A change that is staged on the layout `base`. It accepts no loss, but may shrink the cluster
+/// below its quorums.
 pub fn change(id: u128, base: u64, command: Command) -> Staged {
-    Staged { id, base, change: StagedChange::Change { command, accept_loss: false } }
+    Staged { id, base, change: StagedChange::Change { command, accept_loss: false, force: true } }
 }
 
 /// Plays a story with many seeds, and panics at the first with which it fails.

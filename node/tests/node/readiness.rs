@@ -1,0 +1,102 @@
+//! What a node reports about itself: `/ready`, `/health` and the number of hints that it owes.
+
+use std::net::SocketAddr;
+
+use cartwheel_client::{
+    Client,
+    members::{NewChange, StagedChange},
+};
+use cartwheel_node::{EngineKind, Node, NodeConfig, Options};
+use cartwheel_protocol::bucket::{Bucket, BucketName, Kind};
+use tokio::net::TcpStream;
+
+use crate::{
+    changes::within,
+    cluster::{Cluster, TIMEOUT, page, put, reserve},
+};
+
+/// Waits until `/ready` answers with this status and text, and checks that the node is alive.
+async fn probe(http: SocketAddr, status: u16, text: &str) {
+    within(&format!("/ready answers {status} {text}"), async || {
+        TcpStream::connect(http).await.ok()?;
+        let ready = page(http, "/ready").await;
+        (ready.starts_with(&format!("HTTP/1.1 {status}")) && ready.contains(text)).then_some(())
+    })
+    .await;
+    let health = page(http, "/health").await;
+    assert!(health.starts_with("HTTP/1.1 200"), "{health}");
+}
+
+#[tokio::test]
+async fn node_is_ready_from_the_end_of_its_join_until_it_has_left() {
+    // With a strict W of 1 a new owner must fetch from all three, so one dead node stalls a join.
+    let name = BucketName::new("wide").expect("a name");
+    let wide = Bucket { strict_r: 3, strict_w: 1, ..Bucket::new(name, Kind::Register, 3) };
+    let any_port = Some(SocketAddr::from(([127, 0, 0, 1], 0)));
+    let with_http = |_, config: &mut NodeConfig| config.http = any_port;
+    let mut cluster =
+        Cluster::start_with_buckets(3, EngineKind::Fjall, vec![wide], with_http).await;
+    cluster.kill(2).await;
+    let joiner = cluster.join("n4", &[0]).await;
+    cluster.kill(joiner).await;
+    cluster.configs[joiner].http = any_port;
+    cluster.restart(joiner).await.expect("the node starts");
+    let http = |node| cluster.node(node).http_address().expect("it has an HTTP port");
+    let member_http = http(0);
+    let joiner_http = http(joiner);
+    probe(joiner_http, 503, "still fetching its data").await;
+    cluster.wait_for("all have the joint view", |status| status.view.contains('.')).await;
+    probe(member_http, 200, "is ready").await;
+
+    cluster.restart(2).await.expect("the node starts");
+    probe(joiner_http, 200, "is ready").await;
+
+    let client = Client::connect([cluster.configs[0].listen.to_string()]).await.expect("a client");
+    let leave = NewChange::new(StagedChange::Leave(cluster.node(joiner).status().node), false);
+    client.stage(vec![leave], false, TIMEOUT).await.expect("an answer").expect("it is staged");
+    probe(joiner_http, 503, "was removed").await;
+}
+
+#[tokio::test]
+async fn node_that_asks_for_its_replacement_is_alive_and_not_ready() {
+    let mut cluster = Cluster::start(1, EngineKind::Fjall).await;
+    cluster.kill(0).await;
+    let (http, _http_port) = reserve();
+    let (silent_seed, _seed_port) = reserve();
+    let config = NodeConfig {
+        name: Some("n1".into()),
+        seed: vec![silent_seed.to_string()],
+        http: Some(http),
+        ..cluster.configs[0].clone()
+    };
+    std::fs::remove_dir_all(config.data.join("fjall")).expect("the engine's directory");
+    tokio::select! {
+        started = Node::start(config, Options::default()) => panic!("{:?}", started.err()),
+        () = probe(http, 503, "replacing this node") => {}
+    }
+}
+
+#[tokio::test]
+async fn hints_are_counted_while_their_owners_are_down() {
+    let mut cluster = Cluster::start(5, EngineKind::Memory).await;
+    let client = Client::connect([cluster.configs[0].listen.to_string()]).await.expect("a client");
+    let directory = client.refresh().await.expect("a layout");
+    let dead = [3, 4].map(|node| cluster.node(node).status().node);
+    for node in [3, 4] {
+        cluster.kill(node).await;
+    }
+    cluster.wait_for("both are suspected", |status| status.suspected.len() == 2).await;
+    let writer = cluster.client(0).await;
+    let mut owed = 0;
+    for number in 0..40 {
+        let key = format!("k{number}");
+        writer.write(&put(&key, b"v")).await;
+        let owners = directory.owners_of("default", key.as_bytes()).expect("the bucket exists");
+        owed += owners.iter().filter(|owner| dead.contains(&owner.node)).count() as u64;
+    }
+    within(&format!("{owed} hints are reported"), async || {
+        let hints = (0..3).filter_map(|node| cluster.node(node).status().count("hints"));
+        (hints.sum::<u64>() == owed).then_some(())
+    })
+    .await;
+}
