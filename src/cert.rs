@@ -8,13 +8,14 @@ use std::{
 };
 
 use cartwheel_args::{duration_in, format_duration};
-use cartwheel_client::Role;
+use cartwheel_client::{Role, Tls};
 use clap::ValueEnum;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose,
+    KeyUsagePurpose, PublicKeyData,
 };
 use time::{Duration, OffsetDateTime};
+use tokio_rustls::rustls::pki_types::{CertificateDer, pem::PemObject};
 
 use crate::{
     exit::{Exit, Failure},
@@ -29,9 +30,10 @@ use crate::{
   cartwheel cert admin ann
   cartwheel status --node n1.shop.example:7400 --tls certs/ann
 
-The first call creates a certificate authority (ca.crt and ca.key). Keep ca.key off the nodes:
-anyone who has it can issue certificates. To renew a certificate, repeat its command; nodes reload
-the files without a restart.")]
+The first call creates a certificate authority (ca.crt and ca.key), valid for ten years. Keep
+ca.key off the nodes: anyone who has it can issue certificates. To renew a certificate, repeat its
+command, which needs ca.key; nodes reload the files without a restart. An existing authority is
+never replaced: to create another one, use a new --dir.")]
 pub(crate) struct Args {
     /// Role: node (full access), admin (membership, buckets, access keys, backups) or client (reads
     /// and writes)
@@ -71,7 +73,7 @@ impl Holder {
     }
 }
 
-/// Makes a certificate, and the authority if there is none.
+/// Issues a certificate, and creates the CA if the directory has never had one.
 pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
     let Args { role, name, host, dir, valid_for } = args;
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
@@ -79,8 +81,13 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
         let allowed = "expected letters, digits, -, _ and ., not starting with a dot";
         return Err(Failure::arguments(format!("invalid name '{name}': {allowed}")));
     }
-    create_dir(dir)?;
-    let authority = authority(dir)?;
+    let is_too_wide = |host: &&String| host.strip_prefix("*.").is_some_and(|up| !up.contains('.'));
+    if let Some(host) = host.iter().find(is_too_wide) {
+        return Err(Failure::arguments(format!(
+            "invalid --host '{host}': curl and Python reject a wildcard that is not followed by \
+             at least two labels, as in '*.shop.example'"
+        )));
+    }
     let mut names = vec![role.role().name().to_owned(), "localhost".to_owned()];
     names.push("127.0.0.1".to_owned());
     names.extend(host.iter().cloned());
@@ -91,15 +98,24 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages =
         vec![ExtendedKeyUsagePurpose::ClientAuth, ExtendedKeyUsagePurpose::ServerAuth];
+    // OpenSSL's strict mode, the default since Python 3.13, requires this extension.
+    params.use_authority_key_identifier_extension = true;
+    create_dir(dir)?;
+    let ca_key = if has_ca(dir)? { read_ca_key(dir)? } else { create_ca(dir)? };
+    let issuer = Issuer::new(ca_params(&ca_key), ca_key);
     let key = KeyPair::generate().map_err(Failure::crashed)?;
-    let certificate = params.signed_by(&key, &authority).map_err(Failure::crashed)?;
+    let certificate = params.signed_by(&key, &issuer).map_err(Failure::crashed)?;
     let holder_dir = dir.join(name);
     create_dir(&holder_dir)?;
-    // A reader that finds new and old files together waits until they fit.
+    // A node that finds a mix of old and new files keeps the old ones and retries.
     write(&holder_dir.join("tls.key"), &key.serialize_pem(), 0o600)?;
     write(&holder_dir.join("tls.crt"), &certificate.pem(), 0o644)?;
-    let root = fs::read_to_string(dir.join(ROOT)).map_err(Failure::crashed)?;
-    write(&holder_dir.join(ROOT), &root, 0o644)?;
+    let root = fs::read_to_string(dir.join(CA_CERTIFICATE)).map_err(Failure::crashed)?;
+    write(&holder_dir.join(CA_CERTIFICATE), &root, 0o644)?;
+    let expiry = Tls::read(&holder_dir).map_err(Failure::crashed)?.expiry();
+    if expiry.ca < expiry.certificate {
+        output::warning("the CA expires before this certificate does; rotate the CA");
+    }
     let valid_for = format_duration(*valid_for);
     output::line(format!(
         "created a certificate in {}, valid for {valid_for}",
@@ -108,36 +124,70 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
     Ok(Exit::Done)
 }
 
-const ROOT: &str = "ca.crt";
+const CA_CERTIFICATE: &str = "ca.crt";
+const CA_KEY: &str = "ca.key";
 
-/// Loads or creates the authority in a directory. Its subject is constant, so its key is enough to
-/// sign.
-fn authority(dir: &Path) -> Result<Issuer<'static, KeyPair>, Failure> {
-    let path = dir.join("ca.key");
+/// Returns whether `dir` has any trace of a CA: its key, its certificate, or a holder's copy of it.
+fn has_ca(dir: &Path) -> Result<bool, Failure> {
+    let failed = |error| Failure::arguments(format!("{}: {error}", dir.display()));
+    for entry in fs::read_dir(dir).map_err(failed)? {
+        let path = entry.map_err(failed)?.path();
+        let is_ca_file = path.ends_with(CA_KEY) || path.ends_with(CA_CERTIFICATE);
+        if is_ca_file || path.join(CA_CERTIFICATE).exists() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Reads the key of the existing CA, and checks that `ca.crt` has a certificate for it.
+fn read_ca_key(dir: &Path) -> Result<KeyPair, Failure> {
+    let refused = |file: &str, why: &dyn std::fmt::Display| {
+        Failure::arguments(format!(
+            "{}: {why}; this directory already has a CA, so restore its {CA_KEY} and \
+             {CA_CERTIFICATE}, or create another CA in a new --dir",
+            dir.join(file).display()
+        ))
+    };
+    let pem = fs::read_to_string(dir.join(CA_KEY)).map_err(|error| refused(CA_KEY, &error))?;
+    let key = KeyPair::from_pem(&pem).map_err(|error| refused(CA_KEY, &error))?;
+    let bundle: Vec<_> = CertificateDer::pem_file_iter(dir.join(CA_CERTIFICATE))
+        .and_then(Iterator::collect)
+        .map_err(|error| refused(CA_CERTIFICATE, &error))?;
+    let public = key.subject_public_key_info();
+    if !bundle.iter().any(|ca| ca.windows(public.len()).any(|bytes| bytes == public)) {
+        return Err(refused(CA_KEY, &"the key does not match ca.crt"));
+    }
+    Ok(key)
+}
+
+/// Creates a CA in `dir`, and returns its key.
+fn create_ca(dir: &Path) -> Result<KeyPair, Failure> {
+    let key = KeyPair::generate().map_err(Failure::crashed)?;
+    let certificate = ca_params(&key).self_signed(&key).map_err(Failure::crashed)?;
+    write(&dir.join(CA_KEY), &key.serialize_pem(), 0o600)?;
+    write(&dir.join(CA_CERTIFICATE), &certificate.pem(), 0o644)?;
+    Ok(key)
+}
+
+/// Describes the CA that has this key. The subject is derived from the key, so the key is enough
+/// to sign, and the CAs in a bundle have different subjects.
+fn ca_params(key: &KeyPair) -> CertificateParams {
+    let suffix = key.der_bytes().iter().rev().take(8);
+    let id: String = suffix.map(|byte| format!("{byte:02x}")).collect();
     let mut params = CertificateParams::default();
-    describe(&mut params, "Cartwheel authority", Duration::days(3_650));
+    describe(&mut params, &format!("Cartwheel CA {id}"), Duration::days(3_650));
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    if path.exists() {
-        let wrong = |error: &dyn std::fmt::Display| {
-            Failure::arguments(format!("{}: {error}", path.display()))
-        };
-        let pem = fs::read_to_string(&path).map_err(|error| wrong(&error))?;
-        let key = KeyPair::from_pem(&pem).map_err(|error| wrong(&error))?;
-        return Ok(Issuer::new(params, key));
-    }
-    let key = KeyPair::generate().map_err(Failure::crashed)?;
-    let root = params.self_signed(&key).map_err(Failure::crashed)?;
-    write(&dir.join(ROOT), &root.pem(), 0o644)?;
-    write(&path, &key.serialize_pem(), 0o600)?;
-    Ok(Issuer::new(params, key))
+    params
 }
 
 fn describe(params: &mut CertificateParams, name: &str, valid_for: Duration) {
     params.distinguished_name.push(DnType::CommonName, name);
     let now = OffsetDateTime::now_utc();
     // Clocks may differ by some minutes.
-    (params.not_before, params.not_after) = (now - Duration::hours(1), now + valid_for);
+    params.not_before = now - Duration::hours(1);
+    params.not_after = now + valid_for;
 }
 
 fn create_dir(path: &Path) -> Result<(), Failure> {
@@ -145,7 +195,7 @@ fn create_dir(path: &Path) -> Result<(), Failure> {
     made.map_err(|error| Failure::arguments(format!("{}: {error}", path.display())))
 }
 
-/// Writes a file as a whole: nobody reads half of it.
+/// Replaces a file atomically.
 fn write(path: &Path, text: &str, mode: u32) -> Result<(), Failure> {
     let new = path.with_extension("new");
     let write = || {

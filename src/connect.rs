@@ -135,6 +135,9 @@ impl Target {
     pub(crate) async fn connect(&self) -> Result<Client, Failure> {
         let config = ClientConfig { connecting: self.connecting()?, ..ClientConfig::default() };
         Client::connect_with(self.node.iter().cloned(), config).await.map_err(|error| {
+            if error.to_string().contains("certificate expired") {
+                return Failure::crashed(format!("{error}; renew it with `cartwheel cert`"));
+            }
             if error.to_string().contains("TLS") {
                 return Failure::crashed(format!("{error} (--tls DIR, or CARTWHEEL_TLS)"));
             }

@@ -48,6 +48,9 @@ pub(crate) struct Args {
     /// Bootstrap even if some of the node's seeds are unreachable
     #[arg(long)]
     despite_silence: bool,
+    /// Succeed if the node already belongs to a cluster, so that scripts can repeat the command
+    #[arg(long)]
+    if_needed: bool,
     /// The same node, given as a flag [env: CARTWHEEL_NODE]
     #[arg(long, value_name = "HOST:PORT", help_heading = "Connection")]
     node: Option<String>,
@@ -89,7 +92,21 @@ struct Formed {
 pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
     let address = args.address()?;
     let connecting = Connecting { tls: args.certificate.read()?, ..Connecting::default() };
-    let Welcome { cluster, node, .. } = block_on(bootstrap(args, &address, &connecting))?;
+    let bootstrapped = block_on(async { Ok(bootstrap(args, &address, &connecting).await) })?;
+    let Welcome { cluster, node, .. } = match bootstrapped {
+        Ok(welcome) => welcome,
+        Err(Closed::Handshake(HandshakeError::Refused(Refused::HasCluster { cluster, node })))
+            if args.if_needed =>
+        {
+            if args.json {
+                output::json(&json!({ "cluster": cluster.to_string(), "node": node.to_string() }))?;
+            } else {
+                output::line(format!("cluster {cluster} already exists; nothing was changed"));
+            }
+            return Ok(Exit::Done);
+        }
+        Err(why) => return Err(failure(&address, &why)),
+    };
     let Formed { members, quorum } = block_on(async {
         wait_for_members(&address, &connecting, args.timeout).await.map_err(|why| {
             let message = format!("cluster {cluster} was bootstrapped, but is not ready: {why}");
@@ -113,7 +130,7 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
 }
 
 /// Asks the node to bootstrap, retrying while it or its seeds are still starting.
-async fn bootstrap(args: &Args, address: &str, how: &Connecting) -> Result<Welcome, Failure> {
+async fn bootstrap(args: &Args, address: &str, how: &Connecting) -> Result<Welcome, Closed> {
     let began = Instant::now();
     let mut reported = String::new();
     loop {
@@ -122,7 +139,7 @@ async fn bootstrap(args: &Args, address: &str, how: &Connecting) -> Result<Welco
         let why = match result {
             Ok(welcome) => return Ok(welcome),
             Err(why) if is_starting(&why) && began.elapsed() < args.timeout => why.to_string(),
-            Err(why) => return Err(failure(address, &why)),
+            Err(why) => return Err(why),
         };
         if why != reported && began.elapsed() >= WARN_AFTER {
             output::warning(format!("{why}; retrying"));

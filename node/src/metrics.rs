@@ -118,6 +118,11 @@ const GAUGES: &[(&str, &str)] = &[
     ("cartwheel_build_info", "Always 1; the version is in the label"),
     ("cartwheel_cluster_time_known", "1 once the gateway has learned the cluster's time"),
     ("cartwheel_clock_skew_seconds", "The node's wall clock minus the cluster's time"),
+    (
+        "cartwheel_certificate_expiry_timestamp_seconds",
+        "Unix time at which a certificate expires, by certificate: node or ca",
+    ),
+    ("cartwheel_problems", "Problems that need an operator, which `cartwheel status` describes"),
     ("cartwheel_connections", "Open connections from peers and clients"),
     ("cartwheel_suspected", "Peers currently suspected by the failure detector"),
     ("cartwheel_pending", "Requests in flight"),

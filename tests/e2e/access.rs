@@ -198,37 +198,6 @@ fn tls_node_authorizes_certificates_of_its_ca_by_role() {
     assert!(answer.starts_with("HTTP/1.1 401"), "{answer}");
 }
 
-#[test]
-fn nodes_replicate_within_tls_and_take_new_certificates_without_a_restart() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let dir = dir.path();
-    let places = [reserve(), reserve()];
-    let first = &places[0].0;
-    let second = &places[1].0;
-    let serve = |name: &str, address: &str| {
-        let tls = certificate(dir, "node", name);
-        let data = dir.join(name);
-        let data = data.display().to_string();
-        let node = ["serve", "--data", &data, "--name", name, "--tls", &tls, "--join"];
-        let places = ["--listen", address, "--seed", first, "--free-space-reserve", "0B"];
-        Running::start(&[&node[..], &places].concat(), dir)
-    };
-    let _nodes = [serve("n1", first), serve("n2", second)];
-    let admin = certificate(dir, "admin", "ann");
-    let (code, said) = cartwheel(&["init", first, "--tls", &admin]);
-    assert!(code == 0 && said.contains("members: n1, n2"), "{code}: {said}");
-    let (code, said) = cartwheel(&["put", "colour", "red", "--node", first, "--tls", &admin]);
-    assert_eq!(code, 0, "both hold it: {said}");
-
-    // A whole new authority: only a node that has read its files again knows the operator.
-    std::fs::remove_file(dir.join("certs/ca.key")).expect("the authority has a key");
-    let [_, _, admin] = [("node", "n1"), ("node", "n2"), ("admin", "bob")]
-        .map(|(role, name)| certificate(dir, role, name));
-    for node in [first, second] {
-        assert_eq!(until(&["get", "colour", "--node", node, "--tls", &admin], "context"), 0);
-    }
-}
-
 /// Asks for the console as a browser does that knows the authority and no access key.
 async fn ask_with_tls(address: &str, authority: &Path) -> String {
     let mut roots = RootCertStore::empty();

@@ -57,6 +57,8 @@ fn node_waits_for_init_and_bootstraps_only_once() {
     assert!(code == 255 && said.contains(id), "another cluster is refused: {code}: {said}");
     let (code, said) = cartwheel(&["init", &address]);
     assert!(code == 1 && said.contains("already belongs to cluster"), "{code}: {said}");
+    let (code, said) = cartwheel(&["init", &address, "--if-needed"]);
+    assert!(code == 0 && said.contains(&format!("{id} already exists")), "{code}: {said}");
 
     json(&address, &["put", "ff00", "red", "--key-hex", "-w", "1"]);
     let read =

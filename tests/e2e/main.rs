@@ -10,6 +10,7 @@ mod bench;
 mod bootstrap;
 mod campaigns;
 mod catalogue;
+mod certificates;
 mod cluster;
 mod command;
 mod console;

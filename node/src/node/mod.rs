@@ -330,6 +330,7 @@ impl Starting {
             peers: peers.clone(),
             shards: shards.statuses(),
             catalogue,
+            tls: identity.tls.clone(),
         });
         let limits = limits(&config);
         let server = Server::start(listener, identity.clone(), limits, handle.clone());

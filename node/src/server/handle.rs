@@ -20,6 +20,7 @@ use cartwheel_rpc::{
     members::{ChangePreview, Members, NewChange, StageError, Standing},
     reaping::{Freed, ReapError, ReapSeen},
     service::{Directory, RequestError, Status},
+    tls::Tls,
 };
 use tokio::sync::{oneshot, watch};
 
@@ -65,6 +66,7 @@ pub(crate) struct NodeHandle {
     pub(crate) shards: Vec<Arc<ShardStatus>>,
     /// The gateway's copy of tables and access keys, if the node has a gateway.
     pub(crate) catalogue: Option<Arc<dyn CatalogueCopy>>,
+    pub(crate) tls: Option<Tls>,
 }
 
 impl NodeHandle {
@@ -325,7 +327,7 @@ impl NodeService for NodeHandle {
             counts: self.counts(),
             seeds: self.seeds.clone(),
             unconfirmed: self.catalogue.iter().flat_map(|copy| copy.unconfirmed()).collect(),
-            problems: Vec::new(),
+            problems: self.tls.iter().flat_map(Tls::problems).collect(),
         }
     }
 }

@@ -8,6 +8,7 @@
 //! then continues in a separate task.
 
 mod acks;
+pub(crate) mod certificate;
 mod client;
 mod handle;
 pub(crate) mod http;

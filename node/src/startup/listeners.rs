@@ -26,7 +26,10 @@ use crate::{
     config::NodeConfig,
     error::NodeError,
     load::memory::Memory,
-    server::http::{self, Pages, Routes, Site, local::OwnNode},
+    server::{
+        certificate,
+        http::{self, Pages, Routes, Site, local::OwnNode},
+    },
     store::CATALOGUE,
     system::{clock::WallClock, durable},
     transport::Limits,
@@ -56,7 +59,7 @@ pub(crate) struct Listeners {
     body_budget_bytes: usize,
     /// The gateway's copy of tables and access keys, once a gateway is added.
     pub(crate) catalogue: Option<Arc<dyn CatalogueCopy>>,
-    /// Serves the pages.
+    /// Serves the pages and watches the certificate.
     pub(crate) tasks: JoinSet<()>,
 }
 
@@ -69,6 +72,9 @@ impl Listeners {
         let tls = config.certificate()?;
         let (listener, address) = listen(given, config.listen, "listen").await?;
         let mut tasks = JoinSet::new();
+        if let Some(tls) = &tls {
+            tasks.spawn(certificate::watch(tls.clone()).boxed());
+        }
         let pages = Arc::new(Pages::default());
         let mut http_address = None;
         if let Some(address) = config.http {

@@ -35,7 +35,7 @@ use tokio::{
 use tower_service::Service as _;
 
 use self::connections::{Caller, Connections};
-use super::{Counter, NodeHandle, handle::VERSION};
+use super::{Counter, NodeHandle, NodeService, certificate, handle::VERSION};
 use crate::{
     load::{
         memory::Part,
@@ -231,6 +231,10 @@ async fn metrics_page(State(pages): State<Weak<Pages>>) -> (StatusCode, String) 
     if let Some(catalogue) = &node.catalogue {
         gauge!("cartwheel_catalogue_age_seconds").set(catalogue.age().as_secs_f64());
     }
+    if let Some(tls) = &node.tls {
+        certificate::export(tls);
+    }
+    gauge!("cartwheel_problems").set(node.status().problems.len() as f64);
     gauge!("cartwheel_pending").set(node.pending() as f64);
     gauge!("cartwheel_tree_partitions_left").set(node.trees_left() as f64);
     gauge!("cartwheel_most_clock_entries").set(node.clock_entries() as f64);

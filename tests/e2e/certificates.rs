@@ -1,0 +1,289 @@
+//! The life of certificates: issuing, renewal, expiry and CA rotation.
+
+use std::{
+    fs::{self, File},
+    io::{Read, Write},
+    net::TcpStream,
+    path::{Path, PathBuf},
+    process::{Child, Command, Stdio},
+    sync::Arc,
+    time::{Duration, UNIX_EPOCH},
+};
+
+use cartwheel_client::Tls;
+use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
+use serde_json::Value;
+use time::OffsetDateTime;
+use tokio::net::TcpSocket;
+use tokio_rustls::rustls::{
+    ClientConfig, ClientConnection, RootCertStore, StreamOwned,
+    pki_types::{CertificateDer, UnixTime, pem::PemObject},
+    time_provider::TimeProvider,
+};
+
+use crate::{
+    access::certificate,
+    bootstrap::{reserve, until},
+    command::cartwheel,
+    running::eventually,
+};
+
+/// A node with TLS, whose certificate is in `DIR/certs/NAME`.
+struct Node {
+    process: Child,
+    address: String,
+    http: String,
+    tls: PathBuf,
+    log: PathBuf,
+    _reserved: [TcpSocket; 2],
+}
+
+impl Node {
+    fn start(dir: &Path, name: &str, seed: Option<&Self>) -> Self {
+        let tls = certificate(dir, "node", name);
+        let (address, rpc_socket) = reserve();
+        let (http, http_socket) = reserve();
+        let log = dir.join(format!("{name}.log"));
+        let process = Command::new(env!("CARGO_BIN_EXE_cartwheel"))
+            .args(["serve", "--data", name, "--name", name, "--tls", &tls, "--join"])
+            .args(["--listen", &address, "--http", &http, "--free-space-reserve", "0B"])
+            .args(["--seed", seed.map_or(&address, |seed| &seed.address)])
+            .current_dir(dir)
+            .stdout(Stdio::null())
+            .stderr(File::create(&log).expect("a log file"))
+            .spawn()
+            .expect("the node starts");
+        Self { process, address, http, tls: tls.into(), log, _reserved: [rpc_socket, http_socket] }
+    }
+
+    fn run(&self, tls: &str, arguments: &[&str]) -> (i32, String) {
+        cartwheel(&[arguments, &["--node", &self.address, "--tls", tls]].concat())
+    }
+
+    fn until(&self, tls: &str, arguments: &[&str], word: &str) -> i32 {
+        until(&[arguments, &["--node", &self.address, "--tls", tls]].concat(), word)
+    }
+
+    fn await_log(&self, text: &str) {
+        let log = || fs::read_to_string(&self.log).expect("a log");
+        eventually(&format!("the node logged '{text}'"), || log().contains(text));
+    }
+
+    /// Sends a GET request with an access key, as a client whose clock is half an hour slow, so
+    /// that it accepts a certificate that has just expired.
+    fn get(&self, path: &str, key: &str) -> String {
+        let mut roots = RootCertStore::empty();
+        let ca = CertificateDer::from_pem_file(self.tls.join("ca.crt")).expect("a certificate");
+        roots.add(ca).expect("a CA");
+        #[expect(deprecated, reason = "as in cartwheel_rpc::tls")]
+        let mut config =
+            ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+        config.time_provider = Arc::new(SlowClock);
+        let name = "localhost".try_into().expect("a name");
+        let session = ClientConnection::new(Arc::new(config), name).expect("a session");
+        let mut stream = StreamOwned::new(session, TcpStream::connect(&self.http).expect("a port"));
+        write!(stream, "GET {path} HTTP/1.0\r\nauthorization: Bearer {key}\r\n\r\n").expect("sent");
+        let mut response = String::new();
+        stream.read_to_string(&mut response).expect("a response");
+        response
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        // The process may have ended already.
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+#[derive(Debug)]
+struct SlowClock;
+
+impl TimeProvider for SlowClock {
+    fn current_time(&self) -> Option<UnixTime> {
+        let seconds = UnixTime::now().as_secs() - 30 * 60;
+        Some(UnixTime::since_unix_epoch(Duration::from_secs(seconds)))
+    }
+}
+
+fn cert(dir: &Path, arguments: &[&str]) -> (i32, String) {
+    let certs = dir.join("certs").display().to_string();
+    cartwheel(&[&["cert", "--dir", &certs], arguments].concat())
+}
+
+fn copy(file: &str, from: impl AsRef<Path>, to: impl AsRef<Path>) {
+    fs::copy(from.as_ref().join(file), to.as_ref().join(file)).expect("the file is copied");
+}
+
+#[test]
+fn cert_never_replaces_an_existing_ca() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let dir = dir.path();
+    let certs = dir.join("certs");
+    certificate(dir, "node", "n1");
+    certificate(&dir.join("other"), "node", "n1");
+    let files = ["ca.crt", "ca.key", "n1/ca.crt", "n1/tls.crt", "n1/tls.key"];
+    let contents = || files.map(|file| fs::read(certs.join(file)).ok());
+    let assert_refused = |why: &str| {
+        let before = contents();
+        let (code, said) = cert(dir, &["node", "n1"]);
+        assert!(code == 254 && said.contains(why), "{code}: {said}");
+        assert_eq!(contents(), before);
+    };
+
+    fs::remove_file(certs.join("ca.key")).expect("a key");
+    assert_refused("ca.key: No such file");
+    copy("ca.key", dir.join("other/certs"), &certs);
+    assert_refused("the key does not match ca.crt");
+    fs::remove_file(certs.join("ca.crt")).expect("a certificate");
+    assert_refused("ca.crt: ");
+    fs::remove_file(certs.join("ca.key")).expect("a key");
+    assert_refused("already has a CA");
+}
+
+#[test]
+fn cert_refuses_a_wildcard_that_clients_reject() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (code, said) = cert(dir.path(), &["node", "n1", "--host", "*.cartwheel"]);
+    assert!(code == 254 && said.contains("two labels"), "{code}: {said}");
+    assert_eq!(cert(dir.path(), &["node", "n1", "--host", "*.shop.example"]).0, 0);
+}
+
+#[test]
+fn node_does_not_start_with_a_foreign_key_or_ca() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let dir = dir.path();
+    let other = certificate(&dir.join("other"), "node", "n1");
+    let data = dir.join("n1").display().to_string();
+    for (file, why) in [("tls.key", "key does not match"), ("ca.crt", "no CA in ca.crt")] {
+        let tls = certificate(dir, "node", "n1");
+        copy(file, &other, &tls);
+        let (code, said) = cartwheel(&["serve", "--data", &data, "--name", "n1", "--tls", &tls]);
+        assert!(code == 254 && said.contains(why), "{code}: {said}");
+    }
+}
+
+#[test]
+fn expiry_of_the_issuing_ca_is_reported_and_that_of_others_in_the_bundle_is_not() {
+    let ca = |not_after| {
+        let mut params = CertificateParams::default();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.not_after = not_after;
+        let key = KeyPair::generate().expect("a key");
+        (params.self_signed(&key).expect("a CA").pem(), Issuer::new(params, key))
+    };
+    let (expiring_pem, expiring) = ca(OffsetDateTime::now_utc() + time::Duration::days(1));
+    // From 2050 on, X.509 encodes times differently.
+    let (lasting_pem, lasting) = ca(rcgen::date_time_ymd(2100, 1, 1));
+    let issue = |issuer| {
+        let dir = tempfile::tempdir().expect("a directory");
+        let write = |file, pem| fs::write(dir.path().join(file), pem).expect("a file");
+        let key = KeyPair::generate().expect("a key");
+        let params = CertificateParams::new(["node.cartwheel.internal".into()]).expect("a name");
+        write("tls.crt", params.signed_by(&key, issuer).expect("a certificate").pem());
+        write("tls.key", key.serialize_pem());
+        write("ca.crt", format!("{expiring_pem}{lasting_pem}"));
+        Tls::read(dir.path()).map(|tls| (tls, dir)).expect("valid files")
+    };
+
+    let (tls, _dir) = issue(&expiring);
+    let problems = tls.problems();
+    assert!(matches!(&problems[..], [one] if one.contains("CA certificate expires at")));
+    let (tls, _dir) = issue(&lasting);
+    assert_eq!(tls.problems(), [""; 0]);
+    assert_eq!(tls.expiry().ca, UNIX_EPOCH + Duration::from_secs(4_102_444_800));
+}
+
+#[test]
+fn node_reports_expiry_and_failed_reloads_until_the_certificate_is_renewed() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let dir = dir.path();
+    let n1 = Node::start(dir, "n1", None);
+    let others = ["n2", "n3"].map(|name| Node::start(dir, name, Some(&n1)));
+    let admin = certificate(dir, "admin", "ann");
+    assert_eq!(n1.run(&admin, &["init"]).0, 0);
+    let (_, key) = n1.run(&admin, &["access-key", "create", "--right", "admin", "--json"]);
+    let key: Value = serde_json::from_str(&key).expect("JSON");
+    let key = ["id", "secret"].map(|field| key[field].as_str().expect("a string")).join(".");
+
+    copy("tls.key", &others[0].tls, &n1.tls);
+    n1.await_log("the key does not match");
+    assert_ne!(n1.until(&admin, &["status"], "the key does not match"), 0);
+
+    assert_eq!(cert(dir, &["node", "n1", "--valid-for", "10m"]).0, 0);
+    n1.await_log("the certificate expires at");
+    assert_ne!(n1.until(&admin, &["status"], "the certificate expires at"), 0);
+    let expiry = Tls::read(&n1.tls).expect("valid files").expiry().certificate;
+    let expiry = expiry.duration_since(UNIX_EPOCH).expect("after 1970").as_secs();
+    let gauge = format!("_expiry_timestamp_seconds{{certificate=\"node\"}} {expiry}\n");
+    eventually("the metrics report the expiry", || {
+        let metrics = n1.get("/metrics", &key);
+        metrics.contains(&gauge) && metrics.contains("cartwheel_problems 1\n")
+    });
+    eventually("n1 is ready", || n1.get("/ready", &key).contains(" 200 "));
+
+    assert_eq!(cert(dir, &["node", "n1", "--valid-for", "1s"]).0, 0);
+    n1.await_log("the certificate expired at");
+    assert_eq!(n1.until(&admin, &["get", "colour"], "the node's certificate expired at"), 255);
+    let ready = n1.get("/ready", &key);
+    assert!(ready.contains(" 503 ") && ready.contains("certificate expired at"), "{ready}");
+    assert!(n1.get("/health", &key).contains(" 200 "));
+    let expired = n1.tls.display().to_string();
+    let (code, said) = others[0].run(&expired, &["get", "colour"]);
+    assert!(code == 255 && said.contains("tls.crt: the certificate expired at"), "{code}: {said}");
+
+    certificate(dir, "node", "n1");
+    eventually("the cluster is healthy", || n1.run(&admin, &["status"]).0 == 0);
+    assert!(n1.get("/ready", &key).contains(" 200 "));
+}
+
+/// Follows the three steps of the operations guide, one node at a time.
+#[test]
+fn ca_is_rotated_without_a_restart_or_a_failed_request() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let dir = dir.path();
+    let n1 = Node::start(dir, "n1", None);
+    let n2 = Node::start(dir, "n2", Some(&n1));
+    let old_admin = certificate(dir, "admin", "ann");
+    assert_eq!(n1.run(&old_admin, &["init"]).0, 0);
+
+    let next = dir.join("next");
+    let new_admin = certificate(&next, "admin", "ann");
+    let nodes = [(&n1, "n1"), (&n2, "n2")].map(|(node, name)| {
+        let new_files = certificate(&next, "node", name);
+        (node, new_files)
+    });
+    let ca = |dir: &Path| fs::read_to_string(dir.join("certs/ca.crt")).expect("a CA");
+    let bundle = ca(dir) + &ca(&next);
+    let trust_both = |tls: &Path| fs::write(tls.join("ca.crt"), &bundle).expect("a file");
+    let assert_writable = |tls: &str| {
+        for node in [&n1, &n2] {
+            let (code, said) = node.run(tls, &["cart", "add", "ann", "milk", "--timeout", "10s"]);
+            assert_eq!(code, 0, "{said}");
+        }
+    };
+    let accepts = |node: &Node, tls: &str| node.run(tls, &["ring"]).0 == 0;
+
+    trust_both(old_admin.as_ref());
+    trust_both(new_admin.as_ref());
+    for (node, _) in &nodes {
+        assert!(!accepts(node, &new_admin));
+        trust_both(&node.tls);
+        node.await_log("reloaded the certificate files");
+        assert!(accepts(node, &new_admin));
+        assert_writable(&old_admin);
+    }
+    copy("ca.crt", next.join("certs"), &new_admin);
+    for (node, new_files) in &nodes {
+        copy("tls.crt", new_files, &node.tls);
+        copy("tls.key", new_files, &node.tls);
+        eventually("the node presents its new certificate", || accepts(node, &new_admin));
+        assert_writable(&old_admin);
+    }
+    for (node, new_files) in &nodes {
+        copy("ca.crt", new_files, &node.tls);
+        eventually("the node rejects the old CA", || !accepts(node, &old_admin));
+        assert_writable(&new_admin);
+    }
+}
