@@ -2,45 +2,49 @@
 #
 # Ports are published on loopback only, and any container on the same network has full access
 # (--insecure). For TLS, see "Secure it" in docs/how-to/operations.md.
-#
-# The health check tests the whole cluster, so it fails in every container while one node is down.
 name: cartwheel
 
 x-node: &node
   image: cartwheel
   build: { context: .., dockerfile: deploy/Containerfile }
   restart: unless-stopped
+  # The check covers this node only. For the cluster, run `cartwheel status`.
   healthcheck:
-    test: ["CMD-SHELL", "cartwheel status --node localhost:7400 --timeout 2s"]
+    test: [CMD, curl, --fail, --silent, --show-error, "http://127.0.0.1:7480/ready"]
     interval: 10s
+    timeout: 5s
+    start_period: 2m
 
 services:
   n1:
     <<: *node
     command: >-
-      serve --data /var/lib/cartwheel/store --name n1 --advertise n1:7400 --listen 0.0.0.0:7400 --http 0.0.0.0:7480 --insecure
+      serve --data /var/lib/cartwheel/store --name n1 --advertise n1:7400
+      --listen 0.0.0.0:7400 --http 0.0.0.0:7480 --insecure
       --seed n1:7400 --seed n2:7400 --seed n3:7400 --join
     ports: ["127.0.0.1:7480:7480"]
     volumes: ["n1:/var/lib/cartwheel"]
   n2:
     <<: *node
     command: >-
-      serve --data /var/lib/cartwheel/store --name n2 --advertise n2:7400 --listen 0.0.0.0:7400 --http 0.0.0.0:7480 --insecure
+      serve --data /var/lib/cartwheel/store --name n2 --advertise n2:7400
+      --listen 0.0.0.0:7400 --http 0.0.0.0:7480 --insecure
       --seed n1:7400 --seed n2:7400 --seed n3:7400 --join
     ports: ["127.0.0.1:7481:7480"]
     volumes: ["n2:/var/lib/cartwheel"]
   n3:
     <<: *node
     command: >-
-      serve --data /var/lib/cartwheel/store --name n3 --advertise n3:7400 --listen 0.0.0.0:7400 --http 0.0.0.0:7480 --insecure
+      serve --data /var/lib/cartwheel/store --name n3 --advertise n3:7400
+      --listen 0.0.0.0:7400 --http 0.0.0.0:7480 --insecure
       --seed n1:7400 --seed n2:7400 --seed n3:7400 --join
     ports: ["127.0.0.1:7482:7480"]
     volumes: ["n3:/var/lib/cartwheel"]
-  # Bootstraps the cluster. On later starts init is refused, and status confirms that it exists.
+  # Bootstraps the cluster on the first start.
   init:
     image: cartwheel
     depends_on: [n1, n2, n3]
     restart: "no"
-    entrypoint: ["sh", "-c", "cartwheel init n1:7400 --timeout 2m || cartwheel status --node n1:7400"]
+    command: init n1:7400 --if-needed --timeout 2m
 
 volumes: { n1: {}, n2: {}, n3: {} }

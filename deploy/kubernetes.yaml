@@ -1,20 +1,29 @@
-# A three-node StatefulSet, and a Job that bootstraps the cluster.
+# A three-node StatefulSet, and a Job that bootstraps the cluster. It needs three worker nodes, and
+# the image of deploy/Containerfile in a registry that they can reach. In the namespace `default`:
 #
-#   cartwheel cert node cartwheel --host '*.cartwheel' --host cartwheel
+#   cartwheel cert node cartwheel --host cartwheel-api.default.svc --host '*.cartwheel.default.svc'
 #   cartwheel cert admin operator
 #   kubectl create secret generic cartwheel-node --from-file=certs/cartwheel
 #   kubectl create secret generic cartwheel-operator --from-file=certs/operator
 #   kubectl apply -f deploy/kubernetes.yaml
 #
+# Applications use https://cartwheel-api.default.svc:7480, and Prometheus scrapes each pod as
+# cartwheel-0.cartwheel.default.svc:7480. Add a --host for any other name that HTTPS clients use.
 # cert-manager certificates also work if their dnsNames include node.cartwheel.internal or
 # admin.cartwheel.internal.
 #
-# Known problems:
-# - The readiness probe passes before a node with an empty volume has fetched its data. Run
-#   `cartwheel wait` after replacing each volume, or you can lose every replica.
-# - curl and Python reject the wildcard *.cartwheel. Add a --host for each name that clients use.
-# - The Service also routes to pods that are not ready, and the Job fails if it runs a second time.
-# - There is no anti-affinity, so replicas may share a machine.
+# A ready pod permits restarting the next one. Before you delete a volume or scale down, follow
+# docs/how-to/operations.md: run `cartwheel wait`, or `cartwheel member leave`.
+
+# The Service for applications, which routes to ready pods only.
+apiVersion: v1
+kind: Service
+metadata: { name: cartwheel-api, labels: { app: cartwheel } }
+spec:
+  selector: { app: cartwheel }
+  ports: [{ name: rpc, port: 7400 }, { name: https, port: 7480 }]
+---
+# The headless Service that gives each pod its DNS name.
 apiVersion: v1
 kind: Service
 metadata: { name: cartwheel, labels: { app: cartwheel } }
@@ -23,7 +32,7 @@ spec:
   # Nodes must discover each other before they become ready.
   publishNotReadyAddresses: true
   selector: { app: cartwheel }
-  ports: [{ name: nodes, port: 7400 }, { name: http, port: 7480 }]
+  ports: [{ name: rpc, port: 7400 }, { name: https, port: 7480 }]
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -38,7 +47,19 @@ spec:
     metadata: { labels: { app: cartwheel } }
     spec:
       terminationGracePeriodSeconds: 30
-      securityContext: { runAsUser: 7400, fsGroup: 7400 }
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 7400
+        runAsGroup: 7400
+        fsGroup: 7400
+        # The default policy would change the mode of every file in the store at each start.
+        fsGroupChangePolicy: OnRootMismatch
+      affinity:
+        # Two replicas on one machine would fail together.
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector: { matchLabels: { app: cartwheel } }
       containers:
         - name: node
           image: cartwheel
@@ -56,9 +77,29 @@ spec:
             - --tls=/etc/cartwheel/tls
           env: [{ name: POD, valueFrom: { fieldRef: { fieldPath: metadata.name } } }]
           ports: [{ containerPort: 7400 }, { containerPort: 7480 }]
-          readinessProbe: { httpGet: { path: /health, port: 7480, scheme: HTTPS } }
-          volumeMounts: [{ name: data, mountPath: /var/lib/cartwheel }, { name: tls, mountPath: /etc/cartwheel/tls, readOnly: true }]
-      volumes: [{ name: tls, secret: { secretName: cartwheel-node } }]
+          # The node budgets 512 MiB for caches and queues; the rest is for the page cache.
+          resources:
+            requests: { cpu: "1", memory: 2Gi }
+            limits: { memory: 2Gi }
+          # Recovering a large store can take minutes.
+          startupProbe:
+            httpGet: { path: /health, port: 7480, scheme: HTTPS }
+            periodSeconds: 5
+            timeoutSeconds: 5
+            failureThreshold: 360
+          livenessProbe:
+            httpGet: { path: /health, port: 7480, scheme: HTTPS }
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: { path: /ready, port: 7480, scheme: HTTPS }
+            periodSeconds: 5
+            timeoutSeconds: 5
+          volumeMounts:
+            - { name: data, mountPath: /var/lib/cartwheel }
+            - { name: tls, mountPath: /etc/cartwheel/tls, readOnly: true }
+      volumes: [{ name: tls, secret: { secretName: cartwheel-node, defaultMode: 0440 } }]
   volumeClaimTemplates:
     - metadata: { name: data }
       spec: { accessModes: [ReadWriteOnce], resources: { requests: { storage: 10Gi } } }
@@ -69,17 +110,29 @@ kind: PodDisruptionBudget
 metadata: { name: cartwheel }
 spec: { maxUnavailable: 1, selector: { matchLabels: { app: cartwheel } } }
 ---
+# Bootstraps the cluster. If it exists already, the Job succeeds and changes nothing.
 apiVersion: batch/v1
 kind: Job
 metadata: { name: cartwheel-init }
 spec:
   backoffLimit: 20
+  # A Job's template is immutable, so a finished Job would block applying a new image.
+  ttlSecondsAfterFinished: 600
   template:
     spec:
       restartPolicy: OnFailure
+      securityContext: { runAsNonRoot: true, runAsUser: 7400, runAsGroup: 7400, fsGroup: 7400 }
       containers:
         - name: init
           image: cartwheel
-          args: [init, "cartwheel-0.cartwheel:7400", --timeout=5m, --tls=/etc/cartwheel/tls]
+          args:
+            - init
+            - cartwheel-0.cartwheel:7400
+            - --if-needed
+            - --timeout=5m
+            - --tls=/etc/cartwheel/tls
+          resources:
+            requests: { cpu: 100m, memory: 128Mi }
+            limits: { memory: 128Mi }
           volumeMounts: [{ name: tls, mountPath: /etc/cartwheel/tls, readOnly: true }]
-      volumes: [{ name: tls, secret: { secretName: cartwheel-operator } }]
+      volumes: [{ name: tls, secret: { secretName: cartwheel-operator, defaultMode: 0440 } }]

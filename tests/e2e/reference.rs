@@ -97,6 +97,18 @@ for the machine that it runs on.
 }
 
 #[test]
+fn alert_rules_use_only_metrics_that_exist() {
+    let words = include_str!("../../deploy/alerts.yaml")
+        .split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+    let used: Vec<&str> = words.filter(|word| word.starts_with("cartwheel_")).collect();
+    assert!(!used.is_empty());
+    for name in used {
+        let mut metrics = METRICS.iter().flat_map(|group| group.metrics);
+        assert!(metrics.any(|(known, _)| *known == name), "no node exports {name}");
+    }
+}
+
+#[test]
 fn metrics_page_is_current() {
     let mut body = "\
 A node started with `--http HOST:PORT` serves these Prometheus metrics at `/metrics`. Counters

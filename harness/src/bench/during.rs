@@ -157,7 +157,7 @@ pub(super) async fn measure(
     let measured = measured.borrow();
     let phase = |index: usize| {
         let span = bounds[index]..bounds[index + 1];
-        let completed = successes.iter().filter(|at| span.contains(at)).count();
+        let completed = successes.iter().filter(|at| span.contains(*at)).count();
         let row = Row::new(args, operation, &measured[index], ServerWork::default());
         Phase {
             phase: PHASES[index],

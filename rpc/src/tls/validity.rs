@@ -27,7 +27,9 @@ impl Validity {
     }
 
     fn read_from_body(fields: &mut BERReaderSeq<'_, '_>) -> ASN1Result<Self> {
-        fields.read_optional(|version| version.read_tagged(Tag::context(0), BERReader::read_u8))?;
+        fields.read_optional(|field| {
+            field.read_tagged(Tag::context(0), |version| version.read_u8())
+        })?;
         for _field in ["serialNumber", "signature", "issuer"] {
             fields.next().read_der()?;
         }

@@ -1,0 +1,104 @@
+# Prometheus alert rules. They expect a scrape job named `cartwheel`, such as this one, whose access
+# key comes from `cartwheel access-key create --right read`:
+#
+#   rule_files: [alerts.yaml]
+#   scrape_configs:
+#     - job_name: cartwheel
+#       scheme: https
+#       tls_config: { ca_file: ca.crt }
+#       basic_auth: { username: ACCESS_KEY_ID, password_file: secret }
+#       static_configs: [{ targets: ["n1.shop.example:7480", "n2.shop.example:7480"] }]
+#
+# Some counters appear only with their first event, which increase() would miss. Their rules compare
+# the counter with its value an hour earlier.
+groups:
+  - name: cartwheel
+    rules:
+      - alert: CartwheelNodeDown
+        expr: up{job="cartwheel"} == 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: The node cannot be scraped. Check its process and its certificate.
+      - alert: CartwheelPeerUnreachable
+        expr: cartwheel_suspected > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The node cannot reach a peer. `cartwheel status` names it.
+      - alert: CartwheelNeedsOperator
+        expr: cartwheel_problems > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: The node reports a problem. `cartwheel status` describes it.
+      - alert: CartwheelRequestsFailing
+        expr: |
+          sum without (kind, outcome) (rate(cartwheel_requests_total{outcome="unavailable"}[5m]))
+          / sum without (kind, outcome) (rate(cartwheel_requests_total[5m])) > 0.01
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: More than 1% of requests miss their quorum. Run `cartwheel status`.
+      - alert: CartwheelHintsPending
+        expr: cartwheel_hints > 0
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: Hinted handoff has not finished for an hour. Restore or remove the owner.
+      - alert: CartwheelDiskFilling
+        expr: cartwheel_free_bytes < cartwheel_store_bytes + cartwheel_free_space_reserve_bytes
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: The disk is about half full. Add space or nodes.
+      - alert: CartwheelDiskFull
+        expr: cartwheel_short_of_space == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: The node refuses writes for lack of disk space. Free or add space.
+      - alert: CartwheelCorruptRecords
+        expr: |
+          cartwheel_damaged_records_total > 0
+          unless cartwheel_damaged_records_total == cartwheel_damaged_records_total offset 1h
+        labels: { severity: warning }
+        annotations:
+          summary: The node found checksum mismatches. Replace its disk.
+      - alert: CartwheelLayoutDisagreement
+        expr: |
+          cartwheel_layout_disagreements_total > 0
+          unless cartwheel_layout_disagreements_total
+            == cartwheel_layout_disagreements_total offset 1h
+        labels: { severity: critical }
+        annotations:
+          summary: Nodes computed different layouts. Run the same version on all of them.
+      - alert: CartwheelMistakenPeer
+        expr: |
+          cartwheel_mistaken_peers_total > 0
+          unless cartwheel_mistaken_peers_total == cartwheel_mistaken_peers_total offset 1h
+        labels: { severity: warning }
+        annotations:
+          summary: The wrong node answered. Look for a cloned node or a reused address.
+      - alert: CartwheelOverloaded
+        expr: rate(cartwheel_overloaded_requests_total[5m]) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: The node refuses requests as overloaded. Add nodes or memory.
+      - alert: CartwheelDroppingMessages
+        expr: rate(cartwheel_dropped_total[5m]) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: A queue overflows. Look for a slow node or link.
+      - alert: CartwheelCertificateExpiresSoon
+        expr: cartwheel_certificate_expiry_timestamp_seconds - time() < 21 * 86400
+        labels: { severity: warning }
+        annotations:
+          summary: The {{ $labels.certificate }} certificate expires in 21 days or less. Renew it.
+      - alert: CartwheelCertificateExpiryImminent
+        expr: cartwheel_certificate_expiry_timestamp_seconds - time() < 2 * 86400
+        labels: { severity: critical }
+        annotations:
+          summary: The {{ $labels.certificate }} certificate expires in 2 days or less. Renew it.
