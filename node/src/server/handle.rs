@@ -91,12 +91,15 @@ impl NodeHandle {
         self.snapshot.borrow().standing
     }
 
-    /// Checks that the node has finished its own joining or replacement (rule I7). A later layout
-    /// change does not matter, unless it has taken this node out.
+    /// Checks that the node has a valid certificate and has finished its own joining or replacement
+    /// (rule I7). A later layout change does not matter, unless it has taken this node out.
     ///
     /// # Errors
     /// Returns why the node is not ready, as a phrase that follows the node's name.
     pub(crate) fn readiness(&self) -> Result<(), String> {
+        if let Some(tls) = &self.tls {
+            tls.check_validity().map_err(|error| format!("cannot use {error}"))?;
+        }
         let Snapshot { view, standing, .. } = self.snapshot.borrow().clone();
         // A joining node is in the next layout only, until the change has finished.
         let has_joined = view.is_some_and(|view| view.layout().member(self.id()).is_some());
