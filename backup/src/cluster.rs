@@ -12,9 +12,9 @@ use futures::future::{join_all, try_join_all};
 
 use crate::{
     collect::{Collector, NodeInfo, Nodes, Range, Timeouts},
-    dir::BackupDir,
+    dir::{BackupDir, NewBackup},
     error::BackupError,
-    manifest::{Away, Origin},
+    manifest::{Coverage, Origin},
     merge::{Merged, Merger},
     part::PartWriter,
     walk::{Progress, Walk},
@@ -32,11 +32,11 @@ struct Cluster {
     within: Duration,
 }
 
-/// Backs up a cluster, or the bucket `only`, into `path`, resuming an interrupted backup there.
+/// Backs up a cluster, or the bucket `only`, into `path`, as [`NewBackup::begin`] allows.
 /// `within` is the timeout of each request. `on_progress` is called after each partition.
 ///
 /// # Errors
-/// [`BackupError`]. Completed parts are kept, and the next call resumes after them.
+/// [`BackupError`].
 pub async fn back_up(
     client: &Client,
     path: &Path,
@@ -54,16 +54,13 @@ pub async fn back_up(
         let only = only.unwrap_or_default();
         return Err(BackupError::Refused(format!("the cluster has no open bucket {only:?}")));
     }
-    let origin = Origin {
-        cluster: format!("{:016x}", directory.cluster),
-        partitions: directory.partitions,
-        only: only.map(str::to_owned),
-    };
-    let dir = BackupDir::begin(path, origin, buckets)?;
-    let merger = Merger::new(&dir.manifest().buckets)?;
+    let origin =
+        Origin { cluster: format!("{:016x}", directory.cluster), partitions: directory.partitions };
+    let merger = Merger::new(&buckets)?;
     let cluster = Cluster { client: client.clone(), directory: directory.clone(), within };
     let mut collectors = cluster.collectors();
-    let mut walk = Walk::new(dir);
+    let mut walk = Walk::new(NewBackup::begin(path)?, origin);
+    let mut coverage = Coverage::default();
     while !walk.left().is_empty() {
         // Most partitions have one range. What is left of a large one is read as it is written.
         let begins = collectors.iter_mut().zip(walk.left()).map(|(collector, partition)| {
@@ -75,11 +72,11 @@ pub async fn back_up(
             }
         });
         for (collector, query, first) in join_all(begins).await {
-            copy(collector, &merger, query, first?, walk.writer()?).await?;
+            copy(collector, &merger, query, first?, walk.writer()?, &mut coverage).await?;
             on_progress(walk.end()?);
         }
     }
-    walk.complete()
+    walk.complete(buckets, coverage)
 }
 
 /// Calls `visit` with every page of records of these buckets, merged from all nodes. It fails if a
@@ -136,31 +133,17 @@ async fn copy<N: Nodes>(
     mut query: CopyQuery,
     mut range: Range,
     writer: &mut PartWriter,
+    coverage: &mut Coverage,
 ) -> Result<(), BackupError> {
-    let mut away: Vec<String> = Vec::new();
     loop {
+        range.add_to(coverage);
         for (key, object) in range.merged {
             writer.push(&key, object)?;
         }
-        let part = writer.part_mut();
-        part.most_away = part.most_away.max(range.away.len() as u32);
-        away.extend(range.away);
-        part.damaged += range.damaged;
-        part.unsettled += u64::from(range.is_unsettled);
-        let Some(next) = range.next else { break };
+        let Some(next) = range.next else { return Ok(()) };
         query.after = Some(next.into());
         range = collector.range(&query, merger).await?;
     }
-    away.sort_unstable();
-    away.dedup();
-    let known = &mut writer.part_mut().away;
-    for node in away {
-        match known.iter_mut().find(|known| known.node == node) {
-            Some(known) => known.partitions += 1,
-            None => known.push(Away { node, partitions: 1 }),
-        }
-    }
-    Ok(())
 }
 
 impl Cluster {

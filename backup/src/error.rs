@@ -21,7 +21,7 @@ pub enum BackupError {
         /// What is wrong with it.
         fault: Fault,
     },
-    /// The directory cannot take the backup, or holds another one.
+    /// The directory cannot take the backup, or holds none.
     #[error("{}: {why}", path.display())]
     Directory {
         /// The directory.

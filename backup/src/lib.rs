@@ -2,8 +2,8 @@
 //! files.
 //!
 //! A backup is a directory. Its manifest, `backup.json`, records the cluster, the bucket
-//! definitions and the *parts*: files of records in partition order. The manifest is rewritten
-//! after each part, so an interrupted backup can be resumed.
+//! definitions and the *parts*: files of records in partition order. The manifest is written
+//! last. An interrupted backup is never resumed, because its parts would lack later writes.
 //!
 //! * [`cluster`] backs up a live cluster by reading every node, hints included.
 //! * [`stores`] backs up the stores of stopped nodes.
@@ -24,7 +24,7 @@ mod samples;
 pub mod stores;
 mod walk;
 
-pub use dir::BackupDir;
+pub use dir::{BackupDir, NewBackup};
 pub use error::{BackupError, Fault};
-pub use manifest::{Away, Manifest, Origin};
+pub use manifest::{Coverage, Manifest, Origin};
 pub use walk::Progress;

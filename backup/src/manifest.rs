@@ -1,8 +1,11 @@
-//! The manifest, `backup.json`: the source of a backup and its completed parts.
+//! The manifest, `backup.json`: the source of a backup, its parts and its coverage.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::{SystemTime, UNIX_EPOCH},
+};
 
-use cartwheel_client::{new_change_id, service::BucketEntry};
+use cartwheel_client::service::BucketEntry;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -11,7 +14,7 @@ use crate::{
     part::{FORMAT, Part},
 };
 
-/// What a backup is of. One that goes on after an interruption must be of the same.
+/// The source of a backup.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Origin {
@@ -19,17 +22,21 @@ pub struct Origin {
     pub cluster: String,
     /// The number of the cluster's partitions.
     pub partitions: u32,
-    /// The only bucket, or all of them.
-    pub only: Option<String>,
 }
 
-/// A node that was away while partitions were read.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Away {
-    /// The node's name and id.
-    pub node: String,
-    /// The number of partitions of which it sent nothing, or not all.
-    pub partitions: u32,
+/// The copies that a backup could not read in full (rule I6). Nodes are given by name and id.
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct Coverage {
+    /// The nodes that were unreachable at some time, or whose stores were absent or unreadable.
+    pub unavailable: BTreeSet<String>,
+    /// The nodes whose stores were corrupt, truncated or rolled back, each with the reason.
+    pub damaged: BTreeMap<String, String>,
+    /// The largest number of nodes that were unavailable or damaged for the same key range.
+    pub max_incomplete: usize,
+    /// Whether a key range was read while the nodes had different views. A record that moved at
+    /// that moment may be missing.
+    pub is_unsettled: bool,
 }
 
 /// The content of `backup.json`.
@@ -46,13 +53,15 @@ pub struct Manifest {
     /// removed since is in it.
     pub began_unix_s: u64,
     /// The time at which it was complete.
-    pub ended_unix_s: Option<u64>,
+    pub ended_unix_s: u64,
     /// The cluster, or the stores, that it is of.
     pub origin: Origin,
     /// The definitions of the buckets.
     pub buckets: Vec<BucketEntry>,
-    /// The finished parts, in the order of their partitions.
+    /// The parts, in the order of their partitions.
     pub parts: Vec<Part>,
+    /// The copies that could not be read in full.
+    pub coverage: Coverage,
 }
 
 #[derive(Deserialize, Serialize)]
@@ -68,30 +77,6 @@ struct FormatHeader {
 }
 
 impl Manifest {
-    /// A backup that begins now.
-    pub fn new(origin: Origin, buckets: Vec<BucketEntry>) -> Self {
-        Self {
-            format: FORMAT,
-            id: format!("{:032x}", new_change_id()),
-            program: env!("CARGO_PKG_VERSION").to_owned(),
-            began_unix_s: now_unix_s(),
-            ended_unix_s: None,
-            origin,
-            buckets,
-            parts: Vec::new(),
-        }
-    }
-
-    /// The first partition that no finished part has.
-    pub fn next_partition(&self) -> u32 {
-        self.parts.last().map_or(0, |part| part.last + 1)
-    }
-
-    /// Whether it has all partitions.
-    pub fn is_complete(&self) -> bool {
-        self.ended_unix_s.is_some()
-    }
-
     /// The number of records.
     pub fn records(&self) -> u64 {
         self.parts.iter().map(|part| part.records).sum()
@@ -102,26 +87,13 @@ impl Manifest {
         self.parts.iter().map(|part| part.bytes).sum()
     }
 
-    /// The number of damaged copies that were met.
-    pub fn damaged(&self) -> u64 {
-        self.parts.iter().map(|part| part.damaged).sum()
-    }
-
-    /// The number of pages that were read across different views.
-    pub fn unsettled(&self) -> u64 {
-        self.parts.iter().map(|part| part.unsettled).sum()
-    }
-
-    /// Each node that was away, with the number of partitions of which it sent nothing, or not all.
-    pub fn away(&self) -> Vec<Away> {
-        let mut sums: Vec<Away> = Vec::new();
-        for away in self.parts.iter().flat_map(|part| &part.away) {
-            match sums.iter_mut().find(|sum| sum.node == away.node) {
-                Some(sum) => sum.partitions += away.partitions,
-                None => sums.push(away.clone()),
-            }
-        }
-        sums
+    /// The buckets of which acknowledged writes may be missing, because at least as many copies
+    /// were incomplete as their write quorum (rule I6).
+    pub fn buckets_at_risk(&self) -> Vec<&str> {
+        let Coverage { max_incomplete, is_unsettled, .. } = self.coverage;
+        let is_at_risk = |w: u8| is_unsettled || max_incomplete >= usize::from(w);
+        let buckets = self.buckets.iter().filter(|bucket| is_at_risk(bucket.w));
+        buckets.map(|bucket| bucket.name.as_str()).collect()
     }
 
     pub(crate) fn encode(&self) -> String {

@@ -18,9 +18,8 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64_with_seed};
 
 use crate::{
-    dir::{io_error, sync_dir},
+    dir::{create_private, io_error},
     error::{BackupError, Fault},
-    manifest::Away,
 };
 
 /// The first bytes of a part.
@@ -28,6 +27,9 @@ pub const MAGIC: &[u8; 16] = b"CARTWHEEL BACKUP";
 
 /// The number of the format that this build reads and writes.
 pub const FORMAT: u32 = 1;
+
+/// The extension of a part's file name.
+pub(crate) const EXTENSION: &str = "cwb";
 
 /// A finished part, as `backup.json` lists it.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
@@ -44,21 +46,11 @@ pub struct Part {
     pub bytes: u64,
     /// The xxh3-128 of the whole file, in hexadecimal.
     pub digest: String,
-    /// The nodes that were away while some of it was read.
-    pub away: Vec<Away>,
-    /// The most nodes that were away at once.
-    pub most_away: u32,
-    /// Damaged copies that were met: other nodes may have held the whole record.
-    pub damaged: u64,
-    /// Pages that were read while the cluster's nodes went by different views for long: a record
-    /// that moved just then may be missing.
-    pub unsettled: u64,
 }
 
-/// A part that is being written, under a name of its own until it is finished.
+/// A part that is being written.
 pub struct PartWriter {
     path: PathBuf,
-    partial: PathBuf,
     file: BufWriter<File>,
     digest: Xxh3,
     frames: u64,
@@ -82,14 +74,13 @@ impl PartWriter {
     /// # Errors
     /// [`BackupError::Io`].
     pub fn create(dir: &Path, first: u32) -> Result<Self, BackupError> {
-        let name = format!("records-{first:05}.cwb");
+        let name = format!("records-{first:05}.{EXTENSION}");
         let path = dir.join(&name);
-        let partial = dir.join(format!("{name}.partial"));
-        let file = File::create(&partial).map_err(io_error(&partial))?;
+        let file = create_private(&path)?;
         let part = Part { file: name, first, ..Part::default() };
         let file = BufWriter::new(file);
         let digest = Xxh3::new();
-        let mut writer = Self { path, partial, file, digest, frames: 0, part };
+        let mut writer = Self { path, file, digest, frames: 0, part };
         writer.write(MAGIC)?;
         writer.write(&FORMAT.to_le_bytes())?;
         Ok(writer)
@@ -115,21 +106,14 @@ impl PartWriter {
         &self.part
     }
 
-    /// What is to be noted beside the records.
-    pub fn part_mut(&mut self) -> &mut Part {
-        &mut self.part
-    }
-
-    /// Ends the part with partition `last`, and returns when it is durable.
+    /// Ends the part with partition `last`, and returns when its content is durable.
     ///
     /// # Errors
     /// [`BackupError::Io`].
     pub fn finish(mut self, last: u32) -> Result<Part, BackupError> {
         self.write_frame(&[])?;
         let synced = self.file.flush().and_then(|()| self.file.get_ref().sync_all());
-        synced.map_err(io_error(&self.partial))?;
-        std::fs::rename(&self.partial, &self.path).map_err(io_error(&self.path))?;
-        sync_dir(&self.path)?;
+        synced.map_err(io_error(&self.path))?;
         let digest = format!("{:032x}", self.digest.digest128());
         Ok(Part { last, digest, ..self.part })
     }
@@ -145,7 +129,7 @@ impl PartWriter {
     fn write(&mut self, bytes: &[u8]) -> Result<(), BackupError> {
         self.digest.update(bytes);
         self.part.bytes += bytes.len() as u64;
-        self.file.write_all(bytes).map_err(io_error(&self.partial))
+        self.file.write_all(bytes).map_err(io_error(&self.path))
     }
 }
 

@@ -2,64 +2,51 @@
 //!
 //! No records move between such stores, so they are merged in a single pass in key order.
 
-use std::{iter::Peekable, path::Path};
+use std::iter::Peekable;
 
 use cartwheel_client::service::BucketEntry;
-use cartwheel_protocol::{
-    key::{Partition, RecordKey},
-    object::Object,
-};
+use cartwheel_protocol::{key::RecordKey, object::Object};
 
 use crate::{
-    dir::BackupDir,
+    dir::{BackupDir, NewBackup},
     error::BackupError,
-    manifest::{Away, Origin},
+    manifest::{Coverage, Origin},
     merge::{Merged, Merger},
     walk::{Progress, Walk},
 };
 
-/// A store that can be read.
-pub trait Store {
-    /// Its records from this partition on, in the order of their keys. Damaged ones are left out.
-    fn records(&self, from: Partition) -> impl Iterator<Item = (RecordKey, Object)>;
+/// The stores of a stopped cluster.
+pub trait Stores {
+    /// The readable records of each store, in key order.
+    fn records(&self) -> Vec<impl Iterator<Item = (RecordKey, Object)>>;
 
-    /// The number of damaged records that were met so far.
-    fn damaged(&self) -> u64;
+    /// Closes the stores after their records were read, and returns which were absent or damaged.
+    fn close(self) -> Coverage;
 }
 
-/// Backs up stores into a directory; resumes an interrupted backup. `missing` names
-/// the nodes whose stores are not among them. `on_progress` is called with each partition.
+/// Backs up `buckets` from stores. `on_progress` is called after each partition.
 ///
 /// # Errors
-/// [`BackupError`]. What was finished before stays, and the next call goes on from there.
-pub fn back_up_stores<S: Store>(
-    stores: &[S],
-    missing: &[String],
-    path: &Path,
+/// [`BackupError`].
+pub fn back_up_stores(
+    stores: impl Stores,
+    backup: NewBackup,
     origin: Origin,
     buckets: Vec<BucketEntry>,
     mut on_progress: impl FnMut(Progress),
 ) -> Result<BackupDir, BackupError> {
-    let dir = BackupDir::begin(path, origin, buckets)?;
-    let merger = Merger::new(&dir.manifest().buckets)?;
-    let from = Partition(dir.manifest().next_partition());
-    let mut records: Vec<_> = stores.iter().map(|store| store.records(from).peekable()).collect();
-    let damaged = || stores.iter().map(Store::damaged).sum::<u64>();
-    let mut walk = Walk::new(dir);
+    let merger = Merger::new(&buckets)?;
+    let mut records: Vec<_> = stores.records().into_iter().map(Iterator::peekable).collect();
+    let mut walk = Walk::new(backup, origin);
     for partition in walk.left() {
         let writer = walk.writer()?;
-        let before = damaged();
         while let Some((key, object)) = next_below(&mut records, partition + 1, &merger) {
             writer.push(&key, object)?;
         }
-        let part = writer.part_mut();
-        part.damaged += damaged() - before;
-        part.most_away = missing.len() as u32;
-        let partitions = partition + 1 - part.first;
-        part.away = missing.iter().map(|node| Away { node: node.clone(), partitions }).collect();
         on_progress(walk.end()?);
     }
-    walk.complete()
+    drop(records);
+    walk.complete(buckets, stores.close())
 }
 
 /// The merge of all copies of the least key that is left, if its partition is below `until`.

@@ -1,18 +1,18 @@
-//! Iteration over the partitions that a backup still lacks, starting a new part file by size or
-//! time.
+//! Iteration over the partitions of a new backup, starting a new part file by size.
 
-use std::{
-    ops::Range,
-    time::{Duration, Instant},
+use std::ops::Range;
+
+use cartwheel_client::service::BucketEntry;
+
+use crate::{
+    dir::{BackupDir, NewBackup},
+    error::BackupError,
+    manifest::{Coverage, Origin},
+    part::{Part, PartWriter},
 };
-
-use crate::{dir::BackupDir, error::BackupError, part::PartWriter};
 
 /// A part ends with the partition in which it reaches this length.
 const PART_BYTES: u64 = 64 << 20;
-/// A part ends with the partition in which it has taken this long: what is in it need not be read
-/// again after an interruption.
-const PART_TIME: Duration = Duration::from_secs(20);
 
 /// How far a backup or a restore is.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -29,56 +29,55 @@ pub struct Progress {
 
 /// The backup that is written.
 pub(crate) struct Walk {
-    dir: BackupDir,
+    backup: NewBackup,
+    origin: Origin,
     partition: u32,
-    part: Option<(PartWriter, Instant)>,
+    finished: Vec<Part>,
+    open: Option<PartWriter>,
 }
 
 impl Walk {
-    pub(crate) fn new(dir: BackupDir) -> Self {
-        Self { partition: dir.manifest().next_partition(), dir, part: None }
+    pub(crate) fn new(backup: NewBackup, origin: Origin) -> Self {
+        Self { backup, origin, partition: 0, finished: Vec::new(), open: None }
     }
 
     /// The partitions that are not written yet.
     pub(crate) fn left(&self) -> Range<u32> {
-        self.partition..self.dir.manifest().origin.partitions
+        self.partition..self.origin.partitions
     }
 
     /// Where the records of the next partition are written.
     pub(crate) fn writer(&mut self) -> Result<&mut PartWriter, BackupError> {
-        let (writer, _) = match &mut self.part {
-            Some(part) => part,
-            none => {
-                none.insert((PartWriter::create(self.dir.path(), self.partition)?, Instant::now()))
-            }
-        };
-        Ok(writer)
+        Ok(match &mut self.open {
+            Some(writer) => writer,
+            none => none.insert(PartWriter::create(self.backup.path(), self.partition)?),
+        })
     }
 
     /// Ends the partition for which [`Walk::writer`] was asked.
     pub(crate) fn end(&mut self) -> Result<Progress, BackupError> {
-        let of = self.dir.manifest().origin.partitions;
+        let of = self.origin.partitions;
         let is_last = self.partition + 1 == of;
-        let is_full = |(writer, began): &mut (PartWriter, Instant)| {
-            is_last || writer.part().bytes >= PART_BYTES || began.elapsed() >= PART_TIME
-        };
-        if let Some((writer, _)) = self.part.take_if(is_full) {
-            self.dir.add(writer.finish(self.partition)?)?;
+        let is_full = |writer: &mut PartWriter| is_last || writer.part().bytes >= PART_BYTES;
+        if let Some(writer) = self.open.take_if(is_full) {
+            self.finished.push(writer.finish(self.partition)?);
         }
         self.partition += 1;
-        let manifest = self.dir.manifest();
-        let open = self.part.as_ref().map(|(writer, _)| writer.part());
+        let parts = self.finished.iter().chain(self.open.as_ref().map(PartWriter::part));
         Ok(Progress {
             partitions: self.partition,
             of,
-            records: manifest.records() + open.map_or(0, |part| part.records),
-            bytes: manifest.bytes() + open.map_or(0, |part| part.bytes),
+            records: parts.clone().map(|part| part.records).sum(),
+            bytes: parts.map(|part| part.bytes).sum(),
         })
     }
 
     /// Ends the backup, of which all partitions are written.
-    pub(crate) fn complete(mut self) -> Result<BackupDir, BackupError> {
-        self.dir.complete()?;
-        Ok(self.dir)
+    pub(crate) fn complete(
+        self,
+        buckets: Vec<BucketEntry>,
+        coverage: Coverage,
+    ) -> Result<BackupDir, BackupError> {
+        self.backup.complete(self.origin, buckets, self.finished, coverage)
     }
 }

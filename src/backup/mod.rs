@@ -4,7 +4,7 @@ mod stores;
 
 use std::path::{Path, PathBuf};
 
-use cartwheel_backup::{BackupDir, BackupError, Manifest, Progress as Done, cluster::back_up};
+use cartwheel_backup::{BackupDir, BackupError, Progress as Done, cluster::back_up};
 use serde_json::json;
 
 use crate::{
@@ -27,17 +27,17 @@ use crate::{
 
 A backup reads all reachable nodes, including their hints, while the cluster keeps serving. It
 contains every write that was acknowledged before it started and not removed since, provided that
-fewer than W nodes were unreachable. Repeat the command to resume after an interruption.
+fewer than W nodes were unavailable or damaged. After an interruption, the same command starts over.
 
 If the cluster cannot start, --from-stores reads its data directories, even corrupt ones. It works
-on temporary copies next to the backup and never modifies the originals.
+on temporary copies inside the backup directory and never modifies the originals.
 
 Exit codes: 0 done, 1 refused or corrupt, 2 done but acknowledged writes may be missing."
 )]
 pub(crate) struct Args {
     #[command(subcommand)]
     command: Option<Command>,
-    /// Backup directory: new, empty, or that of an interrupted backup
+    /// Backup directory: new, empty, or that of an interrupted backup, which is replaced
     #[arg(long, value_name = "DIR", required = true)]
     to: Option<PathBuf>,
     /// Back up only this bucket
@@ -105,23 +105,25 @@ fn verify(path: PathBuf, as_json: bool) -> Result<Exit, Failure> {
     report(&dir, as_json)
 }
 
-/// Prints what a backup holds, and who was away.
+/// Prints what a backup holds and which copies it lacks, and returns its verdict (rule I6).
 fn report(dir: &BackupDir, as_json: bool) -> Result<Exit, Failure> {
     let manifest = dir.manifest();
-    let away = manifest.away();
-    let may_miss = may_miss_writes(manifest);
+    let coverage = &manifest.coverage;
+    let buckets: Vec<&str> = manifest.buckets.iter().map(|bucket| bucket.name.as_str()).collect();
+    let at_risk = manifest.buckets_at_risk();
+    // A write with a larger quorum than this has a copy on a node that was read in full.
+    let incomplete = coverage.max_incomplete;
     if as_json {
         output::json(&json!({
             "folder": dir.path(), "id": manifest.id, "cluster": manifest.origin.cluster,
             "began_unix_s": manifest.began_unix_s, "ended_unix_s": manifest.ended_unix_s,
-            "buckets": manifest.buckets.iter().map(|bucket| &bucket.name).collect::<Vec<_>>(),
-            "records": manifest.records(), "bytes": manifest.bytes(), "away": away,
-            "damaged": manifest.damaged(), "unsettled": manifest.unsettled(),
-            "may_miss_writes": may_miss,
+            "buckets": buckets, "records": manifest.records(), "bytes": manifest.bytes(),
+            "unavailable": coverage.unavailable, "damaged": coverage.damaged,
+            "unsettled": coverage.is_unsettled, "min_covered_w": incomplete + 1,
+            "buckets_at_risk": at_risk, "may_miss_writes": !at_risk.is_empty(),
         }))?;
-        return Ok(if may_miss { Exit::Unknown } else { Exit::Done });
+        return Ok(if at_risk.is_empty() { Exit::Done } else { Exit::Unknown });
     }
-    let buckets: Vec<&str> = manifest.buckets.iter().map(|bucket| bucket.name.as_str()).collect();
     output::line(format!(
         "{}: {} records, {}, of {}",
         dir.path().display(),
@@ -129,30 +131,29 @@ fn report(dir: &BackupDir, as_json: bool) -> Result<Exit, Failure> {
         output::size(manifest.bytes()),
         buckets.join(", ")
     ));
-    let of = manifest.origin.partitions;
-    for node in &away {
-        output::line(format!(
-            "unavailable: {}, for {} of {of} partitions",
-            node.node, node.partitions
-        ));
+    for node in &coverage.unavailable {
+        output::line(format!("unavailable: {node}"));
     }
-    if manifest.damaged() > 0 {
-        output::line(format!("corrupt copies found on nodes: {}", manifest.damaged()));
+    for (node, reason) in &coverage.damaged {
+        output::line(format!("damaged: {node}: {reason}"));
     }
-    if manifest.unsettled() > 0 {
-        output::line("the nodes did not agree on the layout in time; take another backup");
-    }
-    if may_miss {
-        let why = "too many nodes were unavailable; acknowledged writes may be missing";
+    if !at_risk.is_empty() {
+        let cause = if coverage.is_unsettled {
+            "the nodes did not agree on the layout in time; take another backup".to_owned()
+        } else {
+            format!("the number of unavailable or damaged nodes ({incomplete}) is at least W")
+        };
+        let why =
+            format!("acknowledged writes may be missing from {}: {cause}", at_risk.join(", "));
         return Err(Failure::new(Exit::Unknown, why));
     }
+    if incomplete > 0 {
+        output::line(format!(
+            "complete for writes made with at least their bucket's present W; writes made with W \
+             of {incomplete} or less may be missing"
+        ));
+    }
     Ok(Exit::Done)
-}
-
-/// Whether as many nodes were away at once as hold a write that names no quorum.
-fn may_miss_writes(manifest: &Manifest) -> bool {
-    let least_w = manifest.buckets.iter().map(|bucket| u32::from(bucket.w)).min().unwrap_or(1);
-    manifest.unsettled() > 0 || manifest.parts.iter().any(|part| part.most_away >= least_w)
 }
 
 /// Opens an existing backup.

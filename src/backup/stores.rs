@@ -1,24 +1,17 @@
 //! `cartwheel backup --from-stores`: offline backup of the stores of stopped nodes.
 
 use std::{
-    ffi::OsString,
-    fs,
     path::{Path, PathBuf},
     sync::Arc,
 };
 
 use cartwheel_backup::{
-    Origin,
-    stores::{Store, back_up_stores},
+    Coverage, NewBackup, Origin,
+    stores::{Stores, back_up_stores},
 };
 use cartwheel_client::service::Directory;
 use cartwheel_node::{Salvage, set_aside_stores};
-use cartwheel_protocol::{
-    id::{ClusterId, NodeId},
-    key::{Partition, RecordKey},
-    object::Object,
-    view::View,
-};
+use cartwheel_protocol::{id::ClusterId, key::RecordKey, object::Object, view::View};
 
 use super::{Args, failure, report, show};
 use crate::{
@@ -27,15 +20,36 @@ use crate::{
     progress::Progress,
 };
 
-struct Source(Salvage);
+/// The stores that could be opened, and the newest view in any of them.
+struct Salvaged {
+    stores: Vec<Salvage>,
+    view: Arc<View>,
+}
 
-impl Store for Source {
-    fn records(&self, from: Partition) -> impl Iterator<Item = (RecordKey, Object)> {
-        self.0.records(from)
+impl Stores for Salvaged {
+    fn records(&self) -> Vec<impl Iterator<Item = (RecordKey, Object)>> {
+        self.stores.iter().map(Salvage::records).collect()
     }
 
-    fn damaged(&self) -> u64 {
-        self.0.damaged()
+    /// Counts every node of the view whose store is absent or damaged. A store that has lost its
+    /// identity still contributes records, but its node counts as unavailable.
+    fn close(self) -> Coverage {
+        let mut coverage = Coverage::default();
+        for node in self.view.listed() {
+            let name = match self.view.member(node) {
+                Some(member) => format!("{} ({node})", member.name),
+                None => node.to_string(),
+            };
+            let is_own = |store: &&Salvage| store.node().is_some_and(|(id, _)| id == node);
+            let mut own = self.stores.iter().filter(is_own).peekable();
+            if own.peek().is_none() {
+                coverage.unavailable.insert(name);
+            } else if let Some(reason) = own.find_map(|store| store.damage(&self.stores)) {
+                coverage.damaged.insert(name, reason);
+            }
+        }
+        coverage.max_incomplete = coverage.unavailable.len() + coverage.damaged.len();
+        coverage
     }
 }
 
@@ -45,16 +59,28 @@ pub(super) fn run(args: &Args, to: &Path) -> Result<Exit, Failure> {
         dir.metadata().map_err(|error| Failure::unreadable(dir, &error))?;
     }
     warn_of_omitted_stores(&args.from_stores);
-    let mut copies = OsString::from(to);
-    copies.push(".stores");
-    let copies = PathBuf::from(copies);
-    fs::create_dir_all(&copies).map_err(|error| {
-        Failure::crashed(format!("cannot create {}: {error}", copies.display()))
+    let backup = NewBackup::begin(to).map_err(failure)?;
+    let stores = open_all(&args.from_stores, &backup.create_scratch().map_err(failure)?)?;
+    let cluster = one_cluster(&stores)?;
+    let views = stores.iter().filter_map(Salvage::view);
+    let view = views.max_by_key(|view| view.id()).cloned().ok_or_else(|| {
+        let why = "none of the stores has a readable layout; add another from the same cluster";
+        Failure::new(Exit::Failed, why)
     })?;
-    let backed_up = back_up(args, to, &copies);
-    // Each store removes its copy; what a crash left stays, and is named if it is in the way.
-    let _ = fs::remove_dir(&copies);
-    backed_up
+    let buckets = Directory::new(cluster, view.layout()).buckets.into_iter();
+    let is_asked = |name: &str| args.bucket.as_ref().is_none_or(|only| only == name);
+    let buckets: Vec<_> =
+        buckets.filter(|bucket| is_asked(&bucket.name) && !bucket.is_closed()).collect();
+    if buckets.is_empty() {
+        let only = args.bucket.as_deref().unwrap_or_default();
+        return Err(Failure::new(Exit::Failed, format!("the stores have no open bucket {only}")));
+    }
+    let origin = Origin { cluster: cluster.to_string(), partitions: view.partitions().count() };
+    let stores = Salvaged { stores, view };
+    let mut shown = Progress::new("partitions");
+    let dir = back_up_stores(stores, backup, origin, buckets, |at| show(&mut shown, at));
+    drop(shown);
+    report(&dir.map_err(failure)?, args.target.json)
 }
 
 /// Names the stores that were set aside in `dirs` and are not among them. They are not included
@@ -68,40 +94,12 @@ fn warn_of_omitted_stores(dirs: &[PathBuf]) {
     }
 }
 
-fn back_up(args: &Args, to: &Path, copies: &Path) -> Result<Exit, Failure> {
-    let stores = open_all(&args.from_stores, copies)?;
-    let cluster = one_cluster(&stores)?;
-    let views = stores.iter().filter_map(|Source(store)| store.view());
-    let view = views.max_by_key(|view| view.id()).ok_or_else(|| {
-        let why = "none of the stores has a readable layout; add another from the same cluster";
-        Failure::new(Exit::Failed, why)
-    })?;
-    let buckets = Directory::new(cluster, view.layout()).buckets.into_iter();
-    let is_asked = |name: &str| args.bucket.as_ref().is_none_or(|only| only == name);
-    let buckets: Vec<_> =
-        buckets.filter(|bucket| is_asked(&bucket.name) && !bucket.is_closed()).collect();
-    if buckets.is_empty() {
-        let only = args.bucket.as_deref().unwrap_or_default();
-        return Err(Failure::new(Exit::Failed, format!("the stores have no open bucket {only}")));
-    }
-    let origin = Origin {
-        cluster: cluster.to_string(),
-        partitions: view.partitions().count(),
-        only: args.bucket.clone(),
-    };
-    let missing = missing(view, &stores);
-    let mut shown = Progress::new("partitions");
-    let dir = back_up_stores(&stores, &missing, to, origin, buckets, |at| show(&mut shown, at));
-    drop(shown);
-    report(&dir.map_err(failure)?, args.target.json)
-}
-
 /// Opens a copy of each store. Those that cannot be read are named.
-fn open_all(dirs: &[PathBuf], copies: &Path) -> Result<Vec<Source>, Failure> {
+fn open_all(dirs: &[PathBuf], copies: &Path) -> Result<Vec<Salvage>, Failure> {
     let mut stores = Vec::new();
     for (number, dir) in dirs.iter().enumerate() {
         match Salvage::open(dir, &copies.join(format!("{number}"))) {
-            Ok(store) => stores.push(Source(store)),
+            Ok(store) => stores.push(store),
             Err(error) => output::warning(format!("{} is left out: {error}", dir.display())),
         }
     }
@@ -110,8 +108,8 @@ fn open_all(dirs: &[PathBuf], copies: &Path) -> Result<Vec<Source>, Failure> {
 }
 
 /// The cluster that the stores belong to.
-fn one_cluster(stores: &[Source]) -> Result<ClusterId, Failure> {
-    let mut clusters = stores.iter().filter_map(|Source(store)| store.cluster());
+fn one_cluster(stores: &[Salvage]) -> Result<ClusterId, Failure> {
+    let mut clusters = stores.iter().filter_map(Salvage::cluster);
     let first = clusters.next().unwrap_or(ClusterId(0));
     match clusters.find(|cluster| *cluster != first) {
         None => Ok(first),
@@ -119,16 +117,4 @@ fn one_cluster(stores: &[Source]) -> Result<ClusterId, Failure> {
             "the stores belong to different clusters, {first} and {other}; back them up separately"
         ))),
     }
-}
-
-/// The nodes of the layout whose stores are not among these.
-fn missing(view: &Arc<View>, stores: &[Source]) -> Vec<String> {
-    let is_there = |node: &NodeId| {
-        stores.iter().any(|Source(store)| store.node().is_some_and(|(id, _)| id == *node))
-    };
-    let name = |node: NodeId| match view.member(node) {
-        Some(member) => format!("{} ({node})", member.name),
-        None => node.to_string(),
-    };
-    view.listed().into_iter().filter(|node| !is_there(node)).map(name).collect()
 }

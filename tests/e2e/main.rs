@@ -29,6 +29,7 @@ mod reference;
 mod refusals;
 mod restores;
 mod running;
+mod salvage;
 mod schedules;
 mod shopper;
 mod slots;

@@ -22,6 +22,7 @@ use futures::future::join_all;
 
 use crate::{
     error::BackupError,
+    manifest::Coverage,
     merge::{Merged, Merger},
 };
 
@@ -95,9 +96,21 @@ pub(crate) struct Range {
     pub(crate) next: Option<Vec<u8>>,
     /// The nodes that were away.
     pub(crate) away: Vec<String>,
-    pub(crate) damaged: u64,
+    /// The nodes that reported corrupt records.
+    pub(crate) damaged: Vec<String>,
     /// Whether the nodes went by different views for so long that it was taken as it was.
     pub(crate) is_unsettled: bool,
+}
+
+impl Range {
+    /// Adds the copies that could not be read in this range to a backup's coverage.
+    pub(crate) fn add_to(&self, coverage: &mut Coverage) {
+        coverage.unavailable.extend(self.away.iter().cloned());
+        let with_reason = |node: &String| (node.clone(), "it has corrupt records".to_owned());
+        coverage.damaged.extend(self.damaged.iter().map(with_reason));
+        coverage.max_incomplete = coverage.max_incomplete.max(self.away.len() + self.damaged.len());
+        coverage.is_unsettled |= self.is_unsettled;
+    }
 }
 
 /// What is wrong with the answers for a range.
@@ -152,12 +165,15 @@ impl<N: Nodes> Collector<N> {
                 self.unsettled = None;
             }
             if pages.is_empty() {
-                let why = "no node is reachable; repeat the command to resume the backup";
+                let why = "no node is reachable; repeat the command when the cluster is up";
                 return Err(BackupError::Cluster(why.to_owned()));
             }
             let silent = self.table.iter().filter(|row| row.silence.is_some());
             let away = silent.map(|row| row.node.name.clone()).collect();
-            return Ok(Range { away, is_unsettled, ..merge(&pages, merger)? });
+            let is_damaged = |id| pages.iter().any(|page| page.node == id && page.damaged > 0);
+            let damaged = self.table.iter().filter(|row| is_damaged(row.node.id));
+            let damaged = damaged.map(|row| row.node.name.clone()).collect();
+            return Ok(Range { away, damaged, is_unsettled, ..merge(&pages, merger)? });
         }
     }
 
@@ -263,8 +279,7 @@ fn merge(pages: &[CopyPage], merger: &Merger) -> Result<Range, BackupError> {
             merger.add(&mut merged, key, object);
         }
     }
-    let damaged = pages.iter().map(|page| u64::from(page.damaged)).sum();
-    Ok(Range { merged, next: next.cloned(), damaged, ..Range::default() })
+    Ok(Range { merged, next: next.cloned(), ..Range::default() })
 }
 
 #[cfg(test)]

@@ -28,6 +28,8 @@ struct State {
     then: Option<fn(&mut Self)>,
     page: usize,
     silent: Option<u64>,
+    /// The number of corrupt records that each node reports per page.
+    damaged: [u32; 2],
     /// The layout by which each node goes.
     layouts: [u64; 2],
 }
@@ -70,7 +72,7 @@ impl Nodes for Fake {
             listed: vec![NodeId(1), NodeId(2)],
             owned_sizes: u8::from(node.id == 1),
             copies: copies.collect(),
-            damaged: 0,
+            damaged: state.damaged[at],
             next,
         };
         if let Some(then) = state.then {
@@ -156,6 +158,20 @@ fn a_silent_node_is_waited_for_and_then_named() {
     let (all, ranges) = read(&mut collector([1, 0], state));
     assert_eq!(all.len(), 3);
     assert!(ranges.iter().all(|range| range.away == ["n2"]), "{ranges:?}");
+}
+
+#[test]
+fn nodes_with_corrupt_records_count_like_silent_ones() {
+    for (damaged, silent, incomplete) in
+        [([0, 0], None, 0), ([5, 0], None, 1), ([1, 1], None, 2), ([1, 0], Some(2), 2)]
+    {
+        let (_, ranges) =
+            read(&mut collector([1, 0], State { damaged, silent, ..State::default() }));
+        let mut coverage = Coverage::default();
+        ranges.iter().for_each(|range| range.add_to(&mut coverage));
+        assert_eq!(coverage.max_incomplete, incomplete, "{coverage:?}");
+        assert_eq!(coverage.damaged.contains_key("n1"), damaged[0] > 0, "{coverage:?}");
+    }
 }
 
 #[test]

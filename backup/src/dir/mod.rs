@@ -1,72 +1,140 @@
-//! A backup directory: creating, resuming, completing and verifying it.
+//! A backup directory: creating, completing and verifying it.
+//!
+//! Backups contain access-key secrets, so only their owner can read the files and directories.
 
 use std::{
-    fs::{self, File, TryLockError},
+    ffi::{OsStr, OsString},
+    fs::{self, DirBuilder, File, TryLockError},
     io::{self, ErrorKind, Write},
-    path::{Path, PathBuf},
+    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
+    path::{self, Path, PathBuf},
 };
 
-use cartwheel_client::service::BucketEntry;
+use cartwheel_client::{new_change_id, service::BucketEntry};
 
 use crate::{
     error::{BackupError, Fault},
-    manifest::{Manifest, Origin, now_unix_s},
-    part::{Part, PartReader},
+    manifest::{Coverage, Manifest, Origin, now_unix_s},
+    part::{EXTENSION, FORMAT, Part, PartReader},
 };
 
 const MANIFEST: &str = "backup.json";
+/// The file that marks an unfinished backup. The writer locks it, and in the end fills it with the
+/// manifest and renames it to [`MANIFEST`].
+const UNFINISHED: &str = "backup.json.unfinished";
+/// The directory for temporary copies of stores.
+const SCRATCH: &str = "stores.tmp";
 
-/// A backup on disk.
+/// A complete backup on disk.
 #[derive(Debug)]
 pub struct BackupDir {
     path: PathBuf,
     manifest: Manifest,
-    /// Held by who writes, so that there is one.
-    _lock: Option<File>,
+}
+
+/// A directory into which this process writes a backup.
+#[derive(Debug)]
+pub struct NewBackup {
+    path: PathBuf,
+    began_unix_s: u64,
+    /// The locked file [`UNFINISHED`].
+    unfinished: File,
+}
+
+impl NewBackup {
+    /// Begins a backup in a new or empty directory. An interrupted backup there is deleted.
+    ///
+    /// # Errors
+    /// [`BackupError::Directory`] if the directory holds anything else, or is being written.
+    pub fn begin(path: &Path) -> Result<Self, BackupError> {
+        create_private_dir(path)?;
+        check_unused(path)?;
+        let marker = path.join(UNFINISHED);
+        let unfinished = create_private(&marker)?;
+        unfinished.try_lock().map_err(|error| match error {
+            TryLockError::WouldBlock => refused(path, "another process is writing a backup here"),
+            TryLockError::Error(error) => io_error(&marker)(error),
+        })?;
+        // Another process may have completed its backup before it released the lock.
+        for name in check_unused(path)?.iter().filter(|name| is_part(name)) {
+            let part = path.join(name);
+            fs::remove_file(&part).map_err(io_error(&part))?;
+        }
+        remove_scratch(path)?;
+        unfinished.set_len(0).map_err(io_error(&marker))?;
+        sync_dir(path)?;
+        Ok(Self { path: path.to_owned(), began_unix_s: now_unix_s(), unfinished })
+    }
+
+    /// Creates a directory for temporary files, which is removed when the backup is complete.
+    ///
+    /// # Errors
+    /// [`BackupError::Io`].
+    pub fn create_scratch(&self) -> Result<PathBuf, BackupError> {
+        let scratch = self.path.join(SCRATCH);
+        create_private_dir(&scratch).map(|()| scratch)
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Writes the manifest, and returns when the backup is durable.
+    pub(crate) fn complete(
+        mut self,
+        origin: Origin,
+        buckets: Vec<BucketEntry>,
+        parts: Vec<Part>,
+        coverage: Coverage,
+    ) -> Result<BackupDir, BackupError> {
+        let manifest = Manifest {
+            format: FORMAT,
+            id: format!("{:032x}", new_change_id()),
+            program: env!("CARGO_PKG_VERSION").to_owned(),
+            began_unix_s: self.began_unix_s,
+            ended_unix_s: now_unix_s(),
+            origin,
+            buckets,
+            parts,
+            coverage,
+        };
+        remove_scratch(&self.path)?;
+        // The names of the parts become durable before the manifest that lists them.
+        sync_dir(&self.path)?;
+        let file = self.path.join(MANIFEST);
+        let mut write = || {
+            self.unfinished.write_all(manifest.encode().as_bytes())?;
+            self.unfinished.sync_all()?;
+            fs::rename(self.path.join(UNFINISHED), &file)
+        };
+        write().map_err(io_error(&file))?;
+        sync_dir(&self.path)?;
+        Ok(BackupDir { path: self.path, manifest })
+    }
 }
 
 impl BackupDir {
-    /// Opens a backup to read it, complete or not.
+    /// Opens a backup to read it.
     ///
     /// # Errors
-    /// [`BackupError`], also if there is none.
+    /// [`BackupError`], also if there is none or it is unfinished.
     pub fn open(path: &Path) -> Result<Self, BackupError> {
-        match read_manifest(path)? {
-            Some(manifest) => Ok(Self { path: path.to_owned(), manifest, _lock: None }),
-            None => Err(refused(path, "not a backup: it has no backup.json")),
-        }
-    }
-
-    /// Begins a backup of `origin` in an empty directory, or goes on with one that was interrupted.
-    ///
-    /// # Errors
-    /// [`BackupError::Directory`] if the directory holds anything else.
-    pub fn begin(
-        path: &Path,
-        origin: Origin,
-        buckets: Vec<BucketEntry>,
-    ) -> Result<Self, BackupError> {
-        fs::create_dir_all(path).map_err(io_error(path))?;
-        let lock = lock(path)?;
-        let manifest = match read_manifest(path)? {
-            None => {
-                check_empty(path)?;
-                Manifest::new(origin, buckets)
+        let file = path.join(MANIFEST);
+        let text = match fs::read_to_string(&file) {
+            Ok(text) => text,
+            Err(error) if error.kind() != ErrorKind::NotFound => {
+                return Err(io_error(&file)(error));
             }
-            Some(manifest) if manifest.is_complete() => {
-                let why = "already contains a complete backup; use a new or empty directory";
+            Err(_) if path.join(UNFINISHED).exists() => {
+                let why = "the backup is unfinished; if it was interrupted, repeat the backup \
+                           command, which starts over";
                 return Err(refused(path, why));
             }
-            Some(manifest) if manifest.origin != origin => {
-                let why = "contains a partial backup of another cluster or bucket; use a new or \
-                           empty directory";
-                return Err(refused(path, why));
-            }
-            Some(manifest) => manifest,
+            Err(_) => return Err(refused(path, "not a backup: it has no backup.json")),
         };
-        let dir = Self { path: path.to_owned(), manifest, _lock: Some(lock) };
-        dir.save()?;
-        Ok(dir)
+        let manifest = Manifest::decode(&text);
+        let manifest = manifest.map_err(|fault| BackupError::Bad { path: file, fault })?;
+        Ok(Self { path: path.to_owned(), manifest })
     }
 
     /// The directory's path.
@@ -77,41 +145,6 @@ impl BackupDir {
     /// What the backup is of, and its parts.
     pub fn manifest(&self) -> &Manifest {
         &self.manifest
-    }
-
-    /// Adds a finished part, and returns when that is durable.
-    ///
-    /// # Errors
-    /// [`BackupError::Io`].
-    pub fn add(&mut self, part: Part) -> Result<(), BackupError> {
-        self.manifest.parts.push(part);
-        self.save()
-    }
-
-    /// Marks the backup as complete.
-    ///
-    /// # Errors
-    /// [`BackupError::Io`].
-    pub fn complete(&mut self) -> Result<(), BackupError> {
-        self.manifest.ended_unix_s = Some(now_unix_s());
-        self.save()
-    }
-
-    /// Refuses a backup that was interrupted.
-    ///
-    /// # Errors
-    /// [`BackupError::Directory`], which says how to go on.
-    pub fn check_complete(&self) -> Result<(), BackupError> {
-        if self.manifest.is_complete() {
-            return Ok(());
-        }
-        let next = self.manifest.next_partition();
-        let all = self.manifest.origin.partitions;
-        let why = format!(
-            "the backup is incomplete ({next} of {all} partitions); repeat the backup command to \
-             resume it"
-        );
-        Err(refused(&self.path, &why))
     }
 
     /// Opens one of the parts.
@@ -145,60 +178,54 @@ impl BackupDir {
             next = part.last + 1;
             on_progress(part);
         }
-        self.check_complete()
-    }
-
-    /// Replaces `backup.json` as a whole: after a crash it is the old one or the new one.
-    fn save(&self) -> Result<(), BackupError> {
-        let path = self.path.join(MANIFEST);
-        let new = self.path.join("backup.json.new");
-        let write = || {
-            let mut file = File::create(&new)?;
-            file.write_all(self.manifest.encode().as_bytes())?;
-            file.sync_all()?;
-            fs::rename(&new, &path)
-        };
-        write().map_err(io_error(&path))?;
-        sync_dir(&path)
+        Ok(())
     }
 }
 
-fn read_manifest(path: &Path) -> Result<Option<Manifest>, BackupError> {
-    let file = path.join(MANIFEST);
-    let text = match fs::read_to_string(&file) {
-        Ok(text) => text,
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(io_error(&file)(error)),
-    };
-    let manifest = Manifest::decode(&text);
-    manifest.map(Some).map_err(|fault| BackupError::Bad { path: file, fault })
+/// Refuses a directory that holds anything but an unfinished backup, and lists its entries.
+fn check_unused(path: &Path) -> Result<Vec<OsString>, BackupError> {
+    let list = || fs::read_dir(path)?.map(|entry| Ok(entry?.file_name())).collect();
+    let names: io::Result<Vec<OsString>> = list();
+    let names = names.map_err(io_error(path))?;
+    let has = |wanted: &str| names.iter().any(|name| name == wanted);
+    if has(MANIFEST) {
+        let why = "already contains a complete backup; use a new or empty directory";
+        return Err(refused(path, why));
+    }
+    let is_unfinished = has(UNFINISHED);
+    let is_leftover =
+        |name: &OsStr| is_unfinished && (name == UNFINISHED || name == SCRATCH || is_part(name));
+    if let Some(name) = names.iter().find(|name| *name != "lost+found" && !is_leftover(name)) {
+        let why = format!("contains {}; a backup needs an empty directory", name.display());
+        return Err(refused(path, &why));
+    }
+    Ok(names)
 }
 
-/// The lock is on a file of its own, which stays: it says nothing once the process has ended.
-fn lock(path: &Path) -> Result<File, BackupError> {
-    let name = path.join(LOCK);
-    let file = File::create(&name).map_err(io_error(&name))?;
-    match file.try_lock() {
-        Ok(()) => Ok(file),
-        Err(TryLockError::WouldBlock) => {
-            Err(refused(path, "another process is writing a backup here"))
-        }
-        Err(TryLockError::Error(error)) => Err(io_error(&name)(error)),
+fn is_part(name: &OsStr) -> bool {
+    Path::new(name).extension().is_some_and(|extension| extension == EXTENSION)
+}
+
+fn remove_scratch(path: &Path) -> Result<(), BackupError> {
+    let scratch = path.join(SCRATCH);
+    match fs::remove_dir_all(&scratch) {
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(io_error(&scratch)(error)),
+        Ok(()) | Err(_) => Ok(()),
     }
 }
 
-const LOCK: &str = "lock";
+/// Creates a directory and its missing parents durably, accessible to their owner only.
+fn create_private_dir(path: &Path) -> Result<(), BackupError> {
+    let absolute = path::absolute(path).map_err(io_error(path))?;
+    let missing = absolute.ancestors().take_while(|dir| !dir.exists()).count();
+    DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(io_error(path))?;
+    absolute.ancestors().skip(1).take(missing).try_for_each(sync_dir)
+}
 
-fn check_empty(path: &Path) -> Result<(), BackupError> {
-    for entry in fs::read_dir(path).map_err(io_error(path))? {
-        let name = entry.map_err(io_error(path))?.file_name();
-        if name != LOCK {
-            let why =
-                format!("contains {}; a backup needs an empty directory", name.to_string_lossy());
-            return Err(refused(path, &why));
-        }
-    }
-    Ok(())
+/// Opens a file for writing, without truncating it. A new file is accessible to its owner only.
+pub(crate) fn create_private(path: &Path) -> Result<File, BackupError> {
+    let mut options = File::options();
+    options.write(true).create(true).truncate(false).mode(0o600).open(path).map_err(io_error(path))
 }
 
 fn refused(path: &Path, why: &str) -> BackupError {
@@ -210,9 +237,8 @@ pub(crate) fn io_error(path: &Path) -> impl FnOnce(io::Error) -> BackupError {
     move |source| BackupError::Io { path, source }
 }
 
-/// Makes a new name in the file's directory durable.
-pub(crate) fn sync_dir(file: &Path) -> Result<(), BackupError> {
-    let dir = file.parent().unwrap_or(Path::new("."));
+/// Makes the names in a directory durable.
+fn sync_dir(dir: &Path) -> Result<(), BackupError> {
     File::open(dir).and_then(|dir| dir.sync_all()).map_err(io_error(dir))
 }
 

@@ -1,19 +1,21 @@
 //! Tests that corrupt, truncated, incompatible and incomplete backups are refused with an error
 //! that names the file.
 
+use std::os::unix::fs::PermissionsExt;
+
 use cartwheel_protocol::{key::RecordKey, object::Object};
 use tempfile::TempDir;
 
 use super::*;
 use crate::{
-    part::{FORMAT, PartWriter},
+    part::PartWriter,
     samples::{buckets, cart, dot, key, register},
 };
 
 const PARTITIONS: u32 = 4;
 
 fn origin() -> Origin {
-    Origin { cluster: "c1".into(), partitions: PARTITIONS, only: None }
+    Origin { cluster: "c1".into(), partitions: PARTITIONS }
 }
 
 fn records() -> Vec<(RecordKey, Object)> {
@@ -25,24 +27,23 @@ fn records() -> Vec<(RecordKey, Object)> {
     ]
 }
 
-fn write_part(dir: &mut BackupDir, first: u32, last: u32) {
+fn write_part(dir: &NewBackup, first: u32, last: u32) -> Part {
     let mut writer = PartWriter::create(dir.path(), first).expect("a file");
     for (key, object) in records() {
         if (first..=last).contains(&key.partition.0) {
             writer.push(&key, object).expect("room");
         }
     }
-    dir.add(writer.finish(last).expect("it is written")).expect("it is listed");
+    writer.finish(last).expect("it is written")
 }
 
 /// A complete backup in two parts.
 fn backup() -> (TempDir, PathBuf) {
     let temporary = tempfile::tempdir().expect("a directory");
     let path = temporary.path().join("monday");
-    let mut dir = BackupDir::begin(&path, origin(), buckets()).expect("it begins");
-    write_part(&mut dir, 0, 1);
-    write_part(&mut dir, 2, 3);
-    dir.complete().expect("it is complete");
+    let dir = NewBackup::begin(&path).expect("it begins");
+    let parts = vec![write_part(&dir, 0, 1), write_part(&dir, 2, 3)];
+    dir.complete(origin(), buckets(), parts, Coverage::default()).expect("it is complete");
     (temporary, path)
 }
 
@@ -131,36 +132,51 @@ fn unknown_formats_and_foreign_files_are_distinguished_from_corruption() {
 }
 
 #[test]
-fn interrupted_backup_resumes_and_is_refused_until_complete() {
+fn interrupted_backup_is_refused_and_starts_over() {
     let temporary = tempfile::tempdir().expect("a directory");
     let path = temporary.path();
-    let mut dir = BackupDir::begin(path, origin(), buckets()).expect("it begins");
-    write_part(&mut dir, 0, 1);
-    PartWriter::create(path, 2).expect("a file that is never finished");
-    let busy = BackupDir::begin(path, origin(), buckets()).expect_err("one writes");
+    let dir = NewBackup::begin(path).expect("it begins");
+    write_part(&dir, 0, 1);
+    write_part(&dir, 2, 3);
+    fs::create_dir(dir.create_scratch().expect("room").join("0")).expect("room");
+    let busy = NewBackup::begin(path).expect_err("one writes");
     assert!(busy.to_string().contains("another process"), "{busy}");
     drop(dir);
-    let why = verify(path).expect_err("it is half done").to_string();
-    assert!(why.contains("2 of 4 partitions"), "{why}");
+    let why = verify(path).expect_err("it has no manifest").to_string();
+    assert!(why.contains("unfinished"), "{why}");
 
-    let other = Origin { cluster: "c2".into(), ..origin() };
-    let why = BackupDir::begin(path, other, buckets()).expect_err("of another cluster").to_string();
-    assert!(why.contains("another cluster"), "{why}");
-    let mut dir = BackupDir::begin(path, origin(), buckets()).expect("it goes on");
-    assert_eq!(dir.manifest().next_partition(), 2);
-    write_part(&mut dir, 2, 3);
-    dir.complete().expect("it is complete");
-    drop(dir);
+    let dir = NewBackup::begin(path).expect("it starts over");
+    assert_eq!(check_unused(path).expect("it is listed"), [UNFINISHED]);
+    let parts = vec![write_part(&dir, 0, 3)];
+    dir.complete(origin(), buckets(), parts, Coverage::default()).expect("it is complete");
     verify(path).expect("it is whole");
-    let why = BackupDir::begin(path, origin(), buckets()).expect_err("it is complete").to_string();
+    let why = NewBackup::begin(path).expect_err("it is complete").to_string();
     assert!(why.contains("a complete backup"), "{why}");
+}
+
+#[test]
+fn only_the_owner_can_read_a_backup() {
+    let (_temporary, path) = backup();
+    let mode = |path: &Path| path.metadata().expect("it is there").permissions().mode() & 0o777;
+    assert_eq!(mode(&path), 0o700);
+    let files = fs::read_dir(&path).expect("a directory");
+    let modes: Vec<u32> = files.map(|file| mode(&file.expect("an entry").path())).collect();
+    assert_eq!(modes, [0o600; 3]);
+}
+
+#[test]
+fn parts_of_a_backup_that_lost_its_manifest_are_not_deleted() {
+    let (_temporary, path) = backup();
+    fs::remove_file(path.join(MANIFEST)).expect("it is there");
+    let why = NewBackup::begin(&path).expect_err("not empty").to_string();
+    assert!(why.contains("contains records-"), "{why}");
 }
 
 #[test]
 fn directory_with_other_files_is_refused() {
     let temporary = tempfile::tempdir().expect("a directory");
     fs::write(temporary.path().join("letters"), b"dear").expect("room");
-    let why = BackupDir::begin(temporary.path(), origin(), buckets()).expect_err("not empty");
+    let why = NewBackup::begin(temporary.path()).expect_err("not empty");
     assert!(why.to_string().contains("contains letters"), "{why}");
     let why = BackupDir::open(temporary.path()).expect_err("no backup");
     assert!(why.to_string().contains("no backup.json"), "{why}");

@@ -61,20 +61,20 @@ pub(crate) fn space(path: &Path) -> Result<DiskSpace, EngineError> {
     Ok(DiskSpace { free_bytes: bytes(stat.f_bavail), total_bytes: bytes(stat.f_blocks) })
 }
 
-/// Copies a store that nobody uses to a new directory, without what was noted of it: its copy opens
+/// Removes the marker file and resets the ledger of a store's *copy*, so that it opens with
 /// whatever is left of it.
-pub(crate) fn copy_store(from: &Path, to: &Path) -> io::Result<()> {
-    copy_files(from, to)?;
+pub(super) fn forget_damage(copy: &Path) -> io::Result<()> {
     for name in [CORRUPT_FILE, ledger::FILE] {
-        match fs::remove_file(to.join(name)) {
+        match fs::remove_file(copy.join(name)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             Ok(()) | Err(_) => {}
         }
     }
-    Ledger::create(to)
+    Ledger::create(copy)
 }
 
-fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
+/// Copies a directory and its content to the new directory `to`.
+pub(super) fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir(to)?;
     for entry in fs::read_dir(from)? {
         let entry = entry?;
@@ -98,6 +98,7 @@ pub(super) fn list<T>(
     // Read twice: if the second read succeeds, the page on the disk is sound.
     let page = page().or_else(|_| page());
     if let Err(EngineError::Damaged(what)) = &page
+        && !path.join(CORRUPT_FILE).exists()
         && let Err(error) = durable::write(&path.join(CORRUPT_FILE), &format!("{what}\n"))
     {
         tracing::error!(%error, what, "that the store is damaged could not be noted");

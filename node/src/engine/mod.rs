@@ -16,6 +16,7 @@ mod layer;
 mod ledger;
 mod memory;
 mod pieces;
+mod salvage;
 mod sled;
 mod values;
 
@@ -29,10 +30,7 @@ use std::{
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::{
-    dir::{copy_store, space as disk_space},
-    fjall::truncate_corrupt_journals,
-};
+pub(crate) use self::{dir::space as disk_space, salvage::open_copy};
 pub use self::{fjall::FjallEngine, layer::Layer, memory::MemoryEngine, sled::SledEngine};
 
 /// An ordered map of bytes on a disk.

@@ -1,7 +1,12 @@
-//! Bits flipped in the directory of a stopped store: a committed value is there or reads as
+//! Corrupt files in the directory of a stopped store: a committed value is there or reads as
 //! damaged, or the store does not open. A value is never absent, and never an older one.
 
-use std::{fs::File, os::unix::fs::FileExt, path::Path, sync::Arc};
+use std::{
+    fs::{self, File},
+    os::unix::fs::FileExt,
+    path::Path,
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use cartwheel_node::{
@@ -9,7 +14,7 @@ use cartwheel_node::{
     engine::{self, Batch, Engine, EngineError, Options, SledEngine, checksum},
 };
 
-use crate::flips::{Random, copy, flip};
+use crate::flips::{Fault, Random, copy, files, flip};
 
 const KEYS: usize = 210;
 const ROUNDS: usize = 3;
@@ -63,11 +68,35 @@ struct Effects {
     nothing: usize,
 }
 
+impl Effects {
+    /// Opens a corrupt store, checks that it hides no loss, and counts the outcome.
+    fn check(&mut self, kind: EngineKind, dir: &Path, what: &str) {
+        let engine = match open(kind, dir) {
+            Ok(engine) => engine,
+            Err(EngineError::CannotOpen { .. } | EngineError::Damaged(_)) => {
+                self.refused += 1;
+                return;
+            }
+            Err(error) => panic!("{what}: not reported as corruption: {error}"),
+        };
+        let reads: Vec<Option<bool>> = (0..KEYS).map(|at| is_whole(&*engine, at, what)).collect();
+        assert!(!reads.contains(&Some(false)), "{what}: something is gone or old");
+        match engine.scan(&[], None, 2 * KEYS) {
+            Ok(page) => {
+                assert_eq!(page.len(), KEYS, "{what}: a scan shows other keys than there are")
+            }
+            Err(EngineError::Damaged(_)) => {}
+            Err(error) => panic!("{what}: {error}"),
+        }
+        if reads.contains(&None) { self.damaged += 1 } else { self.nothing += 1 }
+    }
+}
+
 /// Whether a key has its last value; `None` if it is damaged.
-fn is_whole(engine: &dyn Engine, number: usize) -> Option<bool> {
+fn is_whole(engine: &dyn Engine, number: usize, what: &str) -> Option<bool> {
     match engine.read(&key(number)) {
         Err(EngineError::Damaged(_)) => None,
-        Err(error) => panic!("{error}"),
+        Err(error) => panic!("{what}: {error}"),
         Ok(Some(sealed)) if checksum::open(&key(number), &sealed).is_err() => None,
         Ok(found) => Some(found == Some(value(number, ROUNDS - 1))),
     }
@@ -91,25 +120,62 @@ fn flips_hide_nothing(kind: EngineKind) {
         let dir = tempfile::tempdir().expect("a directory");
         copy(whole.path(), dir.path());
         let what = flip(dir.path(), number, &mut random);
-        let Ok(engine) = open(kind, dir.path()) else {
-            effects.refused += 1;
-            continue;
-        };
-        let reads: Vec<Option<bool>> = (0..KEYS).map(|at| is_whole(&*engine, at)).collect();
-        assert!(!reads.contains(&Some(false)), "{what}: something is gone or old");
-        match engine.scan(&[], None, 2 * KEYS) {
-            Ok(page) => {
-                assert_eq!(page.len(), KEYS, "{what}: a scan shows other keys than there are")
-            }
-            Err(EngineError::Damaged(_)) => {}
-            Err(error) => panic!("{what}: {error}"),
-        }
-        if reads.contains(&None) { effects.damaged += 1 } else { effects.nothing += 1 }
+        effects.check(kind, dir.path(), &what);
     }
     assert!(
         effects.refused > FLIPS / 2 && effects.nothing > 0,
         "the flips show little: {effects:?}"
     );
+}
+
+#[test]
+fn no_fault_in_any_file_hides_a_loss_in_sled() {
+    faults_hide_nothing(EngineKind::Sled, &["sled/db", "sled/conf", "sled/snap.", "sled/commits"]);
+}
+
+#[test]
+fn no_fault_in_any_file_hides_a_loss_in_fjall() {
+    faults_hide_nothing(EngineKind::Fjall, &[".jnl", "0/tables/", "1/tables/", "1/v", "commits"]);
+}
+
+/// Applies every fault to every file of a store, whose paths must include the `expected` ones.
+fn faults_hide_nothing(kind: EngineKind, expected: &[&str]) {
+    let whole = store(kind);
+    // sled writes a snapshot when it opens a store.
+    drop(open(kind, whole.path()).expect("a sound store"));
+    let files = files(whole.path());
+    for part in expected {
+        assert!(files.iter().any(|file| file.to_string_lossy().contains(part)), "no {part}");
+    }
+    let mut effects = Effects::default();
+    for file in &files {
+        let name = file.strip_prefix(whole.path()).expect("it is below");
+        for fault in Fault::all_for(file) {
+            let dir = tempfile::tempdir().expect("a directory");
+            copy(whole.path(), dir.path());
+            fault.apply(&dir.path().join(name));
+            effects.check(kind, dir.path(), &format!("{}: {fault:?}", name.display()));
+        }
+    }
+    assert!(effects.refused > 0 && effects.nothing > 0, "the faults show little: {effects:?}");
+}
+
+/// A flipped sequence number in the list of tables lets old values hide newer ones, but only after
+/// later commits or compactions. So the store must be refused even where all values still read well.
+#[test]
+fn any_flip_in_fjalls_version_file_is_refused() {
+    let dir = store(EngineKind::Fjall);
+    let keyspace = dir.path().join("fjall/keyspaces/1");
+    let current = fs::read(keyspace.join("current")).expect("it can be read");
+    let number = u64::from_le_bytes(*current.first_chunk().expect("a number"));
+    let version = keyspace.join(format!("v{number}"));
+    for at in 0..version.metadata().expect("it is there").len() as usize {
+        Fault::Flip(at).apply(&version);
+        let refusal = open(EngineKind::Fjall, dir.path()).err().map(|error| error.to_string());
+        assert!(refusal.is_some_and(|refusal| refusal.contains("version file")), "byte {at}");
+        Fault::Flip(at).apply(&version);
+    }
+    open(EngineKind::Fjall, dir.path()).expect("it is sound again");
 }
 
 /// At a start sled reads only the log after its last snapshot. Damage before that is found in use.

@@ -1,4 +1,4 @@
-//! Random bit flips in the files of a directory.
+//! Corruption of the files of a directory: bit flips, truncation, zeroing and deletion.
 
 use std::{
     fs,
@@ -15,7 +15,8 @@ impl Random {
     }
 }
 
-fn files(dir: &Path) -> Vec<PathBuf> {
+/// Lists all files below a directory.
+pub(crate) fn files(dir: &Path) -> Vec<PathBuf> {
     let mut all = Vec::new();
     for entry in fs::read_dir(dir).expect("it can be listed") {
         let path = entry.expect("an entry").path();
@@ -54,4 +55,46 @@ pub(crate) fn flip(dir: &Path, number: usize, random: &mut Random) -> String {
     bytes[at as usize] ^= 1 << random.below(8);
     fs::write(path, bytes).expect("it can be written");
     format!("{} byte {at}", path.display())
+}
+
+/// A way to corrupt one file.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Fault {
+    /// Flips one bit of the byte at this offset.
+    Flip(usize),
+    /// Truncates the file to this length.
+    Truncate(usize),
+    /// Overwrites `length` bytes from `at` with zeros.
+    Zero {
+        at: usize,
+        length: usize,
+    },
+    Delete,
+}
+
+impl Fault {
+    /// Faults of every kind for a file, at the start, in the middle and at the end of its content.
+    pub(crate) fn all_for(path: &Path) -> Vec<Self> {
+        let used = used(path) as usize;
+        let mut faults = vec![Self::Delete];
+        if used > 0 {
+            faults.push(Self::Zero { at: 0, length: used });
+            for at in [0, used / 2, used - 1] {
+                let length = (used - at).min(512);
+                faults.extend([Self::Flip(at), Self::Truncate(at), Self::Zero { at, length }]);
+            }
+        }
+        faults
+    }
+
+    pub(crate) fn apply(self, path: &Path) {
+        let mut bytes = fs::read(path).expect("it can be read");
+        match self {
+            Self::Flip(at) => bytes[at] ^= 1 << (at % 8),
+            Self::Truncate(length) => bytes.truncate(length),
+            Self::Zero { at, length } => bytes[at..at + length].fill(0),
+            Self::Delete => return fs::remove_file(path).expect("it can be removed"),
+        }
+        fs::write(path, bytes).expect("it can be written");
+    }
 }

@@ -1,33 +1,37 @@
-//! Journal repair: finds and truncates the batches that prevent fjall from opening.
+//! Journal verification and repair: finds the batches that fjall cannot read.
 //!
-//! fjall ends a journal where parsing fails, but rejects a journal with a batch that parses and has
-//! a checksum mismatch. A power loss leaves such a batch when a sector inside a value is lost and a
-//! later one reaches the disk. fjall does not report the batch's offset, so this module parses the
-//! journal: each batch has a start marker, items, and an end marker with their checksum.
+//! fjall truncates a journal where parsing fails, which destroys the valid batches after that
+//! point. It rejects a journal with a batch that parses and has a checksum mismatch. A power loss
+//! leaves such a batch when a sector inside a value is lost and a later one reaches the disk. fjall
+//! reports no offsets, so this module parses the journal: each batch has a start marker, items, and
+//! an end marker with their checksum.
 
 use std::{
     fs::{self, File},
-    io,
+    io::{self, Read, Write},
+    ops::Range,
+    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
 };
 
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::number_of;
-use crate::engine::{ledger::Ledger, pieces};
+use crate::engine::{EngineError, ledger::Ledger, pieces};
 
 /// Tag and size of a batch's start: the tag, the number of items, the sequence number.
 const START: (u8, usize) = (1, 13);
 /// Tag and size of an item before its key. The last ten bytes are the length of the key, and twice
 /// that of the value.
 const ITEM: (u8, usize) = (2, 21);
-/// Tag and size of a batch's end: the tag, the checksum, four fixed bytes.
+/// Tag and size of a batch's end: the tag, the checksum, [`TRAILER`].
 const END: (u8, usize) = (3, 13);
+const TRAILER: &[u8] = b"FJL\x03";
 
 /// A batch that parses.
 struct Parsed {
-    /// Offset of its start in the journal.
-    at: u64,
+    /// Its position in the journal.
+    bytes: Range<usize>,
     is_valid: bool,
     /// Number in its mark, which is its last key.
     number: u64,
@@ -44,6 +48,31 @@ pub(super) fn journals(store: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
+/// Refuses a store in which a durable batch follows corrupt bytes. It runs before fjall opens the
+/// store, so that the batches after the corruption are kept for a salvage.
+pub(super) fn verify(store: &Path) -> Result<(), EngineError> {
+    // A store without a readable ledger is refused in any case.
+    let durable = Ledger::noted_in(store)?.unwrap_or(u64::MAX);
+    for journal in journals(store)? {
+        // The unused end of a journal is a hole, which need not be read.
+        let file = File::open(&journal)?;
+        let metadata = file.metadata()?;
+        let used = metadata.len().min(metadata.blocks() * 512);
+        let mut bytes = Vec::with_capacity(used as usize);
+        file.take(used).read_to_end(&mut bytes)?;
+        let mut end = 0;
+        for batch in valid_batches(&bytes) {
+            if batch.bytes.start > end && batch.number <= durable {
+                let name = journal.file_name().unwrap_or_default().display();
+                let reason = format!("the journal {name} is corrupt at byte {end}");
+                return Err(EngineError::CannotOpen { path: store.to_owned(), reason });
+            }
+            end = batch.bytes.end;
+        }
+    }
+    Ok(())
+}
+
 /// Truncates a store's newest journal before a batch that a power loss may have torn, and returns
 /// whether there was one. A batch that is known to have been synced is damaged, and stays.
 pub(super) fn truncate_torn_batch(store: &Path) -> io::Result<bool> {
@@ -57,43 +86,75 @@ pub(super) fn truncate_torn_batch(store: &Path) -> io::Result<bool> {
     if is_noted || rest.iter().rev().skip(1).any(|batch| batch.has_heads) {
         return Ok(false);
     }
-    tracing::warn!(journal = %journal.display(), at = torn.at, "a torn batch is cut off");
-    truncate(&journal, torn.at).map(|()| true)
-}
-
-/// Truncates a journal before its first corrupt batch; returns whether it has one.
-pub(super) fn truncate_corrupt_batch(journal: &Path) -> io::Result<bool> {
-    let unsound = batches(&fs::read(journal)?).find(|batch| !batch.is_valid);
-    unsound.map_or(Ok(false), |batch| truncate(journal, batch.at).map(|()| true))
-}
-
-fn truncate(journal: &Path, length: u64) -> io::Result<()> {
+    let at = torn.bytes.start;
+    tracing::warn!(journal = %journal.display(), at, "a torn batch is cut off");
     let file = File::options().write(true).open(journal)?;
-    file.set_len(length)?;
-    file.sync_all()
+    file.set_len(at as u64)?;
+    file.sync_all().map(|()| true)
+}
+
+/// Rewrites the journals of a store's *copy* with their valid batches only. Returns whether one of
+/// these followed corrupt bytes. A corrupt end may be a torn write, which the ledger decides.
+pub(in crate::engine) fn remove_corrupt_batches(copy: &Path) -> io::Result<bool> {
+    let mut has_gap = false;
+    for journal in journals(copy)? {
+        let bytes = fs::read(&journal)?;
+        let mut file = io::BufWriter::new(File::create(&journal)?);
+        let mut end = 0;
+        for batch in valid_batches(&bytes) {
+            has_gap |= batch.bytes.start > end;
+            end = batch.bytes.end;
+            file.write_all(&bytes[batch.bytes])?;
+        }
+        file.flush()?;
+    }
+    Ok(has_gap)
 }
 
 /// The batches of a journal, as far as they parse.
 fn batches(journal: &[u8]) -> impl Iterator<Item = Parsed> {
-    let mut rest = journal;
-    let end_of_heads = pieces::end_of_heads();
-    std::iter::from_fn(move || {
-        let at = (journal.len() - rest.len()) as u64;
-        let mut missing = number(&take(&mut rest, START)?[1..5]);
-        let items = rest;
-        let mut key = &[][..];
-        let mut has_heads = false;
-        while let Some(item) = take(&mut rest, ITEM) {
-            key = rest.split_off(..number(&item[11..13]) as usize)?;
-            rest.split_off(..number(&item[17..]) as usize)?;
-            // The key of a torn piece may be zeros, as a head's begins.
-            has_heads |= key < end_of_heads.as_slice() && key.get(1) > Some(&0);
-            missing = missing.wrapping_sub(1);
+    std::iter::successors(parse(journal, 0), |before| parse(journal, before.bytes.end))
+}
+
+/// The valid batches of a journal, including those after corrupt bytes.
+fn valid_batches(journal: &[u8]) -> impl Iterator<Item = Parsed> {
+    let next_valid = |mut at: usize| {
+        // A batch that parses is skipped whole, because a value in it may look like a batch.
+        while let Some(batch) = parse(journal, at) {
+            if batch.is_valid {
+                return Some(batch);
+            }
+            at = batch.bytes.end;
         }
-        let checksum = xxh3_64(&items[..items.len() - rest.len()]);
-        let is_valid = number(&take(&mut rest, END)?[1..9]) == checksum && missing == 0;
-        Some(Parsed { at, is_valid, number: number_of(key), has_heads })
-    })
+        // This is a fast way out where only zeros follow.
+        if !journal[at..].contains(&START.0) {
+            return None;
+        }
+        (at..journal.len()).find_map(|at| parse(journal, at).filter(|batch| batch.is_valid))
+    };
+    std::iter::successors(next_valid(0), move |before| next_valid(before.bytes.end))
+}
+
+/// Parses the batch that starts at this offset, if there is one.
+fn parse(journal: &[u8], at: usize) -> Option<Parsed> {
+    let mut rest = &journal[at..];
+    let mut missing = number(&take(&mut rest, START)?[1..5]);
+    let end_of_heads = pieces::end_of_heads();
+    let items = rest;
+    let mut key = &[][..];
+    let mut has_heads = false;
+    while let Some(item) = take(&mut rest, ITEM) {
+        key = rest.split_off(..number(&item[11..13]) as usize)?;
+        rest.split_off(..number(&item[17..]) as usize)?;
+        // The key of a torn piece may be zeros, as a head's begins.
+        has_heads |= key < end_of_heads.as_slice() && key.get(1) > Some(&0);
+        missing = missing.wrapping_sub(1);
+    }
+    let items = &items[..items.len() - rest.len()];
+    let end = take(&mut rest, END)?;
+    let is_valid = missing == 0 && end.ends_with(TRAILER) && number(&end[1..9]) == xxh3_64(items);
+    let bytes = at..journal.len() - rest.len();
+    Some(Parsed { bytes, is_valid, number: number_of(key), has_heads })
 }
 
 /// Takes so many bytes, if they begin with this tag.
@@ -131,7 +192,7 @@ mod tests {
         let mut bytes = fs::read(&journal).expect("it is read");
         // The power fails in the last commit, before its stray pieces are removed.
         let after = batches(&bytes).last().filter(|batch| !batch.has_heads);
-        bytes.truncate(after.map_or(bytes.len(), |batch| batch.at as usize));
+        bytes.truncate(after.map_or(bytes.len(), |batch| batch.bytes.start));
         let at = bytes.windows(100).position(|part| part == [b'b'; 100]).expect("the value");
         bytes[at + 50..at + 100].fill(0);
         fs::write(&journal, &bytes).expect("it is written");

@@ -7,6 +7,7 @@
 //!   numbered *mark* and removes the previous mark, so a gap leaves an extra one.
 //! * fjall creates a new store if its version file is missing, and removes a keyspace that lacks
 //!   its marker file. We check for these files first.
+//! * The checksum of a keyspace's list of tables is never compared: see [`version_file`].
 //! * The first worker never compacts, and spins while a compaction is due and all other workers are
 //!   busy. We therefore run more than the two that are the default on two cores.
 //! * An entry is copied several times while it is written, so large values are split into
@@ -19,6 +20,7 @@
 mod incremental_sync;
 mod journal;
 mod memtables;
+mod version_file;
 
 use std::{
     io,
@@ -38,6 +40,9 @@ use self::{
     incremental_sync::IncrementalSync,
     journal::journals,
     memtables::{Memtables, tables},
+};
+pub(super) use self::{
+    journal::remove_corrupt_batches, version_file::accept as accept_version_files,
 };
 use super::{
     Batch, DiskSpace, Engine, EngineError, Entry, Options, dir,
@@ -92,6 +97,8 @@ impl FjallEngine {
             Ok(db.persist(PersistMode::SyncAll)?)
         })?;
         dir::check_files(path, &NEEDED_FILES)?;
+        version_file::verify(path)?;
+        journal::verify(path)?;
         let (db, records) = open_database(path, options)?;
         let marks = records.prefix([MARK]).map(|entry| Ok(number_of(&entry.key()?)));
         let marks = marks.collect::<Result<Vec<_>, EngineError>>()?;
@@ -143,20 +150,6 @@ impl FjallEngine {
         *commits += 1;
         Ok(*commits)
     }
-}
-
-/// Truncates the journals of a store's *copy* where they are damaged: one wrong checksum in a
-/// journal keeps fjall from all records. Returns whether any was truncated.
-pub(crate) fn truncate_corrupt_journals(copy: &Path) -> Result<bool, EngineError> {
-    dir::check_files(copy, &NEEDED_FILES)?;
-    let mut was_truncated = false;
-    for journal in journals(copy)? {
-        let opened = dir::caught(copy, || Database::builder(copy).open().map(drop));
-        if matches!(opened, Ok(Err(fjall::Error::JournalRecovery(_)))) {
-            was_truncated |= journal::truncate_corrupt_batch(&journal)?;
-        }
-    }
-    Ok(was_truncated)
 }
 
 /// Opens fjall, which syncs what a killed process has left in its journal.

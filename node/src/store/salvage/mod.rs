@@ -2,7 +2,9 @@
 //!
 //! A node refuses a store that is corrupt or has lost commits (rule W1). A backup merges the
 //! remains with other stores, so every readable record is useful to it. Opening a store modifies
-//! it, so salvage opens a copy and leaves the original for another attempt.
+//! it, so salvage opens a copy and leaves the original for another attempt. Whatever would
+//! make a node refuse the store or repair a record is reported as [damage](Salvage::damage) (rule
+//! I6).
 
 use std::{
     cell::Cell,
@@ -18,36 +20,53 @@ use bytes::Bytes;
 use cartwheel_protocol::{
     format,
     id::{ClusterId, NodeId},
-    key::{Partition, Partitions, RecordKey},
+    key::{Partitions, RecordKey},
+    membership::{Past, Sighting},
     object::Object,
+    record::Record,
+    rules::Rules,
     view::View,
 };
 
 use super::{
-    LOCK, RECORDS, StoreError, check_key_space, identity::read_identity, metadata::read_saved,
+    LOCK, RECORDS, StoreError, check_key_space,
+    identity::read_identity,
+    metadata::{read_known_runs, read_own_runs, read_saved},
 };
-use crate::engine::{
-    self, Engine, EngineError, EngineKind, Entry, Options, checksum, copy_store,
-    truncate_corrupt_journals,
+use crate::{
+    committer::durable_commits,
+    engine::{Engine, EngineError, EngineKind, Entry, checksum, open_copy},
 };
 
 /// Records that are read at a time. Each may be large.
 const PAGE: usize = 16;
+/// Length of the prefix that the engine keys of a partition share.
+const PARTITION_PREFIX: usize = 1 + size_of::<u32>();
 
 /// A store that can be read. Its copy is removed when it is dropped.
 pub struct Salvage {
     engine: Arc<dyn Engine>,
     identity: Option<(NodeId, String, Option<ClusterId>)>,
     view: Option<Arc<View>>,
-    damaged: Cell<u64>,
+    runs: Option<Runs>,
+    /// The first reason found why the store may lack commits.
+    loss: Option<String>,
+    /// The number of corrupt records and unreadable key ranges found so far.
+    corrupt: Cell<u64>,
     copy: PathBuf,
 }
 
-/// The records of a store in the order of their keys. Damaged ones are counted and passed over;
-/// where the keys of a partition cannot be listed, the next partition follows.
+/// The runs of a store, and the last runs of other nodes that it remembers (rule I3).
+struct Runs {
+    own: Past,
+    known: Vec<Sighting>,
+}
+
+/// The records of a store in key order. Corrupt records and unreadable key ranges are counted and
+/// skipped.
 pub struct Records<'a> {
     store: &'a Salvage,
-    /// The place in the engine where the next page begins.
+    /// The engine key at which the next page begins.
     from: Option<Bytes>,
     page: VecDeque<(RecordKey, Object)>,
 }
@@ -59,7 +78,6 @@ impl Salvage {
     /// # Errors
     /// [`StoreError::InUse`] if a node serves it; an error of the file system or of the engine.
     pub fn open(data: &Path, copy: &Path) -> Result<Self, StoreError> {
-        let failed = |source| StoreError::Io { path: data.to_owned(), source };
         match File::open(data.join(LOCK)).map(|file| file.try_lock()) {
             Ok(Err(TryLockError::WouldBlock)) => {
                 return Err(StoreError::InUse { path: data.to_owned() });
@@ -74,24 +92,17 @@ impl Salvage {
         let bound = identity.as_ref().and_then(|(_, served)| Some(served.as_ref()?.engine));
         let found = EngineKind::ON_DISK.into_iter().find(|kind| kind.dir(data).exists());
         let kind = bound.or(found).unwrap_or(EngineKind::Sled);
-        copy_store(&kind.dir(data), copy).map_err(failed)?;
-        let was_truncated = kind == EngineKind::Fjall && truncate_corrupt_journals(copy)?;
-        let engine = engine::open(kind, copy, &Options::default())?;
+        let (engine, loss) = open_copy(kind, &kind.dir(data), copy)?;
         let identity = identity
             .map(|(store, served)| (store.id, store.name, served.map(|served| served.cluster)));
-        let view = read_saved(engine.as_ref()).ok().flatten().map(|saved| saved.view);
-        let salvage = Self {
-            engine,
-            identity,
-            view,
-            damaged: Cell::new(was_truncated.into()),
-            copy: copy.to_owned(),
-        };
-        // The engine panics on some damaged pages.
-        let check = || check_key_space(data, salvage.engine.as_ref());
-        match catch_unwind(AssertUnwindSafe(check)) {
-            Ok(Err(error @ StoreError::OtherFormat { .. })) => Err(error),
-            Ok(_) | Err(_) => Ok(salvage),
+        let view = readable(|| read_saved(engine.as_ref())).flatten().map(|saved| saved.view);
+        let runs = readable(|| Runs::read(engine.as_ref()));
+        let copy = copy.to_owned();
+        let salvage = Self { engine, identity, view, runs, loss, corrupt: Cell::new(0), copy };
+        match readable(|| Ok(check_key_space(data, salvage.engine.as_ref()))) {
+            Some(Err(error @ StoreError::OtherFormat { .. })) => Err(error),
+            // An unreadable key range is counted when the records are read.
+            Some(_) | None => Ok(salvage),
         }
     }
 
@@ -110,15 +121,45 @@ impl Salvage {
         self.view.as_ref()
     }
 
-    /// The number of records, and of ends of partitions and journals, that could not be read so
-    /// far.
-    pub fn damaged(&self) -> u64 {
-        self.damaged.get()
+    /// Returns why the store may lack writes that its node acknowledged, or `None` if it is whole.
+    /// `peers` are the cluster's other stores, which reveal a rollback. The answer is final only
+    /// after all [records](Self::records) were read.
+    pub fn damage<'a>(&self, peers: impl IntoIterator<Item = &'a Self>) -> Option<String> {
+        if self.loss.is_some() {
+            return self.loss.clone();
+        }
+        let (Some(runs), Some(_)) = (&self.runs, &self.view) else {
+            return Some("its metadata is missing or corrupt".to_owned());
+        };
+        let node = self.node().map(|(id, _)| id);
+        let known = peers.into_iter().flat_map(|peer| &peer.runs).flat_map(|runs| &runs.known);
+        let mut known = known.filter(|known| Some(known.node) == node);
+        if known.any(|known| !runs.own.holds(&known.run, Rules::sound())) {
+            return Some("it was rolled back: another store remembers a later state".to_owned());
+        }
+        let corrupt = self.corrupt.get();
+        (corrupt > 0).then(|| format!("corrupt records or key ranges: {corrupt}"))
     }
 
-    /// The records from this partition on.
-    pub fn records(&self, from: Partition) -> Records<'_> {
-        Records { store: self, from: Some(start_of(from.0)), page: VecDeque::new() }
+    /// Reads all records.
+    pub fn records(&self) -> Records<'_> {
+        Records { store: self, from: Some(start_of(0)), page: VecDeque::new() }
+    }
+
+    fn scan(&self, from: &[u8], limit: usize) -> Option<Vec<Entry>> {
+        readable(|| self.engine.scan(from, Some(&[RECORDS + 1]), limit))
+    }
+
+    fn count_corrupt(&self) {
+        self.corrupt.set(self.corrupt.get() + 1);
+    }
+}
+
+impl Runs {
+    fn read(engine: &dyn Engine) -> Result<Self, EngineError> {
+        let own = read_own_runs(engine)?.into_iter().map(|own| own.run).collect();
+        let own = Past::new(own).unwrap_or_default().as_far_as(durable_commits(engine)?);
+        Ok(Self { own, known: read_known_runs(engine)? })
     }
 }
 
@@ -131,31 +172,24 @@ impl Drop for Salvage {
 
 impl Records<'_> {
     /// Reads the page that begins at `from`.
-    fn read(&mut self, from: &Bytes) {
-        let engine = &self.store.engine;
-        // The engine panics on some damaged pages.
-        let scan = || engine.scan(from, Some(&[RECORDS + 1]), PAGE);
-        let page = catch_unwind(AssertUnwindSafe(scan));
-        let page = page.unwrap_or_else(|_| Err(EngineError::Damaged("a page".to_owned())));
-        let Ok(page) = page else {
-            self.count_damage();
-            let next = partition_of(from).map(|partition| partition + 1);
-            let next = next.filter(|next| *next < Partitions::MAX);
-            self.from = next.map(start_of);
+    fn read(&mut self, from: &[u8]) {
+        let store = self.store;
+        // Just before an unreadable range, only single records can be read.
+        let Some(page) = store.scan(from, PAGE).or_else(|| store.scan(from, 1)) else {
+            store.count_corrupt();
+            let readable = later_keys(from).find(|key| store.scan(key, 1).is_some());
+            self.from = readable.or_else(|| next_partition(from));
             return;
         };
-        let last = page.last().filter(|_| page.len() == PAGE);
-        self.from = last.map(|(key, _)| Bytes::from([key.as_ref(), &[0]].concat()));
-        for (key, value) in page {
-            match open((key, value)) {
-                Some(record) => self.page.push_back(record),
-                None => self.count_damage(),
+        self.from = page.last().map(|(key, _)| Bytes::from([key.as_ref(), &[0]].concat()));
+        for entry in page {
+            let record = decode(entry);
+            // A record that awaits repair holds only what was merged since it was found corrupt.
+            if record.as_ref().is_none_or(|(_, record)| record.damaged.is_some()) {
+                store.count_corrupt();
             }
+            self.page.extend(record.map(|(key, record)| (key, record.object)));
         }
-    }
-
-    fn count_damage(&self) {
-        self.store.damaged.set(self.store.damaged.get() + 1);
     }
 }
 
@@ -171,21 +205,36 @@ impl Iterator for Records<'_> {
     }
 }
 
-/// The place in the engine where a partition begins.
+/// Runs a read of the engine; `None` if it fails. The engines panic on some corrupt pages.
+fn readable<T>(read: impl FnOnce() -> Result<T, EngineError>) -> Option<T> {
+    catch_unwind(AssertUnwindSafe(read)).ok()?.ok()
+}
+
+/// The engine key at which a partition begins.
 fn start_of(partition: u32) -> Bytes {
     [&[RECORDS][..], &partition.to_be_bytes()].concat().into()
 }
 
-/// The partition in the key of a record, which begins with one byte for all records.
-fn partition_of(key: &[u8]) -> Option<u32> {
-    key.get(1..)?.first_chunk().map(|partition| u32::from_be_bytes(*partition))
+/// The engine key at which the partition after that of `key` begins, if there can be one.
+fn next_partition(key: &[u8]) -> Option<Bytes> {
+    let next = u32::from_be_bytes(*key.get(1..)?.first_chunk()?).checked_add(1)?;
+    (next < Partitions::MAX).then(|| start_of(next))
 }
 
-/// The record of an entry, unless it is damaged.
-fn open((key, value): Entry) -> Option<(RecordKey, Object)> {
+/// Keys of the same partition at doubling distances after `key`. The engine does not report where
+/// an unreadable range ends, so these are probed in turn.
+fn later_keys(key: &[u8]) -> impl Iterator<Item = Bytes> {
+    (PARTITION_PREFIX..key.len()).rev().flat_map(move |at| {
+        let bytes = (0..u8::BITS).filter_map(move |bit| key[at].checked_add(1 << bit));
+        bytes.map(move |byte| Bytes::from([&key[..at], &[byte]].concat()))
+    })
+}
+
+/// Decodes the record of an entry; `None` if it is corrupt.
+fn decode((key, value): Entry) -> Option<(RecordKey, Record)> {
     let sealed = value.ok()?;
     let record = format::decode_record(&checksum::open(&key, &sealed).ok()?).ok()?;
-    Some((format::parse_record_key(&key[1..]).ok()?, record.object))
+    Some((format::parse_record_key(&key[1..]).ok()?, record))
 }
 
 #[cfg(test)]

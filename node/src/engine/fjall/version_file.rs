@@ -1,0 +1,57 @@
+//! Verification of fjall's version files, which list the tables of a keyspace.
+//!
+//! A keyspace's file `current` holds the number of its version file, then the xxh3-128 of that
+//! file, both little-endian. fjall stores this checksum and never compares it, although a flipped
+//! bit in the list can make old entries hide newer ones.
+
+use std::{fs, io, os::unix::fs::FileExt, path::Path};
+
+use xxhash_rust::xxh3::xxh3_128;
+
+use crate::engine::EngineError;
+
+/// The directories of fjall's own keyspace and of the records.
+const KEYSPACES: [&str; 2] = ["keyspaces/0", "keyspaces/1"];
+const CURRENT: &str = "current";
+/// Offset of the checksum in [`CURRENT`].
+const CHECKSUM_AT: usize = size_of::<u64>();
+
+/// Refuses a store with a version file that is missing or corrupt.
+pub(super) fn verify(store: &Path) -> Result<(), EngineError> {
+    for keyspace in KEYSPACES {
+        let dir = store.join(keyspace);
+        let current = fs::read(dir.join(CURRENT))?;
+        let problem = match checksum(&dir, &current)? {
+            Some(actual) if current[CHECKSUM_AT..].starts_with(&actual) => continue,
+            Some(_) => "has a checksum mismatch",
+            None => "is missing",
+        };
+        let reason = format!("the version file of {keyspace} {problem}");
+        return Err(EngineError::CannotOpen { path: store.to_owned(), reason });
+    }
+    Ok(())
+}
+
+/// Makes the version files of a store's *copy* pass [`verify`] with the content that they have.
+pub(in crate::engine) fn accept(copy: &Path) -> io::Result<()> {
+    for keyspace in KEYSPACES {
+        let dir = copy.join(keyspace);
+        let path = dir.join(CURRENT);
+        if let Some(actual) = checksum(&dir, &fs::read(&path)?)? {
+            fs::File::options()
+                .write(true)
+                .open(path)?
+                .write_all_at(&actual, CHECKSUM_AT as u64)?;
+        }
+    }
+    Ok(())
+}
+
+/// Computes the checksum of the version file that `current` names; `None` if there is no such file.
+fn checksum(keyspace: &Path, current: &[u8]) -> io::Result<Option<[u8; 16]>> {
+    let Some(number) = current.first_chunk() else { return Ok(None) };
+    match fs::read(keyspace.join(format!("v{}", u64::from_le_bytes(*number)))) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        read => Ok(Some(xxh3_128(&read?).to_le_bytes())),
+    }
+}

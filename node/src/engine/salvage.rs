@@ -1,0 +1,31 @@
+//! Salvage copies: opens a copy of a store that a node might refuse, and reports its damage.
+
+use std::{path::Path, sync::Arc};
+
+use super::{Engine, EngineError, EngineKind, Options, dir, fjall, open};
+
+/// Copies the store in `from` to the new directory `to`, and opens the copy with whatever is left
+/// of its entries. Also returns the reason why commits may be missing, if there is one.
+///
+/// # Errors
+/// If the store cannot be copied, or the engine cannot open it even without our checks.
+pub(crate) fn open_copy(
+    kind: EngineKind,
+    from: &Path,
+    to: &Path,
+) -> Result<(Arc<dyn Engine>, Option<String>), EngineError> {
+    dir::copy_files(from, to)?;
+    let is_fjall = kind == EngineKind::Fjall;
+    let has_gap = is_fjall && fjall::remove_corrupt_batches(to)?;
+    let gap = has_gap.then(|| "its journal has corrupt batches, which were skipped".to_owned());
+    let refusal = match open(kind, to, &Options::default()) {
+        Ok(engine) => return Ok((engine, gap)),
+        Err(EngineError::CannotOpen { reason, .. } | EngineError::Damaged(reason)) => reason,
+        Err(error) => return Err(error),
+    };
+    dir::forget_damage(to)?;
+    if is_fjall {
+        fjall::accept_version_files(to)?;
+    }
+    Ok((open(kind, to, &Options::default())?, gap.or(Some(refusal))))
+}
