@@ -34,22 +34,29 @@ pub struct NodeReport {
 }
 
 impl Client {
-    /// Returns the cluster state as seen by the first member that responds. The response of a
-    /// removed or joining node is used only if no member responds.
+    /// Returns the cluster state as seen by the first member that responds and is not
+    /// [behind](Members::is_behind) the others. Failing that, it is the response of a member that
+    /// is behind, or else of a removed or joining node.
     ///
     /// # Errors
     /// Returns [`Error::Unreachable`] if no node responds before the timeout `within`.
     pub async fn members(&self, within: Duration) -> Result<Members, Error> {
         let deadline = Instant::now() + within;
         let mut fallback = Err(Error::Unreachable("no node is known".into()));
+        let mut behind = None;
         for address in self.addresses() {
             match self.members_at(&address, left(deadline).min(ONE_NODE_TIMEOUT)).await {
-                Ok(members) if knows_cluster(members.standing) => return Ok(members),
+                Ok(members) if knows_cluster(members.standing) => {
+                    if !members.is_behind {
+                        return Ok(members);
+                    }
+                    behind.get_or_insert(members);
+                }
                 Ok(members) => fallback = Ok(members),
                 Err(error) => fallback = fallback.or(Err(error)),
             }
         }
-        fallback
+        behind.map_or(fallback, Ok)
     }
 
     /// Returns the cluster state as seen by the node at `address`.
@@ -155,7 +162,7 @@ impl Client {
         self.call_at(address, within, stage).await
     }
 
-    /// Returns the progress of a staged change, as seen by the first member that responds.
+    /// Returns the progress of a staged change, according to [`Client::members`].
     ///
     /// # Errors
     /// Returns [`Error::Unreachable`] if no node responds.
@@ -173,8 +180,7 @@ impl Client {
         Ok(if is_older { settled } else { members.progress(change, &directory.buckets) })
     }
 
-    /// Returns whether the current layout reflects `change`, as seen by the first member that
-    /// responds.
+    /// Returns whether the current layout reflects `change`, according to [`Client::members`].
     ///
     /// # Errors
     /// Returns [`Error::Unreachable`] if no node responds.

@@ -50,6 +50,8 @@ pub(crate) struct Host {
     pub(crate) deferred: Option<Vec<Event>>,
     /// Whether the disk is short of space.
     pub(crate) is_full: bool,
+    /// Whether the disk's syncs never complete.
+    pub(crate) is_hung: bool,
     /// How far the wall clock is ahead, in milliseconds.
     pub(crate) clock_ms: i64,
     /// The number of shards of the next run.
@@ -151,6 +153,7 @@ impl Host {
             process: None,
             deferred: None,
             is_full: false,
+            is_hung: false,
             clock_ms: 0,
             shards,
         }

@@ -78,6 +78,9 @@ pub struct Adversary {
     /// Whether an operator accepts the loss of every damaged record and removed node at once.
     /// Within the fault budget that loses nothing.
     pub accepts_losses: bool,
+    /// Whether a node that is removed or replaced for good keeps running with a hung disk until the
+    /// layout no longer has it, instead of being killed first.
+    pub hangs_disks: bool,
 }
 
 impl fmt::Display for Adversary {
@@ -93,6 +96,7 @@ impl fmt::Display for Adversary {
             (self.change_ppm > 0, "changes weights"),
             (self.command_ppm > 0, "issues and withdraws operator commands"),
             (self.accepts_losses, "accepts losses"),
+            (self.hangs_disks, "hangs the disks of nodes that are taken out"),
         ];
         let used: Vec<&str> = means.iter().filter(|(is, _)| *is).map(|(_, what)| *what).collect();
         f.write_str(&used.join(", "))

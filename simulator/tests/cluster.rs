@@ -166,3 +166,25 @@ fn holders(cluster: &mut Cluster, key: &Key) -> Vec<Object> {
     };
     (0..5).map(held).filter(|object| !object.is_new()).collect()
 }
+
+/// The hung node must catch up for the change under way and never does. It keeps gossiping, so
+/// nobody suspects it, and its removal must not wait for that change.
+#[test]
+fn member_with_a_hung_disk_is_removed_during_a_change_that_waits_for_it() {
+    for asked in [0, 1] {
+        let mut cluster = Cluster::new(Settings::new(1, 5)).expect("the layout forms");
+        settle(&mut cluster);
+        let hung = cluster.member(0).id;
+        cluster.hang_disk(0);
+        cluster.stage(asked, 1, Command::Weight(hung, 4)).expect("the weight is allowed");
+        cluster.run_until(cluster.now_us() + 30 * SECOND);
+        let view = cluster.newest_view().expect("there is a view");
+        assert!(view.next().is_some(), "the change waits for the hung node");
+
+        cluster.stage(asked, 2, Command::Remove(hung)).expect("the removal is allowed");
+        cluster.run_until(cluster.now_us() + 30 * SECOND);
+        assert!(cluster.violation().is_none(), "{:?}", cluster.violation());
+        let view = cluster.newest_view().expect("there is a view");
+        assert!(view.next().is_none() && !view.is_member(hung), "stuck in {}", view.id());
+    }
+}

@@ -13,7 +13,7 @@ use crate::{
     driver::majority,
     fault::{NEMESES, Need, Nemesis},
     rng::Rng,
-    schedule::{Schedule, ScheduleParams},
+    schedule::{Planned, Schedule, ScheduleParams},
     simulate::cluster::Reaping,
     workload::Workload,
 };
@@ -80,6 +80,10 @@ impl Scenario {
             && rng.chance(0.25)
         {
             adversary.withhold_ppm = rng.between(1_000, 50_000);
+        }
+        let takes_out = |planned: &Planned| planned.fault.taken_out().is_some();
+        if scenario.schedule.faults.iter().any(takes_out) && rng.chance(0.5) {
+            scenario.cluster.adversary.get_or_insert_default().hangs_disks = true;
         }
         scenario
     }

@@ -138,7 +138,7 @@ impl Shrinking {
 
     /// Makes the cluster plainer, one setting after the other.
     fn simplify_cluster(&mut self) {
-        let simpler: [fn(&mut Scenario); 19] = [
+        let simpler: [fn(&mut Scenario); 20] = [
             |scenario| scenario.cluster.adversary = None,
             |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.crash_ppm = 0),
             |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.unfit_crash_ppm = 0),
@@ -147,6 +147,7 @@ impl Shrinking {
             |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.jam_ppm = 0),
             |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.withhold_ppm = 0),
             |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.starves = false),
+            |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.hangs_disks = false),
             |scenario| scenario.cluster.writes_all = false,
             |scenario| scenario.cluster.uses_other = false,
             |scenario| scenario.cluster.reaping = None,

@@ -5,6 +5,7 @@
 mod connection;
 mod hedging;
 mod identity;
+mod members;
 mod reconnect;
 mod retry;
 mod support;

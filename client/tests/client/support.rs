@@ -59,6 +59,8 @@ pub(crate) struct Node {
     acts: Mutex<VecDeque<Act>>,
     requests: Mutex<Vec<Request>>,
     directory: Mutex<Option<Directory>>,
+    /// The cluster state that the node reports.
+    pub(crate) members: Mutex<Members>,
     /// Whether the link to the node carries about 1 MiB a second.
     pub(crate) is_slow: AtomicBool,
     /// If set, the node tells no layout any more, and notifies this when it is asked for one.
@@ -138,7 +140,7 @@ impl ClientApi for Link {
     }
 
     async fn members(self, _: Context) -> Members {
-        Members::default()
+        self.0.members.lock().unwrap().clone()
     }
 
     async fn stage(

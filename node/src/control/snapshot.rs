@@ -83,7 +83,13 @@ pub(super) fn members(
         trees: view.as_deref().map(|view| trees_seen(me, view, shards)).unwrap_or_default(),
         view: view.as_deref().map(view_seen),
         reaps,
+        is_behind: is_behind(view.as_deref(), membership.rows()),
     }
+}
+
+/// Whether some node has reported the outcome of a later decree than `view`.
+fn is_behind<'a>(view: Option<&View>, mut rows: impl Iterator<Item = &'a Row>) -> bool {
+    rows.any(|row| row.view.map(ViewId::era) > view.map(|view| view.id().era()))
 }
 
 /// Number of ranges of partitions that are reported.
@@ -196,6 +202,21 @@ mod tests {
         let name = "n".into();
         let address = "127.0.0.1:1".into();
         Member { id: NodeId(id), name, address, zone: Zone("z1".into()), weight: 1 }
+    }
+
+    #[test]
+    fn node_is_behind_a_later_decree_but_not_a_raised_view() {
+        let partitions = Partitions::new(8).expect("a power of two");
+        let layout = Layout::form((1..=3).map(member), partitions, Bucket::built_in());
+        let view = View::new(Arc::new(layout.expect("a layout")));
+        let next = view.layout().step(&[Command::Join(member(4))], false).expect("it fits");
+        let joint = view.joint(1, Arc::new(next), Change::default(), Reaped::default());
+        let mut row = Row::new(NodeId(2), "n".into(), "127.0.0.1:1".into());
+        for (theirs, expected) in [(&view, false), (&view.raised(NodeId(2)), false), (&joint, true)]
+        {
+            row.view = Some(theirs.id());
+            assert_eq!(is_behind(Some(&view), [&row].into_iter()), expected, "{}", theirs.id());
+        }
     }
 
     #[test]

@@ -134,7 +134,8 @@ impl<'a> Circumstances<'a> {
     /// others, the older first.
     fn select(&self, staged: &[Staged]) -> Selection {
         let mut staged = staged.to_vec();
-        staged.sort_unstable_by_key(|staged| (!self.amends(staged), staged.base, staged.id));
+        let waits = |staged: &Staged| !takes_out_needed_node(self.view, staged, self.suspected);
+        staged.sort_unstable_by_key(|staged| (waits(staged), staged.base, staged.id));
         let mut selection = Selection {
             commands: Vec::new(),
             withdrawn: self.withdrawn(&staged),
@@ -151,14 +152,6 @@ impl<'a> Circumstances<'a> {
             selection.dispositions.push((staged, disposition));
         }
         selection
-    }
-
-    /// Whether a change takes out a dead node that the change under way counts on. It does not wait
-    /// for that change to finish, so no change that waits, such as the node's leave, precedes it.
-    fn amends(&self, staged: &Staged) -> bool {
-        let Some(node) = staged.command().and_then(Command::dead_node) else { return false };
-        let is_counted_on = self.view.next().is_some_and(|next| next.member(node).is_some());
-        is_counted_on && self.suspected.contains(&node)
     }
 
     /// The ids of all withdrawals that count, and of the changes that they withdraw. Such a
@@ -202,6 +195,17 @@ impl<'a> Circumstances<'a> {
     }
 }
 
+/// Whether a staged change removes or replaces a node that the change under way counts on, and
+/// therefore amends that change instead of waiting for it.
+///
+/// An operator's command needs no suspicion: a node whose disk hangs keeps gossiping, and never
+/// catches up. A node that asks for another's place by itself must not evict a living one.
+fn takes_out_needed_node(view: &View, staged: &Staged, suspected: &[NodeId]) -> bool {
+    let Some(node) = staged.command().and_then(Command::dead_node) else { return false };
+    view.next().is_some_and(|next| next.member(node).is_some())
+        && (suspected.contains(&node) || replaced_by_itself(staged).is_none())
+}
+
 /// Whether a staged change names as lost a node that the change under way takes out already (L3):
 /// it died as an owner of the older layout, and the change may be unable to finish without it.
 fn names_leaver(view: &View, staged: &Staged, suspected: &[NodeId]) -> bool {
@@ -211,12 +215,12 @@ fn names_leaver(view: &View, staged: &Staged, suspected: &[NodeId]) -> bool {
 }
 
 /// The decree that amends the change under way (L3), if one is due: one of its commands is
-/// withdrawn, a node that it counts on is dead and to be taken out, or a node that it takes out is
-/// named as lost.
+/// withdrawn, a node that it counts on is to be taken out, or a node that it takes out is named as
+/// lost.
 ///
 /// A node that the change would have made a member drains: see [`View::joint`].
 pub(crate) fn amendment(view: &View, staged: &[Staged], suspected: &[NodeId]) -> Option<Decree> {
-    let next = view.next()?;
+    view.next()?;
     let unsettled = || staged.iter().filter(|staged| !is_settled(view, staged));
     let carried_out = &view.change().commands;
     let is_under_way = |id| carried_out.iter().any(|staged| staged.id == id);
@@ -228,11 +232,8 @@ pub(crate) fn amendment(view: &View, staged: &[Staged], suspected: &[NodeId]) ->
     let (withdrawals, withdrawn): (Vec<u128>, Vec<u128>) = withdrawals.unzip();
     let below_quorum = Plan::below_quorum(view.layout(), suspected);
     let additions = unsettled().filter(|staged| {
-        let StagedChange::Change { command, accept_loss, .. } = &staged.change else {
-            return false;
-        };
-        let is_dead = |node: &NodeId| suspected.contains(node) && next.member(*node).is_some();
-        let removes = command.dead_node().filter(is_dead).is_some()
+        let StagedChange::Change { accept_loss, .. } = &staged.change else { return false };
+        let removes = takes_out_needed_node(view, staged, suspected)
             && (*accept_loss || below_quorum.is_empty());
         (removes || names_leaver(view, staged, suspected)) && !is_withdrawn(staged.id)
     });

@@ -61,6 +61,9 @@ pub struct Members {
     pub trees: Vec<TreeRange>,
     /// Whether it is reaping.
     pub reaps: bool,
+    /// Whether gossip shows another node at a later step of a layout change. A node whose disk
+    /// hangs stays behind, because it cannot save a new view.
+    pub is_behind: bool,
 }
 
 /// A node's anti-entropy statistics for a range of partitions, since it started.

@@ -62,6 +62,12 @@ impl Cluster {
         self.settings.adversary.is_some_and(|adversary| adversary.accepts_losses)
     }
 
+    /// Whether the disk of a node that is taken out for good is to hang. Never if losses are
+    /// accepted, because a node that is declared lost must not answer (rule L3).
+    pub fn hangs_disks(&self) -> bool {
+        self.settings.adversary.is_some_and(|of| of.hangs_disks && !of.accepts_losses)
+    }
+
     fn adversary(&self) -> Option<Adversary> {
         self.settings.adversary.filter(|_| !self.is_adversary_paused)
     }

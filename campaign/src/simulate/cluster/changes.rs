@@ -105,7 +105,7 @@ impl SimulatedCluster {
         for at in 0..count {
             self.maybe_stage(at, &view, now);
         }
-        self.end_drained(&view);
+        self.end_former_members(&view);
     }
 
     /// Stages a change that no node knows: it is new, was given up, or was lost with its taker.
@@ -136,14 +136,17 @@ impl SimulatedCluster {
         };
     }
 
-    /// Ends the processes of former members that have drained.
-    fn end_drained(&self, view: &View) {
+    /// Ends the processes of former members that have drained, or cannot because their disks hang.
+    fn end_former_members(&self, view: &View) {
         let roles = self.state().roles.clone();
         for (node, role) in roles {
             let id = self.simulation().member(node.0).id;
             if role == Role::Drains && view.next().is_none() && !view.lists(id) {
                 self.state().roles.insert(node, Role::Over);
                 self.simulation_mut().crash(node.0);
+            }
+            if role == Role::Hangs && view.next().is_none() && !view.is_member(id) {
+                self.give_up(node);
             }
         }
     }

@@ -14,9 +14,24 @@ use crate::{
         Cluster as _,
         rolling::{Job, Next, Rolling},
     },
-    fault::{Clock, Condition, Connections, Damage, Fault, NodeNumber, Rejoin, ZoneNumber},
+    fault::{
+        Clock, Condition, Connections, Damage, Fault, NodeNumber, Rejoin, Remove, Replace,
+        ZoneNumber,
+    },
     schedule::MIN_MEMBERS,
 };
+
+impl Fault {
+    /// The member that this fault removes or replaces for good.
+    pub(in crate::simulate) fn taken_out(&self) -> Option<NodeNumber> {
+        let (Self::Remove(Remove { node, returns: false })
+        | Self::Replace(Replace { old: node, .. })) = self
+        else {
+            return None;
+        };
+        Some(*node)
+    }
+}
 
 impl SimulatedCluster {
     /// Begins a fault. Returns whether it changed anything: it is left out where the cluster lacks
@@ -28,6 +43,7 @@ impl SimulatedCluster {
         let before = (self.simulation().now_us(), self.simulation().counts().ways);
         self.state().ways_before.insert(id, before);
         self.state().active.insert(id, fault.clone());
+        self.maybe_hang(fault);
         let changed = self.enforce();
         match fault {
             Fault::Kill(_)
@@ -119,12 +135,23 @@ impl SimulatedCluster {
             Some(Fault::Remove(remove)) if remove.returns => {
                 self.state().roles.insert(remove.node, Role::Drains);
             }
-            Some(Fault::Remove(remove)) => self.give_up(remove.node),
-            Some(Fault::Replace(replace)) => self.give_up(replace.old),
+            Some(
+                Fault::Remove(Remove { node, .. }) | Fault::Replace(Replace { old: node, .. }),
+            ) if !self.simulation().hangs_disks() => {
+                self.give_up(node);
+            }
             Some(Fault::Rollback(rollback)) => self.roll_back(rollback.node),
             Some(_) | None => {}
         }
         self.enforce();
+    }
+
+    /// Hangs the disk of a node that a fault takes out for good, if the adversary does that.
+    fn maybe_hang(&self, fault: &Fault) {
+        if let Some(node) = fault.taken_out().filter(|_| self.simulation().hangs_disks()) {
+            self.state().roles.insert(node, Role::Hangs);
+            self.simulation_mut().hang_disk(node.0);
+        }
     }
 
     /// Whether the cluster has what a fault needs to begin.
@@ -163,7 +190,8 @@ impl SimulatedCluster {
         let mut changed = any(&|condition| !condition.links.is_empty());
         for host in self.in_use() {
             let node = NodeNumber(host);
-            let is_down = any(&|condition| condition.killed.contains(&node));
+            let hangs = self.state().roles.get(&node) == Some(&Role::Hangs);
+            let is_down = !hangs && any(&|condition| condition.killed.contains(&node));
             let is_paused = any(&|condition| condition.paused.contains(&node));
             let is_full = any(&|condition| condition.full_disks.contains(&node));
             let of_node = |clock: &Clock| if clock.node == node { clock.node_s } else { 0 };
@@ -276,7 +304,7 @@ impl SimulatedCluster {
     }
 
     /// Gives up a removed node that does not come back: the cluster forgets it.
-    fn give_up(&self, node: NodeNumber) {
+    pub(super) fn give_up(&self, node: NodeNumber) {
         let id = self.id(node);
         self.state().roles.insert(node, Role::Over);
         self.simulation_mut().crash(node.0);

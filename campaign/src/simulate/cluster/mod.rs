@@ -101,6 +101,8 @@ struct State {
 enum Role {
     /// It hands off what it holds, and ends then.
     Drains,
+    /// It runs with a hung disk until it is no member any more, and is given up then.
+    Hangs,
     /// It is gone.
     Over,
 }
