@@ -54,6 +54,12 @@ impl AddId {
     pub const fn time_ms(self) -> u64 {
         (self.0 >> 80) as u64
     }
+
+    /// The 56 bits that follow the time, which are random in a UUIDv7. A client whose attempts of
+    /// one operation have different ids marks them by equal bits here; zero marks none (rule T1).
+    pub const fn operation(self) -> u64 {
+        (self.0 >> 24) as u64 & ((1 << 56) - 1)
+    }
 }
 
 impl fmt::Display for NodeId {

@@ -10,7 +10,8 @@
 //!
 //! An add_id must start with a time, which differs between the attempts of a write. The rest is the
 //! entry's [`Tag`], by which retries are recognized. An attempt is *late* if it arrives after an
-//! entry of its write was cancelled, and then its own edits do not count.
+//! entry of its write was cancelled, and then its own edits do not count. All ids of a write have
+//! the same [`AddId::operation`], so reaping keeps that cancellation while the attempt is live.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -82,7 +83,7 @@ enum Origin {
 /// The last 80 bits of an add_id. Entries with equal tags are interchangeable.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(super) struct Tag {
-    /// 56 bits of the write's id.
+    /// 56 bits of the write's id: the [`AddId::operation`].
     write: u64,
     /// 24 bits. For a number entry, its position in the write. For a state entry,
     /// [`Tag::STATE`] and a hash of the entries that it carries over, plus its position.
@@ -107,7 +108,7 @@ impl Cart {
                 || cart.is_late(&entry)
                     && (cart.log(&entry)?.edits.is_empty() || Mutant::LateAttemptIsVoid.is_on());
             if is_void {
-                // The attempt must be cancelled before a reap round forgets that it is late.
+                // Cancelling the attempt frees its entry, and lets a reap drop the write's ids.
                 cart.void.push((entry.split()?.0.to_owned(), entry.addition.add_id));
             } else {
                 cart.slots.entry(entry.split()?.0.to_owned()).or_default().entries.push(entry);
@@ -416,7 +417,7 @@ impl Tag {
 
     /// Returns the tag of an add_id.
     pub(super) fn of(add_id: AddId) -> Self {
-        let write = Self::write_of((add_id.0 >> Self::VARIANT_BITS) as u64);
+        let write = add_id.operation();
         Self { write, variant: add_id.0 as u32 & ((1 << Self::VARIANT_BITS) - 1) }
     }
 

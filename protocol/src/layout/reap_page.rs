@@ -43,8 +43,8 @@ pub struct Reapable {
 pub enum ReapScope {
     /// The whole object: nothing in it is live, or its bucket is deleted.
     Whole,
-    /// The cancelled add_ids at or below the floor, and these actors' entries in `seen`, ascending,
-    /// where nothing of theirs is live.
+    /// The cancelled add_ids at or below the floor whose operations have no live attempt, and these
+    /// actors' entries in `seen`, ascending, where nothing of theirs is live.
     Spent(#[serde(deserialize_with = "sorted_actors")] Arc<[Actor]>),
 }
 
@@ -69,8 +69,7 @@ impl ReapScope {
         bound: Option<AddId>,
         has_ended: impl Fn(Actor) -> bool,
     ) -> Option<(Self, Option<AddId>)> {
-        let within = |add_id: &&AddId| Some(**add_id) <= bound;
-        let newest = object.cancelled().iter().rev().find(within).copied();
+        let newest = object.reapable(bound).pop();
         if object.is_new() {
             return None;
         }
@@ -135,7 +134,10 @@ mod tests {
     use super::*;
     use crate::{
         id::Incarnation,
-        versions::version::{Dot, VersionVector},
+        versions::{
+            object::{Addition, Entry},
+            version::{Dot, VersionVector},
+        },
     };
 
     /// A record that held nothing any more stayed at one owner for ever, and the others had none.
@@ -147,5 +149,25 @@ mod tests {
         let spent = ReapScope::Spent([actor].into());
         assert_eq!(spent.leaves(&object, Some(AddId(5))), None);
         assert!(spent.leaves(&object, Some(AddId(4))).is_some(), "a cancellation is left");
+    }
+
+    /// The gateway ignores a live entry if another attempt of its write is cancelled. Without that
+    /// cancellation the write would count again.
+    #[test]
+    fn cancelled_attempt_stays_while_another_attempt_of_its_operation_is_live() {
+        let attempt = |time_ms: u128, operation: u128| AddId(time_ms << 80 | operation << 24);
+        let dot = Dot { actor: Actor { incarnation: Incarnation(1), n: 1 }, counter: 1 };
+        let cart = |cancelled: &[AddId]| {
+            let add_id = AddId(attempt(9, 7).0 | 5);
+            let retry = Entry::Addition(Addition { add_id, sku: "milk".into(), quantity: 1 });
+            let seen = VersionVector::from_dots([dot]);
+            Object::from_parts(seen, Vec::from([(dot, retry)]), cancelled.to_vec())
+        };
+        let bound = Some(attempt(10, 0));
+        let before = cart(&[attempt(1, 7), attempt(2, 8)]);
+        let (scope, floor) = ReapScope::of(&before, bound, |_| false).expect("one id may go");
+        let after = cart(&[attempt(1, 7)]);
+        assert_eq!(scope.leaves(&before, floor).as_ref(), Some(&after));
+        assert_eq!(ReapScope::of(&after, bound, |_| false), None);
     }
 }
