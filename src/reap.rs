@@ -35,7 +35,7 @@ node must therefore respond, and reaping stops at a node that is down. Restart t
 out with `member remove` (`member forget` if it is draining).
 
 Additions older than the reaped ones are refused afterwards, so --older-than must exceed the time
-for which clients retry. `serve --reap-every` reaps on a schedule.
+for which clients retry. Nodes also reap once a day by themselves (see `serve --reap-every`).
 
 Exit codes: 0 done, 1 a node did not finish, 2 timed out.")]
 pub(crate) struct ReapArgs {

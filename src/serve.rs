@@ -4,11 +4,12 @@ use std::{path::PathBuf, sync::Arc};
 
 use cartwheel_client::{TARPC_LOG_FILTER, catalogue::CatalogueCopy};
 use cartwheel_node::{
-    Router, Site,
+    Router, Site, SweepShare,
     config::{Allowed, Audience, Flags, NodeConfig, NodeOption, Unit, member_line},
 };
 use cartwheel_protocol::{id::Zone, layout::Member};
 use clap::{Arg, ArgAction, ArgMatches, Command, FromArgMatches, error::ErrorKind};
+use futures::future::BoxFuture;
 use tracing_subscriber::{filter::Targets, fmt, layer::SubscriberExt, util::SubscriberInitExt};
 
 use crate::{
@@ -115,7 +116,7 @@ fn flag(option: &NodeOption) -> Arg {
         Allowed::Address | Allowed::SocketAddress => flag.value_name("HOST:PORT"),
         Allowed::Number(..) => flag.value_name("N").allow_negative_numbers(true),
         Allowed::Amount(unit, min, _) => flag.allow_hyphen_values(min < 0).value_name(match unit {
-            Unit::Millis | Unit::Seconds => "DURATION",
+            Unit::Millis | Unit::Seconds | Unit::SecondsOrOff => "DURATION",
             Unit::Mib => "SIZE",
             Unit::MibPerSecond => "SIZE/s",
             Unit::Percent => "PERCENT",
@@ -207,12 +208,18 @@ pub(crate) fn run(args: Args) -> Result<Exit, Failure> {
     let levels = log_levels()?;
     let log = fmt::layer().with_writer(std::io::stderr).with_ansi(output::colours_stderr());
     tracing_subscriber::registry().with(log).with(levels).init();
-    let ended = cartwheel_node::run(config, Some(Arc::new(gateway)));
+    let ended = cartwheel_node::run(config, Some(Arc::new(gateway)), Some(Arc::new(sweep)));
     let reason = ended.map_err(|error| {
         if error.is_configuration() { Failure::arguments(error) } else { Failure::crashed(error) }
     })?;
     tracing::info!("{reason}");
     Ok(Exit::Done)
+}
+
+/// Sweeps a node's share of the DynamoDB items, whether or not the node has an HTTP port.
+fn sweep(share: SweepShare) -> BoxFuture<'static, Result<(), String>> {
+    let SweepShare { address, local, tls, partitions } = share;
+    Box::pin(cartwheel_gateway::sweep_partitions(address, local, tls, partitions))
 }
 
 /// The gateway at a node's HTTP port.

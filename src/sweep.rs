@@ -15,8 +15,9 @@ use crate::{
 #[command(after_help = "Example:
   cartwheel sweep && cartwheel reap
 
-Nodes with an HTTP port also sweep in the background once a day. An item is deleted no earlier than
-one hour after it expires, by the time that the clocks of a majority of the nodes have reached.")]
+Each node also sweeps its share of the partitions once a day (see `serve --reap-every`). An item is
+deleted no earlier than one hour after it expires, by the time that the clocks of a majority of the
+nodes have reached.")]
 pub(crate) struct Args {
     #[command(flatten)]
     target: Target,

@@ -1,6 +1,6 @@
 //! The DynamoDB endpoint: dispatches a request to its operation by the `X-Amz-Target` header.
 
-use std::sync::Arc;
+use std::{net::SocketAddr, sync::Arc};
 
 use axum::{
     Extension,
@@ -9,7 +9,7 @@ use axum::{
     http::{HeaderMap, header::CONTENT_TYPE},
     response::{IntoResponse, Response},
 };
-use cartwheel_client::{Client, ClientConfig, Connecting};
+use cartwheel_client::{Client, ClientConfig, Connecting, Tls, service::LocalNode};
 use futures::FutureExt;
 use serde::Deserialize;
 use serde_json::Value as Json;
@@ -103,14 +103,22 @@ impl Gateway {
 
     /// The client of the cluster, connected when it is first needed.
     pub(crate) async fn client(&self) -> Result<&Client> {
-        let connect = || {
-            let connecting = Connecting { tls: self.tls.clone(), ..Connecting::default() };
-            let config =
-                ClientConfig { connecting, local: self.local.clone(), ..ClientConfig::default() };
-            Client::connect_with([self.node.to_string()], config)
-        };
-        Ok(self.client.get_or_try_init(connect).await?)
+        self.client
+            .get_or_try_init(|| connect(self.node, self.local.clone(), self.tls.clone()))
+            .await
     }
+}
+
+/// Connects to the cluster through the node at `address`, which is `local` if it runs in this
+/// process.
+pub(crate) async fn connect(
+    address: SocketAddr,
+    local: Option<Arc<dyn LocalNode>>,
+    tls: Option<Tls>,
+) -> Result<Client> {
+    let connecting = Connecting { tls, ..Connecting::default() };
+    let config = ClientConfig { connecting, local, ..ClientConfig::default() };
+    Ok(Client::connect_with([address.to_string()], config).await?)
 }
 
 /// Deserializes a request. As in DynamoDB, a wrong JSON type is a `SerializationException`, and a

@@ -61,7 +61,7 @@ pub use self::catalogue::{
     KeyOutcome, RestoreError, SavedCatalogue, TableRestore, abort_table_restores,
 };
 pub use self::clock::cluster_time;
-pub use self::sweep::{Swept, sweep_cluster};
+pub use self::sweep::{Swept, sweep_cluster, sweep_partitions};
 use self::{body::Bodies, catalogue::LocalCatalogue};
 
 /// The configuration of a gateway: how it reaches the cluster, and whom it serves.
@@ -120,7 +120,6 @@ pub fn start(site: Site) -> (Router, Arc<dyn CatalogueCopy>) {
         bodies,
     });
     tokio::spawn(clock::follow_cluster_time(Arc::downgrade(&gateway)));
-    tokio::spawn(sweep::sweep_periodically(Arc::downgrade(&gateway)));
     tokio::spawn(catalogue::maintain(Arc::downgrade(&gateway)));
     (routes(gateway.clone(), pages), gateway)
 }

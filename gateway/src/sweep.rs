@@ -5,31 +5,25 @@
 //! garbage-collect (rule T1).
 
 use std::{
+    net::SocketAddr,
     ops::Range,
-    sync::Weak,
+    slice::from_ref,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
-use cartwheel_client::{Client, Listed, Options};
-use tokio::time::sleep;
-use uuid::Uuid;
+use cartwheel_client::{Client, Listed, Options, Tls, service::LocalNode};
 
 use crate::{
-    Gateway,
+    api::connect,
     catalogue::{Catalogue, SweepAction, abort_abandoned_restores},
     clock::{Now, cluster_time},
     error::Result,
     storage::{CARTS, REGISTERS, Storage},
 };
 
-/// The time in which each gateway goes through all partitions.
-const SWEEP_PERIOD: Duration = Duration::from_secs(24 * 3_600);
-/// The number of steps into which a gateway divides that work.
-const STEPS: u32 = 256;
 /// The age at which a running sweep reads the tables again, to notice a disabled time to live.
 const MAX_CATALOGUE_AGE: Duration = Duration::from_secs(60);
-/// The pause before a gateway first sweeps.
-const INITIAL_DELAY: Duration = Duration::from_secs(60);
 /// The number of add_ids that one change cancels.
 const CANCEL_BATCH_SIZE: usize = 1_000;
 
@@ -54,16 +48,46 @@ pub async fn sweep_cluster(
     within: Duration,
     on_progress: impl FnMut(f64, Swept),
 ) -> std::result::Result<Swept, String> {
+    sweep(client, from_ref(&(0..client.partitions())), within, on_progress).await
+}
+
+/// Sweeps these partitions through the node `local` at `address`. Nodes do this for their share of
+/// the partitions before each scheduled reap.
+///
+/// # Errors
+/// As [`sweep_cluster`].
+pub async fn sweep_partitions(
+    address: SocketAddr,
+    local: Arc<dyn LocalNode>,
+    tls: Option<Tls>,
+    partitions: Vec<u32>,
+) -> std::result::Result<(), String> {
+    let client = connect(address, Some(local), tls).await;
+    let client = client.map_err(|error| error.message.into_owned())?;
+    let ranges: Vec<_> = partitions.iter().map(|partition| *partition..partition + 1).collect();
+    let Swept { expired, of_deleted_tables } =
+        sweep(&client, &ranges, Options::default().timeout, |_, _| ()).await?;
+    tracing::info!(partitions = partitions.len(), expired, of_deleted_tables, "swept");
+    Ok(())
+}
+
+/// Learns the cluster's time, and sweeps these ranges of partitions by it.
+async fn sweep(
+    client: &Client,
+    ranges: &[Range<u32>],
+    within: Duration,
+    on_progress: impl FnMut(f64, Swept),
+) -> std::result::Result<Swept, String> {
     let time = cluster_time(client, within).await?;
     let learned = Instant::now();
     let now = || Now::new(time + learned.elapsed(), true);
-    let swept = sweep(client, 0..client.partitions(), within, now, on_progress).await;
+    let swept = sweep_records(client, ranges, within, now, on_progress).await;
     swept.map_err(|error| error.message.into_owned())
 }
 
-async fn sweep(
+async fn sweep_records(
     client: &Client,
-    partitions: Range<u32>,
+    ranges: &[Range<u32>],
     within: Duration,
     now: impl Fn() -> Now,
     mut on_progress: impl FnMut(f64, Swept),
@@ -77,9 +101,12 @@ async fn sweep(
     }
     // A record that cannot be read must not protect those after it.
     let mut first_error = Ok(());
-    for (done, bucket) in [(0.0, REGISTERS), (0.5, CARTS)] {
+    let of_bucket = |bucket| ranges.iter().map(move |range| (bucket, range.clone()));
+    let parts: Vec<_> = of_bucket(REGISTERS).chain(of_bucket(CARTS)).collect();
+    let count = parts.len() as f64;
+    for (done, (bucket, partitions)) in parts.into_iter().enumerate() {
         let options = Options::bucket(bucket).within(within);
-        let mut listing = client.list(&[], &options).partitions(partitions.clone());
+        let mut listing = client.list(&[], &options).partitions(partitions);
         while let Some(page) = listing.next_page().await? {
             for Listed { key, .. } in page {
                 if read_at.elapsed() >= MAX_CATALOGUE_AGE {
@@ -88,7 +115,6 @@ async fn sweep(
                 }
                 first_error = first_error.and(match catalogue.sweep_action(bucket, &key) {
                     SweepAction::Stays => Ok(()),
-                    SweepAction::Checked(_) if !now().is_cluster_time => Ok(()),
                     SweepAction::Checked(table) => {
                         let deleted = Storage { client, table, now: now() }.sweep(&key).await;
                         deleted.map(|count| swept.expired += count)
@@ -98,7 +124,7 @@ async fn sweep(
                     }
                 });
             }
-            on_progress(done + listing.progress() / 2.0, swept);
+            on_progress((done as f64 + listing.progress()) / count, swept);
         }
     }
     first_error.map(|()| swept)
@@ -118,26 +144,4 @@ async fn empty(client: &Client, bucket: &str, record: &[u8]) -> Result<()> {
         cart.cancel(some).await?;
     }
     Ok(())
-}
-
-/// Sweeps one range of partitions after the other, from a random one on, for as long as the gateway
-/// exists.
-pub(crate) async fn sweep_periodically(gateway: Weak<Gateway>) {
-    let first = Uuid::new_v4().as_fields().0 % STEPS;
-    sleep(INITIAL_DELAY).await;
-    for step in (0..STEPS).cycle().skip(first as usize) {
-        let Some(gateway) = gateway.upgrade() else { return };
-        if let Err(error) = sweep_step(&gateway, step).await {
-            tracing::warn!(%error, "some partitions were not swept; the next round tries again");
-        }
-        drop(gateway);
-        sleep(SWEEP_PERIOD / STEPS).await;
-    }
-}
-
-async fn sweep_step(gateway: &Gateway, step: u32) -> Result<Swept> {
-    let client = gateway.client().await?;
-    let start_of = |step: u32| step * client.partitions() / STEPS;
-    let partitions = start_of(step)..start_of(step + 1);
-    sweep(client, partitions, Options::default().timeout, || gateway.now(), |_, _| ()).await
 }

@@ -44,7 +44,13 @@ impl TestCluster {
 
     /// Three nodes with HTTP ports, and few partitions.
     pub(crate) async fn start_with_gateways() -> Self {
-        Self::start_as(3, &[("http", "127.0.0.1:0")], |spec| spec.partitions = Some(16)).await
+        Self::start_with_gateways_and(&[]).await
+    }
+
+    /// The same with further options of `serve`.
+    pub(crate) async fn start_with_gateways_and(options: &[(&str, &str)]) -> Self {
+        let options = [&[("http", "127.0.0.1:0")], options].concat();
+        Self::start_as(3, &options, |spec| spec.partitions = Some(16)).await
     }
 
     /// The same with these options of `serve`, without dashes, and their values.

@@ -18,6 +18,7 @@ mod dev;
 mod durability;
 mod dynamodb;
 mod fuzz;
+mod item_reaping;
 mod item_writes;
 mod large_objects;
 mod layouts;

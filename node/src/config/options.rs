@@ -10,7 +10,7 @@ use cartwheel_protocol::{Config as CoreConfig, MAX_TREE_DEPTH, id::ClusterId, la
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Unit::{Mib, MibPerSecond, Millis, Percent, Seconds},
+    Unit::{Mib, MibPerSecond, Millis, Percent, Seconds, SecondsOrOff},
     allowed::Allowed::{
         self, Address, Addresses, Amount, Number, OneOf, SocketAddress, Switch, Text, TextOfUpTo,
     },
@@ -146,8 +146,9 @@ node_options! {
             Amount(MibPerSecond, 1, 1 << 20);
     }
     Operators "Garbage collection" {
-        /// Interval of automatic garbage collection (see `cartwheel reap`); 0s disables it.
-        reap_every_s as "reap_every": u32 = 0, Amount(Seconds, 0, YEAR_S);
+        /// Interval at which the node sweeps and then reaps its share of the partitions (see
+        /// `cartwheel sweep` and `cartwheel reap`), or off.
+        reap_every_s as "reap_every": u32 = 86_400, Amount(SecondsOrOff, 0, YEAR_S);
         /// Minimum age of the removed cart items that automatic garbage collection drops. Retries
         /// of older additions are then refused.
         reap_older_than_s as "reap_older_than": u32 = 86_400, Amount(Seconds, 1, 10 * YEAR_S);
@@ -157,6 +158,8 @@ node_options! {
         connections: usize = 4_096, Number(1, 1_000_000);
         /// How long a graceful shutdown waits for requests in flight.
         drain_ms as "drain": u32 = 2_000, Amount(Millis, 0, 10 * MINUTE_MS);
+        /// Stop the node when a commit to its disk has been running for this long, or off.
+        stall_limit_s as "stall_limit": u32 = 120, Amount(SecondsOrOff, 0, 86_400);
         /// Number of network I/O threads. Defaults to half the CPU cores, at most 8.
         io_threads: u16 = half_the_cores(), Number(1, 64);
         /// How long to wait for a primary replica before writing to a fallback replica.

@@ -96,6 +96,7 @@ fn every_row_allows_its_own_default() {
         option.expect("there is such an option").default_value()
     };
     assert_eq!(default("listen").as_deref(), Some("127.0.0.1:7400"));
+    assert_eq!(default("reap_every").as_deref(), Some("1d"));
     assert_eq!(default("reap_older_than").as_deref(), Some("1d"));
     for unset in ["data", "seed", "http", "mutant"] {
         assert_eq!(default(unset), None, "{unset}");

@@ -5,6 +5,9 @@ use std::time::Duration;
 
 use cartwheel_args::{format_duration, format_size, parse_duration, parse_size};
 
+/// The value that turns a [`Unit::SecondsOrOff`] option off.
+const OFF: &str = "off";
+
 /// The unit in which an option is stored.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Unit {
@@ -12,6 +15,8 @@ pub enum Unit {
     Millis,
     /// A duration in seconds.
     Seconds,
+    /// A duration in seconds, or `off`, which is stored as 0.
+    SecondsOrOff,
     /// A size in MiB.
     Mib,
     /// A transfer rate in MiB per second.
@@ -23,12 +28,15 @@ pub enum Unit {
 impl Unit {
     /// Parses text into a number of this unit. Returns `None` unless that number is whole.
     pub(super) fn parse(self, text: &str) -> Option<i64> {
+        if self == Self::SecondsOrOff && text == OFF {
+            return Some(0);
+        }
         let (sign, text) = text.strip_prefix('-').map_or((1, text), |text| (-1, text));
         let nanos = || Some(parse_duration(text).ok()?.as_nanos());
         let bytes = |text: &str| parse_size(text).ok().map(u128::from);
         let (amount, unit): (u128, u128) = match self {
             Self::Millis => (nanos()?, 1_000_000),
-            Self::Seconds => (nanos()?, 1_000_000_000),
+            Self::Seconds | Self::SecondsOrOff => (nanos()?, 1_000_000_000),
             Self::Mib => (bytes(text)?, 1 << 20),
             Self::MibPerSecond => (bytes(text.strip_suffix("/s")?)?, 1 << 20),
             Self::Percent => (text.strip_suffix('%')?.parse().ok()?, 1),
@@ -44,7 +52,8 @@ impl Unit {
         let size = || format_size(count.saturating_mul(1 << 20));
         let text = match self {
             Self::Millis => format_duration(Duration::from_millis(count)),
-            Self::Seconds => format_duration(Duration::from_secs(count)),
+            Self::SecondsOrOff if count == 0 => OFF.to_owned(),
+            Self::Seconds | Self::SecondsOrOff => format_duration(Duration::from_secs(count)),
             Self::Mib => size(),
             Self::MibPerSecond => format!("{}/s", size()),
             Self::Percent => format!("{count}%"),
@@ -58,6 +67,7 @@ impl Unit {
         match self {
             Self::Millis => format!("a duration {range}, such as 500ms"),
             Self::Seconds => format!("a duration {range} in whole seconds, such as 12h"),
+            Self::SecondsOrOff => format!("{OFF}, or {}", Self::Seconds.describe(min.max(1), max)),
             Self::Mib => format!("a size {range} in whole MiB, such as 512MiB"),
             Self::MibPerSecond => format!("a rate {range} in whole MiB, such as 64MiB/s"),
             Self::Percent => format!("a percentage {range}, such as 25%"),

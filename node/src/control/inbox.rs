@@ -60,6 +60,10 @@ pub(crate) enum ControlEvent {
     Reaping { reply: oneshot::Sender<ReapSeen> },
     /// Membership's watermark has advanced.
     Durable,
+    /// The scheduled sweep has ended, complete or not.
+    Swept { is_complete: bool },
+    /// The node is about to stop cleanly, and saves what it knows of its peers' runs (rule I3).
+    SaveRuns,
     /// The order to end, after all events before it.
     Stop,
 }
@@ -220,6 +224,8 @@ impl ControlReceiver {
             | ControlEvent::Seed(_)
             | ControlEvent::Displaced(_)
             | ControlEvent::Durable
+            | ControlEvent::Swept { .. }
+            | ControlEvent::SaveRuns
             | ControlEvent::Stop => {}
         }
         event

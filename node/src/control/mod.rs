@@ -17,6 +17,7 @@ mod sightings;
 mod snapshot;
 mod staging;
 mod suspicions;
+mod sweeping;
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -26,6 +27,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use bytes::Bytes;
 use cartwheel_protocol::{
     Fact, Input,
     id::{AddId, NodeId},
@@ -40,17 +42,19 @@ use cartwheel_rpc::{
     reaping::ReapError,
 };
 use metrics::counter;
-use tokio::sync::watch;
+use tokio::sync::{mpsc::UnboundedSender, watch};
 
+pub use self::sweeping::{Sweep, SweepShare};
 pub(crate) use self::{
     dialer::Dialer,
     inbox::{ControlEvent, ControlInbox, ControlReceiver, inbox},
     reaping::{Reaping, Schedule},
     seeds::{identify, watch_seeds},
     snapshot::Snapshot,
+    sweeping::Sweeper,
 };
 use self::{
-    reaping::{ReapOrder, ShardRun},
+    reaping::{Job, ReapOrder, ShardRun},
     staging::Allowed,
     suspicions::Suspicions,
 };
@@ -78,6 +82,8 @@ pub(crate) struct Parts {
     pub(crate) snapshot: watch::Sender<Snapshot>,
     pub(crate) shards: Vec<Arc<ShardStatus>>,
     pub(crate) reaping: Reaping,
+    /// Orders the [`Sweeper`] to sweep these partitions. There is one order at a time.
+    pub(crate) sweeps: UnboundedSender<Vec<u32>>,
     /// Runs that handshakes tell and check.
     pub(crate) runs: Arc<Runs>,
 }
@@ -121,6 +127,7 @@ impl Control {
         };
         control.step(MemberInput::Start(saved));
         control.remember_runs();
+        control.save_schedule();
         control
     }
 
@@ -173,11 +180,13 @@ impl Control {
                     self.dial();
                 }
                 self.step(MemberInput::Message { from, message });
+                self.note_runs();
             }
             ControlEvent::Fact { shard, fact: Fact::ReapEnded { end, rounds, given_up } } => {
                 let ended = ShardRun { shard, end: end.into(), rounds, given_up };
                 let next = self.parts.reaping.shard_ended(&ended);
                 self.order_reap(next);
+                self.save_schedule();
             }
             ControlEvent::Fact { shard, fact } => {
                 self.step(MemberInput::Report { shard, fact });
@@ -218,12 +227,15 @@ impl Control {
                 let _ = reply.send(self.parts.reaping.state());
             }
             ControlEvent::Durable => self.return_tickets(),
+            ControlEvent::Swept { is_complete } => self.parts.reaping.sweep_ended(is_complete),
+            ControlEvent::SaveRuns => self.save_runs(),
             ControlEvent::Stop => {}
         }
     }
 
     fn greeted(&mut self, peer: Sighting) {
         self.step(MemberInput::Met(peer.clone()));
+        self.note_runs();
         let Sighting { node, address, .. } = peer;
         if self.parts.dialer.contacts.greeted(node, address) {
             self.dial();
@@ -239,6 +251,7 @@ impl Control {
         for timer in [MemberTimer::Gossip, MemberTimer::Propose] {
             if self.timers.get(&timer).is_some_and(|at| *at <= now) {
                 self.timers.remove(&timer);
+                self.announce_commits();
                 self.note_runs();
                 self.step(MemberInput::Timeout(timer));
             }
@@ -246,9 +259,29 @@ impl Control {
         if self.parts.reaping.next().is_some_and(|at| at <= now) {
             let clock = self.parts.router.clock().now();
             let is_member = self.is_member();
-            let order = self.parts.reaping.begin_scheduled(now, clock, self.changed, is_member);
-            self.order_reap(order);
+            match self.parts.reaping.begin_scheduled(now, clock, self.changed, is_member) {
+                Some(Job::Sweep) => self.order_sweep(),
+                Some(Job::Reap(order)) => self.order_reap(Some(order)),
+                None => {}
+            }
         }
+    }
+
+    /// Saves when the next scheduled run is due, if that has changed, so that a restart does not
+    /// postpone it.
+    fn save_schedule(&mut self) {
+        if let Some(due_in) = self.parts.reaping.take_unsaved_delay() {
+            let due = self.parts.router.clock().since_1970() + due_in;
+            self.commit(metadata::write_reap_due(due));
+        }
+    }
+
+    /// Orders a sweep of the partitions that this node reaps.
+    fn order_sweep(&self) {
+        let Parts { me, membership, sweeps, .. } = &self.parts;
+        let share = membership.view().map(|view| sweeping::share(*me, view)).unwrap_or_default();
+        // The sweeper ends only with the node.
+        let _: Result<_, _> = sweeps.send(share);
     }
 
     fn is_member(&self) -> bool {
@@ -324,13 +357,16 @@ impl Control {
     }
 
     fn save(&mut self, saved: &Saved, ticket: MemberTicket) {
+        self.commit(metadata::write(saved));
+        self.tickets.push_back((self.parts.writer.step, ticket));
+    }
+
+    /// Sends a write to the committer, as the writer's next step.
+    fn commit(&mut self, write: (Bytes, Option<Bytes>)) {
         let writer = &mut self.parts.writer;
         writer.step += 1;
-        let shard = writer.shard;
-        let step = writer.step;
-        let commit = Commit { shard, step, writes: vec![metadata::write(saved)] };
-        self.tickets.push_back((step, ticket));
-        // The committer has stopped the node: this state will never be durable.
+        let commit = Commit { shard: writer.shard, step: writer.step, writes: vec![write] };
+        // The committer has stopped the node: this write will never be durable.
         self.has_stopped |= writer.commits.send(commit).is_err();
     }
 

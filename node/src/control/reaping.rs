@@ -3,6 +3,9 @@
 //!
 //! Each round is a view of its own, so rounds of two shards or two nodes at once would end each
 //! other. A scheduled run therefore waits until the view has not changed for a while.
+//!
+//! A scheduled run follows a sweep, whose tombstones it collects. The time at which it is due is
+//! saved, and advances only when both have completed, so restarts neither postpone nor skip it.
 
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -19,8 +22,10 @@ use crate::{config::NodeConfig, shard::ShardStatus};
 /// running.
 const VIEW_STABLE_FOR: Duration = Duration::from_secs(2);
 /// Pause before a scheduled run that failed is tried again, because a node was away or the layout
-/// changed.
+/// changed. An overdue run also waits up to this long after a start.
 const RETRY_AFTER: Duration = Duration::from_secs(60);
+/// Pause before an incomplete sweep is repeated. It is long, because a sweep reads every item.
+const SWEEP_AGAIN_AFTER: Duration = Duration::from_secs(3_600);
 
 /// Schedule of the node's own runs.
 #[derive(Clone, Copy, Debug)]
@@ -45,7 +50,12 @@ pub(crate) struct Reaping {
     /// Status of each shard.
     shards: Vec<Arc<ShardStatus>>,
     schedule: Option<Schedule>,
+    /// Time of the next scheduled job; `None` while one runs, or without a schedule.
     next: Option<Instant>,
+    /// Whether the sweep before the next scheduled run was complete; `None` until it has ended.
+    swept: Option<bool>,
+    /// Whether `next` begins a new period, and is not saved yet.
+    is_unsaved: bool,
     run: Option<Run>,
     begun: u64,
     /// Rounds of the present run, or of the last one.
@@ -61,6 +71,15 @@ struct Run {
     /// Shard that reaps now.
     shard: u16,
     is_scheduled: bool,
+}
+
+/// Work that the schedule begins.
+#[derive(Debug, Eq, PartialEq)]
+pub(super) enum Job {
+    /// A sweep, whose end is to be reported to [`Reaping::sweep_ended`].
+    Sweep,
+    /// The run that follows it.
+    Reap(ReapOrder),
 }
 
 /// Order to a shard to reap.
@@ -82,15 +101,27 @@ pub(super) struct ShardRun {
 }
 
 impl Reaping {
-    pub(crate) fn new(shards: Vec<Arc<ShardStatus>>, schedule: Option<Schedule>) -> Self {
+    /// `due_in` is the time that is left until the saved due time, if there is one.
+    pub(crate) fn new(
+        shards: Vec<Arc<ShardStatus>>,
+        schedule: Option<Schedule>,
+        due_in: Option<Duration>,
+    ) -> Self {
         // A random part, so that nodes that start together do not reap together.
-        let first = |schedule: Schedule| schedule.every.mul_f64(rand::random_range(0.5..1.0));
+        let spread = |delay: Duration| delay.mul_f64(rand::random_range(0.5..1.0));
+        // The upper bound corrects a due time from a wrong clock or a longer interval.
+        let first = |Schedule { every, .. }| match due_in {
+            Some(due_in) => due_in.clamp(spread(RETRY_AFTER.min(every)), every),
+            None => spread(every),
+        };
         let counters =
             [counter!("cartwheel_reap_rounds_total"), counter!("cartwheel_reap_given_up_total")];
         Self {
             shards,
             schedule,
             next: schedule.map(|schedule| Instant::now() + first(schedule)),
+            swept: None,
+            is_unsaved: true,
             run: None,
             begun: 0,
             rounds: 0,
@@ -105,6 +136,13 @@ impl Reaping {
         self.next
     }
 
+    /// Returns the time until the next scheduled run, once for each period, for it to be saved.
+    pub(super) fn take_unsaved_delay(&mut self) -> Option<Duration> {
+        let next = self.next.filter(|_| self.is_unsaved)?;
+        self.is_unsaved = false;
+        Some(next.saturating_duration_since(Instant::now()))
+    }
+
     /// Whether a run has begun and not ended.
     pub(super) fn is_running(&self) -> bool {
         self.run.is_some()
@@ -115,15 +153,15 @@ impl Reaping {
         if self.run.is_some() { Err(ReapError::UnderWay) } else { Ok(self.start(up_to, false)) }
     }
 
-    /// Begins a scheduled run if it is due, the view is stable and this node is a member. `clock`
-    /// is the wall clock.
+    /// Begins the next scheduled job if it is due, the view is stable and this node is a member.
+    /// `clock` is the wall clock.
     pub(super) fn begin_scheduled(
         &mut self,
         now: Instant,
         clock: SystemTime,
         view_changed: Instant,
         is_member: bool,
-    ) -> Option<ReapOrder> {
+    ) -> Option<Job> {
         let schedule = self.schedule.filter(|_| self.next.is_some_and(|at| at <= now))?;
         if self.run.is_some() || !is_member {
             self.next = Some(now + RETRY_AFTER.min(schedule.every));
@@ -133,8 +171,30 @@ impl Reaping {
             self.next = Some(view_changed + VIEW_STABLE_FOR.mul_f64(rand::random_range(1.0..3.0)));
             return None;
         }
-        self.next = Some(now + schedule.every);
-        Some(self.start(Some(made_before(clock, schedule.older_than)), true))
+        self.next = None;
+        if self.swept.is_none() {
+            return Some(Job::Sweep);
+        }
+        Some(Job::Reap(self.start(Some(made_before(clock, schedule.older_than)), true)))
+    }
+
+    /// Notes that the scheduled sweep has ended. The run follows even if it was incomplete.
+    pub(super) fn sweep_ended(&mut self, is_complete: bool) {
+        self.swept = Some(is_complete);
+        self.next = Some(Instant::now());
+    }
+
+    /// Plans the next job after a scheduled run has ended.
+    fn schedule_next(&mut self, every: Duration, end: ReapEnd) {
+        let delay = if end != ReapEnd::Done {
+            RETRY_AFTER
+        } else if self.swept.take() == Some(true) {
+            self.is_unsaved = true;
+            every
+        } else {
+            SWEEP_AGAIN_AFTER
+        };
+        self.next = Some(Instant::now() + delay.min(every));
     }
 
     fn start(&mut self, up_to: Option<AddId>, is_scheduled: bool) -> ReapOrder {
@@ -158,8 +218,8 @@ impl Reaping {
             run.shard += 1;
             return Some(ReapOrder { shard: run.shard, up_to: run.up_to });
         }
-        if let Some(schedule) = self.schedule.filter(|_| run.is_scheduled && end != ReapEnd::Done) {
-            self.next = Some(Instant::now() + RETRY_AFTER.min(schedule.every));
+        if let Some(schedule) = self.schedule.filter(|_| run.is_scheduled) {
+            self.schedule_next(schedule.every, end);
         }
         (self.run, self.end) = (None, Some(end));
         let rounds = self.rounds;
@@ -192,10 +252,25 @@ impl Reaping {
 mod tests {
     use super::*;
 
-    const EVERY: Duration = Duration::from_secs(600);
+    const EVERY: Duration = Duration::from_secs(86_400);
 
-    fn reaping(shards: usize, schedule: Option<Schedule>) -> Reaping {
-        Reaping::new((0..shards).map(|_| Arc::default()).collect(), schedule)
+    fn unscheduled(shards: usize) -> Reaping {
+        Reaping::new((0..shards).map(|_| Arc::default()).collect(), None, None)
+    }
+
+    fn scheduled(due_in: Option<Duration>) -> Reaping {
+        let schedule = Schedule { every: EVERY, older_than: Duration::from_secs(60) };
+        Reaping::new(vec![Arc::default()], Some(schedule), due_in)
+    }
+
+    /// Begins the next job when it is due, in a view that has been stable for long.
+    fn next_job(reaping: &mut Reaping) -> Option<Job> {
+        let due = reaping.next().expect("a job is planned");
+        reaping.begin_scheduled(due + VIEW_STABLE_FOR, SystemTime::now(), due, true)
+    }
+
+    fn is_due_within(reaping: &Reaping, delay: Duration) -> bool {
+        reaping.next().is_some_and(|next| next <= Instant::now() + delay)
     }
 
     fn ended(shard: u16, end: ReapEnd, rounds: u32, given_up: u32) -> ShardRun {
@@ -204,7 +279,7 @@ mod tests {
 
     #[test]
     fn a_run_goes_from_shard_to_shard_and_ends_with_the_last() {
-        let mut reaping = reaping(2, None);
+        let mut reaping = unscheduled(2);
         let up_to = Some(AddId(7));
         assert_eq!(reaping.begin(up_to), Ok(ReapOrder { shard: 0, up_to }));
         assert_eq!(reaping.begin(None), Err(ReapError::UnderWay));
@@ -221,7 +296,7 @@ mod tests {
 
     #[test]
     fn unavailable_node_ends_the_run_and_the_next_starts_fresh() {
-        let mut reaping = reaping(2, None);
+        let mut reaping = unscheduled(2);
         assert!(reaping.begin(None).is_ok());
         assert_eq!(reaping.shard_ended(&ended(0, ReapEnd::Away(3), 4, 0)), None);
         assert_eq!(reaping.state().end, Some(ReapEnd::Away(3)));
@@ -230,32 +305,44 @@ mod tests {
     }
 
     #[test]
-    fn scheduled_run_waits_for_a_stable_view_and_retries() {
-        let older_than = Duration::from_secs(60);
-        let mut reaping = reaping(1, Some(Schedule { every: EVERY, older_than }));
-        let now = Instant::now();
+    fn scheduled_job_waits_for_its_time_a_stable_view_and_membership() {
+        let mut reaping = scheduled(None);
+        let started = Instant::now();
         let clock = SystemTime::now();
         let due = reaping.next().expect("there is a schedule");
-        assert!(due >= now + EVERY / 2 && due <= now + EVERY);
-        assert_eq!(
-            reaping.begin_scheduled(due - VIEW_STABLE_FOR, clock, now, true),
-            None,
-            "it is not time"
-        );
-        assert_eq!(
-            reaping.begin_scheduled(due, clock, due, true),
-            None,
-            "the view has just changed"
-        );
-        let calm = reaping.next().expect("it waits");
-        let ReapOrder { shard, up_to } =
-            reaping.begin_scheduled(calm, clock, due, true).expect("it is calm");
-        assert!(shard == 0 && up_to.is_some());
-        assert_eq!(reaping.next(), Some(calm + EVERY));
-        assert_eq!(reaping.shard_ended(&ended(0, ReapEnd::Changing, 0, 0)), None);
-        let again = reaping.next().expect("it is tried again");
-        assert!(again < now + EVERY, "before its time");
-        assert_eq!(reaping.begin_scheduled(again, clock, due, false), None, "the node may not now");
-        assert!(reaping.next() > Some(again));
+        assert!(is_due_within(&reaping, EVERY) && !is_due_within(&reaping, EVERY / 3));
+        assert_eq!(reaping.begin_scheduled(due - VIEW_STABLE_FOR, clock, started, true), None);
+        assert_eq!(reaping.begin_scheduled(due, clock, due, true), None, "the view is new");
+        let stable = reaping.next().expect("it waits");
+        assert_eq!(reaping.begin_scheduled(stable, clock, due, false), None, "no member");
+        assert!(reaping.next() > Some(stable));
+        assert_eq!(next_job(&mut reaping), Some(Job::Sweep));
+    }
+
+    #[test]
+    fn due_time_advances_only_after_a_complete_sweep_and_run() {
+        let mut reaping = scheduled(None);
+        assert!(reaping.take_unsaved_delay().is_some(), "the first due time is saved");
+        for is_complete in [false, true] {
+            assert_eq!(next_job(&mut reaping), Some(Job::Sweep));
+            assert_eq!(reaping.next(), None, "nothing begins during the sweep");
+            reaping.sweep_ended(is_complete);
+            assert!(matches!(next_job(&mut reaping), Some(Job::Reap(_))));
+            assert_eq!(reaping.shard_ended(&ended(0, ReapEnd::Changing, 0, 0)), None);
+            assert!(is_due_within(&reaping, RETRY_AFTER));
+            assert_eq!(reaping.take_unsaved_delay(), None);
+            assert!(matches!(next_job(&mut reaping), Some(Job::Reap(_))), "no second sweep");
+            assert_eq!(reaping.shard_ended(&ended(0, ReapEnd::Done, 0, 0)), None);
+            assert_eq!(is_due_within(&reaping, SWEEP_AGAIN_AFTER), !is_complete);
+            assert_eq!(reaping.take_unsaved_delay().is_some(), is_complete);
+        }
+    }
+
+    #[test]
+    fn restart_keeps_the_saved_due_time_within_one_interval() {
+        assert!(is_due_within(&scheduled(Some(Duration::ZERO)), RETRY_AFTER));
+        let soon = scheduled(Some(EVERY / 10));
+        assert!(is_due_within(&soon, EVERY / 10) && !is_due_within(&soon, EVERY / 11));
+        assert!(is_due_within(&scheduled(Some(EVERY * 1_000)), EVERY));
     }
 }

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use cartwheel_protocol::membership::{MemberInput, Row, Sighting};
 
 use super::Control;
-use crate::{committer::Commit, store::metadata};
+use crate::store::metadata;
 
-/// Interval at which the last known runs of other nodes are saved, if they have changed.
+/// Interval at which the commit counts of other nodes are saved, if they have changed.
 const SAVE_EVERY: Duration = Duration::from_secs(10);
 
 /// Reason for which a node stops that a newer run of it has displaced.
@@ -28,32 +28,40 @@ impl Control {
         }
     }
 
-    /// Takes note of how far this store and the other nodes are, and saves the latter now and then.
-    pub(super) fn note_runs(&mut self) {
+    /// Tells membership and the handshakes how many commits are durable, so that peers learn it.
+    pub(super) fn announce_commits(&mut self) {
         let commits = self.parts.writer.watermarks.commits();
         self.parts.runs.set_commits(commits);
         self.step(MemberInput::Commits(commits));
-        let me = self.parts.me;
-        let others = self.parts.membership.rows().filter(|row| row.node != me && row.run.start > 0);
-        self.parts.runs.learn(others.map(sighting));
+    }
+
+    /// Learns the other nodes' runs from gossip and handshakes. A new run is saved at once, and
+    /// newer commit counts every [`SAVE_EVERY`].
+    pub(super) fn note_runs(&mut self) {
+        let known = self.learn_runs();
         let (saved_at, saved) = &self.saved_runs;
-        if saved_at.elapsed() >= SAVE_EVERY {
-            let known = self.parts.runs.known();
-            if known != *saved {
-                self.save_runs(&known);
-            }
-            self.saved_runs = (Instant::now(), known);
+        let identity = |of: &Sighting| (of.node, of.run.start, of.run.incarnation);
+        let has_new_run = !known.iter().map(identity).eq(saved.iter().map(identity));
+        if has_new_run || saved_at.elapsed() >= SAVE_EVERY {
+            self.save_runs();
         }
     }
 
-    fn save_runs(&mut self, known: &[Sighting]) {
-        let writer = &mut self.parts.writer;
-        writer.step += 1;
-        let shard = writer.shard;
-        let step = writer.step;
-        let commit = Commit { shard, step, writes: vec![metadata::write_known_runs(known)] };
-        // The committer has stopped the node.
-        self.has_stopped |= writer.commits.send(commit).is_err();
+    /// Saves all that is known of the other nodes' runs, unless it is saved already.
+    pub(super) fn save_runs(&mut self) {
+        let known = self.learn_runs();
+        if known != self.saved_runs.1 {
+            self.commit(metadata::write_known_runs(&known));
+        }
+        self.saved_runs = (Instant::now(), known);
+    }
+
+    /// Adds the runs that gossip has brought to the known ones, and returns them all.
+    fn learn_runs(&self) -> Vec<Sighting> {
+        let me = self.parts.me;
+        let others = self.parts.membership.rows().filter(|row| row.node != me && row.run.start > 0);
+        self.parts.runs.learn(others.map(sighting));
+        self.parts.runs.known()
     }
 }
 

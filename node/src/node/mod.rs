@@ -21,7 +21,7 @@ use cartwheel_protocol::{
 use cartwheel_rpc::service::Status;
 use futures::FutureExt;
 use tokio::{
-    sync::watch,
+    sync::{mpsc, watch},
     task::{JoinError, JoinSet},
 };
 
@@ -30,18 +30,19 @@ use crate::{
     config::NodeConfig,
     control::{
         self, Control, ControlEvent, ControlInbox, ControlReceiver, Dialer, Parts, Reaping,
-        Schedule, Snapshot, outbound::ShardOutbound, watch_seeds,
+        Schedule, Snapshot, Sweep, SweepShare, Sweeper, outbound::ShardOutbound, watch_seeds,
     },
     error::NodeError,
     load::{
         memory::{Memory, Part, watch_cache},
         space::{Space, WatchedEngine},
+        stall,
         throttle::Throttle,
     },
     metrics,
     server::{
         NodeHandle, NodeService, Server,
-        http::{self, Routes},
+        http::{self, Routes, local::OwnNode},
         isolation,
     },
     shard::{
@@ -55,12 +56,16 @@ use crate::{
         listeners::Listeners,
         prepare,
     },
-    store::{Store, metadata::write_saved, tree_file::TreeFile},
+    store::{
+        Store,
+        metadata::{read_reap_due, write_saved},
+        tree_file::TreeFile,
+    },
     system::clock::WallClock,
     transport::{Identity, Limits, TcpPeers},
 };
 
-/// Exit code of a process whose store failed, or whose shard or membership panicked.
+/// Exit code of a process whose store failed or stalled, or whose shard or membership panicked.
 pub const EXIT_FAIL_STOP: i32 = 74;
 /// Interval at which a shutdown checks whether requests are still in flight.
 const DRAIN_CHECK: Duration = Duration::from_millis(5);
@@ -73,9 +78,11 @@ pub struct Options {
     pub listener: Option<StdListener>,
     /// Further routes of the HTTP port.
     pub routes: Option<Routes>,
-    /// Called when the store fails, or a shard or membership panics. By default the process exits
-    /// with [`EXIT_FAIL_STOP`]. A caller that sets this must see to it that the node is used no
-    /// more.
+    /// Sweeps the node's share of the partitions before each scheduled reap.
+    pub sweep: Option<Sweep>,
+    /// Called when the store fails or stalls, or a shard or membership panics. By default the
+    /// process exits with [`EXIT_FAIL_STOP`]. A caller that sets this must see to it that the node
+    /// is used no more.
     pub on_failure: Option<OnFailure>,
 }
 
@@ -148,6 +155,8 @@ impl Node {
             trees: TreeFile::of(&config).take(&store),
             fail_stop: fail_stop(options.on_failure),
         };
+        watch_stalls(&space, &config, common.fail_stop.clone())?;
+        let reap_due = read_reap_due(store.engine.as_ref())?;
         let outbound = |id| ShardOutbound::new(id, peers.clone(), control.clone());
         let wake = move || woken.notify(ControlEvent::Durable);
         let shards = inboxes.start(&common, &config, outbound, wake)?;
@@ -170,6 +179,8 @@ impl Node {
             receiver,
             listeners,
             bootstrap,
+            sweep: options.sweep,
+            reap_due_in: reap_due.map(|due| due.saturating_sub(clock.since_1970())),
         };
         starting.serve()
     }
@@ -210,6 +221,7 @@ impl Node {
         if let Some(server) = self.server.take() {
             drained &= server.shutdown(DRAIN_CHECK).await;
         }
+        self.handle.control.notify(ControlEvent::SaveRuns);
         let (store, trees) = self.end().await;
         if let Some(store) = store.filter(|_| drained) {
             TreeFile::of(&self.config).write(&store, &trees);
@@ -259,6 +271,20 @@ fn watch_space(
     Ok(Arc::new(Space::new(store.engine.clone(), config.reserve_bytes(), notify)?))
 }
 
+/// Starts the watchdog for a stalled disk, unless it is turned off.
+fn watch_stalls(
+    space: &Arc<Space>,
+    config: &NodeConfig,
+    fail_stop: FailStop,
+) -> Result<(), NodeError> {
+    let limit = Duration::from_secs(config.stall_limit_s.into());
+    if limit.is_zero() {
+        return Ok(());
+    }
+    stall::watch(Arc::downgrade(space), limit, move |reason| fail_stop(reason))
+        .map_err(|source| NodeError::System { what: "no thread for the disk's watchdog", source })
+}
+
 /// A node whose shards run, and that does not listen yet.
 struct Starting {
     config: NodeConfig,
@@ -279,6 +305,9 @@ struct Starting {
     listeners: Listeners,
     /// The operator's request, if this node bootstraps the cluster.
     bootstrap: Option<BootstrapRequest>,
+    sweep: Option<Sweep>,
+    /// The time until the scheduled reap that an earlier run has planned.
+    reap_due_in: Option<Duration>,
 }
 
 impl Starting {
@@ -300,6 +329,12 @@ impl Starting {
             listeners;
         let (snapshot, snapshot_now) = watch::channel(Snapshot::default());
         let writer = shards.take_writer().expect("it is taken once");
+        let schedule = Schedule::from_config(&config);
+        let (sweeps, orders) = mpsc::unbounded_channel();
+        let local = Arc::new(OwnNode { pages: Arc::downgrade(&pages), clock: router.clock() });
+        let node = SweepShare { address, local, tls: identity.tls.clone(), partitions: Vec::new() };
+        let sweeper = Sweeper { sweep: self.sweep, node, orders, control: control.clone() };
+        tasks.spawn(sweeper.run().boxed());
         let parts = Parts {
             me: store.id.id,
             name: store.id.name.clone(),
@@ -310,7 +345,8 @@ impl Starting {
             dialer: Dialer::new(store.id.id, peers.clone()),
             snapshot,
             shards: shards.statuses(),
-            reaping: Reaping::new(shards.statuses(), Schedule::from_config(&config)),
+            reaping: Reaping::new(shards.statuses(), schedule, self.reap_due_in),
+            sweeps,
             runs: identity.runs.clone(),
         };
         let thread = Control::new(parts, self.saved);

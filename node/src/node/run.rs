@@ -7,6 +7,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::{Node, Options};
 use crate::{
     config::NodeConfig,
+    control::Sweep,
     error::NodeError,
     server::http::Routes,
     startup::replacement::{Predecessor, can_auto_replace, replace},
@@ -34,15 +35,20 @@ impl fmt::Display for ExitReason {
 }
 
 /// Runs a node until SIGTERM or SIGINT. A second signal at least a second later ends it without
-/// waiting for requests or the disk. Its HTTP port has further `routes`. Logs go to the caller's
-/// tracing subscriber, which should filter `tarpc=warn`. The process's umask becomes 077.
+/// waiting for requests or the disk. Its HTTP port has further `routes`, and `sweep` precedes each
+/// scheduled reap. Logs go to the caller's tracing subscriber, which should filter `tarpc=warn`.
+/// The process's umask becomes 077.
 ///
-/// If the store fails or a shard panics, the process ends with
+/// If the store fails or stalls, or a shard panics, the process ends with
 /// [`EXIT_FAIL_STOP`](crate::EXIT_FAIL_STOP).
 ///
 /// # Errors
 /// When the node cannot start, or its clean shutdown cannot be marked.
-pub fn run(config: NodeConfig, routes: Option<Routes>) -> Result<ExitReason, NodeError> {
+pub fn run(
+    config: NodeConfig,
+    routes: Option<Routes>,
+    sweep: Option<Sweep>,
+) -> Result<ExitReason, NodeError> {
     config.check()?;
     let system = |what| move |source| NodeError::System { what, source };
     if config.die_with_parent {
@@ -62,7 +68,7 @@ pub fn run(config: NodeConfig, routes: Option<Routes>) -> Result<ExitReason, Nod
         let failed = system("cannot install signal handlers");
         let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
         let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
-        let starting = start(config, routes);
+        let starting = start(config, routes, sweep);
         let node = tokio::select! {
             started = starting => started?,
             // A node with a new store may wait long for its seeds.
@@ -90,8 +96,12 @@ pub fn run(config: NodeConfig, routes: Option<Routes>) -> Result<ExitReason, Nod
 
 /// Starts the node. If its store turns out to be behind, and the others can do without it, it is
 /// set aside, and a new node starts in its place.
-async fn start(config: NodeConfig, routes: Option<Routes>) -> Result<Node, NodeError> {
-    let options = || Options { routes: routes.clone(), ..Options::default() };
+async fn start(
+    config: NodeConfig,
+    routes: Option<Routes>,
+    sweep: Option<Sweep>,
+) -> Result<Node, NodeError> {
+    let options = || Options { routes: routes.clone(), sweep: sweep.clone(), ..Options::default() };
     match Node::start(config.clone(), options()).await {
         Err(behind @ NodeError::Behind { .. }) if can_auto_replace(&config) => {
             let old = store_id(&config.data)?;

@@ -31,6 +31,7 @@ use crate::{
     load::{
         memory::Part,
         space::{Measured, Space},
+        stall,
         throttle::{Foreground, Throttle},
     },
     shard::{Reply, Router, ShardStatus, pool::pending},
@@ -315,6 +316,7 @@ impl NodeService for NodeHandle {
 
     fn status(&self) -> Status {
         let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect();
+        let of_certificate = self.tls.iter().flat_map(Tls::problems);
         Status {
             node: self.store.id.0,
             name: self.store.name.clone(),
@@ -330,7 +332,7 @@ impl NodeService for NodeHandle {
             counts: self.counts(),
             seeds: self.seeds.clone(),
             unconfirmed: self.catalogue.iter().flat_map(|copy| copy.unconfirmed()).collect(),
-            problems: self.tls.iter().flat_map(Tls::problems).collect(),
+            problems: of_certificate.chain(stall::problem(self.space.commit_age())).collect(),
         }
     }
 }

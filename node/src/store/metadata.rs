@@ -1,5 +1,7 @@
-//! Node metadata in the engine: membership's persistent state, the runs of this store, and the last
-//! known runs of other nodes (rule I3).
+//! Node metadata in the engine: membership's persistent state, the runs of this store, the last
+//! known runs of other nodes (rule I3), and the time of the next scheduled reap.
+
+use std::time::Duration;
 
 use bytes::Bytes;
 use cartwheel_protocol::{
@@ -18,6 +20,8 @@ const KEY: &[u8] = &[1];
 const OWN_RUNS: &[u8] = &[2];
 /// Key of the last known runs of other nodes.
 const KNOWN_RUNS: &[u8] = &[3];
+/// Key of the time at which the next scheduled reap is due.
+const REAP_DUE: &[u8] = &[3, 0];
 
 const _: () = assert!(KEY[0] > STEP_PREFIX, "the committer's keys are apart");
 
@@ -87,6 +91,26 @@ pub(crate) fn write_own_runs(engine: &dyn Engine, runs: &[Sighting]) -> Result<(
 pub(crate) fn write_known_runs(runs: &[Sighting]) -> (Bytes, Option<Bytes>) {
     let sealed = checksum::seal(KNOWN_RUNS, &format::encode_sightings(runs));
     (Bytes::from_static(KNOWN_RUNS), Some(sealed))
+}
+
+/// Reads when the next scheduled reap is due, as a time since 1970; `None` if none was planned. If
+/// the value is corrupt, the reap is due at once.
+///
+/// # Errors
+/// The engine's.
+pub(crate) fn read_reap_due(engine: &dyn Engine) -> Result<Option<Duration>, EngineError> {
+    let Some(sealed) = engine.read(REAP_DUE)? else { return Ok(None) };
+    let bytes = checksum::open(REAP_DUE, &sealed).ok();
+    let Some(bytes) = bytes.and_then(|bytes| bytes.as_ref().try_into().ok()) else {
+        tracing::warn!("the time of the next scheduled reap is corrupt; it is due now");
+        return Ok(Some(Duration::ZERO));
+    };
+    Ok(Some(Duration::from_secs(u64::from_be_bytes(bytes))))
+}
+
+/// The write that saves when the next scheduled reap is due, as a time since 1970.
+pub(crate) fn write_reap_due(due: Duration) -> (Bytes, Option<Bytes>) {
+    (Bytes::from_static(REAP_DUE), Some(checksum::seal(REAP_DUE, &due.as_secs().to_be_bytes())))
 }
 
 fn read_runs(engine: &dyn Engine, key: &[u8]) -> Result<Vec<Sighting>, EngineError> {

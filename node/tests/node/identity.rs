@@ -1,12 +1,21 @@
 //! Nodes that come back: at other addresses, from copies of their stores, and from earlier states
 //! of them (rules I2 and I3).
 
-use std::{fs, path::Path};
+use std::{
+    fs,
+    path::Path,
+    time::{Duration, Instant},
+};
 
-use cartwheel_client::handshake::{HandshakeError, Refused};
+use cartwheel_client::handshake::{HandshakeError, Hello, Kind, Refused, inquire};
 use cartwheel_node::{EngineKind, Node, NodeConfig, NodeError, Options};
-use cartwheel_protocol::request::{Request, Response};
-use tokio::task::JoinHandle;
+use cartwheel_protocol::{
+    format::Formats,
+    id::{ClusterId, Incarnation, NodeId},
+    membership::Past,
+    request::{Request, Response},
+};
+use tokio::{net::TcpStream, task::JoinHandle};
 
 use crate::cluster::{Client, Cluster, TIMEOUT, add, get, put, reserve};
 
@@ -144,6 +153,51 @@ async fn rolled_back_store_is_refused_unless_the_rollback_is_accepted() {
     cluster.configs[0].accept_rollback = false;
     cluster.kill(0).await;
     cluster.restart(0).await.expect("it was accepted once and for all");
+}
+
+/// Nodes saved a peer's run only every ten seconds. If they all ended sooner after the peer's
+/// restart, they forgot that run, and accepted a store from before it.
+#[tokio::test(flavor = "multi_thread")]
+async fn new_run_of_a_peer_is_remembered_after_a_crash() {
+    let mut cluster = Cluster::start(2, EngineKind::Sled).await;
+    cluster.kill(0).await;
+    let dir = tempfile::tempdir().expect("a directory");
+    let old = dir.path().join("old");
+    copy(&cluster.configs[0].data, &old);
+    cluster.restart(0).await.expect("nobody objects");
+    is_whole(&cluster).await;
+    writes(&cluster, 0, 0..3).await;
+    cluster.kill(0).await;
+    cluster.kill(1).await;
+    cluster.restart(1).await.expect("nobody objects");
+    refusal(begin(&NodeConfig { data: old, ..cluster.configs[0].clone() })).await;
+}
+
+/// The number of commits that the node `asked` knows of the node `about`.
+async fn known_commits(asked: &Node, about: NodeId) -> u64 {
+    let past = Past::default().begin(Incarnation(1), 0);
+    let kind = Kind::Inquiry { node: about, address: "127.0.0.1:1".to_owned(), past };
+    let cluster = Some(ClusterId(asked.status().cluster));
+    let hello = Hello { kind, cluster, formats: Formats::SPOKEN, layout: None };
+    let mut stream = TcpStream::connect(asked.address()).await.expect("the node listens");
+    let testimony = inquire(&mut stream, &hello, TIMEOUT).await.expect("the node answers");
+    testimony.knows.map_or(0, |known| known.run.commits)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commits_of_a_peer_are_remembered_after_a_clean_stop() {
+    let mut cluster = Cluster::start(2, EngineKind::Sled).await;
+    let peer = NodeId(cluster.node(0).status().node);
+    writes(&cluster, 0, 0..20).await;
+    let began = Instant::now();
+    while known_commits(cluster.node(1), peer).await < 20 {
+        assert!(began.elapsed() < TIMEOUT, "gossip does not bring the peer's commits");
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    cluster.kill(0).await;
+    cluster.take(1).shutdown().await.expect("a clean stop");
+    cluster.restart(1).await.expect("nobody objects");
+    assert!(known_commits(cluster.node(1), peer).await >= 20);
 }
 
 /// After a loss of power all nodes start at once, and each asks others that do not serve yet.

@@ -58,7 +58,8 @@ fn child() {
             setrlimit(Resource::Nofile, files).expect("it can ask for less");
             rustix::process::umask(rustix::fs::Mode::empty());
             let config = NodeConfig::from_layers(Some(Path::new(&file)), Flags::default());
-            let reason = run(config.expect("a good configuration"), None).expect("the node serves");
+            let reason =
+                run(config.expect("a good configuration"), None, None).expect("the node serves");
             std::process::exit(if reason.drained { 0 } else { 3 });
         }
     }

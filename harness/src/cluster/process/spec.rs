@@ -366,6 +366,10 @@ impl ClusterSpec {
             let dir = path(&self.key_trace(node.number), remote::TRACE);
             arguments.extend(["--key-trace".to_owned(), dir]);
         }
+        // Only a campaign's own schedule may reap, unless the options ask for more.
+        if self.options.iter().all(|(name, _)| name.replace('_', "-") != "reap-every") {
+            arguments.extend(["--reap-every", "off"].map(str::to_owned));
+        }
         for (name, value) in &self.options {
             // The flags of switches have no values.
             arguments.extend(["--option".to_owned(), format!("{name}={value}")]);
@@ -475,7 +479,7 @@ mod tests {
             spec.arguments(&node(ZoneNumber(0)), address, Origin::File).join(" "),
             "serve --data here/data/n1 --listen 127.0.0.1:7400 --advertise 127.0.0.1:9 --zone z1 \
              --die-with-parent --cluster here/nodes/cluster.toml --http 127.0.0.1:7480 \
-             --option handoff_every=10ms"
+             --reap-every off --option handoff_every=10ms"
         );
         let fresh = Origin::Seeds { addresses: &[listen, address], joins: true };
         let fresh = spec.arguments(&node(ZoneNumber(0)), address, fresh).join(" ");
