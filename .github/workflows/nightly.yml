@@ -17,7 +17,7 @@ jobs:
       matrix:
         stage:
           [simulator, mutants, campaigns, items, item_model, clients, memory, gossip, fuzz,
-           benchmarks, docs, dist, overloaded, kernel, hosts, upgrade, verify]
+           benchmarks, docs, drills, dist, overloaded, kernel, hosts, upgrade, verify]
     steps:
       - uses: actions/checkout@v4
       - uses: dtolnay/rust-toolchain@stable

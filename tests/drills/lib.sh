@@ -1,0 +1,128 @@
+# What all drills share: the guide's recipes, a workload of carts and items, and its checks.
+set -Eeuo pipefail
+shopt -s inherit_errexit
+trap 'code=$?; echo "failed at ${BASH_SOURCE[0]##*/}:$LINENO: $BASH_COMMAND" >&2; exit $code' ERR
+trap 'find . -maxdepth 1 -name "*.log" -exec tail --verbose --lines 15 {} +' EXIT
+
+# Runs the guide's block that is fenced as "sh recipe NAME", in this shell.
+recipe() {
+    echo "== recipe $1"
+    source "$RECIPES/$1"
+}
+
+# Runs the recipe that the drill is about, except in a control run.
+remedy() {
+    if [ -n "$CONTROL" ]; then touch remedy-omitted; else recipe "$1"; fi
+}
+
+skip() {
+    echo "$1" >skipped
+    exit
+}
+
+# Succeeds if the command fails for another reason than bad arguments (254). Unlike `! COMMAND`, it
+# ends the drill otherwise.
+fails() {
+    local code=0
+    "$@" || code=$?
+    if ((code == 0 || code == 254)); then
+        echo "exited with $code, but must fail: $*" >&2
+        return 1
+    fi
+}
+
+# Repeats the command until it succeeds, for up to a minute.
+eventually() {
+    local deadline=$((SECONDS + 60))
+    until "$@"; do
+        if ((SECONDS > deadline)); then return 1; fi
+        sleep 0.5
+    done
+}
+
+crash() {
+    local node
+    for node in "$@"; do
+        kill -KILL "$(<"$node.pid")"
+        wait "$(<"$node.pid")" 2>/dev/null || [ $? = 137 ]
+    done
+}
+
+lose_disks() {
+    local node
+    crash "$@"
+    for node in "$@"; do rm -r "data/$node"; done
+}
+
+# The node that serves the workload.
+endpoint=https://localhost:7511
+
+https() { curl --silent --show-error --fail-with-body --cacert certs/ca.crt "$@"; }
+
+# dynamodb ID:SECRET OPERATION BODY
+dynamodb() {
+    https --user "$1" --aws-sigv4 aws:amz:local:dynamodb --data "$3" \
+        --header "X-Amz-Target: DynamoDB_20120810.$2" \
+        --header 'Content-Type: application/x-amz-json-1.0' "$endpoint/"
+}
+
+# Bootstraps the guide's cluster, and creates two access keys, a table and the first data.
+set_up() {
+    recipe functions
+    recipe bootstrap
+    recipe access-key >access-key.txt
+    shop_key=$(sed -n 's/.*AWS_.*=//p' access-key.txt | paste --serial --delimiters :)
+    admin_key=$(cartwheel access-key create --right admin --json | jq -r '.id + ":" + .secret')
+    dynamodb "$admin_key" CreateTable '{
+        "TableName": "shop-orders", "BillingMode": "PAY_PER_REQUEST",
+        "KeySchema": [{"AttributeName": "id", "KeyType": "HASH"}],
+        "AttributeDefinitions": [{"AttributeName": "id", "AttributeType": "S"}]}' >/dev/null
+    write_additions first
+    write_items first
+}
+
+# A curl glob for enough carts that every node owns some.
+carts="{ann,$(seq --separator , --format cart-%g 19)}"
+
+# Adds the SKU to every cart, and records the acknowledged additions.
+write_additions() {
+    https --user "$admin_key" --header 'Content-Type: application/json' --fail-early \
+        --data "{\"sku\": \"$1\", \"quantity\": 2}" "$endpoint/v1/carts/$carts/items" |
+        jq -er --arg sku "$1" '"\($sku) 2 \(.add_id // error)"' >>additions.txt
+}
+
+# Writes 20 items whose ids start with the argument, and records them once all are acknowledged.
+write_items() {
+    local items request
+    items=$(jq -nc --arg id "$1" 'range(20) | {id: {S: "\($id)-\(.)"}, total: {N: "\(.)"}}')
+    request=$(jq -sc '{RequestItems: {"shop-orders": map({PutRequest: {Item: .}})}}' <<<"$items")
+    dynamodb "$shop_key" BatchWriteItem "$request" | jq -e '.UnprocessedItems == {}' >/dev/null
+    echo "$items" >>items.txt
+}
+
+# same_lines FILE: succeeds if the input has the file's lines, in any order.
+same_lines() {
+    sort >found.txt
+    sort "$1" | diff --unified=0 --label acknowledged --label found - found.txt
+}
+
+check_additions() {
+    https --user "$admin_key" --fail-early "$endpoint/v1/carts/$carts" |
+        jq -r '.items[] | "\(.sku) \(.quantity) \(.add_ids | join(" "))"' | same_lines additions.txt
+}
+
+# check_items [TABLE]
+check_items() {
+    dynamodb "$shop_key" Scan "{\"TableName\": \"${1:-shop-orders}\", \"ConsistentRead\": true}" |
+        jq -cS '.Items[]' | same_lines items.txt
+}
+
+# Checks that the cluster has exactly the acknowledged writes, accepts more, and is healthy.
+check_cluster() {
+    check_additions
+    check_items
+    checks=$((${checks:-0} + 1))
+    write_additions "check$checks"
+    write_items "check$checks"
+    eventually cartwheel status
+}

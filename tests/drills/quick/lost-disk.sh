@@ -1,0 +1,18 @@
+# One disk is lost. Its replacement must get everything, including what was written meanwhile.
+set_up
+lose_disks n3
+write_additions degraded
+write_items degraded
+fails cartwheel status
+
+remedy replace-disk
+check_cluster
+
+# The other two replicas would hide an empty n3, so rebuild the cluster from its store alone.
+cartwheel wait
+lose_disks n1 n2
+stop n3
+cartwheel backup --to monday --from-stores data/n3 || [ $? = 2 ]
+rm -r data
+recipe restore-cluster
+check_cluster

@@ -1,0 +1,21 @@
+# One bucket fills every disk. Deleting it must make the cluster writable again.
+[ -n "${CAN_MOUNT-}" ] || skip "mounting a tmpfs needs root"
+for node in n1 n2 n3; do
+    mkdir -p data/$node
+    mount -t tmpfs -o size=100m tmpfs data/$node
+done
+set_up
+cartwheel bucket create logs
+
+# The values are random, so that the engine cannot compress them.
+head --bytes 1000000 /dev/urandom >value
+fails https --user "$admin_key" --fail-early --request PUT --data-binary @value \
+    "$endpoint/v1/buckets/logs/keys/[1-300]" >responses.txt
+tail --bytes 300 responses.txt | grep space
+fails cartwheel status
+check_additions
+check_items
+
+remedy free-space
+eventually cartwheel status
+check_cluster

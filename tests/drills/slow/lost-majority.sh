@@ -1,0 +1,11 @@
+# Two of three disks are lost, and their nodes restart empty. The third store must be salvaged.
+set_up
+cartwheel wait # A write that has reached only n2 and n3 would be lost with them.
+lose_disks n2 n3
+start n2
+start n3
+fails cartwheel status
+fails cartwheel member remove n3 --wait 5s
+
+remedy salvage
+check_cluster

@@ -1,0 +1,7 @@
+# Every node is restarted in turn, as in an upgrade.
+set_up
+cat n?.pid >old-processes.txt
+
+remedy rolling-restart
+fails grep --line-regexp --file old-processes.txt n?.pid
+check_cluster
