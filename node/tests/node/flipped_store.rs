@@ -161,7 +161,7 @@ fn faults_hide_nothing(kind: EngineKind, expected: &[&str]) {
 }
 
 /// A flipped sequence number in the list of tables lets old values hide newer ones, but only after
-/// later commits or compactions. So the store must be refused even where all values still read well.
+/// later commits or compactions. So the store must be refused even if all values are still right.
 #[test]
 fn any_flip_in_fjalls_version_file_is_refused() {
     let dir = store(EngineKind::Fjall);
