@@ -135,8 +135,13 @@ impl<'a> Attempts<'a> {
     /// Asks one node after the other. A read that a node has not answered goes on there, unless
     /// its connection was discarded; a cart operation is sent again, for its copies may have been
     /// lost on the way.
+    ///
+    /// The operation ends if every node is short of disk space, which a pause would not change.
     async fn try_candidates(&mut self) -> Option<OperationResult> {
+        let refused_before = self.outcome.disk_full_refusals();
+        let mut candidates = 0;
         for address in self.routes().candidates(&self.request.key, self.target) {
+            candidates += 1;
             let asked = Asked { generation: self.routes().generation(&address), address };
             if self.outcome.is_read() && self.asked.contains(&asked) {
                 continue;
@@ -149,7 +154,9 @@ impl<'a> Attempts<'a> {
                 return Some(end);
             }
         }
-        None
+        let refused = self.outcome.disk_full_refusals() - refused_before;
+        let are_all_full = refused > 0 && refused == candidates && self.running.0.is_empty();
+        are_all_full.then(|| Err(Error::of_failure(self.outcome.give_up())))
     }
 
     fn start(&mut self, asked: Asked) {

@@ -109,7 +109,6 @@ pub fn verdict(members: &Members, answers: &[(RowSeen, Answer)]) -> Verdict {
         (named(&|answer| answer.is_err()), "no answer from"),
         (answered(is_isolated), "connected to no other node:"),
         (named(&|answer| answer.as_ref().is_ok_and(is_cut_off)), "cut off from a quorum:"),
-        (answered(|status, _| status.count("short-of-space") > Some(0)), "short of disk space:"),
         (answered(|_, members| sum(members, |shard| shard.unmended) > 0), "corrupt records on"),
         (names(&awaited), "a table deletion or key revocation waits for"),
     ];

@@ -1,15 +1,18 @@
-//! Message admission: filters the peer messages that a replica handles.
+//! Admission: which peer messages a replica handles, and which writes its disk has space for.
 
 use crate::{
+    bucket::SYSTEM_BUCKET,
     env::Env,
     key::{Key, Partition},
     message::{Body, Sender},
     record::Storage,
     requests::{
         limits::MAX_KEY,
-        request::{Refusal, Response},
+        request::{Operation, Refusal, Request, Response},
     },
     rules::Mutant,
+    step::FreeSpace,
+    versions::object::Object,
 };
 
 /// Decides whether a message is handled in this view, and answers those that must look elsewhere.
@@ -45,4 +48,34 @@ pub(crate) fn admit<S: Storage>(
         return false;
     }
     true
+}
+
+/// Returns whether this node may coordinate a request at this level of free space (H2).
+pub(crate) fn has_space_for_request(space: FreeSpace, request: &Request) -> bool {
+    let adds_data = match &request.operation {
+        Operation::Put { .. } | Operation::Restore { .. } => true,
+        Operation::Change { add, .. } => !add.is_empty(),
+        Operation::Get | Operation::GetLocal | Operation::Delete { .. } | Operation::AcceptLoss => {
+            false
+        }
+    };
+    space == FreeSpace::Ample || !adds_data || is_system(&request.key)
+}
+
+/// Returns whether a merge may replace the object `own` by `merged` at this level of free space
+/// (H2). A merge that brings no new entry only deletes or cancels, even if it leaves a tombstone.
+pub(crate) fn has_space_for_merge(
+    space: FreeSpace,
+    key: &Key,
+    own: &Object,
+    merged: &Object,
+) -> bool {
+    space != FreeSpace::Critical
+        || is_system(key)
+        || merged.size_hint() < own.size_hint()
+        || merged.entries().iter().all(|(dot, _)| own.entry(*dot).is_some())
+}
+
+fn is_system(key: &Key) -> bool {
+    key.bucket.as_str() == SYSTEM_BUCKET
 }

@@ -5,6 +5,10 @@ use core::{fmt, num::NonZeroU32};
 
 use serde::{Deserialize, Deserializer, Serialize, de::Error};
 
+/// The reserved bucket that holds the catalogue. Every cluster has it from its bootstrap, and it
+/// cannot be created, changed or deleted. With TLS, only admin and node certificates may use it.
+pub const SYSTEM_BUCKET: &str = "system";
+
 /// A bucket's name: 1 to 64 bytes of `a-z`, `0-9`, `-` and `_`.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct BucketName(Arc<str>);

@@ -16,7 +16,7 @@ use crate::{
         request::Response,
     },
     rules::Mutant,
-    step::{Effect, Effects, Fact, Ticket, Timer},
+    step::{Effect, Effects, Fact, FreeSpace, Ticket, Timer},
     versions::object::Merging,
 };
 
@@ -29,8 +29,8 @@ pub(crate) struct Env<'a, S> {
     pub(crate) shard: Shard,
     /// The suspected peers, sorted.
     pub(crate) suspected: &'a [NodeId],
-    /// Whether the disk is short of space.
-    pub(crate) short: bool,
+    /// The level of free disk space.
+    pub(crate) space: FreeSpace,
     /// Damaged records: whoever reads one adds to them.
     pub(crate) marks: &'a mut Marks,
     pub(crate) loss_requests: &'a mut LossRequests,

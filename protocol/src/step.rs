@@ -52,12 +52,9 @@ pub enum Input {
         /// Whether it is suspected.
         suspected: bool,
     },
-    /// Free disk space has fallen below the reserve, or is above it again (H2). After a start a
-    /// replica assumes that there is space.
-    Space {
-        /// Whether clients' writes must be refused.
-        short: bool,
-    },
+    /// Free disk space has reached another level (H2). After a start a replica assumes that it is
+    /// ample.
+    Space(FreeSpace),
     /// Begin a run of reap rounds over the partitions of which this node is the first owner (T1),
     /// unless a run is under way. [`Fact::ReapEnded`] reports its end.
     Reap {
@@ -65,6 +62,22 @@ pub enum Input {
         /// id are refused, so it must be older than any that a client may still send.
         bound: Option<AddId>,
     },
+}
+
+/// The level of free disk space, from the most to the least (H2).
+///
+/// Reads, reaping, deletes, cancellations and writes to the
+/// [system bucket](crate::bucket::SYSTEM_BUCKET) go on at every level, because freeing space takes
+/// all of them.
+#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+pub enum FreeSpace {
+    /// At least the reserve is free.
+    Ample,
+    /// Less than the reserve is free: clients' writes that add data are refused.
+    Short,
+    /// Less is free than the next compaction may need: merges that grow a record are refused too.
+    /// They are not acknowledged, so their senders keep them.
+    Critical,
 }
 
 /// What the driver must do, in order.
@@ -282,8 +295,9 @@ impl fmt::Display for Input {
             Self::View(view) => write!(f, "view {}", view.id()),
             Self::Suspect { node, suspected: true } => write!(f, "suspect {node}"),
             Self::Suspect { node, suspected: false } => write!(f, "trust {node}"),
-            Self::Space { short: true } => f.write_str("space short"),
-            Self::Space { short: false } => f.write_str("space free"),
+            Self::Space(FreeSpace::Ample) => f.write_str("space free"),
+            Self::Space(FreeSpace::Short) => f.write_str("space short"),
+            Self::Space(FreeSpace::Critical) => f.write_str("space critical"),
             Self::Reap { bound: Some(bound) } => write!(f, "reap up to {bound}"),
             Self::Reap { bound: None } => f.write_str("reap"),
         }

@@ -6,11 +6,8 @@
 
 use std::{pin::Pin, sync::Arc, time::Duration};
 
+pub use cartwheel_protocol::bucket::SYSTEM_BUCKET;
 use serde::{Deserialize, Serialize};
-
-/// The reserved bucket that holds the catalogue. Every cluster has it from its bootstrap, and it
-/// cannot be created, changed or deleted. With TLS, only admin and node certificates may use it.
-pub const SYSTEM_BUCKET: &str = "system";
 
 /// A decided version of one record of the catalogue.
 #[derive(Clone, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]

@@ -35,6 +35,7 @@ mod schedules;
 mod shopper;
 mod slots;
 mod sort_keys;
+mod space;
 mod status;
 mod targets;
 mod upgrades;

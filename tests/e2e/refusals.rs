@@ -131,19 +131,15 @@ fn below_the_reserve_of_free_space_writes_are_refused_and_reads_go_on() {
         let reserve = [("free-space-reserve", "1PiB")];
         let cluster = TestCluster::start_with(3, &reserve).await;
         let node = cluster.nodes.addresses()[0].to_string();
-        // All of this time passes, because another node might have space.
-        let in_time = ["--timeout", "1500ms"];
         let id = add_id();
-        let rows: &[&[&str]] = &[
-            &["put", "k", "v"],
-            &["put", "k", "v", "--strict"],
-            &["delete", "k"],
-            &["cart", "add", "k", "milk"],
-            &["cart", "change", "k", "--cancel", &id],
-        ];
-        let rows: Vec<Vec<&str>> = rows.iter().map(|row| [row, &in_time[..]].concat()).collect();
+        let rows: &[&[&str]] =
+            &[&["put", "k", "v"], &["put", "k", "v", "--strict"], &["cart", "add", "k", "milk"]];
         let rows: Vec<Row<'_>> = rows.iter().map(|row| (&row[..], 1, "short of space")).collect();
         check(&node, &rows);
+        for row in [&["delete", "k"][..], &["cart", "change", "k", "--cancel", &id]] {
+            let (code, said) = cartwheel(&[row, &["--node", &node]].concat());
+            assert_eq!(code, 0, "{said}");
+        }
         assert_eq!(json(&node, &["get", "k", "-r", "3"])["values"], Value::Array(Vec::new()));
         assert_eq!(json(&node, &["cart", "show", "k"])["items"], Value::Array(Vec::new()));
         let (code, said) = cartwheel(&["status", "--verbose", "--node", &node]);

@@ -137,8 +137,8 @@ async fn where_every_disk_is_short_of_space_the_put_is_refused_for_certain() {
     }
     let put = client.put(b"k", None, b"v", &registers(1_000)).await;
     assert_eq!(put, Err(Error::Refused(Refusal::DiskFull)));
-    let asked = cluster.nodes.iter().filter(|node| !node.requests().is_empty()).count();
-    assert_eq!(asked, 3, "each may have had space");
+    let asked: Vec<_> = cluster.nodes.iter().map(|node| node.requests().len()).collect();
+    assert_eq!(asked, [1, 1, 1], "each may have had space, and none is asked again");
 }
 
 /// The patience with one node doubled without a bound: an outage of a quarter of a minute ended in

@@ -25,7 +25,7 @@ mod update;
 
 use cartwheel_client::{AddId, Addition};
 
-use self::{cart::Cart, item::Reading, register::Register};
+use self::{cart::Cart, edit::Edit, item::Reading, log::Log, register::Register};
 use crate::{
     call::WriteId,
     clock::Now,
@@ -175,6 +175,14 @@ impl<'a> Record<'a> {
 }
 
 impl Commit {
+    /// Returns whether this is a put of nothing but the marker that `DeleteItem` leaves. The marker
+    /// hides older edits that the read has missed, which a [`Commit::Delete`] does not.
+    pub(crate) fn is_deletion_marker(&self) -> bool {
+        let Self::Put(value) = self else { return false };
+        let deletes_item = |edit: &Edit| edit.path.is_empty() && edit.is_removal();
+        Log::decode(value).is_ok_and(|log| log.edits.iter().all(deletes_item))
+    }
+
     /// Moves the additions that were refused as too old above `floor` (rule T1). They keep their
     /// tags, so they still count once. Returns whether any was moved.
     pub(crate) fn move_above(&mut self, floor: AddId) -> bool {

@@ -1,6 +1,6 @@
 //! Reading and committing one record: the only requests that item storage makes.
 
-use cartwheel_client::{AddId, Addition, Cart, Client, Context, Error, Options};
+use cartwheel_client::{AddId, Addition, Cart, Client, Context, Error, Options, Refusal};
 
 use crate::{
     items::{Commit, Stored},
@@ -64,6 +64,11 @@ impl Cluster for Client {
                     change(&self.cart_with(key, options()), cancel, add).await
                 }
             };
+            if result == Err(Error::Refused(Refusal::DiskFull)) && commit.is_deletion_marker() {
+                // A full disk refuses every put (H2), so the item is deleted without a marker.
+                commit = Commit::Delete;
+                continue;
+            }
             // A refusal for age is definite, so the additions can be sent under newer ids (T1).
             let floor = result.as_ref().err().and_then(Error::floor);
             if !floor.is_some_and(|floor| commit.move_above(floor)) {

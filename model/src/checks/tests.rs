@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use cartwheel_properties::claims;
 use cartwheel_protocol::{
-    Compared, CopyPage, CopyQuery, Effect, Fact, Input, TreeId,
+    Compared, CopyPage, CopyQuery, Effect, Fact, FreeSpace, Input, TreeId,
     bucket::Kind,
     id::{AddId, Incarnation, NodeId},
     object::{Addition, Value},
@@ -459,7 +459,7 @@ fn reported(world: &World, node: NodeId, view: &View, fact: Fact) -> Option<Prop
     let step = claims::Step {
         node,
         view,
-        input: &Input::Space { short: false },
+        input: &Input::Space(FreeSpace::Ample),
         effects: &[Effect::Report(fact)],
         written: &[(world.setup.keys[0].clone(), Stored::Absent)],
         storage,

@@ -24,7 +24,7 @@ use std::{
 };
 
 use cartwheel_protocol::{
-    Effect, Input, Message, Timer,
+    Effect, FreeSpace, Input, Message, Timer,
     id::{AddId, NodeId},
     rules::Rules,
 };
@@ -188,7 +188,7 @@ impl World {
             Action::PutBack(at) => self.put_back(usize::from(at), observer),
             Action::Fill(at) => {
                 self.spend(Budget::Fill);
-                self.input(usize::from(at), Input::Space { short: true }, observer);
+                self.input(usize::from(at), Input::Space(FreeSpace::Short), observer);
             }
             Action::Decree(_) => self.decree(observer),
             Action::Adopt { node, view } => self.adopt(usize::from(node), view, observer),

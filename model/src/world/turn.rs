@@ -7,7 +7,7 @@
 use std::{cell::RefCell, collections::HashMap, hash::BuildHasherDefault, rc::Rc};
 
 use cartwheel_properties::{Violation, claims};
-use cartwheel_protocol::{Effect, Fact, Input, Ticket, view::View};
+use cartwheel_protocol::{Effect, Fact, FreeSpace, Input, Ticket, view::View};
 
 use crate::{
     hashed::{Hashed, IdentityHasher, fingerprint},
@@ -210,7 +210,7 @@ impl Host {
             Input::Timeout(timer) => {
                 self.timers.remove(timer);
             }
-            Input::Space { short } => self.is_full = *short,
+            Input::Space(space) => self.is_full = *space != FreeSpace::Ample,
             Input::Abandon { .. }
             | Input::Message { .. }
             | Input::Synced(_)

@@ -138,8 +138,9 @@ node_options! {
         memory_mib as "memory": u64 = share_of_memory_mib(), Amount(Mib, 64, 1 << 20);
         /// Part of the memory budget used for caches, at most half. Defaults to 45%.
         cache_mib as "cache": Option<u64> = None, Amount(Mib, 1, 1 << 20);
-        /// Refuse client writes when free disk space falls below this. Defaults to 256MiB, or an
-        /// eighth of a disk smaller than 2GiB.
+        /// Disk space to keep free on top of what the next compaction may need; below that, client
+        /// writes that add data are refused. Defaults to 256MiB, or an eighth of a disk smaller
+        /// than 2GiB.
         free_space_reserve_mib as "free_space_reserve": Option<u64> = None, Amount(Mib, 0, 1 << 30);
         /// Rate limit for each kind of background transfer.
         move_mib_per_s as "transfer_rate": u32 = core().move_bytes_per_s >> 20,

@@ -53,6 +53,11 @@ pub trait Layer: Send + Sync + 'static {
     fn space(&self) -> Result<DiskSpace, EngineError> {
         self.below().space()
     }
+
+    /// See [`Engine::compaction_bytes`].
+    fn compaction_bytes(&self) -> u64 {
+        self.below().compaction_bytes()
+    }
 }
 
 impl<L: Layer> Engine for L {
@@ -79,5 +84,13 @@ impl<L: Layer> Engine for L {
 
     fn space(&self) -> Result<DiskSpace, EngineError> {
         Layer::space(self)
+    }
+
+    fn compaction_bytes(&self) -> u64 {
+        Layer::compaction_bytes(self)
+    }
+
+    fn reclaim(&self) {
+        self.below().reclaim();
     }
 }

@@ -79,6 +79,15 @@ pub trait Engine: Send + Sync + 'static {
     /// # Errors
     /// When the file system does not say.
     fn space(&self) -> Result<DiskSpace, EngineError>;
+
+    /// Free space that the engine's next compaction may need, in bytes.
+    fn compaction_bytes(&self) -> u64 {
+        0
+    }
+
+    /// Asks the engine to return the space of removed keys to the file system soon, even if that
+    /// takes much work for little space. It does not wait for the result.
+    fn reclaim(&self) {}
 }
 
 /// Storage engine of a node.

@@ -1,11 +1,15 @@
-//! Disk space (H2): below a reserve of free space the shards refuse clients' writes, long before a
-//! commit could fail.
+//! Disk budget (H2): reports the [level of free space](FreeSpace) to the shards, which refuse
+//! writes long before a commit could fail.
 //!
-//! The reserve is for what must not be refused: copies, hints and handoff from peers, views, and
-//! what the engine rewrites by itself. Space is measured once a second, and by the committer before
-//! each round: an engine may write several times what is committed, so counting committed bytes
-//! would not do, and a measurement costs nothing beside a sync. The reserve guarantees nothing: if
-//! peers go on writing to a full disk, a commit fails in the end, which stops the process.
+//! The reserve has two parts: what the engine's next compaction may need, and a configured
+//! *headroom* above that. Clients' writes that add data are refused below the reserve. The headroom
+//! is for replication, hints and handoff, which are refused only when it is used up. While space is
+//! short, the engine is asked to return the space of removed records to the file system.
+//!
+//! Space is measured once a second, and by the committer before each round: an engine may write
+//! several times what is committed, so counting committed bytes would not do, and a measurement
+//! costs nothing beside a sync. If another program fills the disk, a commit fails all the same,
+//! which stops the process.
 //!
 //! A commit may also hang without an error. The age of the running commit is shown, and a node
 //! whose disk has not answered for [`STALL`] is unhealthy.
@@ -16,20 +20,23 @@ use std::{
     time::{Duration, Instant},
 };
 
+use cartwheel_protocol::FreeSpace;
 use tokio::task::JoinHandle;
 
 use crate::engine::{Batch, DiskSpace, Engine, EngineError, Layer};
 
 /// Interval of measurements while nothing is committed.
 const MEASURE_EVERY: Duration = Duration::from_secs(1);
-/// Default reserve in bytes, unless [`SHARE`] of the disk is less. It is many times what can be in
+/// Default headroom in bytes, unless [`SHARE`] of the disk is less. It is many times what can be in
 /// flight at one moment with values of some KiB, and negligible on a disk for data.
-const DEFAULT_RESERVE: u64 = 256 << 20;
-/// Divisor for the reserve of a small disk: below 2 GiB the reserve is an eighth.
+const DEFAULT_HEADROOM: u64 = 256 << 20;
+/// Divisor for the headroom of a small disk: below 2 GiB it is an eighth.
 const SHARE: u64 = 8;
-/// Divisor for the margin above the reserve at which writes are accepted again. Without it, a disk
-/// just at the reserve would turn writes on and off with every commit.
+/// Divisor for the margin above a threshold at which writes are accepted again. Without it, a disk
+/// just at the threshold would turn writes on and off with every commit.
 const MARGIN: u64 = 8;
+/// The largest margin, in bytes.
+const MAX_MARGIN: u64 = 16 << 20;
 
 /// Age from which a running commit counts as hanging.
 pub(crate) const STALL: Duration = Duration::from_secs(10);
@@ -37,9 +44,9 @@ pub(crate) const STALL: Duration = Duration::from_secs(10);
 /// Monitor of a node's disk.
 pub(crate) struct Space {
     engine: Arc<dyn Engine>,
-    reserve_bytes: u64,
-    /// Tells the shards whether the disk is short of space.
-    notify: Box<dyn Fn(bool) + Send + Sync>,
+    headroom_bytes: u64,
+    /// Reports a new level to the shards.
+    notify: Box<dyn Fn(FreeSpace) + Send + Sync>,
     state: Mutex<State>,
     /// Start of the running commit.
     commit: Mutex<Option<Instant>>,
@@ -49,8 +56,9 @@ pub(crate) struct Space {
 struct State {
     /// Whether a hanging commit has been logged.
     hangs: bool,
-    short: bool,
+    level: FreeSpace,
     free_bytes: u64,
+    reserve_bytes: u64,
     /// Whether the last measurement failed.
     failed: bool,
 }
@@ -60,27 +68,50 @@ struct State {
 pub(crate) struct Measured {
     pub(crate) free_bytes: u64,
     pub(crate) reserve_bytes: u64,
-    /// Whether clients' writes are refused.
-    pub(crate) short: bool,
+    pub(crate) level: FreeSpace,
+}
+
+impl Measured {
+    /// Returns whether clients' writes are refused.
+    pub(crate) fn is_short(&self) -> bool {
+        self.level != FreeSpace::Ample
+    }
+
+    /// Describes the shortage to an operator, if there is one.
+    pub(crate) fn problem(&self) -> Option<String> {
+        let refused = match self.level {
+            FreeSpace::Ample => return None,
+            FreeSpace::Short => "client writes",
+            FreeSpace::Critical => "client writes and replication",
+        };
+        Some(format!(
+            "the disk is short of space: {refused} are refused; add space, or delete data and reap"
+        ))
+    }
 }
 
 impl Space {
-    /// Measures for the first time. `reserve_bytes` is the configured reserve, if any.
+    /// Measures for the first time. `headroom_bytes` is the configured headroom, if any.
     ///
     /// # Errors
     /// When the file system does not report its free space.
     pub(crate) fn new(
         engine: Arc<dyn Engine>,
-        reserve_bytes: Option<u64>,
-        notify: impl Fn(bool) + Send + Sync + 'static,
+        headroom_bytes: Option<u64>,
+        notify: impl Fn(FreeSpace) + Send + Sync + 'static,
     ) -> Result<Self, EngineError> {
         let DiskSpace { free_bytes, total_bytes } = engine.space()?;
-        let reserve_bytes = reserve_bytes.unwrap_or(DEFAULT_RESERVE.min(total_bytes / SHARE));
-        let state = State { hangs: false, short: false, free_bytes, failed: false };
+        let headroom_bytes = headroom_bytes.unwrap_or(DEFAULT_HEADROOM.min(total_bytes / SHARE));
+        let state = Mutex::new(State {
+            hangs: false,
+            level: FreeSpace::Ample,
+            free_bytes,
+            reserve_bytes: headroom_bytes,
+            failed: false,
+        });
         let notify = Box::new(notify);
-        let state = Mutex::new(state);
         let commit = Mutex::default();
-        let space = Self { engine, reserve_bytes, notify, state, commit };
+        let space = Self { engine, headroom_bytes, notify, state, commit };
         space.measure(0);
         Ok(space)
     }
@@ -102,15 +133,15 @@ impl Space {
 
     /// Last measurement.
     pub(crate) fn measured(&self) -> Measured {
-        let State { short, free_bytes, .. } = *self.lock();
-        Measured { free_bytes, reserve_bytes: self.reserve_bytes, short }
+        let State { level, free_bytes, reserve_bytes, .. } = *self.lock();
+        Measured { free_bytes, reserve_bytes, level }
     }
 
-    /// Measures, with `coming` bytes about to be written, and tells the shards if the disk became
-    /// short of space or no longer is.
+    /// Measures, with `coming` bytes about to be written, and reports a new level to the shards.
     fn measure(&self, coming: u64) {
         // Not under the lock: where the disk does not answer, nobody else should wait.
         let space = self.engine.space();
+        let compaction_bytes = self.engine.compaction_bytes();
         let mut state = self.lock();
         let free_bytes = match space {
             Ok(space) => space.free_bytes,
@@ -121,28 +152,34 @@ impl Space {
                 return;
             }
         };
-        (state.failed, state.free_bytes) = (false, free_bytes);
-        let reserve_bytes = self.reserve_bytes;
-        let enough = if state.short {
-            reserve_bytes.saturating_add(reserve_bytes / MARGIN)
-        } else {
-            reserve_bytes
+        let reserve_bytes = compaction_bytes.saturating_add(self.headroom_bytes);
+        let before = state.level;
+        let is_below = |threshold: u64, level| {
+            let margin = if before >= level { (threshold / MARGIN).min(MAX_MARGIN) } else { 0 };
+            free_bytes.saturating_sub(coming) < threshold.saturating_add(margin)
         };
-        let short = free_bytes.saturating_sub(coming) < enough;
-        if short == mem::replace(&mut state.short, short) {
+        let level = if is_below(compaction_bytes, FreeSpace::Critical) {
+            FreeSpace::Critical
+        } else if is_below(reserve_bytes, FreeSpace::Short) {
+            FreeSpace::Short
+        } else {
+            FreeSpace::Ample
+        };
+        *state = State { level, free_bytes, reserve_bytes, failed: false, ..*state };
+        if level != FreeSpace::Ample {
+            self.engine.reclaim();
+        }
+        if level == before {
             return;
         }
-        if short {
-            tracing::warn!(
-                free_bytes,
-                reserve_bytes,
-                "the disk is short of space: clients' writes are refused; reads and copies go on"
-            );
-        } else {
-            tracing::info!(free_bytes, reserve_bytes, "there is space again: writes are taken");
+        match (Measured { free_bytes, reserve_bytes, level }).problem() {
+            Some(problem) => tracing::warn!(free_bytes, reserve_bytes, "{problem}"),
+            None => {
+                tracing::info!(free_bytes, reserve_bytes, "there is space again: writes are taken");
+            }
         }
-        // Under the lock, so that two changes are told in their order.
-        (self.notify)(short);
+        // The lock is still held, so that the shards learn of two changes in their order.
+        (self.notify)(level);
     }
 
     /// Age of the running commit; zero if none is running.
@@ -201,7 +238,7 @@ impl Layer for WatchedEngine {
 mod tests {
     use bytes::Bytes;
 
-    use super::*;
+    use super::{FreeSpace::*, *};
     use crate::engine::MemoryEngine;
 
     /// A disk whose free space the test sets; it may also fail to report it.
@@ -209,6 +246,7 @@ mod tests {
         records: MemoryEngine,
         free_bytes: Mutex<Option<u64>>,
         total_bytes: u64,
+        compaction_bytes: Mutex<u64>,
         /// Locked by a test to hold commits back.
         held: Mutex<()>,
     }
@@ -223,6 +261,7 @@ mod tests {
                 records: MemoryEngine::new(),
                 free_bytes,
                 total_bytes,
+                compaction_bytes: Mutex::default(),
                 held: Mutex::default(),
             })
         }
@@ -249,22 +288,26 @@ mod tests {
             let free_bytes = free.ok_or_else(|| EngineError::Failed("no answer".into()))?;
             Ok(DiskSpace { free_bytes, total_bytes: self.total_bytes })
         }
+
+        fn compaction_bytes(&self) -> u64 {
+            *lock(&self.compaction_bytes)
+        }
     }
 
     /// A disk with this much free space, its monitor, and the changes that the monitor told.
     fn watched(
         free_bytes: u64,
         reserve_bytes: Option<u64>,
-    ) -> (Arc<Disk>, WatchedEngine, Arc<Mutex<Vec<bool>>>) {
+    ) -> (Arc<Disk>, WatchedEngine, Arc<Mutex<Vec<FreeSpace>>>) {
         let disk = Disk::new(100 << 30, free_bytes);
         let told = Arc::new(Mutex::new(Vec::new()));
         let hears = told.clone();
-        let notify = move |short| hears.lock().expect("nobody panicked").push(short);
+        let notify = move |level| hears.lock().expect("nobody panicked").push(level);
         let space = Space::new(disk.clone(), reserve_bytes, notify).expect("it can be measured");
         (disk.clone(), WatchedEngine { engine: disk, space: Arc::new(space) }, told)
     }
 
-    fn told(told: &Mutex<Vec<bool>>) -> Vec<bool> {
+    fn told(told: &Mutex<Vec<FreeSpace>>) -> Vec<FreeSpace> {
         told.lock().expect("nobody panicked").clone()
     }
 
@@ -273,13 +316,13 @@ mod tests {
         let (disk, watched, heard) = watched(1_000, Some(800));
         for (free, expected) in [
             (800, &[][..]),
-            (799, &[true]),
-            (0, &[true]),
-            (800, &[true]),
-            (899, &[true]),
-            (900, &[true, false]),
-            (800, &[true, false]),
-            (799, &[true, false, true]),
+            (799, &[Short]),
+            (0, &[Short]),
+            (800, &[Short]),
+            (899, &[Short]),
+            (900, &[Short, Ample]),
+            (800, &[Short, Ample]),
+            (799, &[Short, Ample, Short]),
         ] {
             disk.set(Some(free));
             watched.space.measure(0);
@@ -288,8 +331,22 @@ mod tests {
     }
 
     #[test]
+    fn the_reserve_includes_what_the_next_compaction_needs() {
+        let (disk, watched, _) = watched(10_000, Some(800));
+        *lock(&disk.compaction_bytes) = 1_600;
+        for (free, level) in
+            [(2_400, Ample), (2_399, Short), (1_599, Critical), (1_799, Critical), (1_800, Short)]
+        {
+            disk.set(Some(free));
+            watched.space.measure(0);
+            let expected = Measured { free_bytes: free, reserve_bytes: 2_400, level };
+            assert_eq!(watched.space.measured(), expected);
+        }
+    }
+
+    #[test]
     fn low_space_is_reported_at_startup_unless_the_reserve_is_zero() {
-        assert_eq!(told(&watched(799, Some(800)).2), [true]);
+        assert_eq!(told(&watched(799, Some(800)).2), [Short]);
         assert!(told(&watched(0, Some(0)).2).is_empty());
     }
 
@@ -298,8 +355,8 @@ mod tests {
         let (disk, watched, heard) = watched(0, Some(800));
         disk.set(None);
         watched.space.measure(0);
-        assert_eq!(told(&heard), [true]);
-        let now = Measured { free_bytes: 0, reserve_bytes: 800, short: true };
+        assert_eq!(told(&heard), [Short]);
+        let now = Measured { free_bytes: 0, reserve_bytes: 800, level: Short };
         assert_eq!(watched.space.measured(), now);
     }
 
@@ -325,7 +382,7 @@ mod tests {
         let (disk, watched, heard) = watched(40 << 20, Some(16 << 20));
         let taken = (0..1_000).take_while(|_| told(&heard).is_empty());
         taken.for_each(|_| commit(&watched, 64 << 10));
-        assert_eq!(told(&heard), [true], "it is short in the end");
+        assert_eq!(told(&heard), [Short], "it is short in the end");
         let left = Layer::space(&*disk).expect("it says").free_bytes;
         assert!(left > 15 << 20, "{left} bytes are left when the first write is refused");
     }
@@ -353,6 +410,6 @@ mod tests {
     fn pending_commit_counts_as_used_space() {
         let (_, watched, heard) = watched(3_999, Some(2_000));
         commit(&watched, 2_000);
-        assert_eq!(told(&heard), [true]);
+        assert_eq!(told(&heard), [Short]);
     }
 }

@@ -267,7 +267,7 @@ fn watch_space(
     config: &NodeConfig,
     shards: Arc<Router>,
 ) -> Result<Arc<Space>, NodeError> {
-    let notify = move |short| shards.broadcast(&Input::Space { short });
+    let notify = move |level| shards.broadcast(&Input::Space(level));
     Ok(Arc::new(Space::new(store.engine.clone(), config.reserve_bytes(), notify)?))
 }
 

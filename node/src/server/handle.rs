@@ -168,11 +168,11 @@ impl NodeHandle {
         if let Ok(bytes) = self.engine().size_bytes() {
             counts.push((Status::STORE_BYTES.into(), bytes));
         }
-        let Measured { free_bytes, reserve_bytes, short } = self.space.measured();
+        let space @ Measured { free_bytes, reserve_bytes, .. } = self.space.measured();
         counts.extend([
             ("free-bytes".into(), free_bytes),
             ("free-space-reserve-bytes".into(), reserve_bytes),
-            ("short-of-space".into(), u64::from(short)),
+            ("short-of-space".into(), u64::from(space.is_short())),
         ]);
         let memory = self.router.memory();
         counts.extend([
@@ -332,7 +332,10 @@ impl NodeService for NodeHandle {
             counts: self.counts(),
             seeds: self.seeds.clone(),
             unconfirmed: self.catalogue.iter().flat_map(|copy| copy.unconfirmed()).collect(),
-            problems: of_certificate.chain(stall::problem(self.space.commit_age())).collect(),
+            problems: of_certificate
+                .chain(stall::problem(self.space.commit_age()))
+                .chain(self.space.measured().problem())
+                .collect(),
         }
     }
 }

@@ -132,6 +132,7 @@ fn text_of(value: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use cartwheel_protocol::{
+        FreeSpace,
         bucket::BucketName,
         id::{AddId, Incarnation},
         key::{Key, Partition},
@@ -158,13 +159,13 @@ mod tests {
         let mut trace = KeyTrace::open(dir.path(), ShardId(2)).expect("it opens");
         let bucket = BucketName::new("carts").expect("a name");
         let key = RecordKey { partition: Partition(0), key: Key::new(bucket, &b"c"[..]) };
-        trace.begin(&Input::Space { short: true });
+        trace.begin(&Input::Space(FreeSpace::Short));
         trace.wrote(&key, &Stored::Found(holding(&[1, 2])), Some(&holding(&[2, 3])));
         let path = dir.path().join("shard-2");
         let text = fs::read_to_string(&path).expect("it is there");
         let fields = |line: &str| line.split('\t').skip(1).map(str::to_owned).collect::<Vec<_>>();
         let lines: Vec<Vec<String>> = text.lines().map(fields).collect();
-        let cause = Input::Space { short: true }.to_string();
+        let cause = Input::Space(FreeSpace::Short).to_string();
         let line = |sign: &str, id: &str| {
             vec![
                 "carts/c".to_owned(),

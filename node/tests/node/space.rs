@@ -1,18 +1,27 @@
-//! Full disks: one of three nodes runs on a small file system.
+//! Full disks: an engine, or one of three nodes, runs on a small file system.
 
 use std::{fs, io::Write, path::Path, time::Instant};
 
+use bytes::Bytes;
 use cartwheel_client::service::Status;
-use cartwheel_node::EngineKind;
+use cartwheel_node::{
+    EngineKind,
+    engine::{Batch, Engine, FjallEngine, Options},
+};
 use cartwheel_protocol::request::{Refusal, Request, Response};
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 
 use crate::cluster::{Cluster, TIMEOUT, add, cancel, get, get_local, mounts::mounted, put};
 
-const DISK_MIB: u64 = 96;
-const RESERVE_MIB: u64 = 16;
-/// Free space that the ballast leaves, in MiB.
-const FREE_MIB: u64 = 24;
+const DISK_MIB: u64 = 160;
+/// The configured part of the reserve, in MiB.
+const HEADROOM_MIB: u64 = 16;
+/// The whole reserve of a node on sled, which needs one segment to compact, in MiB.
+const RESERVE_MIB: u64 = HEADROOM_MIB + 16;
+/// Free space that the ballast leaves to a node, in MiB.
+const FREE_MIB: u64 = 40;
+/// The number of values in a MiB.
+const PER_MIB: u64 = 64;
 
 /// A file system in memory, mounted while this lives.
 struct SmallDisk(tempfile::TempDir);
@@ -47,11 +56,11 @@ impl SmallDisk {
         (stat.f_bavail * stat.f_frsize) >> 20
     }
 
-    /// Fills the disk with a file, up to [`FREE_MIB`].
-    fn fill(&self) {
+    /// Fills the disk with a file, until `free_mib` are left.
+    fn fill(&self, free_mib: u64) {
         let ballast = vec![1; 1 << 20];
         let mut file = fs::File::create(self.path().join("ballast")).expect("a file");
-        while self.free_mib() > FREE_MIB {
+        while self.free_mib() > free_mib {
             file.write_all(&ballast).expect("there is space");
         }
     }
@@ -84,14 +93,14 @@ async fn a_full_disk_refuses_writes_takes_copies_and_recovers() {
     let mut cluster = Cluster::start_with(3, EngineKind::Sled, |number, config| {
         if number == 0 {
             config.data = disk.path().join("n1");
-            config.free_space_reserve_mib = Some(RESERVE_MIB);
+            config.free_space_reserve_mib = Some(HEADROOM_MIB);
         }
     })
     .await;
     let short = cluster.client(0).await;
     let other = cluster.client(1).await;
     short.write(&add("cart", 1, "milk", 1)).await;
-    disk.fill();
+    disk.fill(FREE_MIB);
 
     // Clients fill the rest. The last accepted write is on all three nodes.
     let full = Response::Refused(Refusal::DiskFull);
@@ -108,12 +117,11 @@ async fn a_full_disk_refuses_writes_takes_copies_and_recovers() {
         taken += 1;
     }
     let left = disk.free_mib();
-    assert!(taken > 10 && left < RESERVE_MIB && left > RESERVE_MIB / 2, "{taken}, {left} MiB left");
+    assert!(taken > 10 && left < RESERVE_MIB && left > RESERVE_MIB - 8, "{taken}, {left} MiB left");
     assert!(is_short(&cluster.node(0).status()) && !is_short(&cluster.node(1).status()));
 
-    // Nothing of a refused write is stored, and a cancellation is a write.
+    // Nothing of a refused write is stored.
     assert_eq!(short.answer(&put("refused", b"v")).await, full);
-    assert_eq!(short.answer(&cancel("cart", 1)).await, full);
     assert_eq!(other.values(&get("refused")).await, Vec::<Vec<u8>>::new());
     assert_eq!(short.cart("cart").await, [("milk".into(), 1)]);
 
@@ -121,7 +129,7 @@ async fn a_full_disk_refuses_writes_takes_copies_and_recovers() {
     assert_eq!(short.values(&get(&format!("k{}", taken - 1))).await, [&value[..]]);
     other.write(&all_three(put("copied", b"1"))).await;
     assert_eq!(short.values(&get_local("copied")).await, [b"1"]);
-    other.write(&all_three(cancel("cart", 1))).await;
+    short.write(&all_three(cancel("cart", 1))).await;
     assert_eq!(short.cart("cart").await, []);
 
     // After a restart writes are refused from the first request on.
@@ -164,7 +172,7 @@ async fn node_low_on_space_accepts_and_hands_off_a_hint() {
             break;
         }
     }
-    disk.fill();
+    disk.fill(FREE_MIB);
     let first = |status: &Status| status.name == "n1";
     cluster.wait_for("n1 is short of space", |status| !first(status) || is_short(status)).await;
 
@@ -185,5 +193,83 @@ async fn node_low_on_space_accepts_and_hands_off_a_hint() {
     assert!(is_short(&cluster.node(0).status()), "all the time");
     for number in 0..4 {
         cluster.kill(number).await;
+    }
+}
+
+fn open_fjall(disk: &SmallDisk) -> FjallEngine {
+    FjallEngine::open(&disk.path().join("store"), &Options::default()).expect("the store opens")
+}
+
+/// Returns a key that is unrelated to its neighbours' keys, so that all tables overlap.
+fn key(number: u64) -> Bytes {
+    Bytes::copy_from_slice(&number.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes())
+}
+
+fn value(number: u64) -> Bytes {
+    vec![number as u8; (1 << 20) / PER_MIB as usize].into()
+}
+
+fn write(engine: &FjallEngine, numbers: impl Iterator<Item = u64>, is_removal: bool) {
+    for some in numbers.collect::<Vec<_>>().chunks(4) {
+        let mut batch = Batch::new();
+        for number in some {
+            batch.write(key(*number), (!is_removal).then(|| value(*number)));
+        }
+        engine.commit(batch).expect("the engine survives");
+    }
+}
+
+fn wait_until(what: &str, mut is_done: impl FnMut() -> bool) {
+    let began = Instant::now();
+    while !is_done() {
+        assert!(began.elapsed() < TIMEOUT, "timed out waiting until {what}");
+        std::thread::sleep(std::time::Duration::from_millis(5));
+    }
+}
+
+#[test]
+fn a_compaction_without_space_is_postponed_and_the_store_reopens() {
+    let Some(disk) = SmallDisk::mount_or_skip() else { return };
+    let engine = open_fjall(&disk);
+    // Each value is in the journal and in a table, which leaves less than a compaction writes.
+    disk.fill(10);
+    let count = 4 * PER_MIB;
+    write(&engine, 0..count, false);
+    assert!(disk.free_mib() << 20 < engine.compaction_bytes());
+    drop(engine);
+
+    let engine = open_fjall(&disk);
+    write(&engine, count..count + 8, false);
+    let tables = disk.path().join("store/keyspaces/1/tables");
+    let tables = || fs::read_dir(&tables).expect("a directory").count();
+    assert!(tables() >= 8, "a compaction is due");
+    disk.make_room();
+    wait_until("the tables are compacted", || tables() < 8);
+    for number in 0..count + 8 {
+        assert_eq!(engine.read(&key(number)).expect("it is read"), Some(value(number)));
+    }
+}
+
+#[test]
+fn removed_keys_free_space_although_the_rest_could_not_be_copied() {
+    let Some(disk) = SmallDisk::mount_or_skip() else { return };
+    let engine = open_fjall(&disk);
+    let count = 48 * PER_MIB;
+    write(&engine, 0..count, false);
+    // Closing the store ends the running compaction, so that the ballast leaves what it should.
+    drop(engine);
+    disk.fill(32);
+    let engine = open_fjall(&disk);
+    let is_removed = |number: &u64| number.is_multiple_of(5);
+    write(&engine, (0..count).filter(is_removed), true);
+    wait_until("8 MiB are freed", || {
+        engine.reclaim();
+        disk.free_mib() >= 40
+    });
+    drop(engine);
+    let engine = open_fjall(&disk);
+    for number in 0..count {
+        let expected = (!is_removed(&number)).then(|| value(number));
+        assert_eq!(engine.read(&key(number)).expect("it is read"), expected);
     }
 }

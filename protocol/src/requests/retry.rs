@@ -24,6 +24,7 @@ pub struct Outcome {
     /// Set once an attempt may have taken effect; no later refusal clears it.
     ambiguity: Option<Ambiguity>,
     last: Failure,
+    disk_full_refusals: usize,
 }
 
 /// Why an operation failed, or is not known to have succeeded.
@@ -66,6 +67,7 @@ impl Outcome {
             may_repeat: request.operation.is_repeatable() && !single_node,
             ambiguity: None,
             last: Failure::Unreachable("no node is known".into()),
+            disk_full_refusals: 0,
         }
     }
 
@@ -77,6 +79,7 @@ impl Outcome {
             return self.record_ambiguity(ambiguity, Failure::Unavailable { have, need });
         }
         self.last = Failure::Refused(refusal);
+        self.disk_full_refusals += usize::from(refusal == Refusal::DiskFull);
         (!refusal.is_node_specific()).then(|| Err(self.give_up()))
     }
 
@@ -99,6 +102,11 @@ impl Outcome {
     /// Whether another node may be asked while one is silent.
     pub fn may_repeat(&self) -> bool {
         self.may_repeat
+    }
+
+    /// Returns how many attempts were refused for lack of disk space.
+    pub fn disk_full_refusals(&self) -> usize {
+        self.disk_full_refusals
     }
 
     /// Returns why an attempt so far may have taken effect, if one may have.

@@ -26,7 +26,7 @@
 //! * `reap n1 [bound=9]` has n1 reap what may go, with cancelled add_ids up to the bound.
 //! * `wipe n1` loses the node and its disk.
 //! * `suspect n1 n3` and `trust n1 n3` tell n1 whether to suspect n3.
-//! * `space n1 short|free` tells n1 whether its disk is short of space.
+//! * `space n1 free|short|critical` reports the level of free disk space to n1.
 //! * `damage n1 k` damages a record, and `lose n1 k` loses it silently.
 //! * `trees [n1]` shows the sums of the trees that are whole.
 //! * `show k [n1]` and `count k [n1]` show what is stored, `network` shows what is in flight, and
@@ -37,7 +37,7 @@
 use std::collections::BTreeMap;
 
 use cartwheel_protocol::{
-    Input, Timer,
+    FreeSpace, Input, Timer,
     bucket::Spread,
     context::Context,
     id::{AddId, NodeId, Zone},
@@ -130,8 +130,13 @@ impl Runner {
             }
             "space" => {
                 let at = parse_node(args)?;
-                let short = args.next_pos().is_some_and(|word| word == "short");
-                lines(self.cluster()?.step(at, Input::Space { short }))
+                let space = match args.next_pos() {
+                    Some("free") => FreeSpace::Ample,
+                    Some("short") => FreeSpace::Short,
+                    Some("critical") => FreeSpace::Critical,
+                    _ => return Err("the level must be free, short or critical".into()),
+                };
+                lines(self.cluster()?.step(at, Input::Space(space)))
             }
             "damage" | "lose" => self.spoil_record(name, args)?,
             "show" | "count" => self.show_record(name, args)?,

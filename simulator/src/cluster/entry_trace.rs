@@ -6,7 +6,7 @@ use std::{
 };
 
 use cartwheel_protocol::{
-    Input, Priority, Timer,
+    FreeSpace, Input, Priority, Timer,
     id::{NodeId, RequestId},
     key::RecordKey,
     object::{Entry, Object, Value},
@@ -213,7 +213,7 @@ impl Watch {
             Input::Timeout(Timer::Fallback(id) | Timer::Deadline(id)) => {
                 self.requests.contains(id) || self.asked.contains(&(host, id.number))
             }
-            Input::Space { short } => *short,
+            Input::Space(space) => *space != FreeSpace::Ample,
             Input::View(_) => true,
             Input::Timeout(_)
             | Input::Synced(_)

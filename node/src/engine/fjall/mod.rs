@@ -8,8 +8,7 @@
 //! * fjall creates a new store if its version file is missing, and removes a keyspace that lacks
 //!   its marker file. We check for these files first.
 //! * The checksum of a keyspace's list of tables is never compared: see [`version_file`].
-//! * The first worker never compacts, and spins while a compaction is due and all other workers are
-//!   busy. We therefore run more than the two that are the default on two cores.
+//! * Compactions ignore free space, and one that fails stops the database: see [`compactor`].
 //! * An entry is copied several times while it is written, so large values are split into
 //!   [pieces](super::pieces).
 //! * Memtables can exceed the memory budget: see [`memtables`].
@@ -17,9 +16,11 @@
 //! * A journal whose last batch is torn in the middle does not open: see [`journal`].
 //! * `Database::disk_space` waits for the running commit, so we read sizes from the files.
 
+mod compactor;
 mod incremental_sync;
 mod journal;
 mod memtables;
+mod space_guard;
 mod version_file;
 
 use std::{
@@ -32,14 +33,14 @@ use std::{
 use bytes::Bytes;
 use fjall::{
     Database, Keyspace, KeyspaceCreateOptions, LsmError, PersistMode,
-    compaction::Leveled,
     config::{BlockSizePolicy, PinningPolicy, RestartIntervalPolicy},
 };
 
 use self::{
-    incremental_sync::IncrementalSync,
+    compactor::{Compactor, SENTINEL, SENTINEL_KEYS, is_sentinel},
     journal::journals,
-    memtables::{Memtables, tables},
+    memtables::Memtables,
+    space_guard::SpaceGuard,
 };
 pub(super) use self::{
     journal::remove_corrupt_batches, version_file::accept as accept_version_files,
@@ -53,13 +54,6 @@ use super::{
 
 /// The first byte of commits' marks. Mark 0 is written with the store, and stays.
 const MARK: u8 = 1;
-/// The number of threads that flush and compact.
-const WORKERS: usize = 4;
-/// The number of level-0 tables that triggers a compaction. More tables mean less write
-/// amplification, and one more Bloom filter probe each per read.
-const FIRST_TABLES: u8 = 8;
-/// The size of a table, in bytes.
-const TABLE_BYTES: u64 = 24 << 20;
 /// The size of a table's blocks, in bytes. A cache miss reads and verifies a whole block.
 const BLOCK_BYTES: u32 = 4 << 10;
 /// The number of entries per restart point in a block. A read scans at most this many.
@@ -72,6 +66,7 @@ const NEEDED_FILES: [&str; 3] = ["version", "keyspaces/0/current", "keyspaces/1/
 
 /// An [`Engine`] on one fjall keyspace.
 pub struct FjallEngine {
+    compactor: Compactor,
     records: Keyspace,
     db: Database,
     path: PathBuf,
@@ -80,7 +75,6 @@ pub struct FjallEngine {
     commits: Mutex<u64>,
     ledger: Ledger,
     memtables: Mutex<Memtables>,
-    incremental_sync: IncrementalSync,
     values: Values,
 }
 
@@ -91,7 +85,10 @@ impl FjallEngine {
     /// [`EngineError::InUse`], [`EngineError::CannotOpen`], or an error of the disk.
     pub fn open(path: &Path, options: &Options) -> Result<Self, EngineError> {
         dir::create_if_absent(path, |beside| {
-            let (db, records) = open_database(beside, options)?;
+            let (db, records) = open_database(beside, options, None)?;
+            for key in SENTINEL_KEYS {
+                records.insert(key, SENTINEL)?;
+            }
             records.insert(mark(0), [])?;
             records.insert(mark(1), [])?;
             Ok(db.persist(PersistMode::SyncAll)?)
@@ -99,7 +96,9 @@ impl FjallEngine {
         dir::check_files(path, &NEEDED_FILES)?;
         version_file::verify(path)?;
         journal::verify(path)?;
-        let (db, records) = open_database(path, options)?;
+        let table_bytes = compactor::table_bytes(dir::space(path)?.total_bytes);
+        let guard = SpaceGuard::new(path, table_bytes);
+        let (db, records) = open_database(path, options, Some(&guard))?;
         let marks = records.prefix([MARK]).map(|entry| Ok(number_of(&entry.key()?)));
         let marks = marks.collect::<Result<Vec<_>, EngineError>>()?;
         let commits = marks.last().copied().unwrap_or(0);
@@ -111,22 +110,13 @@ impl FjallEngine {
         }
         let durability =
             if options.fdatasync { PersistMode::SyncData } else { PersistMode::Buffer };
-        let incremental_sync = IncrementalSync::spawn(path, tables(&records))?;
+        let compactor = Compactor::spawn(path, records.clone(), table_bytes, guard)?;
         let path = path.to_owned();
         let commits = commits.into();
         let values = Values::default();
-        let memtables = Memtables::within(options.cache_bytes).into();
-        let engine = Self {
-            records,
-            db,
-            path,
-            durability,
-            commits,
-            ledger,
-            memtables,
-            incremental_sync,
-            values,
-        };
+        let memtables = Memtables::within(options.cache_bytes).at_most(table_bytes).into();
+        let engine =
+            Self { compactor, records, db, path, durability, commits, ledger, memtables, values };
         engine.values.recover(&engine)?;
         Ok(engine)
     }
@@ -136,7 +126,9 @@ impl FjallEngine {
     fn write(&self, writes: Writes, durability: PersistMode) -> Result<u64, EngineError> {
         let mut commits = self.commits.lock().unwrap_or_else(PoisonError::into_inner);
         let mut memtables = self.memtables.lock().unwrap_or_else(PoisonError::into_inner);
-        memtables.make_room(&self.db, &self.records, &self.incremental_sync)?;
+        self.compactor.check()?;
+        memtables.make_room(&self.db, &self.records, &self.compactor)?;
+        self.compactor.count_removals(writes.iter().filter(|(_, value)| value.is_none()).count());
         let mut entries = self.db.batch().durability(Some(durability));
         for (key, value) in writes {
             match value {
@@ -153,19 +145,25 @@ impl FjallEngine {
 }
 
 /// Opens fjall, which syncs what a killed process has left in its journal.
-fn open_database(path: &Path, options: &Options) -> Result<(Database, Keyspace), EngineError> {
+fn open_database(
+    path: &Path,
+    options: &Options,
+    guard: Option<&SpaceGuard>,
+) -> Result<(Database, Keyspace), EngineError> {
     // The block cache gets the memory that the memtables leave. The allocator rounds a block up by
     // as much as a quarter, which the cache does not count.
     let left = options.cache_bytes - Memtables::within(options.cache_bytes).total_bytes();
     let for_blocks = left / 5 * 4;
     let open = || {
         let builder = Database::builder(path).cache_size(for_blocks);
-        let db = builder.worker_threads(WORKERS).max_journaling_size(JOURNAL_BYTES).open()?;
-        let levels = Leveled::default().with_l0_threshold(FIRST_TABLES);
+        let filter = guard.map(|guard| Arc::new(guard.clone()) as _);
+        let builder = builder.with_compaction_filter_factories(Arc::new(move |_| filter.clone()));
+        // The worker only flushes.
+        let db = builder.worker_threads(1).max_journaling_size(JOURNAL_BYTES).open()?;
         // Every read needs the Bloom filters and block indexes, which take up to 5 bytes per key.
         let keyspace = KeyspaceCreateOptions::default()
             .data_block_restart_interval_policy(RestartIntervalPolicy::all(RESTART_INTERVAL))
-            .compaction_strategy(Arc::new(levels.with_table_target_size(TABLE_BYTES)))
+            .compaction_strategy(Arc::new(compactor::idle_strategy()))
             .data_block_size_policy(BlockSizePolicy::all(BLOCK_BYTES))
             .filter_block_pinning_policy(PinningPolicy::all(true))
             .index_block_pinning_policy(PinningPolicy::all(true));
@@ -228,6 +226,14 @@ impl Engine for FjallEngine {
     fn space(&self) -> Result<DiskSpace, EngineError> {
         dir::space(&self.path)
     }
+
+    fn compaction_bytes(&self) -> u64 {
+        self.compactor.needed_bytes()
+    }
+
+    fn reclaim(&self) {
+        self.compactor.request_reclaim();
+    }
 }
 
 impl Tree for FjallEngine {
@@ -235,7 +241,7 @@ impl Tree for FjallEngine {
     const TAGS: Tags = Tags { pieces: 2, whole: &[], cut: b"\xffin pieces" };
 
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        Ok(self.records.get(key)?.map(Bytes::from_owner))
+        Ok(self.records.get(key)?.filter(|value| !is_sentinel(key, value)).map(Bytes::from_owner))
     }
 
     fn range(
@@ -243,10 +249,11 @@ impl Tree for FjallEngine {
         from: Vec<u8>,
         until: Vec<u8>,
     ) -> impl Iterator<Item = Result<(Bytes, Bytes), EngineError>> {
-        self.records.range(from..until).map(|entry| {
+        let entries = self.records.range(from..until).map(|entry| {
             let (key, value) = entry.into_inner()?;
             Ok((Bytes::from_owner(key), Bytes::from_owner(value)))
-        })
+        });
+        entries.filter(|entry| !matches!(entry, Ok((key, value)) if is_sentinel(key, value)))
     }
 
     fn apply(&self, writes: Writes) -> Result<(), EngineError> {

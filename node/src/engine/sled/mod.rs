@@ -21,7 +21,7 @@ use std::{
 
 use bytes::Bytes;
 
-use self::open::LOG_FILE;
+use self::open::{LOG_FILE, SEGMENT_BYTES};
 use super::{
     Batch, DiskSpace, Engine, EngineError, Entry, Options, dir,
     ledger::Ledger,
@@ -112,6 +112,12 @@ impl Engine for SledEngine {
 
     fn space(&self) -> Result<DiskSpace, EngineError> {
         dir::space(&self.path)
+    }
+
+    /// One segment, to which sled moves the live pages of a fragmented one. sled has no call that
+    /// compacts or shrinks its log: it reuses free segments, and truncates only those at the end.
+    fn compaction_bytes(&self) -> u64 {
+        SEGMENT_BYTES as u64
     }
 }
 

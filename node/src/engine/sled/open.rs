@@ -17,7 +17,7 @@ pub(super) const LOG_FILE: &str = "db";
 /// File with sled's segment size, which sled needs to read the log.
 const CONFIGURATION_FILE: &str = "conf";
 /// Largest segment that sled allows, in bytes.
-const SEGMENT_BYTES: usize = 16 * 1024 * 1024;
+pub(super) const SEGMENT_BYTES: usize = 16 * 1024 * 1024;
 /// Longest wait for the lock of a store. A store that was closed releases it only when its
 /// background threads have ended.
 const LOCK_WAIT: Duration = Duration::from_secs(2);

@@ -247,11 +247,11 @@ async fn metrics_page(State(pages): State<Weak<Pages>>) -> (StatusCode, String) 
     if let Ok(bytes) = node.engine().size_bytes() {
         gauge!("cartwheel_store_bytes").set(bytes as f64);
     }
-    let Measured { free_bytes, reserve_bytes, short } = node.space.measured();
+    let space @ Measured { free_bytes, reserve_bytes, .. } = node.space.measured();
     gauge!("cartwheel_free_bytes").set(free_bytes as f64);
     gauge!("cartwheel_free_space_reserve_bytes").set(reserve_bytes as f64);
     gauge!("cartwheel_commit_running_seconds").set(node.space.commit_age().as_secs_f64());
-    gauge!("cartwheel_short_of_space").set(f64::from(u8::from(short)));
+    gauge!("cartwheel_short_of_space").set(f64::from(u8::from(space.is_short())));
     let memory = node.router.memory();
     gauge!("cartwheel_memory_budget_bytes").set(memory.budget_bytes() as f64);
     gauge!("cartwheel_memory_waiting_limit_bytes").set(memory.waiting_limit() as f64);

@@ -359,7 +359,7 @@ impl AntiEntropy {
             moved += object.size_hint();
             let key = RecordKey { partition, key: key.clone() };
             match records::merge(env, &key, object, None) {
-                Merged::Held { .. } | Merged::UnknownBucket => {}
+                Merged::Held { .. } | Merged::UnknownBucket | Merged::NoSpace => {}
             }
         }
         for key in reply.wanted.iter() {

@@ -1,0 +1,385 @@
+//! Compactor: runs fjall's leveled compactions within the disk budget, and reclaims the space of
+//! removed keys.
+//!
+//! fjall's own workers compact whatever space is free, and stop the database if that fails. They
+//! therefore get an [idle strategy](idle_strategy), and one thread of ours compacts instead:
+//!
+//! * Tables are [sized to the disk](table_bytes), so a compaction needs a small part of it.
+//! * The [`SpaceGuard`] aborts a compaction that runs out of space. Its output is deleted, and it
+//!   is tried again later.
+//! * The input tables are deleted as soon as a compaction ends.
+//! * A tombstone frees space only when it reaches the last level, which takes further writes. After
+//!   removals, a *reclaim* therefore pushes all tables down there, a few at a time.
+//!
+//! The engine takes no snapshots, so only the newest version of a key is ever needed.
+
+use std::{
+    collections::HashSet,
+    fs, io,
+    ops::RangeInclusive,
+    path::{Path, PathBuf},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    },
+    thread::{self, JoinHandle},
+    time::{Duration, Instant},
+};
+
+use fjall::{AbstractTree, Keyspace, LsmError, SeqNo, compaction::Leveled};
+use lsm_tree::compaction::{CompactionStrategy, MoveDown};
+
+use super::{
+    FjallEngine, incremental_sync::IncrementalSync, memtables::POLL_INTERVAL,
+    space_guard::SpaceGuard,
+};
+use crate::engine::{EngineError, values::Tree};
+
+/// The least and the greatest key. fjall merges a table into the next level only if that level's
+/// keys enclose it, so every store has these two.
+pub(super) const SENTINEL_KEYS: [[u8; 1]; 2] = [[0], [u8::MAX]];
+/// The value of both: the tag of a head without the rest, which no key has as its head.
+pub(super) const SENTINEL: &[u8] = FjallEngine::TAGS.cut;
+
+/// The number of level-0 tables that triggers a compaction. More tables mean less write
+/// amplification, and one more Bloom filter probe each per read.
+const FIRST_TABLES: u8 = 8;
+/// The last of fjall's levels.
+const LAST_LEVEL: u8 = 6;
+/// The size of the largest compaction, in tables: fjall takes up to 50 from the lower level.
+const MAX_MERGED_TABLES: u64 = 64;
+/// The number of tables into which a reclaim cuts level 0, by size and again by fences.
+const CUTS: usize = 256;
+/// The length of a fence, in bytes: from one block to half of the longest key.
+const FENCE_BYTES: RangeInclusive<usize> = 4 << 10..=32 << 10;
+/// The fewest tables of the last level between two fences.
+const FENCE_EVERY: usize = 4;
+/// Removals are reclaimed without a request once there is one for this many entries.
+const ENTRIES_PER_REMOVAL: u64 = 4;
+/// The time without removals after which a reclaim starts, and the shortest pause before a retry.
+const TICK: Duration = Duration::from_secs(1);
+/// The pause after a reclaim or an aborted compaction, as a multiple of its duration.
+const PAUSE_FACTOR: u32 = 4;
+
+/// Returns whether an entry is one of the [sentinels](SENTINEL_KEYS).
+pub(super) fn is_sentinel(key: &[u8], value: &[u8]) -> bool {
+    key.len() == 1 && value == SENTINEL
+}
+
+/// Returns the size of a table on a disk of `disk_bytes`: the largest compaction takes about an
+/// eighth of a small disk.
+pub(super) fn table_bytes(disk_bytes: u64) -> u64 {
+    (disk_bytes / 8 / MAX_MERGED_TABLES).clamp(1 << 20, 24 << 20)
+}
+
+/// Returns a strategy whose thresholds are never reached.
+pub(super) fn idle_strategy() -> Leveled {
+    leveled(u8::MAX, 1 << 50)
+}
+
+fn leveled(l0_threshold: u8, table_bytes: u64) -> Leveled {
+    Leveled::default().with_l0_threshold(l0_threshold).with_table_target_size(table_bytes)
+}
+
+/// Handle of the compaction thread, which ends when this is dropped.
+pub(super) struct Compactor {
+    shared: Arc<Shared>,
+    thread: Option<JoinHandle<()>>,
+}
+
+struct Shared {
+    records: Keyspace,
+    table_bytes: u64,
+    guard: SpaceGuard,
+    incremental_sync: IncrementalSync,
+    /// The free space that the next compaction may need, in bytes.
+    needed_bytes: AtomicU64,
+    /// The number of removed entries whose space may not have been reclaimed.
+    removals: AtomicU64,
+    is_reclaim_requested: AtomicBool,
+}
+
+/// The result of one attempt to compact.
+#[derive(Clone, Copy, Eq, PartialEq)]
+enum Step {
+    /// The tree has changed.
+    Progress,
+    /// The strategy found nothing to do.
+    Idle,
+    /// The compaction was aborted for lack of space, or because the store closes.
+    Aborted,
+}
+
+impl Compactor {
+    /// Starts the thread for the keyspace of the store in the directory `store`.
+    pub(super) fn spawn(
+        store: &Path,
+        records: Keyspace,
+        table_bytes: u64,
+        guard: SpaceGuard,
+    ) -> io::Result<Self> {
+        let shared = Arc::new(Shared {
+            incremental_sync: IncrementalSync::spawn(store, tables(&records))?,
+            needed_bytes: AtomicU64::new(0),
+            // Any tombstone may be from a removal before the restart. Those in the memtable are not
+            // counted, so one is assumed.
+            removals: AtomicU64::new(records.tree.tombstone_count() + 1),
+            is_reclaim_requested: AtomicBool::new(false),
+            records,
+            table_bytes,
+            guard,
+        });
+        shared.estimate();
+        let own = shared.clone();
+        let thread = thread::Builder::new().name("compactor".into()).spawn(move || {
+            if let Err(error) = own.run() {
+                tracing::error!(%error, "a compaction failed");
+            }
+        })?;
+        Ok(Self { shared, thread: Some(thread) })
+    }
+
+    /// Fails if a compaction has failed for another reason than lack of space.
+    pub(super) fn check(&self) -> Result<(), EngineError> {
+        if self.thread.as_ref().is_some_and(JoinHandle::is_finished) {
+            return Err(EngineError::Failed("a compaction failed; the log says why".into()));
+        }
+        Ok(())
+    }
+
+    /// Announces that a memtable was sealed.
+    pub(super) fn wake(&self) {
+        self.shared.incremental_sync.expect_flush(Vec::new());
+        if let Some(thread) = &self.thread {
+            thread.thread().unpark();
+        }
+    }
+
+    /// Counts entries that are being removed.
+    pub(super) fn count_removals(&self, count: usize) {
+        self.shared.removals.fetch_add(count as u64, Relaxed);
+    }
+
+    /// Requests a reclaim, however few entries were removed. The request lapses after a while.
+    pub(super) fn request_reclaim(&self) {
+        self.shared.is_reclaim_requested.store(true, Relaxed);
+    }
+
+    /// Returns the free space that the next compaction may need, in bytes.
+    pub(super) fn needed_bytes(&self) -> u64 {
+        self.shared.needed_bytes.load(Relaxed)
+    }
+}
+
+impl Drop for Compactor {
+    fn drop(&mut self) {
+        self.shared.guard.close();
+        if let Some(thread) = self.thread.take() {
+            thread.thread().unpark();
+            if thread.join().is_err() {
+                tracing::error!("a compaction panicked");
+            }
+        }
+    }
+}
+
+impl Shared {
+    fn run(&self) -> Result<(), EngineError> {
+        let mut next_compaction = Instant::now();
+        let mut next_reclaim = Instant::now() + TICK;
+        let mut removals = 0;
+        let mut was_aborted = false;
+        let mut was_complete = true;
+        let after_pause = |began: Instant| Instant::now() + TICK + began.elapsed() * PAUSE_FACTOR;
+        while self.wait_for_flush() {
+            self.estimate();
+            let began = Instant::now();
+            if began >= next_compaction {
+                let step = self.compact()?;
+                if step == Step::Progress {
+                    continue;
+                }
+                if step == Step::Aborted {
+                    next_compaction = after_pause(began);
+                    if !was_aborted && !self.guard.is_closed() {
+                        tracing::warn!("compaction is postponed until there is more disk space");
+                    }
+                }
+                was_aborted = step == Step::Aborted;
+            }
+            if began >= next_reclaim {
+                let before = std::mem::replace(&mut removals, self.removals.load(Relaxed));
+                if removals == before && self.is_reclaim_due(removals) {
+                    let is_complete = self.reclaim()?;
+                    if is_complete {
+                        self.removals.fetch_sub(removals, Relaxed);
+                    } else if was_complete && !self.guard.is_closed() {
+                        tracing::info!("not all space of removed records is reclaimed yet");
+                    }
+                    was_complete = is_complete;
+                }
+                next_reclaim = after_pause(began);
+            }
+            thread::park_timeout(TICK);
+        }
+        Ok(())
+    }
+
+    /// Waits until no memtable is sealed. Returns `false` if the store closes.
+    fn wait_for_flush(&self) -> bool {
+        while !self.guard.is_closed() && self.records.tree.sealed_memtable_count() > 0 {
+            thread::sleep(POLL_INTERVAL);
+        }
+        !self.guard.is_closed()
+    }
+
+    /// Updates the space that the next compaction may need.
+    fn estimate(&self) {
+        let merged = self.records.disk_space().min(MAX_MERGED_TABLES * self.table_bytes);
+        self.needed_bytes.store(merged + self.guard.min_free_bytes, Relaxed);
+    }
+
+    /// Runs the next compaction that the levels' sizes call for.
+    fn compact(&self) -> Result<Step, EngineError> {
+        if self.records.l0_table_count() < usize::from(FIRST_TABLES) {
+            return self.step(leveled(FIRST_TABLES, self.table_bytes));
+        }
+        self.widening_step(FIRST_TABLES)
+    }
+
+    fn is_reclaim_due(&self, removals: u64) -> bool {
+        let is_requested = self.is_reclaim_requested.swap(false, Relaxed);
+        let is_worthwhile = removals * ENTRIES_PER_REMOVAL >= self.records.approximate_len() as u64
+            && self.records.disk_space() >= self.table_bytes;
+        // A reclaim adds to level 0, and fjall halts writes if that is never compacted.
+        let has_backlog = self.records.l0_table_count() >= usize::from(FIRST_TABLES);
+        removals > 0 && (is_requested || is_worthwhile) && !has_backlog
+    }
+
+    /// Pushes all entries to the last level. Returns `false` if it gave up, for lack of space or
+    /// because new writes need their compaction.
+    fn reclaim(&self) -> Result<bool, EngineError> {
+        Ok(self.drain_middle_levels()? && self.cut_level_0()? && self.drain_middle_levels()?)
+    }
+
+    /// Rewrites the memtable and level 0 as small tables, each of which overlaps few of the last
+    /// level. Returns `false` if there is no space.
+    ///
+    /// fjall cuts tables only by size, and a few tombstones can span the whole store. *Fences*
+    /// force further cuts: tombstones of keys that never existed, as long as a small table. They
+    /// hide nothing, so they need no journal, and they vanish in the last level.
+    fn cut_level_0(&self) -> Result<bool, EngineError> {
+        let tree = &self.records.tree;
+        let bytes = tree.current_version().l0().size() + tree.active_memtable().size();
+        let cut_bytes = (bytes as usize / CUTS).max(*FENCE_BYTES.start());
+        let padding = vec![u8::MAX; cut_bytes.min(*FENCE_BYTES.end())];
+        let fences: Vec<Vec<u8>> = {
+            let version = tree.current_version();
+            let last = version.level(LAST_LEVEL.into()).and_then(|level| level.first_run());
+            let tables = last.map_or(&[][..], |run| &run[..]);
+            let every = tables.iter().step_by(FENCE_EVERY.max(tables.len() / CUTS));
+            let keys = every.map(|table| table.metadata.key_range.min());
+            let short = keys.filter(|key| key.len() < *FENCE_BYTES.start());
+            short.map(|key| [key, &padding[..]].concat()).collect()
+        };
+        // fjall would move a single table down without cutting it, so two are flushed.
+        for _ in 0..2 {
+            if !self.guard.has_room()? {
+                return Ok(false);
+            }
+            for fence in &fences {
+                tree.remove(fence, 0);
+            }
+            self.records.rotate_memtable()?;
+            self.wait_for_flush();
+        }
+        Ok(self.step(leveled(0, cut_bytes as u64))? != Step::Aborted)
+    }
+
+    /// Merges the levels between level 0 and the last one into the last. Returns `false` if it
+    /// gave up.
+    fn drain_middle_levels(&self) -> Result<bool, EngineError> {
+        let tree = &self.records.tree;
+        let is_filled = |level: &u8| tree.level_table_count(usize::from(*level)) != Some(0);
+        while let Some(lowest) = (1..LAST_LEVEL).rfind(is_filled) {
+            if self.records.l0_table_count() >= 2 * usize::from(FIRST_TABLES) {
+                return Ok(false);
+            }
+            // Only the last level is certain to enclose the keys of another. With a threshold of
+            // 0 every level is too large, and the lowest is compacted first.
+            let step = if lowest < LAST_LEVEL - 1 {
+                self.step(MoveDown(lowest, LAST_LEVEL - 1))?
+            } else {
+                self.widening_step(0)?
+            };
+            if step != Step::Progress {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Runs a compaction that is due. fjall skips one that spans more than 50 tables of the target
+    /// size, so larger sizes are tried too.
+    fn widening_step(&self, l0_threshold: u8) -> Result<Step, EngineError> {
+        for factor in [1, 2, 4, 8, 16] {
+            let step = self.step(leveled(l0_threshold, factor * self.table_bytes))?;
+            if step != Step::Idle {
+                return Ok(step);
+            }
+        }
+        Ok(Step::Idle)
+    }
+
+    /// Runs at most one compaction, and deletes the tables that it leaves behind.
+    fn step(&self, strategy: impl CompactionStrategy + 'static) -> Result<Step, EngineError> {
+        if self.guard.is_closed() {
+            return Ok(Step::Aborted);
+        }
+        let tree = &self.records.tree;
+        // This keeps the input tables, so that they are not deleted under a lock that reads need.
+        let before = tree.current_version();
+        let first_output = tree.next_table_id();
+        match tree.compact(Arc::new(strategy), SeqNo::MAX) {
+            Ok(()) => {}
+            Err(LsmError::Io(error)) if error.kind() == io::ErrorKind::StorageFull => {
+                self.delete_output(first_output)?;
+                return Ok(Step::Aborted);
+            }
+            Err(error) => return Err(fjall::Error::from(error).into()),
+        }
+        let after = tree.current_version();
+        if after.id() == before.id() {
+            return Ok(Step::Idle);
+        }
+        let live: HashSet<u64> = after.iter_tables().map(|table| table.id()).collect();
+        let inputs = before.iter_tables().map(|table| table.id()).filter(|id| !live.contains(id));
+        let directory = tables(&self.records);
+        self.incremental_sync
+            .expect_flush(inputs.map(|id| directory.join(id.to_string())).collect());
+        self.estimate();
+        Ok(Step::Progress)
+    }
+
+    /// Deletes the output of an aborted compaction: the tables from the id `first` on that are not
+    /// in the tree.
+    fn delete_output(&self, first: u64) -> io::Result<()> {
+        // A table that is being flushed is not in the tree either.
+        let _no_flush = self.records.tree.get_flush_lock();
+        let version = self.records.tree.current_version();
+        let live: HashSet<u64> = version.iter_tables().map(|table| table.id()).collect();
+        for entry in fs::read_dir(tables(&self.records))? {
+            let entry = entry?;
+            let id = entry.file_name().to_str().and_then(|name| name.parse::<u64>().ok());
+            if id.is_some_and(|id| id >= first && !live.contains(&id)) {
+                fs::remove_file(entry.path())?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the directory of a keyspace's tables.
+fn tables(keyspace: &Keyspace) -> PathBuf {
+    keyspace.path().join("tables")
+}
