@@ -101,7 +101,17 @@ async fn restore(args: &Args, path: &Path) -> Result<Exit, Failure> {
     let restored =
         fill(&client, plan, &tables, access_keys).await.map_err(|why| unfinished(&why))?;
     report(args, &saved, &tables, &restored)?;
-    Ok(Exit::Done)
+    let mut at_risk = dir.manifest().buckets_at_risk();
+    at_risk.retain(|name| args.bucket.as_deref().is_none_or(|only| only == *name));
+    if at_risk.is_empty() {
+        return Ok(Exit::Done);
+    }
+    let why = format!(
+        "the restore is complete, but the backup may lack acknowledged writes to {}; `cartwheel \
+         backup verify` says why",
+        at_risk.join(", ")
+    );
+    Err(Failure::new(Exit::Unknown, why))
 }
 
 /// Verifies every file of the backup, and returns its tables and access keys.

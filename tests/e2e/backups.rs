@@ -148,6 +148,13 @@ fn backup_under_load_restores_into_another_cluster_and_under_a_new_name() {
         let (code, said) = cartwheel(&arguments);
         assert_eq!(code, 0, "{said}");
         check_all(&new_client, "rest", &before, "from stores").await;
+
+        // With W stores missing, the restore finishes but does not report success.
+        let one = dir.path().join("one").display().to_string();
+        assert_eq!(cartwheel(&["backup", "--to", &one, "--from-stores", first]).0, 2);
+        let arguments = ["restore", &one, "--bucket", "carts", "--as", "one", "--node", &into];
+        let (code, said) = cartwheel(&arguments);
+        assert!(code == 2 && said.contains("bucket one: restored"), "{code}: {said}");
         new.nodes.stop().await;
     });
 }
