@@ -173,6 +173,9 @@ pub(crate) fn failure(error: Error) -> Failure {
         | Error::Contended => Exit::Failed,
         Error::Unreachable(_) | Error::Unexpected(_) => Exit::Crashed,
     };
+    if matches!(error, Error::Unavailable { .. } | Error::Unknown(_)) {
+        return Failure::new(exit, format!("{error} (see `cartwheel status`)"));
+    }
     Failure::new(exit, error)
 }
 
@@ -209,6 +212,12 @@ mod tests {
         let node = command.get_arguments().find(|flag| flag.get_id() == "node").expect("a flag");
         let defaults = node.get_default_values().iter().map(|node| node.to_string_lossy());
         assert!(defaults.eq((7400..=7404).map(|port| format!("127.0.0.1:{port}"))));
+    }
+
+    #[test]
+    fn missed_quorum_points_to_status() {
+        let message = failure(Error::Unavailable { have: 1, need: 2 }).message;
+        assert!(message.ends_with("in time (see `cartwheel status`)"), "{message}");
     }
 
     #[test]

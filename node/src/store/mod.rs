@@ -416,7 +416,7 @@ pub(crate) fn check_key_space(data: &Path, engine: &dyn Engine) -> Result<(), St
 
 /// Returns whether the engine holds any record, hints and tombstones included.
 pub(crate) fn has_records(engine: &dyn Engine) -> Result<bool, EngineError> {
-    Ok(!engine.scan(&[RECORDS], None, 1)?.is_empty())
+    Ok(!engine.scan(&[RECORDS], Some(&[RECORDS + 1]), 1)?.is_empty())
 }
 
 /// Key of a record in the engine.
