@@ -280,3 +280,17 @@ fn a_damaged_history_is_unknown_and_its_line_is_named() {
     let (code, said) = cartwheel(&["check", history.to_str().expect("a path in UTF-8")]);
     assert!(code == 2 && said.contains("line 2"), "{said}");
 }
+
+#[test]
+fn salvage_names_a_set_aside_store_that_it_was_not_given() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let [to, data, aside] =
+        ["backup", "n1", "n1/set-aside-1"].map(|name| dir.path().join(name).display().to_string());
+    std::fs::create_dir_all(&aside).expect("a directory");
+    let warns = |stores: &[&str]| {
+        let (_, said) = cartwheel(&[&["backup", "--to", &to, "--from-stores"], stores].concat());
+        said.contains(&format!("{aside} is an older store"))
+    };
+    assert!(warns(&[&data]));
+    assert!(!warns(&[&data, &aside]));
+}
