@@ -89,7 +89,7 @@ impl World {
         cluster.kill(COMPLETE).await;
         cluster.kill(FLIPPED).await;
         let saved = tempfile::tempdir().expect("a directory");
-        for number in [EMPTY, FLIPPED] {
+        for number in [EMPTY, COMPLETE, FLIPPED] {
             copy(&cluster.configs[number].data, &saved.path().join(number.to_string()));
         }
         Self { cluster, saved, random: Random(SEED) }
@@ -198,6 +198,8 @@ impl World {
 
     /// Starts the owner with all keys, and waits until the damaged records are repaired.
     async fn repairs(&mut self, what: &str, damaged: &[usize]) {
+        // Otherwise it would remember the others' later runs, and refuse them as rolled back.
+        self.restore(COMPLETE);
         self.cluster.restart(COMPLETE).await.expect("its store is sound");
         let client = self.cluster.client(FLIPPED).await;
         let began = Instant::now();
