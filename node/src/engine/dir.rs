@@ -17,6 +17,13 @@ use crate::system::durable;
 /// File that marks a store as found damaged while it was in use.
 const CORRUPT_FILE: &str = "damaged";
 
+/// Returns the directory in which the store `path` is created. A crash may leave it behind.
+pub(crate) fn unfinished_dir(path: &Path) -> PathBuf {
+    let mut beside = OsString::from(path);
+    beside.push(".creating");
+    beside.into()
+}
+
 /// Has `create` make a store beside `path`, and renames it when it is complete and durable. A crash
 /// at any moment leaves either no store or a good one.
 pub(super) fn create_if_absent(
@@ -26,9 +33,7 @@ pub(super) fn create_if_absent(
     if !is_absent_or_empty(path)? {
         return Ok(());
     }
-    let mut beside = OsString::from(path);
-    beside.push(".creating");
-    let beside = PathBuf::from(beside);
+    let beside = unfinished_dir(path);
     if beside.exists() {
         fs::remove_dir_all(&beside)?;
     }

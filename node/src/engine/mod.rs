@@ -30,7 +30,10 @@ use std::{
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::{dir::space as disk_space, salvage::open_copy};
+pub(crate) use self::{
+    dir::{space as disk_space, unfinished_dir},
+    salvage::open_copy,
+};
 pub use self::{fjall::FjallEngine, layer::Layer, memory::MemoryEngine, sled::SledEngine};
 
 /// An ordered map of bytes on a disk.

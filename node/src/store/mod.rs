@@ -56,6 +56,7 @@ pub(crate) const LOCK: &str = "lock";
 /// The file in which the gateway keeps tables and access keys.
 pub(crate) const CATALOGUE: &str = "catalogue";
 const CLEAN: &str = "clean-shutdown";
+const TREES: &str = "trees";
 /// Longest wait for the lock of a process that is just ending.
 const LOCK_WAIT: Duration = Duration::from_secs(1);
 /// Interval between attempts to lock.
@@ -269,7 +270,7 @@ pub fn format_store(data: &Path, name: &str) -> Result<StoreId, StoreError> {
     // What a crash or a full disk left of an earlier attempt is overwritten. An identity file with
     // any content is not: it may be a configuration file of the same name.
     let half = durable::temporary(Path::new(IDENTITY));
-    for entry in quarantine::store_entries(data).map_err(&failed)? {
+    for entry in quarantine::conflicting_entries(data).map_err(&failed)? {
         let name = entry.file_name();
         let is_blank = || fs::read(entry.path()).map(|bytes| bytes.iter().all(|byte| *byte == 0));
         if !(name == half || name == IDENTITY && is_blank().map_err(&failed)?) {

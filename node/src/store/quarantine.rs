@@ -19,15 +19,15 @@ use cartwheel_protocol::id::NodeId;
 use cartwheel_rpc::ids::parse_node_id;
 
 use super::{
-    Binding, LOCK, Store, StoreError, StoreId,
-    identity::{read_identity, write_identity},
+    Binding, CATALOGUE, CLEAN, LOCK, Store, StoreError, StoreId, TREES,
+    identity::{IDENTITY, read_identity, write_identity},
     lock,
     metadata::read_saved,
     store_id,
 };
 use crate::{
     committer::check_steps,
-    engine::{Engine, EngineError, Options},
+    engine::{Engine, EngineError, EngineKind, Options, unfinished_dir},
     system::durable,
 };
 
@@ -162,13 +162,30 @@ fn move_files(data: &Path, disposal: Disposal) -> io::Result<()> {
     durable::sync_dir(data)
 }
 
-/// Lists the entries of a data directory, without those that outlast its store.
-pub(super) fn store_entries(data: &Path) -> io::Result<Vec<DirEntry>> {
+/// Lists the files of the store in `data`. Anything else there is the operator's, such as a backup
+/// or a certificate, and is never moved or deleted.
+fn store_entries(data: &Path) -> io::Result<Vec<DirEntry>> {
+    let files = [IDENTITY, CLEAN, TREES, CATALOGUE].map(|name| data.join(name));
+    let files = files.into_iter().flat_map(|file| [durable::temporary(&file), file]);
+    let engines = EngineKind::ON_DISK.map(|kind| kind.dir(data));
+    let engines = engines.into_iter().flat_map(|dir| [unfinished_dir(&dir), dir]);
+    let own: Vec<PathBuf> = files.chain(engines).collect();
+    let mut entries = fs::read_dir(data)?.collect::<io::Result<Vec<_>>>()?;
+    entries.retain(|entry| own.contains(&entry.path()));
+    Ok(entries)
+}
+
+/// Lists the entries of `data` that prevent a new store from being formatted there. The operator's
+/// files do not if the directory has held a store that is being replaced.
+pub(super) fn conflicting_entries(data: &Path) -> io::Result<Vec<DirEntry>> {
+    if data.join(SUCCESSOR).exists() {
+        return store_entries(data);
+    }
     let mut entries = fs::read_dir(data)?.collect::<io::Result<Vec<_>>>()?;
     let half_written = durable::temporary(Path::new(SUCCESSOR));
     entries.retain(|entry| {
         let name = entry.file_name();
-        let stays = [LOCK, SUCCESSOR, LOST_AND_FOUND].iter().any(|stays| name == *stays);
+        let stays = [LOCK, LOST_AND_FOUND].iter().any(|stays| name == *stays);
         !(stays || name == half_written || is_set_aside(entry))
     });
     Ok(entries)
@@ -243,7 +260,7 @@ mod tests {
     use cartwheel_protocol::id::ClusterId;
 
     use super::*;
-    use crate::{committer::STEP_PREFIX, engine::EngineKind, store::format_store};
+    use crate::{committer::STEP_PREFIX, store::format_store};
 
     const HOME: Binding = Binding { cluster: ClusterId(7), layout: None, engine: EngineKind::Sled };
 
@@ -351,6 +368,30 @@ mod tests {
                 }
                 assert_eq!(names(data), expected);
             }
+        }
+    }
+
+    #[test]
+    fn files_of_the_operator_are_neither_moved_nor_deleted() {
+        for disposal in [Disposal::SetAside, Disposal::Delete] {
+            let dir = tempfile::tempdir().expect("a directory");
+            let data = dir.path();
+            format_store(data, "n1").expect("a store");
+            drop(Store::open(data, HOME, &Options::default()).expect("it opens"));
+            fs::create_dir(data.join("monday")).expect("a backup");
+            let kept = ["monday/backup.json", "node.pem"].map(|name| data.join(name));
+            for file in &kept {
+                fs::write(file, "text").expect("a file");
+            }
+            let id = successor_of(data).expect("an id");
+            let successor = StoreId { id, name: "n1".to_owned() };
+            replace_store(data, &successor, disposal).expect("it is replaced");
+            assert!(kept.iter().all(|file| file.exists()), "{:?}", names(data));
+            assert!(!data.join("sled").exists());
+
+            // A crash may precede the new identity file.
+            fs::remove_file(data.join(IDENTITY)).expect("it was written");
+            assert_eq!(format_store(data, "n1").expect("a new store"), successor);
         }
     }
 

@@ -8,7 +8,7 @@ use std::{error::Error, fs, io, path::PathBuf};
 
 use cartwheel_protocol::{KeptTrees, format};
 
-use super::Store;
+use super::{Store, TREES};
 use crate::{
     committer::durable_commits,
     config::NodeConfig,
@@ -23,7 +23,7 @@ pub(crate) struct TreeFile {
 
 impl TreeFile {
     pub(crate) fn of(config: &NodeConfig) -> Self {
-        Self { path: config.data.join("trees"), depth: config.tree_depth }
+        Self { path: config.data.join(TREES), depth: config.tree_depth }
     }
 
     /// Writes the trees of shards that have ended, and whose steps are all durable.
