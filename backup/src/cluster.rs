@@ -47,12 +47,11 @@ pub async fn back_up(
     let unreachable = |error| BackupError::Cluster(format!("{error}"));
     let directory = client.refresh().await.map_err(unreachable)?;
     let is_asked = |name: &str| only.is_none_or(|only| only == name);
-    let open = directory.buckets.iter().filter(|bucket| !bucket.is_closed());
-    let buckets = open.filter(|bucket| is_asked(&bucket.name));
+    let buckets = directory.buckets.iter().filter(|bucket| is_asked(&bucket.name));
     let buckets: Vec<_> = buckets.cloned().collect();
     if buckets.is_empty() {
         let only = only.unwrap_or_default();
-        return Err(BackupError::Refused(format!("the cluster has no open bucket {only:?}")));
+        return Err(BackupError::Refused(format!("the cluster has no bucket {only:?}")));
     }
     let origin =
         Origin { cluster: format!("{:016x}", directory.cluster), partitions: directory.partitions };
@@ -76,7 +75,7 @@ pub async fn back_up(
             on_progress(walk.end()?);
         }
     }
-    walk.complete(buckets, coverage)
+    walk.complete(&buckets, coverage)
 }
 
 /// Calls `visit` with every page of records of these buckets, merged from all nodes. It fails if a

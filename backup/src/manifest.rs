@@ -37,6 +37,9 @@ pub struct Coverage {
     /// Whether a key range was read while the nodes had different views. A record that moved at
     /// that moment may be missing.
     pub is_unsettled: bool,
+    /// The buckets that an unfinished restore had closed. The items of their tables are in the
+    /// backup, but their plain records only as far as that restore had written them.
+    pub closed: BTreeSet<String>,
 }
 
 /// The content of `backup.json`.
@@ -88,11 +91,14 @@ impl Manifest {
     }
 
     /// The buckets of which acknowledged writes may be missing, because at least as many copies
-    /// were incomplete as their write quorum (rule I6).
+    /// were incomplete as their write quorum, or because they were being restored (rule I6).
     pub fn buckets_at_risk(&self) -> Vec<&str> {
         let Coverage { max_incomplete, is_unsettled, .. } = self.coverage;
         let is_at_risk = |w: u8| is_unsettled || max_incomplete >= usize::from(w);
-        let buckets = self.buckets.iter().filter(|bucket| is_at_risk(bucket.w));
+        let buckets = self
+            .buckets
+            .iter()
+            .filter(|bucket| is_at_risk(bucket.w) || self.coverage.closed.contains(&bucket.name));
         buckets.map(|bucket| bucket.name.as_str()).collect()
     }
 

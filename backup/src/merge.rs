@@ -19,11 +19,21 @@ pub(crate) struct Merger(BTreeMap<BucketName, Merging>);
 /// Copies merged by key.
 pub(crate) type Merged = BTreeMap<RecordKey, Object>;
 
+/// Returns a valid definition of `bucket`. A closed bucket reports no quorums, so it gets its
+/// strict ones.
+pub(crate) fn with_quorums(bucket: &BucketEntry) -> BucketEntry {
+    if bucket.is_closed() {
+        BucketEntry { r: bucket.strict_r, w: bucket.strict_w, ..bucket.clone() }
+    } else {
+        bucket.clone()
+    }
+}
+
 impl Merger {
     /// The merger for these buckets.
     pub(crate) fn new(buckets: &[BucketEntry]) -> Result<Self, BackupError> {
         let merging = |entry: &BucketEntry| {
-            let bucket = entry.to_core().map_err(BackupError::Cluster)?;
+            let bucket = with_quorums(entry).to_core().map_err(BackupError::Cluster)?;
             let merging = Merging::of(&bucket, Rules::sound());
             Ok((bucket.name, merging))
         };

@@ -32,10 +32,10 @@ pub fn back_up_stores(
     stores: impl Stores,
     backup: NewBackup,
     origin: Origin,
-    buckets: Vec<BucketEntry>,
+    buckets: &[BucketEntry],
     mut on_progress: impl FnMut(Progress),
 ) -> Result<BackupDir, BackupError> {
-    let merger = Merger::new(&buckets)?;
+    let merger = Merger::new(buckets)?;
     let mut records: Vec<_> = stores.records().into_iter().map(Iterator::peekable).collect();
     let mut walk = Walk::new(backup, origin);
     for partition in walk.left() {

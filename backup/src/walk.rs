@@ -8,6 +8,7 @@ use crate::{
     dir::{BackupDir, NewBackup},
     error::BackupError,
     manifest::{Coverage, Origin},
+    merge::with_quorums,
     part::{Part, PartWriter},
 };
 
@@ -75,9 +76,12 @@ impl Walk {
     /// Ends the backup, of which all partitions are written.
     pub(crate) fn complete(
         self,
-        buckets: Vec<BucketEntry>,
-        coverage: Coverage,
+        buckets: &[BucketEntry],
+        mut coverage: Coverage,
     ) -> Result<BackupDir, BackupError> {
+        let closed = buckets.iter().filter(|bucket| bucket.is_closed());
+        coverage.closed = closed.map(|bucket| bucket.name.clone()).collect();
+        let buckets = buckets.iter().map(with_quorums).collect();
         self.backup.complete(self.origin, buckets, self.finished, coverage)
     }
 }

@@ -119,6 +119,7 @@ fn report(dir: &BackupDir, as_json: bool) -> Result<Exit, Failure> {
             "began_unix_s": manifest.began_unix_s, "ended_unix_s": manifest.ended_unix_s,
             "buckets": buckets, "records": manifest.records(), "bytes": manifest.bytes(),
             "unavailable": coverage.unavailable, "damaged": coverage.damaged,
+            "closed": coverage.closed,
             "unsettled": coverage.is_unsettled, "min_covered_w": incomplete + 1,
             "buckets_at_risk": at_risk, "may_miss_writes": !at_risk.is_empty(),
         }))?;
@@ -137,9 +138,14 @@ fn report(dir: &BackupDir, as_json: bool) -> Result<Exit, Failure> {
     for (node, reason) in &coverage.damaged {
         output::line(format!("damaged: {node}: {reason}"));
     }
+    for bucket in &coverage.closed {
+        output::line(format!("closed for a restore: {bucket}"));
+    }
     if !at_risk.is_empty() {
         let cause = if coverage.is_unsettled {
             "the nodes did not agree on the layout in time; take another backup".to_owned()
+        } else if at_risk.iter().all(|name| coverage.closed.contains(*name)) {
+            "a restore was unfinished; finish or abort it, and take another backup".to_owned()
         } else {
             format!("the number of unavailable or damaged nodes ({incomplete}) is at least W")
         };

@@ -69,16 +69,15 @@ pub(super) fn run(args: &Args, to: &Path) -> Result<Exit, Failure> {
     })?;
     let buckets = Directory::new(cluster, view.layout()).buckets.into_iter();
     let is_asked = |name: &str| args.bucket.as_ref().is_none_or(|only| only == name);
-    let buckets: Vec<_> =
-        buckets.filter(|bucket| is_asked(&bucket.name) && !bucket.is_closed()).collect();
+    let buckets: Vec<_> = buckets.filter(|bucket| is_asked(&bucket.name)).collect();
     if buckets.is_empty() {
         let only = args.bucket.as_deref().unwrap_or_default();
-        return Err(Failure::new(Exit::Failed, format!("the stores have no open bucket {only}")));
+        return Err(Failure::new(Exit::Failed, format!("the stores have no bucket {only}")));
     }
     let origin = Origin { cluster: cluster.to_string(), partitions: view.partitions().count() };
     let stores = Salvaged { stores, view };
     let mut shown = Progress::new("partitions");
-    let dir = back_up_stores(stores, backup, origin, buckets, |at| show(&mut shown, at));
+    let dir = back_up_stores(stores, backup, origin, &buckets, |at| show(&mut shown, at));
     drop(shown);
     report(&dir.map_err(failure)?, args.target.json)
 }

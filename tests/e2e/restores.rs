@@ -226,3 +226,39 @@ async fn tables_and_access_keys_do_not_block_a_restore_and_keys_return_only_on_r
     assert!(run(&new, &only_keys).contains(&format!("{valid} (write, all names): restored")));
     assert!(run(&new, "access-key list").contains(&valid));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backups_during_an_unfinished_restore_contain_the_tables_of_the_closed_buckets() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let path = |name: &str| dir.path().join(name).display().to_string();
+    let cluster = TestCluster::start_with_gateways().await;
+    let order = put_order(&cluster);
+    run(&cluster, "put colour red");
+    let monday = back_up(&cluster, dir.path(), "monday");
+    cluster.nodes.stop().await;
+
+    let cluster = TestCluster::start_with_gateways().await;
+    let node = cluster.nodes.addresses()[0].to_string();
+    ask(http(&cluster, 0), "CreateTable", &schema("Other"));
+    ask(http(&cluster, 0), "PutItem", &json!({ "TableName": "Other", "Item": order }));
+    interrupt_restore(&connect(&cluster).await, &monday, || ()).await;
+    let assert_at_risk = |(code, said): (i32, String)| {
+        assert!(code == 2 && said.contains("closed for a restore: default"), "{code}: {said}");
+    };
+    assert_at_risk(cartwheel(&["backup", "--to", &path("live"), "--node", &node]));
+    cluster.nodes.stop().await;
+    let [first, second, third] = [0, 1, 2].map(|node| cluster.store(node).display().to_string());
+    let salvaged = path("salvaged");
+    let salvage = ["backup", "--to", &salvaged, "--from-stores", &first, &second, &third];
+    assert_at_risk(cartwheel(&salvage));
+
+    let cluster = TestCluster::start_with_gateways().await;
+    let node = cluster.nodes.addresses()[0].to_string();
+    for name in ["live", "salvaged"] {
+        let backup = path(name);
+        let restore = ["restore", &backup, "--table", "Other", "--as", name, "--node", &node];
+        let (_, said) = cartwheel(&restore);
+        assert!(said.contains(&format!("table {name}: restored")), "{said}");
+        assert_eq!(scan(&cluster, name), json!([order]));
+    }
+}

@@ -287,9 +287,7 @@ pub async fn abort(client: &Client, within: Duration) -> Result<Vec<String>, Bac
     let directory = layout::settled(client, within).await?;
     let aborting = |name: &str| directory.restore_of(name).map(abort_id);
     let closed = directory.buckets.iter().filter(|bucket| bucket.is_closed());
-    // A closed bucket reports no quorums, without which its definition is invalid.
-    let buckets: Vec<_> =
-        closed.map(|of| BucketEntry { r: of.strict_r, w: of.strict_w, ..of.clone() }).collect();
+    let buckets: Vec<_> = closed.cloned().collect();
     let names: Vec<_> = buckets.iter().map(|bucket| bucket.name.clone()).collect();
     // The new id fences off a restore that is still running, and its delayed writes.
     let states = names.iter().map(|name| (name.clone(), aborting(name)));
