@@ -52,6 +52,8 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
         print_table(&answers);
         if args.verbose {
             print_details(&members, &answers);
+        } else {
+            print_errors(&answers);
         }
     }
     Ok(if is_healthy { Exit::Done } else { Exit::Failed })
@@ -76,6 +78,17 @@ fn print_table(answers: &[(RowSeen, Answer)]) {
     for row in &rows {
         let cells = row.iter().zip(&widths).map(|(cell, &width)| format!("{cell:width$}  "));
         output::line(cells.collect::<String>().trim_end());
+    }
+}
+
+/// Prints why each unreachable node did not respond, for example because its certificate expired.
+fn print_errors(answers: &[(RowSeen, Answer)]) {
+    let errors = answers
+        .iter()
+        .filter_map(|(row, answer)| Some(format!("\n{}: {}", row.name, answer.as_ref().err()?)));
+    let text: String = errors.collect();
+    if !text.is_empty() {
+        output::line(text);
     }
 }
 

@@ -226,6 +226,8 @@ fn node_reports_expiry_and_failed_reloads_until_the_certificate_is_renewed() {
     assert_eq!(cert(dir, &["node", "n1", "--valid-for", "1s"]).0, 0);
     n1.await_log("the certificate expired at");
     assert_eq!(n1.until(&admin, &["get", "colour"], "the node's certificate expired at"), 255);
+    let (code, said) = others[0].run(&admin, &["status"]);
+    assert!(code == 1 && said.contains("the node's certificate expired at"), "{code}: {said}");
     let ready = n1.get("/ready", &key);
     assert!(ready.contains(" 503 ") && ready.contains("certificate expired at"), "{ready}");
     assert!(n1.get("/health", &key).contains(" 200 "));

@@ -11,7 +11,8 @@ use crate::{
 
 /// Returns the name and state in each row of the table.
 fn states(output: &str) -> Vec<Vec<&str>> {
-    output.lines().skip(2).map(|row| row.split_whitespace().take(2).collect()).collect()
+    let rows = output.lines().skip(2).take_while(|row| !row.is_empty());
+    rows.map(|row| row.split_whitespace().take(2).collect()).collect()
 }
 
 #[test]
@@ -35,6 +36,7 @@ fn status_has_one_row_per_node_and_carts_outlive_the_first_node() {
         let (code, said) = cartwheel(&["status", "--node", &nodes]);
         assert!(code == 1 && said.starts_with("not healthy"), "{code}: {said}");
         assert_eq!(states(&said), [["n1", "unreachable"], ["n2", "up"], ["n3", "up"]]);
+        assert!(said.contains("\n\nn1: "), "the reason follows the table: {said}");
         cluster.restart(0).await;
         cluster.nodes.ready().await.expect("all nodes answer again");
         cluster.nodes.stop().await;
