@@ -115,7 +115,7 @@ async fn restore(args: &Args, path: &Path) -> Result<Exit, Failure> {
 }
 
 /// Verifies every file of the backup, and returns its tables and access keys.
-fn verify(dir: &BackupDir) -> Result<SavedCatalogue, Failure> {
+pub(crate) fn verify(dir: &BackupDir) -> Result<SavedCatalogue, Failure> {
     let mut shown = Progress::new("files verified");
     let mut done = 0;
     let verified = dir.verify(|_| {
@@ -192,7 +192,9 @@ fn report(
             "omitted_access_keys": omitted_keys,
         }));
     }
-    output::line(format_args!("records restored: {records}"));
+    output::line(format_args!(
+        "records restored: {records} (a backup's count also includes deleted and internal records)"
+    ));
     for name in buckets {
         output::line(format_args!("bucket {name}: restored"));
     }

@@ -146,9 +146,9 @@ pub fn lost_majority(view: &ViewSeen, is_up: impl Fn(&u64) -> bool) -> Option<St
     let up = view.voters.iter().filter(|node| is_up(node)).count();
     (2 * up <= all).then(|| {
         format!(
-            "no majority: {up} of {all} members are up, so the layout cannot change; restart the \
-             others or, if their disks are lost, follow \"A majority of the disks is lost\" in \
-             docs/how-to/operations.md"
+            "no majority: {up} of {all} members are up, so the layout cannot change and no node \
+             can join; restart the others on their own disks or, if those are lost, follow \"A \
+             majority of the disks is lost\" in docs/how-to/operations.md"
         )
     })
 }

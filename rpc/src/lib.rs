@@ -23,5 +23,5 @@ pub mod stream;
 pub mod tls;
 
 /// A log filter directive that disables tarpc's per-call spans, which cost about as much as the
-/// calls.
-pub const TARPC_LOG_FILTER: &str = "tarpc=warn";
+/// calls, and its warning at every closed connection.
+pub const TARPC_LOG_FILTER: &str = "tarpc=error";

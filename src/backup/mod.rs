@@ -12,6 +12,7 @@ use crate::{
     exit::{Exit, Failure},
     output,
     progress::Progress,
+    restore,
 };
 
 /// Arguments of `cartwheel backup`.
@@ -93,15 +94,11 @@ pub(crate) fn show(shown: &mut Progress, at: Done) {
 
 fn verify(path: PathBuf, as_json: bool) -> Result<Exit, Failure> {
     let dir = open(&path)?;
-    let mut shown = Progress::new("files");
-    let mut done = 0;
-    let of = dir.manifest().parts.len() as u64;
-    let on_progress = |part: &cartwheel_backup::part::Part| {
-        done += 1;
-        shown.at(done, of, || part.file.clone());
-    };
-    dir.verify(on_progress).map_err(failure)?;
-    drop(shown);
+    let tables = restore::verify(&dir)?.table_names().join(", ");
+    if !as_json {
+        let tables = if tables.is_empty() { "none" } else { &tables };
+        output::line(format_args!("all checksums match; tables: {tables}"));
+    }
     report(&dir, as_json)
 }
 
@@ -126,7 +123,7 @@ fn report(dir: &BackupDir, as_json: bool) -> Result<Exit, Failure> {
         return Ok(if at_risk.is_empty() { Exit::Done } else { Exit::Unknown });
     }
     output::line(format!(
-        "{}: {} records, {}, of {}",
+        "{}: {} records, {}; buckets: {}",
         dir.path().display(),
         manifest.records(),
         output::size(manifest.bytes()),
@@ -149,8 +146,10 @@ fn report(dir: &BackupDir, as_json: bool) -> Result<Exit, Failure> {
         } else {
             format!("the number of unavailable or damaged nodes ({incomplete}) is at least W")
         };
-        let why =
-            format!("acknowledged writes may be missing from {}: {cause}", at_risk.join(", "));
+        let why = format!(
+            "the backup can be restored, but acknowledged writes may be missing from {}: {cause}",
+            at_risk.join(", ")
+        );
         return Err(Failure::new(Exit::Unknown, why));
     }
     if incomplete > 0 {

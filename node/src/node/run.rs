@@ -36,7 +36,7 @@ impl fmt::Display for ExitReason {
 
 /// Runs a node until SIGTERM or SIGINT. A second signal at least a second later ends it without
 /// waiting for requests or the disk. Its HTTP port has further `routes`, and `sweep` precedes each
-/// scheduled reap. Logs go to the caller's tracing subscriber, which should filter `tarpc=warn`.
+/// scheduled reap. Logs go to the caller's tracing subscriber, which should filter `tarpc=error`.
 /// The process's umask becomes 077.
 ///
 /// If the store fails or stalls, or a shard panics, the process ends with
