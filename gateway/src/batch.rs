@@ -83,7 +83,8 @@ impl Call<'_> {
                     }
                     WriteRequest::DeleteRequest { key } => (table.place(&key)?, Write::Delete),
                 };
-                let write = self.item_write(table.clone(), place, write, id.nth(writes.len()));
+                let write =
+                    self.item_write(table.clone(), place, write, None, id.nth(writes.len()));
                 write.validate()?;
                 writes.push(write);
             }

@@ -14,6 +14,7 @@ use uuid::Uuid;
 use crate::{
     Gateway,
     error::Result,
+    expression::Condition,
     items::{Write, Written},
     storage::{ItemWrite, Storage},
     tables::{Place, Table},
@@ -68,9 +69,10 @@ impl<'a> Call<'a> {
         table: Arc<Table>,
         place: Place,
         write: Write,
+        condition: Option<Condition>,
         id: WriteId,
     ) -> Arc<ItemWrite> {
-        Arc::new(ItemWrite { table, place, write, id, now: self.gateway.now() })
+        Arc::new(ItemWrite { table, place, write, condition, id, now: self.gateway.now() })
     }
 
     /// Queues `writes`. Returns a future for the result of each, which counts its capacity units.

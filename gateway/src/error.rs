@@ -10,6 +10,8 @@ use axum::{
 use cartwheel_client::Error as ClientError;
 use serde_json::json;
 
+use crate::value::Attributes;
+
 /// Media type of requests and responses.
 pub(crate) const JSON: &str = "application/x-amz-json-1.0";
 
@@ -22,6 +24,8 @@ pub(crate) const INVALID: &str = "One or more parameter values were invalid:";
 pub(crate) struct ApiError {
     pub(crate) kind: Kind,
     pub(crate) message: Cow<'static, str>,
+    /// The item on which a condition failed, which the response includes; otherwise empty.
+    pub(crate) item: Attributes,
 }
 
 /// Kinds of errors, of those that DynamoDB has.
@@ -47,6 +51,8 @@ pub(crate) enum Kind {
     NotFound,
     /// There is such a table already.
     InUse,
+    /// A write's condition did not hold, and nothing was written.
+    ConditionalCheckFailed,
     /// The items of one partition key are too many.
     CollectionFull,
     /// Too many writes wait for one key. Clients repeat the request by themselves, with backoff.
@@ -60,7 +66,12 @@ pub(crate) type Result<T> = std::result::Result<T, ApiError>;
 
 impl ApiError {
     pub(crate) fn new(kind: Kind, message: impl Into<Cow<'static, str>>) -> Self {
-        Self { kind, message: message.into() }
+        Self { kind, message: message.into(), item: Attributes::new() }
+    }
+
+    /// Returns the error of a condition that did not hold for `item`, which is empty if missing.
+    pub(crate) fn condition_failed(item: Attributes) -> Self {
+        Self { item, ..Self::new(Kind::ConditionalCheckFailed, "The conditional request failed") }
     }
 
     pub(crate) fn invalid(message: impl Into<Cow<'static, str>>) -> Self {
@@ -93,11 +104,15 @@ impl IntoResponse for ApiError {
             Kind::Denied => (400, "com.amazon.coral.service", "AccessDeniedException"),
             Kind::NotFound => (400, DYNAMODB, "ResourceNotFoundException"),
             Kind::InUse => (400, DYNAMODB, "ResourceInUseException"),
+            Kind::ConditionalCheckFailed => (400, DYNAMODB, "ConditionalCheckFailedException"),
             Kind::CollectionFull => (400, DYNAMODB, "ItemCollectionSizeLimitExceededException"),
             Kind::Throttled => (400, DYNAMODB, "ProvisionedThroughputExceededException"),
             Kind::Internal => (500, DYNAMODB, "InternalServerError"),
         };
-        let body = json!({ "__type": format!("{space}#{name}"), "message": self.message });
+        let mut body = json!({ "__type": format!("{space}#{name}"), "message": self.message });
+        if !self.item.is_empty() {
+            body["Item"] = json!(self.item);
+        }
         let status = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         (status, [(CONTENT_TYPE, JSON)], body.to_string()).into_response()
     }

@@ -157,7 +157,7 @@ impl Call<'_> {
     }
 
     async fn write(&self, table: Arc<Table>, place: Place, write: Write) -> Result<Written> {
-        let writes = [self.item_write(table, place, write, self.write_id())];
+        let writes = [self.item_write(table, place, write, None, self.write_id())];
         self.write_all(&writes).remove(0).await
     }
 }

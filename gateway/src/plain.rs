@@ -210,9 +210,11 @@ impl From<ApiError> for Failure {
             Kind::Denied => StatusCode::FORBIDDEN,
             Kind::Throttled => StatusCode::TOO_MANY_REQUESTS,
             Kind::Timeout => StatusCode::REQUEST_TIMEOUT,
-            Kind::NotFound | Kind::InUse | Kind::CollectionFull | Kind::Internal => {
-                StatusCode::SERVICE_UNAVAILABLE
-            }
+            Kind::NotFound
+            | Kind::InUse
+            | Kind::ConditionalCheckFailed
+            | Kind::CollectionFull
+            | Kind::Internal => StatusCode::SERVICE_UNAVAILABLE,
         };
         Self(status, error.message.into_owned())
     }

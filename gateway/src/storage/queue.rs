@@ -24,6 +24,7 @@ use crate::{
     call::WriteId,
     clock::Now,
     error::{ApiError, Kind, Result},
+    expression::Condition,
     items::{Commit, Record, Stored, Write, WriteError, Written},
     tables::{Place, Table},
     value::bytes_of,
@@ -48,6 +49,8 @@ pub(crate) struct ItemWrite {
     pub(crate) table: Arc<Table>,
     pub(crate) place: Place,
     pub(crate) write: Write,
+    /// What must hold for the current item. Only the writes of atomic tables may have a condition.
+    pub(crate) condition: Option<Condition>,
     pub(crate) id: WriteId,
     /// The time of its arrival.
     pub(crate) now: Now,

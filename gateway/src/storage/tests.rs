@@ -171,7 +171,8 @@ impl Fixture {
     fn write_at(&self, key: &Attributes, write: Write) -> Arc<ItemWrite> {
         let place = self.table.place(key).expect("a valid key");
         let id = WriteId(Uuid::new_v4());
-        Arc::new(ItemWrite { table: self.table.clone(), place, write, id, now: NOW })
+        let table = self.table.clone();
+        Arc::new(ItemWrite { table, place, write, condition: None, id, now: NOW })
     }
 
     fn put_at(&self, key: &Attributes, other: Json) -> Arc<ItemWrite> {

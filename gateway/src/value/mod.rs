@@ -17,7 +17,7 @@ pub(crate) use self::size::{bytes_of, check_item, check_size};
 pub(crate) type Attributes = BTreeMap<String, Value>;
 
 /// An attribute's value.
-#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub(crate) enum Value {
     /// A text.
     S(String),
