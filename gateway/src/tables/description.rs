@@ -47,6 +47,7 @@ impl Gateway {
             "TableStatus": if table.is_deleting { "DELETING" } else { "ACTIVE" },
             "TableArn": format!("{ARN_PREFIX}{}", table.name),
             "CreationDateTime": table.created_s,
+            "CartwheelMode": if table.is_atomic() { "atomic" } else { "available" },
             "KeySchema": key_schema,
             "AttributeDefinitions": definitions,
             "ItemCount": items,

@@ -5,6 +5,7 @@
 //! therefore never shows its predecessor's items.
 
 mod description;
+mod mode;
 mod operations;
 mod schema;
 mod settings;
@@ -13,13 +14,13 @@ mod tags;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use self::schema::KeyAttribute;
 pub(crate) use self::{
     description::name_in_arn,
     operations::check_name,
     schema::{Place, table_id_of},
     settings::Settings,
 };
+use self::{mode::Mode, schema::KeyAttribute};
 use crate::{
     error::{ApiError, Kind},
     mutants::Mutant,
@@ -92,6 +93,11 @@ impl Table {
     pub(crate) fn example(name: &str) -> Self {
         let partition = KeyAttribute { name: "id".to_owned(), key_type: "S".to_owned() };
         Self::new(name.to_owned(), partition, None, 0)
+    }
+
+    /// Returns whether the table is atomic, as opposed to available. This never changes.
+    pub(crate) fn is_atomic(&self) -> bool {
+        self.settings.tags.mode() == Mode::Atomic
     }
 
     /// The bucket of its records.

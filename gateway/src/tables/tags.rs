@@ -5,20 +5,25 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
-use super::{Table, name_in_arn};
+use super::{
+    Table,
+    mode::{MODE_TAG, Mode},
+    name_in_arn,
+};
 use crate::{
     Gateway,
     api::parse,
     error::{ApiError, Result},
 };
 
-/// The maximum number of tags on a table. This and the lengths are DynamoDB's limits.
+/// The maximum number of tags on a table, besides its mode. This and the lengths are DynamoDB's
+/// limits.
 const MAX_TAGS: usize = 50;
 const MAX_KEY_CHARS: usize = 128;
 const MAX_VALUE_CHARS: usize = 256;
 
-/// The prefix of tags that will configure Cartwheel itself. They are refused, so that nobody
-/// believes that `cartwheel:mode` has given them an atomic table.
+/// The prefix of tags that configure Cartwheel itself. Unknown ones are refused, so that a misspelt
+/// [`MODE_TAG`] does not silently create an available table.
 const RESERVED_PREFIX: &str = "cartwheel:";
 
 /// The tags of a table: values by key.
@@ -62,11 +67,32 @@ impl Tags {
         for tag in tags {
             tag.check()?;
             self.0.insert(tag.key.clone(), tag.value.clone());
-            if self.0.len() > MAX_TAGS {
+            if self.0.len() > MAX_TAGS + usize::from(self.0.contains_key(MODE_TAG)) {
                 return Err(ApiError::invalid(format!("Tags: a table has at most {MAX_TAGS}")));
             }
         }
         Ok(())
+    }
+
+    /// Returns the table's mode. A table without the tag is available.
+    pub(super) fn mode(&self) -> Mode {
+        self.0.get(MODE_TAG).and_then(|name| Mode::named(name)).unwrap_or(Mode::Available)
+    }
+
+    /// Applies `change` to the tags of an existing table.
+    ///
+    /// # Errors
+    /// `change` fails, or would alter the table's mode. Discard `self` in that case.
+    fn change(&mut self, change: impl FnOnce(&mut Self) -> Result<()>) -> Result<()> {
+        let mode = self.mode();
+        change(self)?;
+        if self.mode() == mode {
+            return Ok(());
+        }
+        Err(ApiError::invalid(format!(
+            "{MODE_TAG}: the table is {mode}, and a table's mode never changes; create a new table \
+             and copy the items"
+        )))
     }
 }
 
@@ -77,10 +103,11 @@ impl Tag {
             format!("a key has 1 to {MAX_KEY_CHARS} characters")
         } else if value.chars().count() > MAX_VALUE_CHARS {
             format!("the value of {key} has more than {MAX_VALUE_CHARS} characters")
-        } else if key.to_ascii_lowercase().starts_with(RESERVED_PREFIX) {
+        } else if key == MODE_TAG && Mode::named(value).is_none() {
+            format!("{MODE_TAG} is atomic or available, not {value:?}")
+        } else if key != MODE_TAG && key.to_ascii_lowercase().starts_with(RESERVED_PREFIX) {
             format!(
-                "{key} is not supported; keys that begin with {RESERVED_PREFIX} are reserved, and \
-                 there are no atomic tables yet"
+                "{key} is unknown; the only key that begins with {RESERVED_PREFIX} is {MODE_TAG}"
             )
         } else {
             return Ok(());
@@ -93,7 +120,7 @@ impl Gateway {
     /// Serves `TagResource`.
     pub(crate) async fn tag_resource(&self, request: Json) -> Result<Json> {
         let TagResource { resource_arn, tags } = parse(request)?;
-        let insert = |table: &mut Table| table.settings.tags.insert(&tags);
+        let insert = |table: &mut Table| table.settings.tags.change(|all| all.insert(&tags));
         self.change_table(name_in_arn(&resource_arn)?, insert).await?;
         Ok(json!({}))
     }
@@ -102,8 +129,10 @@ impl Gateway {
     pub(crate) async fn untag_resource(&self, request: Json) -> Result<Json> {
         let UntagResource { resource_arn, tag_keys } = parse(request)?;
         let remove = |table: &mut Table| {
-            table.settings.tags.0.retain(|key, _| !tag_keys.contains(key));
-            Ok(())
+            table.settings.tags.change(|all| {
+                all.0.retain(|key, _| !tag_keys.contains(key));
+                Ok(())
+            })
         };
         self.change_table(name_in_arn(&resource_arn)?, remove).await?;
         Ok(json!({}))
@@ -130,8 +159,8 @@ mod tests {
     #[test]
     fn reserved_and_oversized_tags_are_refused() {
         for (tag, why) in [
-            (tag("cartwheel:mode", "atomic"), "no atomic tables"),
-            (tag("Cartwheel:Mode", "atomic"), "no atomic tables"),
+            (tag("cartwheel:mode", "Atomic"), "atomic or available"),
+            (tag("Cartwheel:Mode", "atomic"), "Cartwheel:Mode is unknown"),
             (tag("", "x"), "1 to 128"),
             (tag(&"k".repeat(129), "x"), "1 to 128"),
             (tag("team", &"v".repeat(257)), "more than 256"),
@@ -147,6 +176,7 @@ mod tests {
         let all: Vec<Tag> = (0..MAX_TAGS).map(|number| tag(&number.to_string(), "")).collect();
         assert_eq!(tags.insert(&all), Ok(()));
         assert_eq!(tags.insert(&[tag("0", "new")]), Ok(()));
+        assert_eq!(tags.insert(&[tag(MODE_TAG, "atomic")]), Ok(()));
         assert!(tags.insert(&[tag("another", "")]).is_err());
     }
 }
