@@ -18,7 +18,7 @@ use axum::{
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
 use cartwheel_client::{
-    Addition, Context, Error, Item, Options, Written, add_id_text, parse_add_id,
+    Addition, Context, Error, Item, Options, Refusal, Written, add_id_text, parse_add_id,
 };
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
@@ -185,6 +185,9 @@ fn bad_request(why: &str) -> Failure {
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         let status = match &error {
+            Error::Refused(
+                Refusal::Overloaded | Refusal::NotReady | Refusal::Damaged | Refusal::DiskFull,
+            ) => StatusCode::SERVICE_UNAVAILABLE,
             Error::Refused(_)
             | Error::DamagedContext
             | Error::BucketName(_)
@@ -231,5 +234,18 @@ impl IntoResponse for Failure {
 impl IntoResponse for Answer {
     fn into_response(self) -> Response {
         ([(CONTENT_TYPE, "application/json")], format!("{}\n", self.0)).into_response()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refusal_that_a_retry_can_overcome_is_not_a_bad_request() {
+        let status = |refusal| Failure::from(Error::Refused(refusal)).0;
+        assert_eq!(status(Refusal::DiskFull), StatusCode::SERVICE_UNAVAILABLE);
+        assert_eq!(status(Refusal::Overloaded), StatusCode::SERVICE_UNAVAILABLE);
+        assert_eq!(status(Refusal::UncoveredEntry), StatusCode::BAD_REQUEST);
     }
 }
