@@ -79,7 +79,7 @@ pub async fn back_up(
 }
 
 /// Calls `visit` with every page of records of these buckets, merged from all nodes. It fails if a
-/// node does not answer.
+/// node does not answer, or cannot read all of its records.
 pub(crate) async fn scan(
     client: &Client,
     buckets: &[BucketEntry],
@@ -118,6 +118,14 @@ async fn scan_partition<N: Nodes>(
         if let Some(node) = range.away.first() {
             let why = format!("cannot read the buckets on every node: {node} is unreachable");
             return Err(BackupError::Refused(why));
+        }
+        if let Some(node) = range.damaged.first() {
+            let why = format!("{node} has corrupt records; repeat this once they are repaired");
+            return Err(BackupError::Refused(why));
+        }
+        if range.is_unsettled {
+            let why = "the nodes did not agree on the layout in time; repeat the command";
+            return Err(BackupError::Refused(why.to_owned()));
         }
         visit(range.merged).await?;
         let Some(next) = range.next else { return Ok(()) };
