@@ -8,12 +8,16 @@
 
 use std::{
     fs::{self, File},
-    io::{self, Read, Write},
+    io::{self, Write},
     ops::Range,
-    os::unix::fs::MetadataExt,
+    os::unix::fs::FileExt,
     path::{Path, PathBuf},
 };
 
+use rustix::{
+    fs::{SeekFrom, seek},
+    io::Errno,
+};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::number_of;
@@ -54,12 +58,7 @@ pub(super) fn verify(store: &Path) -> Result<(), EngineError> {
     // A store without a readable ledger is refused in any case.
     let durable = Ledger::noted_in(store)?.unwrap_or(u64::MAX);
     for journal in journals(store)? {
-        // The unused end of a journal is a hole, which need not be read.
-        let file = File::open(&journal)?;
-        let metadata = file.metadata()?;
-        let used = metadata.len().min(metadata.blocks() * 512);
-        let mut bytes = Vec::with_capacity(used as usize);
-        file.take(used).read_to_end(&mut bytes)?;
+        let bytes = read_used_part(&journal)?;
         let mut end = 0;
         for batch in valid_batches(&bytes) {
             if batch.bytes.start > end && batch.number <= durable {
@@ -71,6 +70,22 @@ pub(super) fn verify(store: &Path) -> Result<(), EngineError> {
         }
     }
     Ok(())
+}
+
+/// Reads a journal without the hole at its end, which is the part that fjall has not written yet.
+fn read_used_part(journal: &Path) -> io::Result<Vec<u8>> {
+    let file = File::open(journal)?;
+    let mut used = 0;
+    loop {
+        match seek(&file, SeekFrom::Data(used)) {
+            Ok(start) => used = seek(&file, SeekFrom::Hole(start))?,
+            Err(Errno::NXIO) => break,
+            Err(error) => return Err(error.into()),
+        }
+    }
+    let mut bytes = vec![0; used as usize];
+    file.read_exact_at(&mut bytes, 0)?;
+    Ok(bytes)
 }
 
 /// Truncates a store's newest journal before a batch that a power loss may have torn, and returns
