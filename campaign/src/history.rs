@@ -215,6 +215,24 @@ impl Recorder {
         log.append(now, event, None);
     }
 
+    /// Records the invocation or the completion of an operation of a cas workload.
+    pub fn register(
+        &self,
+        now: Duration,
+        invocation: &Invocation,
+        event_type: EventType,
+        f: &str,
+        value: Value,
+        error: Option<&str>,
+    ) {
+        let process = Process::Client(invocation.process);
+        let mut event = invocation.mark(Event::new(event_type, process, f, value));
+        event.error = error.map(Value::from);
+        let mut log = self.log();
+        log.acknowledged += u64::from(event_type == EventType::Ok && f != "read");
+        log.append(now, event, None);
+    }
+
     /// Records an event of the nemesis.
     pub fn nemesis(&self, now: Duration, f: &str, value: impl Into<Value>) {
         self.log().append(now, Event::nemesis(f, value), None);
@@ -260,7 +278,7 @@ impl Recorder {
         kept.map(|(id, strict)| LiveAddition { add_id: id.clone(), strict: *strict }).collect()
     }
 
-    /// The number of additions that have been acknowledged so far.
+    /// The number of additions, or of writes to registers, that have been acknowledged so far.
     pub fn acknowledged(&self) -> u64 {
         self.log().acknowledged
     }

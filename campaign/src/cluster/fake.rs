@@ -11,7 +11,7 @@ use cartwheel_checker::cart::Item;
 use futures::future::LocalBoxFuture;
 
 use crate::{
-    cluster::{Action, Answer, Call, CallError, Cluster, OwnCopy},
+    cluster::{Action, Answer, AtomicAction, Call, CallError, Cluster, OwnCopy},
     fault::{Fault, NodeNumber},
 };
 
@@ -36,6 +36,8 @@ pub(crate) struct Flaws {
     pub(crate) unsettled: bool,
     /// A register forgets siblings: the last write wins.
     pub(crate) last_write_wins: bool,
+    /// Every compare-and-set fails without an effect.
+    pub(crate) refuses_cas: bool,
 }
 
 /// The number of owners of each key: the first nodes.
@@ -111,6 +113,28 @@ impl FakeCluster {
         register.values.push((register.writes, value));
     }
 
+    /// Executes an atomic operation on a register.
+    fn atomic(&self, key: &str, action: AtomicAction) -> Result<Answer, CallError> {
+        let mut registers = self.registers.borrow_mut();
+        let values = &mut registers.entry(key.to_owned()).or_default().values;
+        let current = values.first().map(|(_, value)| &value[..]);
+        if action == AtomicAction::Read {
+            return AtomicAction::decode(current).map(Answer::Value);
+        }
+        if self.flaws.refuses_cas && matches!(action, AtomicAction::Cas { .. }) {
+            return Err(CallError::new(true, "refused"));
+        }
+        let Some(new) = action.new_value(current) else { return Ok(Answer::ConditionFailed) };
+        self.writes.set(self.writes.get() + 1);
+        if !self.is_every(self.flaws.forgets_every) {
+            *values = vec![(0, new)];
+        }
+        if self.is_every(self.flaws.silent_every) {
+            return Err(CallError::new(false, "silence"));
+        }
+        Ok(Answer::Written)
+    }
+
     /// The node's own copy behind what was shown.
     fn own_copy(&self, call: &Call, shown: impl Debug) -> OwnCopy {
         let odd = self.flaws.odd_copy.is_some() && call.node == self.flaws.odd_copy;
@@ -183,6 +207,7 @@ impl Cluster for FakeCluster {
                     let copy = local.then(|| self.own_copy(&call, &values));
                     Ok(Answer::Register { values, context, copy })
                 }
+                Action::Atomic(action) => self.atomic(&call.key, action),
                 write @ (Action::Change { .. } | Action::Put { .. }) => {
                     self.writes.set(self.writes.get() + 1);
                     if self.is_every(self.flaws.forgets_every) {
@@ -191,7 +216,7 @@ impl Cluster for FakeCluster {
                     match write {
                         Action::Change { cancel, add } => self.change(&call.key, &cancel, add),
                         Action::Put { context, value } => self.put(&call.key, context, value),
-                        Action::Read | Action::ReadLocal => {}
+                        Action::Read | Action::ReadLocal | Action::Atomic(_) => {}
                     }
                     if self.is_every(self.flaws.silent_every) {
                         return Err(CallError::new(false, "silence"));

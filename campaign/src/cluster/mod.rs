@@ -5,6 +5,7 @@
 //! this trait never spawns tasks, reads a clock or sleeps by itself, so it also runs in virtual
 //! time.
 
+mod atomic;
 #[cfg(test)]
 pub(crate) mod fake;
 pub mod rolling;
@@ -13,6 +14,8 @@ use std::{collections::BTreeMap, time::Duration};
 
 use cartwheel_checker::cart::Item;
 use futures::future::LocalBoxFuture;
+
+pub use atomic::AtomicAction;
 
 use crate::fault::{Fault, NodeNumber};
 
@@ -148,6 +151,8 @@ pub enum Action {
         /// The new value.
         value: Vec<u8>,
     },
+    /// Operate on an atomic register. [`Call::strict`] and [`Call::quorum`] do not apply.
+    Atomic(AtomicAction),
 }
 
 /// The answer to an operation that happened.
@@ -171,6 +176,10 @@ pub enum Answer {
     },
     /// The write is acknowledged.
     Written,
+    /// The value of an atomic register; `None` if the key is missing.
+    Value(Option<i64>),
+    /// A compare-and-set found another value, and changed nothing.
+    ConditionFailed,
 }
 
 /// A node's own copy of a key, beside what that shows to clients.

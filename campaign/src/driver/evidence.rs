@@ -33,8 +33,9 @@ pub(super) fn missing_evidence(
         .collect();
     let fewest = plan.min_additions;
     if acknowledged < fewest {
+        let noun = plan.workload.acknowledged_noun();
         missing_evidence.push(format!(
-            "only {acknowledged} additions were acknowledged, and fewer than {fewest} prove \
+            "only {acknowledged} {noun}s were acknowledged, and fewer than {fewest} prove \
              nothing: raise --time-limit or --rate"
         ));
     }

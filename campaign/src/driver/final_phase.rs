@@ -11,7 +11,8 @@
 //! In a black-box store, a cart is quiet when reads through all nodes return the same items.
 //!
 //! Only gateways can find the records of items, so the `items` workload relies on the cluster's own
-//! report that it is quiet, and then scans its tables.
+//! report that it is quiet, and then scans its tables. The cas workloads also rely on that report,
+//! and then read every key.
 
 use std::time::Duration;
 
@@ -23,10 +24,10 @@ use futures::{
 
 use crate::{
     cluster::{Action, OwnCopy},
-    driver::{Campaign, items::Items, plan::majority},
+    driver::{Campaign, Clients, plan::majority},
     fault::NodeNumber,
     history::{Invocation, LiveAddition},
-    workload::{CallOptions, Shown, Workload},
+    workload::{CallOptions, Shown},
 };
 
 /// The time between two checks of what is not quiet yet.
@@ -69,11 +70,7 @@ impl FinalPhase {
 impl Campaign<'_> {
     /// Heals the cluster, waits for quiet and takes the final reads. `processes` are the clients'
     /// last.
-    pub(super) async fn final_phase(
-        &self,
-        processes: &[u64],
-        items: Option<&Items<'_>>,
-    ) -> FinalPhase {
+    pub(super) async fn final_phase(&self, processes: &[u64], clients: &Clients<'_>) -> FinalPhase {
         let Campaign { cluster, plan, recorder, stop, .. } = *self;
         let interrupted =
             || FinalPhase::unknown(vec!["interrupted before the final reads".to_owned()]);
@@ -101,9 +98,10 @@ impl Campaign<'_> {
         }
         let quiet_after = Some(cluster.now().saturating_sub(healed));
         let reads = async {
-            match items {
-                Some(items) => items.read_everything(processes[0]).await,
-                None => self.read_everything(processes).await,
+            match clients {
+                Clients::Carts => self.read_everything(processes).await,
+                Clients::Items(items) => items.read_everything(processes[0]).await,
+                Clients::Registers(registers) => registers.read_everything(processes[0]).await,
             }
         };
         match stop.unless(reads).await {
@@ -126,7 +124,7 @@ impl Campaign<'_> {
     /// deadline.
     async fn wait_for_quiet(&self, deadline: Duration) -> Vec<String> {
         let unsettled = self.wait_until_settled(deadline).await;
-        if !unsettled.is_empty() || self.plan.workload == Workload::Items {
+        if !unsettled.is_empty() || !self.plan.workload.has_carts() {
             return unsettled;
         }
         self.wait_for_quiet_carts(deadline).await
@@ -162,7 +160,7 @@ impl Campaign<'_> {
     /// copies are moved and repaired then.
     async fn count_under_replicated(&self) -> Option<u64> {
         let mut faults = self.plan.schedule.faults.iter().map(|planned| &planned.fault);
-        let is_opaque = self.plan.workload == Workload::Items || self.cluster.is_black_box();
+        let is_opaque = !self.plan.workload.has_carts() || self.cluster.is_black_box();
         if is_opaque || faults.any(|fault| fault.cost().moves_copies()) {
             return None;
         }

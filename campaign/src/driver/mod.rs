@@ -12,6 +12,7 @@ mod injector;
 mod items;
 mod operations;
 mod plan;
+mod registers;
 mod results;
 mod sla;
 mod stop;
@@ -40,6 +41,7 @@ pub use versions::{Binaries, Binary, RunningSince, Versions};
 use self::{
     injector::Injector,
     items::Items,
+    registers::Registers,
     worker::{Shared, Worker},
 };
 use crate::{
@@ -55,7 +57,7 @@ const POLL_EVERY: Duration = Duration::from_millis(200);
 pub struct Campaign<'a> {
     /// The cluster.
     pub cluster: &'a dyn Cluster,
-    /// The cluster's DynamoDB API, if the clients run the `items` workload on it.
+    /// The cluster's DynamoDB API, if the workload uses it.
     pub item_api: Option<&'a dyn ItemApi>,
     /// The plan.
     pub plan: &'a CampaignPlan,
@@ -67,6 +69,14 @@ pub struct Campaign<'a> {
     pub gate: &'a Gate,
     /// The wall clock at the cluster's time 0, since 1970.
     pub epoch: Duration,
+}
+
+/// The source of the clients' operations.
+enum Clients<'a> {
+    /// Each worker has its own generator.
+    Carts,
+    Items(Items<'a>),
+    Registers(Registers<'a>),
 }
 
 /// What the driver observed during one campaign.
@@ -129,9 +139,12 @@ impl Campaign<'_> {
     }
 
     async fn work(&self) -> Run {
-        let items = self.item_api.map(|api| Items::new(self, api));
-        let items = items.as_ref();
-        if let Some(items) = items {
+        let clients = &match self.item_api {
+            _ if self.plan.workload.is_cas() => Clients::Registers(Registers::new(self)),
+            Some(api) => Clients::Items(Items::new(self, api)),
+            None => Clients::Carts,
+        };
+        if let Clients::Items(items) = clients {
             let interrupted = || Err(vec!["interrupted during the setup".to_owned()]);
             if let Err(missing) = self.stop.unless(items.set_up()).await.unwrap_or_else(interrupted)
             {
@@ -147,7 +160,7 @@ impl Campaign<'_> {
             versions: VersionCounts::default(),
         };
         let workers = (0..self.plan.concurrency)
-            .map(|thread| Worker::new(self, thread, &shared, items).run());
+            .map(|thread| Worker::new(self, thread, &shared, clients).run());
         let injector = Injector::new(self, began);
         // Unlike `join_all` this polls only the workers that were woken.
         let workers = workers.collect::<FuturesOrdered<_>>().collect::<Vec<_>>();
@@ -159,9 +172,14 @@ impl Campaign<'_> {
         };
         let mut final_phase = match injected.failed {
             Some(failed) => FinalPhase::unknown(vec![failed]),
-            None => self.final_phase(&processes, items).await,
+            None => self.final_phase(&processes, clients).await,
         };
         final_phase.missing.extend(injected.unsettled);
+        if let Clients::Registers(registers) = clients
+            && final_phase.missing.is_empty()
+        {
+            final_phase.missing = registers.missing_evidence();
+        }
         let completed = self.cluster.completed();
         let quiet_points = injected.quiet_points;
         Run {

@@ -33,9 +33,10 @@ pub struct CampaignPlan {
     pub mix: Mix,
     /// The number of clients that ask their own node and no other.
     pub pinned_clients: u64,
-    /// The number of carts or items in use at a time.
+    /// The number of carts, items or registers in use at a time.
     pub carts: usize,
-    /// The number of additions that a cart or item takes before it is left alone.
+    /// The number of additions to a cart or item, or of operations on a register, after which it is
+    /// retired.
     pub cart_size: u64,
     /// The operations of the clients, if they are given and not drawn.
     pub operations: Option<Vec<PlannedOperation>>,
@@ -51,7 +52,7 @@ pub struct CampaignPlan {
     pub quiet_within: Duration,
     /// The nemeses that were asked for. Without a fault of each the campaign proves nothing.
     pub nemeses: Vec<&'static Nemesis>,
-    /// The minimum number of acknowledged additions that prove something.
+    /// The minimum number of acknowledged additions, or writes to registers, that prove something.
     pub min_additions: u64,
     /// The acknowledged additions with which the campaign's clock keeps step; 0 for none.
     pub awaited_additions: u64,

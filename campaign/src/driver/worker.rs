@@ -13,7 +13,7 @@ use cartwheel_checker::cart::CartValue;
 use futures::stream::{self, StreamExt as _};
 
 use crate::{
-    driver::{Campaign, PlannedOperation, items::Items, sla::Sample},
+    driver::{Campaign, Clients, PlannedOperation, sla::Sample},
     fault::NodeNumber,
     history::Invocation,
     rng::Rng,
@@ -48,8 +48,7 @@ pub(super) struct Worker<'a> {
     process: u64,
     shared: &'a Shared,
     generator: Generator,
-    /// The source of the requests in the `items` workload, which replaces `generator`.
-    items: Option<&'a Items<'a>>,
+    clients: &'a Clients<'a>,
 }
 
 impl<'a> Worker<'a> {
@@ -59,13 +58,13 @@ impl<'a> Worker<'a> {
         campaign: &'a Campaign<'a>,
         process: u64,
         shared: &'a Shared,
-        items: Option<&'a Items<'a>>,
+        clients: &'a Clients<'a>,
     ) -> Self {
         let rng = Rng::of(campaign.plan.seed, WORKERS + process);
         let carts = Arc::clone(&shared.carts);
         let generator = Generator::new(rng, campaign.plan.mix, carts, campaign.epoch);
         let thread = process % campaign.plan.concurrency;
-        Self { campaign, thread, process, shared, generator, items }
+        Self { campaign, thread, process, shared, generator, clients }
     }
 
     /// Works until the time limit. Returns the process that the thread has become.
@@ -105,7 +104,7 @@ impl<'a> Worker<'a> {
     /// Sends a request at `first` and after every `pause`, whether or not earlier ones have been
     /// answered, and records their timing. Returns an unused process of this thread.
     async fn run_open_loop(self, first: Duration, mut pause: impl FnMut() -> Duration) -> u64 {
-        let Self { campaign, thread, shared, items, .. } = self;
+        let Self { campaign, thread, shared, clients, .. } = self;
         let Campaign { cluster, plan, stop, gate, .. } = *campaign;
         let arrivals = stream::unfold(first, |mut due| {
             let pause = pause();
@@ -132,7 +131,7 @@ impl<'a> Worker<'a> {
         let send = |due: Duration| async move {
             let worker = idle.borrow_mut().pop();
             let mut worker =
-                worker.unwrap_or_else(|| Self::new(campaign, new_process(), shared, items));
+                worker.unwrap_or_else(|| Self::new(campaign, new_process(), shared, clients));
             let process = worker.process;
             let sent = cluster.now();
             let is_ok = worker.operate_on_cart().await;
@@ -181,11 +180,15 @@ impl<'a> Worker<'a> {
     }
 
     async fn operate(&mut self) {
-        let Some(items) = self.items else {
-            self.operate_on_cart().await;
-            return;
+        let is_known = match self.clients {
+            Clients::Carts => {
+                self.operate_on_cart().await;
+                return;
+            }
+            Clients::Items(items) => items.operate(self.process, self.route()).await,
+            Clients::Registers(registers) => registers.operate(self.process, self.route()).await,
         };
-        if !items.operate(self.process, self.route()).await {
+        if !is_known {
             self.process += self.campaign.plan.concurrency;
         }
     }

@@ -13,7 +13,12 @@ use std::{
 use cartwheel_checker::items::{Form, NO_TABLE, Read, Request, Write};
 use futures::future::LocalBoxFuture;
 
-use crate::{cluster::CallError, fault::NodeNumber, rng::Rng, workload::Mix};
+use crate::{
+    cluster::{Answer, AtomicAction, CallError},
+    fault::NodeNumber,
+    rng::Rng,
+    workload::{CallOptions, Mix},
+};
 
 /// The tables of the shared items. The second one has a sort key.
 pub const SHARED_TABLES: [&str; 2] = ["Items", "SortedItems"];
@@ -49,6 +54,14 @@ const LONG_TTL: Duration = Duration::from_secs(12 * 3_600);
 pub trait ItemApi {
     /// Executes a request, with retries as the options allow.
     fn execute<'a>(&'a self, request: &'a Request, options: Routing) -> LocalBoxFuture<'a, Reply>;
+
+    /// Executes an operation of the `cas-table` workload on an item of an atomic table.
+    fn execute_atomic(
+        &self,
+        key: i64,
+        action: AtomicAction,
+        options: CallOptions,
+    ) -> LocalBoxFuture<'_, Result<Answer, CallError>>;
 }
 
 /// How a request is sent.

@@ -2,10 +2,12 @@
 //!
 //! Three workloads modify shopping carts and are verified by the same checker. They differ in how a
 //! cart is stored: as the built-in cart type, or in a register whose siblings the client merges.
-//! The fourth, [`items`], uses the DynamoDB API and has a checker of its own.
+//! [`items`] uses the DynamoDB API and has a checker of its own. The three cas workloads read, write
+//! and compare-and-set integers, and are checked for linearizability.
 
 mod blob;
 mod carts;
+pub(crate) mod cas;
 pub mod items;
 mod mix;
 mod versions;
@@ -27,7 +29,7 @@ use crate::{
 
 /// The bucket of the `cart` workload: built in.
 pub const CART_BUCKET: &str = "carts";
-/// The bucket of the `paper-cart` workload: a register with siblings.
+/// The bucket of `paper-cart`, `cas-register` and `cas-sloppy`: a register with siblings.
 pub const PAPER_BUCKET: &str = "paper";
 /// The bucket of the `lww-cart` workload: a register where the last write wins.
 pub const LWW_BUCKET: &str = "lww";
@@ -61,6 +63,13 @@ pub enum Workload {
     /// Items, tables and access keys of the DynamoDB API, which only real nodes serve.
     #[serde(skip_deserializing)]
     Items,
+    /// Reads, writes and compare-and-set on the client library's atomic registers.
+    CasRegister,
+    /// The same operations as plain sloppy gets and puts: the control, which is not linearizable.
+    CasSloppy,
+    /// The same operations on an atomic table of the DynamoDB API, which only real nodes serve.
+    #[serde(skip_deserializing)]
+    CasTable,
 }
 
 /// The options of a client's requests.
@@ -93,7 +102,15 @@ pub struct Shown {
 
 impl Workload {
     /// The workloads that `--workload` names.
-    pub const ALL: [Self; 4] = [Self::Cart, Self::PaperCart, Self::LwwCart, Self::Items];
+    pub const ALL: [Self; 7] = [
+        Self::Cart,
+        Self::PaperCart,
+        Self::LwwCart,
+        Self::Items,
+        Self::CasRegister,
+        Self::CasSloppy,
+        Self::CasTable,
+    ];
 
     /// The name in flags and results.
     pub fn name(self) -> &'static str {
@@ -102,14 +119,42 @@ impl Workload {
             Self::PaperCart => "paper-cart",
             Self::LwwCart => "lww-cart",
             Self::Items => "items",
+            Self::CasRegister => "cas-register",
+            Self::CasSloppy => "cas-sloppy",
+            Self::CasTable => "cas-table",
         }
     }
 
-    /// The bucket of its carts.
+    /// Whether its clients work on carts.
+    pub fn has_carts(self) -> bool {
+        matches!(self, Self::Cart | Self::PaperCart | Self::LwwCart)
+    }
+
+    /// Whether its history is that of a cas-register.
+    pub fn is_cas(self) -> bool {
+        matches!(self, Self::CasRegister | Self::CasSloppy | Self::CasTable)
+    }
+
+    /// Whether its clients use the DynamoDB API.
+    pub fn uses_gateways(self) -> bool {
+        matches!(self, Self::Items | Self::CasTable)
+    }
+
+    /// The name of the operations whose acknowledgements show its progress.
+    pub fn acknowledged_noun(self) -> &'static str {
+        if self.is_cas() { "write" } else { "addition" }
+    }
+
+    /// The key in the store of the register with this number in the history.
+    pub fn register_name(key: i64) -> String {
+        format!("register-{key}")
+    }
+
+    /// The bucket of its keys, unless it uses the DynamoDB API.
     pub fn bucket(self) -> &'static str {
         match self {
-            Self::Cart | Self::Items => CART_BUCKET,
-            Self::PaperCart => PAPER_BUCKET,
+            Self::Cart | Self::Items | Self::CasTable => CART_BUCKET,
+            Self::PaperCart | Self::CasRegister | Self::CasSloppy => PAPER_BUCKET,
             Self::LwwCart => LWW_BUCKET,
         }
     }
@@ -131,14 +176,11 @@ impl Workload {
             versions.record(shown.versions);
             return Ok(CartValue::Read { cart: cart.clone(), items: Some(shown.items) });
         }
-        match self {
-            Self::Cart | Self::Items => {
-                let action = cart_change(operation);
-                cluster.call(options.call(self.bucket(), operation.cart(), action)).await?;
-            }
-            Self::PaperCart | Self::LwwCart => {
-                blob::change(cluster, self.bucket(), operation, options, versions).await?;
-            }
+        if self == Self::Cart {
+            let action = cart_change(operation);
+            cluster.call(options.call(self.bucket(), operation.cart(), action)).await?;
+        } else {
+            blob::change(cluster, self.bucket(), operation, options, versions).await?;
         }
         Ok(operation.clone())
     }
@@ -162,7 +204,9 @@ impl Workload {
                 let items = blob::merge(&values).map_err(definite)?;
                 Ok(Shown { items, copy, versions: values.len() })
             }
-            Answer::Written => Err(definite(unexpected("a read was answered as a write"))),
+            Answer::Written | Answer::Value(_) | Answer::ConditionFailed => {
+                Err(definite(unexpected("the answer to a read is not a cart")))
+            }
         }
     }
 }
@@ -172,7 +216,7 @@ impl CallOptions {
     pub fn call(&self, bucket: &str, key: &str, action: Action) -> Call {
         let quorum = match &action {
             Action::Read => self.r,
-            Action::ReadLocal => None,
+            Action::ReadLocal | Action::Atomic(_) => None,
             Action::Change { .. } | Action::Put { .. } => self.w,
         };
         Call {

@@ -46,8 +46,8 @@ async fn shown(workload: Workload, cluster: &FakeCluster) -> Vec<Item> {
 }
 
 #[tokio::test]
-async fn every_workload_adds_cancels_changes_and_shows() {
-    for workload in Workload::ALL {
+async fn every_cart_workload_adds_cancels_changes_and_shows() {
+    for workload in Workload::ALL.into_iter().filter(|workload| workload.has_carts()) {
         let cluster = FakeCluster::new(3, Flaws::default());
         for add_id in ["a", "b", "c"] {
             execute(workload, &cluster, &add(add_id)).await.expect("added");
@@ -78,7 +78,7 @@ async fn concurrent_puts_of_a_cart_in_a_register_become_siblings_that_merge() {
 #[tokio::test]
 async fn only_a_write_can_leave_an_unknown_outcome() {
     let flaws = Flaws { silent_every: Some(1), ..Flaws::default() };
-    for workload in Workload::ALL {
+    for workload in Workload::ALL.into_iter().filter(|workload| workload.has_carts()) {
         let cluster = FakeCluster::new(3, flaws);
         let error = execute(workload, &cluster, &add("a")).await.expect_err("silence");
         assert_eq!(error, CallError::new(false, "silence"));

@@ -54,7 +54,10 @@ impl Requests<'_> {
             Operation::Get => self.call(key, Action::Read).await.map(|_| ()),
             Operation::Update => match self.call(key.clone(), Action::Read).await? {
                 Answer::Register { context, .. } => self.put(key, context, number).await,
-                Answer::Cart { .. } | Answer::Written => Err("no register".to_owned()),
+                Answer::Cart { .. }
+                | Answer::Written
+                | Answer::Value(_)
+                | Answer::ConditionFailed => Err("no register".to_owned()),
             },
             Operation::CartAdd => {
                 let add_id = Uuid::now_v7().to_string();

@@ -145,7 +145,7 @@ async fn run_on_processes(
     tokio::spawn(runtime::request_on_interrupt(stop.clone()));
     let dir = RunDir::create(&args.store, args.workload.name())?;
     dir.write_json("schedule.json", &plan.schedule)?;
-    let has_gateways = plan.workload == Workload::Items;
+    let has_gateways = plan.workload.uses_gateways();
     let disk = DiskKind::for_nemeses(&plan.schedule.nemeses());
     let mut options = args.options_on_disks(disk != DiskKind::Directory);
     if has_gateways {
@@ -158,7 +158,7 @@ async fn run_on_processes(
         options,
         network: args.network,
         hosts: args.hosts.clone(),
-        has_key_traces: !has_gateways,
+        has_key_traces: plan.workload.has_carts(),
         disk,
         ..ClusterSpec::in_dir(binary, args.nodes.into(), dir.path())
     };
@@ -183,7 +183,7 @@ async fn run_on_processes(
             let cluster = cluster?;
             epoch = unix_time().saturating_sub(cluster.now());
             let mut run = if has_gateways {
-                let client = ItemClient::start(&cluster, binary, epoch, plan.quiet_within);
+                let client = ItemClient::start(&cluster, binary, epoch, plan);
                 let not_begun = |why| Run::nothing(FinalPhase::unknown(vec![why]));
                 match stop.unless(client).await {
                     Some(Ok(api)) => {
@@ -247,7 +247,8 @@ async fn drive(
                 let passed = cluster.now().saturating_sub(began + gate.paused_for());
                 if passed < plan.time_limit && !stop.is_requested() {
                     progress.at(passed, || {
-                        progress_line(recorder, std::mem::replace(&mut last_shown, cluster.now()))
+                        let since = std::mem::replace(&mut last_shown, cluster.now());
+                        progress_line(recorder, plan.workload, since)
                     });
                 } else if !is_final {
                     is_final = true;
@@ -261,13 +262,14 @@ async fn drive(
     run
 }
 
-/// Describes the progress: the acknowledged additions, and the faults active after `since`.
-fn progress_line(recorder: &Recorder, since: Duration) -> String {
+/// Describes the progress: the acknowledged writes, and the faults active after `since`.
+fn progress_line(recorder: &Recorder, workload: Workload, since: Duration) -> String {
     let faults = recorder.faults().into_iter();
     let recent = faults.filter(|interval| interval.to.is_none_or(|to| to > since));
     let labels: Vec<_> = recent.map(|interval| interval.fault.label()).collect();
     let faults = if labels.is_empty() { "no faults".to_owned() } else { labels.join(", ") };
-    format!("{} acknowledged; {faults}", report::counted(recorder.acknowledged(), "addition"))
+    let acknowledged = report::counted(recorder.acknowledged(), workload.acknowledged_noun());
+    format!("{acknowledged} acknowledged; {faults}")
 }
 
 /// The time since 1970.
@@ -370,7 +372,8 @@ mod tests {
         recorder.fault_began(0, Kill { node: NodeNumber(1) }.into(), at(1));
         recorder.fault_began(1, Pause { node: NodeNumber(2) }.into(), at(2));
         recorder.fault_ended(0, at(3));
-        assert_eq!(progress_line(&recorder, at(0)), "0 additions acknowledged; kill n2, pause n3");
-        assert_eq!(progress_line(&recorder, at(5)), "0 additions acknowledged; pause n3");
+        let line = |since| progress_line(&recorder, Workload::Cart, at(since));
+        assert_eq!(line(0), "0 additions acknowledged; kill n2, pause n3");
+        assert_eq!(line(5), "0 additions acknowledged; pause n3");
     }
 }

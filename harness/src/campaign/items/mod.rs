@@ -1,6 +1,7 @@
-//! The client of the `items` workload: DynamoDB requests over HTTP, retried as an SDK retries them,
-//! and the binary's `access-key` command.
+//! The client of the `items` and `cas-table` workloads: DynamoDB requests over HTTP, retried as an
+//! SDK retries them, and the binary's `access-key` command.
 
+mod atomic;
 mod wire;
 
 use std::{
@@ -14,6 +15,7 @@ use std::{
 
 use anyhow::{Context as _, bail};
 use axum::http::header::AUTHORIZATION;
+use cartwheel_campaign::driver::CampaignPlan;
 use cartwheel_checker::items::{Read, Request, Write};
 use futures::future::{LocalBoxFuture, join};
 use serde::Deserialize;
@@ -26,14 +28,17 @@ use uuid::Uuid;
 
 use crate::{
     cluster::{
-        CallError, Cluster as _,
+        Answer, AtomicAction, CallError, Cluster as _,
         process::{
             ProcessCluster,
             gateways::{HttpClient, dynamodb_request, exchange, http_client},
         },
     },
     fault::NodeNumber,
-    workload::items::{Delivery, ItemApi, Reply, Routing, SHARED_TABLES},
+    workload::{
+        CallOptions, Workload,
+        items::{Delivery, ItemApi, Reply, Routing, SHARED_TABLES},
+    },
 };
 
 /// The maximum number of attempts of a request. A number can show an element at most three times.
@@ -87,16 +92,18 @@ struct Attempts {
 }
 
 impl<'a> ItemClient<'a> {
-    /// Creates the clients' access key, and waits until every gateway accepts it.
+    /// Creates the clients' access key, and waits until every gateway accepts it. For `cas-table`
+    /// it also creates the tables.
     ///
     /// # Errors
-    /// That did not succeed `within` this time.
+    /// That did not succeed within the plan's `quiet_within`.
     pub(super) async fn start(
         cluster: &'a ProcessCluster,
         binary: &'a Path,
         epoch: Duration,
-        within: Duration,
+        plan: &CampaignPlan,
     ) -> anyhow::Result<Self> {
+        let within = plan.quiet_within;
         let cluster_id = cluster.client().connect().await?.refresh().await?.cluster;
         let client = Self {
             cluster,
@@ -119,6 +126,9 @@ impl<'a> ItemClient<'a> {
                 }
                 sleep(RETRY_EVERY).await;
             }
+        }
+        if plan.workload == Workload::CasTable {
+            client.create_atomic_tables(within).await?;
         }
         Ok(client)
     }
@@ -332,6 +342,15 @@ impl ItemApi for ItemClient<'_> {
             let result = self.run(request, &mut routing).await;
             Reply { node: routing.node, result }
         })
+    }
+
+    fn execute_atomic(
+        &self,
+        key: i64,
+        action: AtomicAction,
+        options: CallOptions,
+    ) -> LocalBoxFuture<'_, Result<Answer, CallError>> {
+        Box::pin(self.run_atomic(key.unsigned_abs(), action, options))
     }
 }
 

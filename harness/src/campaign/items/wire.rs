@@ -1,15 +1,16 @@
-//! The `items` workload in DynamoDB's JSON: requests as operations, and items as their elements.
+//! The workloads in DynamoDB's JSON: requests as operations, and items as their elements.
 //!
 //! An element is a member of the number set `s`, an entry of the list `l`, or a key of the map `m`.
 //! In the number `n`, element `e` is the summand 4^`e`, so its digit in base 4 tells how often it
-//! counted. With a sort key, two consecutive items share a partition key.
+//! counted. With a sort key, two consecutive items share a partition key. A register of
+//! `cas-table` is the number `v` of an item.
 
 use std::time::Duration;
 
 use cartwheel_checker::items::{Form, Write};
 use serde_json::{Value as Json, json};
 
-use crate::workload::items::MAX_ELEMENTS;
+use crate::{cluster::AtomicAction, workload::items::MAX_ELEMENTS};
 
 /// The number of items in a page of a scan, small enough that scans have several.
 const PAGE_ITEMS: u32 = 25;
@@ -28,6 +29,40 @@ pub(super) fn create_table(table: &str, is_sorted: bool) -> Sent {
         "BillingMode": "PAY_PER_REQUEST",
     });
     ("CreateTable", request)
+}
+
+pub(super) fn create_atomic_table(table: &str, is_sorted: bool) -> Sent {
+    let (operation, mut request) = create_table(table, is_sorted);
+    request["Tags"] = json!([{ "Key": "cartwheel:mode", "Value": "atomic" }]);
+    (operation, request)
+}
+
+/// An operation on a register. Even values are written by `PutItem`, and odd ones by `UpdateItem`.
+pub(super) fn atomic(table: &str, item: u64, is_sorted: bool, action: AtomicAction) -> Sent {
+    let mut request = json!({ "TableName": table });
+    let new = match action {
+        AtomicAction::Read => return get_item(table, item, is_sorted, true),
+        AtomicAction::Write(new) => new,
+        AtomicAction::Cas { old, new } => {
+            request["ConditionExpression"] = "v = :old".into();
+            request["ExpressionAttributeValues"][":old"] = number(old);
+            new
+        }
+    };
+    if new % 2 == 0 {
+        request["Item"] = key(item, is_sorted);
+        request["Item"]["v"] = number(new);
+        return ("PutItem", request);
+    }
+    request["Key"] = key(item, is_sorted);
+    request["UpdateExpression"] = "SET v = :new".into();
+    request["ExpressionAttributeValues"][":new"] = number(new);
+    ("UpdateItem", request)
+}
+
+/// Returns a register's value, or `None` if the item has none.
+pub(super) fn register(item: &Json) -> Option<i64> {
+    parse(&item["v"]["N"])
 }
 
 pub(super) fn enable_ttl(table: &str) -> Sent {

@@ -5,13 +5,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 use anyhow::Context as _;
 use cartwheel_checker::cart::Item;
 use cartwheel_client::{
-    AddId, Addition, Client, ClientConfig, Connecting, Context, Error, Held, NodeId, Options,
-    Target, add_id_text, parse_add_id, service::Directory,
+    AddId, Addition, Atomic, AtomicError, Client, ClientConfig, Connecting, Context, Error, Held,
+    NodeId, Options, Target, Update, add_id_text, parse_add_id, service::Directory,
 };
 use tokio::sync::OnceCell;
 
 use crate::{
-    cluster::{Action, Answer, Call, CallError, OwnCopy, process::Roster},
+    cluster::{Action, Answer, AtomicAction, Call, CallError, OwnCopy, process::Roster},
     fault::NodeNumber,
 };
 
@@ -72,7 +72,7 @@ impl SharedClient {
     /// # Errors
     /// It did not happen, or its outcome is unknown.
     pub async fn call(&self, call: Call) -> Result<Answer, CallError> {
-        let client = self.connect().await.map_err(|error| failed(&error))?;
+        let client = self.connect().await.map_err(failed)?;
         let reads = matches!(call.action, Action::Read | Action::ReadLocal);
         let (r, w) = if reads { (call.quorum, None) } else { (None, call.quorum) };
         let options = Options {
@@ -87,8 +87,7 @@ impl SharedClient {
             .directory()
             .and_then(|directory| directory.bucket(&call.bucket).map(|bucket| bucket.is_cart))
             .unwrap_or(false);
-        let answered = carry_out(&client, is_cart, call, options).await;
-        answered.map_err(|error| failed(&error))
+        carry_out(&client, is_cart, call, options).await
     }
 
     /// The owners of a key.
@@ -132,48 +131,72 @@ async fn carry_out(
     is_cart: bool,
     call: Call,
     options: Options,
-) -> Result<Answer, Error> {
+) -> Result<Answer, CallError> {
     let key = call.key.into_bytes();
     match call.action {
         Action::Read if is_cart => {
-            let shown = client.cart_with(key, options).show().await?;
+            let shown = client.cart_with(key, options).show().await.map_err(failed)?;
             Ok(Answer::Cart { items: items(shown.items), copy: None })
         }
         Action::ReadLocal if is_cart => {
-            let held = client.cart_with(key, options).show_local().await?;
+            let held = client.cart_with(key, options).show_local().await.map_err(failed)?;
             let copy = Some(own_copy(&held));
             Ok(Answer::Cart { items: items(held.content), copy })
         }
         Action::Read => {
-            let found = client.get(&key, &options).await?;
+            let found = client.get(&key, &options).await.map_err(failed)?;
             let context = Some(found.context.to_bytes());
             Ok(Answer::Register { values: found.values, context, copy: None })
         }
         Action::ReadLocal => {
-            let held = client.get_local(&key, &options).await?;
+            let held = client.get_local(&key, &options).await.map_err(failed)?;
             let copy = Some(own_copy(&held));
             Ok(Answer::Register { values: held.content, context: None, copy })
         }
         Action::Change { cancel, add } => {
             let bad = |add_id: &String| Error::BadValue(format!("{add_id} is no add_id"));
             let id = |add_id: &String| parse_add_id(add_id).ok_or_else(|| bad(add_id));
-            let cancel = cancel.iter().map(id).collect::<Result<Vec<_>, _>>()?;
+            let cancel = cancel.iter().map(id).collect::<Result<Vec<_>, _>>().map_err(failed)?;
             let addition = |item: Item| {
                 let add_id = id(&item.add_id)?;
                 Ok(Addition { add_id, sku: Arc::from(item.sku), quantity: item.quantity })
             };
-            let add = add.map(addition).transpose()?;
+            let add = add.map(addition).transpose().map_err(failed)?;
             client
                 .cart_with(key, options)
                 .change(&cancel, add.as_slice())
                 .await
                 .map(|_| Answer::Written)
+                .map_err(failed)
         }
         Action::Put { context, value } => {
-            let context = context.as_deref().map(Context::from_bytes).transpose()?;
+            let context =
+                context.as_deref().map(Context::from_bytes).transpose().map_err(failed)?;
             let written = client.put(&key, context.as_ref(), &value, &options).await;
-            written.map(|_| Answer::Written)
+            written.map(|_| Answer::Written).map_err(failed)
         }
+        Action::Atomic(action) => {
+            Box::pin(execute_atomic(&client.atomic(options), &key, action)).await
+        }
+    }
+}
+
+async fn execute_atomic(
+    atomic: &Atomic,
+    key: &[u8],
+    action: AtomicAction,
+) -> Result<Answer, CallError> {
+    let failed = |error: AtomicError| {
+        CallError::new(!matches!(error, AtomicError::Unknown(_)), error.to_string())
+    };
+    if action == AtomicAction::Read {
+        let current = atomic.get(key).await.map_err(failed)?;
+        return AtomicAction::decode(current.value.as_deref()).map(Answer::Value);
+    }
+    match atomic.update(key, |old| action.new_value(old).map_or(Update::Abort, Update::Set)).await {
+        Ok(_) => Ok(Answer::Written),
+        Err(AtomicError::ConditionFailed(_)) => Ok(Answer::ConditionFailed),
+        Err(error) => Err(failed(error)),
     }
 }
 
@@ -192,7 +215,7 @@ fn own_copy<T>(held: &Held<T>) -> OwnCopy {
     OwnCopy { digest, is_stored: held.is_stored, owes: held.owes }
 }
 
-fn failed(error: &Error) -> CallError {
+fn failed(error: Error) -> CallError {
     let floor_ms = error.floor().map(AddId::time_ms);
     CallError { definite: error.is_definite(), floor_ms, message: error.to_string() }
 }

@@ -73,7 +73,7 @@ impl Client {
             Action::Change { cancel, add: Some(item) } if cancel.is_empty() => {
                 Operation::Add { item: item.into() }
             }
-            Action::Change { .. } | Action::ReadLocal | Action::Put { .. } => {
+            Action::Change { .. } | Action::ReadLocal | Action::Put { .. } | Action::Atomic(_) => {
                 return Err(CallError::new(true, "an adapter can only add, cancel and read"));
             }
         };

@@ -1,0 +1,44 @@
+//! Operations on a register that holds an integer, which is stored as decimal text.
+
+use crate::cluster::CallError;
+
+/// An operation that must be linearizable.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum AtomicAction {
+    /// Reads the value. The answer is [`Answer::Value`](super::Answer::Value).
+    Read,
+    /// Sets the value. The answer is [`Answer::Written`](super::Answer::Written).
+    Write(i64),
+    /// Compare-and-set. The answer is that of a write, or
+    /// [`Answer::ConditionFailed`](super::Answer::ConditionFailed) if the value is not `old`.
+    Cas {
+        /// The expected value, which a missing key does not have.
+        old: i64,
+        /// The value that replaces it.
+        new: i64,
+    },
+}
+
+impl AtomicAction {
+    /// Returns the bytes that replace `current`, or `None` for a read or a failed condition.
+    pub fn new_value(self, current: Option<&[u8]>) -> Option<Vec<u8>> {
+        let encode = |value: i64| value.to_string().into_bytes();
+        match self {
+            Self::Read => None,
+            Self::Write(new) => Some(encode(new)),
+            Self::Cas { old, new } => (current == Some(&encode(old)[..])).then(|| encode(new)),
+        }
+    }
+
+    /// Decodes a register's value; `None` stands for a missing key.
+    ///
+    /// # Errors
+    /// The bytes are not a decimal integer.
+    pub fn decode(stored: Option<&[u8]>) -> Result<Option<i64>, CallError> {
+        let parse = |bytes| {
+            let text = String::from_utf8_lossy(bytes);
+            text.parse().map_err(|_| CallError::new(true, format!("{text:?} is not an integer")))
+        };
+        stored.map(parse).transpose()
+    }
+}

@@ -1,0 +1,171 @@
+//! The driver's part in the cas workloads: the clients' operations, and the final reads.
+
+use std::{cell::RefCell, collections::BTreeMap};
+
+use cartwheel_checker::{EventType, Value};
+
+use crate::{
+    cluster::{Action, Answer, AtomicAction, CallError},
+    driver::{
+        Campaign,
+        final_phase::{CHECK_EVERY, FINAL_TRIES, MAX_NAMED},
+    },
+    fault::NodeNumber,
+    history::Invocation,
+    rng::Rng,
+    workload::{
+        CallOptions, Workload,
+        cas::{CasGenerator, execute_sloppily},
+    },
+};
+
+/// The stream of the seed that the generator draws from.
+const GENERATOR: u64 = 0xca5;
+/// The error of a compare-and-set whose condition did not hold.
+const CONDITION_FAILED: &str = "condition-failed";
+
+/// The state that the clients of a cas workload share.
+pub(super) struct Registers<'a> {
+    campaign: &'a Campaign<'a>,
+    generator: RefCell<CasGenerator>,
+    /// The number of successful operations before the final reads, by their `f`.
+    successes: RefCell<BTreeMap<&'static str, u64>>,
+}
+
+impl<'a> Registers<'a> {
+    pub(super) fn new(campaign: &'a Campaign<'a>) -> Self {
+        let plan = campaign.plan;
+        let rng = Rng::of(plan.seed, GENERATOR);
+        let generator = RefCell::new(CasGenerator::new(rng, plan.carts, plan.cart_size));
+        let successes = BTreeMap::from(["read", "write", "cas"].map(|f| (f, 0)));
+        Self { campaign, generator, successes: RefCell::new(successes) }
+    }
+
+    /// Executes the next operation as `process`, whose own node is in `route`. Returns whether its
+    /// outcome is known.
+    pub(super) async fn operate(&self, process: u64, route: (Option<NodeNumber>, bool)) -> bool {
+        let thread = process % self.campaign.plan.concurrency;
+        let (key, action) = self.generator.borrow_mut().next(thread);
+        let executed = self.execute(Invocation::by(process), key, action, route).await;
+        let is_unknown = executed.is_err_and(|error| !error.definite);
+        if is_unknown {
+            self.generator.borrow_mut().unknown(key);
+        }
+        !is_unknown
+    }
+
+    /// Returns a sentence for each kind of operation that succeeded too seldom. A store that
+    /// refuses every read or compare-and-set has a linearizable history too.
+    pub(super) fn missing_evidence(&self) -> Vec<String> {
+        let min = self.campaign.plan.min_additions / 5;
+        let successes = self.successes.borrow();
+        let rare = successes.iter().filter(|(_, count)| **count < min);
+        rare.map(|(f, count)| {
+            format!(
+                "only {count} {f} operations succeeded, and fewer than {min} prove nothing: see \
+                 the errors in the history, or raise --time-limit or --rate"
+            )
+        })
+        .collect()
+    }
+
+    /// Reads every key once, through the nodes in turn. Returns the reads that are missing.
+    pub(super) async fn read_everything(&self, process: u64) -> Vec<String> {
+        let keys = 0..self.generator.borrow().key_count();
+        let mut missing = Vec::new();
+        for (key, node) in keys.zip(self.campaign.cluster.members().into_iter().cycle()) {
+            if let Err(error) = self.read_finally(process, key, node).await {
+                missing.push(format!("no final read of key {key} from {node}: {error}"));
+            }
+            if missing.len() == MAX_NAMED {
+                break;
+            }
+        }
+        missing
+    }
+
+    async fn read_finally(
+        &self,
+        process: u64,
+        key: i64,
+        node: NodeNumber,
+    ) -> Result<(), CallError> {
+        let cluster = self.campaign.cluster;
+        let read = || {
+            let invocation = Invocation { final_read: true, ..Invocation::by(process) };
+            self.execute(invocation, key, AtomicAction::Read, (Some(node), true))
+        };
+        for _ in 1..FINAL_TRIES {
+            if read().await.is_ok() {
+                return Ok(());
+            }
+            cluster.sleep_until(cluster.now() + CHECK_EVERY).await;
+        }
+        read().await
+    }
+
+    /// Executes an operation and records its invocation and completion.
+    async fn execute(
+        &self,
+        mut invocation: Invocation,
+        key: i64,
+        action: AtomicAction,
+        (node, only): (Option<NodeNumber>, bool),
+    ) -> Result<(), CallError> {
+        let Campaign { cluster, plan, recorder, .. } = *self.campaign;
+        invocation.node = node.map(|node| node.to_string());
+        let (f, argument) = match action {
+            AtomicAction::Read => ("read", Value::Nil),
+            AtomicAction::Write(new) => ("write", new.into()),
+            AtomicAction::Cas { old, new } => ("cas", Value::Vector(vec![old.into(), new.into()])),
+        };
+        let record = |event_type, value: Value, error: Option<&str>| {
+            let value = Value::Vector(vec![key.into(), value]);
+            recorder.register(cluster.now(), &invocation, event_type, f, value, error);
+        };
+        record(EventType::Invoke, argument.clone(), None);
+        let options =
+            CallOptions { node, only, strict: false, r: plan.r, w: plan.w, timeout: plan.timeout };
+        let result = match (action, self.call(key, action, options).await) {
+            (AtomicAction::Read, Ok(Answer::Value(value))) => {
+                Ok((value, value.map_or(Value::Nil, Value::from)))
+            }
+            (AtomicAction::Write(new) | AtomicAction::Cas { new, .. }, Ok(Answer::Written)) => {
+                Ok((Some(new), argument.clone()))
+            }
+            (AtomicAction::Cas { .. }, Ok(Answer::ConditionFailed)) => {
+                Err(CallError::new(true, CONDITION_FAILED))
+            }
+            (_, Ok(answer)) => Err(CallError::new(false, format!("unexpected answer {answer:?}"))),
+            // A read changes no value, whatever became of it.
+            (AtomicAction::Read, Err(error)) => Err(CallError { definite: true, ..error }),
+            (_, Err(error)) => Err(error),
+        };
+        let (current, value) = result.inspect_err(|error| {
+            let outcome = if error.definite { EventType::Fail } else { EventType::Info };
+            record(outcome, argument, Some(&error.message));
+        })?;
+        record(EventType::Ok, value, None);
+        self.generator.borrow_mut().observed(key, current);
+        *self.successes.borrow_mut().entry(f).or_default() += u64::from(!invocation.final_read);
+        Ok(())
+    }
+
+    async fn call(
+        &self,
+        key: i64,
+        action: AtomicAction,
+        options: CallOptions,
+    ) -> Result<Answer, CallError> {
+        let Campaign { cluster, item_api, plan, .. } = *self.campaign;
+        let bucket = plan.workload.bucket();
+        let name = Workload::register_name(key);
+        if plan.workload == Workload::CasSloppy {
+            execute_sloppily(cluster, bucket, &name, action, options).await
+        } else if let Some(api) = item_api {
+            api.execute_atomic(key, action, options).await
+        } else {
+            cluster.call(options.call(bucket, &name, Action::Atomic(action))).await
+        }
+    }
+}
