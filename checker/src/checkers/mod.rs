@@ -4,6 +4,7 @@
 //! verdict.
 
 pub mod cart;
+pub mod cas_register;
 pub mod duplicates;
 pub mod items;
 pub mod set;
@@ -25,6 +26,8 @@ pub enum Checker {
     Cart,
     /// [`items`].
     Items,
+    /// [`cas_register`].
+    CasRegister,
     /// [`writable`], with quorums that one of three owners may miss.
     Writable,
     /// [`set`].
@@ -47,8 +50,8 @@ pub struct Judgement {
 
 impl Checker {
     /// The names that [`Checker::from_str`] knows.
-    pub const NAMES: [&'static str; 6] =
-        ["cart", "items", "writable", "set", "set-full", "set-full-linearizable"];
+    pub const NAMES: [&'static str; 7] =
+        ["cart", "items", "cas-register", "writable", "set", "set-full", "set-full-linearizable"];
 
     /// Checks a history file. A file that cannot be read is unknown, and `error` in the results
     /// says why, with the line.
@@ -66,6 +69,12 @@ impl Checker {
             }
             Self::Items => {
                 let results = items::check_file(path);
+                let verdict = results.valid;
+                let results = serde_json::to_value(results)?;
+                Ok(Judgement { verdict, results, duplicates: None })
+            }
+            Self::CasRegister => {
+                let results = cas_register::check_file(path);
                 let verdict = results.valid;
                 let results = serde_json::to_value(results)?;
                 Ok(Judgement { verdict, results, duplicates: None })
@@ -120,6 +129,7 @@ impl FromStr for Checker {
         match name {
             "cart" => Ok(Self::Cart),
             "items" => Ok(Self::Items),
+            "cas-register" => Ok(Self::CasRegister),
             "writable" => Ok(Self::Writable),
             "set" => Ok(Self::Set),
             "set-full" => Ok(Self::SetFull(set_full::Options { linearizable: false })),

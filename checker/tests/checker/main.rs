@@ -1,5 +1,6 @@
 //! Checker tests on sample histories, generated histories and corrupt files.
 
+mod cas_register;
 mod formats;
 mod generated;
 mod items;

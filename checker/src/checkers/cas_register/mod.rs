@@ -1,0 +1,49 @@
+//! The `cas-register` checker: linearizability of reads, writes and compare-and-set operations.
+//!
+//! Each key is an independent register, which is missing at first. Its history is *linearizable*
+//! if every operation can be given one instant between its invocation and its completion, such that
+//! the results are those of executing the operations in the order of these instants.
+//!
+//! - A write or `cas` with an unknown outcome may take effect at any time after its invocation, or
+//!   never.
+//! - A `cas` that failed with [`CONDITION_FAILED`] observed a value other than `old`.
+//! - Any other failed operation had no effect and observed nothing.
+//!
+//! JSON lines are streamed, and the checker keeps a small record of each operation.
+
+mod operations;
+mod results;
+mod search;
+
+use std::{borrow::Borrow, path::Path};
+
+pub use operations::{Moment, Operation, Outcome};
+pub use results::{Results, Violation};
+
+pub use crate::history::cas_register::{CONDITION_FAILED, Request};
+use crate::{
+    format::{self, Format, JsonLines, ReadError, read_history},
+    history::Event,
+};
+
+/// Checks the history of a `cas-register` workload.
+///
+/// A malformed history is unknown, and the result's `error` names the event.
+pub fn check(events: &[Event]) -> Results {
+    check_stream(events.iter().map(Ok))
+}
+
+/// Checks a history file of either format. A file that cannot be read is unknown.
+pub fn check_file(path: impl AsRef<Path>) -> Results {
+    let path = path.as_ref();
+    let results = match format::open(path) {
+        Ok((Format::JsonLines, reader)) => Ok(check_stream(JsonLines::new(reader))),
+        Ok((Format::Edn, _)) => read_history(path).map(|events| check(&events)),
+        Err(error) => Err(error.into()),
+    };
+    results.unwrap_or_else(|error| Results::unreadable(error.to_string()))
+}
+
+fn check_stream(events: impl Iterator<Item = Result<impl Borrow<Event>, ReadError>>) -> Results {
+    operations::by_key(events).map_or_else(Results::unreadable, |keys| Results::new(&keys))
+}

@@ -1,0 +1,157 @@
+//! Operations: invocations paired with their completions, and grouped by key.
+
+use std::{borrow::Borrow, collections::BTreeMap, fmt};
+
+use serde::{Serialize, Serializer};
+
+use super::{CONDITION_FAILED, Request};
+use crate::{
+    format::ReadError,
+    history::{Event, EventType, Process, Value},
+};
+
+/// The operations on each key, in the order of their invocations.
+pub(super) type Keys = BTreeMap<Value, Vec<Operation>>;
+
+/// One operation of a client on a register.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize)]
+pub struct Operation {
+    /// The client's process.
+    pub process: u64,
+    /// The request, with the result of a successful read. It is serialized as text: `cas 1→2`.
+    #[serde(serialize_with = "as_text")]
+    pub request: Request,
+    /// How it ended.
+    pub outcome: Outcome,
+    /// The node that was asked last.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node: Option<String>,
+    /// Its invocation.
+    pub invoked: Moment,
+    /// Its completion; `None` if the outcome is unknown, because it may then still take effect.
+    pub completed: Option<Moment>,
+}
+
+/// The ways in which an operation ends.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Outcome {
+    /// It took effect.
+    Ok,
+    /// It is a `cas` that observed a value other than `old`.
+    ConditionFailed,
+    /// It had no effect and observed nothing.
+    Fail,
+    /// It completed with `info`, or not at all.
+    Info,
+}
+
+/// The place of an event in the history.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Moment {
+    /// The number of events before it.
+    pub position: usize,
+    /// Its time; negative if the history has no times.
+    pub time_ns: i64,
+}
+
+/// Pairs the events. The error names the first event that is malformed.
+pub(super) fn by_key(
+    events: impl Iterator<Item = Result<impl Borrow<Event>, ReadError>>,
+) -> Result<Keys, String> {
+    let mut keys = Keys::new();
+    let mut open = BTreeMap::new();
+    for (position, event) in events.enumerate() {
+        let event = event.map_err(|error| error.to_string())?;
+        let event: &Event = event.borrow();
+        let Process::Client(process) = event.process else { continue };
+        let malformed = |why: String| format!("event {}: {why}", event.index);
+        let moment = Moment { position, time_ns: event.time };
+        if event.event_type == EventType::Invoke {
+            let (key, request) = Request::from_event(event).map_err(malformed)?;
+            let operation = Operation {
+                process,
+                request,
+                outcome: Outcome::Info,
+                node: event.node.clone(),
+                invoked: moment,
+                completed: None,
+            };
+            if open.insert(process, (key.clone(), operation)).is_some() {
+                return Err(malformed(format!("process {process} already has an open operation")));
+            }
+        } else if let Some((key, mut operation)) = open.remove(&process) {
+            operation.complete(&key, event, moment).map_err(malformed)?;
+            keys.entry(key).or_default().push(operation);
+        } else {
+            return Err(malformed(format!("process {process} has no open operation")));
+        }
+    }
+    for (key, operation) in open.into_values() {
+        keys.entry(key).or_default().push(operation);
+    }
+    for operations in keys.values_mut() {
+        operations.sort_by_key(|operation| operation.invoked);
+    }
+    Ok(keys)
+}
+
+impl Operation {
+    /// Records the completion. Only the value of an `ok` is read: Jepsen's clients may leave it out
+    /// of the others.
+    fn complete(&mut self, key: &Value, event: &Event, moment: Moment) -> Result<(), String> {
+        let mut is_same = event.f == self.request.f();
+        if event.event_type == EventType::Ok {
+            let (completed_key, request) = Request::from_event(event)?;
+            is_same &= completed_key == key;
+            is_same &= request == self.request || matches!(request, Request::Read(_));
+            self.request = request;
+        }
+        if !is_same {
+            return Err(format!("it differs from the invocation of process {}", self.process));
+        }
+        let is_condition = matches!(self.request, Request::Cas { .. })
+            && event.error.as_ref().and_then(Value::name) == Some(CONDITION_FAILED);
+        self.outcome = match event.event_type {
+            EventType::Ok => Outcome::Ok,
+            EventType::Fail if is_condition => Outcome::ConditionFailed,
+            EventType::Fail => Outcome::Fail,
+            EventType::Invoke | EventType::Info => Outcome::Info,
+        };
+        self.completed = (self.outcome != Outcome::Info).then_some(moment);
+        self.node = event.node.clone().or(self.node.take());
+        Ok(())
+    }
+
+    /// Whether every linearization must contain it.
+    pub(super) fn is_definite(&self) -> bool {
+        matches!(self.outcome, Outcome::Ok | Outcome::ConditionFailed)
+    }
+
+    /// The value that it wrote, or may have written.
+    pub fn written(&self) -> Option<i64> {
+        self.request.written().filter(|_| matches!(self.outcome, Outcome::Ok | Outcome::Info))
+    }
+
+    /// Whether it completed before `other` began.
+    pub fn precedes(&self, other: &Self) -> bool {
+        self.completed.is_some_and(|completed| completed < other.invoked)
+    }
+}
+
+/// Describes the request: `read 1`, `write 2`, `cas nil→3`.
+impl fmt::Display for Request {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let content = |content: Option<i64>| content.map_or(Value::Nil, Value::Int);
+        match *self {
+            Self::Read(value) => write!(f, "read {}", content(value)),
+            Self::Write(value) => write!(f, "write {value}"),
+            Self::Cas { old, new } => write!(f, "cas {}→{new}", content(old)),
+        }
+    }
+}
+
+fn as_text<S: Serializer>(request: &Request, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(request)
+}

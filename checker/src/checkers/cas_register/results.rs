@@ -1,0 +1,187 @@
+//! Results of the `cas-register` checker.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+
+use super::{
+    Operation, Outcome, Request,
+    operations::Keys,
+    search::{self, Finding},
+};
+use crate::{checkers::cart::OpCounts, history::Value, verdict::Verdict};
+
+/// The maximum number of violations that are listed.
+const MAX_LISTED: usize = 100;
+/// The maximum number of operations of each kind in the context of a violation.
+const MAX_NEARBY: usize = 4;
+
+/// The result of checking a `cas-register` history.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Results {
+    /// Invalid if there is a violation; otherwise unknown if there is an `error`.
+    #[serde(rename = "valid?")]
+    pub valid: Verdict,
+    /// Why the history is inconclusive.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+    /// The number of keys.
+    pub key_count: u64,
+    /// The number of keys whose history is not linearizable.
+    pub invalid_key_count: u64,
+    /// The keys on which the search reached its limit.
+    pub undecided_keys: Vec<Value>,
+    /// The number of operations that had to be linearized: those that succeeded, and each `cas`
+    /// whose condition failed.
+    pub checked_count: u64,
+    /// The number of successful `write` and `cas` operations.
+    pub acknowledged_count: u64,
+    /// The number of `cas` operations whose condition failed. They count as failed in `writes` and
+    /// `ops`.
+    pub condition_failed_count: u64,
+    /// All `write` and `cas` operations, by outcome.
+    pub writes: OpCounts,
+    /// Operations by `f` and outcome. Those that never occurred are listed too.
+    pub ops: BTreeMap<&'static str, OpCounts>,
+    /// The first violation of each invalid key, the earliest first: at most 100.
+    pub violations: Vec<Violation>,
+}
+
+/// The first violation of linearizability on one key.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Violation {
+    /// The register's key.
+    pub key: Value,
+    /// The earliest operation whose completion leaves no linearization. Operations that are open at
+    /// that moment count with the outcome that they have later.
+    pub operation: Operation,
+    /// The values that the register could hold at that moment, in ascending order. `None` is a
+    /// missing key.
+    pub possible_values: Vec<Option<i64>>,
+    /// A few other operations on the key, in the order of their invocations: the latest ones before
+    /// it, concurrent ones, and the latest writes of the values concerned.
+    pub context: Vec<Operation>,
+}
+
+impl Results {
+    /// Checks every key, and reaches the verdict.
+    pub(super) fn new(keys: &Keys) -> Self {
+        let mut results = Self::empty();
+        let mut undecided = None;
+        for (key, operations) in keys {
+            results.key_count += 1;
+            operations.iter().for_each(|operation| results.count(operation));
+            match search::linearize(operations) {
+                Finding::Linearizable => {}
+                Finding::Violation(index, values) => {
+                    results.invalid_key_count += 1;
+                    results.violations.push(Violation {
+                        key: key.clone(),
+                        operation: operations[index].clone(),
+                        context: context(operations, &operations[index], &values),
+                        possible_values: values.into_iter().collect(),
+                    });
+                }
+                Finding::Undecided(index) => {
+                    results.undecided_keys.push(key.clone());
+                    undecided.get_or_insert((key, operations[index].invoked.position));
+                }
+            }
+        }
+        results.violations.sort_by_key(|violation| violation.operation.completed);
+        results.violations.truncate(MAX_LISTED);
+        results.error = if let Some((key, position)) = undecided {
+            Some(format!(
+                "the search reached its limit on {} of {} keys, first on key {key} at event \
+                 {position}: too many operations are concurrent or have an unknown outcome",
+                results.undecided_keys.len(),
+                results.key_count,
+            ))
+        } else if !results.violations.is_empty() {
+            None
+        } else if results.acknowledged_count == 0 {
+            Some("no write or cas succeeded".to_owned())
+        } else if results.checked_count == results.ops["write"].ok_count {
+            Some("no read or cas observed a value".to_owned())
+        } else {
+            None
+        };
+        let doubt = if results.error.is_some() { Verdict::Unknown } else { Verdict::Valid };
+        results.valid = Verdict::from_bool(results.violations.is_empty()).and(doubt);
+        results
+    }
+
+    /// The results about a history that could not be read or is malformed.
+    pub(super) fn unreadable(error: String) -> Self {
+        Self { error: Some(error), ..Self::empty() }
+    }
+
+    fn empty() -> Self {
+        Self {
+            valid: Verdict::Unknown,
+            error: None,
+            key_count: 0,
+            invalid_key_count: 0,
+            undecided_keys: Vec::new(),
+            checked_count: 0,
+            acknowledged_count: 0,
+            condition_failed_count: 0,
+            writes: OpCounts::default(),
+            ops: ["read", "write", "cas"].map(|f| (f, OpCounts::default())).into(),
+            violations: Vec::new(),
+        }
+    }
+
+    fn count(&mut self, operation: &Operation) {
+        let count = |counts: &mut OpCounts| {
+            counts.count += 1;
+            match operation.outcome {
+                Outcome::Ok => counts.ok_count += 1,
+                Outcome::ConditionFailed | Outcome::Fail => counts.fail_count += 1,
+                Outcome::Info => counts.info_count += 1,
+            }
+        };
+        count(self.ops.entry(operation.request.f()).or_default());
+        if operation.request.written().is_some() {
+            count(&mut self.writes);
+        }
+        self.acknowledged_count = self.writes.ok_count;
+        self.checked_count += u64::from(operation.is_definite());
+        self.condition_failed_count += u64::from(operation.outcome == Outcome::ConditionFailed);
+    }
+}
+
+/// Selects the operations that help to understand why `culprit` cannot be linearized.
+fn context(
+    operations: &[Operation],
+    culprit: &Operation,
+    possible_values: &BTreeSet<Option<i64>>,
+) -> Vec<Operation> {
+    let others = operations.iter().filter(|other| *other != culprit && !culprit.precedes(other));
+    let latest_first = others.rev();
+    let (before, concurrent): (Vec<_>, Vec<_>) = latest_first
+        .clone()
+        .filter(|other| other.is_definite())
+        .partition(|other| other.precedes(culprit));
+    let is_write = |other: &&&Operation| other.written().is_some();
+    let mut context: Vec<&Operation> = Vec::new();
+    context.extend(before.iter().take(MAX_NEARBY));
+    context.extend(before.iter().find(is_write));
+    context.extend(concurrent.iter().filter(is_write).take(MAX_NEARBY));
+    // An observation that completed first may have decided the order of concurrent writes.
+    let observations = concurrent.iter().filter(|other| !is_write(other));
+    context.extend(observations.filter(|it| it.completed < culprit.completed).take(MAX_NEARBY));
+
+    let writer = |value: i64| latest_first.clone().find(|other| other.written() == Some(value));
+    let values = possible_values.iter().flatten().take(MAX_NEARBY);
+    context.extend(values.filter_map(|value| writer(*value)));
+    if let Request::Read(Some(value)) | Request::Cas { old: Some(value), .. } = culprit.request {
+        let attempt = || latest_first.clone().find(|other| other.request.written() == Some(value));
+        context.extend(writer(value).or_else(attempt));
+    }
+    context.sort_by_key(|operation| operation.invoked);
+    context.dedup();
+    context.into_iter().cloned().collect()
+}
