@@ -14,13 +14,14 @@ use crate::{
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
   cartwheel check store/latest/history.jsonl
+  cartwheel check history.jsonl --checker cas-register --verbose
   cartwheel check history.edn --checker set-full --json
 
 Exit codes: 0 valid, 1 invalid, 2 unknown, 254 bad arguments.")]
 pub(crate) struct Args {
     /// History file, in JSON lines or EDN
     file: PathBuf,
-    /// Checker: cart, items, writable, set, set-full or set-full-linearizable
+    /// Checker: cart, items, cas-register, writable, set, set-full or set-full-linearizable
     #[arg(long, default_value = "cart", value_parser = parse_checker)]
     checker: Checker,
     /// Print the checker's whole result as JSON

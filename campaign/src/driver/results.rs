@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use cartwheel_checker::{Verdict, cart, items, writable::Writable};
+use cartwheel_checker::{Verdict, cart, cas_register, items, writable::Writable};
 use serde::Serialize;
 
 use crate::{
@@ -50,8 +50,8 @@ pub struct Totals {
     pub error: Option<String>,
     /// The number of acknowledged additions.
     pub acknowledged: u64,
-    /// The number of them that were lost.
-    pub lost: u64,
+    /// The number of them that were lost; `None` if the checker does not count that.
+    pub lost: Option<u64>,
     /// The number of writes of any kind that clients attempted.
     pub writes: u64,
     /// The number of them that were acknowledged.
@@ -225,7 +225,7 @@ impl Check for cart::Results {
             verdict: self.valid,
             error: self.error.clone(),
             acknowledged: self.acknowledged_count,
-            lost: self.lost_count,
+            lost: Some(self.lost_count),
             writes: self.availability.attempt_count,
             ok_writes: self.availability.ok_count,
         }
@@ -242,9 +242,27 @@ impl Check for items::Results {
             verdict: self.valid,
             error: self.error.clone(),
             acknowledged: self.acknowledged_count,
-            lost: self.tally(items::Class::Lost).found,
+            lost: Some(self.tally(items::Class::Lost).found),
             writes: self.writes.count,
             ok_writes: self.writes.ok_count,
+        }
+    }
+
+    fn conclusion_mut(&mut self) -> (&mut Verdict, &mut Option<String>) {
+        (&mut self.valid, &mut self.error)
+    }
+}
+
+/// A `cas` whose condition failed got its answer, so it counts as available.
+impl Check for cas_register::Results {
+    fn totals(&self) -> Totals {
+        Totals {
+            verdict: self.valid,
+            error: self.error.clone(),
+            acknowledged: self.acknowledged_count,
+            lost: None,
+            writes: self.writes.count,
+            ok_writes: self.writes.ok_count + self.condition_failed_count,
         }
     }
 

@@ -46,6 +46,7 @@ fn row(seed: u64, outcome: &Outcome) -> String {
     match &outcome.totals {
         Some(Totals { verdict, acknowledged, lost, .. }) => {
             let verdict = verdict.to_string();
+            let lost = lost.map_or_else(|| "-".to_owned(), |lost| lost.to_string());
             format!("{seed:<4}  {verdict:<7}  {acknowledged:>12}  {lost:>4}  {dir}")
         }
         None => format!("{seed:<4}  no verdict: {}", outcome.error.as_deref().unwrap_or_default()),

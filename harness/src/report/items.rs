@@ -11,8 +11,8 @@ use super::{
     history::History,
     property::{Evidence, Property},
     story::{MAX_PER_CLASS, Role, Step, Story},
-    summary::Row,
-    words::{counted, thousands},
+    summary::{Row, request_counts},
+    words::counted,
 };
 
 /// Each property: its classes of anomalies, its claim, and what its checks count.
@@ -72,13 +72,7 @@ impl Explained for items::Results {
     }
 
     fn details(&self, _: &History) -> Vec<Row> {
-        let labels = std::iter::once("requests").chain(std::iter::repeat(""));
-        let rows = self.ops.iter().map(|(kind, counts)| {
-            let [ok, failed, unknown] =
-                [counts.ok_count, counts.fail_count, counts.info_count].map(thousands);
-            format!("{kind}: {ok} ok, {failed} failed, {unknown} unknown")
-        });
-        labels.zip(rows).collect()
+        request_counts(&self.ops)
     }
 }
 
@@ -119,5 +113,5 @@ fn story(anomaly: &Anomaly) -> Story {
     let mut steps: Vec<_> = anomaly.causes.iter().map(|cause| step(cause, Role::Write)).collect();
     steps.push(step(&anomaly.proof, Role::Proof));
     steps.sort_by_key(|step| step.from_ns);
-    Story { class, text: anomaly.text.clone(), add_id: None, steps }
+    Story { class, text: anomaly.text.clone(), add_id: None, steps, picture: None }
 }

@@ -4,11 +4,13 @@
 //! All of them show the same list of properties. The checkers decide the verdict; this module only
 //! explains it, from their results and from the history.
 
+mod cas_register;
 mod chart;
 mod diagram;
 mod history;
 mod items;
 mod junit;
+mod lanes;
 mod markdown;
 mod page;
 mod property;
@@ -52,6 +54,12 @@ pub(crate) trait Explained: Check {
     /// The places of the anomalies on the time axis.
     fn times_ns(&self, history: &History, writable: &Writable) -> Vec<i64>;
 
+    /// The first two totals of the HTML report.
+    fn headline(&self) -> Headline {
+        let failures = self.totals().lost.unwrap_or(0);
+        Headline { acknowledged: "additions acknowledged", failures, failure: "lost" }
+    }
+
     /// The kinds of requests that never succeeded, if the properties do not show that.
     fn never_succeeded(&self) -> Vec<&'static str> {
         Vec::new()
@@ -64,6 +72,15 @@ pub(crate) trait Explained: Check {
 
     /// The statistics that `--verbose` prints.
     fn details(&self, history: &History) -> Vec<Row>;
+}
+
+/// What a workload achieved, and its worst kind of failure.
+pub(crate) struct Headline {
+    /// The caption of the number of acknowledged writes.
+    acknowledged: &'static str,
+    failures: u64,
+    /// The caption of `failures`.
+    failure: &'static str,
 }
 
 impl Explained for cart::Results {

@@ -4,7 +4,7 @@
 use std::fmt::Write as _;
 
 use super::{
-    Explained, Finished,
+    Explained, Finished, Headline,
     chart::Timeline,
     diagram,
     property::{Property, Status},
@@ -74,15 +74,16 @@ pub(super) fn render(
 fn totals(campaign: &Finished<'_, impl Explained>) -> String {
     let check = campaign.results.check.totals();
     let unknown = || "?".to_owned();
-    let (class, lost) = match (check.lost, &check.error) {
+    let Headline { acknowledged, failures, failure } = campaign.results.check.headline();
+    let (class, failures) = match (failures, &check.error) {
         (0, None) => ("valid", "0".to_owned()),
         (0, Some(_)) => ("unknown", unknown()),
-        (lost, _) => ("invalid", thousands(lost)),
+        (failures, _) => ("invalid", thousands(failures)),
     };
     let available = (check.writes > 0).then(|| percent(check.ok_writes, check.writes));
     let totals = [
-        ("", thousands(check.acknowledged), "additions acknowledged"),
-        (class, lost, "lost"),
+        ("", thousands(check.acknowledged), acknowledged),
+        (class, failures, failure),
         ("", campaign.faults.len().to_string(), "faults injected"),
         ("", available.unwrap_or_else(unknown), "of writes acknowledged"),
         ("", campaign.history.latency_ms(0.999).map_or_else(unknown, millis), "p99.9 latency"),
@@ -116,7 +117,9 @@ fn stories(stories: &[Story]) -> String {
         let open = if at == 0 { " open" } else { "" };
         let text = escape(&story.text);
         let _ = write!(html, "<details{open}><summary><b>{}</b> {text}</summary>", story.class);
-        if !story.steps.is_empty() {
+        if let Some(picture) = &story.picture {
+            html += picture;
+        } else if !story.steps.is_empty() {
             html += &diagram::render(&story.steps);
         }
         if let Some(add_id) = &story.add_id {

@@ -136,7 +136,7 @@ pub(super) fn invariants(is_violated: bool, is_conclusive: bool) -> Property {
     Property { claim, status, sentence }
 }
 
-/// The properties of any checker but `cart` and `items`, from its results under Jepsen's keys.
+/// The properties of `writable` or of a set checker, from its results under Jepsen's keys.
 pub(super) fn of_judgement(checker: Checker, judgement: &Judgement) -> Vec<Property> {
     let results = &judgement.results;
     let count = |key: &str| results[key].as_u64().unwrap_or(0);

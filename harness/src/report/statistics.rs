@@ -20,7 +20,7 @@ use super::{
 #[serde(rename_all = "kebab-case")]
 pub(super) struct Statistics {
     acknowledged_count: u64,
-    lost_count: u64,
+    lost_count: Option<u64>,
     /// The cart items whose removal was acknowledged.
     removed_count: Option<u64>,
     /// The fraction of writes that were acknowledged.

@@ -32,6 +32,8 @@ pub(crate) struct Story {
     pub(super) add_id: Option<String>,
     /// What happened, in order.
     pub(super) steps: Vec<Step>,
+    /// HTML that replaces the diagram of the steps.
+    pub(super) picture: Option<String>,
 }
 
 /// An operation, a run of equal reads, or the time during which a node stored the addition.
@@ -168,7 +170,7 @@ impl<'a> Addition<'a> {
         steps.extend(self.reads(proof));
         steps.extend(copies(trace));
         steps.sort_by_key(|step| step.from_ns);
-        Story { class, text, add_id: Some(self.add_id.to_owned()), steps }
+        Story { class, text, add_id: Some(self.add_id.to_owned()), steps, picture: None }
     }
 
     fn find(&self, is_it: impl Fn(&Operation) -> bool) -> Option<&'a Operation> {
@@ -324,7 +326,7 @@ fn divergence(diverged: &Diverged, history: &History) -> Story {
     };
     let text = format!("the replicas of {cart} on {} diverged: {difference}.", nodes.join(", "));
     let add_id = first.map(|(add_id, _)| add_id.clone());
-    Story { class: "diverged", text, add_id, steps: Vec::new() }
+    Story { class: "diverged", text, add_id, steps: Vec::new(), picture: None }
 }
 
 fn refusal(refused: &Refused, history: &History) -> Story {
@@ -342,7 +344,7 @@ fn refusal(refused: &Refused, history: &History) -> Story {
         None => String::new(),
     };
     let text = format!("{name} was not acknowledged, although a quorum was healthy{error}.");
-    Story { class: "failed write", text, add_id: None, steps: Vec::new() }
+    Story { class: "failed write", text, add_id: None, steps: Vec::new(), picture: None }
 }
 
 /// Describes a write in the past tense: `added "milk"`.

@@ -8,7 +8,7 @@ use std::{
 };
 
 use cartwheel_campaign::driver::{AdditionTraces, Check, Results};
-use cartwheel_checker::{Checker, Verdict, cart, items, writable::Writable};
+use cartwheel_checker::{Checker, Verdict, cart, cas_register, items, writable::Writable};
 
 use super::{
     Explained, Finished,
@@ -56,7 +56,10 @@ impl Summary {
             return Ok(Self::of_cart_file(path));
         }
         if checker == Checker::Items {
-            return Ok(Self::of_items_file(path));
+            return Ok(Self::of_check(&items::check_file(path), path));
+        }
+        if checker == Checker::CasRegister {
+            return Ok(Self::of_check(&cas_register::check_file(path), path));
         }
         let judgement = checker.check_file(path)?;
         let error = judgement.results["error"].as_str();
@@ -97,17 +100,18 @@ impl Summary {
         summary
     }
 
-    fn of_items_file(path: &Path) -> Self {
-        let check = items::check_file(path);
+    /// Summarizes results that explain their anomalies without the operations of the history.
+    fn of_check(check: &impl Explained, path: &Path) -> Self {
+        let totals = check.totals();
         let mut summary =
-            Self::new(check.valid, path.display().to_string(), check.error.as_deref());
+            Self::new(totals.verdict, path.display().to_string(), totals.error.as_deref());
         // If the file cannot be read, the checker has already said so.
         let history = History::read(path, |_| false).unwrap_or_default();
         let writable = Writable::default();
         summary.properties = check.properties(&history, &writable);
         summary.stories = check.stories(&history, &writable, &AdditionTraces::new());
         summary.facts.push(("nemesis", list(&history.nemesis_operations())));
-        summary.facts.extend(availability(&check, &history));
+        summary.facts.extend(availability(check, &history));
         summary.details = check.details(&history);
         summary
     }
@@ -289,6 +293,17 @@ fn availability(check: &impl Check, history: &History) -> Option<Row> {
     let mut text = format!("{share} of {} acknowledged", counted(totals.writes, "write"));
     text.extend(history.latency_ms(0.999).map(|ms| format!(", p99.9 latency {}", millis(ms))));
     (totals.writes > 0).then_some(("availability", text))
+}
+
+/// Returns a row for each kind of request, with its counts by outcome.
+pub(super) fn request_counts(ops: &BTreeMap<&str, cart::OpCounts>) -> Vec<Row> {
+    let labels = std::iter::once("requests").chain(std::iter::repeat(""));
+    let rows = ops.iter().map(|(kind, counts)| {
+        let [ok, failed, unknown] =
+            [counts.ok_count, counts.fail_count, counts.info_count].map(thousands);
+        format!("{kind}: {ok} ok, {failed} failed, {unknown} unknown")
+    });
+    labels.zip(rows).collect()
 }
 
 pub(super) fn cart_details(check: &cart::Results, history: &History) -> Vec<Row> {

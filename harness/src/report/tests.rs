@@ -11,6 +11,7 @@ use cartwheel_campaign::{
 use cartwheel_checker::{
     Checker, Event, EventType, Verdict,
     cart::{self, CartValue, Item},
+    cas_register,
     items::{self, Form, Read, Request, Write},
     writable::Writable,
 };
@@ -297,4 +298,40 @@ fn a_missed_sla_is_shown_in_the_summary_the_page_and_junit() {
     assert!(page.contains(&format!("SLA p99&lt;{text}")));
     let xml = junit::render(&results, &summary.properties).expect("XML");
     assert!(xml.contains(&format!("<failure message=\"SLA p99&lt;{text}")), "{xml}");
+}
+
+#[test]
+fn a_register_campaign_explains_and_draws_its_first_violation() {
+    use cas_register::Request::{Cas, Read, Write};
+    let steps = [
+        (0, Write(1), EventType::Ok),
+        (1, Cas { old: Some(1), new: 2 }, EventType::Ok),
+        (2, Write(3), EventType::Info),
+        (0, Read(Some(1)), EventType::Ok),
+    ];
+    let pair = |(process, request, outcome): (u64, cas_register::Request, EventType)| {
+        [EventType::Invoke, outcome].map(|it| request.to_event(it, process, 7).with_node("<n1>"))
+    };
+    let timed = |(event, index): (Event, u64)| event.at(index, index as i64 * 1_000_000_000);
+    let events: Vec<_> = steps.into_iter().flat_map(pair).zip(0..).map(timed).collect();
+    let results = results_of(cas_register::check(&events), &[]);
+    let (summary, page) = report(&events, &results, Backend::Processes);
+    let violation = "1 of 1 key was not linearizable";
+    let example = "client 0's read returned 1 at <n1> (7.000 s), but key 7 could only hold 2 or 3.";
+    let lines = summary.lines(false, false);
+    assert_eq!(lines[1..3], [format!("  ✗ {violation}"), format!("  for example   {example}")]);
+    assert!(markdown::render(&summary).contains("could only hold 2 or 3."));
+    let xml = junit::render(&results, &summary.properties).expect("XML");
+    assert!(xml.contains(&format!("<failure message=\"{violation}")), "{xml}");
+    assert_eq!(page.matches(">client ").count(), 3, "one lane for each client");
+    for text in [">cas 1→2<", ">unknown at &lt;n1&gt;<", ">could only hold 2 or 3<"] {
+        assert!(page.contains(text), "{text}");
+    }
+    assert!(!page.contains("addition") && !page.contains("<n1>"));
+
+    let events = &events[..6];
+    let results = results_of(cas_register::check(events), &[]);
+    let lines = report(events, &results, Backend::Processes).0.lines(false, false);
+    let expected = ["  ✓ every key was linearizable: 2 operations checked", "  not tested    read"];
+    assert_eq!(lines[1..3], expected);
 }

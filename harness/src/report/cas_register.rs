@@ -1,0 +1,137 @@
+//! The report's view of the `cas-register` checker: its property, stories and statistics.
+
+use cartwheel_campaign::driver::AdditionTraces;
+use cartwheel_checker::{
+    cas_register::{self, Operation, Outcome, Request, Violation},
+    writable::Writable,
+};
+
+use super::{
+    Explained, Headline,
+    history::History,
+    lanes,
+    property::{Evidence, Property},
+    story::{MAX_PER_CLASS, Role, Step, Story},
+    summary::{Row, request_counts},
+    words::{counted, seconds, thousands},
+};
+
+/// The maximum number of possible values that a story lists.
+const MAX_VALUES: usize = 6;
+
+impl Explained for cas_register::Results {
+    fn properties(&self, _: &History, _: &Writable) -> Vec<Property> {
+        let evidence = Evidence {
+            violations: self.invalid_key_count,
+            checked: self.checked_count,
+            noun: "operation",
+            is_conclusive: self.error.is_none(),
+        };
+        let invalid = thousands(self.invalid_key_count);
+        let verb = if self.invalid_key_count == 1 { "was" } else { "were" };
+        let keys = counted(self.key_count, "key");
+        let violation = format!("{invalid} of {keys} {verb} not linearizable");
+        vec![Property::new("every key was linearizable", evidence, violation)]
+    }
+
+    fn stories(&self, _: &History, _: &Writable, _: &AdditionTraces) -> Vec<Story> {
+        self.violations.iter().take(MAX_PER_CLASS).map(story).collect()
+    }
+
+    fn times_ns(&self, _: &History, _: &Writable) -> Vec<i64> {
+        let completions = self.violations.iter().filter_map(|it| it.operation.completed);
+        completions.map(|completed| completed.time_ns).collect()
+    }
+
+    fn headline(&self) -> Headline {
+        Headline {
+            acknowledged: "writes took effect",
+            failures: self.invalid_key_count,
+            failure: "keys not linearizable",
+        }
+    }
+
+    fn never_succeeded(&self) -> Vec<&'static str> {
+        self.ops.iter().filter(|(_, counts)| counts.ok_count == 0).map(|(f, _)| *f).collect()
+    }
+
+    fn details(&self, _: &History) -> Vec<Row> {
+        let mut rows = request_counts(&self.ops);
+        let refused = counted(self.condition_failed_count, "cas operation");
+        rows.push((
+            "conditions",
+            format!("{refused} failed on another value (counted as answered)"),
+        ));
+        rows.push(("keys", thousands(self.key_count)));
+        rows
+    }
+}
+
+fn story(violation: &Violation) -> Story {
+    let Violation { key, operation, .. } = violation;
+    let result = match (operation.request, operation.outcome) {
+        (Request::Read(value), _) => format!("read returned {}", content(value)),
+        (request, Outcome::Ok) => format!("{request} succeeded"),
+        (request, _) => format!("{request} failed its condition"),
+    };
+    let node = operation.node.as_ref().map(|node| format!(" at {node}")).unwrap_or_default();
+    let time = operation.completed.map(|completed| completed.time_ns).filter(|time| *time >= 0);
+    let time = time.map(|time| format!(" ({})", seconds(time))).unwrap_or_default();
+    let values = possible_values(violation);
+    let text = format!(
+        "client {}'s {result}{node}{time}, but key {key} could only hold {values}.",
+        operation.process
+    );
+    let mut operations: Vec<_> = violation.context.iter().chain([operation]).collect();
+    operations.sort_by_key(|operation| operation.invoked);
+    let bars: Vec<_> = operations.iter().map(|other| bar(other, other == &operation)).collect();
+    let step = |(operation, bar): (&&Operation, &lanes::Bar)| Step {
+        from_ns: operation.invoked.time_ns,
+        to_ns: operation.completed.map(|completed| completed.time_ns),
+        who: format!("client {}", operation.process),
+        what: format!("{}: {}", bar.label, bar.note),
+        role: if bar.kind == lanes::Kind::Violation { Role::Proof } else { Role::Write },
+    };
+    Story {
+        class: "violation",
+        text,
+        add_id: None,
+        steps: operations.iter().zip(&bars).map(step).collect(),
+        picture: Some(lanes::render(&bars, &format!("could only hold {values}"))),
+    }
+}
+
+fn bar(operation: &Operation, is_violation: bool) -> lanes::Bar {
+    let (kind, outcome) = match operation.outcome {
+        Outcome::Ok if operation.written().is_some() => (lanes::Kind::Write, "ok"),
+        Outcome::Ok => (lanes::Kind::Observation, "ok"),
+        Outcome::ConditionFailed => (lanes::Kind::Observation, "condition failed"),
+        Outcome::Fail => (lanes::Kind::Failed, "failed"),
+        Outcome::Info => (lanes::Kind::Unknown, "unknown"),
+    };
+    let node = operation.node.as_ref().map(|node| format!(" at {node}")).unwrap_or_default();
+    lanes::Bar {
+        process: operation.process,
+        from: operation.invoked,
+        to: operation.completed,
+        label: operation.request.to_string(),
+        note: format!("{outcome}{node}"),
+        kind: if is_violation { lanes::Kind::Violation } else { kind },
+    }
+}
+
+/// Lists the values that the register could hold: `nil, 1 or 2`.
+fn possible_values(violation: &Violation) -> String {
+    let all = &violation.possible_values;
+    let mut values: Vec<_> = all.iter().copied().map(content).collect();
+    if all.len() > MAX_VALUES {
+        values.truncate(MAX_VALUES - 1);
+        values.push(format!("{} other values", all.len() - values.len()));
+    }
+    let last = values.pop().unwrap_or_default();
+    if values.is_empty() { last } else { format!("{} or {last}", values.join(", ")) }
+}
+
+fn content(value: Option<i64>) -> String {
+    value.map_or_else(|| "nil".to_owned(), |value| value.to_string())
+}
