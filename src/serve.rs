@@ -54,6 +54,7 @@ impl clap::Args for Args {
             "Examples:
   cartwheel serve --data n1 --name n1 --seed 127.0.0.1:7400,127.0.0.1:7401 --join
   cartwheel serve --config node.toml --memory 2GiB --option gossip_every=500ms
+  cartwheel serve --config node.toml --http 127.0.0.1:7480 --atomic-prefix Locks
 
 A new cluster is bootstrapped once with `cartwheel init`. To listen on a non-loopback address, a
 node needs a certificate: see `cartwheel help cert`. CARTWHEEL_LOG sets the log level.",
@@ -113,6 +114,7 @@ fn flag(option: &NodeOption) -> Arg {
         Allowed::Addresses => {
             flag.value_name("HOST:PORT").action(ArgAction::Append).value_delimiter(',')
         }
+        Allowed::TablePrefixes => flag.value_name("PREFIX").action(ArgAction::Append),
         Allowed::Address | Allowed::SocketAddress => flag.value_name("HOST:PORT"),
         Allowed::Number(..) => flag.value_name("N").allow_negative_numbers(true),
         Allowed::Amount(unit, min, _) => flag.allow_hyphen_values(min < 0).value_name(match unit {
@@ -230,6 +232,7 @@ fn gateway(site: Site) -> (Router, Arc<dyn CatalogueCopy>) {
         tls,
         is_local,
         needs_keys,
+        atomic_prefixes,
         body_budget_bytes,
         catalogue_file,
         pages,
@@ -240,6 +243,7 @@ fn gateway(site: Site) -> (Router, Arc<dyn CatalogueCopy>) {
         tls,
         is_local,
         needs_keys,
+        atomic_prefixes,
         body_budget_bytes,
         catalogue_file,
         pages,
@@ -305,6 +309,7 @@ mod tests {
         for (options, word) in [
             (&[("sharts", "1")][..], "did you mean 'shards'?"),
             (&[("shards", "0")], "node option shards=0: invalid value 0 for shards"),
+            (&[("atomic-prefix", "Locks*")], "expected a list of prefixes of a-z"),
             (&[("shards", "many")], "invalid value \"many\" for shards"),
             (&[("listen", "127.0.0.1:1")], "listen=127.0.0.1:1: it is set for each node"),
             (&[("die-with-parent", "true")], "it is set for each node automatically"),
@@ -319,7 +324,7 @@ mod tests {
     fn help_shows_what_an_operator_sets_and_every_option_is_a_flag() {
         let command = <Args as clap::Args>::augment_args(Command::new("serve"));
         let shown = command.get_arguments().filter(|flag| !flag.is_hide_set()).count();
-        assert!((18..=24).contains(&shown), "{shown} flags");
+        assert!((18..=25).contains(&shown), "{shown} flags");
         for option in NodeOption::ALL {
             let flag = option.name.replace('_', "-");
             let has_flag = |arg: &Arg| arg.get_long() == Some(&*flag);

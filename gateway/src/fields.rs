@@ -62,9 +62,7 @@ type Fields = &'static [(&'static str, Rule)];
 /// The prefix of every operation's name in the `X-Amz-Target` header.
 const TARGET_PREFIX: &str = "DynamoDB_20120810.";
 
-const NO_CONDITIONS: &str = "conditional writes need consensus, which tables do not use so that \
-                             they stay writable; write without a condition, and count with ADD";
-const NO_TRANSACTIONS: &str = "transactions need consensus, which tables do not use";
+const NO_TRANSACTIONS: &str = "there are no transactions, not even on atomic tables";
 const NO_INDEXES: &str = "there are no indexes";
 const NO_STREAMS: &str = "there are no streams";
 const NO_GLOBAL_TABLES: &str = "there are no global tables";
@@ -127,8 +125,8 @@ const PAGE: Fields = &[
     ("ConditionalOperator", OneOf(&["AND", "OR"])),
     ("IndexName", Off(NO_INDEXES)),
 ];
-const LEGACY_CONDITIONS: Rule =
-    Each(&Object(&[&[("ComparisonOperator", Any), ("AttributeValueList", Any)]]));
+const COMPARISON: Fields = &[("ComparisonOperator", Any), ("AttributeValueList", Any)];
+const LEGACY_CONDITIONS: Rule = Each(&Object(&[COMPARISON]));
 const QUERY: Fields = &[
     ("KeyConditionExpression", Any),
     ("ScanIndexForward", Any),
@@ -139,24 +137,19 @@ const SCAN: Fields = &[("Segment", Any), ("TotalSegments", Any), ("ScanFilter", 
 
 const KEY: Fields = &[("Key", Any)];
 const ITEM: Fields = &[("Item", Any)];
+const EXPECTATION: Fields = &[("Value", Any), ("Exists", Any)];
 const WRITE: Fields = &[
     ("ReturnValues", Any),
-    ("ConditionExpression", Off(NO_CONDITIONS)),
-    ("Expected", Off(NO_CONDITIONS)),
-    // These two only qualify a condition, so without one every value is honoured.
+    ("ConditionExpression", Any),
+    ("ExpressionAttributeNames", Any),
+    ("ExpressionAttributeValues", Any),
+    ("Expected", Each(&Object(&[COMPARISON, EXPECTATION]))),
     ("ConditionalOperator", OneOf(&["AND", "OR"])),
     ("ReturnValuesOnConditionCheckFailure", OneOf(&["ALL_OLD", "NONE"])),
 ];
-/// In `PutItem` and `DeleteItem`, only a condition could use placeholders.
-const NO_PLACEHOLDERS: Fields = &[
-    ("ExpressionAttributeNames", Off(NO_CONDITIONS)),
-    ("ExpressionAttributeValues", Off(NO_CONDITIONS)),
-];
 const UPDATE: Fields = &[
     ("UpdateExpression", Any),
-    ("ExpressionAttributeNames", Any),
-    ("ExpressionAttributeValues", Any),
-    ("AttributeUpdates", Off("use UpdateExpression")),
+    ("AttributeUpdates", Each(&Object(&[&[("Action", Any), ("Value", Any)]]))),
 ];
 const BATCH_GET: Fields = &[("RequestItems", Each(&Object(&[&[("Keys", Any)], READ])))];
 const BATCH_WRITE: Fields = &[(
@@ -218,13 +211,9 @@ impl Operation {
                 (Right::Read, &[&[("ResourceArn", Any), ("NextToken", Off("there is one page"))]])
             }
             Self::GetItem => (Right::Read, &[TABLE, KEY, READ, CAPACITY]),
-            Self::PutItem => {
-                (Right::Write, &[TABLE, ITEM, WRITE, NO_PLACEHOLDERS, CAPACITY, METRICS])
-            }
+            Self::PutItem => (Right::Write, &[TABLE, ITEM, WRITE, CAPACITY, METRICS]),
             Self::UpdateItem => (Right::Write, &[TABLE, KEY, WRITE, UPDATE, CAPACITY, METRICS]),
-            Self::DeleteItem => {
-                (Right::Write, &[TABLE, KEY, WRITE, NO_PLACEHOLDERS, CAPACITY, METRICS])
-            }
+            Self::DeleteItem => (Right::Write, &[TABLE, KEY, WRITE, CAPACITY, METRICS]),
             Self::Query => (Right::Read, &[TABLE, QUERY, PAGE, READ, CAPACITY]),
             Self::Scan => (Right::Read, &[TABLE, SCAN, PAGE, READ, CAPACITY]),
             Self::BatchGetItem => (Right::Read, &[BATCH_GET, CAPACITY]),
@@ -306,7 +295,7 @@ mod tests {
             (GetItem, "ConsistantRead", json!(true), "ConsistantRead: unknown field"),
             (GetItem, "ReturnConsumedCapacity", json!("ALL"), "INDEXES, TOTAL, NONE"),
             (PutItem, "UpdateExpression", json!("SET a = b"), "UpdateExpression: unknown"),
-            (PutItem, "Expected", json!({ "Enabled": { "Exists": false } }), "Expected: cond"),
+            (PutItem, "Expected", json!({ "a": { "Exist": false } }), "Exist: unknown"),
             (Scan, "ScanIndexForward", json!(false), "ScanIndexForward: unknown"),
             (Scan, "ScanFilter", json!({ "a": { "Exists": true } }), "Exists: unknown"),
             (Query, "Segment", json!(0), "Segment: unknown"),

@@ -14,8 +14,9 @@
 //! | `ADD` of a number | an entry under an id that retries reuse, so it is idempotent |
 //! | `ConsistentRead` | a strict quorum read |
 //!
-//! Features that need consensus are rejected with an error that names them: conditional writes,
-//! transactions, indexes and streams (see `docs/reference/dynamodb.md`).
+//! That describes *available* tables, the default. An *atomic* table keeps each partition key in an
+//! atomic register, and so supports conditional writes. Transactions, indexes and streams are
+//! rejected with an error that names them (see `docs/reference/dynamodb.md`).
 
 mod access;
 mod api;
@@ -24,6 +25,7 @@ mod body;
 mod call;
 mod catalogue;
 mod clock;
+mod conditional;
 mod console;
 mod error;
 mod expression;
@@ -77,6 +79,8 @@ pub struct Site {
     pub is_local: bool,
     /// Whether requests must carry an access key.
     pub needs_keys: bool,
+    /// A table that it creates without a mode tag is atomic if its name has one of these prefixes.
+    pub atomic_prefixes: Vec<String>,
     /// The memory for request bodies, in bytes. Requests wait while it is used up.
     pub body_budget_bytes: usize,
     /// The file in which it keeps its copy of tables and access keys.
@@ -92,6 +96,7 @@ struct Gateway {
     tls: Option<Tls>,
     is_local: bool,
     needs_keys: bool,
+    atomic_prefixes: Vec<String>,
     client: OnceCell<Client>,
     clock: clock::SharedClock,
     table_sizes: Arc<table_size::TableSizes>,
@@ -103,8 +108,17 @@ struct Gateway {
 /// Starts a gateway, and returns its router and its copy of the catalogue. Its background tasks run
 /// on the current tokio runtime until both are dropped.
 pub fn start(site: Site) -> (Router, Arc<dyn CatalogueCopy>) {
-    let Site { node, local, tls, is_local, needs_keys, body_budget_bytes, catalogue_file, pages } =
-        site;
+    let Site {
+        node,
+        local,
+        tls,
+        is_local,
+        needs_keys,
+        atomic_prefixes,
+        body_budget_bytes,
+        catalogue_file,
+        pages,
+    } = site;
     let bodies = Bodies::new(body_budget_bytes, local.as_ref());
     let gateway = Arc::new(Gateway {
         node,
@@ -112,6 +126,7 @@ pub fn start(site: Site) -> (Router, Arc<dyn CatalogueCopy>) {
         tls,
         is_local,
         needs_keys,
+        atomic_prefixes,
         client: OnceCell::new(),
         clock: clock::SharedClock::default(),
         table_sizes: Arc::default(),
@@ -194,6 +209,7 @@ mod tests {
             tls,
             is_local: false,
             needs_keys: false,
+            atomic_prefixes: Vec::new(),
             body_budget_bytes: 1 << 20,
             catalogue_file,
             pages,

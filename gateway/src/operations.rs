@@ -9,11 +9,12 @@ use serde_json::{Value as Json, json};
 use crate::{
     api::parse,
     call::Call,
+    conditional::{OnFailure, WriteExpressions},
     error::{ApiError, INVALID, Result},
-    expression::{Path, Scope, project, projection, update},
+    expression::{Condition, Path, Scope, project, projection},
     items::{Write, Written},
     tables::{Place, Table},
-    value::{Attributes, Value, bytes_of, check_item},
+    value::{Attributes, bytes_of, check_item},
 };
 
 #[derive(Debug, Deserialize)]
@@ -44,29 +45,24 @@ struct PutItem {
     item: Attributes,
     #[serde(default)]
     return_values: ReturnValues,
+    #[serde(default, rename = "ReturnValuesOnConditionCheckFailure")]
+    on_failure: OnFailure,
+    #[serde(flatten)]
+    expressions: WriteExpressions,
 }
 
+/// An `UpdateItem` or `DeleteItem` request.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct DeleteItem {
+struct WriteByKey {
     table_name: String,
     key: Attributes,
     #[serde(default)]
     return_values: ReturnValues,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct UpdateItem {
-    table_name: String,
-    key: Attributes,
-    update_expression: Option<String>,
-    #[serde(default)]
-    expression_attribute_names: BTreeMap<String, String>,
-    #[serde(default)]
-    expression_attribute_values: BTreeMap<String, Value>,
-    #[serde(default)]
-    return_values: ReturnValues,
+    #[serde(default, rename = "ReturnValuesOnConditionCheckFailure")]
+    on_failure: OnFailure,
+    #[serde(flatten)]
+    expressions: WriteExpressions,
 }
 
 /// What a write returns of the item.
@@ -120,45 +116,53 @@ impl Call<'_> {
     }
 
     pub(crate) async fn put_item(&self, request: Json) -> Result<Json> {
-        let PutItem { table_name, item, return_values } = parse(request)?;
+        let PutItem { table_name, item, return_values, on_failure, expressions } = parse(request)?;
         check_returned(return_values)?;
         check_item(&item)?;
         let table = self.gateway.table(&table_name).await?;
         let place = table.place_of_item(&item)?;
-        let written = self.write(table, place, Write::Put(item)).await?;
+        let (_, condition) = expressions.parse(&table)?;
+        let written = self.write(table, place, Write::Put(item), condition, on_failure).await?;
         Ok(returned(return_values, written, &[]))
     }
 
     pub(crate) async fn delete_item(&self, request: Json) -> Result<Json> {
-        let DeleteItem { table_name, key, return_values } = parse(request)?;
+        let WriteByKey { table_name, key, return_values, on_failure, expressions } =
+            parse(request)?;
         check_returned(return_values)?;
         let table = self.gateway.table(&table_name).await?;
         let place = table.place(&key)?;
-        let written = self.write(table, place, Write::Delete).await?;
+        let (_, condition) = expressions.parse(&table)?;
+        let written = self.write(table, place, Write::Delete, condition, on_failure).await?;
         Ok(returned(return_values, written, &[]))
     }
 
     pub(crate) async fn update_item(&self, request: Json) -> Result<Json> {
-        let request: UpdateItem = parse(request)?;
-        let mut scope =
-            Scope::new(request.expression_attribute_names, request.expression_attribute_values);
-        let changes = request.update_expression.map(|text| update(&text, &mut scope));
-        let changes = changes.transpose()?.unwrap_or_default();
-        scope.finish()?;
-        let table = self.gateway.table(&request.table_name).await?;
-        let place = table.place(&request.key)?;
+        let WriteByKey { table_name, key, return_values, on_failure, expressions } =
+            parse(request)?;
+        let table = self.gateway.table(&table_name).await?;
+        let place = table.place(&key)?;
+        let (changes, condition) = expressions.parse(&table)?;
         let paths: Vec<Path> = changes.iter().map(|change| change.path().clone()).collect();
         if let Some(path) = paths.iter().find(|path| place.key.contains_key(&path.attribute)) {
             let why = format!("{INVALID} Cannot update attribute {}.", path.attribute);
             return Err(ApiError::invalid(format!("{why} This attribute is part of the key")));
         }
-        let written = self.write(table, place, Write::Update(changes)).await?;
-        Ok(returned(request.return_values, written, &paths))
+        let written =
+            self.write(table, place, Write::Update(changes), condition, on_failure).await?;
+        Ok(returned(return_values, written, &paths))
     }
 
-    async fn write(&self, table: Arc<Table>, place: Place, write: Write) -> Result<Written> {
-        let writes = [self.item_write(table, place, write, None, self.write_id())];
-        self.write_all(&writes).remove(0).await
+    async fn write(
+        &self,
+        table: Arc<Table>,
+        place: Place,
+        write: Write,
+        condition: Option<Condition>,
+        on_failure: OnFailure,
+    ) -> Result<Written> {
+        let writes = [self.item_write(table, place, write, condition, self.write_id())];
+        self.write_all(&writes).remove(0).await.map_err(|error| on_failure.filter(error))
     }
 }
 

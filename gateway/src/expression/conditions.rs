@@ -7,6 +7,9 @@ use super::{
 };
 use crate::error::{ApiError, Result};
 
+/// The maximum number of operands after `IN`, as in DynamoDB.
+const MAX_IN_OPERANDS: usize = 100;
+
 impl Parser<'_> {
     /// Conditions with `OR` between them, which binds least.
     pub(super) fn disjunction(&mut self, depth: usize) -> Result<Condition> {
@@ -71,7 +74,7 @@ impl Parser<'_> {
             "attribute_not_exists" => Condition::Not(Box::new(Condition::Exists(path))),
             _ => {
                 self.expect(',')?;
-                let operand = self.operand(depth)?;
+                let operand = self.condition_operand(depth)?;
                 match name.as_str() {
                     "attribute_type" => Condition::has_type(path, operand)?,
                     "begins_with" => Condition::begins_with(path, operand)?,
@@ -84,18 +87,22 @@ impl Parser<'_> {
     }
 
     fn comparison(&mut self, depth: usize) -> Result<Condition> {
-        let left = self.operand(depth)?;
+        let left = self.condition_operand(depth)?;
         if self.eat_word("BETWEEN") {
-            let least = self.operand(depth)?;
+            let least = self.condition_operand(depth)?;
             if !self.eat_word("AND") {
                 return Err(unexpected("BETWEEN without AND"));
             }
-            return Condition::between(left, least, self.operand(depth)?);
+            return Condition::between(left, least, self.condition_operand(depth)?);
         }
         if self.eat_word("IN") {
             self.expect('(')?;
-            let among: Vec<Operand> = self.list(|parser| parser.operand(depth))?;
+            let among: Vec<Operand> = self.list(|parser| parser.condition_operand(depth))?;
             self.expect(')')?;
+            if among.len() > MAX_IN_OPERANDS {
+                let why = format!("The IN operator has at most {MAX_IN_OPERANDS} operands");
+                return Err(ApiError::invalid(why));
+            }
             return Ok(Condition::In(left, among));
         }
         let token = self.next()?;
@@ -112,7 +119,17 @@ impl Parser<'_> {
             | Token::Index(_)
             | Token::Mark(_) => return Err(unexpected(token)),
         };
-        Ok(Condition::Compare(left, comparison, self.operand(depth)?))
+        Ok(Condition::Compare(left, comparison, self.condition_operand(depth)?))
+    }
+
+    /// Parses an operand in which `size` is the only function allowed.
+    fn condition_operand(&mut self, depth: usize) -> Result<Operand> {
+        let operand = self.operand(depth)?;
+        if matches!(operand, Operand::IfNotExists(..) | Operand::ListAppend(..)) {
+            let why = "if_not_exists and list_append are not allowed in a condition expression";
+            return Err(ApiError::invalid(why));
+        }
+        Ok(operand)
     }
 
     fn eat_word(&mut self, word: &str) -> bool {

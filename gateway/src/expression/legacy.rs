@@ -1,5 +1,5 @@
-//! Legacy condition parameters: `KeyConditions`, `QueryFilter` and `ScanFilter`. Session stores and
-//! AWS's own tutorials still send them.
+//! Legacy condition parameters: `KeyConditions`, `QueryFilter`, `ScanFilter` and `Expected`.
+//! Session stores and AWS's own tutorials still send them.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use serde::Deserialize;
 
 use super::{Comparison, Condition, Operand, Path};
 use crate::{
-    error::{ApiError, Result},
+    error::{ApiError, INVALID, Result},
     value::Value,
 };
 
@@ -33,6 +33,65 @@ struct Term {
     comparison_operator: String,
     #[serde(default)]
     attribute_value_list: Vec<Value>,
+}
+
+/// The `Expected` field of a write: expectations by the names of their attributes.
+#[derive(Debug, Default, Deserialize)]
+pub(crate) struct Expected(BTreeMap<String, Expectation>);
+
+/// A [`Term`], or its still older form with `Value` and `Exists`.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Expectation {
+    comparison_operator: Option<String>,
+    attribute_value_list: Option<Vec<Value>>,
+    value: Option<Value>,
+    exists: Option<bool>,
+}
+
+impl Expected {
+    /// Returns whether there are no expectations, which is the same as an absent field.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Converts the expectations to the form that filters have.
+    ///
+    /// # Errors
+    /// An expectation has fields that exclude each other, or lacks a value.
+    pub(crate) fn into_terms(self) -> Result<Legacy> {
+        let terms = self.0.into_iter().map(|(name, expectation)| match expectation.into_term() {
+            Ok(term) => Ok((name, term)),
+            Err(why) => Err(ApiError::invalid(format!("{INVALID} {why} for Attribute: {name}"))),
+        });
+        terms.collect::<Result<_>>().map(Legacy)
+    }
+}
+
+impl Expectation {
+    fn into_term(self) -> std::result::Result<Term, &'static str> {
+        let Self { comparison_operator, attribute_value_list: list, value, exists } = self;
+        if list.is_some() && value.is_some() {
+            return Err("Value and AttributeValueList cannot be used together");
+        }
+        let comparison_operator = match (comparison_operator, exists, &value) {
+            (Some(operator), None, _) => operator,
+            (Some(_), Some(_), _) => {
+                return Err("Exists and ComparisonOperator cannot be used together");
+            }
+            (None, ..) if list.is_some() => {
+                return Err("AttributeValueList can only be used with a ComparisonOperator");
+            }
+            (None, Some(false), None) => "NULL".to_owned(),
+            (None, Some(false), Some(_)) => {
+                return Err("Value cannot be used when Exists is false");
+            }
+            (None, _, Some(_)) => "EQ".to_owned(),
+            (None, _, None) => return Err("Value must be provided unless Exists is false"),
+        };
+        let attribute_value_list = list.unwrap_or_else(|| Vec::from_iter(value));
+        Ok(Term { comparison_operator, attribute_value_list })
+    }
 }
 
 impl Legacy {

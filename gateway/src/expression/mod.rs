@@ -1,14 +1,14 @@
-//! DynamoDB expressions: parsing and evaluation of update, projection, filter and key condition
-//! expressions.
+//! DynamoDB expressions: parsing and evaluation of update, projection and condition expressions.
 //!
 //! `token` and `parser` turn the text into [`Path`]s, [`Change`]s and [`Condition`]s, substituting
-//! the `#name` and `:value` placeholders from a [`Scope`]. `legacy` translates the older condition
-//! parameters into the same types.
+//! the `#name` and `:value` placeholders from a [`Scope`]. `legacy` and `legacy_update` translate
+//! the older parameters into the same types.
 
 mod condition;
 mod conditions;
 mod key;
 mod legacy;
+mod legacy_update;
 mod operand;
 mod parser;
 mod path;
@@ -18,7 +18,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) use self::{
     condition::{Comparison, Condition},
-    legacy::{ConditionalOperator, Legacy},
+    legacy::{ConditionalOperator, Expected, Legacy},
+    legacy_update::AttributeUpdates,
     operand::{Operand, wrong_type},
     parser::{condition, projection, update},
     path::{Path, Step, project},

@@ -30,7 +30,7 @@ use super::{
 use crate::{
     error::{ApiError, Kind, Result},
     mutants::Mutant,
-    tables::Place,
+    tables::{ATOMIC_TABLE, Place},
     value::{Attributes, Scalar},
 };
 
@@ -322,7 +322,8 @@ impl Cart {
         }
         let why = format!(
             "A partition key holds at most {MAX_ENTRIES} items and numeric additions; delete \
-             items, or overwrite the numbers with SET"
+             items, overwrite the numbers with SET, or use {ATOMIC_TABLE}, which limits only their \
+             total size"
         );
         Err(ApiError::new(Kind::CollectionFull, why))
     }
@@ -492,7 +493,7 @@ fn too_large() -> ApiError {
     ApiError::invalid(format!(
         "Item size has exceeded the maximum allowed size: in a table with a sort key, a PutItem or \
          one value of an update may take {MAX_SKU} bytes as JSON with its key, and an item with \
-         the history of its updates {} bytes",
+         the history of its updates {} bytes; {ATOMIC_TABLE} takes items of 400 KiB",
         MAX_SKU * MAX_STATE_ENTRIES
     ))
 }

@@ -14,6 +14,7 @@ use crate::{
     error::{ApiError, Result},
     expression::{Change, Step},
     mutants::Mutant,
+    tables::ATOMIC_TABLE,
     value::{Attributes, Value, bytes_of, check_item, check_size},
 };
 
@@ -212,7 +213,8 @@ impl Item {
                 return Err(ApiError::invalid(format!(
                     "The attribute {name} has reached the limit of {MAX_CUMULATIVE} numeric \
                      additions, list appends and edits by list index since it was last \
-                     overwritten; overwrite it with SET or PutItem"
+                     overwritten; overwrite it with SET or PutItem, or use {ATOMIC_TABLE}, which \
+                     has no such limit"
                 )));
             }
         }

@@ -9,6 +9,7 @@ use super::{
 };
 use crate::{
     error::{ApiError, Result},
+    tables::ATOMIC_TABLE,
     value::Attributes,
 };
 
@@ -124,7 +125,7 @@ impl Register {
         Err(ApiError::invalid(format!(
             "Item size has exceeded the maximum allowed size: as JSON, with the history of its \
              updates, an item may take {MAX_BYTES} bytes; overwriting an attribute or the item \
-             clears its history"
+             clears its history, and {ATOMIC_TABLE} keeps none"
         )))
     }
 }

@@ -10,9 +10,6 @@ use crate::{
     error::{ApiError, Result},
 };
 
-/// A table's ARN, up to its name.
-const ARN_PREFIX: &str = "arn:aws:dynamodb:cartwheel:000000000000:table/";
-
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct NamedTable {
@@ -41,13 +38,15 @@ impl Gateway {
     pub(crate) fn describe(&self, table: &Table) -> Json {
         let (key_schema, definitions) = table.schema();
         let (items, bytes) = self.table_size(table);
+        // The SDKs drop fields that they do not know, so the ARN shows the mode too.
+        let region = if table.is_atomic() { "cartwheel-atomic" } else { "cartwheel" };
         let mut description = json!({
             "TableName": table.name,
             "TableId": table.id,
             "TableStatus": if table.is_deleting { "DELETING" } else { "ACTIVE" },
-            "TableArn": format!("{ARN_PREFIX}{}", table.name),
+            "TableArn": arn(region, &table.name),
             "CreationDateTime": table.created_s,
-            "CartwheelMode": if table.is_atomic() { "atomic" } else { "available" },
+            "CartwheelMode": table.settings.tags.mode().to_string(),
             "KeySchema": key_schema,
             "AttributeDefinitions": definitions,
             "ItemCount": items,
@@ -58,18 +57,23 @@ impl Gateway {
     }
 }
 
+fn arn(region: &str, table: &str) -> String {
+    format!("arn:aws:dynamodb:{region}:000000000000:table/{table}")
+}
+
 /// Returns the table name in an ARN. Partition, region and account can be anything, because some
 /// tools build the ARN themselves.
 ///
 /// # Errors
 /// It is not the ARN of a DynamoDB table.
-pub(crate) fn name_in_arn(arn: &str) -> Result<&str> {
-    let parts: Vec<&str> = arn.splitn(6, ':').collect();
+pub(crate) fn name_in_arn(text: &str) -> Result<&str> {
+    let parts: Vec<&str> = text.splitn(6, ':').collect();
     let name = match parts.as_slice() {
         ["arn", _, "dynamodb", _, _, resource] => resource.strip_prefix("table/"),
         _ => None,
     };
     name.ok_or_else(|| {
-        ApiError::invalid(format!("ResourceArn: expected a TableArn such as {ARN_PREFIX}Products"))
+        let example = arn("cartwheel", "Products");
+        ApiError::invalid(format!("ResourceArn: expected a TableArn such as {example}"))
     })
 }

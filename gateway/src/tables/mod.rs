@@ -16,6 +16,7 @@ use uuid::Uuid;
 
 pub(crate) use self::{
     description::name_in_arn,
+    mode::ATOMIC_TABLE,
     operations::check_name,
     schema::{Place, table_id_of},
     settings::Settings,

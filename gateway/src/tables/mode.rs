@@ -5,6 +5,9 @@ use std::fmt;
 /// The key of the tag that holds the mode.
 pub(super) const MODE_TAG: &str = "cartwheel:mode";
 
+/// How errors of available tables refer to the mode that lacks their restriction.
+pub(crate) const ATOMIC_TABLE: &str = "a table created with the tag cartwheel:mode = atomic";
+
 /// How a table orders concurrent writes.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Mode {

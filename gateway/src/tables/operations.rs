@@ -3,7 +3,7 @@
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
-use super::{Settings, Table, schema::Schema};
+use super::{Settings, Table, mode::Mode, schema::Schema};
 use crate::{
     Gateway,
     access::Caller,
@@ -53,9 +53,12 @@ struct ListTables {
 
 impl Gateway {
     pub(crate) async fn create_table(&self, request: Json) -> Result<Json> {
-        let settings = Settings::of_new_table(&request)?;
+        let mut settings = Settings::of_new_table(&request)?;
         let CreateTable { table_name: name, schema } = parse(request)?;
         check_name(&name)?;
+        if self.atomic_prefixes.iter().any(|prefix| name.starts_with(prefix)) {
+            settings.tags.set_default_mode(Mode::Atomic);
+        }
         let (partition, sort) = schema.keys()?;
         let table = Table { settings, ..Table::new(name, partition, sort, self.now().seconds()) };
         let table = self.add_table(table).await?;

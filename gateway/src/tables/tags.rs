@@ -79,6 +79,11 @@ impl Tags {
         self.0.get(MODE_TAG).and_then(|name| Mode::named(name)).unwrap_or(Mode::Available)
     }
 
+    /// Sets the mode of a new table, unless its tags already name one.
+    pub(super) fn set_default_mode(&mut self, mode: Mode) {
+        self.0.entry(MODE_TAG.to_owned()).or_insert_with(|| mode.to_string());
+    }
+
     /// Applies `change` to the tags of an existing table.
     ///
     /// # Errors

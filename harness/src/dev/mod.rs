@@ -44,6 +44,7 @@ const PAGE_OFFSET: u16 = 79;
 #[command(after_help = "Examples:
   cartwheel dev
   cartwheel dev --nodes 3 --data my-cluster
+  cartwheel dev --atomic
   cartwheel dev --port 7500")]
 pub struct DevArgs {
     /// Number of nodes
@@ -58,6 +59,10 @@ pub struct DevArgs {
     /// temporary directory]
     #[arg(long, value_name = "DIR")]
     pub data: Option<PathBuf>,
+    /// Create DynamoDB tables as atomic tables, which support conditional writes, unless the tag
+    /// cartwheel:mode says otherwise
+    #[arg(long)]
+    pub atomic: bool,
     /// Option of `serve` for every node; may be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = crate::options::parse)]
     pub node_option: Vec<(String, String)>,
@@ -138,11 +143,15 @@ async fn serve(
     let stop = Stop::default();
     let interrupts = tokio::spawn(runtime::request_on_interrupt(stop.clone()));
     let first_http_port = args.first_port().map(|first| first + HTTP_OFFSET);
+    let mut options = args.node_option.clone();
+    if args.atomic {
+        options.push(("atomic-prefix".to_owned(), String::new()));
+    }
     let spec = ClusterSpec {
         first_port: args.first_port(),
         first_http_port,
         partitions: Some((u32::from(args.nodes) * 4).next_power_of_two().max(MIN_PARTITIONS)),
-        options: args.node_option.clone(),
+        options,
         network: NetworkKind::Proxy,
         ..ClusterSpec::in_dir(binary, args.nodes.into(), dir)
     };

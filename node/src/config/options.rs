@@ -12,7 +12,8 @@ use serde::{Deserialize, Serialize};
 use super::{
     Unit::{Mib, MibPerSecond, Millis, Percent, Seconds, SecondsOrOff},
     allowed::Allowed::{
-        self, Address, Addresses, Amount, Number, OneOf, SocketAddress, Switch, Text, TextOfUpTo,
+        self, Address, Addresses, Amount, Number, OneOf, SocketAddress, Switch, TablePrefixes,
+        Text, TextOfUpTo,
     },
 };
 use crate::engine::EngineKind;
@@ -118,6 +119,12 @@ node_options! {
         /// Address for the DynamoDB API, the HTTP API, the console, /metrics, /health and /ready.
         /// Disabled by default.
         http: Option<SocketAddr> = None, SocketAddress;
+    }
+    Operators "DynamoDB API" {
+        /// Create tables whose names have this prefix as atomic tables, unless the tag
+        /// cartwheel:mode says otherwise; may be repeated, and "" matches every name. Existing
+        /// tables keep their mode. Give all nodes the same prefixes.
+        atomic_prefix: Vec<String> = Vec::new(), TablePrefixes;
     }
     Operators "Security" {
         /// Directory with tls.crt, tls.key and ca.crt. All ports then require TLS, and the HTTP

@@ -55,6 +55,8 @@ pub(crate) struct Listeners {
     pub(crate) tls: Option<Tls>,
     /// Whether callers of the pages must show an access key.
     needs_keys: bool,
+    /// The name prefixes of the new DynamoDB tables that are atomic by default.
+    atomic_prefixes: Vec<String>,
     /// The memory for HTTP request bodies, in bytes.
     body_budget_bytes: usize,
     /// The gateway's copy of tables and access keys, once a gateway is added.
@@ -91,6 +93,7 @@ impl Listeners {
             pages,
             tls,
             needs_keys,
+            atomic_prefixes: config.atomic_prefix.clone(),
             body_budget_bytes,
             catalogue: None,
             tasks,
@@ -120,6 +123,7 @@ impl Listeners {
             tls,
             is_local,
             needs_keys,
+            atomic_prefixes: self.atomic_prefixes.clone(),
             body_budget_bytes,
             catalogue_file,
             pages,

@@ -78,6 +78,8 @@ pub struct Site {
     pub is_local: bool,
     /// Whether callers must show an access key.
     pub needs_keys: bool,
+    /// The name prefixes of the new DynamoDB tables that are atomic by default.
+    pub atomic_prefixes: Vec<String>,
     /// The part of the memory budget that request bodies may use, in bytes.
     pub body_budget_bytes: usize,
     /// The file in the data directory in which the gateway keeps tables and access keys.
