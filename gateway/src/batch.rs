@@ -13,7 +13,7 @@ use crate::{
     api::parse,
     call::Call,
     error::{ApiError, Kind, Result},
-    items::Write,
+    items::{Returns, Write},
     operations::Reading,
     storage::ItemWrite,
     tables::Place,
@@ -83,8 +83,9 @@ impl Call<'_> {
                     }
                     WriteRequest::DeleteRequest { key } => (table.place(&key)?, Write::Delete),
                 };
+                let id = id.nth(writes.len());
                 let write =
-                    self.item_write(table.clone(), place, write, None, id.nth(writes.len()));
+                    self.item_write(table.clone(), place, write, None, Returns::default(), id);
                 write.validate()?;
                 writes.push(write);
             }
@@ -99,7 +100,8 @@ impl Call<'_> {
 /// Returns `UnprocessedItems`: the writes that failed transiently, as requests by table name.
 ///
 /// As in DynamoDB, the batch fails as a whole if no write succeeded, or if one failed in a way that
-/// a retry cannot fix.
+/// a retry cannot fix. It also does if the outcome of a write to an atomic table may be unknown:
+/// a client resends unprocessed items under a new id, so they would take effect twice.
 pub(crate) fn unprocessed(
     writes: &[Arc<ItemWrite>],
     errors: impl IntoIterator<Item = Option<ApiError>>,
@@ -109,7 +111,9 @@ pub(crate) fn unprocessed(
     for (write, error) in writes.iter().zip(errors) {
         let Some(error) = error else { continue };
         failed += 1;
-        if failed == writes.len() || !matches!(error.kind, Kind::Internal | Kind::Throttled) {
+        let may_resend = error.kind == Kind::Throttled
+            || error.kind == Kind::Internal && !write.table.is_atomic();
+        if failed == writes.len() || !may_resend {
             return Err(error);
         }
         let request = if let Write::Put(item) = &write.write {

@@ -15,7 +15,7 @@ use crate::{
     Gateway,
     error::Result,
     expression::Condition,
-    items::{Write, Written},
+    items::{Returns, Write, Written},
     storage::{ItemWrite, Storage},
     tables::{Place, Table},
     value::bytes_of,
@@ -60,7 +60,12 @@ impl<'a> Call<'a> {
 
     /// Returns a reader of the table's items at the current time.
     pub(crate) fn storage(&self, table: &'a Table) -> Storage<'a> {
-        Storage { client: self.client, table, now: self.gateway.now() }
+        Storage {
+            client: self.client,
+            queues: &self.gateway.queues,
+            table,
+            now: self.gateway.now(),
+        }
     }
 
     /// Prepares a write at the current time.
@@ -70,9 +75,10 @@ impl<'a> Call<'a> {
         place: Place,
         write: Write,
         condition: Option<Condition>,
+        returns: Returns,
         id: WriteId,
     ) -> Arc<ItemWrite> {
-        Arc::new(ItemWrite { table, place, write, condition, id, now: self.gateway.now() })
+        Arc::new(ItemWrite { table, place, write, condition, returns, id, now: self.gateway.now() })
     }
 
     /// Queues `writes`. Returns a future for the result of each, which counts its capacity units.
@@ -80,7 +86,7 @@ impl<'a> Call<'a> {
         &'w self,
         writes: &'w [Arc<ItemWrite>],
     ) -> Vec<impl Future<Output = Result<Written>> + 'w> {
-        let results = self.gateway.writes.submit(self.client, writes).into_iter().zip(writes);
+        let results = self.gateway.queues.submit(self.client, writes).into_iter().zip(writes);
         let counted = results.map(|(result, write)| {
             result.inspect_ok(move |Written { old, new }| {
                 self.count_write(&write.table, bytes_of(old).max(bytes_of(new)));

@@ -11,7 +11,7 @@ use crate::{
         update,
     },
     tables::{ATOMIC_TABLE, Table},
-    value::{Attributes, Value},
+    value::Value,
 };
 
 /// The expressions of a write, and their legacy forms. Only `UpdateItem` may have an update, which
@@ -31,15 +31,6 @@ pub(crate) struct WriteExpressions {
     expected: Expected,
     #[serde(default)]
     conditional_operator: ConditionalOperator,
-}
-
-/// `ReturnValuesOnConditionCheckFailure`: whether a failed condition's error includes the item.
-#[derive(Clone, Copy, Debug, Default, Deserialize)]
-#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
-pub(crate) enum OnFailure {
-    #[default]
-    None,
-    AllOld,
 }
 
 impl WriteExpressions {
@@ -85,15 +76,5 @@ impl WriteExpressions {
             return Ok(());
         };
         Err(ApiError::invalid(format!("{why} {ATOMIC_TABLE} ({name} is an available table)")))
-    }
-}
-
-impl OnFailure {
-    /// Removes the item from a write's error, unless the request asked for it.
-    pub(crate) fn filter(self, error: ApiError) -> ApiError {
-        match self {
-            Self::None => ApiError { item: Attributes::new(), ..error },
-            Self::AllOld => error,
-        }
     }
 }

@@ -69,6 +69,11 @@ impl ApiError {
         Self { kind, message: message.into(), item: Attributes::new() }
     }
 
+    /// Returns the error of a request that a bug has left without a result.
+    pub(crate) fn bug() -> Self {
+        Self::new(Kind::Internal, "The request failed because of a bug in the node")
+    }
+
     /// Returns the error of a condition that did not hold for `item`, which is empty if missing.
     pub(crate) fn condition_failed(item: Attributes) -> Self {
         Self { item, ..Self::new(Kind::ConditionalCheckFailed, "The conditional request failed") }

@@ -102,7 +102,7 @@ struct Gateway {
     table_sizes: Arc<table_size::TableSizes>,
     catalogue: LocalCatalogue,
     bodies: Bodies,
-    writes: Arc<storage::WriteQueues>,
+    queues: Arc<storage::Queues>,
 }
 
 /// Starts a gateway, and returns its router and its copy of the catalogue. Its background tasks run
@@ -130,7 +130,7 @@ pub fn start(site: Site) -> (Router, Arc<dyn CatalogueCopy>) {
         client: OnceCell::new(),
         clock: clock::SharedClock::default(),
         table_sizes: Arc::default(),
-        writes: Arc::default(),
+        queues: Arc::default(),
         catalogue: LocalCatalogue::open(catalogue_file),
         bodies,
     });

@@ -9,10 +9,10 @@ use serde_json::{Value as Json, json};
 use crate::{
     api::parse,
     call::Call,
-    conditional::{OnFailure, WriteExpressions},
+    conditional::WriteExpressions,
     error::{ApiError, INVALID, Result},
     expression::{Condition, Path, Scope, project, projection},
-    items::{Write, Written},
+    items::{ReturnValues, Returns, Write, Written},
     tables::{Place, Table},
     value::{Attributes, bytes_of, check_item},
 };
@@ -43,10 +43,8 @@ pub(crate) struct Reading {
 struct PutItem {
     table_name: String,
     item: Attributes,
-    #[serde(default)]
-    return_values: ReturnValues,
-    #[serde(default, rename = "ReturnValuesOnConditionCheckFailure")]
-    on_failure: OnFailure,
+    #[serde(flatten)]
+    returns: Returns,
     #[serde(flatten)]
     expressions: WriteExpressions,
 }
@@ -57,24 +55,10 @@ struct PutItem {
 struct WriteByKey {
     table_name: String,
     key: Attributes,
-    #[serde(default)]
-    return_values: ReturnValues,
-    #[serde(default, rename = "ReturnValuesOnConditionCheckFailure")]
-    on_failure: OnFailure,
+    #[serde(flatten)]
+    returns: Returns,
     #[serde(flatten)]
     expressions: WriteExpressions,
-}
-
-/// What a write returns of the item.
-#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq)]
-#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
-enum ReturnValues {
-    #[default]
-    None,
-    AllOld,
-    UpdatedOld,
-    AllNew,
-    UpdatedNew,
 }
 
 impl Call<'_> {
@@ -116,30 +100,28 @@ impl Call<'_> {
     }
 
     pub(crate) async fn put_item(&self, request: Json) -> Result<Json> {
-        let PutItem { table_name, item, return_values, on_failure, expressions } = parse(request)?;
-        check_returned(return_values)?;
+        let PutItem { table_name, item, returns, expressions } = parse(request)?;
+        check_returned(returns.values)?;
         check_item(&item)?;
         let table = self.gateway.table(&table_name).await?;
         let place = table.place_of_item(&item)?;
         let (_, condition) = expressions.parse(&table)?;
-        let written = self.write(table, place, Write::Put(item), condition, on_failure).await?;
-        Ok(returned(return_values, written, &[]))
+        let written = self.write(table, place, Write::Put(item), condition, returns).await?;
+        Ok(returned(returns.values, written, &[]))
     }
 
     pub(crate) async fn delete_item(&self, request: Json) -> Result<Json> {
-        let WriteByKey { table_name, key, return_values, on_failure, expressions } =
-            parse(request)?;
-        check_returned(return_values)?;
+        let WriteByKey { table_name, key, returns, expressions } = parse(request)?;
+        check_returned(returns.values)?;
         let table = self.gateway.table(&table_name).await?;
         let place = table.place(&key)?;
         let (_, condition) = expressions.parse(&table)?;
-        let written = self.write(table, place, Write::Delete, condition, on_failure).await?;
-        Ok(returned(return_values, written, &[]))
+        let written = self.write(table, place, Write::Delete, condition, returns).await?;
+        Ok(returned(returns.values, written, &[]))
     }
 
     pub(crate) async fn update_item(&self, request: Json) -> Result<Json> {
-        let WriteByKey { table_name, key, return_values, on_failure, expressions } =
-            parse(request)?;
+        let WriteByKey { table_name, key, returns, expressions } = parse(request)?;
         let table = self.gateway.table(&table_name).await?;
         let place = table.place(&key)?;
         let (changes, condition) = expressions.parse(&table)?;
@@ -148,9 +130,8 @@ impl Call<'_> {
             let why = format!("{INVALID} Cannot update attribute {}.", path.attribute);
             return Err(ApiError::invalid(format!("{why} This attribute is part of the key")));
         }
-        let written =
-            self.write(table, place, Write::Update(changes), condition, on_failure).await?;
-        Ok(returned(return_values, written, &paths))
+        let written = self.write(table, place, Write::Update(changes), condition, returns).await?;
+        Ok(returned(returns.values, written, &paths))
     }
 
     async fn write(
@@ -159,10 +140,10 @@ impl Call<'_> {
         place: Place,
         write: Write,
         condition: Option<Condition>,
-        on_failure: OnFailure,
+        returns: Returns,
     ) -> Result<Written> {
-        let writes = [self.item_write(table, place, write, condition, self.write_id())];
-        self.write_all(&writes).remove(0).await.map_err(|error| on_failure.filter(error))
+        let writes = [self.item_write(table, place, write, condition, returns, self.write_id())];
+        self.write_all(&writes).remove(0).await
     }
 }
 

@@ -19,7 +19,7 @@ use crate::{
     catalogue::{Catalogue, SweepAction, abort_abandoned_restores},
     clock::{Now, cluster_time},
     error::Result,
-    storage::{CARTS, REGISTERS, Storage},
+    storage::{CARTS, REGISTERS, sweep_record},
 };
 
 /// The age at which a running sweep reads the tables again, to notice a disabled time to live.
@@ -116,7 +116,7 @@ async fn sweep_records(
                 first_error = first_error.and(match catalogue.sweep_action(bucket, &key) {
                     SweepAction::Stays => Ok(()),
                     SweepAction::Checked(table) => {
-                        let deleted = Storage { client, table, now: now() }.sweep(&key).await;
+                        let deleted = sweep_record(client, table, &key, now()).await;
                         deleted.map(|count| swept.expired += count)
                     }
                     SweepAction::Deleted => {

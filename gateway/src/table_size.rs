@@ -52,11 +52,13 @@ impl Gateway {
         if must_measure {
             let sizes = Arc::clone(&self.table_sizes);
             let client = client.clone();
+            let queues = Arc::clone(&self.queues);
             let table = table.clone();
             let now = self.now();
             tokio::spawn(async move {
                 let _turn = sizes.turn.lock().await;
-                let measured = measure(Storage { client: &client, table: &table, now }).await;
+                let storage = Storage { client: &client, queues: &queues, table: &table, now };
+                let measured = measure(storage).await;
                 let size = measured.unwrap_or_else(|error| {
                     tracing::debug!(%error, table = table.name, "the last size estimate is kept");
                     size

@@ -4,6 +4,7 @@
 mod access;
 mod against;
 mod atomic;
+mod atomic_rounds;
 mod availability;
 mod backups;
 mod bench;

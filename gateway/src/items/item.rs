@@ -24,7 +24,7 @@ pub(super) const MAX_CUMULATIVE: usize = 1_000;
 
 const HOUR_MICROS: u64 = 3_600 * 1_000_000;
 /// How long the sweep leaves an expired item alone: a write that extends its life may be in flight.
-const SWEEP_GRACE_MICROS: u64 = HOUR_MICROS;
+pub(crate) const SWEEP_GRACE_MICROS: u64 = HOUR_MICROS;
 /// How long the sweep leaves the removal markers of a missing item alone.
 const MARKER_LIFETIME_MICROS: u64 = 24 * HOUR_MICROS;
 /// An expiry time that is more than five years old means "never", as in DynamoDB.
@@ -137,7 +137,7 @@ impl Item {
 
     /// Returns the attributes that have not expired, or `None` if there is no item.
     pub(super) fn visible(&self, reading: Reading) -> Option<Attributes> {
-        let value = if self.expiry(0, reading).is_some() {
+        let value = if reading.expiry_of(&self.value, 0).is_some() {
             let mut item = self.clone();
             item.expire(reading);
             item.value
@@ -224,7 +224,7 @@ impl Item {
     /// Drops the edits that expired more than `grace_micros` ago. The later edits form a new item,
     /// which can have expired in turn.
     fn expire_after(&mut self, grace_micros: u64, reading: Reading) {
-        while let Some((name, micros)) = self.expiry(grace_micros, reading) {
+        while let Some((name, micros)) = reading.expiry_of(&self.value, grace_micros) {
             // The expiry time may have been in the past when it was set.
             let mut cutoff = Stamp { micros, id: u64::MAX };
             let mut item = Value::M(Attributes::new());
@@ -242,15 +242,6 @@ impl Item {
             self.additions.retain(|_, edit| edit.stamp > cutoff);
             self.replay();
         }
-    }
-
-    /// Returns the expiry attribute and its time, if that passed more than `grace_micros` ago.
-    fn expiry<'a>(&self, grace_micros: u64, reading: Reading<'a>) -> Option<(&'a str, u64)> {
-        let name = reading.expiry?;
-        let micros = self.value.get(name)?.number()?.seconds_as_micros()?;
-        let has_expired = reading.has_passed(micros.saturating_add(grace_micros))
-            && !reading.has_passed(micros.saturating_add(OLDEST_EXPIRY_MICROS));
-        has_expired.then_some((name, micros))
     }
 
     fn replay(&mut self) {
@@ -289,7 +280,16 @@ impl Plan {
     }
 }
 
-impl Reading<'_> {
+impl<'a> Reading<'a> {
+    /// Returns the expiry attribute and its time, if that passed more than `grace_micros` ago.
+    pub(super) fn expiry_of(self, item: &Attributes, grace_micros: u64) -> Option<(&'a str, u64)> {
+        let name = self.expiry?;
+        let micros = item.get(name)?.number()?.seconds_as_micros()?;
+        let has_expired = self.has_passed(micros.saturating_add(grace_micros))
+            && !self.has_passed(micros.saturating_add(OLDEST_EXPIRY_MICROS));
+        has_expired.then_some((name, micros))
+    }
+
     /// Returns whether the cluster's time is known to have passed a timestamp.
     fn has_passed(self, micros: u64) -> bool {
         (self.now.is_cluster_time || Mutant::ExpiresByOwnClock.is_on()) && self.now.micros > micros

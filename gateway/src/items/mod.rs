@@ -13,6 +13,9 @@
 //! | `register` | tables without a sort key: each sibling is a log |
 //! | `cart` | tables with a sort key: each entry of a partition key's cart is a log |
 //!
+//! Atomic tables store values instead of edits, and use only [`Write::evaluate`] and
+//! [`has_expired`].
+//!
 //! This module has no I/O, clock or randomness. [`Record`] turns one read and any number of writes
 //! into one [`Commit`], which `storage` sends to the cluster.
 
@@ -24,15 +27,24 @@ mod register;
 mod update;
 
 use cartwheel_client::{AddId, Addition};
+use serde::Deserialize;
 
-use self::{cart::Cart, edit::Edit, item::Reading, log::Log, register::Register};
+pub(crate) use self::item::SWEEP_GRACE_MICROS;
+use self::{
+    cart::Cart,
+    edit::{Edit, Stamp, replay},
+    item::Reading,
+    log::Log,
+    register::Register,
+    update::Update,
+};
 use crate::{
     call::WriteId,
     clock::Now,
     error::{ApiError, Result},
     expression::Change,
     tables::{Place, Table},
-    value::{Attributes, Scalar},
+    value::{Attributes, Scalar, bytes_of, check_item, check_size},
 };
 
 /// A write of one item.
@@ -44,6 +56,38 @@ pub(crate) enum Write {
     Update(Vec<Change>),
     /// `DeleteItem`.
     Delete,
+}
+
+/// What the response to a write includes of its item.
+#[derive(Clone, Copy, Debug, Default, Deserialize)]
+pub(crate) struct Returns {
+    /// The attributes of a write that succeeds.
+    #[serde(default, rename = "ReturnValues")]
+    pub(crate) values: ReturnValues,
+    /// Whether a failed condition's error includes the item.
+    #[serde(default, rename = "ReturnValuesOnConditionCheckFailure")]
+    pub(crate) on_failure: OnFailure,
+}
+
+/// DynamoDB's `ReturnValuesOnConditionCheckFailure`.
+#[derive(Clone, Copy, Debug, Default, Deserialize)]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+pub(crate) enum OnFailure {
+    #[default]
+    None,
+    AllOld,
+}
+
+/// DynamoDB's `ReturnValues`.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq)]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+pub(crate) enum ReturnValues {
+    #[default]
+    None,
+    AllOld,
+    UpdatedOld,
+    AllNew,
+    UpdatedNew,
 }
 
 /// An item before and after a write; empty where there is none.
@@ -97,6 +141,37 @@ pub(crate) struct Record<'a> {
 enum Contents {
     Register(Register),
     Cart(Cart),
+}
+
+impl Write {
+    /// Returns the item that results from `old`, which must be the current one. A missing item is
+    /// empty.
+    ///
+    /// # Errors
+    /// The write is invalid for this item, or its result is too large.
+    pub(crate) fn evaluate(&self, key: &Attributes, old: &Attributes) -> Result<Attributes> {
+        let changes = match self {
+            Self::Put(item) => return check_item(item).map(|()| item.clone()),
+            Self::Delete => return Ok(Attributes::new()),
+            Self::Update(changes) => changes,
+        };
+        let item = if old.is_empty() { key } else { old };
+        if changes.is_empty() {
+            return Ok(item.clone());
+        }
+        let actions = Update { item, is_strict: true }.actions(changes)?;
+        let stamp = Stamp { micros: 0, id: 0 };
+        let edits = actions.into_iter().map(|(path, action)| Edit { stamp, path, action });
+        let mut edits: Vec<Edit> = edits.collect();
+        edits.sort_by(Edit::order);
+        let new = replay(old.clone(), key, &edits);
+        check_size(bytes_of(&new)).map(|()| new)
+    }
+}
+
+/// Returns whether the cluster's time has passed the expiry time of an item.
+pub(crate) fn has_expired(table: &Table, item: &Attributes, now: Now) -> bool {
+    Reading { expiry: table.expiry(), is_strict: true, now }.expiry_of(item, 0).is_some()
 }
 
 impl<'a> Record<'a> {
@@ -199,6 +274,16 @@ impl Commit {
 impl From<ApiError> for WriteError {
     fn from(error: ApiError) -> Self {
         Self::Refused(error)
+    }
+}
+
+/// The error of a write on a strict read, which never needs the owners.
+impl From<WriteError> for ApiError {
+    fn from(error: WriteError) -> Self {
+        match error {
+            WriteError::Refused(error) => error,
+            WriteError::NeedsOwners => Self::bug(),
+        }
     }
 }
 

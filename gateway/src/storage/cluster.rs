@@ -1,6 +1,8 @@
 //! Reading and committing one record: the only requests that item storage makes.
 
-use cartwheel_client::{AddId, Addition, Cart, Client, Context, Error, Options, Refusal};
+use cartwheel_client::{
+    AddId, Addition, AtomicError, Cart, Client, Context, Error, Options, Refusal, Update,
+};
 
 use crate::{
     items::{Commit, Stored},
@@ -25,6 +27,22 @@ pub(crate) trait Cluster: Clone + Send + Sync + 'static {
         context: Option<Context>,
         commit: Commit,
     ) -> impl Future<Output = Result<(), Error>> + Send;
+
+    /// Returns the decided value of an atomic table's record.
+    fn get_atomic(
+        &self,
+        table: &Table,
+        key: &[u8],
+    ) -> impl Future<Output = Result<Option<Vec<u8>>, AtomicError>> + Send;
+
+    /// Changes an atomic table's record, and returns the new value. `change` may run several times;
+    /// at most one of its results takes effect, and not necessarily the last.
+    fn update_atomic(
+        &self,
+        table: &Table,
+        key: &[u8],
+        change: impl FnMut(Option<&[u8]>) -> Update + Send,
+    ) -> impl Future<Output = Result<Option<Vec<u8>>, AtomicError>> + Send;
 }
 
 impl Cluster for Client {
@@ -75,6 +93,19 @@ impl Cluster for Client {
                 return result;
             }
         }
+    }
+
+    async fn get_atomic(&self, table: &Table, key: &[u8]) -> Result<Option<Vec<u8>>, AtomicError> {
+        Ok(self.atomic(Options::bucket(table.bucket())).get(key).await?.value)
+    }
+
+    async fn update_atomic(
+        &self,
+        table: &Table,
+        key: &[u8],
+        change: impl FnMut(Option<&[u8]>) -> Update + Send,
+    ) -> Result<Option<Vec<u8>>, AtomicError> {
+        Ok(self.atomic(Options::bucket(table.bucket())).update(key, change).await?.value)
     }
 }
 

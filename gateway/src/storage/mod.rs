@@ -1,8 +1,12 @@
-//! Item storage: the requests to the cluster around [`Record`], which does no I/O itself.
+//! Item storage: the requests to the cluster around the items, which do no I/O themselves.
 //!
-//! A *record* is one register per item or, in a table with a sort key, one cart per partition key.
-//! Reads and sweeps go straight to the cluster. Writes go through a [queue](queue) per record.
+//! A *record* holds the items of one partition key. In an available table it is a [`Record`] in a
+//! register or, with a sort key, in a cart; its writes go through a [queue](queue), and its reads
+//! straight to the cluster. In an atomic table it is an [atomic register](atomic), and its reads
+//! are queued too.
 
+mod atomic;
+mod batches;
 mod cluster;
 mod queue;
 #[cfg(test)]
@@ -10,8 +14,8 @@ mod tests;
 
 use cartwheel_client::Client;
 
-use self::cluster::Cluster;
-pub(crate) use self::queue::{ItemWrite, WriteQueues};
+pub(crate) use self::queue::{ItemWrite, Queues};
+use self::{atomic::Register, cluster::Cluster};
 use crate::{
     clock::Now,
     error::Result,
@@ -20,22 +24,29 @@ use crate::{
     value::{Attributes, Scalar},
 };
 
-/// The bucket of tables without a sort key.
+/// The bucket of atomic tables, and of available tables without a sort key.
 pub(crate) const REGISTERS: &str = "default";
-/// The bucket of tables with a sort key.
+/// The bucket of available tables with a sort key.
 pub(crate) const CARTS: &str = "carts";
 
 /// The items of one table, as of one clock reading.
 #[derive(Clone, Copy)]
 pub(crate) struct Storage<'a> {
     pub(crate) client: &'a Client,
+    pub(crate) queues: &'a Queues,
     pub(crate) table: &'a Table,
     pub(crate) now: Now,
 }
 
 impl Storage<'_> {
-    /// Reads the unexpired items of a record, in the order of their sort keys.
+    /// Reads the unexpired items of a record, in the order of their sort keys. Reads of an
+    /// atomic table are linearizable, whatever `is_strict` says.
     pub(crate) async fn items(self, record: &[u8], is_strict: bool) -> Result<Vec<Attributes>> {
+        if self.table.is_atomic() {
+            let contents =
+                self.queues.read_atomic(self.client, self.table, record, self.now).await?;
+            return Ok(contents.items());
+        }
         self.read(record, is_strict, |record| record.items()).await
     }
 
@@ -47,18 +58,13 @@ impl Storage<'_> {
         sort_keys: &[Option<&Scalar>],
         is_strict: bool,
     ) -> Result<Vec<Option<Attributes>>> {
+        if self.table.is_atomic() {
+            let contents =
+                self.queues.read_atomic(self.client, self.table, record, self.now).await?;
+            return Ok(sort_keys.iter().map(|key| contents.item(*key)).collect());
+        }
         let select = |record: &Record<'_>| sort_keys.iter().map(|key| record.item(*key)).collect();
         self.read(record, is_strict, select).await
-    }
-
-    /// Drops the expired items and old markers of a record, and returns the number of expired
-    /// items. A write that the strict read does not show survives.
-    pub(crate) async fn sweep(self, key: &[u8]) -> Result<u64> {
-        let (stored, context) = self.client.read_record(self.table, key, true).await?;
-        let mut record = Record::decode(self.table, stored, true, self.now)?;
-        let expired = record.sweep()?;
-        self.client.commit(self.table, key, context, record.into_commit()).await?;
-        Ok(expired)
     }
 
     /// Reads a record, applies `select` to it, and repairs it if it contains late retries.
@@ -77,4 +83,22 @@ impl Storage<'_> {
         }
         Ok(selected)
     }
+}
+
+/// Drops the expired items and old markers of a record, and returns the number of expired items. A
+/// concurrent write survives.
+pub(crate) async fn sweep_record(
+    client: &Client,
+    table: &Table,
+    key: &[u8],
+    now: Now,
+) -> Result<u64> {
+    if table.is_atomic() {
+        return Register { cluster: client, table, key }.sweep(now).await;
+    }
+    let (stored, context) = client.read_record(table, key, true).await?;
+    let mut record = Record::decode(table, stored, true, now)?;
+    let expired = record.sweep()?;
+    client.commit(table, key, context, record.into_commit()).await?;
+    Ok(expired)
 }

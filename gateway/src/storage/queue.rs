@@ -1,47 +1,43 @@
-//! Write queues: all writes that wait for one record share one read and one commit (rule G8).
-//!
-//! A queue exists only while a task serves it. That task, not the HTTP request, makes the requests
-//! to the cluster, so a client that disconnects abandons nobody else. It takes the waiting writes
-//! *before* it starts a read: a write therefore sees everything that a read of its own would see.
+//! The queues of a gateway, and the writes of available tables: all that wait for one record share
+//! one read and one commit (rule G8).
 //!
 //! A write whose answer depends on the old value moves to a second queue of the same record, which
 //! reads strictly (rule G2). The two queues race like two gateways do, which rule G1 makes safe,
 //! and the always-writable writes never wait for the owners.
 
-use std::{
-    collections::{HashMap, VecDeque, hash_map::Entry},
-    mem,
-    panic::AssertUnwindSafe,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::VecDeque, sync::Arc};
 
 use cartwheel_client::{Error as ClientError, Refusal};
-use futures::FutureExt;
 use tokio::sync::oneshot;
 
-use super::cluster::Cluster;
+use super::{
+    atomic::{self, Contents, Read, Request},
+    batches::{Batches, Queued, fail_all},
+    cluster::Cluster,
+};
 use crate::{
     call::WriteId,
     clock::Now,
     error::{ApiError, Kind, Result},
     expression::Condition,
-    items::{Commit, Record, Stored, Write, WriteError, Written},
+    items::{Commit, Record, Returns, Stored, Write, WriteError, Written},
     tables::{Place, Table},
     value::bytes_of,
 };
 
-/// The most writes that wait in one queue. Further ones are throttled.
-pub(super) const MAX_WAITING: usize = 512;
 /// The bytes of old and new items after which a commit takes no further write. Each write's result
 /// stays in memory until the commit is acknowledged.
 pub(super) const MAX_RESULT_BYTES: usize = 8 << 20;
 /// How often writes are applied to a new read after the cart turned out fuller than it was read.
 const MAX_REREADS: usize = 2;
 
-/// The write queues of one gateway.
+/// The queues of one gateway.
 #[derive(Default)]
-pub(crate) struct WriteQueues {
-    queues: Mutex<HashMap<QueueKey, VecDeque<Waiting>>>,
+pub(crate) struct Queues {
+    /// The writes of available tables.
+    available: Batches<QueueKey, Waiting>,
+    /// The reads and writes of atomic tables, by the record's key.
+    atomic: Batches<Vec<u8>, Request>,
 }
 
 /// One write of one item.
@@ -51,6 +47,7 @@ pub(crate) struct ItemWrite {
     pub(crate) write: Write,
     /// What must hold for the current item. Only the writes of atomic tables may have a condition.
     pub(crate) condition: Option<Condition>,
+    pub(crate) returns: Returns,
     pub(crate) id: WriteId,
     /// The time of its arrival.
     pub(crate) now: Now,
@@ -63,24 +60,25 @@ struct QueueKey {
     is_strict: bool,
 }
 
-struct Waiting {
-    write: Arc<ItemWrite>,
+/// A write in a queue.
+pub(super) struct Waiting {
+    pub(super) write: Arc<ItemWrite>,
     reply: oneshot::Sender<Outcome>,
 }
 
-type Outcome = std::result::Result<Written, WriteError>;
+pub(super) type Outcome = std::result::Result<Written, WriteError>;
 
 /// The writes of one commit, with the outcomes that hold if the commit succeeds.
 type Applied = Vec<(Waiting, Outcome)>;
 
-impl WriteQueues {
+impl Queues {
     /// Queues `writes` at once, so that those of one record share a read. Returns a future for the
     /// result of each. A write whose future is dropped may or may not take effect.
     ///
     /// A result is [`Kind::Throttled`] if the queue was full and nothing was written, and
     /// [`Kind::Internal`] if the cluster did not answer; the outcome is then unknown.
     pub(crate) fn submit<'a, C: Cluster>(
-        self: &'a Arc<Self>,
+        &'a self,
         cluster: &'a C,
         writes: &'a [Arc<ItemWrite>],
     ) -> Vec<impl Future<Output = Result<Written>> + use<'a, C>> {
@@ -91,7 +89,7 @@ impl WriteQueues {
 
     /// Waits for the outcome of a write, and repeats it on a strict read if it needs the owners.
     async fn result(
-        self: &Arc<Self>,
+        &self,
         cluster: &impl Cluster,
         write: &Arc<ItemWrite>,
         reply: oneshot::Receiver<Outcome>,
@@ -100,88 +98,69 @@ impl WriteQueues {
         if matches!(outcome, Ok(Err(WriteError::NeedsOwners))) {
             outcome = self.enqueue(cluster, std::slice::from_ref(write), true).remove(0).await;
         }
-        match outcome {
-            Ok(Ok(written)) => Ok(written),
-            Ok(Err(WriteError::Refused(error))) => Err(error),
-            Ok(Err(WriteError::NeedsOwners)) | Err(_) => {
-                Err(ApiError::new(Kind::Internal, "The write failed because of a bug in the node"))
-            }
-        }
+        Ok(outcome.map_err(|_| ApiError::bug())??)
     }
 
-    /// Appends writes to their queues, and starts a task for each queue that is new.
+    /// Queues a read of an atomic table's record at once, and returns a future for its decided
+    /// contents, without the items that have expired at `now`.
+    pub(super) fn read_atomic<C: Cluster>(
+        &self,
+        cluster: &C,
+        table: &Table,
+        key: &[u8],
+        now: Now,
+    ) -> impl Future<Output = Result<Arc<Contents>>> + use<C> {
+        let (reply, receiver) = oneshot::channel();
+        let read = Read { table: Arc::new(table.clone()), now, reply };
+        self.enqueue_atomic(cluster, vec![(key.to_vec(), Request::Read(read))]);
+        async { receiver.await.map_err(|_| ApiError::bug())? }
+    }
+
+    /// Appends writes to their queues, and returns the receivers of their outcomes.
     fn enqueue(
-        self: &Arc<Self>,
+        &self,
         cluster: &impl Cluster,
         writes: &[Arc<ItemWrite>],
         is_strict: bool,
     ) -> Vec<oneshot::Receiver<Outcome>> {
         let mut replies = Vec::with_capacity(writes.len());
-        let mut new_queues = Vec::new();
-        let mut queues = self.lock();
+        let mut atomic = Vec::new();
+        let mut available = Vec::new();
         for write in writes {
             let (reply, receiver) = oneshot::channel();
             replies.push(receiver);
             let waiting = Waiting { write: write.clone(), reply };
-            let key = QueueKey { record: write.place.record.clone(), is_strict };
-            let queue = match queues.entry(key) {
-                Entry::Occupied(queue) => queue.into_mut(),
-                Entry::Vacant(queue) => {
-                    new_queues.push(queue.key().clone());
-                    queue.insert(VecDeque::new())
-                }
-            };
-            // The memory of a request that was dropped no longer counts against any budget.
-            queue.retain(Waiting::is_awaited);
-            if queue.len() < MAX_WAITING {
-                queue.push_back(waiting);
+            let record = write.place.record.clone();
+            if write.table.is_atomic() {
+                atomic.push((record, Request::Write(waiting)));
             } else {
-                waiting.fail(throttled());
+                available.push((QueueKey { record, is_strict }, waiting));
             }
         }
-        drop(queues);
-        for key in new_queues {
-            tokio::spawn(self.clone().serve(cluster.clone(), key));
-        }
+        self.enqueue_atomic(cluster, atomic);
+        let cluster = cluster.clone();
+        self.available.push(available, move |key, batch| write_batch(cluster.clone(), key, batch));
         replies
     }
 
-    /// Serves a queue until it is empty, and removes it.
-    async fn serve(self: Arc<Self>, cluster: impl Cluster, key: QueueKey) {
-        while let Some(batch) = self.take(&key) {
-            // A panic drops the replies of its batch. The queue must not be left without a task.
-            let served = AssertUnwindSafe(write_batch(&cluster, &key, batch)).catch_unwind();
-            if served.await.is_err() {
-                tracing::error!("a batch of writes failed with a panic");
-            }
-        }
-    }
-
-    /// Takes all writes from a queue, or removes the queue if it has none.
-    fn take(&self, key: &QueueKey) -> Option<VecDeque<Waiting>> {
-        let mut queues = self.lock();
-        let batch = mem::take(queues.get_mut(key)?);
-        if batch.is_empty() {
-            queues.remove(key);
-            return None;
-        }
-        Some(batch)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<QueueKey, VecDeque<Waiting>>> {
-        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
+    fn enqueue_atomic(&self, cluster: &impl Cluster, requests: Vec<(Vec<u8>, Request)>) {
+        let cluster = cluster.clone();
+        self.atomic.push(requests, move |key, batch| atomic::serve(cluster.clone(), key, batch));
     }
 
     /// Whether no record has a queue.
     #[cfg(test)]
     pub(super) fn is_idle(&self) -> bool {
-        self.lock().is_empty()
+        self.available.is_idle() && self.atomic.is_idle()
     }
 }
 
 impl ItemWrite {
     /// Checks that the write would be accepted by an empty record. Stores nothing.
     pub(crate) fn validate(&self) -> Result<()> {
+        if self.table.is_atomic() {
+            return Contents::default().write(self).map(drop);
+        }
         let mut record = Record::decode(&self.table, empty(&self.table), true, self.now)?;
         match record.write(&self.place, &self.write, self.id) {
             Ok(_) | Err(WriteError::NeedsOwners) => Ok(()),
@@ -197,13 +176,15 @@ impl ItemWrite {
 }
 
 impl Waiting {
-    fn is_awaited(&self) -> bool {
-        !self.reply.is_closed()
-    }
-
-    fn answer(self, outcome: Outcome) {
+    pub(super) fn answer(self, outcome: Outcome) {
         // Sending fails if the client has disconnected, which leaves nobody to inform.
         drop(self.reply.send(outcome));
+    }
+}
+
+impl Queued for Waiting {
+    fn is_awaited(&self) -> bool {
+        !self.reply.is_closed()
     }
 
     fn fail(self, error: ApiError) {
@@ -213,7 +194,7 @@ impl Waiting {
 
 /// Answers all writes of a batch. That takes one read and one commit, unless the batch is too
 /// large for one commit or a cart was filled concurrently.
-async fn write_batch(cluster: &impl Cluster, key: &QueueKey, mut batch: VecDeque<Waiting>) {
+async fn write_batch(cluster: impl Cluster, key: QueueKey, mut batch: VecDeque<Waiting>) {
     let mut rereads = 0;
     loop {
         batch.retain(Waiting::is_awaited);
@@ -305,16 +286,4 @@ pub(super) fn empty(table: &Table) -> Stored {
         Some(_) => Stored::Cart { additions: Vec::new(), cancelled: Vec::new() },
         None => Stored::Register(Vec::new()),
     }
-}
-
-fn fail_all(writes: impl IntoIterator<Item = Waiting>, error: &ApiError) {
-    writes.into_iter().for_each(|waiting| waiting.fail(error.clone()));
-}
-
-fn throttled() -> ApiError {
-    let why = format!(
-        "{MAX_WAITING} writes to this partition key are already waiting at this node; nothing was \
-         written. Retry with backoff, or spread the writes over more keys"
-    );
-    ApiError::new(Kind::Throttled, why)
 }

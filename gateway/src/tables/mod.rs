@@ -103,7 +103,7 @@ impl Table {
 
     /// The bucket of its records.
     pub(crate) fn bucket(&self) -> &'static str {
-        if self.sort.is_some() { CARTS } else { REGISTERS }
+        if self.sort.is_some() && !self.is_atomic() { CARTS } else { REGISTERS }
     }
 
     /// The attribute that says when an item expires.

@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, fmt, ops::Add, str::FromStr};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bigdecimal::{BigDecimal, ToPrimitive, Zero};
 use memchr::memmem;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 pub(crate) use self::size::{bytes_of, check_item, check_size};
 
@@ -59,9 +59,8 @@ pub(crate) enum Scalar {
 #[serde(try_from = "String", into = "String")]
 pub(crate) struct Number(BigDecimal);
 
-/// Bytes, which JSON has in Base64.
-#[derive(Clone, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
-#[serde(try_from = "String", into = "String")]
+/// Bytes. JSON has them in Base64, and binary formats as they are.
+#[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) struct Binary(pub(crate) Vec<u8>);
 
 /// Distinct elements: one or more, sorted.
@@ -246,17 +245,29 @@ impl From<Number> for String {
     }
 }
 
-impl TryFrom<String> for Binary {
-    type Error = String;
-
-    fn try_from(text: String) -> Result<Self, String> {
-        STANDARD.decode(text).map(Self).map_err(|error| format!("Base64 is invalid: {error}"))
-    }
-}
-
 impl From<Binary> for String {
     fn from(bytes: Binary) -> Self {
         STANDARD.encode(bytes.0)
+    }
+}
+
+impl<'de> Deserialize<'de> for Binary {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        if !deserializer.is_human_readable() {
+            return <&[u8]>::deserialize(deserializer).map(|bytes| Self(bytes.to_vec()));
+        }
+        let bytes = STANDARD.decode(String::deserialize(deserializer)?);
+        bytes.map(Self).map_err(|error| de::Error::custom(format!("Base64 is invalid: {error}")))
+    }
+}
+
+impl Serialize for Binary {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if serializer.is_human_readable() {
+            serializer.serialize_str(&STANDARD.encode(&self.0))
+        } else {
+            serializer.serialize_bytes(&self.0)
+        }
     }
 }
 

@@ -1,21 +1,24 @@
-//! The write queues, over a store in memory that counts, delays and fails requests.
+//! The queues, over a store in memory that counts, delays and fails requests.
 //!
 //! The tests run on one thread, so a queue's task starts only when the test first waits.
+
+mod atomic;
 
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::{Arc, Mutex, MutexGuard},
 };
 
-use cartwheel_client::{AddId, Addition, Ambiguity, Context, Error, Refusal};
+use cartwheel_client::{AddId, Addition, Ambiguity, AtomicError, Context, Error, Refusal, Update};
 use futures::future::join_all;
 use serde_json::{Value as Json, json};
 use tokio::sync::{Notify, RwLock};
 use uuid::Uuid;
 
 use super::{
-    Cluster, ItemWrite, WriteQueues,
-    queue::{MAX_RESULT_BYTES, MAX_WAITING, empty},
+    Cluster, ItemWrite, Queues,
+    batches::MAX_WAITING,
+    queue::{MAX_RESULT_BYTES, empty},
 };
 use crate::{
     batch::unprocessed,
@@ -23,7 +26,7 @@ use crate::{
     clock::Now,
     error::{ApiError, Kind, Result},
     expression::{Scope, update},
-    items::{Commit, Record, Stored, Write, Written},
+    items::{Commit, Record, Returns, Stored, Write, Written},
     tables::Table,
     value::Attributes,
 };
@@ -35,7 +38,7 @@ const UNAVAILABLE: Error = Error::Unavailable { have: 1, need: 2 };
 #[derive(Clone)]
 struct Fixture {
     table: Arc<Table>,
-    queues: Arc<WriteQueues>,
+    queues: Arc<Queues>,
     state: Arc<Mutex<State>>,
     /// Signalled when a read has seen the record.
     has_read: Arc<Notify>,
@@ -53,6 +56,7 @@ struct State {
     are_owners_silent: bool,
     read_errors: VecDeque<Error>,
     commit_errors: VecDeque<Error>,
+    atomic: atomic::Registers,
 }
 
 /// A register whose puts never replace anything, or a cart.
@@ -111,6 +115,26 @@ impl Cluster for Fixture {
             }
         }
         Ok(())
+    }
+
+    async fn get_atomic(
+        &self,
+        _: &Table,
+        key: &[u8],
+    ) -> std::result::Result<Option<Vec<u8>>, AtomicError> {
+        let value = self.state().atomic.get(key);
+        self.has_read.notify_one();
+        drop(self.strict_answers.read().await);
+        Ok(value)
+    }
+
+    async fn update_atomic(
+        &self,
+        _: &Table,
+        key: &[u8],
+        change: impl FnMut(Option<&[u8]>) -> Update + Send,
+    ) -> std::result::Result<Option<Vec<u8>>, AtomicError> {
+        self.state().atomic.update(key, change)
     }
 }
 
@@ -172,7 +196,15 @@ impl Fixture {
         let place = self.table.place(key).expect("a valid key");
         let id = WriteId(Uuid::new_v4());
         let table = self.table.clone();
-        Arc::new(ItemWrite { table, place, write, condition: None, id, now: NOW })
+        Arc::new(ItemWrite {
+            table,
+            place,
+            write,
+            condition: None,
+            returns: Returns::default(),
+            id,
+            now: NOW,
+        })
     }
 
     fn put_at(&self, key: &Attributes, other: Json) -> Arc<ItemWrite> {
