@@ -1,6 +1,6 @@
 """The adapter for etcd, which uses its JSON gateway. Reads are linearizable, the default.
 
-Each addition is the key CART/ADD_ID.
+Each addition is the key CART/ADD_ID. A register is one key, and a cas is a transaction.
 """
 
 import base64
@@ -37,7 +37,21 @@ def call(method, body, timeout):
     raise OSError(text)
 
 
-def handle(request, timeout):
+def handle_register(request, timeout):
+    key = encode(request["key"])
+    if request["f"] == "get":
+        found = call("range", {"key": key}, timeout).get("kvs")
+        return {"value": int(base64.b64decode(found[0]["value"])) if found else None}
+    if request["f"] == "put":
+        call("put", {"key": key, "value": encode(str(request["value"]))}, timeout)
+        return {}
+    old = {"key": key, "target": "VALUE", "result": "EQUAL", "value": encode(str(request["old"]))}
+    put = {"request_put": {"key": key, "value": encode(str(request["new"]))}}
+    done = call("txn", {"compare": [old], "success": [put]}, timeout)
+    return {} if done.get("succeeded") else {"type": "condition-failed"}
+
+
+def handle_cart(request, timeout):
     cart = request["cart"]
     if request["f"] == "read":
         # "0" is the character after "/".
@@ -55,6 +69,7 @@ def handle(request, timeout):
 
 for line in sys.stdin:
     request = json.loads(line)
+    handle = handle_cart if "cart" in request else handle_register
     try:
         # The margin leaves time to answer before the harness gives up.
         answer = {"type": "ok", **handle(request, 0.9 * request["timeout_ms"] / 1000)}

@@ -16,7 +16,7 @@ jobs:
       fail-fast: false
       matrix:
         stage:
-          [simulator, mutants, campaigns, items, item_model, clients, memory, gossip, fuzz,
+          [simulator, mutants, campaigns, items, cas, item_model, clients, memory, gossip, fuzz,
            benchmarks, docs, drills, dist, overloaded, kernel, hosts, upgrade, verify]
     steps:
       - uses: actions/checkout@v4

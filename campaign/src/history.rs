@@ -13,6 +13,7 @@ use std::{
 use cartwheel_checker::{
     Event, EventType, HistoryWriter, Process, Value,
     cart::{self, CartValue},
+    cas_register,
     items::Request,
     writable::{STALL, Stall},
 };
@@ -221,15 +222,14 @@ impl Recorder {
         now: Duration,
         invocation: &Invocation,
         event_type: EventType,
-        f: &str,
-        value: Value,
+        key: i64,
+        request: cas_register::Request,
         error: Option<&str>,
     ) {
-        let process = Process::Client(invocation.process);
-        let mut event = invocation.mark(Event::new(event_type, process, f, value));
+        let mut event = invocation.mark(request.to_event(event_type, invocation.process, key));
         event.error = error.map(Value::from);
         let mut log = self.log();
-        log.acknowledged += u64::from(event_type == EventType::Ok && f != "read");
+        log.acknowledged += u64::from(event_type == EventType::Ok && request.written().is_some());
         log.append(now, event, None);
     }
 

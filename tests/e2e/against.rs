@@ -80,6 +80,10 @@ fn campaign_against_a_running_cluster_heals_its_faults_and_leaves_other_keys_alo
     assert!(said.contains("failed writes are not judged"), "{said}");
     assert!(said.contains("kept the") && !first_cart(&results).contains("empty"), "{said}");
 
+    let cas = ["--workload", "cas-register"];
+    let (code, _, said) = campaign(&store, &[&against[..], &short, &cas].concat());
+    assert!(code == 0 && said.contains("kept the registers under campaign-"), "{said}");
+
     write_faults("9m");
     let store = store.display().to_string();
     let long = ["campaign", "--time-limit", "10m", "--store", &store];

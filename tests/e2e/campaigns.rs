@@ -87,6 +87,31 @@ fn the_control_that_must_fail_fails_without_any_fault() {
     }
 }
 
+/// Runs a short campaign of a cas workload with faults, which must be valid.
+fn assert_linearizable(workload: &str) {
+    let store = tempfile::tempdir().expect("a directory");
+    let arguments = ["--workload", workload, "--nodes", "3", "--time-limit", "8s", "--seed", "11"];
+    let faults = ["--nemesis", "kill,partition", "--fault-every", "2s"];
+    let (code, results, said) =
+        campaign(store.path(), &[&arguments[..], &faults, &RELAXED_TIMEOUTS].concat());
+    assert_eq!((code, &results["valid?"]), (0, &Value::Bool(true)), "{said}");
+    assert!(results["condition-failed-count"].as_u64() > Some(0), "{results}");
+}
+
+#[test]
+fn atomic_registers_are_linearizable_under_faults() {
+    assert_linearizable("cas-register");
+}
+
+#[test]
+fn sloppy_gets_and_puts_are_not_linearizable_even_without_faults() {
+    let store = tempfile::tempdir().expect("a directory");
+    let arguments = "--workload cas-sloppy --nodes 3 --nemesis none --time-limit 3s --rate 2000";
+    let (code, results, said) = campaign(store.path(), &arguments.split(' ').collect::<Vec<_>>());
+    assert_eq!((code, &results["valid?"]), (1, &Value::Bool(false)), "{said}");
+    assert!(results["invalid-key-count"].as_u64() > Some(0), "{said}");
+}
+
 /// The paper's cart keeps every addition. What was removed may come back, which the checker calls
 /// invalid.
 #[test]

@@ -2,7 +2,10 @@
 
 use std::{cell::RefCell, collections::BTreeMap};
 
-use cartwheel_checker::{EventType, Value};
+use cartwheel_checker::{
+    EventType,
+    cas_register::{CONDITION_FAILED, Request},
+};
 
 use crate::{
     cluster::{Action, Answer, AtomicAction, CallError},
@@ -21,8 +24,6 @@ use crate::{
 
 /// The stream of the seed that the generator draws from.
 const GENERATOR: u64 = 0xca5;
-/// The error of a compare-and-set whose condition did not hold.
-const CONDITION_FAILED: &str = "condition-failed";
 
 /// The state that the clients of a cas workload share.
 pub(super) struct Registers<'a> {
@@ -114,24 +115,21 @@ impl<'a> Registers<'a> {
     ) -> Result<(), CallError> {
         let Campaign { cluster, plan, recorder, .. } = *self.campaign;
         invocation.node = node.map(|node| node.to_string());
-        let (f, argument) = match action {
-            AtomicAction::Read => ("read", Value::Nil),
-            AtomicAction::Write(new) => ("write", new.into()),
-            AtomicAction::Cas { old, new } => ("cas", Value::Vector(vec![old.into(), new.into()])),
+        let request = match action {
+            AtomicAction::Read => Request::Read(None),
+            AtomicAction::Write(new) => Request::Write(new),
+            AtomicAction::Cas { old, new } => Request::Cas { old: Some(old), new },
         };
-        let record = |event_type, value: Value, error: Option<&str>| {
-            let value = Value::Vector(vec![key.into(), value]);
-            recorder.register(cluster.now(), &invocation, event_type, f, value, error);
+        let record = |event_type, request, error: Option<&str>| {
+            recorder.register(cluster.now(), &invocation, event_type, key, request, error);
         };
-        record(EventType::Invoke, argument.clone(), None);
+        record(EventType::Invoke, request, None);
         let options =
             CallOptions { node, only, strict: false, r: plan.r, w: plan.w, timeout: plan.timeout };
         let result = match (action, self.call(key, action, options).await) {
-            (AtomicAction::Read, Ok(Answer::Value(value))) => {
-                Ok((value, value.map_or(Value::Nil, Value::from)))
-            }
+            (AtomicAction::Read, Ok(Answer::Value(value))) => Ok((value, Request::Read(value))),
             (AtomicAction::Write(new) | AtomicAction::Cas { new, .. }, Ok(Answer::Written)) => {
-                Ok((Some(new), argument.clone()))
+                Ok((Some(new), request))
             }
             (AtomicAction::Cas { .. }, Ok(Answer::ConditionFailed)) => {
                 Err(CallError::new(true, CONDITION_FAILED))
@@ -141,13 +139,15 @@ impl<'a> Registers<'a> {
             (AtomicAction::Read, Err(error)) => Err(CallError { definite: true, ..error }),
             (_, Err(error)) => Err(error),
         };
-        let (current, value) = result.inspect_err(|error| {
+        let (current, answered) = result.inspect_err(|error| {
             let outcome = if error.definite { EventType::Fail } else { EventType::Info };
-            record(outcome, argument, Some(&error.message));
+            record(outcome, request, Some(&error.message));
         })?;
-        record(EventType::Ok, value, None);
+        record(EventType::Ok, answered, None);
         self.generator.borrow_mut().observed(key, current);
-        *self.successes.borrow_mut().entry(f).or_default() += u64::from(!invocation.final_read);
+        if !invocation.final_read {
+            *self.successes.borrow_mut().entry(request.f()).or_default() += 1;
+        }
         Ok(())
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cartwheel_checker::{Verdict, cart, writable};
+use cartwheel_checker::{Verdict, cart, cas_register, writable};
 use cartwheel_simulator::{Cluster as Simulation, Settings};
 
 use crate::{
@@ -87,7 +87,7 @@ async fn campaign_of(cluster: &FakeCluster, plan: CampaignPlan, stop: &Stop) -> 
 }
 
 /// What the checkers found, and no mishap.
-fn found(check: cart::Results, always_writable: Option<writable::Writable>) -> Findings {
+fn found<C>(check: C, always_writable: Option<writable::Writable>) -> Findings<C> {
     let mishaps = Vec::new();
     let command = "again".to_owned();
     let lives = Default::default();
@@ -145,6 +145,41 @@ fn an_undecided_sla_leaves_the_other_checks_conclusive() {
     let results = campaign_with_sla("p99.9<300ms", Vec::new());
     assert!(results.sla_error().is_some_and(|error| error.contains("at least 1000 requests")));
     assert_eq!((results.check.valid, results.check.error), (Verdict::Unknown, None));
+}
+
+/// Runs the `cas-register` workload on the fake cluster.
+async fn cas_results(flaws: Flaws) -> Results<cas_register::Results> {
+    let plan = plan(Workload::CasRegister);
+    let recorder = Recorder::in_memory();
+    let campaign = Campaign {
+        cluster: &FakeCluster::new(5, flaws),
+        item_api: None,
+        plan: &plan,
+        recorder: &recorder,
+        stop: &Stop::default(),
+        gate: &Gate::default(),
+        epoch: Duration::ZERO,
+    };
+    let run = campaign.drive().await;
+    let check = cas_register::check(&recorder.into_history().to_events());
+    Results::new(&plan, run, found(check, None))
+}
+
+#[tokio::test]
+async fn registers_are_linearizable_with_unknown_outcomes_and_not_with_lost_writes() {
+    let silent = Flaws { silent_every: Some(3), ..Flaws::default() };
+    let check = cas_results(silent).await.check;
+    assert_eq!(check.valid, Verdict::Valid, "{:?}", check.error);
+    let forgetful = Flaws { forgets_every: Some(3), ..Flaws::default() };
+    assert_eq!(cas_results(forgetful).await.check.valid, Verdict::Invalid);
+}
+
+#[tokio::test]
+async fn registers_that_refuse_every_cas_are_unknown() {
+    let flaws = Flaws { refuses_cas: true, ..Flaws::default() };
+    let results = cas_results(flaws).await;
+    assert_eq!(results.check.valid, Verdict::Unknown);
+    assert!(results.missing[0].contains("only 0 cas operations"), "{:?}", results.missing);
 }
 
 async fn results(workload: Workload, flaws: Flaws) -> Results {

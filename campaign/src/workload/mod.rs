@@ -2,8 +2,8 @@
 //!
 //! Three workloads modify shopping carts and are verified by the same checker. They differ in how a
 //! cart is stored: as the built-in cart type, or in a register whose siblings the client merges.
-//! [`items`] uses the DynamoDB API and has a checker of its own. The three cas workloads read, write
-//! and compare-and-set integers, and are checked for linearizability.
+//! [`items`] uses the DynamoDB API and has a checker of its own. The three cas workloads read,
+//! write and compare-and-set integers, and are checked for linearizability.
 
 mod blob;
 mod carts;

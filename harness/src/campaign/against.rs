@@ -1,7 +1,8 @@
 //! `campaign --against`: a campaign on a cluster that already runs.
 //!
 //! The plan follows the cluster's own members and quorums. An active fault is healed however the
-//! campaign ends, and the carts are emptied if the verdict is valid.
+//! campaign ends, and the carts are emptied if the verdict is valid. Atomic registers are kept,
+//! because nothing but a round may change their records (rule A3).
 
 use std::{
     panic::{AssertUnwindSafe, resume_unwind},
@@ -20,14 +21,14 @@ use super::{
 use crate::{
     cluster::{
         Cluster,
-        running::{Commands, FaultFile, RunningCluster},
+        running::{Commands, FaultFile, RunningCluster, built_in_bucket},
     },
     history::Recorder,
     progress::say,
     report::{counted, relative},
     runtime,
     schedule::{Planned, Schedule},
-    workload::{CART_BUCKET, Workload},
+    workload::Workload,
 };
 
 /// The script in `--store` that heals the active fault.
@@ -51,8 +52,9 @@ pub(super) async fn run(
     let cluster = RunningCluster::connect(addresses.clone(), tls, plan.quiet_within, stop.clone());
     let cluster = stop.unless(cluster).await.context("interrupted")?;
     let cluster = cluster.map_err(|why| connection_error(&why))?;
-    let bucket = cluster.layout()?.bucket(CART_BUCKET).cloned();
-    let bucket = bucket.with_context(|| format!("the cluster has no bucket '{CART_BUCKET}'"))?;
+    let name = built_in_bucket(plan.workload.bucket());
+    let bucket = cluster.layout()?.bucket(name).cloned();
+    let bucket = bucket.with_context(|| format!("the cluster has no bucket '{name}'"))?;
     let members = cluster.members();
     let faults = file.schedule(plan.seed, &members, args.fault_every, args.time_limit);
     let faults = faults.map_err(|why| {
@@ -97,9 +99,10 @@ pub(super) async fn run(
         ..Observations::default()
     };
     let totals = check_history(args, &plan, &dir, run, judged)?;
-    let count = counted(carts.len() as u64, "cart");
-    let place = format!("{count} under {} in the bucket {CART_BUCKET}", cluster.prefix());
-    if totals.verdict == Verdict::Valid && !args.keep_data {
+    let has_carts = plan.workload.has_carts();
+    let keys = if has_carts { counted(carts.len() as u64, "cart") } else { "registers".to_owned() };
+    let place = format!("{keys} under {} in the bucket {name}", cluster.prefix());
+    if has_carts && totals.verdict == Verdict::Valid && !args.keep_data {
         let emptied = stream::iter(&carts)
             .map(|cart| cluster.empty_cart(cart, plan.timeout))
             .buffer_unordered(plan.concurrency as usize)
@@ -132,12 +135,12 @@ fn check_flags(args: &CampaignArgs) -> Result<(), BadArguments> {
     if let Some(url) = args.running.against.iter().find(|address| address.contains("://")) {
         return Err(bad("--against", url, "the HOST:PORT of a node's --listen, not a URL"));
     }
-    if args.workload != Workload::Cart {
+    if !matches!(args.workload, Workload::Cart | Workload::CasRegister | Workload::CasSloppy) {
         let why = "the other workloads need buckets or tables of their own";
         return Err(bad(
             "--workload",
             args.workload,
-            format!("cart with --against, because {why}"),
+            format!("cart, cas-register or cas-sloppy with --against, because {why}"),
         ));
     }
     if args.running.faults.is_none() && args.typed.contains("--fault-every") {
@@ -173,12 +176,13 @@ fn adapt(
     nodes: usize,
     faults: Vec<Planned>,
 ) -> anyhow::Result<CampaignPlan> {
-    ensure!(bucket.w > 0, "the bucket '{CART_BUCKET}' is closed for a restore");
+    let name = &bucket.name;
+    ensure!(bucket.w > 0, "the bucket '{name}' is closed for a restore");
     let replicas = nodes.min(bucket.n.into());
     let needed = bucket.strict_r.max(bucket.strict_w).max(bucket.r).max(bucket.w);
     ensure!(
         usize::from(needed) <= replicas,
-        "the quorums of the bucket '{CART_BUCKET}' need {needed} nodes, and the cluster has {nodes}"
+        "the quorums of the bucket '{name}' need {needed} nodes, and the cluster has {nodes}"
     );
     for (flag, quorum) in [("--r", plan.r), ("--w", plan.w)] {
         if let Some(quorum) = quorum.filter(|quorum| usize::from(*quorum) > replicas) {
@@ -209,7 +213,8 @@ fn announce(cluster: &RunningCluster, plan: &CampaignPlan, bucket: &BucketEntry,
     let r = plan.r.unwrap_or(bucket.r);
     let w = plan.w.unwrap_or(bucket.w);
     say(&format!(
-        "bucket {CART_BUCKET}, N={} R={r} W={w}, keys under {}",
+        "bucket {}, N={} R={r} W={w}, keys under {}",
+        bucket.name,
         plan.n,
         cluster.prefix()
     ));
@@ -227,6 +232,7 @@ mod tests {
     use clap::{Args as _, Command, FromArgMatches as _};
 
     use super::*;
+    use crate::workload::CART_BUCKET;
 
     fn parse(flags: &str) -> Result<CampaignArgs, clap::Error> {
         let line = format!("cartwheel campaign {flags}");

@@ -11,7 +11,6 @@ use crate::{
     fault::Nemesis,
     progress::say,
     report::counted,
-    workload::Workload,
 };
 
 /// The nemeses that work on remote hosts.
@@ -31,9 +30,9 @@ impl CampaignArgs {
             return Ok(());
         } else if let Some(nemesis) = unsupported {
             ("--nemesis", nemesis.name, format!("{} or none with --hosts", NEMESES.join(", ")))
-        } else if self.workload == Workload::Items {
-            let why = "the clients of items do not support TLS";
-            ("--workload", "items", format!("a cart workload with --hosts, because {why}"))
+        } else if self.workload.uses_gateways() {
+            let why = "the harness's DynamoDB client does not support TLS";
+            ("--workload", self.workload.name(), format!("another one with --hosts, because {why}"))
         } else {
             return Ok(());
         };
@@ -89,11 +88,13 @@ mod tests {
     #[test]
     fn what_hosts_cannot_do_is_refused_by_name() {
         assert_eq!(refusal("--nemesis kill,pause,partition,loss"), None);
+        assert_eq!(refusal("--workload cas-register"), None);
         for (flags, name) in [
             ("--nemesis kill,power", "'power'"),
             ("--nemesis client-cut", "'client-cut'"),
             ("--nemesis slow", "'slow'"),
             ("--workload items", "'items'"),
+            ("--workload cas-table", "'cas-table'"),
         ] {
             let error = refusal(flags).expect(flags);
             assert!(error.contains(name) && error.contains("with --hosts"), "{error}");

@@ -28,7 +28,7 @@ use cartwheel_campaign::driver::{
     AdditionTraces, Against, Binaries, Campaign, CampaignPlan, FinalPhase, Findings, Gate, Results,
     Run, Totals, Versions,
 };
-use cartwheel_checker::{Verdict, cart, writable};
+use cartwheel_checker::{Verdict, cart, cas_register, writable};
 
 pub use args::{Backend, BadArguments, CampaignArgs, Nemeses, against::AgainstArgs};
 pub use cartwheel_campaign::driver::Stop;
@@ -302,6 +302,13 @@ fn check_history(
     if plan.workload == Workload::Items {
         let check = cartwheel_checker::items::check_file(&history);
         let results = Results::new(plan, run, findings(args, plan, dir, check, &judged));
+        return publish(args, dir, &results, &judged.faults);
+    }
+    if plan.workload.is_cas() {
+        let check = cas_register::check_file(&history);
+        let mut results = Results::new(plan, run, findings(args, plan, dir, check, &judged));
+        results.against = judged.against;
+        results.target = judged.target;
         return publish(args, dir, &results, &judged.faults);
     }
     let mut found = findings(args, plan, dir, cart::check_file(&history), &judged);

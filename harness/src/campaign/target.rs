@@ -1,7 +1,7 @@
 //! `campaign --target`: a campaign on another store.
 //!
-//! The schedule is that of `--network kernel` with the same seed and flags. The workload has only
-//! the operations that any store can implement: no strict ones, and no atomic changes.
+//! The schedule is that of `--network kernel` with the same seed and flags. The cart workload has
+//! only the operations that any store can implement: no strict ones, and no atomic changes.
 
 use std::path::PathBuf;
 
@@ -24,7 +24,7 @@ use crate::{
     progress::say,
     report::{counted, relative},
     runtime,
-    workload::{Mix, Workload},
+    workload::Mix,
 };
 
 /// The file of `--target`, and the arguments that it implies.
@@ -43,16 +43,21 @@ impl Target {
     pub(super) fn of(args: &CampaignArgs) -> Result<Option<Self>, BadArguments> {
         let Some(path) = args.target.clone() else { return Ok(None) };
         check_nemeses("--nemesis", &args.nemesis.0)?;
-        if args.workload != Workload::Cart {
-            let allowed = "cart with --target".to_owned();
-            let value = args.workload.to_string();
-            return Err(BadArguments::Field { field: "--workload", value, allowed });
-        }
         let file = TargetFile::read(&path).map_err(|why| BadArguments::Field {
             field: "--target",
             value: path.display().to_string(),
             allowed: format!("a usable target file: {why:#}"),
         })?;
+        if !file.workloads.contains(&args.workload) {
+            let names: Vec<_> = file.workloads.iter().map(|workload| workload.name()).collect();
+            let allowed = format!(
+                "{}, which {} lists as the `workloads` of its adapter",
+                names.join(" or "),
+                path.display()
+            );
+            let value = args.workload.to_string();
+            return Err(BadArguments::Field { field: "--workload", value, allowed });
+        }
         let nodes = file.nodes.filter(|_| !args.typed.contains("--nodes")).unwrap_or(args.nodes);
         // The plan needs a write quorum that fits the cluster, although no adapter sees it.
         let w = (nodes == 1).then_some(1);
@@ -133,7 +138,8 @@ impl Target {
         let name = &self.file.name;
         let started = cluster.start().await;
         started.map_err(|why| BadArguments::Unusable(format!("{name} did not start: {why:#}")))?;
-        cluster.try_adapter(self.args.timeout).await.map_err(|why| BadArguments::Field {
+        let tried = cluster.try_adapter(self.args.workload, self.args.timeout).await;
+        tried.map_err(|why| BadArguments::Field {
             field: "--target",
             value: self.path.display().to_string(),
             allowed: format!("an adapter that works on the healthy cluster: {why:#}"),
@@ -192,6 +198,7 @@ mod tests {
         for (flags, name) in [
             ("--nemesis kill,wipe", "'wipe'"),
             ("--workload items", "--workload"),
+            ("--workload cas-register", "'cas-register' for --workload: expected cart, which"),
             ("--w 1", "--w"),
             ("--against a:1", "--against"),
         ] {

@@ -33,6 +33,12 @@ const MAX_AWAITED_ADDITIONS: u64 = 500;
 const CARTS: u64 = 20;
 /// The default number of items in use at a time: few, so that clients contend for them.
 const ITEMS: u64 = 4;
+/// The default number of clients that contend for one register.
+const CLIENTS_PER_REGISTER: u64 = 4;
+/// The default number of additions to a cart or item.
+const CART_SIZE: u64 = 40;
+/// The default number of operations on a register.
+const REGISTER_OPERATIONS: u64 = 300;
 
 /// The flags that do not apply to another store.
 const CARTWHEEL_FLAGS: &[&str] = &[
@@ -64,6 +70,7 @@ const EXAMPLES: &str = "Examples:
   cartwheel campaign --nemesis power,kill,partition          # as root
   cartwheel campaign --workload lww-cart --nemesis none      # a control that must fail
   cartwheel campaign --workload items --nemesis kill,pause,partition,clock,membership
+  cartwheel campaign --workload cas-register --nemesis kill,pause,partition,clock,membership
   cartwheel campaign --network kernel --nemesis kill,partition,loss,client-cut
   cartwheel campaign --hosts hosts.toml --nemesis kill,pause,partition,loss
   cartwheel campaign --against db1:7400,db2:7400 --tls certs/ann --faults faults.toml
@@ -158,8 +165,9 @@ pub struct CampaignArgs {
     /// The cluster, if it already runs.
     #[command(flatten)]
     pub running: against::AgainstArgs,
-    /// Workload: cart, items (the DynamoDB API), paper-cart (the paper's merge) or lww-cart
-    /// (last-write-wins, which must fail)
+    /// Workload: cart, items (the DynamoDB API), paper-cart (the paper's merge), cas-register or
+    /// cas-table (linearizability of atomic registers or tables), or a control that must fail:
+    /// lww-cart or cas-sloppy
     #[arg(long, default_value = "cart", value_name = "NAME", help_heading = "Workload")]
     pub workload: Workload,
     /// Number of clients
@@ -181,14 +189,16 @@ pub struct CampaignArgs {
     #[arg(long, default_value = "2s", value_name = "DURATION",
         value_parser = duration_in("10ms", "1m"), help_heading = "Workload")]
     pub timeout: Duration,
-    /// Number of carts or items in use at a time [default: 20 carts, or 4 items]
+    /// Number of carts, items or registers in use at a time [default: 20 carts, 4 items, or one
+    /// register per 4 clients]
     #[arg(long, value_name = "N",
         value_parser = clap::value_parser!(u64).range(1..=100_000), help_heading = "Workload")]
     pub carts: Option<u64>,
-    /// Additions to a cart or item before a new one replaces it
-    #[arg(long, default_value_t = 40, value_name = "N",
+    /// Additions to a cart or item, or operations on a register, before a new one replaces it
+    /// [default: 40 additions, or 300 operations]
+    #[arg(long, value_name = "N",
         value_parser = clap::value_parser!(u64).range(1..=900), help_heading = "Workload")]
-    pub cart_size: u64,
+    pub cart_size: Option<u64>,
     /// Fraction of operations that are additions, 0 to 1
     #[arg(long, default_value_t = 0.5, value_name = "FRACTION", value_parser = parse_fraction,
         help_heading = "Workload")]
@@ -266,7 +276,7 @@ impl CampaignArgs {
     /// A flag whose value does not fit the others, or a schedule that cannot be used.
     pub fn plan(&self, seed: u64) -> Result<CampaignPlan, BadArguments> {
         self.check_quorum()?;
-        self.check_items()?;
+        self.check_workload()?;
         self.check_sla()?;
         self.check_nemesis()?;
         let schedule = self.schedule(seed)?;
@@ -278,7 +288,13 @@ impl CampaignArgs {
         let all = [nemeses.clone(), schedule.nemeses()].concat();
         self.check_hosts(&all)?;
         self.check_network(&all)?;
-        let in_use = if self.workload == Workload::Items { ITEMS } else { CARTS };
+        let (in_use, size) = if self.workload.is_cas() {
+            (self.concurrency.div_ceil(CLIENTS_PER_REGISTER), REGISTER_OPERATIONS)
+        } else if self.workload == Workload::Items {
+            (ITEMS, CART_SIZE)
+        } else {
+            (CARTS, CART_SIZE)
+        };
         Ok(CampaignPlan {
             seed,
             workload: self.workload,
@@ -290,7 +306,7 @@ impl CampaignArgs {
             // A pinned client misses any SLA while its node is down.
             pinned_clients: self.pinned_clients.unwrap_or(u64::from(self.sla.is_none())),
             carts: self.carts.unwrap_or(in_use) as usize,
-            cart_size: self.cart_size,
+            cart_size: self.cart_size.unwrap_or(size),
             operations: None,
             n: N,
             r: self.r,
@@ -324,22 +340,31 @@ impl CampaignArgs {
         })
     }
 
-    /// Checks that the flags fit the `items` workload, if that is chosen.
-    fn check_items(&self) -> Result<(), BadArguments> {
-        let (field, value, allowed) = if self.workload != Workload::Items {
+    /// Checks that the flags fit the workload.
+    fn check_workload(&self) -> Result<(), BadArguments> {
+        let workload = self.workload;
+        let no_flag = |why: &str| format!("no such flag with --workload {workload}, because {why}");
+        // The quorum of a target is not the user's, and no adapter sees it.
+        let has_quorums = workload == Workload::CasSloppy || self.target.is_some();
+        let fractions =
+            [("--add-fraction", self.add_fraction), ("--strict-fraction", self.strict_fraction)];
+        let fraction = fractions.into_iter().find(|(flag, _)| self.typed.contains(flag));
+        let (field, value, allowed) = if workload.has_carts() {
             return Ok(());
-        } else if self.on == Backend::Simulator {
+        } else if workload.uses_gateways() && self.on == Backend::Simulator {
             let allowed = "processes, because simulated nodes have no DynamoDB API";
             ("--on", "simulator".to_owned(), allowed.to_owned())
-        } else if let Some(quorum) = self.r.or(self.w) {
-            let allowed = "no such flag, because the DynamoDB API has no quorum per request";
-            (if self.r.is_some() { "--r" } else { "--w" }, quorum.to_string(), allowed.to_owned())
+        } else if let Some(quorum) = self.r.or(self.w).filter(|_| !has_quorums) {
+            let flag = if self.r.is_some() { "--r" } else { "--w" };
+            (flag, quorum.to_string(), no_flag("it has no quorum per request"))
         } else if let Some(sla) = self.sla {
-            let allowed = "no such flag, because some requests of --workload items must fail";
-            ("--sla", sla.to_string(), allowed.to_owned())
-        } else if self.cart_size > MAX_ELEMENTS.into() {
-            let allowed = format!("1 to {MAX_ELEMENTS} with --workload items");
-            ("--cart-size", self.cart_size.to_string(), allowed)
+            ("--sla", sla.to_string(), no_flag("some of its requests must fail"))
+        } else if let Some((flag, fraction)) = fraction.filter(|_| workload.is_cas()) {
+            (flag, fraction.to_string(), no_flag("its mix of operations is fixed"))
+        } else if workload == Workload::Items
+            && let Some(size) = self.cart_size.filter(|size| *size > MAX_ELEMENTS.into())
+        {
+            ("--cart-size", size.to_string(), format!("1 to {MAX_ELEMENTS} with --workload items"))
         } else {
             return Ok(());
         };

@@ -9,7 +9,6 @@ use crate::{
     cluster::process::NetworkKind,
     fault::{ClientCut, Need, Nemesis, NodeNumber},
     schedule::{Planned, Schedule, ScheduleParams},
-    workload::Workload,
 };
 
 /// The time before a long cut, in which the clients connect to the nodes.
@@ -40,8 +39,8 @@ impl CampaignArgs {
         let is_named = |name: &str| nemeses.iter().any(|nemesis| nemesis.name == name);
         let allowed = if self.on == Backend::Simulator {
             "no such flag with --on simulator".to_owned()
-        } else if self.workload == Workload::Items {
-            "proxy, because the clients of --workload items do not support TLS".to_owned()
+        } else if self.workload.uses_gateways() {
+            format!("proxy, because the clients of --workload {} do not support TLS", self.workload)
         } else if let Some((name, why)) = NEED_PROXY.iter().find(|(name, _)| is_named(name)) {
             format!("proxy, or no nemesis {name}, because {why}")
         } else {

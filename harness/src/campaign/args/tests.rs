@@ -125,6 +125,9 @@ fn bad_values_are_named_with_what_is_allowed() {
     assert!(said("--nemesis kill,slow --single-faults").contains("only kill, pause and partition"));
     assert!(said("--workload items --w 3").contains("no quorum per request"));
     assert!(said("--workload items --cart-size 64").contains("expected 1 to 63"));
+    assert!(said("--workload cas-register --r 1").contains("no quorum per request"));
+    assert!(said("--workload cas-table --on simulator").contains("for --on: expected processes"));
+    assert!(said("--workload cas-sloppy --add-fraction 1").contains("mix of operations is fixed"));
     let alone = said("--nodes 1 --w 1");
     assert!(alone.contains("default nemesis partition: use --nemesis kill,pause"), "{alone}");
     assert!(said("--nodes 1 --w 1 --nemesis partition").contains("for --nemesis: expected kill"));

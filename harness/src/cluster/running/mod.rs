@@ -30,13 +30,19 @@ use crate::{
         process::{Roster, SharedClient},
     },
     fault::{Fault, NodeNumber},
-    workload::{CART_BUCKET, CallOptions},
+    workload::{CART_BUCKET, CallOptions, PAPER_BUCKET},
 };
 
 /// The timeout of one survey of the nodes.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause between two surveys while a node does not respond.
 const SURVEY_EVERY: Duration = Duration::from_millis(200);
+
+/// Returns the bucket of a running cluster that stands in for a workload's. Only the built-in
+/// buckets are known to exist there.
+pub fn built_in_bucket(of_workload: &str) -> &str {
+    if of_workload == PAPER_BUCKET { "default" } else { of_workload }
+}
 
 /// A connection to a running cluster, restricted to one key prefix.
 pub struct RunningCluster {
@@ -213,7 +219,9 @@ impl Cluster for RunningCluster {
     }
 
     fn call(&self, call: Call) -> LocalBoxFuture<'_, Result<Answer, CallError>> {
-        Box::pin(self.shared.call(Call { key: format!("{}{}", self.prefix, call.key), ..call }))
+        let bucket = built_in_bucket(&call.bucket).to_owned();
+        let key = format!("{}{}", self.prefix, call.key);
+        Box::pin(self.shared.call(Call { bucket, key, ..call }))
     }
 
     fn begin<'a>(&'a self, _: usize, fault: &'a Fault) -> LocalBoxFuture<'a, anyhow::Result<bool>> {

@@ -1,18 +1,18 @@
-//! Adapters: processes that translate cart operations, one JSON object per line, for a store.
+//! Adapters: processes that translate operations, one JSON object per line, for a store.
 
 use std::{cell::RefCell, path::PathBuf, process::Stdio, time::Duration};
 
 use anyhow::{Context as _, bail};
 use cartwheel_checker::cart::Item;
 use futures::FutureExt as _;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use tokio::{io::AsyncBufReadExt as _, time::timeout};
 
 use super::{
     node::{Environment, shell},
     processes::{Group, Pipes, log_tail, open_log},
 };
-use crate::cluster::{CallError, process::Host};
+use crate::cluster::{Answer, AtomicAction, CallError, process::Host};
 
 /// How long after a request's timeout an adapter may answer.
 const GRACE: Duration = Duration::from_secs(1);
@@ -40,7 +40,7 @@ impl From<WireItem> for Item {
     }
 }
 
-/// An operation on a cart.
+/// An operation on a cart or a register.
 #[derive(Debug, Serialize)]
 #[serde(tag = "f", rename_all = "lowercase")]
 pub(super) enum Operation {
@@ -54,11 +54,36 @@ pub(super) enum Operation {
         #[serde(rename = "final")]
         is_final: bool,
     },
+    Get,
+    Put {
+        value: i64,
+    },
+    Cas {
+        old: i64,
+        new: i64,
+    },
+}
+
+impl From<AtomicAction> for Operation {
+    fn from(action: AtomicAction) -> Self {
+        match action {
+            AtomicAction::Read => Self::Get,
+            AtomicAction::Write(value) => Self::Put { value },
+            AtomicAction::Cas { old, new } => Self::Cas { old, new },
+        }
+    }
 }
 
 impl Operation {
     pub(super) fn is_read(&self) -> bool {
-        matches!(self, Self::Read { .. })
+        matches!(self, Self::Read { .. } | Self::Get)
+    }
+
+    fn subject<'a>(&self, name: &'a str) -> Subject<'a> {
+        match self {
+            Self::Add { .. } | Self::Cancel { .. } | Self::Read { .. } => Subject::Cart(name),
+            Self::Get | Self::Put { .. } | Self::Cas { .. } => Subject::Key(name),
+        }
     }
 }
 
@@ -66,16 +91,29 @@ impl Operation {
 struct Request<'a> {
     #[serde(flatten)]
     operation: &'a Operation,
-    cart: &'a str,
+    #[serde(flatten)]
+    subject: Subject<'a>,
     timeout_ms: u64,
 }
 
+/// The field that names what a request operates on.
+#[derive(Serialize)]
+#[serde(rename_all = "lowercase")]
+enum Subject<'a> {
+    Cart(&'a str),
+    Key(&'a str),
+}
+
 #[derive(Deserialize)]
-#[serde(tag = "type", rename_all = "lowercase", expecting = "an object with a `type`")]
+#[serde(tag = "type", rename_all = "kebab-case", expecting = "an object with a `type`")]
 enum Response {
     Ok {
         items: Option<Vec<WireItem>>,
+        /// The inner `None` is a `null`, which stands for a missing key.
+        #[serde(default, deserialize_with = "present")]
+        value: Option<Option<i64>>,
     },
+    ConditionFailed,
     Fail {
         #[serde(default = "no_reason")]
         error: String,
@@ -88,12 +126,16 @@ enum Response {
     },
 }
 
+fn present<'de, D: Deserializer<'de>>(field: D) -> Result<Option<Option<i64>>, D::Error> {
+    Option::deserialize(field).map(Some)
+}
+
 fn no_reason() -> String {
     "the adapter gave no reason".to_owned()
 }
 
-/// The store's answer: the items of a read, no items for a write, or an error.
-pub(super) type Outcome = Result<Vec<Item>, CallError>;
+/// The store's answer or error.
+pub(super) type Outcome = Result<Answer, CallError>;
 
 /// The adapters of one node. Each serves one request at a time, and more are started on demand.
 #[derive(Debug)]
@@ -110,18 +152,19 @@ impl Adapters {
         Self { script, environment, log, idle: RefCell::default() }
     }
 
-    /// Sends one request.
+    /// Sends one request for the cart or key with this name.
     ///
     /// # Errors
     /// The adapter broke the protocol, and was killed. The operation's outcome is unknown.
     pub(super) async fn request(
         &self,
-        cart: &str,
+        name: &str,
         operation: &Operation,
         limit: Duration,
     ) -> anyhow::Result<Outcome> {
         let timeout_ms = limit.as_millis() as u64;
-        let request = serde_json::to_string(&Request { operation, cart, timeout_ms })?;
+        let subject = operation.subject(name);
+        let request = serde_json::to_string(&Request { operation, subject, timeout_ms })?;
         let idle = self.idle.borrow_mut().pop();
         let limit = limit + if idle.is_some() { GRACE } else { FIRST_GRACE };
         let (process, mut pipes) = idle.map_or_else(|| self.spawn(), Ok)?;
@@ -133,7 +176,7 @@ impl Adapters {
         let line = line.with_context(|| {
             format!("it did not answer within {limit:.1?} (it must flush stdout after each line)")
         })??;
-        let outcome = parse(&line, operation.is_read())
+        let outcome = parse(&line, operation)
             .with_context(|| format!("it answered {request} with '{:.200}'", line.trim()))?;
         self.idle.borrow_mut().push((process, pipes));
         Ok(outcome)
@@ -153,11 +196,23 @@ impl Adapters {
     }
 }
 
-fn parse(line: &str, is_read: bool) -> anyhow::Result<Outcome> {
+fn parse(line: &str, operation: &Operation) -> anyhow::Result<Outcome> {
     Ok(match serde_json::from_str(line)? {
-        Response::Ok { items: None } if is_read => bail!("the answer to a read needs `items`"),
-        Response::Ok { items: Some(_) } if !is_read => bail!("only a read may return `items`"),
-        Response::Ok { items } => Ok(items.into_iter().flatten().map(Item::from).collect()),
+        Response::Ok { items, value } => Ok(match (operation, items, value) {
+            (Operation::Read { .. }, Some(items), _) => {
+                Answer::Cart { items: items.into_iter().map(Item::from).collect(), copy: None }
+            }
+            (Operation::Read { .. }, None, _) => bail!("the answer to a read needs `items`"),
+            (_, Some(_), _) => bail!("only a read may return `items`"),
+            (Operation::Get, _, value) => {
+                Answer::Value(value.context("the answer to a get needs `value`")?)
+            }
+            _ => Answer::Written,
+        }),
+        Response::ConditionFailed if matches!(operation, Operation::Cas { .. }) => {
+            Ok(Answer::ConditionFailed)
+        }
+        Response::ConditionFailed => bail!("only a cas has a condition"),
         Response::Fail { error } => Err(CallError::new(true, error)),
         Response::Unknown { error } => Err(CallError::new(false, error)),
     })
@@ -170,11 +225,25 @@ mod tests {
     #[test]
     fn only_fail_is_definite() {
         for (kind, is_definite) in [("fail", true), ("unknown", false), ("info", false)] {
-            let outcome = parse(&format!(r#"{{"type":"{kind}","error":"why"}}"#), false);
+            let outcome = parse(&format!(r#"{{"type":"{kind}","error":"why"}}"#), &Operation::Get);
             assert_eq!(outcome.expect("an answer"), Err(CallError::new(is_definite, "why")));
-            let bare = parse(&format!(r#"{{"type":"{kind}"}}"#), false);
+            let bare = parse(&format!(r#"{{"type":"{kind}"}}"#), &Operation::Get);
             assert_eq!(bare.expect("an answer"), Err(CallError::new(is_definite, no_reason())));
         }
+    }
+
+    #[test]
+    fn register_answers_must_fit_their_requests() {
+        let answer = |line, operation| parse(line, &operation).ok().and_then(Result::ok);
+        let missing = r#"{"type":"ok","value":null}"#;
+        assert_eq!(answer(missing, Operation::Get), Some(Answer::Value(None)));
+        assert_eq!(answer(r#"{"type":"ok"}"#, Operation::Get), None);
+        let failed = r#"{"type":"condition-failed"}"#;
+        assert_eq!(
+            answer(failed, Operation::Cas { old: 1, new: 2 }),
+            Some(Answer::ConditionFailed)
+        );
+        assert_eq!(answer(failed, Operation::Put { value: 1 }), None);
     }
 
     #[tokio::test]
@@ -195,7 +264,8 @@ mod tests {
             assert!(format!("{error:#}").contains(expected), "{error:#}");
         }
         let twice = adapters(r#"a='{"type":"ok","items":[]}'; printf '%s\n%s\n' $a $a; cat"#);
-        assert_eq!(twice.request("c", &read, limit).await.expect("an answer"), Ok(Vec::new()));
+        let empty = Answer::Cart { items: Vec::new(), copy: None };
+        assert_eq!(twice.request("c", &read, limit).await.expect("an answer"), Ok(empty));
         let error = twice.request("c", &read, limit).await.expect_err("a surplus line");
         assert!(error.to_string().contains("without a request"), "{error}");
     }

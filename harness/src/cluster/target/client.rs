@@ -19,9 +19,10 @@ use super::{
     adapter::{Adapters, Operation, Outcome},
 };
 use crate::{
-    cluster::{Action, Answer, Call, CallError},
+    cluster::{Action, Answer, AtomicAction, Call, CallError},
     fault::NodeNumber,
     report::counted,
+    workload::Workload,
 };
 
 /// How long the trial of one node's adapter retries what the store refuses or does not show yet.
@@ -73,8 +74,9 @@ impl Client {
             Action::Change { cancel, add: Some(item) } if cancel.is_empty() => {
                 Operation::Add { item: item.into() }
             }
-            Action::Change { .. } | Action::ReadLocal | Action::Put { .. } | Action::Atomic(_) => {
-                return Err(CallError::new(true, "an adapter can only add, cancel and read"));
+            Action::Atomic(action) => action.into(),
+            Action::Change { .. } | Action::ReadLocal | Action::Put { .. } => {
+                return Err(CallError::new(true, "the adapter protocol has no such request"));
             }
         };
         let deadline = Instant::now() + call.timeout;
@@ -94,8 +96,7 @@ impl Client {
                 break;
             }
         }
-        let items = outcome?;
-        Ok(if operation.is_read() { Answer::Cart { items, copy: None } } else { Answer::Written })
+        outcome
     }
 
     /// Returns the nodes to try, in order. One call per timeout probes a node that has failed.
@@ -115,8 +116,12 @@ impl Client {
     /// Writes through each node of the healthy cluster, and reads the result through the next.
     ///
     /// # Errors
-    /// An adapter breaks the protocol, or keeps failing or returning the wrong items.
-    pub(super) async fn try_adapters(&self, timeout: Duration) -> anyhow::Result<()> {
+    /// An adapter breaks the protocol, or keeps failing or returning wrong answers.
+    pub(super) async fn try_adapters(
+        &self,
+        workload: Workload,
+        timeout: Duration,
+    ) -> anyhow::Result<()> {
         for (index, route) in self.routes.iter().enumerate() {
             let next = (index + 1) % self.routes.len();
             let trial = Trial {
@@ -125,7 +130,7 @@ impl Client {
                 timeout,
                 deadline: Instant::now() + TRIAL_WITHIN,
             };
-            trial.run().await.with_context(|| {
+            trial.run(workload).await.with_context(|| {
                 format!(
                     "writing through {} and reading through {}",
                     NodeNumber(index),
@@ -137,7 +142,7 @@ impl Client {
     }
 }
 
-/// Two additions and a cancellation, on a cart that the workload does not use.
+/// Each request of a workload, on a cart or key that the workload does not use.
 struct Trial<'a> {
     writer: &'a Adapters,
     reader: &'a Adapters,
@@ -146,16 +151,44 @@ struct Trial<'a> {
 }
 
 impl Trial<'_> {
-    async fn run(&self) -> anyhow::Result<()> {
-        // A write of unknown outcome may still take effect, so each attempt has a new cart.
-        while let Err(error) = self.attempt(&format!("trial-{}", Uuid::new_v4())).await? {
-            self.wait_or_fail(format!("a write failed: {error}")).await?;
+    async fn run(&self, workload: Workload) -> anyhow::Result<()> {
+        loop {
+            // A write of unknown outcome may still take effect, so each attempt has a new name.
+            let name = format!("trial-{}", Uuid::new_v4());
+            let attempt = if workload.is_cas() {
+                self.attempt_on_register(&name).await?
+            } else {
+                self.attempt_on_cart(&name).await?
+            };
+            let Err(why) = attempt else { return Ok(()) };
+            self.wait_or_fail(why).await?;
         }
-        Ok(())
     }
 
-    /// The inner error is that of a write.
-    async fn attempt(&self, cart: &str) -> anyhow::Result<Result<(), CallError>> {
+    /// The inner error is a reason to try again.
+    async fn attempt_on_register(&self, key: &str) -> anyhow::Result<Result<(), String>> {
+        for (action, expected) in [
+            (AtomicAction::Cas { old: 0, new: 1 }, Answer::ConditionFailed),
+            (AtomicAction::Read, Answer::Value(None)),
+            (AtomicAction::Write(2), Answer::Written),
+            (AtomicAction::Cas { old: 2, new: 3 }, Answer::Written),
+            (AtomicAction::Cas { old: 2, new: 4 }, Answer::ConditionFailed),
+            (AtomicAction::Read, Answer::Value(Some(3))),
+        ] {
+            let operation = Operation::from(action);
+            let adapters = if operation.is_read() { self.reader } else { self.writer };
+            let why = match self.request(adapters, key, &operation).await? {
+                Ok(answer) if answer == expected => continue,
+                Ok(answer) => format!("{operation:?} returned {answer:?} instead of {expected:?}"),
+                Err(error) => format!("{operation:?} failed: {error}"),
+            };
+            return Ok(Err(why));
+        }
+        Ok(Ok(()))
+    }
+
+    /// The inner error is a reason to try again.
+    async fn attempt_on_cart(&self, cart: &str) -> anyhow::Result<Result<(), String>> {
         let item = |sku: &str, quantity| Item {
             add_id: Uuid::new_v4().to_string(),
             sku: sku.to_owned(),
@@ -171,7 +204,7 @@ impl Trial<'_> {
         self.expect(cart, &[]).await.context("before the first add")?;
         for (name, operation, items) in steps {
             if let Err(error) = self.request(self.writer, cart, &operation).await? {
-                return Ok(Err(error));
+                return Ok(Err(format!("a write failed: {error}")));
             }
             self.expect(cart, &items).await.with_context(|| format!("after {name}"))?;
         }
@@ -187,8 +220,8 @@ impl Trial<'_> {
             loop {
                 let why =
                     match self.request(self.reader, cart, &Operation::Read { is_final }).await? {
-                        Ok(items) if is_expected(&items) => break,
-                        Ok(items) => format!("a read returned {items:?} instead of {expected:?}"),
+                        Ok(Answer::Cart { items, .. }) if is_expected(&items) => break,
+                        Ok(found) => format!("a read returned {found:?} instead of {expected:?}"),
                         Err(error) => format!("a read failed: {error}"),
                     };
                 self.wait_or_fail(why).await?;
@@ -200,10 +233,10 @@ impl Trial<'_> {
     async fn request(
         &self,
         adapters: &Adapters,
-        cart: &str,
+        name: &str,
         operation: &Operation,
     ) -> anyhow::Result<Outcome> {
-        match adapters.request(cart, operation, self.timeout).await {
+        match adapters.request(name, operation, self.timeout).await {
             Ok(outcome) => Ok(outcome),
             Err(error) => bail!("{error:#}; its standard error: {}", adapters.log_tail()),
         }

@@ -10,6 +10,8 @@ use std::{
 use anyhow::{Context as _, ensure};
 use serde::Deserialize;
 
+use crate::workload::Workload;
+
 /// The largest cluster, as for `--nodes`.
 const MAX_NODES: u16 = 32;
 
@@ -21,6 +23,9 @@ pub struct TargetFile {
     pub name: String,
     /// The default of `--nodes`.
     pub nodes: Option<u16>,
+    /// The workloads whose requests the adapter implements.
+    #[serde(default = "only_carts")]
+    pub workloads: Vec<Workload>,
     /// The programs that must be on `PATH`, and how to get each.
     #[serde(default)]
     requires: BTreeMap<String, String>,
@@ -61,6 +66,11 @@ impl TargetFile {
         }
         let is_allowed = |nodes| (1..=MAX_NODES).contains(&nodes);
         ensure!(file.nodes.is_none_or(is_allowed), "`nodes` must be 1 to {MAX_NODES}");
+        let has_requests = |workload| matches!(workload, &Workload::Cart | &Workload::CasRegister);
+        ensure!(
+            !file.workloads.is_empty() && file.workloads.iter().all(has_requests),
+            "`workloads` must list cart, cas-register or both"
+        );
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./*?".contains(c);
         for pattern in &file.logs {
             ensure!(
@@ -73,6 +83,10 @@ impl TargetFile {
         ensure!(missing.is_empty(), "it requires programs not on PATH: {}", missing.join(", "));
         Ok(file)
     }
+}
+
+fn only_carts() -> Vec<Workload> {
+    vec![Workload::Cart]
 }
 
 fn is_on_path(program: &str) -> bool {
@@ -104,6 +118,7 @@ mod tests {
             (MINIMAL.replace("'s'", "' '"), "`start` must not be empty"),
             (format!("{MINIMAL}stop = 'x'"), "unknown field `stop`"),
             (format!("{MINIMAL}nodes = 0"), "`nodes` must be 1 to 32"),
+            (format!("{MINIMAL}workloads = ['lww-cart']"), "`workloads` must list cart"),
             (format!("{MINIMAL}logs = ['a; b']"), "'a; b' in `logs`"),
             (format!("{MINIMAL}requires = {{ no-such-db = 'build it' }}"), "no-such-db (build it)"),
         ] {

@@ -29,6 +29,7 @@ use crate::{
         process::{Disk, DiskKind, Host, KernelNetwork, NetworkReport},
     },
     fault::{Fault, NodeNumber},
+    workload::Workload,
 };
 
 /// The nemeses that work for any store.
@@ -136,8 +137,8 @@ impl TargetCluster {
     ///
     /// # Errors
     /// How it misbehaved.
-    pub async fn try_adapter(&self, timeout: Duration) -> anyhow::Result<()> {
-        self.client.try_adapters(timeout).await
+    pub async fn try_adapter(&self, workload: Workload, timeout: Duration) -> anyhow::Result<()> {
+        self.client.try_adapters(workload, timeout).await
     }
 
     /// Returns the first node whose disk holds no data, so that `power` cannot act on it.
