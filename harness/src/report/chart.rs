@@ -111,7 +111,7 @@ impl Timeline {
         ];
         keys.retain(|(class, _)| faults.iter().any(|interval| style(&interval.fault) == *class));
         keys.extend((!network.is_empty()).then_some(("network shade", "nodes most affected")));
-        keys.extend(self.has_anomalies().then_some(("anomaly", "write with an anomaly")));
+        keys.extend(self.has_anomalies().then_some(("anomaly", "anomaly")));
         self.figure("Faults", &keys, top, &svg)
     }
 

@@ -9,8 +9,9 @@ use std::{
 };
 
 use cartwheel_checker::{
-    Event, EventType, Format, JsonLines, Process,
+    Event, EventType, Format, JsonLines, Process, Value,
     cart::{CartValue, Item},
+    cas_register::CONDITION_FAILED,
     read_history, writable,
 };
 
@@ -44,7 +45,7 @@ pub(super) struct Operation {
     pub(super) client: u64,
     pub(super) invoked: Moment,
     pub(super) completed: Moment,
-    /// `Info` if it never completed.
+    /// `Info` if it never completed. A failed condition is an answer, and counts as `Ok`.
     pub(super) outcome: EventType,
     /// The arguments, or the result of a successful read; `None` if it is no cart operation.
     value: Option<CartValue>,
@@ -171,7 +172,9 @@ impl Operation {
 
     fn complete(&mut self, event: Event) {
         self.completed = Moment { index: event.index, time_ns: event.time };
-        self.outcome = event.event_type;
+        let is_answer = event.event_type == EventType::Fail
+            && event.error.as_ref().and_then(Value::name) == Some(CONDITION_FAILED);
+        self.outcome = if is_answer { EventType::Ok } else { event.event_type };
         self.is_strict |= event.strict;
         self.is_final |= event.final_read;
         self.is_local |= event.local;

@@ -1,5 +1,5 @@
-//! The picture of a violation of linearizability, as SVG: a lane for each client, and a bar for each
-//! operation from its invocation to its completion.
+//! The picture of a violation of linearizability, as SVG: a lane for each client, and a bar for
+//! each operation from its invocation to its completion.
 //!
 //! Only the order of events decides linearizability, so the horizontal axis is not to scale.
 
@@ -94,7 +94,8 @@ pub(super) fn render(bars: &[Bar], verdict: &str) -> String {
                 let anchor = if right < width / 2.0 { "start" } else { "end" };
                 let _ = write!(
                     svg,
-                    r#"<g class="anomaly"><text x="{right:.1}" y="12" text-anchor="{anchor}">{}</text>
+                    r#"<g class="anomaly">
+<text x="{right:.1}" y="12" text-anchor="{anchor}">{}</text>
 <line class="cut" x1="{right:.1}" x2="{right:.1}" y1="16" y2="{height}"/></g>"#,
                     escape(verdict),
                 );

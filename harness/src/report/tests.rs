@@ -11,7 +11,7 @@ use cartwheel_campaign::{
 use cartwheel_checker::{
     Checker, Event, EventType, Verdict,
     cart::{self, CartValue, Item},
-    cas_register,
+    cas_register::{self, CONDITION_FAILED},
     items::{self, Form, Read, Request, Write},
     writable::Writable,
 };
@@ -332,6 +332,19 @@ fn a_register_campaign_explains_and_draws_its_first_violation() {
     let events = &events[..6];
     let results = results_of(cas_register::check(events), &[]);
     let lines = report(events, &results, Backend::Processes).0.lines(false, false);
-    let expected = ["  ✓ every key was linearizable: 2 operations checked", "  not tested    read"];
-    assert_eq!(lines[1..3], expected);
+    assert_eq!(lines[1], "  ✓ every key was linearizable: 2 operations checked");
+    assert_eq!(lines[2], "  not tested    read");
+}
+
+#[test]
+fn a_failed_condition_counts_as_available() {
+    let cas = cas_register::Request::Cas { old: Some(1), new: 2 };
+    let events = [
+        cas.to_event(EventType::Invoke, 0, 7).at(0, 0),
+        cas.to_event(EventType::Fail, 0, 7).with_error(CONDITION_FAILED).at(1, 2_000_000),
+    ];
+    let results = results_of(cas_register::check(&events), &[]);
+    let (summary, _) = report(&events, &results, Backend::Processes);
+    let expected = "100% of 1 write acknowledged, p99.9 latency 2.0 ms".to_owned();
+    assert!(summary.facts.contains(&("availability", expected)), "{:?}", summary.facts);
 }
