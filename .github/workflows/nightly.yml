@@ -16,14 +16,20 @@ jobs:
       fail-fast: false
       matrix:
         stage:
-          [simulator, mutants, campaigns, items, cas, item_model, clients, memory, gossip, fuzz,
-           benchmarks, docs, drills, dist, overloaded, kernel, hosts, upgrade, verify]
+          [verify, simulator, mutants, campaigns, items, cas, item_model, clients, atomic_clients,
+           memory, gossip, fuzz, benchmarks, docs, drills, kernel, hosts, power, upgrade, targets,
+           overloaded, deployments, manifests, dist]
     steps:
       - uses: actions/checkout@v4
       - uses: dtolnay/rust-toolchain@stable
         with:
           components: llvm-tools
-      - run: .ci/nightly ${{ matrix.stage }}
+      - uses: mamba-org/setup-micromamba@v2
+        if: matrix.stage == 'targets' || matrix.stage == 'manifests'
+      # Without root, a stage skips what needs packages, loop devices or network namespaces.
+      - run: sudo --preserve-env env "HOME=$HOME" "PATH=$PATH" .ci/nightly ${{ matrix.stage }}
+      - run: sudo mkdir -p store && sudo chown -R "$USER" store
+        if: failure()
       - uses: actions/upload-artifact@v4
         if: failure()
         with:
