@@ -91,7 +91,7 @@ fn the_control_that_must_fail_fails_without_any_fault() {
 fn assert_linearizable(workload: &str) {
     let store = tempfile::tempdir().expect("a directory");
     let arguments = ["--workload", workload, "--nodes", "3", "--time-limit", "8s", "--seed", "11"];
-    let faults = ["--nemesis", "kill,partition", "--fault-every", "2s"];
+    let faults = ["--nemesis", "kill,partition", "--fault-every", "2s", "--timeout", "5s"];
     let (code, results, said) =
         campaign(store.path(), &[&arguments[..], &faults, &RELAXED_TIMEOUTS].concat());
     assert_eq!((code, &results["valid?"]), (0, &Value::Bool(true)), "{said}");
@@ -101,6 +101,11 @@ fn assert_linearizable(workload: &str) {
 #[test]
 fn atomic_registers_are_linearizable_under_faults() {
     assert_linearizable("cas-register");
+}
+
+#[test]
+fn atomic_tables_are_linearizable_under_faults() {
+    assert_linearizable("cas-table");
 }
 
 #[test]

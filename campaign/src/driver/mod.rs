@@ -178,7 +178,7 @@ impl Campaign<'_> {
         if let Clients::Registers(registers) = clients
             && final_phase.missing.is_empty()
         {
-            final_phase.missing = registers.missing_evidence();
+            final_phase.missing.extend(registers.missing_evidence());
         }
         let completed = self.cluster.completed();
         let quiet_points = injected.quiet_points;

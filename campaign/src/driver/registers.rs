@@ -55,19 +55,20 @@ impl<'a> Registers<'a> {
         !is_unknown
     }
 
-    /// Returns a sentence for each kind of operation that succeeded too seldom. A store that
+    /// Describes the kinds of operation that succeeded too seldom, if there are any. A store that
     /// refuses every read or compare-and-set has a linearizable history too.
-    pub(super) fn missing_evidence(&self) -> Vec<String> {
+    pub(super) fn missing_evidence(&self) -> Option<String> {
         let min = self.campaign.plan.min_additions / 5;
         let successes = self.successes.borrow();
         let rare = successes.iter().filter(|(_, count)| **count < min);
-        rare.map(|(f, count)| {
+        let rare: Vec<_> = rare.map(|(f, count)| format!("{count} {f}")).collect();
+        (!rare.is_empty()).then(|| {
             format!(
-                "only {count} {f} operations succeeded, and fewer than {min} prove nothing: see \
-                 the errors in the history, or raise --time-limit or --rate"
+                "only {} operations succeeded, and fewer than {min} of a kind prove nothing: see \
+                 the errors in the history, or raise --time-limit, --rate or --timeout",
+                rare.join(" and ")
             )
         })
-        .collect()
     }
 
     /// Reads every key once, through the nodes in turn. Returns the reads that are missing.

@@ -18,7 +18,7 @@ use super::{
     story::{self, Story},
     words::{counted, millis, percent, seconds, thousands, wrap},
 };
-use crate::{campaign::Backend, progress::say};
+use crate::{campaign::Backend, progress::say, workload::Workload};
 
 /// The maximum number of lines without `--verbose`.
 pub(super) const MAX_LINES: usize = 15;
@@ -141,12 +141,14 @@ impl Summary {
         if !untested.is_empty() {
             summary.reasons.push(("not tested", untested.join(", ")));
         }
-        if results.against.as_ref().is_some_and(|against| !against.are_faults_known) {
+        // The cas workloads are judged alike on every cluster and store.
+        let is_cart = results.workload == Workload::Cart.name();
+        if is_cart && results.against.as_ref().is_some_and(|against| !against.are_faults_known) {
             let text = "failed writes are not judged: the harness injected no faults, and does not \
                         know whether anybody else did";
             summary.reasons.push(("note", text.to_owned()));
         }
-        if let Some(name) = &results.target {
+        if is_cart && let Some(name) = &results.target {
             let text = format!(
                 "stale reads, failed writes and individual replicas: the harness does not know \
                  what {name} promises or where it stores a cart"
