@@ -12,8 +12,11 @@ from boto3.dynamodb.types import TypeSerializer
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
-# Fields and operations that Cartwheel refuses by name.
-REFUSED = ["ConditionExpression", "IndexName", "AttributeUpdates"]
+# Fields that Cartwheel refuses by name, on atomic tables and on available ones.
+REFUSED_IF_ATOMIC = ["IndexName"]
+REFUSED = REFUSED_IF_ATOMIC + ["ConditionExpression", "Expected", "AttributeUpdates"]
+# Tables whose names have this prefix are created as atomic tables.
+ATOMIC = "Atomic"
 # Requests with other answers, and why.
 DIFFERS = {
     "reserved word": "reserved words are taken as names",
@@ -55,7 +58,8 @@ def ask(client, operation, request):
 def compare(name, operation, source="guide", equivalent=None, **request):
     """`equivalent` is sent to dynalite instead of a request that it is known to answer wrongly."""
     ours, why = ask(clients[0], operation, request)
-    if refused := [field for field in REFUSED if field in request]:
+    fields = REFUSED_IF_ATOMIC if request.get("TableName", "").startswith(ATOMIC) else REFUSED
+    if refused := [field for field in fields if field in request]:
         theirs = f"a refusal of {refused[0]}"
         verdict = "refused by name" if ours == "ValidationException" and refused[0] in why else "WRONG"
     else:
@@ -91,7 +95,9 @@ def legacy(operator, *values):
 
 
 def create(table, names):
-    compare("create", "CreateTable", TableName=table, BillingMode="PAY_PER_REQUEST",
+    tag = {"Key": "cartwheel:mode", "Value": "atomic"}
+    mode = {"Tags": [tag]} if table.startswith(ATOMIC) else {}
+    compare("create", "CreateTable", TableName=table, BillingMode="PAY_PER_REQUEST", **mode,
             KeySchema=[{"AttributeName": name, "KeyType": role} for name, role in zip(names, ("HASH", "RANGE"))],
             AttributeDefinitions=[{"AttributeName": name, "AttributeType": "S"} for name in names])
 
@@ -121,7 +127,7 @@ def guide(table, names):
     compare("old item", "PutItem", TableName=table, Item=item, ReturnValues="ALL_OLD")
     for wrong in ({"pk": {"N": "1"}}, {"pk": {"S": ""}}, {"a": {"SS": []}}, {"a": {"N": "x"}}, {"a": {"S": "x" * 410_000}}):
         compare("wrong item", "PutItem", TableName=table, Item=item | wrong)
-    compare("condition", "DeleteItem", ConditionExpression="attribute_exists(pk)", **at)
+    compare("condition", "DeleteItem", ConditionExpression="attribute_not_exists(pk)", **at)
     puts = [{"PutRequest": {"Item": typed({"pk": "bike" if "sk" in names else name, "sk": name, "price": len(name)})}}
             for name in ("a", "b", "bell", "chain", "é")]
     compare("batch", "BatchWriteItem", RequestItems={table: puts}, ReturnConsumedCapacity="TOTAL")
@@ -251,6 +257,70 @@ def conditions(table):
         corner(f"expression with {mixed}", "Scan", FilterExpression="v = w", **mixed, **read)
 
 
+def conditional_writes(table, key_of):
+    """Conditions and `AttributeUpdates` on an atomic table, with and without an item."""
+    key = key_of("conditional")
+    item = key | typed({"n": 2, "s": "bike", "l": ["bell"], "colours": {"red", "black"},
+                        "reviews": {"votes": 2}})
+    at = {"TableName": table, "Key": key}
+
+    def write(operation, equivalent=None, **fields):
+        for exists in (True, False):
+            for client in clients:
+                if exists:
+                    client.put_item(TableName=table, Item=item)
+                else:
+                    client.delete_item(**at)
+            target = {"TableName": table, "Item": key} if operation == "PutItem" else at
+            name = f"{operation} {fields}, {'with' if exists else 'without'} an item"
+            corner(name, operation, **target, **fields, equivalent=target | (equivalent or fields))
+            corner(f"after {name}", "GetItem", ConsistentRead=True, **at)
+
+    for text in ("attribute_exists(pk)", "attribute_not_exists(pk)", "n = :n", "n <> :n",
+                 "n < :big", "n = :s", "#r.votes >= :n", "n BETWEEN :n AND :big", "s IN (:n, :s)",
+                 "begins_with(s, :start)", "contains(s, :start)", "size(colours) = :n",
+                 "attribute_type(colours, :type)", "NOT n = :n",
+                 "attribute_not_exists(pk) OR n > :n AND s = :s", "n =", "n = :undefined", "",
+                 "if_not_exists(n, :n) = :n", "n + :n = :big", "n BETWEEN :big AND :n"):
+        for operation in ("PutItem", "DeleteItem"):
+            write(operation, **with_values(text, ConditionExpression=text, ReturnValues="ALL_OLD"))
+        write("UpdateItem", **with_values(f"{text} :n", ConditionExpression=text,
+                                          UpdateExpression="ADD n :n", ReturnValues="UPDATED_NEW"))
+    write("PutItem", **with_values(":n", ConditionExpression="attribute_exists(pk)"))
+    write("DeleteItem", **with_values(":n"))
+
+    two = {"N": "2"}
+    for term in ({"Exists": False}, {"Exists": True, "Value": two}, {"Value": two},
+                 {"Value": {"N": "3"}}, legacy("GT", 1), legacy("NULL"), legacy("IN", 1, 2),
+                 {"ComparisonOperator": "NE", "Value": two}, {"ComparisonOperator": "NOT_NULL"},
+                 {}, {"Exists": True}, {"Exists": False, "Value": two}, legacy("BETWEEN", 1),
+                 {"ComparisonOperator": "EQ"}, {"AttributeValueList": [two]},
+                 legacy("EQ", 2) | {"Value": two}, legacy("EQ", 2) | {"Exists": True}):
+        write("PutItem", Expected={"n": term})
+    # With Exists, dynalite ignores the value, and with OR it looks only at the first term.
+    write("DeleteItem", Expected={"n": {"Exists": True, "Value": {"N": "3"}}},
+          equivalent={"Expected": {"n": {"Value": {"N": "3"}}}})
+    for operator in ("AND", "OR"):
+        text = f"attribute_not_exists(l) {operator} n = :n"
+        write("DeleteItem", Expected={"l": {"Exists": False}, "n": {"Value": two}},
+              ConditionalOperator=operator, equivalent=with_values(text, ConditionExpression=text))
+
+    for name, action, value in (("n", "PUT", "x"), ("n", "ADD", 3), ("l", "ADD", ["a"]),
+                                ("colours", "ADD", {"grey"}), ("colours", "DELETE", {"red"}),
+                                ("colours", "DELETE", {"red", "black"}), ("s", "DELETE", None),
+                                ("s", "ADD", "x"), ("s", "ADD", 1), ("s", "ADD", ["a"]),
+                                ("n", "DELETE", 2), ("n", "PUT", None), ("pk", "PUT", "x")):
+        update = {"Action": action} | ({} if value is None else typed({"Value": value}))
+        write("UpdateItem", AttributeUpdates={name: update, "other": {"Value": two}},
+              ReturnValues="UPDATED_NEW")
+    # DynamoDB refuses an unknown action, but dynalite ignores it.
+    expect("unknown action", "ValidationException", "UpdateItem",
+           AttributeUpdates={"n": {"Action": "SET", "Value": two}}, **at)
+    write("UpdateItem", AttributeUpdates={"n": {"Value": two}}, ConditionExpression="n = s")
+    write("UpdateItem", Expected={"n": {"Value": two}}, UpdateExpression="REMOVE n")
+    write("PutItem", Expected={"n": {"Value": two}}, ConditionExpression="n = s")
+
+
 def tags(table):
     arns = [client.describe_table(TableName=table)["Table"]["TableArn"] for client in clients]
     for operation, fields in (
@@ -263,10 +333,11 @@ def tags(table):
 
 
 reference()
-for table, names in (("Plain", ["pk"]), ("Sorted", ["pk", "sk"])):
-    guide(table, names)
-    for group in (updates, batches):
-        group(table, lambda text: typed({name: text for name in names}))
+for prefix in ("", ATOMIC):
+    for table, names in ((f"{prefix}Plain", ["pk"]), (f"{prefix}Sorted", ["pk", "sk"])):
+        guide(table, names)
+        for group in (updates, batches, conditional_writes) if prefix else (updates, batches):
+            group(table, lambda text: typed({name: text for name in names}))
 conditions("Conditions")
 tags("Conditions")
 for (source, verdict), count in sorted(counts.items()):

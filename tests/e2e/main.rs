@@ -14,6 +14,7 @@ mod catalogue;
 mod certificates;
 mod cluster;
 mod command;
+mod conditions;
 mod console;
 mod dev;
 mod durability;
