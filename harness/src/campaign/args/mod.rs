@@ -39,6 +39,9 @@ const CLIENTS_PER_REGISTER: u64 = 4;
 const CART_SIZE: u64 = 40;
 /// The default number of operations on a register.
 const REGISTER_OPERATIONS: u64 = 300;
+/// The maximum with `cas-table`. Two registers share a partition key, which recognizes retries of
+/// its last 1,024 writes.
+const MAX_TABLE_OPERATIONS: u64 = 512;
 
 /// The flags that do not apply to another store.
 const CARTWHEEL_FLAGS: &[&str] = &[
@@ -349,6 +352,7 @@ impl CampaignArgs {
         let fractions =
             [("--add-fraction", self.add_fraction), ("--strict-fraction", self.strict_fraction)];
         let fraction = fractions.into_iter().find(|(flag, _)| self.typed.contains(flag));
+        let max_size = if workload.is_cas() { MAX_TABLE_OPERATIONS } else { MAX_ELEMENTS.into() };
         let (field, value, allowed) = if workload.has_carts() {
             return Ok(());
         } else if workload.uses_gateways() && self.on == Backend::Simulator {
@@ -361,10 +365,10 @@ impl CampaignArgs {
             ("--sla", sla.to_string(), no_flag("some of its requests must fail"))
         } else if let Some((flag, fraction)) = fraction.filter(|_| workload.is_cas()) {
             (flag, fraction.to_string(), no_flag("its mix of operations is fixed"))
-        } else if workload == Workload::Items
-            && let Some(size) = self.cart_size.filter(|size| *size > MAX_ELEMENTS.into())
+        } else if workload.uses_gateways()
+            && let Some(size) = self.cart_size.filter(|size| *size > max_size)
         {
-            ("--cart-size", size.to_string(), format!("1 to {MAX_ELEMENTS} with --workload items"))
+            ("--cart-size", size.to_string(), format!("1 to {max_size} with --workload {workload}"))
         } else {
             return Ok(());
         };

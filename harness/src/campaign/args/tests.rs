@@ -128,6 +128,7 @@ fn bad_values_are_named_with_what_is_allowed() {
     assert!(said("--workload cas-register --r 1").contains("no quorum per request"));
     assert!(said("--workload cas-table --on simulator").contains("for --on: expected processes"));
     assert!(said("--workload cas-sloppy --add-fraction 1").contains("mix of operations is fixed"));
+    assert!(said("--workload cas-table --cart-size 513").contains("expected 1 to 512"));
     let alone = said("--nodes 1 --w 1");
     assert!(alone.contains("default nemesis partition: use --nemesis kill,pause"), "{alone}");
     assert!(said("--nodes 1 --w 1 --nemesis partition").contains("for --nemesis: expected kill"));

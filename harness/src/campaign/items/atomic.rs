@@ -1,17 +1,21 @@
 //! The `cas-table` workload: each register is an item of an atomic table.
 //!
-//! A write goes to another node only if it was not sent. A retry takes effect once only while the
-//! table remembers its id (rule A4), so after any other failure the outcome stays unknown.
+//! Requests are retried as an SDK retries them, and a quarter of the writes are sent twice on
+//! purpose: each must take effect only once (rule A4). If an earlier attempt may have applied,
+//! the failure of a later one is an unknown outcome, even if it is a failed condition.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Context as _;
 
-use super::{ADMIN, ItemClient, is_retryable, malformed, may_have_effect, wire};
+use super::{ADMIN, ItemClient, malformed, wire};
 use crate::{
     cluster::{Answer, AtomicAction, CallError, Cluster as _},
     fault::NodeNumber,
-    workload::CallOptions,
+    workload::{
+        CallOptions,
+        items::{Delivery, Routing},
+    },
 };
 
 /// The tables, and whether each has a sort key. Pairs of keys alternate between them.
@@ -37,30 +41,29 @@ impl ItemClient<'_> {
     ) -> Result<Answer, CallError> {
         let (table, is_sorted) = TABLES[(item / 2) as usize % TABLES.len()];
         let call = self.call(ADMIN, wire::atomic(table, item, is_sorted, action))?;
-        // The invocation id is random, and so spreads the calls that name no node.
-        let mut nodes = self.cluster.members();
-        let turn = call.invocation.as_u128() % nodes.len().max(1) as u128;
-        nodes.rotate_left(turn as usize);
-        nodes.sort_by_key(|node| Some(*node) != options.node);
-        nodes.truncate(if options.only { 1 } else { nodes.len() });
-
-        let deadline = Instant::now() + options.timeout;
-        let mut result = Err(CallError::new(true, "there is no member"));
-        for node in nodes {
-            let left = deadline.saturating_duration_since(Instant::now());
-            result = self.attempt(&call, node, left).await;
-            let is_safe = action == AtomicAction::Read || !may_have_effect(&result);
-            if !is_safe || !result.as_ref().is_err_and(is_retryable) || Instant::now() >= deadline {
-                break;
-            }
-        }
-        match result {
-            Ok(answer) if action == AtomicAction::Read => {
+        // The invocation id is random.
+        let [node_draw, delivery_draw, ..] = call.invocation.into_bytes();
+        let members = self.cluster.members();
+        let any_member = members.get(usize::from(node_draw) % members.len().max(1)).copied();
+        let node = options.node.or(any_member);
+        let mut routing = Routing {
+            node: node.ok_or_else(|| CallError::new(true, "there is no member"))?,
+            only: options.only,
+            strict: true,
+            delivery: match delivery_draw % 8 {
+                0 if action != AtomicAction::Read => Delivery::Dropped,
+                1 if action != AtomicAction::Read => Delivery::Overtaken,
+                _ => Delivery::Received,
+            },
+            timeout: options.timeout,
+        };
+        match self.send(&call, &mut routing).await {
+            Ok((answer, _)) if action == AtomicAction::Read => {
                 let decode = |item| wire::register(item).ok_or_else(|| malformed(item));
                 answer.get("Item").map(decode).transpose().map(Answer::Value)
             }
             Ok(_) => Ok(Answer::Written),
-            Err(error) if error.message.starts_with(CONDITION_FAILED) => {
+            Err(error) if error.definite && error.message.starts_with(CONDITION_FAILED) => {
                 Ok(Answer::ConditionFailed)
             }
             Err(error) => Err(error),
