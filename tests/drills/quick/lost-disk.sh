@@ -14,5 +14,5 @@ lose_disks n1 n2
 stop n3
 cartwheel backup --to monday --from-stores data/n3 || [ $? = 2 ]
 rm -r data
-recipe restore-cluster
+recipe restore-cluster || [ $? = 2 ]   # like the backup, it reports the two missing stores
 check_cluster
