@@ -1,8 +1,8 @@
 //! Atomic registers: linearizable reads and read-modify-write over Dynamo's strict get and put.
 //!
 //! This crate is the proposer of [CASPaxos] as a pure state machine, without I/O, clocks or
-//! randomness. The client library drives it against a cluster, and the model checker against an
-//! abstract register.
+//! randomness. The client library and the simulator [`drive`] it against a cluster, and the model
+//! checker steps it against an abstract register.
 //!
 //! There are no acceptors, and the nodes do not know that a key is atomic. The proposer needs only
 //! two properties of the store: a strict get sees every strict put that was acknowledged before it
@@ -53,9 +53,11 @@
 extern crate alloc;
 
 mod config;
+mod driver;
 mod proposer;
 mod record;
 
 pub use config::{Config, Mutant};
+pub use driver::{Failure, Store, drive};
 pub use proposer::{Outcome, Proposer, ProposerId, Step, Update};
 pub use record::{DecodeError, KEPT_WRITES, MAX_OVERHEAD, Record, Versioned};

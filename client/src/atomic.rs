@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use cartwheel_atomic::{
-    Config, MAX_OVERHEAD, Outcome, Proposer, ProposerId, Record, Step, Update, Versioned,
+    Config, Failure, MAX_OVERHEAD, Proposer, ProposerId, Record, Store, Update, Versioned, drive,
 };
 use cartwheel_protocol::{limits::MAX_VALUE, request::Refusal};
 use tokio::time::sleep;
@@ -14,12 +14,6 @@ use crate::{
     service::Directory,
     values::{Context, Options},
 };
-
-/// The shortest timeout of a request, and the shortest backoff window.
-const MIN_WAIT: Duration = Duration::from_millis(1);
-
-/// How often the backoff window doubles.
-const MAX_DOUBLINGS: u32 = 4;
 
 /// Linearizable reads and updates of the keys in one bucket; see [`Client::atomic`].
 ///
@@ -164,69 +158,28 @@ impl Atomic {
         result
     }
 
-    /// Executes the proposer's steps until it is done or the timeout expires.
+    /// Runs the proposer until it is done or the timeout expires.
     async fn run(
         &self,
         key: &[u8],
-        mut proposer: Proposer,
+        proposer: Proposer,
         change: &mut (dyn FnMut(Option<&[u8]>) -> Update + Send),
     ) -> Result<Versioned, AtomicError> {
-        let deadline = Instant::now() + self.options.timeout;
-        let mut backoff = Backoff::new(self.options.timeout);
-        let mut context = None;
-        let mut failure = None;
-        let mut step = Step::Get;
-        loop {
-            let began = Instant::now();
-            let left = deadline.saturating_duration_since(began);
-            let result = match step {
-                Step::Get => self.get_record(key, left).await.map(|(record, read_context)| {
-                    context = Some(read_context);
-                    proposer.on_found(record, &mut *change)
-                }),
-                Step::Put(record) => {
-                    // A put does not fail over from a silent node, so leave time for a new round.
-                    let options = self.options_within(left / 2);
-                    let value = record.encode();
-                    let written = self.client.put(key, context.as_ref(), &value, &options).await;
-                    written.map(|_| proposer.on_acknowledged())
-                }
-                Step::Retry => {
-                    let cause = failure.take().unwrap_or(Error::Contended);
-                    let pause = backoff.next_pause();
-                    if pause >= left || !is_transient(&cause) {
-                        return Err(give_up(&proposer, cause));
-                    }
-                    sleep(pause).await;
-                    step = Step::Get;
-                    continue;
-                }
-                Step::Done(Outcome::Ok(current)) => return Ok(current),
-                Step::Done(Outcome::Aborted(current)) => {
-                    return Err(AtomicError::ConditionFailed(current));
-                }
-                Step::Done(Outcome::Unknown) => return Err(AtomicError::Unknown(Error::Contended)),
-            };
-            step = match result {
-                Ok(step) => {
-                    backoff.observe(began.elapsed());
-                    step
-                }
-                Err(error) => {
-                    failure = Some(error);
-                    proposer.on_failed()
-                }
-            };
-        }
-    }
-
-    /// Reads the key and merges its siblings.
-    async fn get_record(&self, key: &[u8], left: Duration) -> Result<(Record, Context), Error> {
-        let found = self.client.get(key, &self.options_within(left)).await?;
-        self.check_bucket().await?;
-        let record =
-            Record::decode(&found.values).map_err(|why| Error::BadValue(why.to_string()))?;
-        Ok((record, found.context))
+        let register = Register {
+            atomic: self.clone(),
+            key: key.to_vec(),
+            context: None,
+            began: Instant::now(),
+        };
+        let result = drive(register, proposer, change, self.options.timeout).await;
+        result.map_err(|failure| match failure {
+            Failure::Aborted(current) => AtomicError::ConditionFailed(current),
+            Failure::Unavailable(cause) => {
+                AtomicError::Unavailable(cause.unwrap_or(Error::Contended))
+            }
+            Failure::Unknown(cause) => AtomicError::Unknown(cause.unwrap_or(Error::Contended)),
+            Failure::Rejected(cause) => AtomicError::Rejected(cause),
+        })
     }
 
     /// Refuses a last-write-wins bucket, in which a put could erase a promise that it has not seen.
@@ -250,64 +203,63 @@ impl Atomic {
             None => Err(Error::Refused(Refusal::NotReady)),
         }
     }
-
-    fn options_within(&self, timeout: Duration) -> Options {
-        self.options.clone().within(timeout.max(MIN_WAIT))
-    }
 }
 
-/// Exponential backoff with full jitter. It scales with the latency of requests, because a rival
-/// needs a whole round without interruption, whether that takes a millisecond or a second.
-struct Backoff {
-    /// The latency of the slowest successful request since the last pause.
-    slowest: Duration,
-    doublings: u32,
-    max_window: Duration,
+/// One key of the cluster, for the duration of one operation.
+struct Register {
+    atomic: Atomic,
+    key: Vec<u8>,
+    /// The context of the latest successful get.
+    context: Option<Context>,
+    began: Instant,
 }
 
-impl Backoff {
-    fn new(timeout: Duration) -> Self {
-        Self { slowest: MIN_WAIT, doublings: 0, max_window: timeout / 4 }
+impl Store for Register {
+    type Error = Error;
+
+    async fn get(&mut self, timeout: Duration) -> Result<Record, Error> {
+        let options = self.atomic.options.clone().within(timeout);
+        let found = self.atomic.client.get(&self.key, &options).await?;
+        self.atomic.check_bucket().await?;
+        let record =
+            Record::decode(&found.values).map_err(|why| Error::BadValue(why.to_string()))?;
+        self.context = Some(found.context);
+        Ok(record)
     }
 
-    fn observe(&mut self, latency: Duration) {
-        self.slowest = self.slowest.max(latency);
+    async fn put(&mut self, record: Record, timeout: Duration) -> Result<(), Error> {
+        let options = self.atomic.options.clone().within(timeout);
+        let value = record.encode();
+        self.atomic.client.put(&self.key, self.context.as_ref(), &value, &options).await.map(drop)
     }
 
-    fn next_pause(&mut self) -> Duration {
-        const REQUESTS_PER_ROUND: u32 = 5;
-        let window = self.slowest * (REQUESTS_PER_ROUND << self.doublings);
-        self.slowest = MIN_WAIT;
-        self.doublings = (self.doublings + 1).min(MAX_DOUBLINGS);
-        window.min(self.max_window).mul_f64(rand::random())
+    fn is_transient(error: &Error) -> bool {
+        match error {
+            // Rival promises have filled the key. The next round reads them, and so replaces them.
+            Error::Refused(Refusal::TooManySiblings(_)) => true,
+            Error::Refused(refusal) => refusal.is_node_specific(),
+            Error::Unavailable { .. }
+            | Error::Unknown(_)
+            | Error::Unreachable(_)
+            | Error::Contended => true,
+            Error::DamagedContext
+            | Error::Forbidden
+            | Error::BucketName(_)
+            | Error::Unexpected(_)
+            | Error::BadValue(_)
+            | Error::Invalid(_) => false,
+        }
     }
-}
 
-fn give_up(proposer: &Proposer, cause: Error) -> AtomicError {
-    if proposer.may_have_written() {
-        AtomicError::Unknown(cause)
-    } else if is_transient(&cause) {
-        AtomicError::Unavailable(cause)
-    } else {
-        AtomicError::Rejected(cause)
+    fn now(&self) -> Duration {
+        self.began.elapsed()
     }
-}
 
-/// Returns whether another round may succeed after a request has failed with `error`.
-fn is_transient(error: &Error) -> bool {
-    match error {
-        // Rival promises have filled the key. The next round reads them, and so replaces them.
-        Error::Refused(Refusal::TooManySiblings(_)) => true,
-        Error::Refused(refusal) => refusal.is_node_specific(),
-        Error::Unavailable { .. }
-        | Error::Unknown(_)
-        | Error::Unreachable(_)
-        | Error::Contended => true,
-        Error::DamagedContext
-        | Error::Forbidden
-        | Error::BucketName(_)
-        | Error::Unexpected(_)
-        | Error::BadValue(_)
-        | Error::Invalid(_) => false,
+    async fn sleep(&mut self, pause: Duration) {
+        sleep(pause).await;
+    }
+
+    fn jitter(&mut self) -> f64 {
+        rand::random()
     }
 }
