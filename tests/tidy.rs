@@ -21,8 +21,8 @@ type Complaint = String;
 /// Allowed dependencies between crates (ARCHITECTURE.md):
 /// `model, simulator → properties → protocol ← rpc ← client, node`, `gateway, backup → client`,
 /// `campaign → checker, simulator`, `harness → campaign, client` and those two, the command → all.
-/// `client, model → atomic`, which like the checker depends on none of ours. Whatever parses user
-/// input may use `args`.
+/// `campaign, client, model → atomic`, which like the checker depends on none of ours. Whatever
+/// parses user input may use `args`.
 const ARROWS: &[(&str, &[&str])] = &[
     ("args", &[]),
     ("protocol", &[]),
@@ -36,7 +36,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("node", &["args", "protocol", "rpc"]),
     ("gateway", &["client"]),
     ("backup", &["client", "protocol"]),
-    ("campaign", &["args", "checker", "simulator"]),
+    ("campaign", &["args", "atomic", "checker", "simulator"]),
     ("harness", &["args", "campaign", "checker", "client", "simulator"]),
     ("verify", &["args", "campaign", "model", "protocol"]),
 ];

@@ -1,9 +1,10 @@
 //! The scenarios in `simulator/seeds`. Each is the smallest that shows what goes wrong when one
 //! rule is left out, and has the name of that mutant; or it failed once, and must not again.
+//! Mutants of the proposer are tried on drawn scenarios.
 
 use std::{fs, path::Path};
 
-use cartwheel_campaign::simulate::{Scenario, play};
+use cartwheel_campaign::simulate::{Kind, Scenario, play, play_with_proposers};
 use cartwheel_simulator::protocol::rules::{HAS_MUTANTS, Mutant, Rules};
 
 #[test]
@@ -28,4 +29,30 @@ fn saved_scenarios_pass_and_catch_their_mutants() {
     }
     assert!(count > 0, "there are no scenarios");
     assert_eq!(unnoticed, [""; 0], "these scenarios no longer show what their rule is for");
+}
+
+/// The nodes are sound, so only the linearizability checker can notice these mutants. The others
+/// need rarer interleavings, deletions or longer-lived keys, and are left to the model.
+#[test]
+fn seeds_with_atomic_registers_catch_mutants_of_the_proposer() {
+    use cartwheel_atomic::{Config, Mutant};
+
+    for mutant in [
+        Mutant::NoFinalGet,
+        Mutant::SloppyRead,
+        Mutant::HigherPromiseIgnored,
+        Mutant::PromiseDropsValue,
+        Mutant::ValueFromFirstGet,
+        Mutant::SharedBallots,
+        Mutant::LostRoundIsDefinite,
+        Mutant::RetryAppliedTwice,
+    ] {
+        let config = Config::default().with_mutant(mutant);
+        assert!(config.is_some() || !HAS_MUTANTS, "the core has mutants, but not the proposer");
+        let Some(config) = config else { return };
+        let scenarios = (0..2_000).map(Scenario::draw).filter(|of| of.clients.workload.is_cas());
+        let mut failures = scenarios.filter_map(|of| play_with_proposers(&of, config).failure);
+        let kind = failures.next().map(|failure| failure.kind);
+        assert_eq!(kind, Some(Kind::Nonlinearizable), "{}", mutant.name());
+    }
 }

@@ -1,9 +1,14 @@
 //! Operations on a register that holds an integer, which is stored as decimal text.
 
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
 use crate::cluster::CallError;
 
 /// An operation that must be linearizable.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub enum AtomicAction {
     /// Reads the value. The answer is [`Answer::Value`](super::Answer::Value).
     Read,
@@ -40,5 +45,15 @@ impl AtomicAction {
             text.parse().map_err(|_| CallError::new(true, format!("{text:?} is not an integer")))
         };
         stored.map(parse).transpose()
+    }
+}
+
+impl fmt::Display for AtomicAction {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Read => f.write_str("read"),
+            Self::Write(new) => write!(f, "write {new}"),
+            Self::Cas { old, new } => write!(f, "cas {old}→{new}"),
+        }
     }
 }

@@ -3,22 +3,27 @@
 use std::fmt;
 
 use cartwheel_checker::{
-    Event, EventType, Process,
+    Event, EventType, Process, Value,
     cart::{CartValue, Item},
+    cas_register::Request,
 };
 use serde::{Deserialize, Serialize};
 
-use crate::fault::NodeNumber;
+use crate::{cluster::AtomicAction, fault::NodeNumber, workload::Workload};
 
-/// One operation of a client on a cart: a change, or a read if it changes nothing.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+/// One operation of a client on a register or a cart. One that changes nothing in a cart reads it.
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct PlannedOperation {
     /// When it begins, in microseconds since the clients began.
     pub at_us: u64,
     /// The client, one of those that work at the same time.
     pub thread: u64,
-    /// The cart.
+    /// In a cas workload, the register's key and the operation on it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub register: Option<(i64, AtomicAction)>,
+    /// The cart; empty in a cas workload.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
     pub cart: String,
     /// The add_ids of the additions that go.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -52,27 +57,30 @@ impl PlannedOperation {
                 return None;
             }
             let thread = process % threads.max(1);
+            let common = Self {
+                at_us: event.time as u64 / 1_000,
+                thread,
+                strict: event.strict,
+                node: event.node.as_ref().and_then(|node| node.parse().ok()),
+                only: thread + pinned_clients >= threads,
+                ..Self::default()
+            };
+            if let Some(register) = register_operation(event) {
+                return Some(Self { register: Some(register), ..common });
+            }
             let (cart, cancel, add) = match CartValue::from_event(event).ok()? {
                 CartValue::Add { cart, item } => (cart, Vec::new(), Some(item)),
                 CartValue::Cancel { cart, add_ids } => (cart, add_ids, None),
                 CartValue::Change { cart, cancel, add } => (cart, cancel, add),
                 CartValue::Read { cart, .. } => (cart, Vec::new(), None),
             };
-            Some(Self {
-                at_us: event.time as u64 / 1_000,
-                thread,
-                cart,
-                cancel,
-                add: add.map(|Item { add_id, sku, quantity }| (add_id, sku, quantity)),
-                strict: event.strict,
-                node: event.node.as_ref().and_then(|node| node.parse().ok()),
-                only: thread + pinned_clients >= threads,
-            })
+            let add = add.map(|Item { add_id, sku, quantity }| (add_id, sku, quantity));
+            Some(Self { cart, cancel, add, ..common })
         };
         events.iter().filter_map(operation).collect()
     }
 
-    /// The operation as the checker knows it.
+    /// The operation on a cart, as the checker knows it.
     pub(super) fn value(&self) -> CartValue {
         let Self { cart, cancel, add, .. } = self.clone();
         let item = add.map(|(add_id, sku, quantity)| Item { add_id, sku, quantity });
@@ -85,18 +93,32 @@ impl PlannedOperation {
     }
 }
 
+/// Returns the key and the operation of an event of a cas workload.
+fn register_operation(event: &Event) -> Option<(i64, AtomicAction)> {
+    let Ok((Value::Int(key), request)) = Request::from_event(event) else { return None };
+    let action = match request {
+        Request::Read(_) => AtomicAction::Read,
+        Request::Write(new) => AtomicAction::Write(new),
+        Request::Cas { old, new } => AtomicAction::Cas { old: old?, new },
+    };
+    Some((*key, action))
+}
+
 impl fmt::Display for PlannedOperation {
     /// `client 3 adds 2 milk to cart-1 at n2, strictly`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { thread, cart, cancel, add, .. } = self;
         write!(f, "client {thread} ")?;
-        match (cancel.len(), add) {
-            (0, None) => write!(f, "reads {cart}")?,
-            (0, Some((add_id, sku, quantity))) => {
+        match (self.register, cancel.len(), add) {
+            (Some((key, action)), ..) => {
+                write!(f, "invokes {action} on {}", Workload::register_name(key))?;
+            }
+            (None, 0, None) => write!(f, "reads {cart}")?,
+            (None, 0, Some((add_id, sku, quantity))) => {
                 write!(f, "adds {quantity} {sku} ({add_id}) to {cart}")?;
             }
-            (_, None) => write!(f, "removes {} from {cart}", cancel.join(", "))?,
-            (_, Some((add_id, sku, quantity))) => {
+            (None, _, None) => write!(f, "removes {} from {cart}", cancel.join(", "))?,
+            (None, _, Some((add_id, sku, quantity))) => {
                 let gone = cancel.join(", ");
                 write!(f, "removes {gone} and adds {quantity} {sku} ({add_id}) in {cart}")?;
             }

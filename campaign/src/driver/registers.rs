@@ -1,6 +1,9 @@
 //! The driver's part in the cas workloads: the clients' operations, and the final reads.
 
-use std::{cell::RefCell, collections::BTreeMap};
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use cartwheel_checker::{
     EventType,
@@ -29,6 +32,8 @@ const GENERATOR: u64 = 0xca5;
 pub(super) struct Registers<'a> {
     campaign: &'a Campaign<'a>,
     generator: RefCell<CasGenerator>,
+    /// The keys of all operations so far.
+    keys: RefCell<BTreeSet<i64>>,
     /// The number of successful operations before the final reads, by their `f`.
     successes: RefCell<BTreeMap<&'static str, u64>>,
 }
@@ -39,7 +44,7 @@ impl<'a> Registers<'a> {
         let rng = Rng::of(plan.seed, GENERATOR);
         let generator = RefCell::new(CasGenerator::new(rng, plan.carts, plan.cart_size));
         let successes = BTreeMap::from(["read", "write", "cas"].map(|f| (f, 0)));
-        Self { campaign, generator, successes: RefCell::new(successes) }
+        Self { campaign, generator, keys: RefCell::default(), successes: RefCell::new(successes) }
     }
 
     /// Executes the next operation as `process`, whose own node is in `route`. Returns whether its
@@ -47,6 +52,18 @@ impl<'a> Registers<'a> {
     pub(super) async fn operate(&self, process: u64, route: (Option<NodeNumber>, bool)) -> bool {
         let thread = process % self.campaign.plan.concurrency;
         let (key, action) = self.generator.borrow_mut().next(thread);
+        self.operate_as_planned(process, key, action, route).await
+    }
+
+    /// Executes `action` on `key` as `process`. Returns whether its outcome is known.
+    pub(super) async fn operate_as_planned(
+        &self,
+        process: u64,
+        key: i64,
+        action: AtomicAction,
+        route: (Option<NodeNumber>, bool),
+    ) -> bool {
+        self.keys.borrow_mut().insert(key);
         let executed = self.execute(Invocation::by(process), key, action, route).await;
         let is_unknown = executed.is_err_and(|error| !error.definite);
         if is_unknown {
@@ -73,7 +90,7 @@ impl<'a> Registers<'a> {
 
     /// Reads every key once, through the nodes in turn. Returns the reads that are missing.
     pub(super) async fn read_everything(&self, process: u64) -> Vec<String> {
-        let keys = 0..self.generator.borrow().key_count();
+        let keys = self.keys.take().into_iter();
         let mut missing = Vec::new();
         for (key, node) in keys.zip(self.campaign.cluster.members().into_iter().cycle()) {
             if let Err(error) = self.read_finally(process, key, node).await {

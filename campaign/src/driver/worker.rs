@@ -171,9 +171,17 @@ impl<'a> Worker<'a> {
             let options =
                 CallOptions { node, only, strict, r: plan.r, w: plan.w, timeout: plan.timeout };
             gate.enter();
-            // What is to be tried instead of a refused addition is planned too.
-            let _: Result<(), Failure> =
-                self.execute(&invocation, operation.value(), options).await;
+            if let (Clients::Registers(registers), Some((key, action))) =
+                (self.clients, operation.register)
+            {
+                if !registers.operate_as_planned(self.process, key, action, (node, only)).await {
+                    self.process += plan.concurrency;
+                }
+            } else {
+                // What is to be tried instead of a refused addition is planned too.
+                let _: Result<(), Failure> =
+                    self.execute(&invocation, operation.value(), options).await;
+            }
             gate.leave();
         }
         self.process

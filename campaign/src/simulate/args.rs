@@ -136,7 +136,9 @@ pub fn run(args: &SimulateArgs) -> anyhow::Result<u8> {
     }
     if let Some(path) = &args.replay {
         let text = fs::read_to_string(path).with_context(|| path.display().to_string())?;
-        let scenario = serde_json::from_str(&text).with_context(|| path.display().to_string())?;
+        let scenario: Scenario =
+            serde_json::from_str(&text).with_context(|| path.display().to_string())?;
+        scenario.validate().with_context(|| path.display().to_string())?;
         return args.play_one(&scenario, rules);
     }
     if let Some(number) = args.seed {

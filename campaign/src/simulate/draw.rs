@@ -20,6 +20,8 @@ use crate::{
 
 /// The stream of the seed that scenarios are drawn from.
 const STREAM: u64 = 0x5ce7_a210;
+/// The last of every so many seeds runs the `cas-register` workload.
+const REGISTERS_EVERY: u64 = 8;
 /// The most owners of a key: a quorum of them must be left in the smallest cluster.
 const MAX_N: u8 = 5;
 /// The sizes of pages and tables in the core, each with the small values that it may have. Most
@@ -85,7 +87,28 @@ impl Scenario {
         if scenario.schedule.faults.iter().any(takes_out) && rng.chance(0.5) {
             scenario.cluster.adversary.get_or_insert_default().hangs_disks = true;
         }
+        if seed % REGISTERS_EVERY == REGISTERS_EVERY - 1 && !scenario.accepts_losses() {
+            scenario.use_registers(&mut Rng::of(seed, STREAM + 3));
+        }
         scenario
+    }
+
+    /// Whether the operator accepts the loss of data, which voids linearizability (A6).
+    fn accepts_losses(&self) -> bool {
+        self.cluster.adversary.is_some_and(|adversary| adversary.accepts_losses)
+    }
+
+    /// Replaces the carts by atomic registers, with up to four clients each.
+    ///
+    /// Most keys are short-lived. Every round rewrites the whole record, and so would repair a lost
+    /// copy before a read can miss it.
+    fn use_registers(&mut self, rng: &mut Rng) {
+        let clients = &mut self.clients;
+        clients.workload = Workload::CasRegister;
+        // An operation takes about five requests.
+        clients.rate = rng.between(30, 100) as u32;
+        clients.carts = clients.concurrency.div_ceil(rng.between(1, 4)) as usize;
+        clients.cart_size = 2 << rng.between(0, 5);
     }
 
     /// Stores half of the carts in a bucket with more owners, which bears the loss of as many

@@ -43,9 +43,13 @@ pub fn explain(scenario: &Scenario, failure: &Failure, rules: Rules) -> String {
             .iter()
             .skip(skipped)
             .for_each(|entry_events| line("", &entry_events.to_string()));
-    } else if !is_false_claim(failure.kind) {
+    } else if !is_false_claim(failure.kind) && failure.kind != Kind::Nonlinearizable {
         line("nodes", "at the end");
         played.nodes.iter().for_each(|node| line("", node));
+    }
+    if !played.proposer_steps.is_empty() {
+        line("rounds", "the last requests of proposers for its key");
+        played.proposer_steps.iter().for_each(|step| line("", step));
     }
     if !played.steps.is_empty() {
         line("steps", "the last ones about its key: what nodes received, stored and answered");

@@ -3,7 +3,7 @@
 //! A seed determines a [`Scenario`]: the cluster, its network and disks, the clients and the fault
 //! schedule. [`play()`] runs the ordinary campaign driver on a [`SimulatedCluster`] in virtual
 //! time. A failing scenario is minimized by [`Shrinking`], described by [`explain()`] and saved as
-//! JSON.
+//! JSON. Every eighth seed runs the `cas-register` workload instead of carts.
 
 mod args;
 mod bench;
@@ -23,7 +23,7 @@ pub use args::{SeedRange, SimulateArgs, run};
 pub use cluster::{Covered, Moments, Reaping, SimulatedCluster};
 pub use explain::explain;
 pub use mutants::{Kill, kill_all};
-pub use play::{Failure, Kind, Played, play, play_recorded, play_watching};
+pub use play::{Failure, Kind, Played, play, play_recorded, play_watching, play_with_proposers};
 pub use scenario::{ClientPlan, ClusterPlan, Fork, Scenario};
 pub use seeds::{Batch, Seed, Summary, play_batch};
 pub use shrink::Shrinking;

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use cartwheel_checker::{Event, EventType, Value, Verdict, writable};
+use cartwheel_checker::{Event, EventType, Value, Verdict, cas_register, writable};
 use cartwheel_simulator::{
     Behaviour, Cluster as Simulation, Counts, EntryEvent, Property, Settings, Subject,
     protocol::rules::Rules, with_node_names,
@@ -47,6 +47,8 @@ pub struct Played {
     pub entry_events: Vec<EntryEvent>,
     /// The last steps that had to do with its key.
     pub steps: Vec<String>,
+    /// The last requests of proposers for that key, if it is an atomic register.
+    pub proposer_steps: Vec<String>,
     /// The last membership steps, if membership was traced.
     pub member_steps: Vec<String>,
 }
@@ -79,6 +81,10 @@ pub enum Kind {
     Denied,
     /// A strict read missed a strict write.
     Stale,
+    /// The history of a register is not linearizable.
+    Nonlinearizable,
+    /// The checker reached no verdict on the history of a register.
+    Undecided,
     /// Owners hold different copies at the end.
     Diverged,
     /// A write failed although its quorum was there.
@@ -101,19 +107,25 @@ pub fn play(scenario: &Scenario, rules: Rules) -> Played {
 
 /// Plays a scenario and traces one entry, or membership if there is no `subject`.
 pub fn play_watching(scenario: &Scenario, rules: Rules, subject: Option<Subject>) -> Played {
-    play_with(scenario, scenario.settings(rules), |simulation| match subject {
-        Some(subject) => simulation.watch(subject),
-        None => simulation.watch_members(),
+    play_with(scenario, scenario.settings(rules), |cluster| match subject {
+        Some(subject) => cluster.watch(subject),
+        None => cluster.simulation_mut().watch_members(),
     })
 }
 
 /// Plays a scenario and records every step in `behaviour` if there is one.
 pub fn play_recorded(scenario: &Scenario, rules: Rules, behaviour: Option<Behaviour>) -> Played {
-    play_with(scenario, scenario.settings(rules), |simulation| {
+    play_with(scenario, scenario.settings(rules), |cluster| {
         if let Some(behaviour) = behaviour {
-            simulation.record(behaviour);
+            cluster.simulation_mut().record(behaviour);
         }
     })
+}
+
+/// Plays a scenario on sound nodes, with proposers that may have a mutant.
+pub fn play_with_proposers(scenario: &Scenario, config: cartwheel_atomic::Config) -> Played {
+    let settings = scenario.settings(Rules::sound());
+    play_with(scenario, settings, |cluster| cluster.set_proposer_config(config))
 }
 
 /// Plays a scenario in which from a moment on, in microseconds, everything random follows from
@@ -128,12 +140,12 @@ pub(super) fn play_in_future(scenario: &Scenario, rules: Rules, future: (u64, u6
 fn play_with(
     scenario: &Scenario,
     settings: Settings,
-    watch: impl FnOnce(&mut Simulation),
+    prepare: impl FnOnce(&mut SimulatedCluster),
 ) -> Played {
     let epoch = Duration::from_micros(settings.epoch_us);
-    let mut simulation = Simulation::new(settings).expect("a layout that can be had");
-    watch(&mut simulation);
+    let simulation = Simulation::new(settings).expect("a layout that can be had");
     let mut cluster = SimulatedCluster::new(simulation);
+    prepare(&mut cluster);
     cluster.set_uses_other(scenario.cluster.uses_other);
     cluster.set_reaping(scenario.cluster.reaping);
     let recorder = Recorder::in_memory();
@@ -161,6 +173,7 @@ fn play_with(
         Ok(None) => violation(&cluster),
         Ok(Some(run)) => {
             faults = run.faults.into_iter().collect();
+            let judge = if plan.workload.is_cas() { judge_registers } else { judge_carts };
             judge(scenario, &history, &run.final_phase.missing).or_else(|| mishap(&cluster))
         }
     };
@@ -191,6 +204,7 @@ fn play_with(
         nodes: simulation.describe(),
         entry_events: simulation.entry_events().to_vec(),
         steps,
+        proposer_steps: cluster.proposer_steps(),
         member_steps: simulation.member_steps().collect(),
     }
 }
@@ -209,7 +223,39 @@ fn mishap(cluster: &SimulatedCluster) -> Option<Failure> {
     Some(Failure::new(Kind::Mishap, simulation.mishaps().first()?))
 }
 
-fn judge(scenario: &Scenario, history: &History, missing: &[String]) -> Option<Failure> {
+fn judge_registers(scenario: &Scenario, history: &History, missing: &[String]) -> Option<Failure> {
+    let check = cas_register::check(&history.to_events());
+    if let Some(violation) = check.violations.first() {
+        let subject = subject::of_register(scenario, violation);
+        return Some(Failure { kind: Kind::Nonlinearizable, what: describe(violation), subject });
+    }
+    // Without counts, the checker could not read the history.
+    let is_malformed = check.key_count == 0 && scenario.operations.is_none();
+    if is_malformed || !check.undecided_keys.is_empty() {
+        return Some(Failure::new(Kind::Undecided, check.error.unwrap_or_default()));
+    }
+    if !missing.is_empty() {
+        return Some(Failure::new(Kind::Endless, missing.join("; ")));
+    }
+    // Faults may leave no strict quorum (A6), and shrinking may leave no write.
+    let is_undisturbed = scenario.schedule.faults.is_empty() && scenario.must_be_writable();
+    let idle = check.error.filter(|_| is_undisturbed && scenario.operations.is_none());
+    idle.map(|why| Failure::new(Kind::Idle, why))
+}
+
+/// Returns a sentence like `read 1 succeeded at 2.104 s, but register 3 could only hold 2`.
+fn describe(violation: &cas_register::Violation) -> String {
+    let cas_register::Violation { key, operation, possible_values, .. } = violation;
+    let is_refused = operation.outcome == cas_register::Outcome::ConditionFailed;
+    let outcome = if is_refused { "failed its condition" } else { "succeeded" };
+    let seconds = operation.completed.unwrap_or(operation.invoked).time_ns as f64 / 1e9;
+    let text = |value: &Option<i64>| value.map_or(Value::Nil, Value::Int).to_string();
+    let values = possible_values.iter().map(text).collect::<Vec<_>>().join(" or ");
+    let request = operation.request;
+    format!("{request} {outcome} at {seconds:.3} s, but register {key} could only hold {values}")
+}
+
+fn judge_carts(scenario: &Scenario, history: &History, missing: &[String]) -> Option<Failure> {
     let check = history.check();
     let diverged: Vec<String> = check.diverged.iter().map(|cart| cart.cart.clone()).collect();
     let found = [
@@ -320,11 +366,13 @@ impl Kind {
                 "An addition is there, and its client was told that nothing was stored."
             }
             Self::Stale => "A strict read missed a strict write.",
+            Self::Nonlinearizable => "No order of a register's operations explains their results.",
+            Self::Undecided => "The checker reached no verdict on the history of a register.",
             Self::Diverged => "Owners hold different copies for good.",
             Self::Refused => "A write failed although its quorum was there.",
             Self::Mishap => "A node ended by itself, or two have different layouts.",
             Self::Endless => "The faults have ended, and something never does.",
-            Self::Idle => "Hardly any addition was acknowledged, so that nothing is proved.",
+            Self::Idle => "Hardly any write was acknowledged, so that nothing is proved.",
         }
     }
 
@@ -338,6 +386,8 @@ impl Kind {
             Self::Invented => "invented",
             Self::Denied => "denied",
             Self::Stale => "stale",
+            Self::Nonlinearizable => "nonlinearizable",
+            Self::Undecided => "undecided",
             Self::Diverged => "diverged",
             Self::Refused => "refused",
             Self::Mishap => "mishap",

@@ -129,15 +129,15 @@ fn is_yes(value: &bool) -> bool {
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClientPlan {
-    /// How carts are stored.
+    /// The workload. One on registers ignores `adds`, `removes` and `strict`.
     pub workload: Workload,
     /// The number of clients.
     pub concurrency: u64,
     /// The number of operations that all clients together begin in a second.
     pub rate: u32,
-    /// The number of carts in use at a time.
+    /// The number of carts or registers in use at a time.
     pub carts: usize,
-    /// The number of additions that a cart takes.
+    /// The number of additions that a cart takes, or of operations that a register takes.
     pub cart_size: u64,
     /// The part of operations that add, in hundredths.
     pub adds: u8,
@@ -269,6 +269,24 @@ impl Scenario {
         let n = if cluster.uses_other { cluster.other_n } else { cluster.n };
         let spare = members.min(n.into()).checked_sub(majority(n).into())?;
         self.must_be_writable().then_some(self.plan().may_miss()?.min(spare))
+    }
+
+    /// Checks a scenario that was read from a file.
+    ///
+    /// # Errors
+    /// One of its operations does not belong to its workload.
+    pub(super) fn validate(&self) -> anyhow::Result<()> {
+        let workload = self.clients.workload;
+        let field = if workload.is_cas() { "register" } else { "cart" };
+        for operation in self.operations.iter().flatten() {
+            let has_register = operation.register.is_some();
+            anyhow::ensure!(
+                has_register == workload.is_cas() && has_register == operation.cart.is_empty(),
+                "the operation at {} µs must name only a {field} in the workload {workload}",
+                operation.at_us
+            );
+        }
+        Ok(())
     }
 
     /// The same with the operations that its clients were seen to make.

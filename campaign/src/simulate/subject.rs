@@ -1,19 +1,29 @@
 //! Failure subjects: which entry to trace for a failure, and until when.
 
-use cartwheel_checker::{Event, EventType, cart::CartValue};
+use cartwheel_checker::{Event, EventType, Value, cart::CartValue, cas_register::Violation};
 use cartwheel_simulator::{
     Subject,
     protocol::{key::RecordKey, rules::Rules},
 };
 
 use super::Scenario;
-use crate::simulate::cluster::{key_of, parse_add_id};
+use crate::{
+    simulate::cluster::{key_of, parse_add_id},
+    workload::Workload,
+};
 
 /// A whole cart: no entry has the id 0, but the steps about the key are told.
 pub(super) fn of_cart(scenario: &Scenario, cart: &str) -> Subject {
     let key = key_of(scenario.clients.workload.bucket(), cart, scenario.cluster.uses_other);
     let partition = scenario.settings(Rules::sound()).partitions.of(&key);
     Subject { key: RecordKey { partition, key }, entry: 0, until_us: u64::MAX }
+}
+
+/// A register, until the operation that cannot be linearized has completed.
+pub(super) fn of_register(scenario: &Scenario, violation: &Violation) -> Option<Subject> {
+    let Value::Int(key) = violation.key else { return None };
+    let until_us = violation.operation.completed?.time_ns as u64 / 1_000;
+    Some(Subject { until_us, ..of_cart(scenario, &Workload::register_name(key)) })
 }
 
 /// An addition, by its add_id as the history has it.

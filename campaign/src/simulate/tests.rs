@@ -1,6 +1,7 @@
 use std::time::Duration;
 
-use cartwheel_simulator::protocol::rules::Rules;
+use cartwheel_checker::{Verdict, cas_register};
+use cartwheel_simulator::{Network, Span, protocol::rules::Rules};
 
 use super::*;
 use crate::workload::Workload;
@@ -104,6 +105,79 @@ fn a_lost_addition_is_detected_shrunk_explained_and_replayed() {
     assert_eq!(read, shrinking.scenario);
     let story = explain(&read, &shrinking.failure, Rules::sound());
     assert!(story.contains("takes it in") && story.contains("adds"), "{story}");
+}
+
+#[test]
+fn every_eighth_seed_uses_registers_unless_losses_are_accepted() {
+    let mut exempt = 0;
+    for seed in 0..2_000 {
+        let scenario = Scenario::draw(seed);
+        let accepts_losses = scenario.cluster.adversary.is_some_and(|of| of.accepts_losses);
+        let uses_registers = scenario.clients.workload == Workload::CasRegister;
+        assert_eq!(uses_registers, seed % 8 == 7 && !accepts_losses, "seed {seed}");
+        exempt += u64::from(seed % 8 == 7 && accepts_losses);
+    }
+    assert!(exempt > 0);
+}
+
+#[test]
+fn atomic_registers_are_linearizable_and_their_run_is_deterministic() {
+    let scenario = Scenario::draw(7);
+    let played = play(&scenario, Rules::sound());
+    assert_eq!(played.failure, None);
+    let events = played.history.to_events();
+    let check = cas_register::check(&events);
+    assert_eq!(check.valid, Verdict::Valid, "{check:?}");
+    assert!(check.ops["cas"].ok_count > 0 && check.condition_failed_count > 0, "{check:?}");
+
+    let subject = subject::of_cart(&scenario, &Workload::register_name(0));
+    let watched = play_watching(&scenario, Rules::sound(), Some(subject));
+    assert_eq!((watched.trace, watched.history.to_events()), (played.trace, events));
+    let steps = watched.proposer_steps;
+    assert!(steps.iter().any(|step| step.contains("read: get returns {promised")), "{steps:#?}");
+}
+
+/// The puts of a final read used to resume the adversary, which then jammed that read.
+#[test]
+fn the_adversary_stays_paused_during_the_final_reads_of_registers() {
+    let scenario = Scenario::draw(1719);
+    assert!(scenario.clients.workload.is_cas() && scenario.cluster.adversary.is_some());
+    assert_eq!(play(&scenario, Rules::sound()).failure, None);
+}
+
+/// The control: plain gets and puts are not linearizable.
+#[test]
+fn a_sloppy_register_is_detected_shrunk_explained_and_replayed() {
+    let mut scenario = Scenario::draw_scheduled(1);
+    scenario.clients.workload = Workload::CasSloppy;
+    scenario.clients.concurrency = 8;
+    scenario.clients.cart_size = 20;
+    let delay_us = Span::new(500, 10_000);
+    scenario.cluster.network = Some(Network { delay_us, ..Network::SOUND });
+    scenario.clients.carts = 1;
+    scenario.schedule.time_limit_ms = 2_000;
+    scenario.schedule.faults.clear();
+    scenario.schedule.quiet_at_ms.clear();
+    let played = play(&scenario, Rules::sound());
+    assert_eq!(played.failure.as_ref().map(|failure| failure.kind), Some(Kind::Nonlinearizable));
+    let within = Duration::from_secs(60);
+    let mut shrinking = Shrinking::begin(&scenario, &played, Rules::sound(), within)
+        .expect("it fails with the recorded operations");
+    let before = shrinking.actions();
+    shrinking.run();
+    assert!(shrinking.actions() <= 10 && before > 50, "{before} to {}", shrinking.actions());
+
+    let text = serde_json::to_string(&shrinking.scenario).expect("it is data");
+    let mut read: Scenario = serde_json::from_str(&text).expect("it was written so");
+    read.validate().expect("its operations are on registers");
+    assert_eq!(play(&read, Rules::sound()).failure.as_ref(), Some(&shrinking.failure));
+    let story = explain(&read, &shrinking.failure, Rules::sound());
+    assert!(story.contains("invokes write") && story.contains("its record is now"), "{story}");
+
+    read.clients.workload = Workload::CasRegister;
+    assert_eq!(play(&read, Rules::sound()).failure, None);
+    read.clients.workload = Workload::Cart;
+    assert!(read.validate().is_err_and(|error| error.to_string().contains("only a cart")));
 }
 
 #[test]

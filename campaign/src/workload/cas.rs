@@ -49,7 +49,7 @@ impl CasGenerator {
     }
 
     /// The number of keys so far, active and retired.
-    pub(crate) fn key_count(&self) -> i64 {
+    fn key_count(&self) -> i64 {
         (self.active.len() + self.retired.len()) as i64
     }
 

@@ -11,7 +11,7 @@ use cartwheel_campaign::{
     driver::{Campaign, CampaignPlan, FinalPhase, Gate, Run, Stop, Totals},
     simulate::SimulatedCluster,
 };
-use cartwheel_checker::Verdict;
+use cartwheel_checker::{Verdict, cas_register};
 use cartwheel_simulator::{
     Cluster as Simulation, Settings,
     protocol::rules::{Mutant, Rules},
@@ -100,10 +100,15 @@ fn fails(args: &CampaignArgs, seed: u64) -> anyhow::Result<bool> {
     let plan = args.plan(seed)?;
     let recorder = Recorder::in_memory();
     let played = play(args, &plan, &recorder)?;
-    let check = recorder.into_history().check();
+    let history = recorder.into_history();
+    let verdict = if plan.workload.is_cas() {
+        cas_register::check(&history.to_events()).valid
+    } else {
+        history.check().valid
+    };
     let misses_sla =
         plan.sla.is_some_and(|sla| sla.judge(&played.run.samples).valid == Verdict::Invalid);
-    Ok(played.violation.is_some() || misses_sla || check.valid == Verdict::Invalid)
+    Ok(played.violation.is_some() || misses_sla || verdict == Verdict::Invalid)
 }
 
 /// The cluster that the flags ask for.

@@ -57,6 +57,11 @@ impl Cluster {
         }
     }
 
+    /// Makes the adversary's next pause permanent. The final reads of atomic registers also write.
+    pub fn retire_adversary(&mut self) {
+        self.may_adversary_resume = false;
+    }
+
     /// Whether operators accept losses.
     pub(super) fn accepts_losses(&self) -> bool {
         self.settings.adversary.is_some_and(|adversary| adversary.accepts_losses)

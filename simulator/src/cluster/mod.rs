@@ -78,6 +78,8 @@ pub struct Cluster {
     pub(crate) counts: Counts,
     mishaps: Vec<String>,
     is_adversary_paused: bool,
+    /// Whether a client's write ends a pause of the adversary.
+    may_adversary_resume: bool,
     has_lost_power: bool,
     /// The messages that the adversary withholds from each host, with their senders.
     withheld: BTreeMap<usize, Vec<(NodeId, Envelope)>>,
@@ -170,6 +172,7 @@ pub(crate) enum Purpose {
     Client,
     Start,
     Strike,
+    Proposer,
 }
 
 impl Cluster {
@@ -217,6 +220,7 @@ impl Cluster {
             counts: Counts::default(),
             mishaps: Vec::new(),
             is_adversary_paused: false,
+            may_adversary_resume: true,
             has_lost_power: false,
             withheld: BTreeMap::new(),
             watched: None,
@@ -290,7 +294,7 @@ impl Cluster {
     pub fn request(&mut self, host: usize, request: Request) -> u64 {
         self.requests += 1;
         let number = self.requests;
-        self.is_adversary_paused &= request.operation.is_read();
+        self.is_adversary_paused &= request.operation.is_read() || !self.may_adversary_resume;
         if host >= self.hosts.len() {
             self.answer(host, number, Answer::Refused);
             return number;
@@ -304,6 +308,11 @@ impl Cluster {
     fn client_delay_us(&mut self, host: usize) -> u64 {
         let delay = self.settings.network.delay_us;
         delay.draw(&mut self.random(Purpose::Client, host as u64))
+    }
+
+    /// Returns the random numbers of an operation on an atomic register that begins now.
+    pub fn proposer_rng(&mut self) -> Rng {
+        self.random(Purpose::Proposer, 0)
     }
 
     pub(crate) fn random(&mut self, purpose: Purpose, who: u64) -> Rng {

@@ -3,6 +3,7 @@
 //! [`SimulatedCluster::run`] is a small executor. It polls the campaign until that blocks, then
 //! processes simulator events until a timer expires or a response arrives.
 
+mod atomic;
 mod changes;
 mod client;
 mod faults;
@@ -10,21 +11,21 @@ mod time;
 
 use std::{
     cell::{Ref, RefCell, RefMut},
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
     time::Duration,
 };
 
 use anyhow::Context as _;
 use cartwheel_simulator::{
-    Cluster as Simulation, WAYS,
+    Cluster as Simulation, Subject, WAYS,
     protocol::{bucket::BucketName, context::Context, key::Key, view::View},
 };
 use futures::future::LocalBoxFuture;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::client::parse_add_id;
-use self::{changes::Changes, time::Waiting};
+use self::{atomic::ProposerTrace, changes::Changes, time::Waiting};
 use crate::{
     cluster::{Answer, Call, CallError, Cluster, rolling::Rolling},
     fault::{Fault, NodeNumber},
@@ -46,6 +47,7 @@ pub struct SimulatedCluster {
     sends_probes: bool,
     /// Whether half of the carts are stored in [`OTHER_BUCKET`].
     uses_other: bool,
+    proposer_config: cartwheel_atomic::Config,
 }
 
 /// Reap rounds that nodes begin in their turn, beside those of faults.
@@ -94,6 +96,7 @@ struct State {
     seen: BTreeMap<Key, Context>,
     /// The number of ids that were given out.
     ids: u128,
+    proposer_trace: Option<ProposerTrace>,
 }
 
 /// What becomes of a node that does not serve.
@@ -118,6 +121,7 @@ impl SimulatedCluster {
             state: RefCell::new(State { members, used, ..State::default() }),
             sends_probes: true,
             uses_other: false,
+            proposer_config: cartwheel_atomic::Config::default(),
         }
     }
 
@@ -130,6 +134,22 @@ impl SimulatedCluster {
     /// Says whether the client stores half of the carts in [`OTHER_BUCKET`].
     pub(super) fn set_uses_other(&mut self, uses_other: bool) {
         self.uses_other = uses_other;
+    }
+
+    /// Sets the configuration of the clients' proposers, which may have a mutant.
+    pub(super) fn set_proposer_config(&mut self, config: cartwheel_atomic::Config) {
+        self.proposer_config = config;
+    }
+
+    /// Traces an entry in the nodes, and the requests of proposers for its key.
+    pub(super) fn watch(&self, subject: Subject) {
+        self.simulation_mut().watch(subject.clone());
+        self.state().proposer_trace = Some(ProposerTrace { subject, steps: VecDeque::new() });
+    }
+
+    /// The last requests of proposers for the watched key, oldest first.
+    pub(super) fn proposer_steps(&self) -> Vec<String> {
+        self.state().proposer_trace.iter().flat_map(|trace| &trace.steps).cloned().collect()
     }
 
     /// Has nodes reap by this schedule.
@@ -152,7 +172,7 @@ impl SimulatedCluster {
         self.simulation.borrow()
     }
 
-    fn simulation_mut(&self) -> RefMut<'_, Simulation> {
+    pub(super) fn simulation_mut(&self) -> RefMut<'_, Simulation> {
         self.simulation.borrow_mut()
     }
 
@@ -266,6 +286,7 @@ impl Cluster for SimulatedCluster {
     fn heal(&self) -> LocalBoxFuture<'_, anyhow::Result<()>> {
         Box::pin(async move {
             self.state().reaping = None;
+            self.simulation_mut().retire_adversary();
             let active: Vec<usize> = self.state().active.keys().copied().collect();
             active.into_iter().for_each(|id| self.end_fault(id));
             Ok(())
