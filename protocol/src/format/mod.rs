@@ -10,10 +10,12 @@
 //!
 //! # Changing a type
 //!
+//! Format 1 is frozen since release 0.1.0: no sample in `protocol/tests/golden_bytes/` may change.
 //! Postcard is positional, so adding or reordering a field changes the bytes and fails the golden
-//! test. The test also fails for a new message variant until `tests/samples.rs` has a sample of it.
-//! Regenerate the files with `UPDATE_GOLDENFILES=1 cargo test -p cartwheel-protocol golden`. Before
-//! you change a *released* format, freeze a copy of the old types and raise the version.
+//! test. To change an encoding, keep a copy of the old types and raise the version.
+//!
+//! The test also fails for a new message variant until `tests/samples.rs` has a sample of it.
+//! Regenerate the files with `UPDATE_GOLDENFILES=1 cargo test -p cartwheel-protocol golden`.
 //!
 //! The public functions are not generic, so the serde code is compiled once, in this crate.
 
