@@ -48,7 +48,8 @@ fn damaged_and_absent_stores_count_against_w() {
             let command = ["backup", "--to", &to, "--bucket", "default", "--from-stores"];
             let (code, said) = cartwheel(&[&command, stores].concat());
             assert!(code == exit && said.contains(&format!(" {KEYS} records")), "{code}: {said}");
-            assert_eq!(cartwheel(&["backup", "verify", &to]), (code, said.clone()));
+            let verified = format!("all checksums match; tables: none\n{said}");
+            assert_eq!(cartwheel(&["backup", "verify", &to]), (code, verified));
             said
         };
 
