@@ -136,7 +136,7 @@ fn busy(name: &str, shards: &[ShardSeen]) -> Vec<String> {
         (sum(|shard| shard.pending), "has", "requests in flight"),
         (sum(|shard| shard.unsynced), "has", "steps not yet durable"),
         (sum(|shard| shard.catching_up), "is catching up on", "partitions"),
-        (sum(|shard| shard.unmended), "has", "corrupt records to repair"),
+        (sum(|shard| shard.unrepaired), "has", "corrupt records to repair"),
     ];
     let counts = counts.into_iter().filter(|(count, ..)| *count > 0);
     let mut waits: Vec<_> =
@@ -270,7 +270,10 @@ mod tests {
                 |report| answer(report).shards[1].catching_up = 9,
                 "n1 is catching up on 9 partitions",
             ),
-            (|report| answer(report).shards[0].unmended = 3, "n1 has 3 corrupt records to repair"),
+            (
+                |report| answer(report).shards[0].unrepaired = 3,
+                "n1 has 3 corrupt records to repair",
+            ),
             (
                 |report| answer(report).shards[1].looks_for_damage = true,
                 "n1 is scanning for corrupt records",

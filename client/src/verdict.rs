@@ -109,7 +109,7 @@ pub fn verdict(members: &Members, answers: &[(RowSeen, Answer)]) -> Verdict {
         (named(&|answer| answer.is_err()), "no answer from"),
         (answered(is_isolated), "connected to no other node:"),
         (named(&|answer| answer.as_ref().is_ok_and(is_cut_off)), "cut off from a quorum:"),
-        (answered(|_, members| sum(members, |shard| shard.unmended) > 0), "corrupt records on"),
+        (answered(|_, members| sum(members, |shard| shard.unrepaired) > 0), "corrupt records on"),
         (names(&awaited), "a table deletion or key revocation waits for"),
     ];
     let reasons =
@@ -304,7 +304,7 @@ mod tests {
         assert_eq!(said, "healthy: all 5 nodes answer; layout 2; 4 hints pending");
         let said = judged(|node, answer| match (node, answer) {
             (1, Ok((status, _))) => status.connected.clear(),
-            (2, Ok((_, members))) => members.shards[0].unmended = 1,
+            (2, Ok((_, members))) => members.shards[0].unrepaired = 1,
             (_, answer) => *answer = Err("silence".into()),
         });
         let expected = "not healthy: no answer from n3, n4, n5; connected to no other node: n1; \

@@ -34,7 +34,7 @@ pub enum Budget {
     /// An owner begins to compare its tree with another's, or continues.
     AntiEntropy,
     /// A node looks for damaged records, and asks other owners for the objects of those it knows.
-    Mend,
+    Recover,
     /// A node raises the view.
     Raise,
     /// An operator starts reaping at a node, or the node continues.
@@ -64,7 +64,7 @@ impl Budget {
         Self::Handoff,
         Self::CatchUp,
         Self::AntiEntropy,
-        Self::Mend,
+        Self::Recover,
         Self::Raise,
         Self::Reap,
         Self::Propose,
@@ -87,7 +87,7 @@ impl Budget {
             Self::Handoff => "handoff",
             Self::CatchUp => "catch-up",
             Self::AntiEntropy => "anti-entropy",
-            Self::Mend => "mend",
+            Self::Recover => "recover",
             Self::Raise => "raise",
             Self::Reap => "reap",
             Self::Propose => "propose",

@@ -219,7 +219,7 @@ fn main() {
         }
         let cost = rotate(&mut n1, &mut n2);
         let again = rotate(&mut n1, &mut n2);
-        assert_eq!((cost.repaired, again.differed), (differing, 0), "one rotation mends all");
+        assert_eq!((cost.repaired, again.differed), (differing, 0), "one rotation repairs all");
         // The first row shows the cost of equal roots. The others leave it out.
         let idle = if differing == 0 { 0 } else { cost.exchanges - cost.differed };
         let bytes = if differing == 0 { cost.bytes } else { cost.bytes - cost.idle_bytes };

@@ -172,7 +172,7 @@ impl Config {
             "reap-page" => Some(&mut self.reap_page),
             "page-bytes" => Some(&mut self.page_bytes),
             "max-marks" => Some(&mut self.max_marks),
-            "mend-parallel" => Some(&mut self.repair_parallel),
+            "repair-parallel" => Some(&mut self.repair_parallel),
             "max-pending" => Some(&mut self.max_pending),
             "max-replied" => Some(&mut self.max_replied),
             "max-object-bytes" => Some(&mut self.max_object_bytes),

@@ -185,11 +185,11 @@ mutants! {
     /// A damaged record answers "not found".
     DamagedAnswersNotfound = "damaged-answers-notfound" of "W1",
     /// A damaged record is repaired in the view in which it was found.
-    MendWithoutRaise = "mend-without-raise" of "W1",
+    RecoverWithoutRaise = "recover-without-raise" of "W1",
     /// It is repaired from owners that have not come to the raised view.
-    MendCountsOlderView = "mend-counts-older-view" of "W1",
+    RecoverCountsOlderView = "recover-counts-older-view" of "W1",
     /// It is repaired from one other owner, however many a write needs.
-    MendFromOne = "mend-from-one" of "W1",
+    RecoverFromOne = "recover-from-one" of "W1",
     /// An owner whose own copy is damaged counts among those that it is repaired from.
     DamagedSourceCounts = "damaged-source-counts" of "W1",
     /// A page of catching up leaves damaged records out.
@@ -201,7 +201,7 @@ mutants! {
     /// Marks that are on disk at a start are not looked for.
     RestartForgetsMarks = "restart-forgets-marks" of "W1",
     /// A mark waits for an owner that the operator has named as lost.
-    MendAwaitsTheLost = "mend-awaits-the-lost" of "W1",
+    RecoverAwaitsTheLost = "recover-awaits-the-lost" of "W1",
     /// The loss of a record is accepted before the other owners have told what they hold.
     LossAcceptedUnread = "loss-accepted-unread" of "W1",
     /// Accepting a loss ignores the writes that another corrupt replica has stored since.

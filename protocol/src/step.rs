@@ -108,7 +108,7 @@ pub enum Effect {
         after_ms: u32,
         /// Whether it may fire later: it is the pause before the next page of background work,
         /// which the driver makes longer while foreground requests suffer (paper §6.5). That holds
-        /// for [`Timer::Handoff`] and [`Timer::Mend`] within a pass, [`Timer::CatchUp`] between two
+        /// for [`Timer::Handoff`] and [`Timer::Recover`] within a pass, [`Timer::CatchUp`] between two
         /// pages, [`Timer::Trees`] within a scan and [`Timer::AntiEntropy`] between two exchanges
         /// or pages.
         yields: bool,
@@ -167,7 +167,7 @@ pub enum Timer {
     /// The next exchange of trees is due, or a partner was silent.
     AntiEntropy,
     /// The next search for damaged records is due, and other owners are asked about known ones.
-    Mend,
+    Recover,
     /// The next page of a run of reaping is due, or a node was silent.
     Reap,
 }
@@ -343,7 +343,7 @@ impl fmt::Display for Timer {
             Self::CatchUp => f.write_str("catch-up"),
             Self::Trees => f.write_str("trees"),
             Self::AntiEntropy => f.write_str("anti-entropy"),
-            Self::Mend => f.write_str("mend"),
+            Self::Recover => f.write_str("recover"),
             Self::Reap => f.write_str("reap"),
         }
     }

@@ -31,7 +31,7 @@ const SIZES: [(&str, &[usize]); 7] = [
     ("tree-page", &[1, 1, 2, 3, 8]),
     ("reap-page", &[1, 2, 3, 4]),
     ("max-marks", &[1, 2, 3, 4]),
-    ("mend-parallel", &[1, 2]),
+    ("repair-parallel", &[1, 2]),
     ("large-object-bytes", &[1, 100, 300, 800, 2_000]),
     ("max-replied", &[1, 2, 8]),
 ];

@@ -199,8 +199,8 @@ impl Summary {
             let covered = self.covered.get(nemesis.name).copied().unwrap_or_default();
             let empty = WAYS.iter().zip(covered).filter(|(_, count)| *count == 0);
             // A zone is destroyed only once everything that was damaged is repaired.
-            let empty =
-                empty.filter(|((way, _), _)| nemesis.name != "zone-destroy" || *way != Way::Mended);
+            let empty = empty
+                .filter(|((way, _), _)| nemesis.name != "zone-destroy" || *way != Way::Recovered);
             empty.map(|((_, way), _)| format!("{way} during {}", nemesis.name))
         });
         cells.collect()

@@ -169,7 +169,7 @@ impl World {
 
     /// Takes one step of repairing, catching up and raising views.
     fn repair(&mut self) {
-        self.fire_everywhere(Timer::Mend);
+        self.fire_everywhere(Timer::Recover);
         self.fire_everywhere(Timer::CatchUp);
         if let Some(at) = (0..self.hosts.len()).find(|at| self.next_raised_view(*at).is_some()) {
             self.raise(at, &mut ());

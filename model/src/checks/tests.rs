@@ -255,7 +255,7 @@ fn a_damaged_record_that_is_never_repaired_is_detected() {
     world.hosts[0].make_mut().timers.clear();
     assert_eq!(world.violation(), Some(Property::RepairCanEnd));
     world.hosts[1].make_mut().wipe();
-    assert!(!world.breaks(Property::RepairCanEnd), "there is nothing to mend it from");
+    assert!(!world.breaks(Property::RepairCanEnd), "there is nothing to recover it from");
 }
 
 #[test]

@@ -34,7 +34,7 @@ const INCREMENTED_BUDGETS: [&str; 14] = [
     "catch-up",
     "anti-entropy",
     "damage",
-    "mend",
+    "recover",
     "raise",
 ];
 /// Settings and limits that few presets have.

@@ -179,9 +179,9 @@ impl Witness {
             Self::RolledBack => "a disk is put back to an earlier state",
             Self::Damaged => "a record is damaged",
             Self::Raised => "a view is raised",
-            Self::DamageRepaired => "a damaged record is mended",
+            Self::DamageRepaired => "a damaged record is recovered",
             Self::RepairedDespiteLoss => {
-                "a damaged record is mended without an owner that is named as lost"
+                "a damaged record is recovered without an owner that is named as lost"
             }
             Self::LossAccepted => "the loss of a record is accepted",
             Self::Duplicated => "a message arrives twice",
@@ -200,7 +200,7 @@ impl Witness {
             Self::Unavailable => "an outcome is unknown",
             Self::SlotsAll => "all slots are filled at the reply",
             Self::ReadRepaired => "a read of every owner follows a loss",
-            Self::TreesRepaired => "owners compare trees and mend a difference",
+            Self::TreesRepaired => "owners compare trees and repair a difference",
             Self::CaughtUp => "a new owner has caught up",
             Self::Changed => "a change is finished",
             Self::Amended => "a change is amended",

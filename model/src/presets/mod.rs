@@ -121,7 +121,7 @@ const FILES: &[(&str, &str)] = files!["presets":
     "cart-trees"
     "cart-change"
     "cart-batch"
-    "mend"
+    "recover"
     "anti-entropy"
     "other-keys"
     "anti-entropy-fallback"

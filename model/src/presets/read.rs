@@ -175,7 +175,7 @@ const WORLD_KEYS: &str = "owners fallbacks outsiders members zones spread kind c
                           crashing losing deeper-trees reaper require expect why shows states \
                           handoff-page first-source first-fallback read-all-one-in max-siblings \
                           max-cart-entries max-loss-requests tree-page reap-page max-marks \
-                          mend-parallel max-pending max-replied max-object-bytes \
+                          repair-parallel max-pending max-replied max-object-bytes \
                           large-object-bytes page-bytes";
 
 /// Returns the error for a key that is neither among `keys` nor a budget.

@@ -242,7 +242,7 @@ impl World {
         for (at, host) in self.hosts.iter().enumerate() {
             for timer in &host.timers {
                 let matters = match timer {
-                    Timer::Mend => host.disk.has_damage(),
+                    Timer::Recover => host.disk.has_damage(),
                     Timer::Handoff => self.may_hand_off(at),
                     Timer::Fallback(_)
                     | Timer::Deadline(_)
@@ -336,7 +336,7 @@ pub(crate) const fn budget_of(timer: Timer) -> Option<Budget> {
         Timer::AntiEntropy => Some(Budget::AntiEntropy),
         // This timer is set only until the trees are complete.
         Timer::Trees => None,
-        Timer::Mend => Some(Budget::Mend),
+        Timer::Recover => Some(Budget::Recover),
         Timer::Reap => Some(Budget::Reap),
     }
 }

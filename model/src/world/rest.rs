@@ -124,8 +124,8 @@ impl World {
     /// Whether nothing is in progress but background work, such as catching up.
     pub(crate) fn waits_for_background(&self) -> bool {
         let is_background = |timer: &Timer| {
-            use Timer::{AntiEntropy, CatchUp, Handoff, Mend, Reap, Trees};
-            matches!(timer, Handoff | Trees | AntiEntropy | Mend | Reap | CatchUp)
+            use Timer::{AntiEntropy, CatchUp, Handoff, Reap, Recover, Trees};
+            matches!(timer, Handoff | Trees | AntiEntropy | Recover | Reap | CatchUp)
         };
         let only_background = |host: &Host| host.timers.iter().all(is_background);
         let rests = |host: &Host| {

@@ -164,7 +164,7 @@ fn shard_seen(shard: &ShardStatus) -> ShardSeen {
         trees_left: shard.exchanges.left(),
         exchanges,
         equal,
-        unmended: shard.unrepaired.load(Ordering::Relaxed) as u64,
+        unrepaired: shard.unrepaired.load(Ordering::Relaxed) as u64,
         looks_for_damage: shard.looks_for_damage.load(Ordering::Relaxed),
     }
 }

@@ -159,7 +159,7 @@ impl NodeHandle {
             ("unsynced".into(), sum(|shard| shard.unsynced.load(Ordering::Relaxed) as u64)),
             ("steps".into(), sum(|shard| shard.step.load(Ordering::Relaxed))),
             ("catching-up".into(), sum(|shard| shard.catching_up.load(Ordering::Relaxed) as u64)),
-            ("unmended".into(), sum(|shard| shard.unrepaired.load(Ordering::Relaxed) as u64)),
+            ("unrepaired".into(), sum(|shard| shard.unrepaired.load(Ordering::Relaxed) as u64)),
             ("most-clock-entries".into(), self.clock_entries() as u64),
             ("hints".into(), self.hints()),
             ("waiting-requests".into(), waiting_requests as u64),

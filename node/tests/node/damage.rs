@@ -57,18 +57,18 @@ async fn corrupt_records_are_repaired_from_other_replicas() {
         }
     }
     let is_whole = |counts: &[(String, u64)]| {
-        counts.iter().all(|(name, count)| name != "unmended" || *count == 0)
+        counts.iter().all(|(name, count)| name != "unrepaired" || *count == 0)
     };
     let began = std::time::Instant::now();
     for number in 0..KEYS {
         let name = format!("k{number}");
         while damaged.answer(&get_local(&name)).await == Response::Refused(Refusal::Damaged) {
-            assert!(began.elapsed() < TIMEOUT, "{name} is not mended within {TIMEOUT:?}");
+            assert!(began.elapsed() < TIMEOUT, "{name} is not recovered within {TIMEOUT:?}");
             tokio::time::sleep(std::time::Duration::from_millis(5)).await;
         }
         assert_eq!(damaged.values(&get_local(&name)).await, [value(number)], "{name}");
     }
-    cluster.wait_for("nothing is left to mend", |status| is_whole(&status.counts)).await;
+    cluster.wait_for("nothing is left to recover", |status| is_whole(&status.counts)).await;
     assert_ne!(cluster.node(0).status().view, view, "the view was raised");
 }
 
@@ -103,8 +103,8 @@ async fn record_lost_on_most_replicas_recovers_after_accept_loss() {
     assert_eq!(object.values().len(), 1, "what the third owner holds is kept");
     assert_eq!(damaged.values(&get_local("k")).await, [b"v"]);
     let is_whole = |counts: &[(String, u64)]| {
-        counts.iter().all(|(name, count)| name != "unmended" || *count == 0)
+        counts.iter().all(|(name, count)| name != "unrepaired" || *count == 0)
     };
-    cluster.wait_for("the other owner mends its copy", |status| is_whole(&status.counts)).await;
+    cluster.wait_for("the other owner recovers its copy", |status| is_whole(&status.counts)).await;
     assert_eq!(damaged.values(&strictly(get("k"))).await, [b"v"]);
 }

@@ -67,7 +67,7 @@ struct Effects {
     /// The node stops when it finds the damage, and says why.
     stopped: usize,
     /// Number of records that are damaged and repaired.
-    mended: usize,
+    recovered: usize,
     /// Nothing is damaged.
     nothing: usize,
 }
@@ -156,7 +156,7 @@ impl World {
             effects.nothing += 1;
         } else {
             self.repairs(&what, &damaged).await;
-            effects.mended += damaged.len();
+            effects.recovered += damaged.len();
         }
         self.cluster.kill(EMPTY).await;
         self.cluster.kill(FLIPPED).await;
@@ -206,7 +206,7 @@ impl World {
         for number in damaged {
             let local = get_local(&name(*number));
             while client.answer(&local).await == Response::Refused(Refusal::Damaged) {
-                assert!(began.elapsed() < TIMEOUT, "{what}: {} is not mended", name(*number));
+                assert!(began.elapsed() < TIMEOUT, "{what}: {} is not recovered", name(*number));
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
             assert_eq!(client.values(&local).await, [value(*number)], "{what}");

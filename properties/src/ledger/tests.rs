@@ -124,8 +124,8 @@ fn a_strict_write_is_in_every_strict_read_that_could_begin() {
     assert_eq!(ledger.viewed(false, &On(1)), Ok(()), "nothing was damaged");
     assert_eq!(ledger.written(&key, &holding(1, 5), &Stored::Damaged, &On(2)), Ok(()));
     assert!(ledger.viewed(false, &On(1)).is_err());
-    let mended = ledger.written(&key, &Stored::Damaged, &Stored::Absent, &On(1));
-    assert!(mended.is_err(), "what is mended answers again");
+    let recovered = ledger.written(&key, &Stored::Damaged, &Stored::Absent, &On(1));
+    assert!(recovered.is_err(), "what is recovered answers again");
 }
 
 #[test]

@@ -16,8 +16,10 @@ pub fn message_size_hint(message: &Message) -> usize {
         | Body::Handoff { key, object, .. } => key.name.len() + object.size_hint(),
         Body::GetOk { answer: Answer::Found(object), .. } => object.size_hint(),
         Body::Delta(body) => delta_size_hint(body),
-        Body::MendOk { key, object, .. } => key.name.len() + object.size_hint(),
-        Body::Get { key, .. } | Body::HandoffOk { key, .. } | Body::Mend { key } => key.name.len(),
+        Body::RecoverOk { key, object, .. } => key.name.len() + object.size_hint(),
+        Body::Get { key, .. } | Body::HandoffOk { key, .. } | Body::Recover { key } => {
+            key.name.len()
+        }
         Body::Forward { asked, .. } => request_size_hint(asked),
         Body::ForwardOk { response, .. } => response_size_hint(response),
         Body::Compare { sums, .. } => 20 * sums.len(),

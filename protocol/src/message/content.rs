@@ -98,10 +98,10 @@ impl Message {
                 Content::HintHeld { key, digest: *digest, owner: *owner }
             }
             Body::Get { key, .. }
-            | Body::Mend { key, .. }
+            | Body::Recover { key, .. }
             | Body::Delta(DeltaBody::Get { key, .. }) => Content::Read(key),
-            Body::MendOk { damaged: true, .. } => return None,
-            Body::MendOk { object, .. } => Content::Copy(Some(object.into())),
+            Body::RecoverOk { damaged: true, .. } => return None,
+            Body::RecoverOk { object, .. } => Content::Copy(Some(object.into())),
             Body::GetOk { answer, .. } => match answer {
                 Answer::Absent => Content::Copy(None),
                 Answer::Found(object) => Content::Copy(Some(object.into())),

@@ -93,10 +93,10 @@ pub(crate) enum Body {
     /// The response to a forwarded request.
     ForwardOk { request: RequestId, response: Response },
     /// Send your copy of this key: the sender's was damaged.
-    Mend { key: Key },
+    Recover { key: Key },
     /// The sender's copy, which is empty if it has none. A `damaged` copy holds only what was
     /// written since its corruption.
-    MendOk { key: Key, object: Object, damaged: bool },
+    RecoverOk { key: Key, object: Object, damaged: bool },
     /// Repeat your verdict on the reap round that began with this view.
     Judge,
     /// The sender's verdict on the reap round, and its incarnation.
@@ -137,7 +137,7 @@ pub enum Way {
     /// A new owner catches up.
     CaughtUp,
     /// An owner's damaged record is repaired.
-    Mended,
+    Recovered,
 }
 
 /// What waits for a message. A driver that must choose handles messages by priority, and may delay
@@ -172,8 +172,8 @@ impl Body {
             | Self::Repair { key, .. }
             | Self::Handoff { key, .. }
             | Self::HandoffOk { key, .. }
-            | Self::Mend { key }
-            | Self::MendOk { key, .. } => Some(key),
+            | Self::Recover { key }
+            | Self::RecoverOk { key, .. } => Some(key),
             Self::Delta(body) => body.key(),
             Self::Forward { asked, .. } => Some(&asked.key),
             Self::PutOk { .. }
@@ -203,7 +203,7 @@ impl Body {
             | Self::SyncPage { .. }
             | Self::CompareOk { .. }
             | Self::KeysOk { .. }
-            | Self::MendOk { .. }
+            | Self::RecoverOk { .. }
             | Self::JudgeOk { .. }
             | Self::Outdated
             | Self::ForwardOk { .. } => true,
@@ -214,7 +214,7 @@ impl Body {
             | Self::Sync { .. }
             | Self::Compare { .. }
             | Self::Keys { .. }
-            | Self::Mend { .. }
+            | Self::Recover { .. }
             | Self::Reap { .. }
             | Self::Forward { .. } => false,
             // A question to former members too.
@@ -232,7 +232,7 @@ impl Body {
             | Self::Handoff { .. }
             | Self::SyncPage { .. }
             | Self::KeysOk { .. }
-            | Self::MendOk { .. } => true,
+            | Self::RecoverOk { .. } => true,
             Self::Delta(body) => body.brings_object(),
             Self::PutOk { .. }
             | Self::Get { .. }
@@ -241,7 +241,7 @@ impl Body {
             | Self::Compare { .. }
             | Self::CompareOk { .. }
             | Self::Keys { .. }
-            | Self::Mend { .. }
+            | Self::Recover { .. }
             | Self::Forward { .. }
             | Self::ForwardOk { .. }
             | Self::Judge
@@ -287,7 +287,9 @@ impl Message {
             Body::Repair { object, .. } => Some((Way::Repaired, vec![object])),
             Body::KeysOk { objects, .. } => Some((Way::Exchanged, all_of(objects))),
             Body::SyncPage { objects, .. } => Some((Way::CaughtUp, all_of(objects))),
-            Body::MendOk { object, .. } if !object.is_new() => Some((Way::Mended, vec![object])),
+            Body::RecoverOk { object, .. } if !object.is_new() => {
+                Some((Way::Recovered, vec![object]))
+            }
             Body::PutOk { .. }
             | Body::Get { .. }
             | Body::GetOk { .. }
@@ -298,8 +300,8 @@ impl Message {
             | Body::Keys { .. }
             | Body::Forward { .. }
             | Body::ForwardOk { .. }
-            | Body::Mend { .. }
-            | Body::MendOk { .. }
+            | Body::Recover { .. }
+            | Body::RecoverOk { .. }
             | Body::Judge
             | Body::JudgeOk { .. }
             | Body::Reap { .. }
@@ -341,8 +343,8 @@ impl Message {
             | Body::Compare { .. }
             | Body::CompareOk { .. }
             | Body::KeysOk { .. }
-            | Body::Mend { .. }
-            | Body::MendOk { .. }
+            | Body::Recover { .. }
+            | Body::RecoverOk { .. }
             | Body::Judge
             | Body::JudgeOk { .. }
             | Body::Reap { .. }
@@ -367,8 +369,8 @@ impl Message {
             | Body::CompareOk { .. }
             | Body::Keys { .. }
             | Body::KeysOk { .. }
-            | Body::Mend { .. }
-            | Body::MendOk { .. }
+            | Body::Recover { .. }
+            | Body::RecoverOk { .. }
             | Body::Judge
             | Body::JudgeOk { .. }
             | Body::Reap { .. }
@@ -438,12 +440,12 @@ impl fmt::Display for Message {
             }
             Body::Forward { request, asked } => write!(f, "Forward {request} {asked}"),
             Body::ForwardOk { request, response } => write!(f, "ForwardOk {request} {response}"),
-            Body::Mend { key } => write!(f, "Mend {key}"),
-            Body::MendOk { key, object, damaged } => match (damaged, object.is_new()) {
-                (false, true) => write!(f, "MendOk {key} absent"),
-                (false, false) => write!(f, "MendOk {key} {object}"),
-                (true, true) => write!(f, "MendOk {key} damaged"),
-                (true, false) => write!(f, "MendOk {key} damaged, since then {object}"),
+            Body::Recover { key } => write!(f, "Recover {key}"),
+            Body::RecoverOk { key, object, damaged } => match (damaged, object.is_new()) {
+                (false, true) => write!(f, "RecoverOk {key} absent"),
+                (false, false) => write!(f, "RecoverOk {key} {object}"),
+                (true, true) => write!(f, "RecoverOk {key} damaged"),
+                (true, false) => write!(f, "RecoverOk {key} damaged, since then {object}"),
             },
             Body::Judge => write!(f, "Judge {}", self.partition),
             Body::JudgeOk { fit, incarnation } => {

@@ -59,7 +59,7 @@ fn wants_newer_view(cluster: &Replicas, effects: &[NodeEffect]) -> bool {
 
 /// Fires n1's timer for damage once, and raises the view if n1 wants that.
 fn repair_some(cluster: &mut Replicas) {
-    let mut effects = cluster.fire(N1, Timer::Mend);
+    let mut effects = cluster.fire(N1, Timer::Recover);
     effects.extend(cluster.run_until_idle());
     if wants_newer_view(cluster, &effects) {
         cluster.raise(N1);

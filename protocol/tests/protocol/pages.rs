@@ -75,7 +75,7 @@ fn listed_by_step(
 
 #[test]
 fn trees_damage_and_reaping_list_no_more_large_records_in_a_step_than_fit_a_page() {
-    for timer in [Timer::Mend, Timer::Reap, Timer::Trees] {
+    for timer in [Timer::Recover, Timer::Reap, Timer::Trees] {
         let (mut replica, mut storage) = restarted_alone();
         let first =
             if timer == Timer::Reap { Input::Reap { bound: None } } else { Input::Timeout(timer) };

@@ -79,10 +79,10 @@ fn a_mark_is_found_again_by_a_node_that_owns_its_record_again() {
     let mut disk = Disk::from([(record_key.clone(), marked)]);
     let mut replica = Replica::new(ME, Incarnation(1), Config::new(ClusterId(7)));
     step(&mut replica, &mut disk, Input::View(first));
-    step(&mut replica, &mut disk, Input::Timeout(Timer::Mend));
+    step(&mut replica, &mut disk, Input::Timeout(Timer::Recover));
     assert_eq!(replica.unrepaired(), 1, "the mark is found after the start");
     step(&mut replica, &mut disk, Input::View(second));
-    step(&mut replica, &mut disk, Input::Timeout(Timer::Mend));
+    step(&mut replica, &mut disk, Input::Timeout(Timer::Recover));
     assert_eq!(replica.unrepaired(), 0, "another node's record is not this node's to repair");
     let is_kept = matches!(disk.get(&record_key), Some(Record { damaged: Some(_), .. }));
     assert!(is_kept, "the mark stays in the record");

@@ -169,8 +169,8 @@ pub struct ShardSeen {
     /// at most `exchanges`.
     pub equal: u64,
     /// The number of corrupt records that have not been repaired yet.
-    pub unmended: u64,
-    /// Whether the scan for corruption after the last start is still running, so that `unmended`
+    pub unrepaired: u64,
+    /// Whether the scan for corruption after the last start is still running, so that `unrepaired`
     /// may be too low.
     pub looks_for_damage: bool,
 }

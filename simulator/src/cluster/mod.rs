@@ -130,7 +130,7 @@ pub const WAYS: [(Way, &str); 7] = [
     (Way::Repaired, "repaired"),
     (Way::Exchanged, "exchanged"),
     (Way::CaughtUp, "caught up"),
-    (Way::Mended, "mended"),
+    (Way::Recovered, "recovered"),
 ];
 
 impl Counts {

@@ -124,6 +124,8 @@ fn is_unsettled(host: &Host, process: &Process, newest: &View) -> Option<String>
             Stored::Absent => false,
         };
         let owed = host.disk.records().iter().find(|(key, stored)| is_left(key, stored));
-        owed.map(|(key, stored)| format!("{name} has to hand over or mend {}: {stored}", key.key))
+        owed.map(|(key, stored)| {
+            format!("{name} has to hand over or recover {}: {stored}", key.key)
+        })
     }
 }

@@ -29,7 +29,7 @@ const LIMITS: [(&str, u32, &[usize]); 17] = [
     ("large-object-bytes", 25, &[1]),
     ("read-all-one-in", 25, &[2, 200]),
     ("max-marks", 20, &[1]),
-    ("mend-parallel", 20, &[1]),
+    ("repair-parallel", 20, &[1]),
     ("max-loss-requests", 20, &[1]),
     ("cancelled", 10, &[1, 2]),
     ("max-replied", 10, &[1]),
@@ -59,7 +59,7 @@ const BACKGROUND: [(Budget, usize); 6] = [
     (Budget::Handoff, 6),
     (Budget::CatchUp, 10),
     (Budget::AntiEntropy, 4),
-    (Budget::Mend, 5),
+    (Budget::Recover, 5),
     (Budget::Raise, 3),
     (Budget::Reap, 4),
 ];

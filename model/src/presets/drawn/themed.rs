@@ -151,7 +151,7 @@ impl<'a> Draft<'a> {
         }
         if self.keys > 1 {
             self.line("keys", 2);
-            let others = ["tree-page", "reap-page", "max-marks", "mend-parallel"];
+            let others = ["tree-page", "reap-page", "max-marks", "repair-parallel"];
             let moves = self.has(Change) && self.rng.random_ratio(60, 100);
             let page = if moves { "handoff-page" } else { *self.rng.pick(&others) };
             self.line(page, 1);
@@ -244,7 +244,7 @@ impl<'a> Draft<'a> {
             let count = 1 + self.rng.weighted(&[70, 30]);
             raises += count;
             self.line("damage", count);
-            self.line("mend", 2 * count);
+            self.line("recover", 2 * count);
         }
         if self.has(Wipe) || self.has(OldCopy) || self.has(Damage) || self.has(Fill) {
             let losing = self.rng.random_range(0..all);

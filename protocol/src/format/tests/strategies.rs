@@ -245,8 +245,8 @@ fn any_body() -> impl Strategy<Value = Body> {
             digest,
             owner
         }),
-        key.clone().prop_map(|key| Body::Mend { key }),
-        (key, object, any::<bool>()).prop_map(|(key, object, damaged)| Body::MendOk {
+        key.clone().prop_map(|key| Body::Recover { key }),
+        (key, object, any::<bool>()).prop_map(|(key, object, damaged)| Body::RecoverOk {
             key,
             object,
             damaged

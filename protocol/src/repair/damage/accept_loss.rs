@@ -59,7 +59,7 @@ pub(crate) fn drop_mark_if_due<S: Storage>(env: &mut Env<'_, S>, key: &RecordKey
             end(env, id, Response::Refused(Refusal::NotDamaged));
             continue;
         };
-        let is_late = env.view.id() <= found && !env.mutant(Mutant::MendWithoutRaise);
+        let is_late = env.view.id() <= found && !env.mutant(Mutant::RecoverWithoutRaise);
         let all_told = count_told(env, id, &others) == others.len();
         if !is_late && (all_told || env.mutant(Mutant::LossAcceptedUnread)) {
             drop_mark(env, id, key, record);

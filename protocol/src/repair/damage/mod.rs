@@ -96,7 +96,7 @@ pub(crate) fn repair_some<S: Storage>(env: &mut Env<'_, S>) {
     let again = env.marks.len() > 0 && !env.mutant(Mutant::MarkAskedOnce);
     if env.marks.is_searching() {
         env.marks.arm_timer();
-        env.pause(Timer::Mend, PAGE_GAP_MS);
+        env.pause(Timer::Recover, PAGE_GAP_MS);
     } else if again || env.marks.has_more() {
         records::schedule_repair(env, env.config.repair_retry_ms);
     }
@@ -146,7 +146,7 @@ pub(crate) fn marked<'a, S: Storage>(env: &mut Env<'a, S>, key: &RecordKey) -> O
     };
     let owners = env.view.owners(key.partition, bucket.n);
     let is_lost =
-        |owner: NodeId| env.view.names_lost(owner) && !env.mutant(Mutant::MendAwaitsTheLost);
+        |owner: NodeId| env.view.names_lost(owner) && !env.mutant(Mutant::RecoverAwaitsTheLost);
     let others = owners.iter().copied().filter(|owner| *owner != env.me && !is_lost(*owner));
     let mut others: Vec<NodeId> = others.collect();
     let quorum = (owners.len() + 1).saturating_sub(bucket.strict_w.into()).max(1);
@@ -161,13 +161,13 @@ pub(crate) fn marked<'a, S: Storage>(env: &mut Env<'a, S>, key: &RecordKey) -> O
 /// found, asks for a newer view instead.
 pub(crate) fn ask_owners<S: Storage>(env: &mut Env<'_, S>, key: &RecordKey) {
     let Some(Marked { found, others, .. }) = marked(env, key) else { return };
-    if env.view.id() <= found && !env.mutant(Mutant::MendWithoutRaise) {
+    if env.view.id() <= found && !env.mutant(Mutant::RecoverWithoutRaise) {
         env.marks.want_view();
         return env.effects.push(Effect::Report(Fact::Damaged(found)));
     }
     let merged = env.marks.merged(key).to_vec();
     for owner in others.into_iter().filter(|owner| !merged.contains(owner)) {
-        env.send(owner, key.partition, Body::Mend { key: key.key.clone() });
+        env.send(owner, key.partition, Body::Recover { key: key.key.clone() });
     }
 }
 
@@ -179,7 +179,7 @@ pub(crate) fn send_copy<S: Storage>(env: &mut Env<'_, S>, to: NodeId, key: Recor
         Stored::Found(record) => (record.object, record.damaged.is_some()),
         Stored::Damaged => (Object::new(), true),
     };
-    env.send(to, key.partition, Body::MendOk { key: key.key, object, damaged });
+    env.send(to, key.partition, Body::RecoverOk { key: key.key, object, damaged });
 }
 
 /// Merges another owner's copy into a marked record, and removes the mark in the same step once
@@ -205,7 +205,7 @@ pub(crate) fn merge_copy<S: Storage>(
     }
     env.marks.remember(key, env.loss_requests.awaits(key), env.config.max_marks);
     let Some(merged) = env.marks.add_merged(key, from.node) else { return };
-    let need = if env.mutant(Mutant::MendFromOne) { need.min(1) } else { need };
+    let need = if env.mutant(Mutant::RecoverFromOne) { need.min(1) } else { need };
     let is_repaired = merged >= need;
     let damaged = record.damaged.filter(|_| !is_repaired);
     if is_repaired {
@@ -219,9 +219,9 @@ pub(crate) fn merge_copy<S: Storage>(
 /// in a newer one, of this era, and have come to a newer one.
 fn counts<S>(env: &Env<'_, S>, from: Sender, found: ViewId) -> bool {
     let mine = env.view.id();
-    let is_late = mine <= found && !env.mutant(Mutant::MendWithoutRaise);
+    let is_late = mine <= found && !env.mutant(Mutant::RecoverWithoutRaise);
     let is_old = from.view <= found
-        && !env.mutant(Mutant::MendWithoutRaise)
-        && !env.mutant(Mutant::MendCountsOlderView);
+        && !env.mutant(Mutant::RecoverWithoutRaise)
+        && !env.mutant(Mutant::RecoverCountsOlderView);
     !is_late && !is_old && from.view.era() == mine.era()
 }

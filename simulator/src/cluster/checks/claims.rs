@@ -102,7 +102,7 @@ impl Cluster {
             return Ok(());
         }
         let name = &at.member.name;
-        let claim = || format!("{name} has mended its record");
+        let claim = || format!("{name} has recovered its record");
         self.ledger.claimed(key, after, |written| written <= *found, claim)?;
         let owners = view.owners(key.partition, bucket.n);
         let others = owners.iter().filter(|node| **node != at.id());
@@ -114,7 +114,8 @@ impl Cluster {
             return Ok(());
         }
         let key = &key.key;
-        let why = format!("{name} has mended {key} while {behind} owners are not beyond {found}");
+        let why =
+            format!("{name} has recovered {key} while {behind} owners are not beyond {found}");
         Err(Violation { property: Property::QuorumsShareAView, about: None, why })
     }
 
