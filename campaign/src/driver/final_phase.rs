@@ -23,7 +23,7 @@ use futures::{
 };
 
 use crate::{
-    cluster::{Action, OwnCopy},
+    cluster::{Action, CallError, OwnCopy},
     driver::{Campaign, Clients, plan::majority},
     fault::NodeNumber,
     history::{Invocation, LiveAddition},
@@ -31,9 +31,9 @@ use crate::{
 };
 
 /// The time between two checks of what is not quiet yet.
-pub(super) const CHECK_EVERY: Duration = Duration::from_millis(100);
+const CHECK_EVERY: Duration = Duration::from_millis(100);
 /// How often a final read is tried.
-pub(super) const FINAL_TRIES: usize = 5;
+const FINAL_TRIES: usize = 5;
 /// How often a cart is checked before an addition counts as under-replicated: a copy may be on its
 /// way from a node that was read last to one that was read first.
 const REPLICATION_CHECKS: usize = 3;
@@ -68,6 +68,20 @@ impl FinalPhase {
 }
 
 impl Campaign<'_> {
+    /// Repeats a final read until it succeeds, at most [`FINAL_TRIES`] times.
+    pub(super) async fn retry_final_read(
+        &self,
+        read: impl AsyncFn() -> Result<(), CallError>,
+    ) -> Result<(), CallError> {
+        for _ in 1..FINAL_TRIES {
+            if read().await.is_ok() {
+                return Ok(());
+            }
+            self.cluster.sleep_until(self.cluster.now() + CHECK_EVERY).await;
+        }
+        read().await
+    }
+
     /// Heals the cluster, waits for quiet and takes the final reads. `processes` are the clients'
     /// last.
     pub(super) async fn final_phase(&self, processes: &[u64], clients: &Clients<'_>) -> FinalPhase {

@@ -9,10 +9,7 @@ use cartwheel_checker::{
 
 use crate::{
     cluster::CallError,
-    driver::{
-        Campaign,
-        final_phase::{CHECK_EVERY, FINAL_TRIES, MAX_NAMED},
-    },
+    driver::{Campaign, final_phase::MAX_NAMED},
     fault::NodeNumber,
     history::Invocation,
     rng::Rng,
@@ -83,7 +80,12 @@ impl<'a> Items<'a> {
         let mut missing = Vec::new();
         for (table, node) in shared.chain(others.into_iter().zip(members.iter().cycle())) {
             let scan = Request::Read(Read { table, item: None, found: Vec::new() });
-            if let Err(error) = self.read_finally(process, &scan, *node).await {
+            let routing = Routing { strict: true, ..self.only_at(*node) };
+            let read = async || {
+                let invocation = Invocation { final_read: true, ..Invocation::by(process) };
+                self.execute(invocation, &scan, routing).await
+            };
+            if let Err(error) = self.campaign.retry_final_read(read).await {
                 missing.push(format!("no final {scan} at {node}: {error}"));
             }
             if missing.len() == MAX_NAMED {
@@ -91,24 +93,6 @@ impl<'a> Items<'a> {
             }
         }
         missing
-    }
-
-    async fn read_finally(
-        &self,
-        process: u64,
-        scan: &Request,
-        node: NodeNumber,
-    ) -> Result<(), CallError> {
-        let cluster = self.campaign.cluster;
-        let routing = Routing { strict: true, ..self.only_at(node) };
-        let invocation = Invocation { final_read: true, ..Invocation::by(process) };
-        for _ in 1..FINAL_TRIES {
-            if self.execute(invocation.clone(), scan, routing).await.is_ok() {
-                return Ok(());
-            }
-            cluster.sleep_until(cluster.now() + CHECK_EVERY).await;
-        }
-        self.execute(invocation, scan, routing).await
     }
 
     /// Executes a request and records its invocation and completion.

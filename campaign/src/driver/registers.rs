@@ -12,10 +12,7 @@ use cartwheel_checker::{
 
 use crate::{
     cluster::{Action, Answer, AtomicAction, CallError},
-    driver::{
-        Campaign,
-        final_phase::{CHECK_EVERY, FINAL_TRIES, MAX_NAMED},
-    },
+    driver::{Campaign, final_phase::MAX_NAMED},
     fault::NodeNumber,
     history::Invocation,
     rng::Rng,
@@ -93,7 +90,11 @@ impl<'a> Registers<'a> {
         let keys = self.keys.take().into_iter();
         let mut missing = Vec::new();
         for (key, node) in keys.zip(self.campaign.cluster.members().into_iter().cycle()) {
-            if let Err(error) = self.read_finally(process, key, node).await {
+            let read = async || {
+                let invocation = Invocation { final_read: true, ..Invocation::by(process) };
+                self.execute(invocation, key, AtomicAction::Read, (Some(node), true)).await
+            };
+            if let Err(error) = self.campaign.retry_final_read(read).await {
                 missing.push(format!("no final read of key {key} from {node}: {error}"));
             }
             if missing.len() == MAX_NAMED {
@@ -101,26 +102,6 @@ impl<'a> Registers<'a> {
             }
         }
         missing
-    }
-
-    async fn read_finally(
-        &self,
-        process: u64,
-        key: i64,
-        node: NodeNumber,
-    ) -> Result<(), CallError> {
-        let cluster = self.campaign.cluster;
-        let read = || {
-            let invocation = Invocation { final_read: true, ..Invocation::by(process) };
-            self.execute(invocation, key, AtomicAction::Read, (Some(node), true))
-        };
-        for _ in 1..FINAL_TRIES {
-            if read().await.is_ok() {
-                return Ok(());
-            }
-            cluster.sleep_until(cluster.now() + CHECK_EVERY).await;
-        }
-        read().await
     }
 
     /// Executes an operation and records its invocation and completion.
