@@ -16,13 +16,7 @@ pub enum Verdict {
 }
 
 impl Verdict {
-    /// One verdict for several: `Invalid` beats `Unknown`, which beats `Valid`. No verdict at all
-    /// is `Unknown`, because nothing was judged.
-    pub fn compose(verdicts: impl IntoIterator<Item = Self>) -> Self {
-        verdicts.into_iter().reduce(Self::and).unwrap_or(Self::Unknown)
-    }
-
-    /// The worse of two verdicts, by the same priority as [`Verdict::compose`].
+    /// Returns the worse of two verdicts: `Invalid` beats `Unknown`, which beats `Valid`.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         match (self, other) {
@@ -74,10 +68,11 @@ mod tests {
 
     #[test]
     fn false_beats_unknown_beats_true() {
-        assert_eq!(Verdict::compose([Valid, Unknown, Invalid, Valid]), Invalid);
-        assert_eq!(Verdict::compose([Valid, Unknown, Valid]), Unknown);
-        assert_eq!(Verdict::compose([Valid, Valid]), Valid);
-        assert_eq!(Verdict::compose([]), Unknown, "nothing judged is not valid");
+        for (better, worse) in
+            [(Valid, Valid), (Valid, Unknown), (Unknown, Invalid), (Valid, Invalid)]
+        {
+            assert_eq!([better.and(worse), worse.and(better)], [worse; 2]);
+        }
     }
 
     #[test]
