@@ -100,9 +100,15 @@ fn cells(row: &RowSeen, answer: &Answer) -> [String; COLUMNS.len()] {
         Some(mutant) => format!("{} ({mutant})", status.version),
         None => status.version.clone(),
     };
+    // A replaced node is listed beside its successor, often under the same name.
+    let state = match status {
+        Some(_) => row.status.clone(),
+        None if row.is_member() => "unreachable".to_owned(),
+        None => format!("{}, unreachable", row.status),
+    };
     [
         row.name.clone(),
-        if status.is_some() { row.status.clone() } else { "unreachable".to_owned() },
+        state,
         or_dash(row.zone.clone()),
         row.address.clone(),
         or_dash(count("hints").map(|hints| hints.to_string())),
