@@ -70,7 +70,7 @@ enum MemberCommand {
         #[command(flatten)]
         flags: ChangeFlags,
     },
-    /// Remove a dead member
+    /// Remove a dead or hung member without waiting for its data
     Remove {
         /// Node name or id
         #[arg(value_name = "NODE")]

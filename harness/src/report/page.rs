@@ -44,7 +44,8 @@ pub(super) fn render(
 <style>{STYLE}</style>
 </head>
 <body>
-<header><h1 class="{class}">{verdict}</h1><p>{subject}</p><small>Cartwheel {version}</small></header>
+<header><h1 class="{class}">{verdict}</h1><p>{subject}</p>
+<small>Cartwheel {version}</small></header>
 <dl class="totals">{totals}</dl>
 <ul class="properties">{properties}</ul>
 {reasons}

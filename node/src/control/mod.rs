@@ -412,7 +412,8 @@ impl Control {
         match now.standing {
             Standing::Removed | Standing::Draining => tracing::warn!(
                 "this node was removed from the cluster: it hands off what it holds and takes no \
-                 requests; after that, a restart with --name, --seed and --join adds it as a new node"
+                 requests; after that, a restart with --name, --seed and --join adds it as a new \
+                 node"
             ),
             Standing::NoView | Standing::Joining | Standing::Member => {
                 tracing::info!("this node: {}", now.standing);
