@@ -148,7 +148,7 @@ pub fn lost_majority(view: &ViewSeen, is_up: impl Fn(&u64) -> bool) -> Option<St
         format!(
             "no majority: {up} of {all} members are up, so the layout cannot change and no node \
              can join; restart the others on their own disks or, if those are lost, follow \"A \
-             majority of the disks is lost\" in docs/how-to/operations.md"
+             majority of the disks is lost\" in docs/how-to/recovery.md"
         )
     })
 }

@@ -73,7 +73,7 @@ pub enum NodeError {
         "the store in {} is unusable, and was left in place because a new one needs about \
          {needed_mib}MiB beside it and {free_mib}MiB are free. Add space, or start once with \
          --discard-unusable-store to delete it after the cluster has agreed to replace it; see \
-         \"A store is corrupt\" in the operations guide",
+         \"A store is corrupt\" in docs/how-to/recovery.md",
         path.display()
     )]
     NoRoom {

@@ -1,10 +1,10 @@
-# What all drills share: the guide's recipes, a workload of carts and items, and its checks.
+# What all drills share: the guides' recipes, a workload of carts and items, and its checks.
 set -Eeuo pipefail
 shopt -s inherit_errexit
 trap 'code=$?; echo "failed at ${BASH_SOURCE[0]##*/}:$LINENO: $BASH_COMMAND" >&2; exit $code' ERR
 trap 'find . -maxdepth 1 -name "*.log" -exec tail --verbose --lines 15 {} +' EXIT
 
-# Runs the guide's block that is fenced as "sh recipe NAME", in this shell.
+# Runs the guides' block that is fenced as "sh recipe NAME", in this shell.
 recipe() {
     echo "== recipe $1"
     source "$RECIPES/$1"

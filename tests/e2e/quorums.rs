@@ -36,7 +36,7 @@ fn change_below_a_quorum_needs_force_and_makes_the_cluster_unhealthy() {
 #[test]
 fn removal_without_a_majority_fails_and_names_the_recipe() {
     const RECIPE: &str = "A majority of the disks is lost";
-    let guide = include_str!("../../docs/how-to/operations.md");
+    let guide = include_str!("../../docs/how-to/recovery.md");
     assert!(guide.contains(&format!("# {RECIPE}\n")), "the guide has no such section");
     run(async {
         let cluster = TestCluster::start_with_few_partitions(3).await;

@@ -65,7 +65,7 @@ const LOCK_RETRY: Duration = Duration::from_millis(10);
 /// Advice for an operator whose cluster cannot replace a store.
 pub(crate) const SALVAGE_ADVICE: &str = "If a majority of the stores is unusable, keep all data \
     directories and salvage them with `cartwheel backup --from-stores`; see \"A majority of the \
-    disks is lost\" in the operations guide";
+    disks is lost\" in docs/how-to/recovery.md";
 
 const _: () = assert!(RECORDS > STEP_PREFIX, "the committer's keys are apart");
 
