@@ -23,7 +23,8 @@ use crate::{
 #[derive(Debug, Default)]
 pub(crate) struct Catalogue {
     live: BTreeMap<Uuid, Arc<Table>>,
-    restoring: BTreeSet<Uuid>,
+    /// The tables whose records a sweep must not touch yet.
+    pending: BTreeSet<Uuid>,
     deleted: BTreeSet<Uuid>,
 }
 
@@ -52,9 +53,14 @@ impl Catalogue {
         let mut catalogue = Self::default();
         for (key, entry) in entries {
             match entry {
+                // A node that has not confirmed the deletion still serves the table, and would take
+                // a deleted record for a new register (rule A5).
+                Entry::Table(table) if table.is_deleting && table.is_atomic() => {
+                    catalogue.pending.insert(table.id);
+                }
                 Entry::Table(table) if table.is_deleting => catalogue.deleted.extend([table.id]),
                 Entry::Table(table) => catalogue.live.extend([(table.id, table)]),
-                Entry::Restoring { table, .. } => catalogue.restoring.extend([table.id]),
+                Entry::Restoring { table, .. } => catalogue.pending.extend([table.id]),
                 Entry::DeletedTable => {
                     let id =
                         key.strip_prefix(DELETED_TABLES).and_then(|id| Uuid::try_parse(id).ok());
@@ -79,15 +85,13 @@ impl Catalogue {
     /// Returns whether a record belongs to a table, including a deleted or incomplete one.
     pub(super) fn is_item(&self, bucket: &str, record: &[u8]) -> bool {
         let is_known = |id| {
-            self.live.contains_key(&id)
-                || self.restoring.contains(&id)
-                || self.deleted.contains(&id)
+            self.live.contains_key(&id) || self.pending.contains(&id) || self.deleted.contains(&id)
         };
         [REGISTERS, CARTS].contains(&bucket) && table_id_of(record).is_some_and(is_known)
     }
 
     /// Returns what to do with the record `record` of `bucket`. An unknown table id may be newer
-    /// than this listing, so its records stay, as do those of a table that is being restored.
+    /// than this listing, so its records stay, as do those of a pending table.
     pub(crate) fn sweep_action(&self, bucket: &str, record: &[u8]) -> SweepAction<'_> {
         let Some(id) = table_id_of(record) else { return SweepAction::Stays };
         match self.live.get(&id) {
@@ -121,5 +125,19 @@ mod tests {
         assert_eq!(action(&deleted), SweepAction::Deleted);
         assert_eq!(action(&newer), SweepAction::Stays);
         assert_eq!(catalogue.sweep_action(live.bucket(), b"Orders"), SweepAction::Stays);
+    }
+
+    #[test]
+    fn atomic_records_stay_until_every_node_has_confirmed_the_deletion() {
+        let mut table = Table::example("Locks").into_atomic();
+        table.is_deleting = true;
+        let deleting = || (String::new(), Entry::Table(Arc::new(table.clone())));
+        let mark = (format!("{DELETED_TABLES}{}", table.id), Entry::DeletedTable);
+        let record = table.prefix();
+        let unconfirmed = Catalogue::new(vec![deleting()]);
+        assert_eq!(unconfirmed.sweep_action(table.bucket(), &record), SweepAction::Stays);
+        assert!(unconfirmed.is_item(table.bucket(), &record));
+        let confirmed = Catalogue::new(vec![deleting(), mark]);
+        assert_eq!(confirmed.sweep_action(table.bucket(), &record), SweepAction::Deleted);
     }
 }

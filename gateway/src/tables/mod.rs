@@ -96,6 +96,13 @@ impl Table {
         Self::new(name.to_owned(), partition, None, 0)
     }
 
+    /// Returns this table as an atomic one.
+    #[cfg(test)]
+    pub(crate) fn into_atomic(mut self) -> Self {
+        self.settings.tags.set_default_mode(Mode::Atomic);
+        self
+    }
+
     /// Returns whether the table is atomic, as opposed to available. This never changes.
     pub(crate) fn is_atomic(&self) -> bool {
         self.settings.tags.mode() == Mode::Atomic

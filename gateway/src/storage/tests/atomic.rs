@@ -67,10 +67,8 @@ impl Fixture {
         let store = Self::new(has_sort_key);
         let mut table = json!(*store.table);
         table["expires"] = "expires".into();
-        table["settings"]["tags"] = json!({ "cartwheel:mode": "atomic" });
         let table: Table = serde_json::from_value(table).expect("a table");
-        assert!(table.is_atomic());
-        Self { table: Arc::new(table), ..store }
+        Self { table: Arc::new(table.into_atomic()), ..store }
     }
 
     fn record(&self) -> Vec<u8> {
