@@ -13,8 +13,12 @@ use crate::{
 /// The shortest timeout of a request, and the shortest backoff window.
 const MIN_WAIT: Duration = Duration::from_millis(1);
 
-/// How often the backoff window doubles.
-const MAX_DOUBLINGS: u32 = 4;
+/// The first backoff window, in rounds. With a shorter one, a proposer that was interrupted would
+/// nearly always interrupt its rival in turn.
+const MIN_WINDOW_ROUNDS: u32 = 4;
+
+/// The longest backoff window, in rounds.
+const MAX_WINDOW_ROUNDS: u32 = 16;
 
 /// One key of a store, with the clock and the randomness that an operation on it needs.
 pub trait Store {
@@ -122,18 +126,19 @@ fn give_up<S: Store>(proposer: &Proposer, cause: Option<S::Error>) -> Failure<S:
     }
 }
 
-/// Exponential backoff with full jitter. It scales with the latency of requests, because a rival
-/// needs a whole round without interruption, whether that takes a millisecond or a second.
+/// Linear backoff with full jitter. It scales with the latency of requests, because a rival needs a
+/// whole round without interruption, whether that takes a millisecond or a second. Exponential
+/// growth would let the latest winner, whose window is the shortest, starve the others.
 struct Backoff {
     /// The latency of the slowest successful request since the last pause.
     slowest: Duration,
-    doublings: u32,
+    window_rounds: u32,
     max_window: Duration,
 }
 
 impl Backoff {
     fn new(timeout: Duration) -> Self {
-        Self { slowest: MIN_WAIT, doublings: 0, max_window: timeout / 4 }
+        Self { slowest: MIN_WAIT, window_rounds: MIN_WINDOW_ROUNDS, max_window: timeout / 4 }
     }
 
     fn observe(&mut self, latency: Duration) {
@@ -142,9 +147,9 @@ impl Backoff {
 
     fn next_window(&mut self) -> Duration {
         const REQUESTS_PER_ROUND: u32 = 5;
-        let window = self.slowest * (REQUESTS_PER_ROUND << self.doublings);
+        let window = self.slowest * REQUESTS_PER_ROUND * self.window_rounds;
         self.slowest = MIN_WAIT;
-        self.doublings = (self.doublings + 1).min(MAX_DOUBLINGS);
+        self.window_rounds = (self.window_rounds + 1).min(MAX_WINDOW_ROUNDS);
         window.min(self.max_window)
     }
 }
