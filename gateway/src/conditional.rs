@@ -61,7 +61,7 @@ impl WriteExpressions {
             self.condition_expression.map(|text| condition(&text, &mut scope)).transpose()?;
         scope.finish()?;
         let terms = self.expected.into_terms()?;
-        Ok((changes, terms.or_expression("Expected", self.conditional_operator, expression)?))
+        Ok((changes, terms.or_expression(Expected::FIELD, self.conditional_operator, expression)?))
     }
 
     /// Refuses the fields that the available table `name` does not support.
@@ -75,6 +75,8 @@ impl WriteExpressions {
         } else {
             return Ok(());
         };
-        Err(ApiError::invalid(format!("{why} {ATOMIC_TABLE} ({name} is an available table)")))
+        Err(ApiError::invalid(format!(
+            "{why} {ATOMIC_TABLE} ({name} has the mode available, which cannot be changed)"
+        )))
     }
 }

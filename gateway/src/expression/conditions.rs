@@ -5,7 +5,10 @@ use super::{
     parser::{MAX_DEPTH, Parser},
     token::{Token, unexpected},
 };
-use crate::error::{ApiError, Result};
+use crate::{
+    error::{ApiError, Result},
+    value::Value,
+};
 
 /// The maximum number of operands after `IN`, as in DynamoDB.
 const MAX_IN_OPERANDS: usize = 100;
@@ -119,7 +122,16 @@ impl Parser<'_> {
             | Token::Index(_)
             | Token::Mark(_) => return Err(unexpected(token)),
         };
-        Ok(Condition::Compare(left, comparison, self.condition_operand(depth)?))
+        let right = self.condition_operand(depth)?;
+        let is_unordered = |operand: &Operand| {
+            matches!(operand, Operand::Value(value)
+                if !matches!(value, Value::S(_) | Value::N(_) | Value::B(_)))
+        };
+        let needs_order = !matches!(comparison, Comparison::Equal | Comparison::NotEqual);
+        if needs_order && (is_unordered(&left) || is_unordered(&right)) {
+            return Err(ApiError::invalid("<, <=, > and >= require operands of type S, N or B"));
+        }
+        Ok(Condition::Compare(left, comparison, right))
     }
 
     /// Parses an operand in which `size` is the only function allowed.

@@ -50,6 +50,9 @@ struct Expectation {
 }
 
 impl Expected {
+    /// The name of the field in a request.
+    pub(crate) const FIELD: &str = "Expected";
+
     /// Returns whether there are no expectations, which is the same as an absent field.
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -154,6 +157,11 @@ impl Term {
             ("GE", [value]) => compare(Comparison::GreaterOrEqual, value),
             ("BEGINS_WITH", [start]) => Condition::begins_with(path, operand(start))?,
             ("CONTAINS", [part]) => Condition::Contains(path, operand(part)),
+            // A missing attribute passes a filter, but fails the condition of a write.
+            ("NOT_CONTAINS", [part]) if field == Expected::FIELD => Condition::And(
+                Box::new(Condition::Exists(path.clone())),
+                Box::new(not(Condition::Contains(path, operand(part)))),
+            ),
             ("NOT_CONTAINS", [part]) => not(Condition::Contains(path, operand(part))),
             ("BETWEEN", [low, high]) => Condition::between(attribute, operand(low), operand(high))?,
             ("IN", [_, ..]) => Condition::In(attribute, values.iter().map(operand).collect()),
@@ -203,6 +211,15 @@ mod tests {
             let result = holds(json!({ name: term(operator, &values) }), And);
             assert_eq!(result.ok(), expected, "{name} {operator} {values}");
         }
+    }
+
+    #[test]
+    fn not_contains_of_a_missing_attribute_holds_only_in_filters() {
+        let terms = json!({ "missing": term("NOT_CONTAINS", &json!([{ "N": "1" }])) });
+        assert_eq!(holds(terms.clone(), And), Ok(true));
+        let terms: Legacy = serde_json::from_value(terms).expect("terms");
+        let expected = terms.or_expression(Expected::FIELD, And, None).expect("it is valid");
+        assert_eq!(expected.expect("a condition").holds(&BTreeMap::new()), Ok(false));
     }
 
     #[test]

@@ -120,6 +120,13 @@ fn conditions_hold_or_do_not() {
     for wrong in ["Price", "Price = ", "Price == :n", "(Price = :n", "Price BETWEEN :n", "NOT"] {
         assert!(condition(wrong, &mut scope()).is_err(), "{wrong}");
     }
+    for (expression, is_valid) in
+        [("Price = :b", true), ("Price < :b", false), (":b >= Price", false)]
+    {
+        let values = serde_json::from_str(r#"{":b": {"BOOL": true}}"#).expect("values");
+        let parsed = condition(expression, &mut Scope::new(BTreeMap::new(), values));
+        assert_eq!(parsed.is_ok(), is_valid, "{expression}");
+    }
     assert!(condition(&"(".repeat(100_000), &mut scope()).is_err());
     assert!(condition(&"NOT ".repeat(100_000), &mut scope()).is_err());
 }
