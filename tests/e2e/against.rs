@@ -31,7 +31,7 @@ fn campaign_against_a_running_cluster_heals_its_faults_and_leaves_other_keys_alo
         nodes.push(node);
     }
     let admin = certificate(dir, "admin", "ann");
-    let (code, said) = cartwheel(&["init", seed, "--tls", &admin]);
+    let (code, said) = cartwheel(&["init", seed, "--tls", &admin, "--timeout", "60s"]);
     assert_eq!(code, 0, "{said}");
     let tls = certificate(dir, "client", "shop");
     let cart = |arguments: &[&str]| {

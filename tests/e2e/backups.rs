@@ -59,7 +59,7 @@ async fn back_up_under_load(client: &Client, node: &str, to: &str) -> Additions 
     let arguments = [to, node].map(str::to_owned);
     let backup = tokio::task::spawn_blocking(move || {
         let [to, node] = &arguments;
-        cartwheel(&["backup", "--to", to, "--node", node])
+        cartwheel(&["backup", "--to", to, "--node", node, "--timeout", "30s"])
     });
     let load = async {
         loop {

@@ -90,7 +90,7 @@ fn the_control_that_must_fail_fails_without_any_fault() {
 /// Runs a short campaign of a cas workload with faults, which must be valid.
 fn assert_linearizable(workload: &str) {
     let store = tempfile::tempdir().expect("a directory");
-    let arguments = ["--workload", workload, "--nodes", "3", "--time-limit", "8s", "--seed", "11"];
+    let arguments = ["--workload", workload, "--nodes", "3", "--time-limit", "16s", "--seed", "11"];
     let faults = ["--nemesis", "kill,partition", "--fault-every", "2s", "--timeout", "5s"];
     let (code, results, said) =
         campaign(store.path(), &[&arguments[..], &faults, &RELAXED_TIMEOUTS].concat());
