@@ -23,10 +23,10 @@ pub(crate) enum Condition {
     BeginsWith(Path, Operand),
     /// `contains(path, operand)`
     Contains(Path, Operand),
-    /// Both hold.
-    And(Box<Self>, Box<Self>),
-    /// One of them holds.
-    Or(Box<Self>, Box<Self>),
+    /// All of them hold. A chain is one list, so that only nesting deepens the recursion.
+    And(Vec<Self>),
+    /// At least one of them holds.
+    Or(Vec<Self>),
     /// It does not hold.
     Not(Box<Self>),
 }
@@ -94,7 +94,7 @@ impl Condition {
         }
         let above = Self::Compare(operand.clone(), Comparison::GreaterOrEqual, low);
         let below = Self::Compare(operand, Comparison::LessOrEqual, high);
-        Ok(Self::And(Box::new(above), Box::new(below)))
+        Ok(Self::And(vec![above, below]))
     }
 
     /// Returns the condition `begins_with(path, start)`.
@@ -157,8 +157,22 @@ impl Condition {
                 let part = part.find(item)?;
                 path.get(item).zip(part).is_some_and(|(value, part)| value.contains(&part))
             }
-            Self::And(left, right) => left.holds(item)? && right.holds(item)?,
-            Self::Or(left, right) => left.holds(item)? || right.holds(item)?,
+            Self::And(conditions) => {
+                for condition in conditions {
+                    if !condition.holds(item)? {
+                        return Ok(false);
+                    }
+                }
+                true
+            }
+            Self::Or(conditions) => {
+                for condition in conditions {
+                    if condition.holds(item)? {
+                        return Ok(true);
+                    }
+                }
+                false
+            }
             Self::Not(condition) => !condition.holds(item)?,
         })
     }

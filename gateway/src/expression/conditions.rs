@@ -19,19 +19,19 @@ impl Parser<'_> {
         if depth > MAX_DEPTH {
             return Err(ApiError::invalid("The expression is nested too deeply"));
         }
-        let mut left = self.conjunction(depth)?;
+        let mut terms = vec![self.conjunction(depth)?];
         while self.eat_word("OR") {
-            left = Condition::Or(Box::new(left), Box::new(self.conjunction(depth)?));
+            terms.push(self.conjunction(depth)?);
         }
-        Ok(left)
+        Ok(if terms.len() == 1 { terms.remove(0) } else { Condition::Or(terms) })
     }
 
     fn conjunction(&mut self, depth: usize) -> Result<Condition> {
-        let mut left = self.single(depth)?;
+        let mut terms = vec![self.single(depth)?];
         while self.eat_word("AND") {
-            left = Condition::And(Box::new(left), Box::new(self.single(depth)?));
+            terms.push(self.single(depth)?);
         }
-        Ok(left)
+        Ok(if terms.len() == 1 { terms.remove(0) } else { Condition::And(terms) })
     }
 
     fn single(&mut self, depth: usize) -> Result<Condition> {

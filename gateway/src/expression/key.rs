@@ -40,9 +40,8 @@ impl Condition {
         terms: &mut Vec<(&'a Path, Option<Comparison>, &'a Value)>,
     ) -> Result<()> {
         match self {
-            Self::And(left, right) => {
-                left.collect_terms(terms)?;
-                right.collect_terms(terms)?;
+            Self::And(conditions) => {
+                conditions.iter().try_for_each(|condition| condition.collect_terms(terms))?;
             }
             Self::Compare(Operand::Path(path), comparison, Operand::Value(value)) => {
                 terms.push((path, Some(*comparison), value));
@@ -57,7 +56,7 @@ impl Condition {
             | Self::Exists(_)
             | Self::HasType(..)
             | Self::Contains(..)
-            | Self::Or(..)
+            | Self::Or(_)
             | Self::Not(_) => return Err(unsupported()),
         }
         Ok(())

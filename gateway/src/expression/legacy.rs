@@ -11,7 +11,7 @@ use crate::{
     value::Value,
 };
 
-/// The maximum number of conditions in one field. It bounds the recursion of their evaluation.
+/// The maximum number of conditions in one field. It bounds the work for each item.
 const MAX_TERMS: usize = 300;
 
 /// Conditions by the names of their attributes.
@@ -120,13 +120,13 @@ impl Legacy {
         if self.0.len() > MAX_TERMS {
             return Err(ApiError::invalid(format!("{field} has at most {MAX_TERMS} conditions")));
         }
-        let join = match operator {
-            ConditionalOperator::And => Condition::And,
-            ConditionalOperator::Or => Condition::Or,
-        };
         let terms = self.0.iter().map(|(name, term)| term.condition(field, Path::of(name)));
         let terms = terms.collect::<Result<Vec<_>>>()?;
-        Ok(terms.into_iter().reduce(|left, right| join(Box::new(left), Box::new(right))))
+        Ok(match operator {
+            _ if terms.is_empty() => None,
+            ConditionalOperator::And => Some(Condition::And(terms)),
+            ConditionalOperator::Or => Some(Condition::Or(terms)),
+        })
     }
 }
 
@@ -158,10 +158,10 @@ impl Term {
             ("BEGINS_WITH", [start]) => Condition::begins_with(path, operand(start))?,
             ("CONTAINS", [part]) => Condition::Contains(path, operand(part)),
             // A missing attribute passes a filter, but fails the condition of a write.
-            ("NOT_CONTAINS", [part]) if field == Expected::FIELD => Condition::And(
-                Box::new(Condition::Exists(path.clone())),
-                Box::new(not(Condition::Contains(path, operand(part)))),
-            ),
+            ("NOT_CONTAINS", [part]) if field == Expected::FIELD => Condition::And(vec![
+                Condition::Exists(path.clone()),
+                not(Condition::Contains(path, operand(part))),
+            ]),
             ("NOT_CONTAINS", [part]) => not(Condition::Contains(path, operand(part))),
             ("BETWEEN", [low, high]) => Condition::between(attribute, operand(low), operand(high))?,
             ("IN", [_, ..]) => Condition::In(attribute, values.iter().map(operand).collect()),
