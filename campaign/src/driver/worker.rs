@@ -242,7 +242,7 @@ impl<'a> Worker<'a> {
         let error = match done {
             Ok(answer) => {
                 recorder.ok(now, invocation, answer.clone());
-                self.generator.answered(now, Some(&answer));
+                self.generator.answered(Some(&answer));
                 return Ok(());
             }
             Err(error) => error,
@@ -253,7 +253,7 @@ impl<'a> Worker<'a> {
             self.process += plan.concurrency;
             self.generator.forget();
         } else if newer.is_none() {
-            self.generator.answered(now, None);
+            self.generator.answered(None);
         }
         Err(Failure { retry: newer })
     }

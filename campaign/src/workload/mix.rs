@@ -47,8 +47,8 @@ pub struct Generator {
     ahead_ms: i64,
     /// The cart from which something is removed after the present read.
     removing: Option<String>,
-    /// The removal that comes next.
-    next: Option<CartValue>,
+    /// The cart and the add_ids of the removal that comes next.
+    next: Option<(String, Vec<String>)>,
 }
 
 impl Default for Mix {
@@ -84,8 +84,9 @@ impl Generator {
 
     /// Draws the next operation. `now` is the campaign's time.
     pub fn next(&mut self, now: Duration) -> Operation {
+        let removal = self.next.take().map(|(cart, add_ids)| self.removal(cart, add_ids, now));
         let strict = self.rng.chance(self.mix.strict);
-        let value = match self.next.take() {
+        let value = match removal {
             Some(removal) => removal,
             None if self.rng.chance(self.mix.adds) => {
                 let cart = self.carts.for_addition(&mut self.rng);
@@ -103,25 +104,28 @@ impl Generator {
 
     /// Takes the answer to the last operation; `None` if it did not happen. A read that was made in
     /// order to remove is followed by a removal of some of what it showed.
-    pub fn answered(&mut self, now: Duration, answer: Option<&CartValue>) {
+    pub fn answered(&mut self, answer: Option<&CartValue>) {
         let Some(cart) = self.removing.take() else { return };
         let Some(CartValue::Read { items: Some(items), .. }) = answer else { return };
         let mut cancel: Vec<_> = items.iter().map(|item| item.add_id.clone()).collect();
         self.rng.shuffle(&mut cancel);
         cancel.truncate(self.rng.between(1, MAX_REMOVED) as usize);
-        if cancel.is_empty() {
-            return;
+        if !cancel.is_empty() {
+            self.next = Some((cart, cancel));
         }
-        self.next = Some(if self.rng.chance(self.mix.changes) {
-            CartValue::Change { cart, cancel, add: Some(self.item(now)) }
-        } else {
-            CartValue::Cancel { cart, add_ids: cancel }
-        });
     }
 
     /// Forgets what was to come next: the process has ended with its last operation.
     pub fn forget(&mut self) {
         (self.removing, self.next) = (None, None);
+    }
+
+    fn removal(&mut self, cart: String, cancel: Vec<String>, now: Duration) -> CartValue {
+        if self.rng.chance(self.mix.changes) {
+            CartValue::Change { cart, cancel, add: Some(self.item(now)) }
+        } else {
+            CartValue::Cancel { cart, add_ids: cancel }
+        }
     }
 
     fn item(&mut self, now: Duration) -> Item {
@@ -168,8 +172,8 @@ mod tests {
         for step in 0..500 {
             let now = Duration::from_millis(step);
             assert_eq!(one.next(now), other.next(now));
-            one.answered(now, None);
-            other.answered(now, None);
+            one.answered(None);
+            other.answered(None);
         }
     }
 
@@ -191,7 +195,7 @@ mod tests {
                 CartValue::Change { .. } => changes += 1,
                 CartValue::Read { items, .. } => *items = Some(vec![item("a"), item("b")]),
             }
-            generator.answered(now, Some(&answer));
+            generator.answered(Some(&answer));
         }
         assert!((1_600..2_000).contains(&adds), "{adds}");
         assert!((1_000..1_400).contains(&strict), "{strict}");
@@ -208,7 +212,7 @@ mod tests {
                 panic!("a removal begins with a read");
             };
             let answer = CartValue::Read { cart: cart.clone(), items: Some(shown.clone()) };
-            generator.answered(now, Some(&answer));
+            generator.answered(Some(&answer));
             let removal = generator.next(now).value;
             assert_eq!(removal.cart(), cart);
             let (CartValue::Cancel { add_ids, .. } | CartValue::Change { cancel: add_ids, .. }) =
@@ -218,8 +222,23 @@ mod tests {
             };
             assert!((1..=3).contains(&add_ids.len()));
             assert!(add_ids.iter().all(|id| shown.iter().any(|item| item.add_id == *id)));
-            generator.answered(now, Some(&removal));
+            generator.answered(Some(&removal));
         }
+    }
+
+    /// A quiet point can lie between the read and the change. An id from before it may be refused
+    /// as too old although no clock is wrong any more.
+    #[test]
+    fn a_change_takes_its_add_id_from_the_clock_at_its_invocation() {
+        let mut generator = generator(Mix { adds: 0.0, removes: 1.0, changes: 1.0, strict: 0.0 });
+        generator.set_clock(-86_400_000);
+        let cart = generator.next(Duration::ZERO).value.cart().to_owned();
+        generator.answered(Some(&CartValue::Read { cart, items: Some(vec![item("a")]) }));
+        generator.set_clock(0);
+        let change = generator.next(Duration::from_secs(20)).value;
+        let CartValue::Change { add: Some(added), .. } = change else { panic!("{change:?}") };
+        let id = uuid::Uuid::parse_str(&added.add_id).expect("a UUID");
+        assert_eq!(id.get_timestamp().map(|time| time.to_unix()), Some((1_700_000_020, 0)));
     }
 
     #[test]
@@ -228,7 +247,7 @@ mod tests {
         let empty = CartValue::Read { cart: "cart-0".to_owned(), items: Some(Vec::new()) };
         for answer in [None, Some(&empty)] {
             generator.next(Duration::ZERO);
-            generator.answered(Duration::ZERO, answer);
+            generator.answered(answer);
             let next = generator.next(Duration::ZERO).value;
             assert!(matches!(next, CartValue::Read { .. }), "{next:?}");
         }
