@@ -228,6 +228,23 @@ fn an_impostor_and_wrong_clocks_cost_nothing() {
 }
 
 #[test]
+fn a_node_may_be_down_while_a_copy_of_its_store_waits() {
+    let store = tempfile::tempdir().expect("a directory");
+    let faults = [
+        (500, 7_000, json!({ "kind": "clone-store", "node": "n2" })),
+        (3_000, 3_000, json!({ "kind": "kill", "node": "n2" })),
+    ];
+    let schedule = GivenSchedule { time_limit_s: 12, ..GivenSchedule::new(&faults) };
+    let schedule = schedule.write(store.path());
+    let arguments = ["--time-limit", "12s", "--nodes", "5", "--schedule", &schedule];
+    let (code, results, said) =
+        campaign(store.path(), &[&arguments[..], &RELAXED_TIMEOUTS].concat());
+    assert_eq!((code, &results["valid?"]), (0, &Value::Bool(true)), "{said}");
+    let faults = &results["faults"];
+    assert_eq!((&faults["clone"], &faults["kill"]), (&json!(1), &json!(1)), "{said}");
+}
+
+#[test]
 fn a_schedule_that_loses_more_than_is_promised_is_refused() {
     let store = tempfile::tempdir().expect("a directory");
     let wipe = |node| json!({ "kind": "wipe", "node": node, "way": "join" });

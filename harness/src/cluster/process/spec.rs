@@ -86,6 +86,8 @@ pub struct Prepared {
 pub enum Origin<'a> {
     /// The cluster file: it is a member of the first layout.
     File,
+    /// Its store alone. If that is unusable, the node exits instead of having itself replaced.
+    Store,
     /// Some nodes: its store may be new.
     Seeds {
         /// Their addresses.
@@ -346,6 +348,7 @@ impl ClusterSpec {
                 let cluster = self.cluster_path().display().to_string();
                 arguments.extend(["--cluster".to_owned(), cluster]);
             }
+            Origin::Store => {}
             Origin::Seeds { addresses, joins } => {
                 for seed in addresses {
                     arguments.extend(["--seed".to_owned(), seed.to_string()]);

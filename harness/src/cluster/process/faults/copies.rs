@@ -58,7 +58,6 @@ impl ProcessCluster {
         self.copy_store(number).await?;
         // Not until it is connected to all: other faults may be under way.
         self.wait_until_it_answers(number, Instant::now() + READY_WITHIN).await?;
-        let seeds = self.seeds(number).await;
         let id = NodeId(self.node_id(number)?).to_string();
         let (listen, reserved) = reserve().context("there is no free port")?;
         let slots = self.slots.lock().await;
@@ -67,8 +66,8 @@ impl ProcessCluster {
         fs::create_dir_all(&logs).with_context(|| logs.display().to_string())?;
         let spec = ClusterSpec { logs, ..self.spec.clone() };
         let node = Prepared { listen, data: copy_of(&slot.data), ..Prepared::again(slot, id) };
-        let origin = Origin::Seeds { addresses: &seeds, joins: false };
-        let mut process = spec.process(&node, listen, origin);
+        // With seeds, a copy that is behind would become a new member, which has no slot.
+        let mut process = spec.process(&node, listen, Origin::Store);
         process.start()?;
         drop(reserved);
         self.foreign_processes().entry(number).or_default().push(process);
