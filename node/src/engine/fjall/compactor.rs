@@ -204,6 +204,11 @@ impl Shared {
                     if !was_aborted && !self.guard.is_closed() {
                         tracing::warn!("compaction is postponed until there is more disk space");
                     }
+                    // Level 0 is merged with the whole level below it. That level can move down
+                    // in small steps, after which the next attempt needs less space.
+                    while Instant::now() < next_compaction && self.drain_step()? == Step::Progress {
+                        self.estimate();
+                    }
                 }
                 was_aborted = step == Step::Aborted;
             }
@@ -299,24 +304,31 @@ impl Shared {
     /// Merges the levels between level 0 and the last one into the last. Returns `false` if it
     /// gave up.
     fn drain_middle_levels(&self) -> Result<bool, EngineError> {
-        let tree = &self.records.tree;
-        let is_filled = |level: &u8| tree.level_table_count(usize::from(*level)) != Some(0);
-        while let Some(lowest) = (1..LAST_LEVEL).rfind(is_filled) {
-            if self.records.l0_table_count() >= 2 * usize::from(FIRST_TABLES) {
-                return Ok(false);
-            }
-            // Only the last level is certain to enclose the keys of another. With a threshold of
-            // 0 every level is too large, and the lowest is compacted first.
-            let step = if lowest < LAST_LEVEL - 1 {
-                self.step(MoveDown(lowest, LAST_LEVEL - 1))?
-            } else {
-                self.widening_step(0)?
-            };
-            if step != Step::Progress {
+        while self.lowest_middle_level().is_some() {
+            if self.records.l0_table_count() >= 2 * usize::from(FIRST_TABLES)
+                || self.drain_step()? != Step::Progress
+            {
                 return Ok(false);
             }
         }
         Ok(true)
+    }
+
+    /// Moves some tables of the lowest middle level towards the last one.
+    fn drain_step(&self) -> Result<Step, EngineError> {
+        // Only the last level is certain to enclose the keys of another. With a threshold of 0
+        // every level is too large, and the lowest is compacted first.
+        match self.lowest_middle_level() {
+            None => Ok(Step::Idle),
+            Some(lowest) if lowest < LAST_LEVEL - 1 => self.step(MoveDown(lowest, LAST_LEVEL - 1)),
+            Some(_) => self.widening_step(0),
+        }
+    }
+
+    /// Returns the lowest level between level 0 and the last one that has tables.
+    fn lowest_middle_level(&self) -> Option<u8> {
+        let tree = &self.records.tree;
+        (1..LAST_LEVEL).rfind(|level| tree.level_table_count(usize::from(*level)) != Some(0))
     }
 
     /// Runs a compaction that is due. fjall skips one that spans more than 50 tables of the target
