@@ -108,9 +108,9 @@ pub enum Effect {
         after_ms: u32,
         /// Whether it may fire later: it is the pause before the next page of background work,
         /// which the driver makes longer while foreground requests suffer (paper §6.5). That holds
-        /// for [`Timer::Handoff`] and [`Timer::Recover`] within a pass, [`Timer::CatchUp`] between two
-        /// pages, [`Timer::Trees`] within a scan and [`Timer::AntiEntropy`] between two exchanges
-        /// or pages.
+        /// for [`Timer::Handoff`] and [`Timer::Recover`] within a pass, [`Timer::CatchUp`] between
+        /// two pages, [`Timer::Trees`] within a scan and [`Timer::AntiEntropy`] between two
+        /// exchanges or pages.
         yields: bool,
     },
     /// Cancel the timer if it is set.
