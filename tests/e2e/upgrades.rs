@@ -1,6 +1,6 @@
 //! Campaigns with `--binary`: a rolling upgrade and downgrade, and binaries that are refused.
 
-use std::{fs, os::unix::fs::PermissionsExt as _, path::Path};
+use std::{fs, path::Path};
 
 use assert_cmd::Command;
 use cartwheel_protocol::format::Formats;
@@ -11,10 +11,14 @@ use super::campaigns::{RELAXED_TIMEOUTS, campaign};
 const BINARY: &str = env!("CARGO_BIN_EXE_cartwheel");
 
 /// Writes an executable shell script, and returns its path.
+///
+/// A child process writes it. If this process did, a child that another test is spawning could
+/// inherit the open file, and executing the script would fail with `ETXTBSY`.
 fn script(dir: &Path, name: &str, body: &str) -> String {
     let path = dir.join(name);
-    fs::write(&path, format!("#!/bin/sh\n{body}\n")).expect("a file");
-    fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).expect("its permissions");
+    let mut write = Command::new("sh");
+    write.args(["-c", r#"cat >"$0" && chmod +x "$0""#]).arg(&path);
+    write.write_stdin(format!("#!/bin/sh\n{body}\n")).assert().success();
     path.to_str().expect("a path in UTF-8").to_owned()
 }
 

@@ -1,8 +1,7 @@
-//! Integration tests of the node: whole clusters over loopback, node processes, storage engines and
-//! the committer.
+//! Integration tests of the node: whole clusters over loopback, storage engines and the committer.
 //!
 //! [`cluster`] is the fixture that starts nodes and sends requests; every other file covers one
-//! subject. The power-loss and loom tests are separate test binaries.
+//! subject. The process, power-loss and loom tests are separate test binaries.
 
 #![cfg(not(feature = "loom"))]
 
@@ -18,8 +17,6 @@ mod flipped_store;
 mod flips;
 mod identity;
 mod losses;
-#[cfg(target_os = "linux")]
-mod process;
 mod readiness;
 mod reaping;
 mod replacement;

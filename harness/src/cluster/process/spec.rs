@@ -438,18 +438,35 @@ impl ClusterFile {
 
 #[cfg(test)]
 mod tests {
-    use std::path::{Path, PathBuf};
+    use std::{
+        net::SocketAddr,
+        path::{Path, PathBuf},
+        time::{Duration, Instant},
+    };
 
     use tokio::net::{TcpListener, TcpSocket};
 
     use super::{ClusterFile, ClusterSpec, Host, Origin, Prepared, reserve};
     use crate::fault::{NodeNumber, ZoneNumber};
 
+    /// Waits until the previous listener is closed: a process that another test is spawning holds a
+    /// copy of it between `fork` and `exec`. The deadline is shorter than `TIME_WAIT`.
+    async fn listen(address: SocketAddr) -> TcpListener {
+        let deadline = Instant::now() + Duration::from_secs(20);
+        loop {
+            match TcpListener::bind(address).await {
+                Ok(listener) => return listener,
+                Err(error) => assert!(Instant::now() < deadline, "cannot bind {address}: {error}"),
+            }
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
+    }
+
     #[tokio::test]
     async fn a_reserved_port_can_be_listened_on_again_and_again() {
         let (address, _reserved) = reserve().expect("a port");
         for _ in 0..3 {
-            let listener = TcpListener::bind(address).await.expect("ours to listen on");
+            let listener = listen(address).await;
             let socket = TcpSocket::new_v4().expect("a socket");
             let (dialled, accepted) = tokio::join!(socket.connect(address), listener.accept());
             drop((dialled.expect("dialled"), accepted.expect("accepted")));

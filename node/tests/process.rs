@@ -2,6 +2,11 @@
 //!
 //! The processes run this test binary itself: [`child`] serves a node, as the other tests ask it
 //! to in the environment.
+//!
+//! They need a binary of their own. Between `fork` and `exec`, a child holds copies of its parent's
+//! listeners and file locks, so a node that another test restarts could find them in use.
+
+#![cfg(all(target_os = "linux", not(feature = "loom")))]
 
 use std::{
     net::SocketAddr,
@@ -68,7 +73,7 @@ fn child() {
 /// Starts [`child`].
 fn spawn(config: &Path, nest: bool) -> Process {
     let mut command = Command::new(std::env::current_exe().expect("this test's program"));
-    command.args(["--exact", "process::child", "--ignored", "--nocapture"]).env(CONFIG, config);
+    command.args(["--exact", "child", "--ignored", "--nocapture"]).env(CONFIG, config);
     if nest {
         command.env("CARTWHEEL_TEST_NEST", "1");
     } else {
