@@ -338,9 +338,15 @@ impl History {
             return !droppers.any(|by| by.past.contains(&carrier) && by.may_drop.contains(&edit));
         };
         // Cancelling one attempt of a write cancels all, and any one may stand for the others.
+        let is_same = |id: &usize| self.edits[*id].is_same(&self.edits[edit]);
+        // An attempt that has read a value makes no default for it.
+        let makes_it = |attempt: &usize| {
+            let own = self.edits_of(&Ids::from([*attempt]), |other| other.write == write);
+            own.is_empty() || own.iter().any(is_same)
+        };
         self.edits[edit].write == write
-            && !droppers
-                .any(|by| by.may_drop.iter().any(|id| self.edits[*id].is_same(&self.edits[edit])))
+            && events.iter().all(makes_it)
+            && !droppers.any(|by| by.may_drop.iter().any(is_same))
     }
 
     /// Returns whether a write has several attempts in a cart, of which any one may count.

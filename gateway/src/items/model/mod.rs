@@ -66,6 +66,13 @@ fn late_attempts_lose_nothing() {
 }
 
 #[test]
+fn superseded_edits_need_not_count() {
+    let reports = story::superseded_edits().map(|story| is_explained(&story).err());
+    let reports: Vec<_> = reports.into_iter().flatten().collect();
+    assert!(reports.is_empty(), "{}", reports.join("\n\n"));
+}
+
+#[test]
 fn merging_is_commutative_idempotent_and_associative() {
     holds(laws::cases(), laws::check);
 }

@@ -140,14 +140,18 @@ impl<'a> Replay<'a> {
         // A later edit of the same set element may drop an earlier one (rule G1). That changes the
         // value only if a concurrent default or an edit of another type lies between them.
         let mut certain = self.view.certain.clone();
+        // For each edit that only optional ones may drop: itself and those. One must be chosen.
+        let mut alternatives: Vec<Ids> = Vec::new();
         for (at, (_, id)) in wanted.iter().enumerate() {
-            let edit = &history.edits[*id];
-            let mut later = wanted[at + 1..].iter().filter(|(_, id)| certain.contains(id));
-            if later.any(|(_, id)| {
-                let other = &history.edits[*id].edit;
-                other.element().is_some() && other.overwrites(&edit.edit)
-            }) {
-                certain.remove(id);
+            let drops = |other: &usize| {
+                let other = &history.edits[*other].edit;
+                other.element().is_some() && other.overwrites(&history.edits[*id].edit)
+            };
+            let later: Ids = wanted[at + 1..].iter().map(|(_, id)| *id).filter(drops).collect();
+            if !later.is_empty() && certain.remove(id) && later.is_disjoint(&certain) {
+                let is_same = |other: &usize| history.edits[*other].is_same(&history.edits[*id]);
+                let attempts = wanted.iter().map(|(_, id)| *id).filter(is_same);
+                alternatives.push(attempts.chain(later).collect());
             }
         }
         let mut choices: Vec<Vec<Option<(usize, usize)>>> = Vec::new();
@@ -168,14 +172,16 @@ impl<'a> Replay<'a> {
                 Some(latest) => attempts[latest..].to_vec(),
             });
         }
-        (0..choices.iter().map(Vec::len).product()).map(move |mut number: usize| {
+        (0..choices.iter().map(Vec::len).product()).filter_map(move |mut number: usize| {
             let mut chosen = Vec::new();
             for choice in &choices {
                 chosen.extend(choice[number % choice.len()]);
                 number /= choice.len();
             }
             chosen.sort_unstable();
-            chosen.into_iter().map(|(position, id)| (position, &history.edits[id])).collect()
+            let is_met = |ids: &Ids| chosen.iter().any(|(_, id)| ids.contains(id));
+            let edits = chosen.iter().map(|&(position, id)| (position, &history.edits[id]));
+            alternatives.iter().all(is_met).then(|| edits.collect())
         })
     }
 }

@@ -243,6 +243,39 @@ pub(super) fn late_attempts() -> [Story; 2] {
     [carries, is_cancelled].map(|steps| Story { has_sort_key: true, steps })
 }
 
+/// Stories in which an acknowledged edit has no effect, as the rules permit. They occur about once
+/// in a million random ones.
+pub(super) fn superseded_edits() -> [Story; 2] {
+    let clock = |second| Clock { second, is_cluster_time: true };
+    let first = |second, mask, operation| {
+        let order = Order { is_for_second_item: false, expiry: 3, operation };
+        Step::plain(clock(second), Read::Sloppy(mask), vec![Attempt::First(order)])
+    };
+    let update =
+        |actions: &[&str]| Operation::Update(actions.iter().map(|&text| text.into()).collect());
+    let timeless = Clock { is_cluster_time: false, ..clock(2) };
+    let reader = || Step::plain(timeless, Read::Strict(0), Vec::new());
+    // Only the late attempt has a default for `m`, because the one that counts has read a value.
+    let late_default = vec![
+        first(2, 0, Operation::Put { is_filled: true, expires: false }),
+        first(2, 0b1, update(&["ADD n :number", "SET m = if_not_exists(m, :empty_map)"])),
+        Step { writer: 1, ..first(2, 0b11, Operation::Delete) },
+        Step::plain(clock(2), Read::Sloppy(0), vec![Attempt::Retry]),
+        reader(),
+    ];
+    // The last addition, which may have expired, drops the first. The default then finds no set.
+    let dropped_element = vec![
+        first(2, 0, update(&["ADD s :x"])),
+        first(4, 0, update(&["SET s = if_not_exists(s, :xy)"])),
+        first(8, 0, update(&["ADD s :x", "SET ttl = :expiry"])),
+        reader(),
+    ];
+    [
+        Story { has_sort_key: true, steps: late_default },
+        Story { has_sort_key: false, steps: dropped_element },
+    ]
+}
+
 fn step(attempt: impl Strategy<Value = Attempt> + Clone) -> impl Strategy<Value = Step> {
     let read = prop_oneof![
         3 => any::<u16>().prop_map(Read::Strict),
