@@ -21,6 +21,9 @@ use crate::cluster::{self, Cluster, TIMEOUT, put, reserve};
 const CARTS: usize = 40;
 
 /// Tasks that add to carts until they are stopped, and remember what was acknowledged.
+///
+/// Each pauses in proportion to its last latency. On a slow machine, writers that saturate the CPU
+/// would hold the throttle at its floor, and a layout change would take minutes.
 struct Writers {
     is_over: Arc<AtomicBool>,
     count: Arc<AtomicUsize>,
@@ -45,10 +48,12 @@ impl Writers {
                     let mut options = Options::bucket("carts").within(Duration::from_secs(2));
                     options.strict = round % 2 == 0;
                     let cart = client.cart_with(format!("cart{number}"), options);
+                    let began = Instant::now();
                     if let Ok(added) = cart.add("milk", 1).await {
                         acknowledged.push((number, added.add_id));
                         count.fetch_add(1, Ordering::Relaxed);
                     }
+                    tokio::time::sleep(3 * began.elapsed()).await;
                 }
                 acknowledged
             })
@@ -103,7 +108,11 @@ pub(crate) async fn change(client: &Client, change: StagedChange) {
     within("the change is done", async || {
         let progress = client.progress(&change, TIMEOUT).await.ok()?;
         assert!(!matches!(progress, Progress::GivenUp { .. }), "{change:?}: {progress}");
-        matches!(progress, Progress::Done { .. }).then_some(())
+        // A change that needs no action stays unknown, such as forgetting a node that its successor
+        // has forgotten already.
+        let is_moot =
+            progress == Progress::Unknown && client.fulfils(&change, TIMEOUT).await.ok()?;
+        (is_moot || matches!(progress, Progress::Done { .. })).then_some(())
     })
     .await;
 }

@@ -79,7 +79,8 @@ async fn record_lost_on_most_replicas_recovers_after_accept_loss() {
     client.write(&Request { quorum: Some(3), ..put("k", b"v") }).await;
     let sound = Response::Refused(Refusal::NotDamaged);
     assert_eq!(client.answer(&accept_loss("k")).await, sound);
-    for number in [1, 2] {
+    // The sound owner is down before the damage is found, or a repair could ask it first.
+    for number in 0..3 {
         cluster.kill(number).await;
     }
     for number in [1, 2] {
@@ -90,7 +91,6 @@ async fn record_lost_on_most_replicas_recovers_after_accept_loss() {
     let marked = Response::Refused(Refusal::Damaged);
     assert_eq!(damaged.answer(&get_local("k")).await, marked);
 
-    cluster.kill(0).await;
     let impatient = Request { timeout_ms: 1_500, ..accept_loss("k") };
     let refused = damaged.answer(&impatient).await;
     let Response::Refused(Refusal::OwnersSilent { answered, owners: 2 }) = refused else {
