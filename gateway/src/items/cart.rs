@@ -29,6 +29,7 @@ use super::{
 };
 use crate::{
     error::{ApiError, Kind, Result},
+    expression::Step,
     mutants::Mutant,
     tables::{ATOMIC_TABLE, Place},
     value::{Attributes, Scalar},
@@ -461,11 +462,16 @@ impl Tag {
 ///
 /// The write's own edits do not count if it is late, and the attempt that does count may have an
 /// earlier timestamp. They therefore drop only the edits that they overwrite entirely, and take no
-/// members out of earlier values; readers compact the rest.
+/// members out of earlier values; readers compact the rest. An overwrite inside a map that stays is
+/// kept too, because compaction has taken the member that it replaced out of that map.
 fn carry_over(earlier: &[Edit], own: &[Edit]) -> Vec<Edit> {
     let mut log = Log { key: Attributes::new(), edits: earlier.to_vec() };
     log.compact();
-    log.edits.retain(|edit| !own.iter().any(|new| new.overwrites(edit)));
+    let stays = |edit: &Edit| !own.iter().any(|new| new.overwrites(edit));
+    let maps = log.edits.iter().filter(|edit| edit.is_map() && stays(edit));
+    let maps: BTreeSet<Vec<Step>> = maps.map(|edit| edit.path.clone()).collect();
+    let is_in_map = |edit: &Edit| (0..edit.path.len()).any(|end| maps.contains(&edit.path[..end]));
+    log.edits.retain(|edit| stays(edit) || edit.is_overwrite() && is_in_map(edit));
     log.edits.extend(own.iter().filter(|edit| !edit.is_numeric_addition()).cloned());
     log.edits
 }

@@ -214,13 +214,15 @@ pub(super) fn sequential() -> impl Strategy<Value = Story> {
     })
 }
 
-/// Stories that are too rare for a short random run. In both, a blind retry in a cart is late.
-pub(super) fn late_attempts() -> [Story; 2] {
+/// Stories that are too rare for a short random run. Each has a blind retry in a cart.
+pub(super) fn late_attempts() -> [Story; 3] {
     let clock = |second| Clock { second, is_cluster_time: true };
-    let first = |writer, mask, action: &str| {
-        let operation = Operation::Update(vec![action.to_owned()]);
+    let write = |writer, mask, operation| {
         let order = Order { is_for_second_item: false, expiry: 9, operation };
         Step { writer, ..Step::plain(clock(2), Read::Sloppy(mask), vec![Attempt::First(order)]) }
+    };
+    let first = |writer, mask, action: &str| {
+        write(writer, mask, Operation::Update(vec![action.to_owned()]))
     };
     let retry = |mask| Step::plain(clock(4), Read::Sloppy(mask), vec![Attempt::Retry]);
     let reader = |mask| Step::plain(clock(6), Read::Strict(mask), Vec::new());
@@ -240,7 +242,16 @@ pub(super) fn late_attempts() -> [Story; 2] {
         reader(u16::MAX),
         reader(0),
     ];
-    [carries, is_cancelled].map(|steps| Story { has_sort_key: true, steps })
+    // The late attempt overwrites an edit that has replaced an attribute of the `PutItem`.
+    let overwrites = vec![
+        write(1, 0, Operation::Put { is_filled: true, expires: false }),
+        first(1, 0b1, "SET a = :number"),
+        first(0, 0b11, "SET a = :number"),
+        retry(0),
+        write(1, 0b1000, Operation::Delete),
+        reader(0),
+    ];
+    [carries, is_cancelled, overwrites].map(|steps| Story { has_sort_key: true, steps })
 }
 
 /// Stories in which an acknowledged edit has no effect, as the rules permit. They occur about once
