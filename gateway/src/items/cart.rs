@@ -479,8 +479,12 @@ fn carry_over(earlier: &[Edit], own: &[Edit]) -> Vec<Edit> {
 /// Encodes the log of a write's state entries in parts of at most `max_bytes`.
 fn encode_state(log: &mut Log, max_bytes: usize, plan: &Plan) -> Result<Vec<String>> {
     let max_parts = if plan.shrinks() { usize::MAX } else { MAX_STATE_ENTRIES };
-    let encode =
-        |log: &Log| log.encode_in_parts(max_bytes).filter(|parts| parts.len() <= max_parts);
+    let encode = |log: &Log| {
+        // The write's own markers must stay, because the log still contains what they remove.
+        let mut removals = plan.edits.iter().filter(|edit| edit.is_removal());
+        let is_complete = removals.all(|removal| log.edits.contains(removal));
+        log.encode_in_parts(max_bytes).filter(|parts| is_complete && parts.len() <= max_parts)
+    };
     log.shrink_to_fit(encode).ok_or_else(too_large)
 }
 

@@ -452,6 +452,25 @@ fn markers_give_way_to_live_data() {
 }
 
 #[test]
+fn write_at_the_size_limit_keeps_its_own_removals_or_is_refused() {
+    let start = Replica::new(true).after(1, "put a=:1").after(2, "ADD s :Sx_y");
+    let full = start.batch(3, 15, |n| format!("SET b{n} = :B5"));
+    for (removal, removed) in [("REMOVE a", "a=1"), ("DELETE s :Sx", "s=<x y>")] {
+        let mut outcomes = BTreeSet::new();
+        for length in (1_100..1_400).step_by(10) {
+            let write = format!("{removal} SET y = :B5, z = :{}", "z".repeat(length));
+            let after = full.attempt(4, 4, &write, true);
+            outcomes.insert(after.is_ok());
+            match after {
+                Ok(after) => assert!(!after.shown().contains(removed), "{removal}, {length}"),
+                refused => assert!(refusal(refused).message.contains("size")),
+            }
+        }
+        assert_eq!(outcomes.len(), 2, "the lengths cross the limit");
+    }
+}
+
+#[test]
 fn cumulative_edits_are_limited_per_attribute() {
     let full = Replica::new(false).batch(1, MAX_CUMULATIVE, |_| "ADD n :1".to_owned());
     let error = refusal(full.attempt(2, 2, "SET n = n + :1", false));
