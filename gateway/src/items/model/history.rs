@@ -140,6 +140,12 @@ impl History {
         self.events[latest].carries.possible = self.view(&self.events[latest].read).possible;
     }
 
+    /// Returns whether a read lacks a commit that one of its commits had read. It can then see a
+    /// write's number entry cancelled and its state entry live, which looks like a late attempt.
+    pub(super) fn has_gaps(&self, read: &Ids) -> bool {
+        self.with_past(read) != *read
+    }
+
     /// Records a sweep. If the item is missing, it may drop removal markers that are a day old.
     pub(super) fn sweep(&mut self, read: &Ids, clock: Clock, is_missing: bool) {
         let view = self.view(read);

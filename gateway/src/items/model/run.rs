@@ -157,7 +157,7 @@ impl<'a> Run<'a> {
                 } else {
                     history.read(&session.state, clock);
                 }
-                if self.has_retries {
+                if self.has_retries || history.has_gaps(&read) {
                     history.allow_resending();
                 }
             }

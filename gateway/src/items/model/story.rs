@@ -214,8 +214,8 @@ pub(super) fn sequential() -> impl Strategy<Value = Story> {
     })
 }
 
-/// Stories that are too rare for a short random run. Each has a blind retry in a cart.
-pub(super) fn late_attempts() -> [Story; 3] {
+/// Stories that are too rare for a short random run. In each, a cart has a late attempt.
+pub(super) fn late_attempts() -> [Story; 4] {
     let clock = |second| Clock { second, is_cluster_time: true };
     let write = |writer, mask, operation| {
         let order = Order { is_for_second_item: false, expiry: 9, operation };
@@ -251,7 +251,18 @@ pub(super) fn late_attempts() -> [Story; 3] {
         write(1, 0b1000, Operation::Delete),
         reader(0),
     ];
-    [carries, is_cancelled, overwrites].map(|steps| Story { has_sort_key: true, steps })
+    // Without any retry: a reader that misses the second commit sees the first write's number entry
+    // cancelled and its state entry live.
+    let both = Operation::Update(vec!["ADD n :number".to_owned(), "SET a = :number".to_owned()]);
+    let seems_late = vec![
+        write(0, 0, both),
+        Step { is_acknowledged: false, ..first(0, 0b1, "ADD n :number") },
+        first(0, 0b11, "SET n = :number"),
+        write(0, 0b111, Operation::Put { is_filled: false, expires: false }),
+        reader(0),
+        Step::plain(clock(6), Read::Sloppy(0b1_0000), Vec::new()),
+    ];
+    [carries, is_cancelled, overwrites, seems_late].map(|steps| Story { has_sort_key: true, steps })
 }
 
 /// Stories in which an acknowledged edit has no effect, as the rules permit. They occur about once
