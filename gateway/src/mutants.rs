@@ -23,6 +23,8 @@ pub(crate) enum Mutant {
     OverwriteRemovesUnread,
     /// With a sort key, a late attempt is discarded together with the edits that it carries over.
     LateAttemptIsVoid,
+    /// With a sort key, an attempt can be late although it has overwritten edits that it read.
+    OverwriteCanBeLate,
     /// A sloppy read answers "no such attribute".
     SloppyReadRefuses,
     /// `SET a = b` copies the value of a sloppy read.
@@ -71,7 +73,7 @@ thread_local! {
 impl Mutant {
     /// The mutants that the model of items must catch.
     #[cfg(test)]
-    pub(crate) const ITEMS: [Self; 12] = [
+    pub(crate) const ITEMS: [Self; 13] = [
         Self::StoresComputedValue,
         Self::DefaultOverwrites,
         Self::BlindDeleteIsSkipped,
@@ -80,6 +82,7 @@ impl Mutant {
         Self::RetryCountsTwice,
         Self::OverwriteRemovesUnread,
         Self::LateAttemptIsVoid,
+        Self::OverwriteCanBeLate,
         Self::SloppyReadRefuses,
         Self::SloppyReadCopies,
         Self::ExpiryHidesLaterEdits,

@@ -12,6 +12,9 @@
 //! entry's [`Tag`], by which retries are recognized. An attempt is *late* if it arrives after an
 //! entry of its write was cancelled, and then its own edits do not count. All ids of a write have
 //! the same [`AddId::operation`], so reaping keeps that cancellation while the attempt is live.
+//!
+//! An attempt that overwrites edits which it has read is never late. Its cancellation of those
+//! edits cannot be undone, so the overwrite must count, even if that is for the second time.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -29,7 +32,6 @@ use super::{
 };
 use crate::{
     error::{ApiError, Kind, Result},
-    expression::Step,
     mutants::Mutant,
     tables::{ATOMIC_TABLE, Place},
     value::{Attributes, Scalar},
@@ -86,8 +88,8 @@ enum Origin {
 pub(super) struct Tag {
     /// 56 bits of the write's id: the [`AddId::operation`].
     write: u64,
-    /// 24 bits. For a number entry, its position in the write. For a state entry,
-    /// [`Tag::STATE`] and a hash of the entries that it carries over, plus its position.
+    /// 24 bits. For a number entry, its position in the write. For a state entry, [`Tag::STATE`],
+    /// possibly [`Tag::OVERWRITES`], and a hash of the entries that it replaces plus its position.
     variant: u32,
 }
 
@@ -223,9 +225,11 @@ impl Cart {
     ) -> Result<()> {
         let Some(first) = plan.edits.first() else { return Ok(()) };
         let id = first.stamp.id;
-        let is_overwrite = first.path.is_empty() && first.is_overwrite();
-        let is_deletion = is_overwrite && first.is_removal();
+        let is_deletion = first.path.is_empty() && first.is_removal();
         let header = header(place.sort.as_ref());
+        let stays = |earlier: &Edit| !plan.edits.iter().any(|edit| edit.overwrites(earlier));
+        // Expired additions are no longer in the item, so their entries are cancelled too.
+        let is_kept = |entry: &Entry| item.additions.get(&entry.tag()).is_some_and(stays);
 
         let mut log = Log { key: place.key.clone(), edits: Vec::new() };
         let mut new = Vec::new();
@@ -237,21 +241,24 @@ impl Cart {
             new.push((Tag::number(id, position), encode(&log.key, &edits)));
         }
         if !is_deletion {
-            log.edits = carry_over(&item.log.edits, &plan.edits);
+            // The write's own edits do not count if it is late. They therefore take no members out
+            // of earlier values here; readers compact the rest.
+            log.edits.clone_from(&item.log.edits);
+            log.compact();
+            log.edits.retain(stays);
+            log.edits.extend(plan.edits.iter().filter(|edit| !edit.is_numeric_addition()).cloned());
         }
         // A number entry suffices to make the item exist.
         let is_implied = |edit: &Edit| edit.action == Action::Create && !numbers.is_empty();
         if !log.edits.iter().all(is_implied) {
-            let carried = if is_overwrite { &[] } else { slot.entries.as_slice() };
+            let replaced = slot.entries.iter().filter(|entry| !is_kept(entry)).map(Entry::tag);
+            let overwrites = !item.edits().all(stays) && !Mutant::OverwriteCanBeLate.is_on();
             let parts = encode_state(&mut log, MAX_SKU.saturating_sub(header.len() + 1), plan)?;
-            new.extend(Tag::states(id, carried).zip(parts));
+            new.extend(Tag::states(id, &replaced.collect(), overwrites).zip(parts));
         }
         let new = new.into_iter().map(|(tag, log)| Entry::new(tag.at(time_ms), &header, &log));
         let new = new.collect::<Result<Vec<_>>>()?;
 
-        // Expired additions are no longer in the item, so their entries are cancelled too.
-        let stays = |addition: &Edit| !plan.edits.iter().any(|edit| edit.overwrites(addition));
-        let is_kept = |entry: &Entry| item.additions.get(&entry.tag()).is_some_and(stays);
         let kept = slot.entries.iter().filter(|entry| is_kept(entry));
         if new.len() + kept.clone().count() > slot.entries.len() {
             self.check_entries(new.len() + kept.clone().count())?;
@@ -348,7 +355,8 @@ impl Cart {
 
     /// Returns whether an entry is the state entry of a late attempt.
     fn is_late(&self, entry: &Entry) -> bool {
-        entry.tag().is_state() && self.cancelled_writes.contains(&entry.tag().write)
+        let tag = entry.tag();
+        tag.is_state() && !tag.overwrites() && self.cancelled_writes.contains(&tag.write)
     }
 
     /// Decodes an entry. A late attempt may have read other entries than the attempt that was
@@ -416,6 +424,8 @@ impl Tag {
     const VARIANT_BITS: u32 = 24;
     /// The bit of [`Self::variant`] that marks a state entry.
     const STATE: u32 = 1 << (Self::VARIANT_BITS - 1);
+    /// The bit that marks the state entries of an attempt that overwrote edits which it had read.
+    const OVERWRITES: u32 = Self::STATE >> 1;
 
     /// Returns the tag of an add_id.
     pub(super) fn of(add_id: AddId) -> Self {
@@ -428,17 +438,20 @@ impl Tag {
         Self { write: Self::write_of(id), variant: position }
     }
 
-    /// Returns the tags for the state entries of a write that carries over `carried`.
-    fn states(id: u64, carried: &[Entry]) -> impl Iterator<Item = Self> + use<> {
-        let carried: BTreeSet<Self> =
-            carried.iter().map(Entry::tag).filter(|tag| tag.is_state()).collect();
+    /// Returns the tags for the state entries of a write that cancels the entries `replaced`.
+    fn states(
+        id: u64,
+        replaced: &BTreeSet<Self>,
+        overwrites: bool,
+    ) -> impl Iterator<Item = Self> + use<> {
+        let flags = if overwrites { Self::STATE | Self::OVERWRITES } else { Self::STATE };
         let mut hash = Context::new(&SHA256);
-        carried.iter().for_each(|tag| hash.update(&tag.at(0).0.to_be_bytes()));
+        replaced.iter().for_each(|tag| hash.update(&tag.at(0).0.to_be_bytes()));
         let hash = hash.finish();
         let hash = u32::from_be_bytes(std::array::from_fn(|at| hash.as_ref()[at]));
         (0..).map(move |position| Self {
             write: Self::write_of(id),
-            variant: Self::STATE | hash.wrapping_add(position) & (Self::STATE - 1),
+            variant: flags | hash.wrapping_add(position) & (Self::OVERWRITES - 1),
         })
     }
 
@@ -456,24 +469,10 @@ impl Tag {
     fn is_state(self) -> bool {
         self.variant & Self::STATE != 0
     }
-}
 
-/// Returns the edits of the state entries after a write.
-///
-/// The write's own edits do not count if it is late, and the attempt that does count may have an
-/// earlier timestamp. They therefore drop only the edits that they overwrite entirely, and take no
-/// members out of earlier values; readers compact the rest. An overwrite inside a map that stays is
-/// kept too, because compaction has taken the member that it replaced out of that map.
-fn carry_over(earlier: &[Edit], own: &[Edit]) -> Vec<Edit> {
-    let mut log = Log { key: Attributes::new(), edits: earlier.to_vec() };
-    log.compact();
-    let stays = |edit: &Edit| !own.iter().any(|new| new.overwrites(edit));
-    let maps = log.edits.iter().filter(|edit| edit.is_map() && stays(edit));
-    let maps: BTreeSet<Vec<Step>> = maps.map(|edit| edit.path.clone()).collect();
-    let is_in_map = |edit: &Edit| (0..edit.path.len()).any(|end| maps.contains(&edit.path[..end]));
-    log.edits.retain(|edit| stays(edit) || edit.is_overwrite() && is_in_map(edit));
-    log.edits.extend(own.iter().filter(|edit| !edit.is_numeric_addition()).cloned());
-    log.edits
+    fn overwrites(self) -> bool {
+        self.variant & Self::OVERWRITES != 0
+    }
 }
 
 /// Encodes the log of a write's state entries in parts of at most `max_bytes`.

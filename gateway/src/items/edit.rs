@@ -150,11 +150,6 @@ impl Edit {
         self.is_overwrite() && other.path.starts_with(&self.path)
     }
 
-    /// Returns whether the edit sets a map, or the whole item.
-    pub(super) fn is_map(&self) -> bool {
-        matches!(self.action, Action::Set(Value::M(_)) | Action::Default(Value::M(_)))
-    }
-
     /// Returns whether the edit removes a value or set elements.
     pub(super) fn is_removal(&self) -> bool {
         matches!(self.action, Action::Remove | Action::Delete(_))

@@ -10,6 +10,8 @@ use super::{
 };
 use crate::expression::Step;
 
+/// The attributes that requests write, beside [`TTL`].
+pub(super) const ATTRIBUTES: [&str; 5] = ["a", "l", "m", "n", "s"];
 /// The attribute that holds an item's expiry, in seconds.
 pub(super) const TTL: &str = "ttl";
 /// How long the marker of a `DeleteItem` stays, in seconds (rule G1).
@@ -407,6 +409,38 @@ impl History {
             let path = &addition.edit.path;
             if !is_excused && !item.as_ref().is_some_and(|item| item.has_parent_of(path)) {
                 return Err(format!("w{}'s addition is lost with its parent", addition.write));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that an attribute to which one of these events has assigned a value still has one,
+    /// unless something may have removed it. The replay alone would let a write drop the old value,
+    /// and then not count because another of its attempts does.
+    pub(super) fn check_assignments(&self, state: &Ids, item: &Item) -> Result<(), String> {
+        let past = self.with_past(state);
+        let is_deleted = past.iter().any(|id| self.events[*id].replaces == Replaces::All);
+        if is_deleted || !self.edits_of(&past, |edit| edit.expiry().is_some()).is_empty() {
+            return Ok(());
+        }
+        let is_assignment = |edit: &Stamped, name: &str| {
+            let mut item = Document::empty();
+            edit.edit.apply(&mut item);
+            matches!(edit.edit.effect, Effect::Overwrite(_))
+                && item.at(&[Step::Key(name.to_owned())]).is_some()
+        };
+        for name in ATTRIBUTES {
+            let mut carried = state.iter().flat_map(|id| &self.events[*id].carries.certain);
+            let is_assigned = carried.any(|id| is_assignment(&self.edits[*id], name));
+            let may_remove = |edit: &Stamped| {
+                edit.concerns(name)
+                    && edit.edit.path.len() <= 1
+                    && (edit.edit.is_removal()
+                        || edit.edit.path.is_empty() && !is_assignment(edit, name))
+            };
+            let value = item.as_ref().and_then(|item| item.at(&[Step::Key(name.to_owned())]));
+            if is_assigned && value.is_none() && self.edits_of(&past, may_remove).is_empty() {
+                return Err(format!("the attribute {name} is lost, though nothing removes it"));
             }
         }
         Ok(())

@@ -8,12 +8,9 @@ use std::collections::BTreeSet;
 use super::{
     document::{Document, Item},
     edit::Effect,
-    history::{Clock, History, Ids, Stamped, TTL, View, expiry},
+    history::{ATTRIBUTES, Clock, History, Ids, Stamped, TTL, View, expiry},
 };
 use crate::expression::Step;
-
-/// The attributes that requests write.
-const ATTRIBUTES: [&str; 5] = ["a", "l", "m", "n", "s"];
 
 /// Returns whether a copy with these edits may show this item.
 pub(super) fn explains(history: &History, view: &View, clock: Clock, item: &Item) -> bool {

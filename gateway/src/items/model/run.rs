@@ -199,6 +199,7 @@ impl<'a> Run<'a> {
                 ));
             }
             tracked.history.check_parents(&view, &item)?;
+            tracked.history.check_assignments(&session.state, &item)?;
             self.witnesses.extend(Witness::in_view(&tracked.history, &view, session.clock, &item));
         }
         let listed = session.record.items().map_err(corrupt)?;

@@ -215,7 +215,7 @@ pub(super) fn sequential() -> impl Strategy<Value = Story> {
 }
 
 /// Stories that are too rare for a short random run. In each, a cart has a late attempt.
-pub(super) fn late_attempts() -> [Story; 4] {
+pub(super) fn late_attempts() -> [Story; 6] {
     let clock = |second| Clock { second, is_cluster_time: true };
     let write = |writer, mask, operation| {
         let order = Order { is_for_second_item: false, expiry: 9, operation };
@@ -262,7 +262,20 @@ pub(super) fn late_attempts() -> [Story; 4] {
         reader(0),
         Step::plain(clock(6), Read::Sloppy(0b1_0000), Vec::new()),
     ];
-    [carries, is_cancelled, overwrites, seems_late].map(|steps| Story { has_sort_key: true, steps })
+    // The late attempt cancels what has replaced the first one, and overwrites it.
+    let replaces = |operation: Operation| {
+        vec![
+            write(0, 0, operation.clone()),
+            write(1, 0b1, operation),
+            first(2, 0b11, "ADD s :x"),
+            retry(0b100),
+            reader(0),
+        ]
+    };
+    let replaces_item = replaces(Operation::Put { is_filled: false, expires: false });
+    let replaces_attribute = replaces(Operation::Update(vec!["SET a = :number".to_owned()]));
+    [carries, is_cancelled, overwrites, seems_late, replaces_item, replaces_attribute]
+        .map(|steps| Story { has_sort_key: true, steps })
 }
 
 /// Stories in which an acknowledged edit has no effect, as the rules permit. They occur about once
