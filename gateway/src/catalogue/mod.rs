@@ -163,7 +163,12 @@ impl Gateway {
             Lookup::Found(entry) => Some(entry),
             Lookup::Gone => None,
             // Boxed, because this is rare and every request would carry its future.
-            Lookup::Unknown => Box::pin(self.read_record(key)).await?.into_live(),
+            Lookup::Unknown => {
+                let record = Box::pin(self.read_record(key)).await.map_err(|error| {
+                    ApiError::new(error.kind, format!("Cannot look up {key}: {}", error.message))
+                });
+                record?.into_live()
+            }
         })
     }
 
