@@ -117,8 +117,11 @@ async fn an_update_that_only_fallbacks_answer_removes_nothing() {
             ":none": { "L": [] }, ":zero": { "N": "0" }, ":one": { "N": "1" } });
         ask(http(&cluster, node), "UpdateItem", &update("Products", "ann", expression, &values));
     };
-    // Every gateway learns of the table.
-    (0..5).for_each(|node| add(node, &format!("sku{node}")));
+    for node in 0..5 {
+        // Only after a complete listing does a gateway serve the table without its record's owners.
+        ask(http(&cluster, node), "ListTables", &json!({}));
+        add(node, &format!("sku{node}"));
+    }
     let client = Client::connect([cluster.nodes.addresses()[0].to_string()]).await;
     let client = client.expect("a client");
     let records = client.list(&[], &Options::default().strict()).all().await.expect("a listing");
