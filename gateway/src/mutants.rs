@@ -23,8 +23,8 @@ pub(crate) enum Mutant {
     OverwriteRemovesUnread,
     /// With a sort key, a late attempt is discarded together with the edits that it carries over.
     LateAttemptIsVoid,
-    /// With a sort key, an attempt can be late although it has overwritten edits that it read.
-    OverwriteCanBeLate,
+    /// With a sort key, a late attempt's overwrites do not count, although it dropped edits for them.
+    LateOverwriteIsDropped,
     /// A sloppy read answers "no such attribute".
     SloppyReadRefuses,
     /// `SET a = b` copies the value of a sloppy read.
@@ -82,7 +82,7 @@ impl Mutant {
         Self::RetryCountsTwice,
         Self::OverwriteRemovesUnread,
         Self::LateAttemptIsVoid,
-        Self::OverwriteCanBeLate,
+        Self::LateOverwriteIsDropped,
         Self::SloppyReadRefuses,
         Self::SloppyReadCopies,
         Self::ExpiryHidesLaterEdits,

@@ -13,8 +13,8 @@
 //! entry of its write was cancelled, and then its own edits do not count. All ids of a write have
 //! the same [`AddId::operation`], so reaping keeps that cancellation while the attempt is live.
 //!
-//! An attempt that overwrites edits which it has read is never late. Its cancellation of those
-//! edits cannot be undone, so the overwrite must count, even if that is for the second time.
+//! The exception is an attempt that has dropped edits which it read and overwrote. That cannot be
+//! undone, so its overwrites count even if it is late.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -70,17 +70,8 @@ struct Slot {
 
 struct Entry {
     addition: Addition,
-    origin: Origin,
-}
-
-#[derive(Clone, Copy, Eq, PartialEq)]
-enum Origin {
-    /// The entry was read.
-    Read,
-    /// The entry was read, and a retry sends it again.
-    Resent,
-    /// A write on this read made the entry.
-    New,
+    /// Whether the commit adds it: a write on this read has made it, or a retry sends it again.
+    is_sent: bool,
 }
 
 /// The last 80 bits of an add_id. Entries with equal tags are interchangeable.
@@ -106,7 +97,7 @@ impl Cart {
             has_retry: false,
         };
         for addition in additions {
-            let entry = Entry { addition, origin: Origin::Read };
+            let entry = Entry { addition, is_sent: false };
             let is_void = cancelled_tags.contains(&entry.tag())
                 || cart.is_late(&entry)
                     && (cart.log(&entry)?.edits.is_empty() || Mutant::LateAttemptIsVoid.is_on());
@@ -199,7 +190,8 @@ impl Cart {
         // A cancelled id does not tell its item.
         let repeats_cancelled = self.has_retry && self.maybe_resend_states(|_| true);
         let entries = self.slots.into_values().flat_map(|slot| slot.entries);
-        let add: Vec<_> = entries.filter(Entry::is_sent).map(|entry| entry.addition).collect();
+        let add: Vec<_> =
+            entries.filter(|entry| entry.is_sent).map(|entry| entry.addition).collect();
         let mut cancel = Vec::from_iter(self.cancel);
         // Cancelling a number entry late does less harm than leaving a replaced state entry.
         cancel.sort_by_key(|id| !Tag::of(*id).is_state());
@@ -252,7 +244,7 @@ impl Cart {
         let is_implied = |edit: &Edit| edit.action == Action::Create && !numbers.is_empty();
         if !log.edits.iter().all(is_implied) {
             let replaced = slot.entries.iter().filter(|entry| !is_kept(entry)).map(Entry::tag);
-            let overwrites = !item.edits().all(stays) && !Mutant::OverwriteCanBeLate.is_on();
+            let overwrites = !item.edits().all(stays) && !Mutant::LateOverwriteIsDropped.is_on();
             let parts = encode_state(&mut log, MAX_SKU.saturating_sub(header.len() + 1), plan)?;
             new.extend(Tag::states(id, &replaced.collect(), overwrites).zip(parts));
         }
@@ -263,7 +255,7 @@ impl Cart {
         if new.len() + kept.clone().count() > slot.entries.len() {
             self.check_entries(new.len() + kept.clone().count())?;
         }
-        self.check_sent(new.len() + kept.filter(|entry| entry.is_sent()).count())?;
+        self.check_sent(new.len() + kept.filter(|entry| entry.is_sent).count())?;
 
         let (kept, replaced): (Vec<_>, Vec<_>) = slot.entries.drain(..).partition(is_kept);
         self.cancel_entries(&replaced);
@@ -278,28 +270,20 @@ impl Cart {
     }
 
     /// Cancels entries. One that was never sent is cancelled too, so that a retry of its write is
-    /// recognized; for that, one state entry per write is enough.
+    /// recognized.
     fn cancel_entries(&mut self, entries: &[Entry]) {
-        let mut writes = BTreeSet::new();
-        for entry in entries {
-            let tag = entry.tag();
-            if entry.origin != Origin::New || !tag.is_state() || writes.insert(tag.write) {
-                self.cancel.insert(entry.addition.add_id);
-            }
-            self.cancelled_writes.insert(tag.write);
-        }
+        self.cancel.extend(entries.iter().map(|entry| entry.addition.add_id));
+        self.cancelled_writes.extend(entries.iter().map(|entry| entry.tag().write));
     }
 
     /// Sends the entries again that hold the edits of the write `id`: they may be on one disk only.
     fn resend(&mut self, slot: &mut Slot, id: u64) -> Result<()> {
         let is_needed =
             |entry: &Entry| entry.tag().is_state() || entry.tag().write == Tag::write_of(id);
-        let sent = slot.entries.iter().filter(|entry| entry.is_sent() || is_needed(entry));
+        let sent = slot.entries.iter().filter(|entry| entry.is_sent || is_needed(entry));
         self.check_sent(sent.count())?;
         for entry in &mut slot.entries {
-            if entry.origin == Origin::Read && is_needed(entry) {
-                entry.origin = Origin::Resent;
-            }
+            entry.is_sent |= is_needed(entry);
         }
         self.has_retry = true;
         Ok(())
@@ -308,7 +292,7 @@ impl Cart {
     /// Sends the state entries of the items with these headers again. Returns `false`, and changes
     /// nothing, if one change has no room for them.
     fn maybe_resend_states(&mut self, is_wanted: impl Fn(&str) -> bool) -> bool {
-        let is_unsent = |entry: &Entry| entry.tag().is_state() && !entry.is_sent();
+        let is_unsent = |entry: &Entry| entry.tag().is_state() && !entry.is_sent;
         let slots = self.slots.iter().filter(|(header, _)| is_wanted(header));
         let unsent = slots.flat_map(|(_, slot)| &slot.entries).filter(|entry| is_unsent(entry));
         if self.check_sent(unsent.count()).is_err() {
@@ -317,7 +301,7 @@ impl Cart {
         let slots = self.slots.iter_mut().filter(|(header, _)| is_wanted(header));
         for entry in slots.flat_map(|(_, slot)| &mut slot.entries).filter(|entry| is_unsent(entry))
         {
-            entry.origin = Origin::Resent;
+            entry.is_sent = true;
         }
         true
     }
@@ -339,7 +323,7 @@ impl Cart {
     /// Checks that the change has room for `count` additions of one more item.
     fn check_sent(&self, count: usize) -> Result<()> {
         let others = self.slots.values().flat_map(|slot| &slot.entries);
-        if others.filter(|entry| entry.is_sent()).count() + count <= MAX_ADDITIONS {
+        if others.filter(|entry| entry.is_sent).count() + count <= MAX_ADDITIONS {
             return Ok(());
         }
         let why = format!("More than {MAX_ADDITIONS} entries of one partition key change at once");
@@ -355,8 +339,7 @@ impl Cart {
 
     /// Returns whether an entry is the state entry of a late attempt.
     fn is_late(&self, entry: &Entry) -> bool {
-        let tag = entry.tag();
-        tag.is_state() && !tag.overwrites() && self.cancelled_writes.contains(&tag.write)
+        entry.tag().is_state() && self.cancelled_writes.contains(&entry.tag().write)
     }
 
     /// Decodes an entry. A late attempt may have read other entries than the attempt that was
@@ -364,7 +347,11 @@ impl Cart {
     fn log(&self, entry: &Entry) -> Result<Log> {
         let mut log = Log::decode(entry.split()?.1.as_bytes())?;
         if self.is_late(entry) {
-            log.edits.retain(|edit| Tag::write_of(edit.stamp.id) != entry.tag().write);
+            let tag = entry.tag();
+            log.edits.retain(|edit| {
+                Tag::write_of(edit.stamp.id) != tag.write
+                    || tag.overwrites() && (edit.is_overwrite() || edit.action == Action::Create)
+            });
         }
         Ok(log)
     }
@@ -401,15 +388,11 @@ impl Entry {
             return Err(too_large());
         }
         let addition = Addition { add_id, sku: sku.into(), quantity: 1 };
-        Ok(Self { addition, origin: Origin::New })
+        Ok(Self { addition, is_sent: true })
     }
 
     fn tag(&self) -> Tag {
         Tag::of(self.addition.add_id)
-    }
-
-    fn is_sent(&self) -> bool {
-        self.origin != Origin::Read
     }
 
     /// Returns the header and the encoded log.

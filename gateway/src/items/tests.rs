@@ -377,6 +377,25 @@ fn late_attempt_keeps_the_edits_that_only_it_has_read() {
 }
 
 #[test]
+fn late_attempt_that_replaces_a_value_repeats_only_its_overwrites() {
+    let write = "SET a = :1, l = list_append(l, :Lx) ADD s :Sx";
+    let base = Replica::new(true).after(1, "SET a = :0, l = :Lp");
+    let appended = base.after(2, "SET b = :1").after(3, write);
+    let removed = appended.after(4, "SET l = list_append(l, :Ly)").after(5, "REMOVE l[1], s");
+    assert_eq!(removed.merge(&base.retry(3, 6, write)).shown(), "a=1 b=1 l=[p y]");
+}
+
+#[test]
+fn no_part_of_a_write_outlives_its_replacement_in_the_same_batch() {
+    let base = Replica::new(true).after(1, "SET p = :B4").after(2, "SET q = :B4, a = :0");
+    assert_eq!(base.live.len(), 2);
+    for (second, expected) in [("SET a = :2", "a=2 p=B q=B"), ("delete", "no item")] {
+        let batch = base.batch(3, 2, |n| ["SET a = :1", second][n].to_owned());
+        assert_eq!(batch.merge(&base.retry(3 << 16, 4, "SET a = :1")).shown(), expected);
+    }
+}
+
+#[test]
 fn retry_repeats_everything_that_may_be_on_one_disk_only() {
     let before = Replica::new(true).after(1, "ADD n :5");
     let one_disk = before.after(2, "SET n = :5").after(3, "SET a = :1");
