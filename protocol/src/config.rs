@@ -9,6 +9,9 @@ pub struct Config {
     pub cluster: ClusterId,
     /// Silence of an owner after which a fallback is asked, in milliseconds.
     pub fallback_after_ms: u32,
+    /// Number of times that this doubles between the retransmissions of one request. Without
+    /// backoff, the retransmissions to a slow node keep it from catching up.
+    pub retransmit_doublings: u8,
     /// Whether fallbacks stand in for owners. Without them only owners fill slots and coordinate
     /// writes, no hints arise, and a write fails where too few owners answer: for campaigns in
     /// which only repair may bring the owners together.
@@ -117,6 +120,7 @@ impl Config {
         Self {
             cluster,
             fallback_after_ms: 50,
+            retransmit_doublings: 4,
             fallbacks: true,
             first_fallback: 0,
             read_all_one_in: 1,

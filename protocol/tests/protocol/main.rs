@@ -1,6 +1,7 @@
 //! Tests of the core through its public interface: golden scripts, laws of its values, and clusters
 //! of replicas whose network, disks and timers are plain values.
 
+mod backoff;
 mod catching_up;
 mod exchange_reads;
 mod former_owners;

@@ -112,6 +112,7 @@ impl Setup {
         config.anti_entropy_every_ms = u32::from(plan.trees);
         config.anti_entropy_batch = 1;
         config.anti_entropy_doublings = 0;
+        config.retransmit_doublings = 0;
         config.tree_rescan_every_ms = 0;
         config.tree_depth = 1;
         config.tree_page = 2;

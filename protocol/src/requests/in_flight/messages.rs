@@ -23,6 +23,13 @@ pub(super) fn patience_ms<S: Storage>(env: &Env<'_, S>, bytes: usize) -> u32 {
     env.config.fallback_after_ms.saturating_add(moving_ms)
 }
 
+/// Returns the pause after a retransmission, and doubles the next one up to the configured limit.
+pub(super) fn back_off<S>(env: &Env<'_, S>, patience_ms: u32, doublings: &mut u8) -> u32 {
+    let pause_ms = patience_ms.saturating_mul(2_u32.saturating_pow((*doublings).into()));
+    *doublings = env.config.retransmit_doublings.min(doublings.saturating_add(1));
+    pause_ms
+}
+
 /// Sends the object to the owners not known to hold it yet.
 pub(super) fn send_to_missing<S: Storage>(env: &mut Env<'_, S>, id: RequestId, put: &Put) {
     for node in put.missing().filter(|node| *node != env.me).collect::<Vec<_>>() {
