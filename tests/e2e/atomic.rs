@@ -20,7 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 #[test]
 fn atomic_registers_are_linearizable_and_need_a_quorum() {
     run(async {
-        let cluster = TestCluster::start_with_few_partitions(3).await;
+        let cluster = TestCluster::start(3).await;
         let addresses = cluster.nodes.addresses();
         let client = Client::connect(addresses.iter().map(ToString::to_string)).await;
         let client = client.expect("a client");

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Instant};
 
 use cartwheel_client::{AddId, Client, Options};
-use futures::future::join_all;
+use futures::{StreamExt, stream};
 
 use crate::{
     cluster::{TestCluster, run},
@@ -13,11 +13,12 @@ use crate::{
 
 const CARTS: usize = 60;
 const ADDITIONS: usize = 4;
+const CONCURRENCY: usize = 8;
 
 /// The additions that were acknowledged, by cart.
 type Additions = BTreeMap<String, Vec<AddId>>;
 
-/// Adds to every cart of a bucket, all at once.
+/// Adds to every cart of a bucket, several at a time.
 async fn add_to_all(client: &Client, bucket: &str, sku: &str) -> Additions {
     let adding = (0..CARTS).map(|number| async move {
         let name = format!("cart-{number}");
@@ -25,7 +26,7 @@ async fn add_to_all(client: &Client, bucket: &str, sku: &str) -> Additions {
         let added = client.cart_with(name.as_str(), options).add(sku, 1).await;
         (name, vec![added.expect("it is acknowledged").add_id])
     });
-    join_all(adding).await.into_iter().collect()
+    stream::iter(adding).buffer_unordered(CONCURRENCY).collect().await
 }
 
 /// Checks that each cart shows these additions to a strict read.
@@ -38,7 +39,7 @@ async fn check_all(client: &Client, bucket: &str, expected: &Additions, when: &s
         let lost: Vec<_> = add_ids.iter().filter(|add_id| !shown.contains(add_id)).collect();
         assert!(lost.is_empty(), "{when}: {bucket}/{name} has lost {lost:?}");
     });
-    join_all(reading).await;
+    stream::iter(reading).buffer_unordered(CONCURRENCY).collect::<()>().await;
 }
 
 fn merge(all: &mut Additions, more: Additions) {
@@ -54,7 +55,8 @@ async fn back_up_under_load(client: &Client, node: &str, to: &str) -> Additions 
         merge(&mut before, add_to_all(client, "carts", "milk").await);
     }
     for value in ["red", "blue"] {
-        client.put(b"colour", None, value.as_bytes(), &Options::default()).await.expect("a put");
+        let options = Options::default().within(MAX_WAIT);
+        client.put(b"colour", None, value.as_bytes(), &options).await.expect("a put");
     }
     let arguments = [to, node].map(str::to_owned);
     let backup = tokio::task::spawn_blocking(move || {
@@ -95,8 +97,8 @@ fn backup_under_load_restores_into_another_cluster_and_under_a_new_name() {
         let dir = tempfile::tempdir().expect("a directory");
         let monday = dir.path().join("monday");
         let monday = monday.to_str().expect("UTF-8");
-        let old = TestCluster::start_with_few_partitions(3).await;
-        let new = TestCluster::start_with_few_partitions(3).await;
+        let old = TestCluster::start(3).await;
+        let new = TestCluster::start(3).await;
         let from = old.nodes.addresses()[0].to_string();
         let into = new.nodes.addresses()[0].to_string();
         let old_client = Client::connect([from.as_str()]).await.expect("it answers");
@@ -110,10 +112,11 @@ fn backup_under_load_restores_into_another_cluster_and_under_a_new_name() {
         begin_to_restore(&new_client, monday, &into, dir.path()).await;
         let began = Instant::now();
         // A node that has not heard of the new layout still takes it.
-        while cartwheel(&["cart", "add", "ann", "milk", "--node", &into]).0 == 0 {
+        let add = ["cart", "add", "ann", "milk", "--node", &into, "--timeout", "60s"];
+        while cartwheel(&add).0 == 0 {
             assert!(began.elapsed() < MAX_WAIT, "clients are not refused");
         }
-        let (code, said) = cartwheel(&["cart", "add", "ann", "milk", "--node", &into]);
+        let (code, said) = cartwheel(&add);
         assert!(code == 1 && said.contains("closed until a restore"), "{code}: {said}");
         let (code, said) = cartwheel(&["restore", monday, "--node", &into]);
         assert_eq!(code, 0, "{said}");

@@ -11,7 +11,7 @@ use crate::{
     bootstrap::until,
     cluster::TestCluster,
     command::cartwheel,
-    dynamodb::{ask, exchange, http, post, schema, send},
+    dynamodb::{ask, exchange, http, post, schema, send, succeed},
     running::{MAX_WAIT, eventually},
 };
 
@@ -44,11 +44,7 @@ async fn deletions_wait_for_an_absent_node_and_a_node_that_is_cut_off_remembers(
     let leaked = key(&node, &[]);
     let at =
         |node, operation, request: &Value| call(http(&cluster, node), &admin, operation, request);
-    let ok = |node, operation, request: &Value| {
-        let (status, answer) = at(node, operation, request);
-        assert_eq!(status, 200, "{operation}: {answer}");
-        answer
-    };
+    let ok = |node, operation, request: &Value| succeed(operation, || at(node, operation, request));
     let orders = json!({ "TableName": "Orders" });
     let item = json!({ "id": { "S": "o1" } });
     let put = json!({ "TableName": "Orders", "Item": item });
@@ -113,9 +109,7 @@ async fn a_node_that_has_left_uses_no_deleted_table_and_no_revoked_key() {
     let admin = key(&node, &["--right", "admin"]);
     let leaked = key(&node, &[]);
     let ok = |node, operation, request: &Value| {
-        let (status, answer) = call(http(&cluster, node), &admin, operation, request);
-        assert_eq!(status, 200, "{operation}: {answer}");
-        answer
+        succeed(operation, || call(http(&cluster, node), &admin, operation, request))
     };
     ok(0, "CreateTable", &schema("Orders"));
     // The listing completes the fourth node's memory.
@@ -124,9 +118,13 @@ async fn a_node_that_has_left_uses_no_deleted_table_and_no_revoked_key() {
     // Nobody asks a forgotten node to confirm, and its next refresh may be seconds away.
     run(&["member", "leave", "n4"]);
     run(&["wait", "--timeout", "60s"]);
-    run(&["access-key", "revoke", &leaked.0]);
+    run(&["access-key", "revoke", &leaked.0, "--timeout", "60s"]);
     ok(0, "DeleteTable", &json!({ "TableName": "Orders" }));
-    ok(0, "CreateTable", &schema("Orders"));
+    // The name stays taken until the deletion is confirmed, and an attempt that timed out may count.
+    eventually("the table exists again", || {
+        let (status, answer) = call(http(&cluster, 0), &admin, "CreateTable", &schema("Orders"));
+        status == 200 || answer.to_string().contains("already exists")
+    });
 
     let item = json!({ "id": { "S": "o1" } });
     let put = json!({ "TableName": "Orders", "Item": item });

@@ -19,6 +19,9 @@ use crate::running::eventually;
 
 /// Timeout of one operation.
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// Far fewer partitions than the default: with that many, the background work of unoptimized nodes
+/// starves the requests of other tests.
+const PARTITIONS: u32 = 64;
 
 /// Nodes that end with the test, in a directory that goes with it.
 pub(crate) struct TestCluster {
@@ -35,11 +38,6 @@ impl TestCluster {
     /// The same for nodes that are dealt out to zones in turn.
     pub(crate) async fn start_in_zones(nodes: usize, zones: usize) -> Self {
         Self::start_as(nodes, &[], |spec| spec.zones = zones).await
-    }
-
-    /// The same with few partitions, where a test goes through all of them.
-    pub(crate) async fn start_with_few_partitions(nodes: usize) -> Self {
-        Self::start_as(nodes, &[], |spec| spec.partitions = Some(64)).await
     }
 
     /// Three nodes with HTTP ports, and few partitions.
@@ -77,6 +75,7 @@ impl TestCluster {
         let binary = Path::new(env!("CARGO_BIN_EXE_cartwheel"));
         let mut spec = ClusterSpec {
             options: options.map(|(n, v)| ((*n).to_owned(), (*v).to_owned())).collect(),
+            partitions: Some(PARTITIONS),
             ..ClusterSpec::in_dir(binary, nodes, dir.path())
         };
         change(&mut spec);

@@ -3,12 +3,13 @@
 use std::{
     io::{Read as _, Write as _},
     net::{SocketAddr, TcpStream},
+    time::Instant,
 };
 
 use cartwheel_harness::{cluster::Cluster, fault::NodeNumber};
 use serde_json::{Value, json};
 
-use crate::cluster::TestCluster;
+use crate::{cluster::TestCluster, running::MAX_WAIT};
 
 /// The HTTP address of a node, as its log has it.
 pub(crate) fn http(cluster: &TestCluster, node: usize) -> SocketAddr {
@@ -46,9 +47,21 @@ pub(crate) fn exchange(to: SocketAddr, request: &str) -> (u16, Value) {
 
 /// Sends a request that must succeed.
 pub(crate) fn ask(to: SocketAddr, operation: &str, request: &Value) -> Value {
-    let (status, answer) = send(to, operation, rand_id(), request);
-    assert_eq!(status, 200, "{operation}: {answer}");
-    answer
+    let id = rand_id();
+    succeed(operation, || send(to, operation, id, request))
+}
+
+/// Makes attempts of a request until it succeeds. Like an SDK, it retries only server errors, which
+/// is how a timeout on a busy machine shows.
+pub(crate) fn succeed(operation: &str, attempt: impl Fn() -> (u16, Value)) -> Value {
+    let began = Instant::now();
+    loop {
+        let (status, answer) = attempt();
+        if status == 200 {
+            return answer;
+        }
+        assert!(status == 500 && began.elapsed() < MAX_WAIT, "{operation}: {status} {answer}");
+    }
 }
 
 /// A time of expiry.

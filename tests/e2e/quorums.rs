@@ -12,7 +12,7 @@ use crate::{
 #[test]
 fn change_below_a_quorum_needs_force_and_makes_the_cluster_unhealthy() {
     run(async {
-        let cluster = TestCluster::start_with_few_partitions(2).await;
+        let cluster = TestCluster::start(2).await;
         let node = cluster.nodes.addresses()[0].to_string();
         let rows: &[Row<'_>] = &[
             (&["member", "leave", "n2"], 1, "needs 2 members for a quorum"),
@@ -39,7 +39,7 @@ fn removal_without_a_majority_fails_and_names_the_recipe() {
     let guide = include_str!("../../docs/how-to/recovery.md");
     assert!(guide.contains(&format!("# {RECIPE}\n")), "the guide has no such section");
     run(async {
-        let cluster = TestCluster::start_with_few_partitions(3).await;
+        let cluster = TestCluster::start(3).await;
         let node = cluster.nodes.addresses()[0].to_string();
         cluster.kill(1).await;
         cluster.kill(2).await;

@@ -31,7 +31,7 @@ fn corrupt(store: &Path, value: &str) {
 fn damaged_and_absent_stores_count_against_w() {
     run(async {
         let dir = tempfile::tempdir().expect("a directory");
-        let cluster = TestCluster::start_with_few_partitions(3).await;
+        let cluster = TestCluster::start(3).await;
         let node = cluster.nodes.addresses()[0].to_string();
         let client = Client::connect([node.as_str()]).await.expect("it answers");
         let on_all = Options::default().with_quorums(None, Some(3)).within(MAX_WAIT);

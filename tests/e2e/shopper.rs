@@ -49,7 +49,7 @@ async fn with_stores_offline(cluster: &TestCluster, change: impl Fn(&Path)) {
 #[test]
 fn an_outage_leaves_additions_unverified_and_a_rollback_of_all_stores_loses_them() {
     run(async {
-        let cluster = TestCluster::start_with_few_partitions(NODES).await;
+        let cluster = TestCluster::start(NODES).await;
         let take_snapshot = |store: &Path| {
             let snapshot = store.with_extension("snapshot");
             let copied = Command::new("cp").arg("-R").arg(store).arg(snapshot).status();

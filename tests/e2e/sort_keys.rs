@@ -108,7 +108,7 @@ async fn a_sweep_deletes_what_has_long_expired_and_deleted_tables_and_nothing_el
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bucket_is_listed_in_pages_deleted_and_reaped() {
-    let cluster = TestCluster::start_with_few_partitions(3).await;
+    let cluster = TestCluster::start(3).await;
     run(&cluster, "bucket create notes");
     run(&cluster, "wait");
     run(&cluster, "put kept yes");
