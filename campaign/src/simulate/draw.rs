@@ -6,7 +6,10 @@
 
 use std::collections::BTreeMap;
 
-use cartwheel_simulator::{DiskSpeed, Network, Span, protocol::MAX_TREE_DEPTH};
+use cartwheel_simulator::{
+    DiskSpeed, Network, Span,
+    protocol::{Config, MAX_TREE_DEPTH, id::ClusterId},
+};
 
 use super::scenario::{ClientPlan, ClusterPlan, Scenario};
 use crate::{
@@ -216,6 +219,7 @@ fn draw_cluster(n: u8, has_zones: bool, rng: &mut Rng) -> ClusterPlan {
         gossip_every_ms: rng.between(100, 500) as u32,
         suspect_after: rng.between(3, 10) as u32,
         fallback_after_ms: rng.between(5, 150) as u32,
+        retransmit_doublings: Config::new(ClusterId(0)).retransmit_doublings,
         handoff_every_ms: rng.between(20, 1_000) as u32,
         anti_entropy_rest_ms: rng.between(50, 2_000) as u32,
         reaping: rng.chance(0.5).then(|| Reaping {

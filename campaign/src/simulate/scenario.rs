@@ -81,6 +81,9 @@ pub struct ClusterPlan {
     pub suspect_after: u32,
     /// Time after which an owner is taken for silent, in milliseconds.
     pub fallback_after_ms: u32,
+    /// How often the pause between retransmissions doubles; never if missing.
+    #[serde(default)]
+    pub retransmit_doublings: u8,
     /// Pause between two passes over the hints, in milliseconds.
     pub handoff_every_ms: u32,
     /// Pause between two rotations of comparing trees, in milliseconds.
@@ -203,6 +206,7 @@ impl Scenario {
         core.rules = rules;
         core.fallbacks = cluster.fallbacks;
         core.fallback_after_ms = cluster.fallback_after_ms;
+        core.retransmit_doublings = cluster.retransmit_doublings;
         core.handoff_every_ms = cluster.handoff_every_ms;
         core.anti_entropy_rest_ms = cluster.anti_entropy_rest_ms;
         core.tree_depth =
