@@ -107,6 +107,15 @@ impl Cluster {
         let preview = (!all.is_empty()).then(|| membership.preview(all)).flatten();
         let dispositions = preview.into_iter().flat_map(|preview| preview.dispositions);
         let refused = dispositions.filter(|(_, why)| matches!(why, Disposition::Refused(_)));
-        commands.chain(refused.map(|(staged, _)| StagedChange::Withdraw(staged.id))).collect()
+        let mut withdrawn: Vec<u128> = refused.map(|(staged, _)| staged.id).collect();
+        // Two dead joiners can each block the removal of the other. The way out is to withdraw.
+        if self.is_adversary_paused && newest.members().iter().filter(is_dead).count() > 1 {
+            let joins = view.change().commands.iter().filter(|staged| {
+                let StagedChange::Change { command, .. } = &staged.change else { return false };
+                matches!(command, Command::Join(member) if is_dead(&member))
+            });
+            withdrawn.extend(joins.map(|staged| staged.id));
+        }
+        commands.chain(withdrawn.into_iter().map(StagedChange::Withdraw)).collect()
     }
 }
