@@ -23,7 +23,7 @@ pub(crate) enum Mutant {
     OverwriteRemovesUnread,
     /// With a sort key, a late attempt is discarded together with the edits that it carries over.
     LateAttemptIsVoid,
-    /// With a sort key, a late attempt's overwrites do not count, although it dropped edits for them.
+    /// With a sort key, a late attempt's overwrites do not count, although they dropped edits.
     LateOverwriteIsDropped,
     /// A sloppy read answers "no such attribute".
     SloppyReadRefuses,

@@ -120,7 +120,7 @@ async fn a_node_that_has_left_uses_no_deleted_table_and_no_revoked_key() {
     run(&["wait", "--timeout", "60s"]);
     run(&["access-key", "revoke", &leaked.0, "--timeout", "60s"]);
     ok(0, "DeleteTable", &json!({ "TableName": "Orders" }));
-    // The name stays taken until the deletion is confirmed, and an attempt that timed out may count.
+    // The name stays taken until the deletion is confirmed. An attempt that timed out may count.
     eventually("the table exists again", || {
         let (status, answer) = call(http(&cluster, 0), &admin, "CreateTable", &schema("Orders"));
         status == 200 || answer.to_string().contains("already exists")

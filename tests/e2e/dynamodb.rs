@@ -51,8 +51,8 @@ pub(crate) fn ask(to: SocketAddr, operation: &str, request: &Value) -> Value {
     succeed(operation, || send(to, operation, id, request))
 }
 
-/// Makes attempts of a request until it succeeds. Like an SDK, it retries only server errors, which
-/// is how a timeout on a busy machine shows.
+/// Makes attempts of a request until it succeeds. It retries the server errors that a busy machine
+/// can cause, but none that reports a bug or a malformed record.
 pub(crate) fn succeed(operation: &str, attempt: impl Fn() -> (u16, Value)) -> Value {
     let began = Instant::now();
     loop {
@@ -60,7 +60,9 @@ pub(crate) fn succeed(operation: &str, attempt: impl Fn() -> (u16, Value)) -> Va
         if status == 200 {
             return answer;
         }
-        assert!(status == 500 && began.elapsed() < MAX_WAIT, "{operation}: {status} {answer}");
+        let is_defect = ["a bug", "not an item"].iter().any(|of| answer.to_string().contains(of));
+        let may_retry = status == 500 && !is_defect && began.elapsed() < MAX_WAIT;
+        assert!(may_retry, "{operation}: {status} {answer}");
     }
 }
 
