@@ -73,8 +73,25 @@ fn preview(
     if let Some(would) = membership.preview(&accepting) {
         shown = ChangePreview { changes: shown.changes, ..ChangePreview::new(&would) };
     }
-    let why = format!("{}: {disposition}", staged.change);
+    let mut why = format!("{}: {disposition}", staged.change);
+    // Two dead joiners can each block the removal of the other, although neither has the only copy.
+    if let Some(join) = membership.view().and_then(|view| join_in_progress(view, staged)) {
+        why += &format!("; it is still joining, so run `cartwheel member withdraw {join:032x}`");
+    }
     Err(StageError::Refused { why, preview: Box::new(shown) })
+}
+
+/// Returns the id of the unfinished join of the node that `removal` removes, if there is one.
+fn join_in_progress(view: &View, removal: &Staged) -> Option<u128> {
+    view.next()?;
+    let StagedChange::Change { command: Command::Remove(node), .. } = &removal.change else {
+        return None;
+    };
+    let joins = |staged: &&Staged| {
+        let StagedChange::Change { command, .. } = &staged.change else { return false };
+        matches!(command, Command::Join(member) if member.id == *node)
+    };
+    view.change().commands.iter().find(joins).map(|staged| staged.id)
 }
 
 /// Whether a change would be carried out if its loss were accepted.

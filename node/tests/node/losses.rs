@@ -4,6 +4,7 @@
 use cartwheel_client::{
     Client, NodeId,
     members::{ChangePreview, NewChange, SizeChange, StageError, StagedChange},
+    service::Seat,
 };
 use cartwheel_node::EngineKind;
 
@@ -52,4 +53,23 @@ async fn only_the_loss_of_a_suspected_owner_is_accepted_and_the_plan_counts_what
     assert_eq!(figures(&preview), (0, all), "the living owner stays");
     let preview = plan(&client, StagedChange::Leave(ids[0]), false).await.expect("it is not dead");
     assert_eq!(figures(&preview), (all, all), "no living owner stays");
+}
+
+#[tokio::test]
+async fn a_blocked_removal_of_a_dead_joiner_names_the_join_to_withdraw() {
+    let cluster = Cluster::start(3, EngineKind::Memory).await;
+    let client =
+        Client::connect([cluster.configs[0].listen.to_string()]).await.expect("it answers");
+    let joins = [8, 9].map(|node| {
+        let name = format!("dead{node}");
+        let address = format!("127.0.0.{node}:1");
+        let seat = Seat { node, name, address, zone: "z1".to_owned(), weight: 1 };
+        NewChange::new(StagedChange::Join(seat), false)
+    });
+    client.stage(joins.to_vec(), false, TIMEOUT).await.expect("it answers").expect("both may join");
+    cluster.wait_for("both are suspected", |status| status.suspected.len() == 2).await;
+
+    let blocked = plan(&client, StagedChange::Remove(9), false).await.expect_err("two are dead");
+    let advice = format!("cartwheel member withdraw {:032x}", joins[1].id);
+    assert!(blocked.to_string().contains(&advice), "{blocked}");
 }
