@@ -165,7 +165,8 @@ async fn fill(
         None => BTreeMap::new(),
     };
     tables.publish().await.map_err(table_failure)?;
-    let buckets = plan.open().await.map_err(failure)?;
+    let committed = plan.commit().await.map_err(failure)?;
+    let buckets = committed.open().await.map_err(failure)?;
     Ok(Restored { records, buckets, access_keys })
 }
 
@@ -226,10 +227,17 @@ fn report(
 async fn abort(target: &Target) -> Result<Exit, Failure> {
     let client = target.connect().await?;
     let tables = abort_table_restores(&client).await.map_err(connect::failure)?;
-    let buckets = restore::abort(&client, target.timeout).await.map_err(failure)?;
+    let outcomes = restore::abort(&client, target.timeout).await.map_err(failure)?;
+    let (buckets, committed): (Vec<_>, Vec<_>) =
+        outcomes.keys().partition(|name| outcomes[*name] == restore::Outcome::Aborted);
     if target.json {
-        output::json(&json!({ "buckets": buckets, "tables": tables }))?;
+        output::json(&json!({ "buckets": buckets, "kept_buckets": committed, "tables": tables }))?;
         return Ok(Exit::Done);
+    }
+    for name in &committed {
+        output::line(format_args!(
+            "bucket {name}: its restore was already complete; it is open, with the restored records"
+        ));
     }
     for name in &buckets {
         output::line(format_args!(
@@ -239,7 +247,7 @@ async fn abort(target: &Target) -> Result<Exit, Failure> {
     for name in &tables {
         output::line(format_args!("table {name}: aborted; the next sweep deletes its items"));
     }
-    if buckets.is_empty() && tables.is_empty() {
+    if outcomes.is_empty() && tables.is_empty() {
         output::line("no restore is unfinished");
     }
     Ok(Exit::Done)

@@ -4,11 +4,12 @@ use std::{collections::BTreeMap, fs, path::Path};
 
 use cartwheel_backup::{
     BackupDir,
-    restore::{Restore, Tables, system_records},
+    restore::{Restore, Tables, abort, system_records},
 };
 use cartwheel_client::{Client, Options};
 use cartwheel_gateway::{SavedCatalogue, TableRestore};
 use serde_json::{Value, json};
+use tokio::time::timeout;
 
 use crate::{
     access::key,
@@ -146,6 +147,52 @@ async fn corrupt_and_aborted_restores_leave_the_cluster_usable_and_restorable() 
     assert!(!run(&new, "cart show bo --strict").contains("tea"));
     run(&new, "sweep");
     assert_eq!(scan(&new, "Orders"), json!([order]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_abort_never_deletes_the_records_of_a_restore_that_succeeds() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let cluster = TestCluster::start_with_gateways().await;
+    let client = connect(&cluster).await;
+    run(&cluster, "cart add ann milk");
+    let backup = back_up(&cluster, dir.path(), "before");
+    let backup = BackupDir::open(Path::new(&backup)).expect("a backup");
+    let saved = SavedCatalogue::decode(&backup.manifest().id, &[]).expect("an empty catalogue");
+    let tables = TableRestore::plan(&client, &saved, &BTreeMap::new(), true).await;
+    let tables = tables.expect("there are no tables");
+    let keys = TableKeys(&tables);
+    let write_as = async |bucket: &str| {
+        let names = [("carts".to_owned(), bucket.to_owned())].into();
+        let plan = Restore::plan(&client, &backup, &names, &keys, MAX_WAIT).await;
+        let mut plan = plan.expect("the bucket is new");
+        plan.close().await.expect("it closes");
+        plan.write(|_| ()).await.expect("the cart is written");
+        plan
+    };
+    let has_milk = |bucket: &str| {
+        run(&cluster, &format!("cart show ann --strict --bucket {bucket}")).contains("milk")
+    };
+
+    let committed = write_as("kept").await.commit().await.expect("nothing has aborted it");
+    let said = run(&cluster, "restore --abort");
+    assert!(said.contains("bucket kept: its restore was already complete"), "{said}");
+    assert!(has_milk("kept"));
+    committed.open().await.expect("opening is idempotent");
+
+    for bucket in ["race1", "race2", "race3"] {
+        let plan = write_as(bucket).await;
+        let finish = async { plan.commit().await?.open().await };
+        let race = async { tokio::join!(finish, abort(&client, MAX_WAIT)) };
+        let (finished, aborted) = timeout(MAX_WAIT, race).await.expect("both commands end");
+        aborted.expect("the abort succeeds");
+        assert_eq!(has_milk(bucket), finished.is_ok(), "{bucket}: {finished:?}");
+    }
+
+    // The recorded outcomes share a bucket with the catalogue, whose readers must skip them.
+    run(&cluster, "sweep");
+    let later = back_up(&cluster, dir.path(), "after");
+    run(&cluster, &format!("restore {later} --bucket kept --as again"));
+    assert!(has_milk("again"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

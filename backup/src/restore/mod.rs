@@ -2,8 +2,8 @@
 //!
 //! *Plain records* keep their keys, so their bucket must be new or empty. It is closed first: the
 //! layout records which restore is filling it, nodes refuse all other requests, and reap rounds
-//! skip it. Every record is merged in as a strict write, and then the bucket is opened. An
-//! interrupted restore can be repeated, which is idempotent, or aborted.
+//! skip it. Every record is merged in as a strict write, the restore commits, and the bucket is
+//! opened. An interrupted restore can be repeated (it is idempotent), or aborted until it commits.
 //!
 //! *Items* of tables get keys that no client knows yet (see [`Tables`]), so their bucket stays in
 //! use. Nobody reads, deletes or sweeps those keys, and a reap round takes only cancellations from
@@ -13,6 +13,7 @@
 //! The reserved bucket is never copied. The caller decodes it from [`system_records`].
 
 mod layout;
+mod outcome;
 mod writer;
 
 use std::{
@@ -35,7 +36,11 @@ use cartwheel_protocol::{
     object::Object,
 };
 
-use self::writer::{Write, Writer};
+pub use self::outcome::Outcome;
+use self::{
+    outcome::decide,
+    writer::{Write, Writer},
+};
 use crate::{
     cluster::scan,
     dir::BackupDir,
@@ -66,7 +71,7 @@ pub trait Tables {
     fn new_key(&self, bucket: &str, key: &[u8]) -> Option<Vec<u8>>;
 }
 
-/// A restore whose target was checked. Call [`Self::close`], [`Self::write`] and [`Self::open`].
+/// A restore whose target was checked. Call [`Self::close`], [`Self::write`] and [`Self::commit`].
 pub struct Restore<'a> {
     client: &'a Client,
     dir: &'a BackupDir,
@@ -76,6 +81,14 @@ pub struct Restore<'a> {
     targets: BTreeMap<String, Target>,
     /// The cancellations that the closed buckets already had.
     cancelled: Cancelled,
+}
+
+/// A restore that can no longer be aborted.
+#[must_use = "its buckets are still closed"]
+pub struct Committed<'a> {
+    client: &'a Client,
+    buckets: Vec<String>,
+    within: Duration,
 }
 
 /// A bucket to close and fill.
@@ -206,21 +219,24 @@ impl<'a> Restore<'a> {
         Ok(at.records)
     }
 
-    /// Opens the buckets, and returns their names.
+    /// Commits the restore of each bucket, so that no abort deletes its records.
     ///
     /// # Errors
     /// [`BackupError::Refused`] if the restore was aborted.
-    pub async fn open(self) -> Result<Vec<String>, BackupError> {
-        let directory = self.client.refresh().await.map_err(unreachable)?;
-        let mut names = Vec::new();
-        for Target { bucket, restore, .. } in self.targets.into_values() {
-            if directory.layouts().any(|layout| layout.restore_of(&bucket.name) != Some(restore)) {
-                return Err(interfered(&bucket.name));
+    pub async fn commit(self) -> Result<Committed<'a>, BackupError> {
+        let Self { client, within, .. } = self;
+        let directory = client.refresh().await.map_err(unreachable)?;
+        let mut buckets = Vec::new();
+        for Target { bucket: BucketEntry { name, .. }, restore, .. } in self.targets.into_values() {
+            if directory.layouts().any(|layout| layout.restore_of(&name) != Some(restore)) {
+                return Err(interfered(&name));
             }
-            names.push(bucket.name);
+            match decide(client, &name, restore, Outcome::Committed, within).await? {
+                Outcome::Committed => buckets.push(name),
+                Outcome::Aborted => return Err(interfered(&name)),
+            }
         }
-        open(self.client, &names, self.within).await?;
-        Ok(names)
+        Ok(Committed { client, buckets, within })
     }
 
     /// Returns the writes that restore one record of the backup.
@@ -278,19 +294,38 @@ impl<'a> Restore<'a> {
     }
 }
 
-/// Aborts every unfinished restore of a bucket: deletes the plain records that it wrote, and opens
-/// the bucket. Returns the names of those buckets. `within` is the timeout of each request.
+impl Committed<'_> {
+    /// Opens the buckets, and returns their names.
+    ///
+    /// # Errors
+    /// [`BackupError`] if the layout cannot be changed. The restore can then be repeated.
+    pub async fn open(self) -> Result<Vec<String>, BackupError> {
+        open(self.client, &self.buckets, self.within).await?;
+        Ok(self.buckets)
+    }
+}
+
+/// Aborts every unfinished restore of a bucket: deletes the plain records that it wrote, unless it
+/// has committed, and opens the bucket. Returns the outcomes by bucket. `within` is the timeout
+/// of each request.
 ///
 /// # Errors
 /// [`BackupError::Refused`] if a node does not answer. The call can be repeated after any error.
-pub async fn abort(client: &Client, within: Duration) -> Result<Vec<String>, BackupError> {
+pub async fn abort(
+    client: &Client,
+    within: Duration,
+) -> Result<BTreeMap<String, Outcome>, BackupError> {
     let directory = layout::settled(client, within).await?;
-    let aborting = |name: &str| directory.restore_of(name).map(abort_id);
-    let closed = directory.buckets.iter().filter(|bucket| bucket.is_closed());
-    let buckets: Vec<_> = closed.cloned().collect();
-    let names: Vec<_> = buckets.iter().map(|bucket| bucket.name.clone()).collect();
+    let mut outcomes = BTreeMap::new();
+    for (name, restore) in &directory.restores {
+        let outcome = decide(client, name, *restore, Outcome::Aborted, within).await?;
+        outcomes.insert(name.clone(), outcome);
+    }
+    let is_aborted = |bucket: &&BucketEntry| outcomes.get(&bucket.name) == Some(&Outcome::Aborted);
+    let buckets: Vec<_> = directory.buckets.iter().filter(is_aborted).cloned().collect();
     // The new id fences off a restore that is still running, and its delayed writes.
-    let states = names.iter().map(|name| (name.clone(), aborting(name)));
+    let aborting = |name: &str| directory.restore_of(name).map(abort_id);
+    let states = buckets.iter().map(|bucket| (bucket.name.clone(), aborting(&bucket.name)));
     let states: Vec<_> = states.filter(|(name, id)| directory.restore_of(name) != *id).collect();
     layout::change(client, Vec::new(), &states, within).await?;
     let delete = async |records: Merged| {
@@ -305,8 +340,9 @@ pub async fn abort(client: &Client, within: Duration) -> Result<Vec<String>, Bac
         writer.finish().await
     };
     scan(client, &buckets, within, delete).await?;
+    let names: Vec<_> = outcomes.keys().cloned().collect();
     open(client, &names, within).await?;
-    Ok(names)
+    Ok(outcomes)
 }
 
 async fn open(client: &Client, buckets: &[String], within: Duration) -> Result<(), BackupError> {

@@ -100,6 +100,12 @@ impl Record {
     }
 }
 
+/// Returns whether a key of the reserved bucket belongs to the catalogue. Restores also keep
+/// records in that bucket.
+pub(super) fn is_catalogue_key(key: &str) -> bool {
+    [TABLES, ACCESS_KEYS, DELETED_TABLES].iter().any(|prefix| key.starts_with(prefix))
+}
+
 /// Returns the key of an access key's record, or `None` if no access key can have this id.
 pub(crate) fn access_key_record(id: &str) -> Option<String> {
     AccessKey::is_id(id).then(|| format!("{ACCESS_KEYS}{id}"))

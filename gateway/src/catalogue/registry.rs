@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use super::{
     confirmations::{Confirmations, Peer},
-    record::{ACCESS_KEYS, DELETED_TABLES, Entry, Record},
+    record::{ACCESS_KEYS, DELETED_TABLES, Entry, Record, is_catalogue_key},
 };
 use crate::access::AccessKey;
 
@@ -44,8 +44,8 @@ impl Registry<'_> {
         reads.buffer_unordered(CONCURRENT_READS)
     }
 
-    /// Returns every key that starts with `prefix`, with a token that changes whenever the record
-    /// does. The listing is strict, and complete or an error (rule G6).
+    /// Returns every catalogue key that starts with `prefix`, with a token that changes whenever
+    /// the record does. The listing is strict, and complete or an error (rule G6).
     pub(super) async fn list(
         self,
         prefix: &str,
@@ -54,7 +54,7 @@ impl Registry<'_> {
         // The catalogue's own keys are UTF-8.
         let named =
             listed.into_iter().map(|of| Some((String::from_utf8(of.key).ok()?, of.version)));
-        Ok(named.flatten().collect())
+        Ok(named.flatten().filter(|(key, _)| is_catalogue_key(key)).collect())
     }
 
     /// Returns the entries under all keys that start with `prefix`, with the rest of their keys.

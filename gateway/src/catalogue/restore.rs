@@ -15,7 +15,7 @@ use tokio::time::sleep;
 use uuid::Uuid;
 
 use super::{
-    record::{ACCESS_KEYS, Entry, Record, TABLES},
+    record::{ACCESS_KEYS, Entry, Record, TABLES, is_catalogue_key},
     registry::{Registry, decode_entry},
     sweep::Catalogue,
 };
@@ -80,6 +80,9 @@ impl SavedCatalogue {
         let mut access_keys = BTreeMap::new();
         for (key, siblings) in records {
             let key = String::from_utf8_lossy(key).into_owned();
+            if !is_catalogue_key(&key) {
+                continue;
+            }
             let undecodable =
                 |why: String| RestoreError::Refused(format!("cannot decode the backup: {why}"));
             let record = AtomicRecord::decode(siblings);

@@ -1,0 +1,54 @@
+//! The outcome of a bucket's restore: committed or aborted, whichever is proposed first.
+//!
+//! Layout changes are unconditional, so they cannot order a restore that opens its bucket and an
+//! abort that deletes its records. Both therefore agree on the outcome first, in an atomic register
+//! of the reserved bucket.
+
+use std::time::Duration;
+
+use cartwheel_client::{AtomicError, Client, Options, catalogue::SYSTEM_BUCKET};
+use cartwheel_protocol::bucket::RestoreId;
+
+use crate::{error::BackupError, rename::abort_id};
+
+/// How the restore of a bucket ends.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Outcome {
+    /// Every record was written, and the bucket keeps them.
+    Committed,
+    /// The restored records are deleted.
+    Aborted,
+}
+
+impl Outcome {
+    fn as_bytes(self) -> &'static [u8] {
+        match self {
+            Self::Committed => b"committed",
+            Self::Aborted => b"aborted",
+        }
+    }
+}
+
+/// Proposes an outcome, and returns the one that was decided. `restore` is the id of the restore or
+/// of its abort. This is idempotent.
+pub(super) async fn decide(
+    client: &Client,
+    bucket: &str,
+    restore: RestoreId,
+    proposed: Outcome,
+    within: Duration,
+) -> Result<Outcome, BackupError> {
+    let key = format!("restore/{bucket}/{}", abort_id(restore).0);
+    let failed = |why: &str| {
+        BackupError::Cluster(format!("cannot end the restore of bucket {bucket}: {why}"))
+    };
+    let registers = client.atomic(Options::bucket(SYSTEM_BUCKET).within(within));
+    match registers.compare_and_swap(key.as_bytes(), None, Some(proposed.as_bytes())).await {
+        Ok(_) => Ok(proposed),
+        Err(AtomicError::ConditionFailed(current)) => [Outcome::Committed, Outcome::Aborted]
+            .into_iter()
+            .find(|outcome| current.value.as_deref() == Some(outcome.as_bytes()))
+            .ok_or_else(|| failed(&format!("{SYSTEM_BUCKET}/{key} has an unknown value"))),
+        Err(error) => Err(failed(&error.to_string())),
+    }
+}
