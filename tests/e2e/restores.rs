@@ -177,7 +177,24 @@ async fn an_abort_never_deletes_the_records_of_a_restore_that_succeeds() {
     let said = run(&cluster, "restore --abort");
     assert!(said.contains("bucket kept: its restore was already complete"), "{said}");
     assert!(has_milk("kept"));
-    committed.open().await.expect("opening is idempotent");
+
+    // That restore resumes only now, and must not open the bucket of a later one.
+    run(&cluster, "cart remove ann milk --strict --bucket kept");
+    let later = write_as("kept").await;
+    committed.open().await.expect("it has nothing left to do");
+    later.commit().await.expect("the bucket is still closed").open().await.expect("it opens");
+
+    // An abort that dies after its decision has not changed the layout yet.
+    let plan = write_as("late").await;
+    let id = client.refresh().await.expect("a layout").restore_of("late").expect("it is closed");
+    let key = format!("restore/late/{}", id.0 | 1);
+    let outcomes = client.atomic(Options::bucket("system").within(MAX_WAIT));
+    outcomes.compare_and_swap(key.as_bytes(), None, Some(b"aborted")).await.expect("it is first");
+    assert!(plan.commit().await.is_err());
+    let repeat = format!("restore {} --bucket carts --as late", backup.path().display());
+    assert_refused(&cluster, &repeat, "abort that has not finished");
+    run(&cluster, "restore --abort");
+    assert!(!has_milk("late"));
 
     for bucket in ["race1", "race2", "race3"] {
         let plan = write_as(bucket).await;

@@ -13,7 +13,7 @@ use cartwheel_client::{
 use cartwheel_protocol::bucket::RestoreId;
 
 use super::unreachable;
-use crate::error::BackupError;
+use crate::{error::BackupError, rename::abort_id};
 
 /// How long a layout change may take.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(600);
@@ -22,30 +22,66 @@ pub(super) const MAX_LAYOUT_LAG: Duration = Duration::from_secs(5);
 /// The pause between two reads of the layout.
 pub(super) const POLL_EVERY: Duration = Duration::from_millis(50);
 
-/// Creates the buckets `new`, and closes each bucket in `states` for its restore, or opens it for
-/// `None`. Returns when the layout shows that.
+/// A change of a bucket's state, on behalf of one restore.
+#[derive(Clone, Copy)]
+pub(super) enum Step {
+    /// Closes an open bucket.
+    Close,
+    /// Closes it for the restore's abort, which fences off the restore and its delayed writes.
+    Fence,
+    /// Opens it after the restore or its abort.
+    Open,
+}
+
+impl Step {
+    /// Returns whether this step of `restore` applies to a bucket that is closed for `current`. It
+    /// does not if it is done, or if another restore has the bucket.
+    fn applies(self, restore: RestoreId, current: Option<RestoreId>) -> bool {
+        match self {
+            Self::Close => current.is_none(),
+            Self::Fence => current == Some(restore) && restore != abort_id(restore),
+            Self::Open => current.map(abort_id) == Some(abort_id(restore)),
+        }
+    }
+
+    fn change(self, name: &str, restore: RestoreId) -> StagedChange {
+        let restore = match self {
+            Self::Close => restore.0.get(),
+            Self::Fence => abort_id(restore).0.get(),
+            Self::Open => 0,
+        };
+        StagedChange::BucketRestore { name: name.to_owned(), restore }
+    }
+}
+
+/// Creates the buckets `new`, and takes `step` for each bucket in `restores` to which it applies.
+/// Returns when it applies to none.
 pub(super) async fn change(
     client: &Client,
     new: Vec<BucketEntry>,
-    states: &[(String, Option<RestoreId>)],
+    step: Step,
+    restores: &[(String, RestoreId)],
     within: Duration,
 ) -> Result<(), BackupError> {
-    if states.is_empty() {
+    if restores.is_empty() {
         return Ok(());
     }
-    let sets = states.iter().map(|(name, restore)| StagedChange::BucketRestore {
-        name: name.clone(),
-        restore: restore.map_or(0, |restore| restore.0.get()),
-    });
+    let pending = |directory: &Directory| -> Vec<StagedChange> {
+        let due =
+            restores.iter().filter(|(name, id)| step.applies(*id, directory.restore_of(name)));
+        due.map(|(name, id)| step.change(name, *id)).collect()
+    };
+    let directory = client.refresh().await.map_err(unreachable)?;
+    let sets = pending(&directory);
+    if sets.is_empty() {
+        return wait_for_all(client, directory.layout, within).await;
+    }
     let changes = new.into_iter().map(StagedChange::BucketCreate).chain(sets);
     let changes = changes.map(|change| NewChange::new(change, false)).collect();
     let staged = client.stage(changes, false, within).await.map_err(unreachable)?;
     staged.map_err(|why| BackupError::Refused(why.to_string()))?;
-    let directory = poll(async || {
-        let directory = client.refresh().await.ok()?;
-        let is_done = states.iter().all(|(name, restore)| directory.restore_of(name) == *restore);
-        is_done.then_some(directory)
-    });
+    let directory =
+        poll(async || client.refresh().await.ok().filter(|now| pending(now).is_empty()));
     wait_for_all(client, directory.await?.layout, within).await
 }
 

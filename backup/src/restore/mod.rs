@@ -38,7 +38,8 @@ use cartwheel_protocol::{
 
 pub use self::outcome::Outcome;
 use self::{
-    outcome::decide,
+    layout::Step,
+    outcome::{decide, is_aborted},
     writer::{Write, Writer},
 };
 use crate::{
@@ -87,7 +88,7 @@ pub struct Restore<'a> {
 #[must_use = "its buckets are still closed"]
 pub struct Committed<'a> {
     client: &'a Client,
-    buckets: Vec<String>,
+    restores: Vec<(String, RestoreId)>,
     within: Duration,
 }
 
@@ -150,6 +151,16 @@ impl<'a> Restore<'a> {
                 targets.insert(old.clone(), target(dir, &directory, old, bucket)?);
             }
         }
+        // The outcome is decided in the reserved bucket, without which no bucket would open again.
+        if let Some(system) = directory.bucket(SYSTEM_BUCKET) {
+            check_size(&directory, system)?;
+        }
+        for Target { bucket, restore, state } in targets.values() {
+            if *state == State::Closed && is_aborted(client, &bucket.name, *restore, within).await?
+            {
+                return Err(unfinished(&bucket.name));
+            }
+        }
         let cancelled = BTreeMap::new();
         let plan = Self { client, dir, tables, within, targets, cancelled };
         for name in tables.buckets() {
@@ -174,16 +185,13 @@ impl<'a> Restore<'a> {
         let new = self.targets.values().filter(|target| target.state == State::Missing);
         let new = new.map(|target| target.bucket.clone()).collect();
         let closing = self.targets.values().filter(|target| target.state != State::Closed);
-        let mut states: Vec<_> =
-            closing.map(|target| (target.bucket.name.clone(), Some(target.restore))).collect();
-        layout::change(self.client, new, &states, self.within).await?;
+        let restores: Vec<_> =
+            closing.map(|target| (target.bucket.name.clone(), target.restore)).collect();
+        layout::change(self.client, new, Step::Close, &restores, self.within).await?;
         match self.check_empty().await {
             Ok(cancelled) => self.cancelled = cancelled,
             Err(error) => {
-                for (_, restore) in &mut states {
-                    *restore = None;
-                }
-                layout::change(self.client, Vec::new(), &states, self.within).await?;
+                layout::change(self.client, Vec::new(), Step::Open, &restores, self.within).await?;
                 return Err(error);
             }
         }
@@ -226,17 +234,17 @@ impl<'a> Restore<'a> {
     pub async fn commit(self) -> Result<Committed<'a>, BackupError> {
         let Self { client, within, .. } = self;
         let directory = client.refresh().await.map_err(unreachable)?;
-        let mut buckets = Vec::new();
+        let mut restores = Vec::new();
         for Target { bucket: BucketEntry { name, .. }, restore, .. } in self.targets.into_values() {
             if directory.layouts().any(|layout| layout.restore_of(&name) != Some(restore)) {
                 return Err(interfered(&name));
             }
             match decide(client, &name, restore, Outcome::Committed, within).await? {
-                Outcome::Committed => buckets.push(name),
+                Outcome::Committed => restores.push((name, restore)),
                 Outcome::Aborted => return Err(interfered(&name)),
             }
         }
-        Ok(Committed { client, buckets, within })
+        Ok(Committed { client, restores, within })
     }
 
     /// Returns the writes that restore one record of the backup.
@@ -300,8 +308,8 @@ impl Committed<'_> {
     /// # Errors
     /// [`BackupError`] if the layout cannot be changed. The restore can then be repeated.
     pub async fn open(self) -> Result<Vec<String>, BackupError> {
-        open(self.client, &self.buckets, self.within).await?;
-        Ok(self.buckets)
+        layout::change(self.client, Vec::new(), Step::Open, &self.restores, self.within).await?;
+        Ok(self.restores.into_iter().map(|(name, _)| name).collect())
     }
 }
 
@@ -321,18 +329,16 @@ pub async fn abort(
         let outcome = decide(client, name, *restore, Outcome::Aborted, within).await?;
         outcomes.insert(name.clone(), outcome);
     }
-    let is_aborted = |bucket: &&BucketEntry| outcomes.get(&bucket.name) == Some(&Outcome::Aborted);
-    let buckets: Vec<_> = directory.buckets.iter().filter(is_aborted).cloned().collect();
-    // The new id fences off a restore that is still running, and its delayed writes.
-    let aborting = |name: &str| directory.restore_of(name).map(abort_id);
-    let states = buckets.iter().map(|bucket| (bucket.name.clone(), aborting(&bucket.name)));
-    let states: Vec<_> = states.filter(|(name, id)| directory.restore_of(name) != *id).collect();
-    layout::change(client, Vec::new(), &states, within).await?;
+    let mut aborted = directory.restores.clone();
+    aborted.retain(|(name, _)| outcomes[name] == Outcome::Aborted);
+    layout::change(client, Vec::new(), Step::Fence, &aborted, within).await?;
+    let buckets: Vec<_> =
+        aborted.iter().filter_map(|(name, _)| directory.bucket(name)).cloned().collect();
     let delete = async |records: Merged| {
         let mut writer = Writer::new(client);
         for (place, stored) in records {
             let bucket = place.key.bucket.to_string();
-            let restore = aborting(&bucket);
+            let restore = directory.restore_of(&bucket).map(abort_id);
             if let Some(object) = restore.and_then(|id| tombstone(&stored, incarnation(id))) {
                 writer.push(Write { bucket, restore, key: place.key.name, object }).await?;
             }
@@ -340,14 +346,8 @@ pub async fn abort(
         writer.finish().await
     };
     scan(client, &buckets, within, delete).await?;
-    let names: Vec<_> = outcomes.keys().cloned().collect();
-    open(client, &names, within).await?;
+    layout::change(client, Vec::new(), Step::Open, &directory.restores, within).await?;
     Ok(outcomes)
-}
-
-async fn open(client: &Client, buckets: &[String], within: Duration) -> Result<(), BackupError> {
-    let states: Vec<_> = buckets.iter().map(|name| (name.clone(), None)).collect();
-    layout::change(client, Vec::new(), &states, within).await
 }
 
 fn read_all(

@@ -4,9 +4,9 @@
 //! abort that deletes its records. Both therefore agree on the outcome first, in an atomic register
 //! of the reserved bucket.
 
-use std::time::Duration;
+use std::{fmt::Display, time::Duration};
 
-use cartwheel_client::{AtomicError, Client, Options, catalogue::SYSTEM_BUCKET};
+use cartwheel_client::{Atomic, AtomicError, Client, Options, catalogue::SYSTEM_BUCKET};
 use cartwheel_protocol::bucket::RestoreId;
 
 use crate::{error::BackupError, rename::abort_id};
@@ -29,6 +29,18 @@ impl Outcome {
     }
 }
 
+/// Returns whether the restore has been aborted.
+pub(super) async fn is_aborted(
+    client: &Client,
+    bucket: &str,
+    restore: RestoreId,
+    within: Duration,
+) -> Result<bool, BackupError> {
+    let found = registers(client, within).get(key(bucket, restore).as_bytes()).await;
+    let found = found.map_err(|error| failed(bucket, error))?;
+    Ok(found.value.as_deref() == Some(Outcome::Aborted.as_bytes()))
+}
+
 /// Proposes an outcome, and returns the one that was decided. `restore` is the id of the restore or
 /// of its abort. This is idempotent.
 pub(super) async fn decide(
@@ -38,17 +50,26 @@ pub(super) async fn decide(
     proposed: Outcome,
     within: Duration,
 ) -> Result<Outcome, BackupError> {
-    let key = format!("restore/{bucket}/{}", abort_id(restore).0);
-    let failed = |why: &str| {
-        BackupError::Cluster(format!("cannot end the restore of bucket {bucket}: {why}"))
-    };
-    let registers = client.atomic(Options::bucket(SYSTEM_BUCKET).within(within));
+    let key = key(bucket, restore);
+    let registers = registers(client, within);
     match registers.compare_and_swap(key.as_bytes(), None, Some(proposed.as_bytes())).await {
         Ok(_) => Ok(proposed),
         Err(AtomicError::ConditionFailed(current)) => [Outcome::Committed, Outcome::Aborted]
             .into_iter()
             .find(|outcome| current.value.as_deref() == Some(outcome.as_bytes()))
-            .ok_or_else(|| failed(&format!("{SYSTEM_BUCKET}/{key} has an unknown value"))),
-        Err(error) => Err(failed(&error.to_string())),
+            .ok_or_else(|| failed(bucket, format!("{SYSTEM_BUCKET}/{key} has an unknown value"))),
+        Err(error) => Err(failed(bucket, error)),
     }
+}
+
+fn registers(client: &Client, within: Duration) -> Atomic {
+    client.atomic(Options::bucket(SYSTEM_BUCKET).within(within))
+}
+
+fn key(bucket: &str, restore: RestoreId) -> String {
+    format!("restore/{bucket}/{}", abort_id(restore).0)
+}
+
+fn failed(bucket: &str, why: impl Display) -> BackupError {
+    BackupError::Cluster(format!("cannot determine how the restore of bucket {bucket} ends: {why}"))
 }
