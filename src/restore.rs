@@ -36,6 +36,7 @@ use crate::{
 A restore verifies the backup and the cluster before it changes anything, and never overwrites data.
 A table needs a free name, and is invisible until it is complete. A bucket must be new or empty, and
 is closed to clients until it is complete. After an interruption, repeat the command or abort it.
+Counters and fencing tokens return to their saved values; advance them before clients reconnect.
 
 Exit codes: 0 done, 1 refused or corrupt, 2 restored from a backup that may lack writes, 254 bad
 arguments, 255 the cluster is unreachable.")]

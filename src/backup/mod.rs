@@ -41,7 +41,7 @@ pub(crate) struct Args {
     /// Backup directory: new, empty, or that of an interrupted backup, which is replaced
     #[arg(long, value_name = "DIR", required = true)]
     to: Option<PathBuf>,
-    /// Back up only this bucket
+    /// Back up only this bucket; tables cannot be restored from such a backup
     #[arg(long)]
     bucket: Option<String>,
     /// Read these data directories of stopped nodes instead of a live cluster
@@ -129,6 +129,9 @@ fn report(dir: &BackupDir, as_json: bool) -> Result<Exit, Failure> {
         output::size(manifest.bytes()),
         buckets.join(", ")
     ));
+    if buckets.len() == 1 {
+        output::line("tables cannot be restored from the backup of a single bucket");
+    }
     for node in &coverage.unavailable {
         output::line(format!("unavailable: {node}"));
     }
