@@ -54,7 +54,8 @@ fn damaged_and_absent_stores_count_against_w() {
         };
 
         let said = salvage("whole", &stores, 0);
-        assert_eq!(said.lines().count(), 1, "{said}");
+        let remarks: Vec<_> = said.lines().skip(1).collect();
+        assert_eq!(remarks, ["tables cannot be restored from the backup of a single bucket"]);
         corrupt(&cluster.store(0), &value(1));
         let said = salvage("one-damaged", &stores, 0);
         assert!(said.contains("damaged: n1 ") && said.contains("present W"), "{said}");
