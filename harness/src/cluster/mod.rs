@@ -1,5 +1,6 @@
 //! Clusters of real processes, and the [`Cluster`] interface that they implement.
 
+mod log;
 pub mod process;
 pub mod running;
 pub mod target;

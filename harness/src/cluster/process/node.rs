@@ -13,13 +13,13 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::Child;
 
 use crate::{
-    cluster::process::{Host, remote},
+    cluster::{
+        log::log_tail,
+        process::{Host, remote},
+    },
     orphans::die_with_harness,
     stall,
 };
-
-/// The length of the end of a log that is quoted if a node exits unexpectedly, in bytes.
-const LOG_TAIL: usize = 600;
 
 /// A node's process, running or not. Dropping it kills the process.
 #[derive(Debug)]
@@ -231,10 +231,9 @@ impl NodeProcess {
     }
 
     fn mishap(&self, status: ExitStatus) -> String {
-        let log = std::fs::read(&self.log).unwrap_or_default();
-        let tail = String::from_utf8_lossy(&log[log.len().saturating_sub(LOG_TAIL)..]).into_owned();
+        let tail = log_tail(&self.log, 0);
         let log = self.log.display();
-        format!("{} ended by itself with {status}; the end of {log}: {}", self.name, tail.trim())
+        format!("{} ended by itself with {status}; the end of {log}: {tail}", self.name)
     }
 }
 
@@ -288,7 +287,7 @@ mod tests {
     #[tokio::test]
     async fn an_unexpected_exit_is_reported_with_the_log_tail() {
         let dir = tempfile::tempdir().expect("a folder");
-        let mut node = shell("echo alas; exit 3", dir.path());
+        let mut node = shell("echo earlier; printf 'alas %01000d\\n' 0; exit 3", dir.path());
         node.start().expect("a shell");
         let mut mishap = None;
         until("the shell has ended", || {
@@ -298,6 +297,7 @@ mod tests {
         .await;
         let mishap = mishap.expect("it has ended");
         assert!(mishap.contains("n1 ended by itself") && mishap.contains("alas"), "{mishap}");
+        assert!(!mishap.contains("earlier"), "{mishap}");
         assert!(!node.is_up());
     }
 

@@ -10,9 +10,9 @@ use tokio::{io::AsyncBufReadExt as _, time::timeout};
 
 use super::{
     node::{Environment, shell},
-    processes::{Group, Pipes, log_tail, open_log},
+    processes::{Group, Pipes, open_log},
 };
-use crate::cluster::{Answer, AtomicAction, CallError, process::Host};
+use crate::cluster::{Answer, AtomicAction, CallError, log::log_tail, process::Host};
 
 /// How long after a request's timeout an adapter may answer.
 const GRACE: Duration = Duration::from_secs(1);

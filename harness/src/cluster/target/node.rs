@@ -11,9 +11,12 @@ use std::{
 use anyhow::{Context as _, bail};
 use tokio::{process::Command, time::timeout};
 
-use super::processes::{Group, Watchdog, log_tail, open_log};
+use super::processes::{Group, Watchdog, open_log};
 use crate::{
-    cluster::process::{Disk, DiskKind, Host},
+    cluster::{
+        log::log_tail,
+        process::{Disk, DiskKind, Host},
+    },
     fault::NodeNumber,
 };
 

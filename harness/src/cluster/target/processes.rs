@@ -1,10 +1,6 @@
 //! Containment of a target's processes, which may fork and need not die with their parent.
 
-use std::{
-    fs::{self, File},
-    path::Path,
-    process::Stdio,
-};
+use std::{fs::File, path::Path, process::Stdio};
 
 use anyhow::{Context as _, ensure};
 use rustix::{
@@ -17,9 +13,6 @@ use tokio::{
 };
 
 use crate::cluster::process::{Host, is_isolated};
-
-/// The length of the end of a log that errors quote, in bytes.
-const LOG_TAIL: usize = 600;
 
 /// Reads signal names, sends each to the other processes of its network namespace, and answers
 /// with a status. The second pass catches children that were forked during the first.
@@ -132,11 +125,4 @@ impl Drop for Group {
 /// Opens a log for appending.
 pub(super) fn open_log(path: &Path) -> anyhow::Result<File> {
     File::options().create(true).append(true).open(path).with_context(|| path.display().to_string())
-}
-
-/// Returns the end of a log for an error message, without its first `skip` bytes.
-pub(super) fn log_tail(path: &Path, skip: usize) -> String {
-    let log = fs::read(path).unwrap_or_default();
-    let tail = log.get(skip.max(log.len().saturating_sub(LOG_TAIL))..).unwrap_or_default();
-    String::from_utf8_lossy(tail).trim().to_owned()
 }
