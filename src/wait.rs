@@ -13,6 +13,8 @@ use crate::{
 
 /// The pause between attempts to connect to a cluster that may still be starting.
 const RETRY_EVERY: Duration = Duration::from_millis(200);
+/// The number of reasons that a line of progress names.
+const MAX_SHOWN: usize = 2;
 
 /// Arguments of `cartwheel wait`.
 #[derive(clap::Args)]
@@ -44,9 +46,12 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
             connected = args.target.connect().await;
         }
         let client = connected?;
+        let mut last_shown = String::new();
         let report = |waits_for: &[String]| {
-            if !as_json {
-                output::line(format!("waiting: {}", waits_for.join("; ")));
+            let summary = summarize(waits_for);
+            if !as_json && summary != last_shown {
+                output::line(format!("waiting: {summary}"));
+                last_shown = summary;
             }
         };
         let ended = client.quiet(remaining(), report).await;
@@ -58,6 +63,15 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
         }
         ended.map(|()| Exit::Done).map_err(|not| Failure::new(Exit::Unknown, not))
     })
+}
+
+/// Names the first few reasons for waiting, and counts the others. A timeout lists them all.
+fn summarize(reasons: &[String]) -> String {
+    let (shown, others) = reasons.split_at(reasons.len().min(MAX_SHOWN));
+    match others.len() {
+        0 => shown.join("; "),
+        more => format!("{}; and {more} more", shown.join("; ")),
+    }
 }
 
 /// Whether connecting failed because of the cluster, and not because of the arguments.
