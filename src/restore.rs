@@ -90,11 +90,11 @@ async fn restore(args: &Args, path: &Path) -> Result<Exit, Failure> {
     let saved = verify(&dir)?;
     let (buckets, tables) = select(args, &dir, &saved)?;
     let tables = TableRestore::plan(&client, &saved, &tables, args.table.is_none()).await;
-    let tables = tables.map_err(table_failure)?;
+    let tables = tables.map_err(|error| not_started(&table_failure(error)))?;
     let keys = TableKeys(&tables);
     let plan = Restore::plan(&client, &dir, &buckets, &keys, args.target.timeout).await;
     let access_keys = args.with_access_keys.then_some(&saved);
-    let mut plan = plan.map_err(failure)?;
+    let mut plan = plan.map_err(|error| not_started(&failure(error)))?;
     plan.close().await.map_err(|error| {
         let is_refused = matches!(error, BackupError::Refused(_));
         if is_refused { failure(error) } else { unfinished(&failure(error)) }
@@ -237,13 +237,11 @@ async fn abort(target: &Target) -> Result<Exit, Failure> {
     }
     for name in &committed {
         output::line(format_args!(
-            "bucket {name}: its restore was already complete; it is open, with the restored records"
+            "bucket {name}: its restore was already complete; it keeps the restored records"
         ));
     }
     for name in &buckets {
-        output::line(format_args!(
-            "bucket {name}: aborted; it is open, without the restored records"
-        ));
+        output::line(format_args!("bucket {name}: aborted; the restored records were deleted"));
     }
     for name in &tables {
         output::line(format_args!("table {name}: aborted; the next sweep deletes its items"));
@@ -252,6 +250,10 @@ async fn abort(target: &Target) -> Result<Exit, Failure> {
         output::line("no restore is unfinished");
     }
     Ok(Exit::Done)
+}
+
+fn not_started(failure: &Failure) -> Failure {
+    Failure::new(failure.exit, format!("nothing was changed: {failure}"))
 }
 
 fn unfinished(failure: &Failure) -> Failure {

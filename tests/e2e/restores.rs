@@ -150,6 +150,24 @@ async fn corrupt_and_aborted_restores_leave_the_cluster_usable_and_restorable() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_restore_without_a_quorum_changes_nothing_and_says_so() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let cluster = TestCluster::start(2).await;
+    run(&cluster, "cart add ann milk");
+    let backup = back_up(&cluster, dir.path(), "monday");
+    cluster.kill(1).await;
+    for cluster in [cluster, TestCluster::start(1).await] {
+        let node = cluster.nodes.addresses()[0];
+        let command = format!("restore {backup} --bucket carts --as copy --node {node}");
+        let (code, said) = cartwheel(&command.split(' ').collect::<Vec<_>>());
+        assert!(code != 0 && said.contains("nothing was changed"), "{code}: {said}");
+        let client = connect(&cluster).await;
+        assert!(client.members(MAX_WAIT).await.expect("the node answers").staged.is_empty());
+        assert!(client.refresh().await.expect("a layout").bucket("copy").is_none());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_abort_never_deletes_the_records_of_a_restore_that_succeeds() {
     let dir = tempfile::tempdir().expect("a directory");
     let cluster = TestCluster::start_with_gateways().await;

@@ -449,7 +449,7 @@ fn check_size(directory: &Directory, bucket: &BucketEntry) -> Result<(), BackupE
         return Ok(());
     }
     let why = format!("bucket {} needs {needed} {what} for a write", bucket.name);
-    let hint = "nothing was restored; let more nodes join first";
+    let hint = "let more nodes join first";
     Err(BackupError::Refused(format!("{why}, and the cluster has {count}; {hint}")))
 }
 
