@@ -228,7 +228,10 @@ fn report(
 async fn abort(target: &Target) -> Result<Exit, Failure> {
     let client = target.connect().await?;
     let tables = abort_table_restores(&client).await.map_err(connect::failure)?;
-    let outcomes = restore::abort(&client, target.timeout).await.map_err(failure)?;
+    let outcomes =
+        restore::abort(&client, target.timeout).await.map_err(failure).map_err(|why| {
+            Failure::new(why.exit, format!("{why}; the abort is unfinished: repeat the command"))
+        })?;
     let (buckets, committed): (Vec<_>, Vec<_>) =
         outcomes.keys().partition(|name| outcomes[*name] == restore::Outcome::Aborted);
     if target.json {

@@ -1,6 +1,6 @@
 //! Restores (rule I6): verification first, aborts, single tables, and access keys.
 
-use std::{collections::BTreeMap, fs, path::Path};
+use std::{collections::BTreeMap, fs, path::Path, pin::pin};
 
 use cartwheel_backup::{
     BackupDir,
@@ -9,7 +9,7 @@ use cartwheel_backup::{
 use cartwheel_client::{Client, Options};
 use cartwheel_gateway::{SavedCatalogue, TableRestore};
 use serde_json::{Value, json};
-use tokio::time::timeout;
+use tokio::{sync::Notify, time::timeout};
 
 use crate::{
     access::key,
@@ -228,6 +228,62 @@ async fn an_abort_never_deletes_the_records_of_a_restore_that_succeeds() {
     let later = back_up(&cluster, dir.path(), "after");
     run(&cluster, &format!("restore {later} --bucket kept --as again"));
     assert!(has_milk("again"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_notices_layout_changes_that_overlap_it() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let cluster = TestCluster::start(3).await;
+    let (client, observer) = (connect(&cluster).await, connect(&cluster).await);
+    run(&cluster, "cart add ann milk");
+    let backup = back_up(&cluster, dir.path(), "monday");
+    let backup = BackupDir::open(Path::new(&backup)).expect("a backup");
+    let saved = SavedCatalogue::decode(&backup.manifest().id, &[]).expect("an empty catalogue");
+    let tables = TableRestore::plan(&client, &saved, &BTreeMap::new(), true).await;
+    let tables = tables.expect("there are no tables");
+    let keys = TableKeys(&tables);
+    let close = async |bucket: &str| {
+        let names = [("carts".to_owned(), bucket.to_owned())].into();
+        let mut plan = Restore::plan(&client, &backup, &names, &keys, MAX_WAIT).await?;
+        plan.close().await.map(|()| plan)
+    };
+    let is_closing = async |bucket: &str| {
+        let directory = observer.refresh().await.expect("a layout");
+        directory.layouts().any(|layout| layout.restore_of(bucket).is_some())
+    };
+    // The change takes only milliseconds, so this polls without a pause.
+    let until_closing = async |bucket: &str| {
+        let polling = async { while !is_closing(bucket).await {} };
+        timeout(MAX_WAIT, polling).await.expect("the layout change begins");
+    };
+
+    // It is killed while it closes its bucket, and repeated at once.
+    tokio::select! {
+        closed = close("repeated") => drop(closed.expect("it closes")),
+        () = until_closing("repeated") => {}
+    }
+    let plan = close("repeated").await.expect("it resumes");
+
+    // It is aborted while it writes.
+    run(&cluster, "restore --abort");
+    let written = timeout(MAX_WAIT, plan.write(|_| ())).await.expect("it stops writing");
+    assert!(written.is_err_and(|error| error.to_string().contains("has taken over")));
+
+    // It stalls for the whole time that its bucket is closed.
+    let aborted = Notify::new();
+    let mut stalled = pin!(async {
+        let plan = close("stalled").await?;
+        aborted.notified().await;
+        plan.write(|_| ()).await
+    });
+    tokio::select! {
+        ended = &mut stalled => panic!("it ended before the abort: {ended:?}"),
+        () = until_closing("stalled") => {}
+    }
+    observer.quiet(MAX_WAIT, |_| ()).await.expect("the bucket closes");
+    run(&cluster, "restore --abort");
+    aborted.notify_one();
+    assert!(timeout(MAX_WAIT, stalled).await.expect("it stops waiting").is_err());
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -7,7 +7,7 @@ use std::{
 
 use cartwheel_client::{
     Client,
-    members::{Disposition, NewChange, StagedChange},
+    members::{Disposition, NewChange, Progress, StagedChange},
     service::{BucketEntry, Directory},
 };
 use cartwheel_protocol::bucket::RestoreId;
@@ -77,12 +77,29 @@ pub(super) async fn change(
         return wait_for_all(client, directory.layout, within).await;
     }
     let changes = new.into_iter().map(StagedChange::BucketCreate).chain(sets);
-    let changes = changes.map(|change| NewChange::new(change, false)).collect();
-    let staged = client.stage(changes, false, within).await.map_err(unreachable)?;
+    let changes: Vec<_> = changes.map(|change| NewChange::new(change, false)).collect();
+    let staged = client.stage(changes.clone(), false, within).await.map_err(unreachable)?;
     staged.map_err(|why| BackupError::Refused(why.to_string()))?;
-    let directory =
-        poll(async || client.refresh().await.ok().filter(|now| pending(now).is_empty()));
-    wait_for_all(client, directory.await?.layout, within).await
+    let ended = poll(async || {
+        let is_undone = is_any_undone(client, &changes, within).await;
+        client.refresh().await.ok().filter(|now| is_undone || pending(now).is_empty())
+    });
+    let directory = ended.await?;
+    if !pending(&directory).is_empty() {
+        let why = "the layout change was withdrawn, or undone by another restore or an abort";
+        return Err(BackupError::Cluster(why.to_owned()));
+    }
+    wait_for_all(client, directory.layout, within).await
+}
+
+/// Returns whether one of `changes` is known to have been withdrawn, or reverted by a later one.
+async fn is_any_undone(client: &Client, changes: &[NewChange], within: Duration) -> bool {
+    for change in changes {
+        if matches!(client.progress(change, within).await, Ok(Progress::GivenUp { .. })) {
+            return true;
+        }
+    }
+    false
 }
 
 /// Returns the layout once no change is due or in progress: an interrupted restore may have staged

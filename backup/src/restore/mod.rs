@@ -140,7 +140,11 @@ impl<'a> Restore<'a> {
         within: Duration,
     ) -> Result<Self, BackupError> {
         let with_records = with_plain_records(dir, buckets, tables)?;
-        let directory = client.refresh().await.map_err(unreachable)?;
+        // The change of an interrupted restore is quick, but a join may take hours.
+        let directory = match tokio::time::timeout(within, layout::settled(client, within)).await {
+            Ok(settled) => settled?,
+            Err(_elapsed) => client.refresh().await.map_err(unreachable)?,
+        };
         let mut targets = BTreeMap::new();
         for (old, new) in buckets {
             let bucket = BucketEntry { name: new.clone(), ..saved_bucket(dir, old)?.clone() };

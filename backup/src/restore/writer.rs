@@ -21,6 +21,8 @@ const MAX_IN_FLIGHT: usize = 64;
 const MAX_IN_FLIGHT_BYTES: usize = 16 << 20;
 /// How long one write is retried, at one node after the other.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(300);
+/// How often a write that is being retried checks that its restore still has the bucket.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// An object, and where it goes.
 pub(super) struct Write {
@@ -83,7 +85,14 @@ async fn send(
     let began = Instant::now();
     loop {
         let object = floor.map_or_else(|| object.clone(), |floor| above(&object, floor));
-        match client.restore(&key, restore, object, &options).await {
+        let written = tokio::select! {
+            biased;
+            written = client.restore(&key, restore, object, &options) => written,
+            () = taken_over(client, &bucket, restore), if restore.is_some() => {
+                return Err(super::interfered(&bucket));
+            }
+        };
+        match written {
             Ok(_) => return Ok(floor),
             // This refusal is definite, so the dots are still unused.
             Err(error) if error.floor() > floor => floor = error.floor(),
@@ -96,6 +105,17 @@ async fn send(
                 let why = format!("{bucket}/{} was not written: {error}", key.escape_ascii());
                 return Err(BackupError::Cluster(why));
             }
+        }
+    }
+}
+
+/// Returns once `bucket` is no longer closed for `restore`. The client would go on retrying the
+/// refused write, because a node whose layout lags refuses it in the same way.
+async fn taken_over(client: &Client, bucket: &str, restore: Option<RestoreId>) {
+    loop {
+        tokio::time::sleep(CHECK_EVERY).await;
+        if client.refresh().await.is_ok_and(|directory| directory.restore_of(bucket) != restore) {
+            return;
         }
     }
 }
