@@ -11,7 +11,7 @@ use crate::{
 
 const TAG: &str = "cartwheel:mode = atomic";
 
-fn mode_tags(mode: &str) -> Value {
+pub(crate) fn mode_tags(mode: &str) -> Value {
     json!([{ "Key": "cartwheel:mode", "Value": mode }])
 }
 

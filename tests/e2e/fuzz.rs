@@ -1,5 +1,5 @@
-//! Fuzzing of the HTTP port: sound requests with a few bytes changed, from strangers and from known
-//! callers.
+//! Fuzzing of the HTTP port: valid requests with a few bytes changed, with and without
+//! authentication.
 //!
 //! `CARTWHEEL_FUZZ=10000000 cargo test --release --test e2e fuzz -- --nocapture` sends more.
 
@@ -11,11 +11,13 @@ use std::{
 };
 
 use cartwheel_harness::rng::Rng;
+use serde_json::Value;
 
 use crate::{
     access::key,
     cluster::TestCluster,
-    dynamodb::{create, http},
+    conditions::mode_tags,
+    dynamodb::{ask, create, http, schema},
     running::MAX_WAIT,
     sort_keys::create_lines,
 };
@@ -52,13 +54,20 @@ const ROUTES: [&str; 6] = [
     "GET /v1/copies/carts/ann",
     "GET /v1/status",
 ];
-const VALUES: &str = r#""ExpressionAttributeValues":{":n":{"N":"1.5"},":s":{"S":"a"}}"#;
+const VALUES: [(&str, &str); 2] = [(":n", r#"{"N":"1.5"}"#), (":s", r#"{"S":"a"}"#)];
+/// Operations with their fields. They succeed in this order, on a table of either mode.
 const OPERATIONS: [(&str, &str); 5] = [
     ("PutItem", r#""Item":{KEY,"m":{"M":{"l":{"L":[{"B":"aGk="},{"NS":["1","2e3"]}]}}}}"#),
     ("UpdateItem", r#""Key":{KEY},"UpdateExpression":"SET m.l[1] = :s ADD n :n REMOVE o""#),
     ("UpdateItem", r#""Key":{KEY},"UpdateExpression":"SET n = if_not_exists(n,:n) - :n, s = :s""#),
     ("Query", r#""KeyConditionExpression":"id = :s","FilterExpression":"NOT size(m) IN (:n)""#),
     ("GetItem", r#""Key":{KEY},"ProjectionExpression":"m.l[0], n""#),
+];
+/// Operations that succeed after those, on an atomic table.
+const CONDITIONAL_OPERATIONS: [(&str, &str); 3] = [
+    ("UpdateItem", r#""Key":{KEY},"AttributeUpdates":{"n":{"Action":"ADD","Value":{"N":"2"}}}"#),
+    ("DeleteItem", r#""Key":{KEY},"ConditionExpression":"n > :n OR begins_with(m.l[1], :s)""#),
+    ("PutItem", r#""Item":{KEY},"Expected":{"n":{"ComparisonOperator":"NULL"}}"#),
 ];
 
 fn count() -> u64 {
@@ -72,7 +81,7 @@ fn mutated(text: &str, rng: &mut Rng) -> Vec<u8> {
         let to = bytes.len().min(from + rng.below(4) as usize);
         let piece = rng.pick(&PIECES).expect("there are some");
         let new = match rng.below(400) {
-            0 => piece.repeat(rng.below(5_000) as usize).into_bytes(),
+            0 => piece.repeat(rng.between(1, 5_000) as usize).into_bytes(),
             1..20 => vec![rng.bits() as u8],
             20..200 => vec![rng.between(32, 126) as u8],
             _ => piece.as_bytes().to_vec(),
@@ -80,6 +89,43 @@ fn mutated(text: &str, rng: &mut Rng) -> Vec<u8> {
         bytes.splice(from..to, new);
     }
     bytes
+}
+
+/// Mutates one of the string values of a JSON text without escapes, so that it usually stays JSON.
+fn with_mutated_string(json: &str, rng: &mut Rng) -> Vec<u8> {
+    let quotes: Vec<usize> = json.match_indices('"').map(|(at, _)| at).collect();
+    let strings = quotes.chunks(2).map(|pair| (pair[0] + 1, pair[1]));
+    let values: Vec<_> = strings.filter(|(_, end)| !json[end + 1..].starts_with(':')).collect();
+    let (start, end) = *rng.pick(&values).expect("there are some");
+    let bytes = json.as_bytes();
+    [&bytes[..start], &mutated(&json[start..end], rng), &bytes[end..]].concat()
+}
+
+/// Creates a table of each kind, and returns operations with bodies that have succeeded on them.
+fn corpus(to: SocketAddr) -> Vec<(&'static str, String)> {
+    create(to);
+    create_lines(to);
+    let mut locks = schema("Locks");
+    locks["Tags"] = mode_tags("atomic");
+    ask(to, "CreateTable", &locks);
+    let mut corpus = Vec::new();
+    for (table, sort_key, conditional) in [
+        ("Products", "", &[][..]),
+        ("Lines", r#","line":{"N":"1"}"#, &[]),
+        ("Locks", "", &CONDITIONAL_OPERATIONS),
+    ] {
+        for (operation, fields) in OPERATIONS.iter().chain(conditional) {
+            let fields = fields.replace("KEY", &format!(r#""id":{{"S":"a"}}{sort_key}"#));
+            let parse = |text: &str| serde_json::from_str::<Value>(text).expect("valid JSON");
+            let mut body = parse(&format!(r#"{{"TableName":"{table}",{fields}}}"#));
+            for (name, value) in VALUES.iter().filter(|(name, _)| fields.contains(name)) {
+                body["ExpressionAttributeValues"][name] = parse(value);
+            }
+            ask(to, operation, &body);
+            corpus.push((*operation, body.to_string()));
+        }
+    }
+    corpus
 }
 
 /// Sends requests over one connection, and returns the statuses of the answers. A node ends the
@@ -172,14 +218,11 @@ async fn fuzzed_unauthenticated_requests_are_refused_and_leak_nothing() {
 async fn fuzzed_operations_succeed_or_are_refused() {
     let cluster = TestCluster::start_with_gateways().await;
     let mut rng = Rng::new(SEED);
-    create(http(&cluster, 0));
-    create_lines(http(&cluster, 0));
+    let corpus = corpus(http(&cluster, 0));
     let counts = fuzz(&cluster, (count() / 50).max(1_000), || {
-        let (operation, fields) = rng.pick(&OPERATIONS).expect("there are some");
-        let (table, more) =
-            if rng.chance(0.5) { ("Products", "") } else { ("Lines", r#","line":{"N":"1"}"#) };
-        let fields = fields.replace("KEY", &format!(r#""id":{{"S":"a"}}{more}"#));
-        let body = mutated(&format!(r#"{{"TableName":"{table}",{fields},{VALUES}}}"#), &mut rng);
+        let (operation, body) = rng.pick(&corpus).expect("there are some");
+        let mutate = if rng.chance(0.2) { mutated } else { with_mutated_string };
+        let body = mutate(body, &mut rng);
         let head = format!(
             "POST / HTTP/1.1\r\nhost: localhost\r\ncontent-length: {}\r\n\
              x-amz-target: DynamoDB_20120810.{operation}\r\n\r\n",
@@ -189,6 +232,7 @@ async fn fuzzed_operations_succeed_or_are_refused() {
     });
     println!("operations: {counts:?}");
     assert!(counts.keys().eq(&[200, 400]), "seed {SEED}: {counts:?}");
+    assert!(counts[&200] * 10 > counts[&400], "too few requests pass validation: {counts:?}");
 }
 
 fn resident_kib(pid: u32) -> u64 {
