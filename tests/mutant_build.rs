@@ -87,7 +87,7 @@ fn a_replayed_scenario_catches_its_mutant() {
     let store = tempfile::tempdir().expect("a directory");
     let saved = store.path().to_str().expect("a path in UTF-8");
     let mutant = "hint-without-cancelled";
-    let replay = format!("{}/simulator/seeds/{mutant}.json", env!("CARGO_MANIFEST_DIR"));
+    let replay = format!("{}/model/simulator/seeds/{mutant}.json", env!("CARGO_MANIFEST_DIR"));
     let (code, said) =
         cartwheel(&["simulate", "--replay", &replay, "--mutant", mutant, "--save", saved]);
     assert!(code == 1 && said.contains("cartwheel simulate --replay"), "{code}: {said}");

@@ -110,18 +110,8 @@ fn check_no_mutants_in_dependencies(path: &str, manifest: &str) -> Vec<Complaint
 }
 
 fn check_drivers_name_no_message(source: &Source) -> Vec<Complaint> {
-    let driver = [
-        "node/src/",
-        "model/src/",
-        "simulator/src/",
-        "campaign/src/",
-        "harness/src/",
-        "client/src/",
-        "backup/src/",
-        "rpc/src/",
-        "src/",
-    ];
-    if !driver.iter().any(|dir| source.path.starts_with(dir)) {
+    // Everything outside the core is a driver, so a crate that moves or is added stays checked.
+    if source.path.starts_with("protocol/") || !source.path.contains("src/") {
         return Vec::new();
     }
     let names = |line: &str, word: &str| {
@@ -219,8 +209,8 @@ fn collect(dir: &Path, sources: &mut Vec<Source>) {
     for entry in entries {
         let path = entry.path();
         let name = entry.file_name().to_string_lossy().into_owned();
-        // Campaigns write to `store/` at the top; a module of that name is source like any other.
-        let is_output = name == "target" || path == root().join("store");
+        // Cargo and campaigns write only at the root. A module with one of these names is source.
+        let is_output = dir == root() && (name == "target" || name == "store");
         if path.is_dir() && !name.starts_with('.') && !is_output {
             collect(&path, sources);
         } else if name.ends_with(".rs") {
@@ -238,13 +228,16 @@ fn the_tree_is_tidy() {
     collect(&root(), &mut sources);
     assert!(sources.len() > 20, "the tree was not found");
     let mut complaints = Vec::new();
-    for (package, _) in ARROWS {
-        let manifest = fs::read_to_string(root().join(package).join("Cargo.toml")).expect("exists");
-        complaints.extend(check_arrows(package, &manifest));
-        complaints.extend(check_no_mutants_in_dependencies(package, &manifest));
-    }
     let manifest = fs::read_to_string(root().join("Cargo.toml")).expect("exists");
     complaints.extend(check_no_mutants_in_dependencies("the root", &manifest));
+    let manifest: toml::Table = manifest.parse().expect("a Cargo.toml is TOML");
+    for member in manifest["workspace"]["members"].as_array().expect("a list of members") {
+        let member = member.as_str().expect("a path");
+        let package = member.rsplit_once('/').map_or(member, |(_, name)| name);
+        let manifest = fs::read_to_string(root().join(member).join("Cargo.toml")).expect("exists");
+        complaints.extend(check_arrows(package, &manifest));
+        complaints.extend(check_no_mutants_in_dependencies(member, &manifest));
+    }
     let script = fs::read_to_string(root().join(".ci/run")).expect("exists");
     for source in &sources {
         complaints.extend(check_mutants_are_run(source, &script));
@@ -296,8 +289,11 @@ fn mutants_in_a_dependency_are_found() {
 
 #[test]
 fn a_driver_that_names_a_message_is_found() {
-    let named = source("node/src/shard.rs", "    Message::Put { .. } => {}\n");
-    assert_eq!(check_drivers_name_no_message(&named).len(), 1);
+    for (path, complaints) in [("src/a.rs", 1), ("node/rpc/src/a.rs", 1), ("protocol/src/a.rs", 0)]
+    {
+        let named = source(path, "    Message::Put { .. } => {}\n");
+        assert_eq!(check_drivers_name_no_message(&named).len(), complaints, "{path}");
+    }
     let other =
         source("node/src/shard.rs", "Input::Message { from, message }\nMessage::partition()\n");
     assert_eq!(check_drivers_name_no_message(&other).len(), 0);

@@ -17,7 +17,7 @@ use crate::{
     cluster::{
         Cluster as _,
         process::{Disk, DiskKind, NetworkKind},
-        target::{NEMESES, TargetCluster, TargetFile},
+        third_party::{NEMESES, TargetCluster, TargetFile},
     },
     fault::Nemesis,
     history::Recorder,

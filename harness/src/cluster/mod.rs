@@ -3,6 +3,6 @@
 mod log;
 pub mod process;
 pub mod running;
-pub mod target;
+pub mod third_party;
 
 pub use cartwheel_campaign::cluster::*;

@@ -77,7 +77,7 @@ const EXAMPLES: &str = "Examples:
   cartwheel campaign --network kernel --nemesis kill,partition,loss,client-cut
   cartwheel campaign --hosts hosts.toml --nemesis kill,pause,partition,loss
   cartwheel campaign --against db1:7400,db2:7400 --tls certs/ann --faults faults.toml
-  cartwheel campaign --target targets/etcd.toml --nemesis kill,pause,partition,loss
+  cartwheel campaign --target harness/targets/etcd.toml --nemesis kill,pause,partition,loss
   cartwheel campaign --binary old/cartwheel --nemesis upgrade,kill
   cartwheel campaign --sla 'p99.9<300ms' --rate 500 --single-faults
   cartwheel campaign --seeds 1..20 --time-limit 30s

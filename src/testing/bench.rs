@@ -5,7 +5,8 @@ use cartwheel_harness::bench::{self, BenchArgs};
 use crate::{
     binary,
     exit::{Exit, Failure},
-    output, serve,
+    operating::serve,
+    output,
 };
 
 /// Measures, and prints the report.

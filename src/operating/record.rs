@@ -7,7 +7,7 @@ use serde_json::json;
 use crate::{
     connect::{KeyFormat, Target, block_on, failure},
     exit::{Exit, Failure},
-    member::find,
+    operating::member::find,
     output,
 };
 

@@ -24,7 +24,7 @@ use crate::progress::{Progress, say};
 /// The time that shrinking takes at most.
 const SHRINK_WITHIN: Duration = Duration::from_secs(60);
 /// The directory of the scenarios that tests play.
-const REGRESSIONS: &str = "simulator/seeds";
+const REGRESSIONS: &str = "model/simulator/seeds";
 const MUTANTS_HEADING: &str = "Mutants (require a build with --features mutants)";
 /// The head of the kill table.
 const HEAD: &str = "\
@@ -71,7 +71,7 @@ pub struct SimulateArgs {
         help_heading = "Reproducing failures"
     )]
     pub save: PathBuf,
-    /// Also save a failing scenario under this name as a regression test in simulator/seeds
+    /// Also save a failing scenario under this name as a regression test in model/simulator/seeds
     #[arg(long, value_name = "NAME", value_parser = parse_name,
         help_heading = "Reproducing failures")]
     pub as_test: Option<String>,

@@ -7,7 +7,7 @@ use crate::{
     binary,
     connect::parse_address,
     exit::{Exit, Failure},
-    serve,
+    operating::serve,
 };
 
 /// Runs the campaign, which prints its progress and verdict.

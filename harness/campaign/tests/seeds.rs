@@ -1,4 +1,4 @@
-//! The scenarios in `simulator/seeds`. Each is the smallest that shows what goes wrong when one
+//! The scenarios in `model/simulator/seeds`. Each is the smallest that shows what goes wrong when one
 //! rule is left out, and has the name of that mutant; or it failed once, and must not again.
 //! Mutants of the proposer are tried on drawn scenarios.
 
@@ -9,7 +9,7 @@ use cartwheel_simulator::protocol::rules::{HAS_MUTANTS, Mutant, Rules};
 
 #[test]
 fn saved_scenarios_pass_and_catch_their_mutants() {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../simulator/seeds");
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../model/simulator/seeds");
     let mut count = 0;
     let mut unnoticed = Vec::new();
     for file in fs::read_dir(dir).expect("the folder is there") {

@@ -10,9 +10,9 @@ use serde_json::json;
 use crate::{
     connect::{Target, block_on},
     exit::{Exit, Failure},
+    operating::restore,
     output,
     progress::Progress,
-    restore,
 };
 
 /// Arguments of `cartwheel backup`.

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use crate::{
     connect::{Target, block_on, failure},
     exit::{Exit, Failure},
-    member::find,
+    operating::member::find,
     output,
 };
 

@@ -303,7 +303,7 @@ fn percent_reached<'a>(lines: impl Iterator<Item = &'a bool> + Clone) -> f64 {
 /// Builds the model and the simulator with counters, and with little optimization to save time.
 fn build(repository: &Repository, target: &Path) -> anyhow::Result<()> {
     let mut cargo = repository.cargo();
-    cargo.env("RUSTC_WORKSPACE_WRAPPER", repository.root.join("verify/instrument"));
+    cargo.env("RUSTC_WORKSPACE_WRAPPER", repository.root.join("harness/verify/instrument"));
     cargo.args(["build", "--quiet", "--bins", "-p", "cartwheel-model", "-p", "cartwheel-campaign"]);
     cargo.args(["--config", "profile.dev.debug=false"]);
     cargo.args(["--config", "profile.dev.package.cartwheel-model.opt-level=1"]);

@@ -18,9 +18,9 @@ use cartwheel_gateway::{
 use serde_json::json;
 
 use crate::{
-    backup::{failure, open, show},
     connect::{self, Target, block_on},
     exit::{Exit, Failure},
+    operating::backup::{failure, open, show},
     output,
     progress::Progress,
 };

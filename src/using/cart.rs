@@ -8,7 +8,7 @@ use crate::{
     connect::{KeyFormat, Quorum, Target, block_on, failure_in},
     exit::{Exit, Failure},
     output,
-    register::{copies_json, print_written},
+    using::register::{copies_json, print_written},
 };
 
 /// Arguments of `cartwheel cart`.

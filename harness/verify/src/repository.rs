@@ -19,7 +19,7 @@ const PACKAGE: &str = env!("CARGO_PKG_NAME");
 /// The directory whose changes are compared with the baseline.
 pub(crate) const CORE: &str = "protocol/src";
 /// The directories of the code that drives the core. The baseline runs its own version of them.
-const EXPLORERS: [&str; 3] = ["model/src", "simulator/src", "campaign/src"];
+const EXPLORERS: [&str; 3] = ["model/src", "model/simulator/src", "harness/campaign/src"];
 
 /// The source tree that is verified.
 pub(crate) struct Repository {
@@ -124,7 +124,9 @@ impl Repository {
             return Ok(Err(NoBaseline::NotNeeded(reason)));
         }
         let unavailable = |reason| Ok(Err(NoBaseline::Unavailable(format!("{revision} {reason}"))));
-        if self.git(&["cat-file", "-e", &format!("{commit}:./verify/Cargo.toml")]).is_err() {
+        // The lock file names the package wherever that commit keeps it.
+        let lock_file = self.git(&["show", &format!("{commit}:./Cargo.lock")]);
+        if !lock_file.is_ok_and(|text| text.contains(&format!("name = \"{PACKAGE}\""))) {
             return unavailable("predates cargo verify".to_owned());
         }
         if !binary.exists()
@@ -181,6 +183,16 @@ pub(crate) fn empty_directory(path: &Path) -> anyhow::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// git reports no change under a path that does not exist.
+    #[test]
+    fn watched_directories_exist() -> anyhow::Result<()> {
+        let root = Repository::find()?.root;
+        for directory in EXPLORERS {
+            assert!(root.join(directory).is_dir(), "{directory} has moved");
+        }
+        Ok(())
+    }
 
     #[test]
     fn a_missing_baseline_has_a_reason() -> anyhow::Result<()> {

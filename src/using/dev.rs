@@ -5,7 +5,7 @@ use cartwheel_harness::dev::{self, DEFAULT_PORT, DevArgs, DevError, Started};
 use crate::{
     binary,
     exit::{Exit, Failure},
-    serve,
+    operating::serve,
 };
 
 /// Runs the cluster until Ctrl-C.

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::{
     connect::{Target, block_on, failure},
     exit::{Exit, Failure},
-    member::{members_json, row_line},
+    operating::member::{members_json, row_line},
     output,
 };
 

@@ -1,0 +1,15 @@
+//! The *Operate* commands of `--help`: running and maintaining a cluster.
+
+pub(crate) mod access_key;
+pub(crate) mod backup;
+pub(crate) mod cert;
+pub(crate) mod init;
+pub(crate) mod member;
+pub(crate) mod reap;
+pub(crate) mod record;
+pub(crate) mod restore;
+pub(crate) mod ring;
+pub(crate) mod serve;
+pub(crate) mod status;
+pub(crate) mod sweep;
+pub(crate) mod wait;
