@@ -4,6 +4,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
+    io::{Write as _, stderr},
     path::Path,
     process::{Command, Output},
 };
@@ -160,6 +161,21 @@ fn unlisted_page_is_found() {
     assert_eq!(unlisted_pages(&pages, index), ["docs/README.md does not list docs/x/b.md"]);
 }
 
+/// Whether `.ci/docs` can run on this machine. If not, prints the reason.
+fn can_run_blocks() -> bool {
+    let has = |program| {
+        Command::new(program).arg("--version").output().is_ok_and(|output| output.status.success())
+    };
+    let programs = ["bash", "ps", "setsid", "timeout"];
+    let can_run = cfg!(target_os = "linux") && programs.into_iter().all(has);
+    if !can_run {
+        // libtest hides what a passing test prints with `eprintln!`.
+        writeln!(stderr(), "skipped: .ci/docs needs Linux with {}", programs.join(", "))
+            .expect("standard error is open");
+    }
+    can_run
+}
+
 /// Runs `.ci/docs` on one page. This returns only when no process has the output pipes open, so a
 /// background process that outlives the page shows up in the output.
 fn run_blocks(page: &str, timeout: &str) -> Output {
@@ -174,8 +190,10 @@ fn run_blocks(page: &str, timeout: &str) -> Output {
 }
 
 #[test]
-#[cfg_attr(not(target_os = "linux"), ignore = "the script needs setsid")]
 fn only_marked_blocks_run_and_they_share_a_shell() {
+    if !can_run_blocks() {
+        return;
+    }
     let page = "```sh test\nx=1\n```\n```sh nightly\nfalse\n```\n```sh\nfalse\n```\n\
         ```sh test\n[ $x = 1 ]\ncartwheel --version\n```\n";
     let output = run_blocks(page, "1m");
@@ -184,8 +202,10 @@ fn only_marked_blocks_run_and_they_share_a_shell() {
 }
 
 #[test]
-#[cfg_attr(not(target_os = "linux"), ignore = "the script needs setsid")]
 fn failing_block_is_named_and_its_processes_are_stopped() {
+    if !can_run_blocks() {
+        return;
+    }
     for (command, timeout, error) in [
         ("false; true", "1m", "page.md:4: this block exited with 1"),
         ("false && true", "1m", "page.md:4: this block exited with 1"),

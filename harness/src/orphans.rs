@@ -1,10 +1,13 @@
 //! Keeps child processes from outliving the harness, even if it ends by SIGKILL.
+//!
+//! On every system, a node watches its parent (`--die-with-parent`). A paused node cannot, but it
+//! leads a process group, and a stopped group gets SIGHUP and SIGCONT when it is orphaned.
 
 use std::process::Command;
 
 /// Makes the system kill the command's process when the *thread* that starts it ends.
 ///
-/// A node asks for the same when it starts, but cannot notice a harness that was killed before.
+/// This also covers other programs, such as ssh, and a node that has not begun to watch yet.
 #[cfg(target_os = "linux")]
 pub(crate) fn die_with_harness(command: &mut Command) {
     use std::os::unix::process::CommandExt as _;

@@ -13,11 +13,12 @@ use tokio::{
 };
 
 /// Makes a runtime whose `block_on` polls on the calling thread. Processes are started on that
-/// thread, and are killed when it ends.
+/// thread, which must outlive them.
 ///
 /// # Errors
 /// The system gives no threads.
 pub fn new() -> std::io::Result<tokio::runtime::Runtime> {
+    allow_open_files();
     tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()
 }
 
@@ -27,7 +28,15 @@ pub fn new() -> std::io::Result<tokio::runtime::Runtime> {
 /// # Errors
 /// The system gives no means to wait for sockets.
 pub(crate) fn of_one_thread() -> std::io::Result<tokio::runtime::Runtime> {
+    allow_open_files();
     tokio::runtime::Builder::new_current_thread().enable_all().build()
+}
+
+/// Raises the limit of open files as far as allowed, for the connections of clients and proxies.
+fn allow_open_files() {
+    if let Err(error) = rlimit::increase_nofile_limit(u64::MAX) {
+        tracing::warn!("cannot raise the limit of open files: {error}");
+    }
 }
 
 /// The signals that interrupt a command. Their handlers stay installed when a runtime ends, so the

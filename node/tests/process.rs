@@ -6,27 +6,26 @@
 //! They need a binary of their own. Between `fork` and `exec`, a child holds copies of its parent's
 //! listeners and file locks, so a node that another test restarts could find them in use.
 
-#![cfg(all(target_os = "linux", not(feature = "loom")))]
+#![cfg(not(feature = "loom"))]
 
 use std::{
     net::SocketAddr,
-    os::fd::OwnedFd,
     path::Path,
     process::{Child, Command, ExitStatus, Stdio},
     time::{Duration, Instant},
 };
 
-use cartwheel_client::{Client, Error, Options};
+use cartwheel_client::{
+    Client, Error, Options,
+    ports::{Reservation, reserve},
+};
 use cartwheel_node::{ClusterFile, EngineKind, NodeConfig, config::Flags, format_store, run};
 use cartwheel_protocol::{
     id::{ClusterId, Zone},
     layout::Member,
     request::Refusal,
 };
-use rustix::{
-    net::{AddressFamily, SocketType, bind, getsockname, socket, sockopt::set_socket_reuseaddr},
-    process::{Pid, Resource, Signal, getrlimit, kill_process, setrlimit, test_kill_process},
-};
+use rustix::process::{Pid, Resource, Signal, getrlimit, kill_process, setrlimit};
 
 const CONFIG: &str = "CARTWHEEL_TEST_CONFIG";
 /// Limit of open files with which a process starts.
@@ -57,6 +56,8 @@ fn child() {
             panic!("the nested process ended with {status}");
         }
         Err(_) => {
+            std::fs::write(Path::new(&file).with_extension("pid"), std::process::id().to_string())
+                .expect("a file");
             // A login shell often passes on a fraction of the allowed limit.
             let mut files = getrlimit(Resource::Nofile);
             files.current = Some(GIVEN_FILES);
@@ -65,6 +66,7 @@ fn child() {
             let config = NodeConfig::from_layers(Some(Path::new(&file)), Flags::default());
             let reason =
                 run(config.expect("a good configuration"), None, None).expect("the node serves");
+            assert_ne!(getrlimit(Resource::Nofile).current, Some(GIVEN_FILES));
             std::process::exit(if reason.drained { 0 } else { 3 });
         }
     }
@@ -87,7 +89,7 @@ fn spawn(config: &Path, nest: bool) -> Process {
 struct One {
     dir: tempfile::TempDir,
     listen: SocketAddr,
-    _reserved: OwnedFd,
+    _reserved: Reservation,
 }
 
 impl One {
@@ -99,7 +101,7 @@ impl One {
         let dir = tempfile::tempdir().expect("a directory");
         let data = dir.path().join("data");
         let store = format_store(&data, "n1").expect("a new store");
-        let (listen, reserved) = reserve();
+        let (listen, reserved) = reserve().expect("a port");
         let member = Member {
             id: store.id,
             name: store.name.as_str().into(),
@@ -120,7 +122,7 @@ impl One {
 
     fn start(&self, nest: bool) -> Process {
         let process = spawn(&self.dir.path().join("node.toml"), nest);
-        self.wait("the node listens", || std::net::TcpStream::connect(self.listen).is_ok());
+        self.wait("the node listens", || self.is_listening());
         // The node listens a moment before it serves.
         self.wait("the mark goes while a node runs", || !self.is_marked_clean());
         process
@@ -134,20 +136,13 @@ impl One {
         }
     }
 
+    fn is_listening(&self) -> bool {
+        std::net::TcpStream::connect(self.listen).is_ok()
+    }
+
     fn is_marked_clean(&self) -> bool {
         self.dir.path().join("data/clean-shutdown").exists()
     }
-}
-
-/// A loopback port that the system chooses, reserved as long as the socket lives. The socket is
-/// bound and does not listen, so nobody else is given the port, and a node can listen on it again
-/// and again.
-fn reserve() -> (SocketAddr, OwnedFd) {
-    let socket = socket(AddressFamily::INET, SocketType::STREAM, None).expect("a socket");
-    set_socket_reuseaddr(&socket, true).expect("a port can be shared");
-    bind(&socket, &SocketAddr::from(([127, 0, 0, 1], 0))).expect("a port");
-    let name = getsockname(&socket).expect("a bound socket has an address");
-    (name.try_into().expect("an address of the internet"), socket)
 }
 
 fn pid(process: &Process) -> Pid {
@@ -211,65 +206,25 @@ fn a_second_signal_ends_a_node_that_waits_for_requests() {
 }
 
 #[test]
-fn a_node_may_open_as_many_files_as_the_system_lets_it() {
+fn node_raises_its_limit_of_open_files() {
     let one = One::new(false);
-    let process = one.start(false);
-    let limits = format!("/proc/{}/limits", process.0.id());
-    let limits = std::fs::read_to_string(limits).expect("the process runs");
-    let line = limits.lines().find(|line| line.starts_with("Max open files"));
-    let words: Vec<&str> = line.expect("it has one").split_whitespace().collect();
-    assert_eq!(words[3], words[4], "{words:?}");
-    assert_ne!(words[3], GIVEN_FILES.to_string());
+    let mut process = one.start(false);
+    kill_process(pid(&process), Signal::TERM).expect("it runs");
+    assert!(process.0.wait().expect("it ends").success(), "`child` checks its limit at the end");
 }
 
 #[test]
-fn die_with_parent_kills_the_node() {
-    let one = One::new(true);
-    let mut parent = one.start(true);
-    let node = node_below(pid(&parent));
-    parent.0.kill().expect("it runs");
-    parent.0.wait().expect("it ends");
-    one.wait("the node has ended", || test_kill_process(node).is_err() || is_zombie(node));
-}
-
-#[test]
-fn node_outlives_its_parent_by_default() {
-    let one = One::new(false);
-    let mut parent = one.start(true);
-    let node = node_below(pid(&parent));
-    parent.0.kill().expect("it runs");
-    parent.0.wait().expect("it ends");
-    // The node still answers: nobody else has the port.
-    std::net::TcpStream::connect(one.listen).expect("the node listens");
-    kill_process(node, Signal::KILL).expect("it runs");
-}
-
-/// The only child of a process. Not every kernel lists the children of a process, so this looks for
-/// the parent of every process.
-fn node_below(parent: Pid) -> Pid {
-    let processes = std::fs::read_dir("/proc").expect("processes are listed");
-    let mut numbers =
-        processes.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    let is_child = |number: &i32| {
-        Pid::from_raw(*number)
-            .and_then(state)
-            .is_some_and(|(_, above)| above == parent.as_raw_nonzero().get())
-    };
-    let child = numbers.find(is_child).expect("it has a child");
-    Pid::from_raw(child).expect("a child has a number")
-}
-
-/// Whether a process has ended without anybody having waited for it.
-fn is_zombie(process: Pid) -> bool {
-    state(process).is_some_and(|(state, _)| state == "Z")
-}
-
-/// State of a process, as a letter, and its parent's id.
-fn state(process: Pid) -> Option<(String, i32)> {
-    let stat = std::fs::read_to_string(format!("/proc/{}/stat", process.as_raw_nonzero())).ok()?;
-    // The binary's name before them may contain spaces.
-    let mut fields = stat.rsplit(')').next()?.split_whitespace();
-    Some((fields.next()?.to_owned(), fields.next()?.parse().ok()?))
+fn only_die_with_parent_kills_an_orphaned_node() {
+    let [surviving, dying] = [false, true].map(|die_with_parent| {
+        let one = One::new(die_with_parent);
+        drop(one.start(true));
+        one
+    });
+    dying.wait("the node has ended", || !dying.is_listening());
+    assert!(surviving.is_listening());
+    let pid = std::fs::read_to_string(surviving.dir.path().join("node.pid")).expect("a file");
+    let pid = pid.parse().ok().and_then(Pid::from_raw).expect("a process id");
+    kill_process(pid, Signal::KILL).expect("it runs");
 }
 
 #[test]

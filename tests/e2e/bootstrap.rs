@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use tokio::net::TcpSocket;
+use cartwheel_client::ports::{self, Reservation};
 
 use crate::{
     command::cartwheel,
@@ -14,12 +14,10 @@ use crate::{
     running::{MAX_WAIT, Running},
 };
 
-/// A loopback port that nobody else is given as long as the socket lives.
-pub(crate) fn reserve() -> (String, TcpSocket) {
-    let socket = TcpSocket::new_v4().expect("a socket");
-    socket.set_reuseaddr(true).expect("a port can be shared");
-    socket.bind(([127, 0, 0, 1], 0).into()).expect("a port");
-    (socket.local_addr().expect("it is bound").to_string(), socket)
+/// Reserves a loopback port.
+pub(crate) fn reserve() -> (String, Reservation) {
+    let (address, reservation) = ports::reserve().expect("a port");
+    (address.to_string(), reservation)
 }
 
 /// Runs a command until its output has a word.

@@ -10,11 +10,10 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
-use cartwheel_client::Tls;
+use cartwheel_client::{Tls, ports::Reservation};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use serde_json::Value;
 use time::OffsetDateTime;
-use tokio::net::TcpSocket;
 use tokio_rustls::rustls::{
     ClientConfig, ClientConnection, RootCertStore, StreamOwned,
     pki_types::{CertificateDer, UnixTime, pem::PemObject},
@@ -35,7 +34,7 @@ struct Node {
     http: String,
     tls: PathBuf,
     log: PathBuf,
-    _reserved: [TcpSocket; 2],
+    _reserved: [Reservation; 2],
 }
 
 impl Node {

@@ -6,6 +6,7 @@
 
 use std::{
     fs,
+    io::{Write as _, stderr},
     time::{Duration, Instant},
 };
 
@@ -126,6 +127,10 @@ fn options() -> Options {
 #[test]
 #[ignore = "writes gigabytes and takes minutes"]
 fn large_objects_are_written_apart_merged_read_and_emptied_within_the_budget() {
+    if cfg!(not(target_os = "linux")) {
+        writeln!(stderr(), "skipped: measuring peak memory needs Linux").expect("it is open");
+        return;
+    }
     run(async {
         let mut stage = Stage::start().await;
         stage.write_apart().await;

@@ -9,6 +9,7 @@ use std::{
 use anyhow::ensure;
 use axum::http::Request;
 use base64::{Engine, engine::general_purpose::STANDARD};
+use cartwheel_client::ports::reserve;
 use tokio::{
     io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
     net::TcpStream,
@@ -17,7 +18,6 @@ use tokio::{
 use crate::cluster::process::{
     NodeProcess,
     gateways::{HttpClient, http_client, send},
-    reserve,
 };
 
 /// The number of processes of each peer.

@@ -3,6 +3,7 @@
 use std::{fmt::Write as _, time::Duration};
 
 use serde::Serialize;
+use sysinfo::{Pid, ProcessRefreshKind, ProcessesToUpdate, System};
 
 use crate::bench::{BenchArgs, FaultReport, Operation, load::Measured};
 
@@ -216,38 +217,20 @@ fn comparison_table(comparisons: &[Comparison]) -> String {
 /// The CPU time that these processes have used so far, user and system together; `None` if
 /// there are none, or the system does not report it.
 pub(super) fn cpu_time(pids: &[u32]) -> Option<Duration> {
-    let per_second = rustix::param::clock_ticks_per_second();
-    let mut ticks = 0;
-    for pid in pids {
-        ticks += cpu_ticks(&std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)?;
-    }
-    let time = Duration::from_secs_f64(ticks as f64 / per_second.max(1) as f64);
+    let pids: Vec<_> = pids.iter().copied().map(Pid::from_u32).collect();
+    let mut system = System::new();
+    let cpu = ProcessRefreshKind::nothing().without_tasks().with_cpu();
+    system.refresh_processes_specifics(ProcessesToUpdate::Some(&pids), false, cpu);
+    let times_ms = pids.iter().map(|pid| Some(system.process(*pid)?.accumulated_cpu_time()));
+    let time = Duration::from_millis(times_ms.sum::<Option<u64>>()?);
     (!pids.is_empty()).then_some(time)
-}
-
-/// The sum of the fields utime and stime of `/proc/PID/stat`. The binary's name, which may contain
-/// anything, ends with the last closing parenthesis.
-fn cpu_ticks(stat: &str) -> Option<u64> {
-    let (_, fields) = stat.rsplit_once(')')?;
-    let mut fields = fields.split_ascii_whitespace().skip(11);
-    let user = fields.next()?.parse::<u64>().ok()?;
-    let system = fields.next()?.parse::<u64>().ok()?;
-    Some(user + system)
 }
 
 #[cfg(test)]
 mod tests {
     use std::time::{Duration, Instant};
 
-    use super::{cpu_ticks, cpu_time, median_ratio};
-
-    #[test]
-    fn cpu_ticks_are_parsed_after_any_process_name() {
-        let stat = "7 (a) b (c) S 1 7 7 0 -1 4194304 9 0 0 0 250 50 0 0 20 0 1 0 5 0 0";
-        assert_eq!(cpu_ticks(stat), Some(300));
-        assert_eq!(cpu_ticks("7 (sh) S 1"), None);
-        assert_eq!(cpu_ticks(""), None);
-    }
+    use super::{cpu_time, median_ratio};
 
     #[test]
     fn cpu_time_advances() {

@@ -16,6 +16,7 @@ use std::{
     time::Duration,
 };
 
+use cartwheel_client::ports::reserve;
 use tokio::{
     io::AsyncReadExt,
     net::{TcpListener, TcpStream},
@@ -78,6 +79,9 @@ impl Proxy {
         links: Arc<Links>,
         identify: Identify,
     ) -> io::Result<Self> {
+        // For port 0, macOS could choose a port that is reserved for a node.
+        let reserved = (port == 0).then(reserve).transpose()?;
+        let port = reserved.as_ref().map_or(port, |(address, _)| address.port());
         let listener = TcpListener::bind(("127.0.0.1", port)).await?;
         let address = listener.local_addr()?;
         let target = Arc::new(Mutex::new(None));

@@ -1,19 +1,18 @@
 //! Child processes, with limits on CPU time and memory.
 //!
-//! A hang is measured in CPU time, so that a busy machine causes no false alarm. Without `/proc`,
-//! a share of the elapsed time stands in for it and memory is not limited.
+//! A hang is measured in CPU time, so that a busy machine causes no false alarm.
 
 use std::{
-    fs,
     io::{BufRead, BufReader, Write as _},
     path::Path,
     process::{Child, Command, Stdio},
     sync::mpsc::{self, Receiver, RecvTimeoutError},
     thread,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use anyhow::{Context as _, ensure};
+use sysinfo::{Pid, ProcessRefreshKind, ProcessesToUpdate, System};
 
 use crate::{
     job::{Reply, Request, VERSION},
@@ -24,14 +23,11 @@ use crate::{
 pub(crate) const MAX_MEMORY_BYTES: u64 = 2 << 30;
 /// The interval at which limits are checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The unit of CPU time in `/proc`, on every architecture that Rust supports.
-const TICK: Duration = Duration::from_millis(10);
 
 /// A child whose output is read line by line. Dropping it kills it.
 pub(crate) struct Process {
     child: Child,
     lines: Receiver<String>,
-    started: Instant,
     max_memory_bytes: u64,
 }
 
@@ -45,7 +41,7 @@ impl Process {
         thread::spawn(move || {
             output.lines().map_while(Result::ok).try_for_each(|it| sender.send(it))
         });
-        Ok(Self { child, lines, started: Instant::now(), max_memory_bytes: MAX_MEMORY_BYTES })
+        Ok(Self { child, lines, max_memory_bytes: MAX_MEMORY_BYTES })
     }
 
     /// Returns the next line, or `None` if the process has ended successfully. It is a failure if
@@ -65,12 +61,13 @@ impl Process {
                     return Err(Failure { kind: Kind::Crash, what });
                 }
             }
-            let cpu = self.cpu_time().unwrap_or_else(|| self.started.elapsed() / 4);
+            // A process that has just exited has no figures, and its output is about to end.
+            let Some((cpu, resident_bytes)) = self.usage() else { continue };
             if cpu.saturating_sub(*first_cpu.get_or_insert(cpu)) >= max_cpu {
                 let what = format!("made no progress in {max_cpu:?} of CPU time");
                 return Err(Failure { kind: Kind::Hang, what });
             }
-            if self.resident_bytes().is_some_and(|bytes| bytes > self.max_memory_bytes) {
+            if resident_bytes > self.max_memory_bytes {
                 let limit = cartwheel_args::format_size(self.max_memory_bytes);
                 let what = format!("used more than {limit} of memory");
                 return Err(Failure { kind: Kind::Memory, what });
@@ -78,17 +75,14 @@ impl Process {
         }
     }
 
-    fn cpu_time(&self) -> Option<Duration> {
-        let stat = fs::read_to_string(format!("/proc/{}/stat", self.child.id())).ok()?;
-        // User and system time are fields 14 and 15. Field 2 is the name, in parentheses.
-        let times = stat.rsplit_once(')')?.1.split_whitespace().skip(11).take(2);
-        Some(TICK * times.map(|ticks| ticks.parse::<u32>().ok()).sum::<Option<u32>>()?)
-    }
-
-    fn resident_bytes(&self) -> Option<u64> {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.child.id())).ok()?;
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
-        Some(line.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()? * 1_024)
+    /// Returns the child's CPU time, and its resident memory in bytes.
+    fn usage(&self) -> Option<(Duration, u64)> {
+        let pid = Pid::from_u32(self.child.id());
+        let mut system = System::new();
+        let usage = ProcessRefreshKind::nothing().without_tasks().with_cpu().with_memory();
+        system.refresh_processes_specifics(ProcessesToUpdate::Some(&[pid]), false, usage);
+        let process = system.process(pid)?;
+        Some((Duration::from_millis(process.accumulated_cpu_time()), process.memory()))
     }
 }
 
@@ -165,7 +159,7 @@ mod tests {
 
     #[test]
     fn a_busy_loop_is_a_hang() {
-        assert_eq!(failure(shell("while :; do :; done"), TICK), Kind::Hang);
+        assert_eq!(failure(shell("while :; do :; done"), Duration::from_millis(10)), Kind::Hang);
     }
 
     #[test]
@@ -173,7 +167,6 @@ mod tests {
         assert_eq!(failure(shell("kill -KILL $$"), Duration::MAX), Kind::Crash);
     }
 
-    #[cfg(target_os = "linux")]
     #[test]
     fn exceeding_the_memory_limit_is_a_failure() {
         let mut process = shell("read line");

@@ -15,6 +15,8 @@ mod walk;
 
 use std::time::Duration;
 
+use sysinfo::{Pid, ProcessRefreshKind, ProcessesToUpdate, System};
+
 pub use self::{
     checker::{OnProgress, exhaust, exhaust_recorded, shortest},
     walk::{random_walks, random_walks_recorded},
@@ -91,10 +93,11 @@ impl Report {
     }
 }
 
-/// Returns the resident memory of this process, if `/proc` is available.
+/// Returns the resident memory of this process, if the system reports it.
 fn resident_bytes() -> Option<u64> {
-    let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
-    let kilobytes: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
-    Some(kilobytes * 1_024)
+    let pid = Pid::from_u32(std::process::id());
+    let mut system = System::new();
+    let memory = ProcessRefreshKind::nothing().without_tasks().with_memory();
+    system.refresh_processes_specifics(ProcessesToUpdate::Some(&[pid]), false, memory);
+    Some(system.process(pid)?.memory())
 }

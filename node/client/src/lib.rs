@@ -93,6 +93,8 @@ pub use cartwheel_protocol::{
     request::Refusal,
     requests::retry::Ambiguity,
 };
+#[doc(hidden)]
+pub use cartwheel_rpc::ports;
 pub use cartwheel_rpc::{
     TARPC_LOG_FILTER, catalogue, copies, handshake,
     ids::{add_id_text, new_add_id, new_change_id, new_put_id, parse_add_id, parse_node_id},

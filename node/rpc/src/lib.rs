@@ -17,6 +17,7 @@ pub mod handshake;
 pub mod ids;
 pub mod listing;
 pub mod members;
+pub mod ports;
 pub mod reaping;
 pub mod service;
 pub mod stream;

@@ -220,7 +220,7 @@ node_options! {
         /// Offset added to the node's wall clock; may be negative.
         clock_offset_ms as "clock_offset": i64 = 0,
             Amount(Millis, -100_000 * YEAR_S, 100_000 * YEAR_S);
-        /// Exit when the parent process exits (Linux only).
+        /// Exit when the parent process exits.
         die_with_parent: bool = false, Switch;
         /// Name of a protocol rule to break on purpose (requires a build with mutants).
         mutant: Option<String> = None, Text;
@@ -241,7 +241,7 @@ fn core() -> CoreConfig {
 }
 
 fn share_of_memory_mib() -> u64 {
-    ((crate::system::process::memory_bytes().unwrap_or(0) / 8) >> 20).clamp(512, 1 << 20)
+    ((crate::system::process::memory_bytes() / 8) >> 20).clamp(512, 1 << 20)
 }
 
 fn half_the_cores() -> u16 {

@@ -74,9 +74,6 @@ impl NodeConfig {
                 return Err(ConfigError::not_allowed(name, address, allowed));
             }
         }
-        if cfg!(not(target_os = "linux")) && self.die_with_parent {
-            return Err(ConfigError::not_allowed("die_with_parent", true, "false on this system"));
-        }
         Ok(())
     }
 }

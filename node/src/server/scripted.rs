@@ -4,7 +4,6 @@
 
 use std::{
     collections::VecDeque,
-    net::SocketAddr,
     sync::{Arc, Mutex},
     time::{Duration, Instant},
 };
@@ -22,13 +21,11 @@ use cartwheel_rpc::{
     copies::{CopyError, CopyPage, CopyQuery},
     listing::{ListPage, ListQuery},
     members::{ChangePreview, Members, NewChange, StageError},
+    ports::{Reservation, reserve},
     reaping::{ReapError, ReapSeen},
     service::{Directory, RequestError, Status},
 };
-use tokio::{
-    net::{TcpListener, TcpSocket},
-    sync::Notify,
-};
+use tokio::{net::TcpListener, sync::Notify};
 
 use super::{NodeService, Overloaded, Server};
 use crate::{
@@ -156,7 +153,7 @@ pub(crate) struct Cluster {
     pub(crate) servers: Vec<Option<Server>>,
     pub(crate) addresses: Vec<String>,
     /// Each node's port, also after it was killed.
-    reserved: Vec<TcpSocket>,
+    reserved: Vec<Reservation>,
 }
 
 pub(crate) fn node_id(at: usize) -> NodeId {
@@ -180,7 +177,7 @@ impl Cluster {
         let mut cluster =
             Self { nodes: vec![], servers: vec![], addresses: vec![], reserved: vec![] };
         for at in 0..3 {
-            let (address, reserved) = reserve();
+            let (address, reserved) = reserve().unwrap();
             let listener = TcpListener::bind(address).await.unwrap();
             let address = address.to_string();
             let node = Arc::new(Node::default());
@@ -199,15 +196,6 @@ impl Cluster {
         let server = self.servers[at].take().unwrap();
         server.shutdown(Duration::ZERO).await;
     }
-}
-
-/// A loopback port that the system chooses and keeps for us as long as the socket lives: bound, but
-/// not listened on, so that nobody else is given it and it can be listened on again and again.
-fn reserve() -> (SocketAddr, TcpSocket) {
-    let socket = TcpSocket::new_v4().unwrap();
-    socket.set_reuseaddr(true).unwrap();
-    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
-    (socket.local_addr().unwrap(), socket)
 }
 
 /// Waits until a condition holds, at most half a minute.

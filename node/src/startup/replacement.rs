@@ -338,9 +338,8 @@ mod tests {
 
     #[tokio::test]
     async fn without_a_decree_the_error_names_the_salvage_recipe() {
-        let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
-        socket.bind(([127, 0, 0, 1], 0).into()).expect("a port that refuses connections");
-        let seed = socket.local_addr().expect("an address").to_string();
+        let (seed, _reserved) = cartwheel_rpc::ports::reserve().expect("a port");
+        let seed = seed.to_string();
         let config = &NodeConfig { seed: vec![seed.clone()], ..NodeConfig::default() };
         let old = Predecessor { name: "node-1".to_owned(), known: None };
         let replacement = Replacement { config, old, new: NodeId(9), changes: Vec::new() };

@@ -5,9 +5,10 @@ use std::net::SocketAddr;
 
 use cartwheel_client::{
     Client, Closed, Options as RequestOptions, bootstrap_cluster, handshake::HandshakeError,
+    ports::Reservation,
 };
 use cartwheel_node::{Node, NodeConfig, NodeError, Options};
-use tokio::{net::TcpSocket, task::JoinHandle};
+use tokio::task::JoinHandle;
 
 use crate::{
     changes::within,
@@ -18,7 +19,7 @@ use crate::{
 struct Template {
     _folder: tempfile::TempDir,
     configs: Vec<NodeConfig>,
-    _reserved: Vec<TcpSocket>,
+    _reserved: Vec<Reservation>,
 }
 
 /// Node that starts, maybe for long.

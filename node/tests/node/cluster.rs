@@ -23,14 +23,17 @@ use cartwheel_protocol::{
     object::Addition,
     request::{Operation, Request, Response},
 };
-use cartwheel_rpc::codec::{Bytes, Frames};
+use cartwheel_rpc::{
+    codec::{Bytes, Frames},
+    ports::{self, Reservation},
+};
 use tarpc::{
     client::{Config, RpcError},
     context,
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
-    net::{TcpSocket, TcpStream},
+    net::TcpStream,
 };
 
 /// Longest wait of a test.
@@ -42,7 +45,7 @@ pub(crate) struct Cluster {
     pub(crate) configs: Vec<NodeConfig>,
     nodes: Vec<Option<Node>>,
     /// Port of each node, kept while the node does not run.
-    reserved: Vec<TcpSocket>,
+    reserved: Vec<Reservation>,
 }
 
 impl Cluster {
@@ -164,14 +167,9 @@ impl Cluster {
     }
 }
 
-/// A loopback port that the system chooses, reserved as long as the socket lives. The socket is
-/// bound and does not listen, so nobody else is given the port, and a node can listen on it again
-/// and again.
-pub(crate) fn reserve() -> (SocketAddr, TcpSocket) {
-    let socket = TcpSocket::new_v4().expect("a socket");
-    socket.set_reuseaddr(true).expect("a port can be shared");
-    socket.bind(([127, 0, 0, 1], 0).into()).expect("a port");
-    (socket.local_addr().expect("a bound socket has an address"), socket)
+/// Reserves a loopback port.
+pub(crate) fn reserve() -> (SocketAddr, Reservation) {
+    ports::reserve().expect("a port")
 }
 
 /// Starts a node within a deadline: with a new store it waits for its seeds.

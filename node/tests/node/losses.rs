@@ -62,7 +62,7 @@ async fn a_blocked_removal_of_a_dead_joiner_names_the_join_to_withdraw() {
         Client::connect([cluster.configs[0].listen.to_string()]).await.expect("it answers");
     let joins = [8, 9].map(|node| {
         let name = format!("dead{node}");
-        let address = format!("127.0.0.{node}:1");
+        let address = format!("127.0.0.1:{node}");
         let seat = Seat { node, name, address, zone: "z1".to_owned(), weight: 1 };
         NewChange::new(StagedChange::Join(seat), false)
     });

@@ -60,7 +60,7 @@ impl NodeProcess {
         Self { host, ..self }
     }
 
-    /// Starts the process. The system kills it when the calling *thread* ends, so this thread must
+    /// Starts the process. Linux kills it when the calling *thread* ends, so this thread must
     /// outlive it.
     ///
     /// # Errors
@@ -244,6 +244,8 @@ mod tests {
         time::{Duration, Instant},
     };
 
+    use sysinfo::{Pid, ProcessStatus, ProcessesToUpdate, System};
+
     use super::NodeProcess;
 
     fn shell(script: &str, log: &Path) -> NodeProcess {
@@ -252,11 +254,12 @@ mod tests {
         NodeProcess::new("n1".to_owned(), Path::new("/bin/sh"), arguments, log)
     }
 
-    /// The state letter of a process: `T` is stopped.
-    fn state(pid: u32) -> char {
-        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).expect("a process");
-        let after = stat.rsplit(')').next().expect("its fields");
-        after.trim_start().chars().next().expect("its state")
+    /// Whether a process is stopped, or `None` if it does not exist.
+    fn is_stopped(pid: u32) -> Option<bool> {
+        let pid = Pid::from_u32(pid);
+        let mut system = System::new();
+        system.refresh_processes(ProcessesToUpdate::Some(&[pid]), false);
+        Some(system.process(pid)?.status() == ProcessStatus::Stop)
     }
 
     /// Waits until a condition holds, at most twenty seconds.
@@ -275,12 +278,12 @@ mod tests {
         node.start().expect("a shell");
         let pid = node.pid().expect("it runs");
         node.pause(true).await.expect("stopped");
-        until("it is stopped", || state(pid) == 'T').await;
+        until("it is stopped", || is_stopped(pid) == Some(true)).await;
         node.pause(false).await.expect("going on");
-        until("it goes on", || state(pid) == 'S').await;
+        until("it goes on", || is_stopped(pid) == Some(false)).await;
         node.kill().await.expect("killed");
         assert!(!node.is_up());
-        assert!(!Path::new(&format!("/proc/{pid}")).exists());
+        assert_eq!(is_stopped(pid), None);
         assert_eq!(node.maybe_mishap().expect("known"), None, "a kill is no mishap");
     }
 

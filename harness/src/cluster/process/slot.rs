@@ -3,7 +3,7 @@
 
 use std::{net::SocketAddr, path::PathBuf};
 
-use tokio::net::TcpSocket;
+use cartwheel_client::ports::Reservation;
 
 use crate::{
     cluster::process::{Disk, Host, NodeProcess, Prepared},
@@ -38,7 +38,7 @@ pub struct NodeSlot {
     /// Closed when the slot is dropped. There is none in a cluster without faults.
     _proxy: Option<Proxy>,
     /// Keeps the port for the node.
-    _reserved: Option<TcpSocket>,
+    _reserved: Option<Reservation>,
 }
 
 /// The role of the node in a slot.
@@ -72,7 +72,7 @@ impl NodeSlot {
     }
 
     /// Gives the slot another port and another proxy.
-    pub fn move_to(&mut self, listen: SocketAddr, reserved: TcpSocket, proxy: Option<Proxy>) {
+    pub fn move_to(&mut self, listen: SocketAddr, reserved: Reservation, proxy: Option<Proxy>) {
         self.address = proxy.as_ref().map_or(listen, Proxy::address);
         self.listen = listen;
         (self._proxy, self._reserved) = (proxy, Some(reserved));

@@ -9,8 +9,9 @@ use std::{
 };
 
 use anyhow::{Context, bail};
+use cartwheel_client::ports::{Reservation, reserve};
 use serde::{Deserialize, Serialize};
-use tokio::{net::TcpSocket, process::Command};
+use tokio::process::Command;
 use uuid::Uuid;
 
 use crate::{
@@ -76,9 +77,8 @@ pub struct Prepared {
     pub data: PathBuf,
     /// The disk of its own on which the store lies, if there is one.
     pub disk: Option<Disk>,
-    /// Keeps the port: bound, but not listened on, so that no other process is given it. The node
-    /// may share it, and can listen on it again and again.
-    pub(super) reserved: Option<TcpSocket>,
+    /// Keeps the port for the node while it is down.
+    pub(super) reserved: Option<Reservation>,
 }
 
 /// The source from which a node learns of the cluster.
@@ -195,8 +195,8 @@ impl ClusterSpec {
             let (listen, reserved) = match port {
                 1.. => (SocketAddr::from(([127, 0, 0, 1], port)), None),
                 0 => {
-                    let (address, socket) = reserve().context("there is no free port")?;
-                    (address, Some(socket))
+                    let (address, reserved) = reserve().context("there is no free port")?;
+                    (address, Some(reserved))
                 }
             };
             self.issue_certificate("node", &number.to_string()).await?;
@@ -222,10 +222,10 @@ impl ClusterSpec {
     ) -> anyhow::Result<Prepared> {
         let (data, disk) = self.home(number)?;
         let id = self.format(&data, number).await?;
-        let (listen, socket) = reserve().context("there is no free port")?;
+        let (listen, reserved) = reserve().context("there is no free port")?;
         self.issue_certificate("node", &number.to_string()).await?;
         let host = Host::default();
-        Ok(Prepared { number, zone, id, host, listen, data, disk, reserved: Some(socket) })
+        Ok(Prepared { number, zone, id, host, listen, data, disk, reserved: Some(reserved) })
     }
 
     /// The directory for the store of a slot, and the disk on which it lies if it has one of its
@@ -381,14 +381,6 @@ impl ClusterSpec {
     }
 }
 
-/// A free loopback port, kept as long as the socket lives.
-pub(crate) fn reserve() -> io::Result<(SocketAddr, TcpSocket)> {
-    let socket = TcpSocket::new_v4()?;
-    socket.set_reuseaddr(true)?;
-    socket.bind(SocketAddr::from(([127, 0, 0, 1], 0)))?;
-    Ok((socket.local_addr()?, socket))
-}
-
 impl ClusterFile {
     /// A new cluster. Built-in buckets exist without being named. With several zones the copies of
     /// what the workloads write are spread over them, so that a destroyed zone costs one copy.
@@ -438,42 +430,10 @@ impl ClusterFile {
 
 #[cfg(test)]
 mod tests {
-    use std::{
-        net::SocketAddr,
-        path::{Path, PathBuf},
-        time::{Duration, Instant},
-    };
+    use std::path::{Path, PathBuf};
 
-    use tokio::net::{TcpListener, TcpSocket};
-
-    use super::{ClusterFile, ClusterSpec, Host, Origin, Prepared, reserve};
+    use super::{ClusterFile, ClusterSpec, Host, Origin, Prepared};
     use crate::fault::{NodeNumber, ZoneNumber};
-
-    /// Waits until the previous listener is closed: a process that another test is spawning holds a
-    /// copy of it between `fork` and `exec`. The deadline is shorter than `TIME_WAIT`.
-    async fn listen(address: SocketAddr) -> TcpListener {
-        let deadline = Instant::now() + Duration::from_secs(20);
-        loop {
-            match TcpListener::bind(address).await {
-                Ok(listener) => return listener,
-                Err(error) => assert!(Instant::now() < deadline, "cannot bind {address}: {error}"),
-            }
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
-    }
-
-    #[tokio::test]
-    async fn a_reserved_port_can_be_listened_on_again_and_again() {
-        let (address, _reserved) = reserve().expect("a port");
-        for _ in 0..3 {
-            let listener = listen(address).await;
-            let socket = TcpSocket::new_v4().expect("a socket");
-            let (dialled, accepted) = tokio::join!(socket.connect(address), listener.accept());
-            drop((dialled.expect("dialled"), accepted.expect("accepted")));
-        }
-        let foreign_processes: Vec<_> = (0..200).map(|_| reserve().expect("a port")).collect();
-        assert!(foreign_processes.iter().all(|(other, _)| *other != address));
-    }
 
     #[test]
     fn the_command_line_and_the_cluster_file_name_everything() {

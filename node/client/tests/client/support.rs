@@ -2,7 +2,6 @@
 
 use std::{
     collections::VecDeque,
-    net::SocketAddr,
     sync::{
         Arc, Mutex, OnceLock,
         atomic::{AtomicBool, AtomicUsize, Ordering},
@@ -27,6 +26,7 @@ use cartwheel_protocol::{
 use cartwheel_rpc::{
     codec::{Answer, Bytes, Frames},
     listing::{ListPage, ListQuery},
+    ports::{Reservation, reserve},
 };
 use futures::StreamExt;
 use tarpc::{
@@ -35,7 +35,7 @@ use tarpc::{
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
-    net::{TcpListener, TcpSocket, TcpStream},
+    net::{TcpListener, TcpStream},
     sync::Notify,
     task::{JoinHandle, JoinSet},
 };
@@ -249,7 +249,7 @@ pub(crate) struct Cluster {
     pub(crate) addresses: Vec<String>,
     serving: Vec<JoinHandle<()>>,
     /// Each node's port, also after it was killed.
-    _reserved: Vec<TcpSocket>,
+    _reserved: Vec<Reservation>,
 }
 
 pub(crate) fn node_id(at: usize) -> NodeId {
@@ -261,7 +261,7 @@ impl Cluster {
         let mut cluster =
             Self { nodes: vec![], addresses: vec![], serving: vec![], _reserved: vec![] };
         for at in 0..3 {
-            let (address, reserved) = reserve();
+            let (address, reserved) = reserve().unwrap();
             let listener = TcpListener::bind(address).await.unwrap();
             let node = Arc::new(Node::default());
             let welcome = welcome(CLUSTER, node_id(at));
@@ -327,15 +327,6 @@ impl Cluster {
         self.serving[at] = tokio::spawn(serve(listener, welcome, node.clone()));
         node
     }
-}
-
-/// A loopback port that the system chooses and keeps for us as long as the socket lives: bound, but
-/// not listened on, so that nobody else is given it and it can be listened on again and again.
-fn reserve() -> (SocketAddr, TcpSocket) {
-    let socket = TcpSocket::new_v4().unwrap();
-    socket.set_reuseaddr(true).unwrap();
-    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
-    (socket.local_addr().unwrap(), socket)
 }
 
 /// Waits until a condition holds, at most half a minute.

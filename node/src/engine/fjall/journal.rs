@@ -80,6 +80,8 @@ fn read_used_part(journal: &Path) -> io::Result<Vec<u8>> {
         match seek(&file, SeekFrom::Data(used)) {
             Ok(start) => used = seek(&file, SeekFrom::Hole(start))?,
             Err(Errno::NXIO) => break,
+            // The file system does not report holes, as HFS+ on macOS.
+            Err(Errno::NOTTY | Errno::NOTSUP | Errno::INVAL) => return fs::read(journal),
             Err(error) => return Err(error.into()),
         }
     }

@@ -7,12 +7,12 @@ use std::{
 };
 
 use anyhow::Context as _;
-use cartwheel_client::NodeId;
+use cartwheel_client::{NodeId, ports::reserve};
 
 use crate::{
     cluster::process::{
         ClusterSpec, Origin, Prepared, ProcessCluster, READY_WITHIN, disks,
-        faults::new_nodes::erase, spec::reserve,
+        faults::new_nodes::erase,
     },
     fault::NodeNumber,
 };

@@ -1,10 +1,10 @@
 //! Address changes: nodes restart on new ports.
 
 use anyhow::Context as _;
-use cartwheel_client::NodeId;
+use cartwheel_client::{NodeId, ports::reserve};
 
 use crate::{
-    cluster::process::{NodeSlot, Prepared, ProcessCluster, Role, spec::reserve},
+    cluster::process::{NodeSlot, Prepared, ProcessCluster, Role},
     fault::NodeNumber,
     proxy::Proxy,
 };

@@ -28,6 +28,7 @@ thread_local! {
 /// # Errors
 /// A program is missing, or the system does not allow namespaces or nftables.
 pub fn isolate() -> anyhow::Result<()> {
+    ensure!(cfg!(target_os = "linux"), "network namespaces need Linux");
     for (program, flag, package) in PROGRAMS {
         Command::new(program).arg(flag).output().with_context(|| {
             format!(
