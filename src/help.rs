@@ -1,4 +1,4 @@
-//! Adjustments to clap's output: commands are listed in groups, and typos get "did you mean".
+//! Help with the command line: grouped commands, "did you mean" for typos, and shell completions.
 
 use clap::{
     Command,
@@ -20,11 +20,12 @@ pub(crate) fn group_commands(command: Command) -> Command {
             list += &format!("\n{header}{heading}:{header:#}\n");
         }
         let about = subcommand.get_about().map(ToString::to_string).unwrap_or_default();
-        list += &format!("  {literal}{name:<10}{literal:#}  {about}\n");
+        list += &format!("  {literal}{name:<11}{literal:#}  {about}\n");
     }
     command.help_template(format!(
-        "{{about}}\n\n{{usage-heading}} {{usage}}\n{list}\n{header}Options:{header:#}\n\
-         {{options}}\n\nRun `cartwheel help COMMAND` for a command's options and examples."
+        "{{about}}\n\n{{usage-heading}} {{usage}}\n\
+         Run `cartwheel help COMMAND` for a command's options and examples.\n\
+         {list}\n{header}Options:{header:#}\n{{options}}"
     ))
 }
 
@@ -45,4 +46,12 @@ pub(crate) fn did_you_mean(mut error: Error) -> Error {
         }
     }
     error
+}
+
+/// Returns the completion script for a shell.
+pub(crate) fn completions(shell: clap_complete::Shell, mut command: Command) -> Vec<u8> {
+    // `generate` panics if a write fails, as it would on a closed pipe.
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut command, "cartwheel", &mut script);
+    script
 }

@@ -1,15 +1,35 @@
 //! Output of the command: results on standard output, errors on standard error. Only terminals get
 //! colours.
 
-use std::io::{IsTerminal, Write, stderr, stdout};
+use std::io::{ErrorKind, IsTerminal, Write, stderr, stdout};
 
 use serde::Serialize;
 
-use crate::exit::Failure;
+use crate::exit::{Exit, Failure};
 
 /// Prints a line on standard output. If its reader is gone, nothing is printed.
 pub(crate) fn line(text: impl std::fmt::Display) {
     let _ = writeln!(stdout(), "{text}");
+}
+
+/// Writes a command's whole output unchanged. A closed pipe is not an error.
+pub(crate) fn bytes(bytes: &[u8]) -> Result<Exit, Failure> {
+    let mut out = stdout().lock();
+    match out.write_all(bytes).and_then(|()| out.flush()) {
+        Err(error) if error.kind() != ErrorKind::BrokenPipe => Err(Failure::crashed(error)),
+        Ok(()) | Err(_) => Ok(Exit::Done),
+    }
+}
+
+/// Prints rows in aligned columns under their headings.
+pub(crate) fn table<const N: usize>(headings: [&str; N], rows: impl Iterator<Item = [String; N]>) {
+    let rows: Vec<_> = std::iter::once(headings.map(str::to_owned)).chain(rows).collect();
+    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max();
+    let widths: [usize; N] = std::array::from_fn(|column| width(column).unwrap_or(0));
+    for row in &rows {
+        let cells = row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}  "));
+        line(cells.collect::<String>().trim_end());
+    }
 }
 
 /// Prints a value as one JSON document.

@@ -116,14 +116,15 @@ async fn list(target: &Target) -> Result<Exit, Failure> {
         output::json(&keys.iter().map(key).collect::<Vec<_>>())?;
         return Ok(Exit::Done);
     }
-    for (id, key) in &keys {
+    let rows = keys.iter().map(|(id, key)| {
         let state = match key.is_valid(now_s) {
             true => "valid",
             false if key.is_revoked() => "revoking",
             false => "expired",
         };
         let names = if key.prefix.is_empty() { "all names" } else { &key.prefix };
-        output::line(format_args!("{id}  {state:8}  {:5}  {names}", key.right));
-    }
+        [id.clone(), state.to_owned(), key.right.to_string(), names.to_owned()]
+    });
+    output::table(["id", "state", "right", "prefix"], rows);
     Ok(Exit::Done)
 }

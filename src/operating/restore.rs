@@ -27,7 +27,7 @@ use crate::{
 
 /// Arguments of `cartwheel restore`.
 #[derive(clap::Args)]
-#[command(after_help = "Examples:
+#[command(after_long_help = "Examples:
   cartwheel restore /backups/monday --with-access-keys
   cartwheel restore /backups/monday --table Orders --as Orders-monday
   cartwheel restore /backups/monday --bucket carts --as carts-monday

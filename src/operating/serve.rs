@@ -17,6 +17,10 @@ use crate::{
     output,
 };
 
+/// The options that `-h` shows.
+const COMMON_OPTIONS: &[&str] =
+    &["data", "name", "seed", "join", "zone", "listen", "advertise", "http", "tls"];
+
 /// Arguments of `cartwheel serve`: a configuration file, and every option of a node as a flag.
 ///
 /// `--help` shows the flags of options that every operator sets. The flags of the others work too;
@@ -50,7 +54,7 @@ impl clap::Args for Args {
             .long("list-options")
             .action(ArgAction::SetTrue)
             .help("List all options, including those for tuning and testing, and exit");
-        let command = command.args([config, option, list]).after_help(
+        let command = command.args([config, option, list]).after_long_help(
             "Examples:
   cartwheel serve --data n1 --name n1 --seed 127.0.0.1:7400,127.0.0.1:7401 --join
   cartwheel serve --config node.toml --memory 2GiB --option gossip_every=500ms
@@ -108,6 +112,7 @@ fn flag(option: &NodeOption) -> Arg {
         .long(option.name.replace('_', "-"))
         .help(help)
         .help_heading(option.section)
+        .hide_short_help(!COMMON_OPTIONS.contains(&option.name))
         .hide(option.audience != Audience::Operators);
     match option.allowed {
         _ if is_switch(option) => flag.action(ArgAction::SetTrue),
@@ -139,16 +144,11 @@ fn is_switch(option: &NodeOption) -> bool {
 
 /// Prints a line for each option: name, default and meaning, with the allowed values.
 fn list_options() {
-    let default = |option: &NodeOption| option.default_value().unwrap_or_else(|| "-".to_owned());
-    let width = |lengths: &mut dyn Iterator<Item = usize>| lengths.max().unwrap_or(0);
-    let names = width(&mut NodeOption::ALL.iter().map(|option| option.name.len()));
-    let defaults = width(&mut NodeOption::ALL.iter().map(|option| default(option).len()));
-    output::line(format_args!("{:names$}  {:defaults$}  meaning", "name", "default"));
-    for option in NodeOption::ALL {
-        let NodeOption { name, meaning, allowed, .. } = option;
-        let default = default(option);
-        output::line(format_args!("{name:names$}  {default:defaults$}  {meaning} ({allowed})"));
-    }
+    let rows = NodeOption::ALL.iter().map(|option| {
+        let default = option.default_value().unwrap_or_else(|| "-".to_owned());
+        [option.name.to_owned(), default, format!("{} ({})", option.meaning, option.allowed)]
+    });
+    output::table(["name", "default", "meaning"], rows);
 }
 
 /// Options that `dev`, `bench` and campaigns set for each node themselves.

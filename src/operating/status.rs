@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::{
     connect::{Target, block_on, failure},
     exit::{Exit, Failure},
-    operating::member::{members_json, row_line},
+    operating::member::{members_json, print_nodes},
     output,
 };
 
@@ -49,7 +49,7 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
         output::json(&json!({ "healthy": is_healthy, "summary": summary, "nodes": nodes }))?;
     } else {
         output::line(summary);
-        print_table(&answers);
+        output::table(COLUMNS, answers.iter().map(|(row, answer)| cells(row, answer)));
         if args.verbose {
             print_details(&members, &answers);
         } else {
@@ -67,17 +67,6 @@ fn node_json((row, answer): &(RowSeen, Answer)) -> Value {
             node
         }
         Err(why) => json!({ "name": row.name, "error": why }),
-    }
-}
-
-fn print_table(answers: &[(RowSeen, Answer)]) {
-    let mut rows = vec![COLUMNS.map(str::to_owned)];
-    rows.extend(answers.iter().map(|(row, answer)| cells(row, answer)));
-    let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
-    let widths: Vec<usize> = (0..COLUMNS.len()).map(width).collect();
-    for row in &rows {
-        let cells = row.iter().zip(&widths).map(|(cell, &width)| format!("{cell:width$}  "));
-        output::line(cells.collect::<String>().trim_end());
     }
 }
 
@@ -143,7 +132,7 @@ fn print_cluster(members: &Members) {
             output::line(format!("layout {}, changing to {next}", view.layout));
         }
     }
-    members.rows.iter().for_each(|row| output::line(format!("  {}", row_line(row))));
+    print_nodes(members);
     for node in &view.draining {
         output::line(format!("  waiting: {}", members.draining_text(*node)));
     }

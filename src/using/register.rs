@@ -1,10 +1,6 @@
 //! `cartwheel put`, `get` and `delete`: registers, with siblings and contexts.
 
-use std::{
-    fs::File,
-    io::{ErrorKind, Read as _, Write as _},
-    path::PathBuf,
-};
+use std::{fs::File, io::Read as _, path::PathBuf};
 
 use cartwheel_client::{Context, Found, Written};
 use cartwheel_protocol::limits::MAX_VALUE;
@@ -170,12 +166,7 @@ fn show_raw(found: &Found) -> Result<Exit, Failure> {
             format!("there are {count} values, and --raw needs exactly one"),
         ));
     };
-    let mut out = std::io::stdout().lock();
-    match out.write_all(value).and_then(|()| out.flush()) {
-        Err(error) if error.kind() != ErrorKind::BrokenPipe => Err(Failure::crashed(error)),
-        // A reader that goes away is no error, as with other output.
-        Ok(()) | Err(_) => Ok(Exit::Done),
-    }
+    output::bytes(value)
 }
 
 /// A value as JSON: a string, or an object with its bytes if it is no text.

@@ -3,7 +3,7 @@
 use assert_cmd::Command;
 use serde_json::Value;
 
-use crate::command::cartwheel;
+use crate::{command::cartwheel, running::Running};
 
 /// Runs a benchmark in a directory of its own, and returns its report.
 fn bench(arguments: &[&str]) -> Value {
@@ -24,7 +24,7 @@ fn bench(arguments: &[&str]) -> Value {
 
 #[test]
 fn a_short_benchmark_prints_all_its_figures_as_json() {
-    let report = bench(&["--time", "1s"]);
+    let report = bench(&["--time-limit", "1s"]);
     for (key, value) in [("nodes", 3.into()), ("keys", 200.into())] {
         let value: Value = value;
         assert_eq!(report[key], value, "{key}: {report}");
@@ -45,14 +45,26 @@ fn a_short_benchmark_prints_all_its_figures_as_json() {
     }
 }
 
+#[test]
+fn ctrl_c_leaves_nothing_behind() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let entries = || std::fs::read_dir(dir.path()).expect("a directory").count();
+    let bench = Running::start(&["bench", "--clients", "2", "--time-limit", "10m"], dir.path());
+    bench.until("put with 2 clients");
+    assert!(entries() > 0, "the nodes store their data here");
+    let (output, code) = bench.interrupt();
+    assert_eq!((code, entries()), (Some(2), 0), "{output}");
+}
+
 /// The number of messages for one put in a cluster of this number of nodes.
 fn messages(nodes: &str) -> f64 {
     // No background messages that grow with the time, and none to a fallback if the machine stands
     // still.
     let quiet = ["anti-entropy-every=0s", "fallback-after=10s"];
     let quiet = quiet.map(|option| ["--node-option", option]).concat();
-    let report =
-        bench(&[&["--operation", "put", "--time", "2s", "--nodes", nodes], &quiet[..]].concat());
+    let report = bench(
+        &[&["--operation", "put", "--time-limit", "2s", "--nodes", nodes], &quiet[..]].concat(),
+    );
     let row = &report["rows"][0];
     row["messages"].as_f64().unwrap_or_else(|| panic!("they are not counted: {report}"))
 }
@@ -69,7 +81,7 @@ fn a_put_takes_as_many_messages_in_a_larger_cluster() {
 #[test]
 fn during_reports_latencies_and_write_gap_of_each_phase() {
     for nemesis in ["kill", "partition"] {
-        let report = bench(&["--during", nemesis, "--time", "2s"]);
+        let report = bench(&["--during", nemesis, "--time-limit", "2s"]);
         let during = &report["during"];
         assert!(during["fault"].as_str().is_some_and(|name| name.starts_with(nemesis)), "{report}");
         let phases = during["phases"].as_array().expect("phases");
@@ -86,7 +98,7 @@ fn during_reports_latencies_and_write_gap_of_each_phase() {
 
 #[test]
 fn write_gap_shows_an_outage() {
-    let report = bench(&["--during", "pause", "--time", "2s", "-w", "3"]);
+    let report = bench(&["--during", "pause", "--time-limit", "2s", "-w", "3"]);
     let gap = &report["during"]["phases"][1]["longest-gap-ms"];
     assert!(gap.as_f64() > Some(1_000.0), "W=3 is unreachable while a node is paused: {report}");
 }

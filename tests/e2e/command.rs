@@ -113,6 +113,52 @@ fn help_lists_commands_in_three_groups_and_each_has_examples() {
 }
 
 #[test]
+fn short_help_fits_on_one_screen() {
+    for Help { path, .. } in all_help() {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_cartwheel"));
+        let help = command.args(&path).arg("-h").env("COLUMNS", "100").assert().success();
+        let lines = String::from_utf8_lossy(&help.get_output().stdout).lines().count();
+        assert!(lines <= 40, "{path:?} -h has {lines} lines");
+    }
+}
+
+#[test]
+fn old_names_of_the_time_limit_are_aliases() {
+    for line in ["bench --time=x", "simulate --within=x", "model check --max-time=x"] {
+        let (_, output) = cartwheel(&line.split(' ').collect::<Vec<_>>());
+        assert!(output.contains("invalid value 'x' for '--time-limit "), "{line}: {output}");
+    }
+}
+
+#[test]
+fn completions_include_the_flags_of_subcommands() {
+    for shell in ["bash", "zsh", "fish"] {
+        let (code, script) = cartwheel(&["completions", shell]);
+        assert!(code == 0 && script.contains("single-faults"), "{shell}: {script}");
+    }
+}
+
+#[test]
+fn closed_pipe_does_not_change_the_exit_code() {
+    for (line, code) in [
+        ("--help", 0),
+        ("completions bash", 0),
+        ("serve --list-options", 0),
+        ("model list", 0),
+        ("model check lww-loses-a-write", 1),
+        ("model check owners-crash --max-states 100", 2),
+        ("simulate --time-limit 0s", 2),
+        ("model check no-such-preset", 254),
+    ] {
+        let (reader, writer) = std::io::pipe().expect("a pipe");
+        drop(reader);
+        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_cartwheel"));
+        command.args(line.split(' ')).stderr(writer.try_clone().expect("a pipe")).stdout(writer);
+        assert_eq!(command.status().expect("it runs").code(), Some(code), "{line}");
+    }
+}
+
+#[test]
 fn no_flag_names_a_unit_and_every_duration_or_size_needs_one() {
     let mut checked = 0;
     for Help { path, text } in all_help() {

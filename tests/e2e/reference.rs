@@ -51,13 +51,15 @@ fn check_page(name: &str, title: &str, body: &str) {
 #[test]
 fn commands_page_is_current() {
     let mut body = "\
-This page is the output of `cartwheel help` for every command.
+This page is the output of `cartwheel help` for every command. `--help` prints the same, and `-h`
+shortens it to one screen.
 
 - Durations and sizes need a unit: `500ms`, `90s`, `2m`, `1h`, `7d`; `100B`, `64KiB`, `512MiB`.
 - Commands that connect to a cluster try the nodes in `--node A,B,C` or `CARTWHEEL_NODE`. The
   default is the five nodes of `cartwheel dev`.
 - Exit codes follow Jepsen: 0 valid or done, 1 invalid or refused, 2 unknown, 254 bad arguments,
   255 crashed or unreachable. `serve` exits with 74 when its store fails.
+- A closed pipe, as in `| head`, neither stops a command nor changes its exit code.
 "
     .to_owned();
     for Help { path, text } in all_help() {

@@ -29,10 +29,11 @@ pub(crate) struct Running {
 }
 
 impl Running {
-    /// Starts it, with `dir` as the system's temporary directory.
+    /// Starts it, with `dir` as its working directory and its temporary directory.
     pub(crate) fn start(arguments: &[&str], dir: &Path) -> Self {
         let mut child = Command::new(env!("CARGO_BIN_EXE_cartwheel"))
             .args(arguments)
+            .current_dir(dir)
             .env("TMPDIR", dir)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())

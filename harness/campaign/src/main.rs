@@ -13,7 +13,7 @@ const BAD_ARGUMENTS: u8 = 254;
 
 /// Runs fault-injection campaigns on simulated clusters, one for each seed.
 #[derive(Parser)]
-#[command(name = "cartwheel-simulate", version)]
+#[command(name = "cartwheel-simulate", version, max_term_width = 100)]
 struct Cli {
     #[command(flatten)]
     args: SimulateArgs,

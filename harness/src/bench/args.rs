@@ -9,18 +9,18 @@ use crate::{bench::during, fault::Nemesis, progress::say, workload::LWW_BUCKET};
 
 /// Arguments of `cartwheel bench`.
 #[derive(Args, Clone, Debug)]
-#[command(after_help = "Examples:
+#[command(after_long_help = "Examples:
   cartwheel bench                                # puts with 64 clients and with one, then gets
-  cartwheel bench --operation get --clients 64 --time 30s
+  cartwheel bench --operation get --clients 64 --time-limit 30s
   cartwheel bench --operation put --rate 2000    # open loop, free of coordinated omission
   cartwheel bench --against-peers --gateway      # compare with etcd, Redis and the DynamoDB API
   cartwheel bench --during kill                  # latency and write gap around a fault
   cartwheel bench --against 127.0.0.1:7400 --json")]
 pub struct BenchArgs {
     /// Duration of each measurement
-    #[arg(long, default_value = "10s", value_name = "DURATION",
+    #[arg(long, alias = "time", default_value = "10s", value_name = "DURATION",
         value_parser = duration_in("1s", "1h"))]
-    pub time: Duration,
+    pub time_limit: Duration,
     /// Seed for choosing keys and the fault
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
@@ -91,7 +91,7 @@ pub struct BenchArgs {
     pub gateway: bool,
     #[arg(long, value_name = "NEMESIS", value_parser = during::parse, help_heading = "Comparisons",
         conflicts_with_all = ["against", "against_peers", "gateway"],
-        help = format!("Measure before, during and after one fault, for --time each: {}",
+        help = format!("Measure before, during and after one fault, for --time-limit each: {}",
             during::supported()))]
     pub(super) during: Option<&'static Nemesis>,
 }

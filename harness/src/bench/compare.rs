@@ -151,7 +151,7 @@ impl Side<'_> {
     async fn measure(&self, args: &BenchArgs, operation: Operation) -> Row {
         let sampler = Sampler::new(args);
         let before = Cell::new(None);
-        let load = Load::new(args, Duration::from_millis(500), args.time);
+        let load = Load::new(args, Duration::from_millis(500), args.time_limit);
         let operate = |client, _| {
             let (key, number) = sampler.next(client);
             self.operate(args, operation, key, number)

@@ -1,9 +1,9 @@
 //! `bench --during FAULT`: latencies and availability before, during and after one fault.
 //!
-//! The load runs without interruption through three phases of `--time` each. The nemesis draws its
-//! fault from `--seed`, as in a campaign; the fault is injected when the second phase starts and
-//! healed when it ends. The third phase shows the cost of recovery (restart, hinted handoff,
-//! anti-entropy). Latencies and failures count in the phase in which a request was due;
+//! The load runs without interruption through three phases of `--time-limit` each. The nemesis
+//! draws its fault from `--seed`, as in a campaign; the fault is injected when the second phase
+//! starts and healed when it ends. The third phase shows the cost of recovery (restart, hinted
+//! handoff, anti-entropy). Latencies and failures count in the phase in which a request was due;
 //! throughput counts in the phase in which it completed.
 
 use std::{
@@ -117,7 +117,7 @@ pub(super) async fn measure(
     }
     args.progress(&format!("{} before, during and after {fault} …", operation.name()));
 
-    let time = args.time;
+    let time = args.time_limit;
     let warm_up = time.min(WARM_UP);
     let load = Load::new(args, warm_up, time * PHASES.len() as u32);
     let sampler = Sampler::new(args);

@@ -16,10 +16,12 @@ mod requests;
 
 use std::{
     cell::{Cell, RefCell},
+    fs,
     path::Path,
 };
 
 use anyhow::Context;
+use futures::future::join;
 
 pub use args::{BenchArgs, Operation};
 pub use during::{FaultReport, Phase};
@@ -38,49 +40,56 @@ use crate::{
     runtime,
 };
 
-/// Runs the benchmark that the arguments select. Call it from the main thread, outside any async
-/// runtime.
+/// Runs the benchmark that the arguments select, and returns `None` if it is interrupted. Call it
+/// from the main thread, outside any async runtime.
 ///
 /// # Errors
-/// The cluster cannot be started or reached.
-pub fn run(args: &BenchArgs, binary: &Path) -> anyhow::Result<Report> {
+/// The cluster cannot be started or reached, or its directory cannot be removed.
+pub fn run(args: &BenchArgs, binary: &Path) -> anyhow::Result<Option<Report>> {
     let dir = std::env::current_dir()?.join(format!(".cartwheel-bench-{}", std::process::id()));
-    std::fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;
-    let measured = measure(args, binary, &dir);
-    std::fs::remove_dir_all(&dir).with_context(|| dir.display().to_string())?;
+    let stop = Stop::default();
+    let measured = runtime::of_one_thread()?.block_on(async {
+        // The first branch installs the signal handlers before the second creates anything.
+        // Dropping the second kills the processes that it started.
+        tokio::select! {
+            biased;
+            _ = join(runtime::request_on_interrupt(stop.clone()), stop.requested()) => Ok(None),
+            report = measure(args, binary, &dir) => report.map(Some),
+        }
+    });
+    if dir.exists() {
+        // A killed process may still complete the creation of a file during the first attempt.
+        let removed = fs::remove_dir_all(&dir).or_else(|_| fs::remove_dir_all(&dir));
+        removed.with_context(|| format!("cannot remove {}", dir.display()))?;
+    }
     measured
 }
 
-fn measure(args: &BenchArgs, binary: &Path, dir: &Path) -> anyhow::Result<Report> {
-    let runtime = runtime::of_one_thread()?;
+async fn measure(args: &BenchArgs, binary: &Path, dir: &Path) -> anyhow::Result<Report> {
+    fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
     if args.against_peers || args.gateway {
-        let stop = Stop::default();
-        // etcd and Redis would outlive this process: on an interrupt their handles must be dropped.
-        runtime.spawn(runtime::request_on_interrupt(stop.clone()));
-        let comparisons = runtime.block_on(stop.unless(compare::measure(args, binary, dir)));
-        return Ok(Report {
-            comparisons: comparisons.context("interrupted")??,
-            ..Report::new(args)
-        });
+        let comparisons = compare::measure(args, binary, dir).await?;
+        return Ok(Report { comparisons, ..Report::new(args) });
     }
     if let Some(nemesis) = args.during {
         let fault = during::draw(args, nemesis)?;
         let network =
             if nemesis.needs(Need::Links) { NetworkKind::Proxy } else { NetworkKind::Direct };
         let spec = ClusterSpec { network, ..cluster_spec(args, binary, dir) };
-        let cluster = runtime.block_on(ProcessCluster::start(&spec))?;
-        let measured = runtime.block_on(during::measure(args, &cluster, &fault));
-        runtime.block_on(cluster.stop());
+        let cluster = ProcessCluster::start(&spec).await?;
+        let measured = during::measure(args, &cluster, &fault).await;
+        cluster.stop().await;
         return Ok(Report { during: Some(measured?), ..Report::new(args) });
     }
-    let target = runtime.block_on(Target::start(args, binary, dir))?;
+    let target = Target::start(args, binary, dir).await?;
     let mut rows = Vec::new();
     for (operation, clients) in args.plan() {
-        args.progress(&format!("{} with {clients} clients, {:?} …", operation.name(), args.time));
+        let name = operation.name();
+        args.progress(&format!("{name} with {clients} clients, {:?} …", args.time_limit));
         let args = BenchArgs { clients, ..args.clone() };
-        rows.push(runtime.block_on(target.measure(&args, operation))?);
+        rows.push(target.measure(&args, operation).await?);
     }
-    runtime.block_on(target.stop());
+    target.stop().await;
     Ok(Report { rows, ..Report::new(args) })
 }
 
@@ -133,7 +142,7 @@ impl Target {
             requests.fill().await?;
         }
         let pids = self.pids().await;
-        let time = args.time;
+        let time = args.time_limit;
         let load = Load::new(args, time.min(WARM_UP), time);
         let messages = Messages::of(&self.client).await;
         let sent = async || messages.as_ref()?.sent().await;

@@ -126,13 +126,14 @@ fn settings(args: &CampaignArgs, plan: &CampaignPlan) -> anyhow::Result<Settings
             let duration = cartwheel_args::parse_duration(&value).map_err(anyhow::Error::msg)?;
             Ok(duration.as_millis().try_into()?)
         };
+        let name = name.replace('_', "-");
         match name.as_str() {
             "mutant" => {
                 let mutant = Mutant::named(&value)
                     .with_context(|| format!("simulated nodes do not support mutant {value}"))?;
                 core.rules = Rules::with_mutant(Some(mutant))?;
             }
-            "fallbacks" => core.fallbacks = value == "on",
+            "fallbacks" => core.fallbacks = matches!(value.as_str(), "on" | "true"),
             "fallback-after" => core.fallback_after_ms = millis()?,
             "handoff-every" => core.handoff_every_ms = millis()?,
             _ => match core.limit_mut(&name) {
@@ -142,4 +143,20 @@ fn settings(args: &CampaignArgs, plan: &CampaignPlan) -> anyhow::Result<Settings
         }
     }
     Ok(settings)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Args as _, Command, FromArgMatches as _};
+
+    use super::{CampaignArgs, settings};
+
+    #[test]
+    fn node_options_are_spelled_as_for_real_nodes() {
+        let line = ["campaign", "--node-option=fallbacks=true", "--node-option=handoff_every=7ms"];
+        let matches = CampaignArgs::augment_args(Command::new("campaign")).get_matches_from(line);
+        let args = CampaignArgs::from_arg_matches(&matches).expect("valid flags");
+        let core = settings(&args, &args.plan(1).expect("a plan")).expect("valid options").core;
+        assert_eq!((core.fallbacks, core.handoff_every_ms), (true, 7));
+    }
 }

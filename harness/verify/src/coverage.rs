@@ -127,7 +127,7 @@ impl Tools {
             format!("check --seed {seed} --drawn {draws}"),
         ];
         let end = u64::from(seed) + seconds * MAX_SEEDS_PER_SECOND;
-        let simulator = [format!("--seeds {seed}..{end} --within {seconds}s")];
+        let simulator = [format!("--seeds {seed}..{end} --time-limit {seconds}s")];
         let run = |program, runs: &[String]| self.profile(&target, program, runs);
         let (model, simulator) = thread::scope(|scope| {
             let model = scope.spawn(|| run(MODEL, &model));

@@ -295,7 +295,7 @@ fn verdict(
     if let Some(doubt) = doubt {
         Verdict::Unknown(doubt)
     } else if tallies.iter().any(|tally| tally.finished == 0) {
-        Verdict::Unknown(format!("--within allowed only {explored}"))
+        Verdict::Unknown(format!("--time-limit allowed only {explored}"))
     } else if !is_compared || schedule.has_difference() {
         Verdict::Passed(format!("no failure in {explored}"))
     } else if tallies.iter().any(|tally| tally.compared == 0) {

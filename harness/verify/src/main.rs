@@ -63,7 +63,7 @@ const ERROR: u8 = 254;
   cargo verify                             check the uncommitted change
   cargo verify --baseline main             check a branch
   cargo verify --refactor                  check that the change alters no behaviour
-  cargo verify --within 20s --no-tests     take a quick look
+  cargo verify --time-limit 20s            take a quick look
   cargo verify --coverage --no-tests       list the core's lines that nothing reaches
 
 The last line is the verdict. Exit codes: 0 passed, 1 FAILED (violation, panic, hang, memory,
@@ -79,9 +79,9 @@ struct Args {
     #[arg(long)]
     refactor: bool,
     /// Explore for this long; builds and tests take extra time
-    #[arg(long, default_value = "2m", value_name = "DURATION")]
+    #[arg(long, alias = "within", default_value = "2m", value_name = "DURATION")]
     #[arg(value_parser = cartwheel_args::parse_duration)]
-    within: Duration,
+    time_limit: Duration,
     /// Number of explorations that run in parallel [default: one per CPU core]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1_024))]
     jobs: Option<u16>,
@@ -152,7 +152,7 @@ fn verify(args: &Args) -> anyhow::Result<Verdict> {
         binary: std::env::current_exe()?,
         baseline: baseline.as_ref().ok().map(Baseline::open).transpose()?,
         seed,
-        within: args.within,
+        within: args.time_limit,
         jobs: args.jobs.map_or_else(processors, usize::from),
         is_refactoring: args.refactor,
         explains: !args.no_explain,
@@ -168,7 +168,7 @@ fn verify(args: &Args) -> anyhow::Result<Verdict> {
         Ok(_) | Err(_) => None,
     };
     if let Some(scope) = scope {
-        verdict.add(&coverage::report(&repository, &scope, seed, args.within / 4)?);
+        verdict.add(&coverage::report(&repository, &scope, seed, args.time_limit / 4)?);
     }
     if args.no_tests {
         verdict.add("tests skipped");

@@ -65,16 +65,14 @@ pub(super) fn run(args: &AtomicArgs, out: &mut dyn Write) -> Result<Outcome, Err
 
 /// Writes the atomic register's part of `model list`.
 pub(super) fn list(out: &mut dyn Write) -> io::Result<()> {
-    writeln!(out, "\nPresets of `model atomic`:")?;
+    writeln!(out, "\nPresets of `model atomic`:\n  {:24} purpose", "name")?;
     for preset in PRESETS {
         writeln!(out, "  {:24} {}", preset.name, preset.summary)?;
     }
-    writeln!(
-        out,
-        "\nMutants of `model atomic`, each with its rule and the preset that catches it:"
-    )?;
+    writeln!(out, "\nMutants of `model atomic`:\n  {:32} rule caught in", "name")?;
     for &mutant in Mutant::ALL {
-        writeln!(out, "  {:32} {} {}", mutant.name(), mutant.rule(), preset_catching(mutant).name)?;
+        let preset = preset_catching(mutant).name;
+        writeln!(out, "  {:32} {:4} {preset}", mutant.name(), mutant.rule())?;
     }
     Ok(())
 }

@@ -79,7 +79,7 @@ impl Check {
     }
 
     pub(super) fn limits(&self) -> Limits {
-        Limits { states: self.max_states, memory_bytes: self.max_memory, time: self.max_time }
+        Limits { states: self.max_states, memory_bytes: self.max_memory, time: self.time_limit }
     }
 }
 

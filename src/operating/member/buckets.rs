@@ -149,17 +149,26 @@ async fn buckets(target: &Target) -> Result<Exit, Failure> {
         output::json(&directory.buckets)?;
         return Ok(Exit::Done);
     }
-    for bucket in &directory.buckets {
+    let rows = directory.buckets.iter().map(|bucket| {
         let kind = if bucket.is_cart { "cart" } else { "register" };
         let conflict = if bucket.is_last_write_wins { "last-write-wins" } else { "siblings" };
         let spread = if bucket.is_spread_over_zones { "zone" } else { "node" };
         let BucketEntry { name, n, r, w, strict_r, strict_w, .. } = bucket;
         let reserved = if name == SYSTEM_BUCKET { " (reserved)" } else { "" };
         let closed = if bucket.is_closed() { " (closed for a restore)" } else { "" };
-        output::line(format!(
-            "{name:<16} {kind:<8} {conflict:<15} spread {spread} n={n} r={r} w={w} \
-             strict r={strict_r} w={strict_w}{reserved}{closed}"
-        ));
-    }
+        [
+            format!("{name}{reserved}{closed}"),
+            kind.to_owned(),
+            conflict.to_owned(),
+            spread.to_owned(),
+            n.to_string(),
+            r.to_string(),
+            w.to_string(),
+            strict_r.to_string(),
+            strict_w.to_string(),
+        ]
+    });
+    let headings = ["name", "kind", "conflict", "spread", "n", "r", "w", "strict-r", "strict-w"];
+    output::table(headings, rows);
     Ok(Exit::Done)
 }

@@ -26,7 +26,7 @@ use crate::{
 
 use follow::follow;
 use show::show_plan;
-pub(crate) use show::{members_json, row_line};
+pub(crate) use show::{members_json, print_nodes};
 
 /// Arguments of `cartwheel member`.
 #[derive(clap::Args)]
@@ -342,9 +342,7 @@ async fn list(target: &Target) -> Result<Exit, Failure> {
     }
     let view = members.view.as_ref().map_or("none", |view| view.id.as_str());
     output::line(format!("view {view}, as seen by {}", members.name));
-    for row in &members.rows {
-        output::line(row_line(row));
-    }
+    print_nodes(&members);
     for change in &members.staged {
         output::line(format!("staged {:032x} {}: {}", change.id, change.text, change.why));
     }

@@ -113,25 +113,28 @@ fn change_json(change: &StagedSeen) -> Value {
     json!({ "id": format!("{:032x}", change.id), "wish": change.text, "why": change.why })
 }
 
-/// A node, as one line.
-pub(crate) fn row_line(row: &RowSeen) -> String {
-    let zone = row.zone.as_deref().unwrap_or("-");
-    let view = row.view.as_deref().unwrap_or("-");
-    let weight = row.weight.map_or_else(|| "-".to_owned(), |weight| weight.to_string());
-    let mut line = format!(
-        "{:<10} {:<17} {:<8} zone {zone:<6} weight {weight:<3} {view:<7} {}",
-        row.name,
-        NodeId(row.node).to_string(),
-        row.status,
-        row.address
-    );
-    if row.must_catch_up {
-        line.push_str(if row.has_caught_up { ", caught up" } else { ", catching up" });
-    }
-    if row.is_suspected {
-        line.push_str(", suspected");
-    }
-    line
+/// Prints the table of nodes.
+pub(crate) fn print_nodes(members: &Members) {
+    let or_dash = |cell: Option<String>| cell.unwrap_or_else(|| "-".to_owned());
+    let rows = members.rows.iter().map(|row| {
+        let mut state = row.status.clone();
+        if row.must_catch_up {
+            state.push_str(if row.has_caught_up { ", caught up" } else { ", catching up" });
+        }
+        if row.is_suspected {
+            state.push_str(", suspected");
+        }
+        [
+            row.name.clone(),
+            NodeId(row.node).to_string(),
+            state,
+            or_dash(row.zone.clone()),
+            or_dash(row.weight.map(|weight| weight.to_string())),
+            or_dash(row.view.clone()),
+            row.address.clone(),
+        ]
+    });
+    output::table(["name", "id", "state", "zone", "weight", "view", "address"], rows);
 }
 
 /// Everything that a node knows of the members.

@@ -38,9 +38,9 @@ pub struct SimulateArgs {
     #[arg(long, value_name = "FROM..TO", conflicts_with_all = ["seed", "replay"])]
     pub seeds: Option<SeedRange>,
     /// Start no more seeds after this time
-    #[arg(long, default_value = "60s", value_name = "DURATION",
+    #[arg(long, alias = "within", default_value = "60s", value_name = "DURATION",
         value_parser = cartwheel_args::parse_duration)]
-    pub within: Duration,
+    pub time_limit: Duration,
     /// Number of threads [default: one per CPU core]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1_024))]
     pub jobs: Option<u16>,
@@ -148,9 +148,9 @@ pub fn run(args: &SimulateArgs) -> anyhow::Result<u8> {
     let jobs = args.jobs.map_or_else(processors, usize::from);
     say(&format!("seeds from {}, {jobs} at a time", seeds.start));
     let shard = args.shard;
-    let within = args.within;
+    let within = args.time_limit;
     let batch = Batch { seeds, shard, jobs, within, rules };
-    let mut progress = Progress::new(args.within);
+    let mut progress = Progress::new(args.time_limit);
     let mut reported = 0;
     let summary = play_batch(&batch, |summary| {
         for (seed, failure) in &summary.failures[reported..] {

@@ -15,9 +15,6 @@ const OWN_CLUSTER_FLAGS: &[&str] = &[
     "hosts",
     "long_cut",
     "single_faults",
-    "fallbacks",
-    "fallback_after",
-    "handoff_every",
     "mutant",
     "node_option",
 ];

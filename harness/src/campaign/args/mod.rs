@@ -54,15 +54,28 @@ const CARTWHEEL_FLAGS: &[&str] = &[
     "long_cut",
     "binary",
     "zones",
-    "fallbacks",
-    "fallback_after",
-    "handoff_every",
     "mutant",
     "node_option",
     "sla",
     "strict_fraction",
     "r",
     "w",
+];
+
+/// The flags that `-h` shows.
+const COMMON_FLAGS: &[&str] = &[
+    "time_limit",
+    "seed",
+    "seeds",
+    "nemesis",
+    "fault_every",
+    "nodes",
+    "node_option",
+    "workload",
+    "concurrency",
+    "rate",
+    "store",
+    "verbose",
 ];
 
 const EXAMPLES: &str = "Examples:
@@ -88,7 +101,12 @@ Exit codes: 0 valid, 1 invalid, 2 unknown, 254 bad arguments, 255 crashed.";
 
 /// Arguments of `cartwheel campaign`.
 #[derive(Args, Clone, Debug)]
-#[command(after_help = format!("{}\n\n{EXAMPLES}", nemeses_help()))]
+#[command(mut_args = |flag| {
+    let is_common = COMMON_FLAGS.contains(&flag.get_id().as_str());
+    flag.hide_short_help(!is_common)
+})]
+#[command(after_help = "Use --help for all options, the list of nemeses and examples.")]
+#[command(after_long_help = format!("{}\n\n{EXAMPLES}", nemeses_help()))]
 pub struct CampaignArgs {
     /// How long the workload runs
     #[arg(long, default_value = "60s", value_name = "DURATION",
@@ -100,7 +118,7 @@ pub struct CampaignArgs {
     /// Run one campaign per seed in this range (TO is excluded), and print a summary
     #[arg(long, value_name = "FROM..TO", conflicts_with = "seed")]
     pub seeds: Option<SeedRange>,
-    /// Comma-separated nemeses (listed below), or none
+    /// Comma-separated nemeses (--help lists them), or none
     #[arg(long, default_value_t = Nemeses(Nemesis::DEFAULT.to_vec()), value_name = "NAMES",
         value_parser = parse_nemeses, help_heading = "Faults")]
     pub nemesis: Nemeses,
@@ -146,18 +164,6 @@ pub struct CampaignArgs {
     #[arg(long, default_value_t = 1, value_name = "N",
         value_parser = clap::value_parser!(u16).range(1..=9), help_heading = "Cluster")]
     pub zones: u16,
-    /// Sloppy quorums and hinted handoff [default: on]
-    #[arg(long, value_name = "on|off", value_parser = ["on", "off"], hide_possible_values = true,
-        help_heading = "Cluster")]
-    pub fallbacks: Option<String>,
-    /// How long a node waits for a primary replica before it uses a fallback
-    #[arg(long, value_name = "DURATION", value_parser = duration_in("1ms", "1m"),
-        help_heading = "Cluster")]
-    pub fallback_after: Option<Duration>,
-    /// Pause between passes of hinted handoff
-    #[arg(long, value_name = "DURATION", value_parser = duration_in("1ms", "1h"),
-        help_heading = "Cluster")]
-    pub handoff_every: Option<Duration>,
     /// Break a protocol rule on purpose, or skip-fsync (requires a build with mutants)
     #[arg(long, value_name = "NAME", help_heading = "Cluster")]
     pub mutant: Option<String>,
@@ -489,14 +495,8 @@ impl CampaignArgs {
 
     /// The options for each node.
     pub fn node_options(&self) -> Vec<(String, String)> {
-        let named = [
-            ("mutant", self.mutant.clone()),
-            ("fallback-after", self.fallback_after.map(format_duration)),
-            ("handoff-every", self.handoff_every.map(format_duration)),
-            ("fallbacks", self.fallbacks.clone()),
-        ];
-        let named = named.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
-        named.chain(self.node_option.iter().cloned()).collect()
+        let mutant = self.mutant.iter().map(|name| ("mutant".to_owned(), name.clone()));
+        mutant.chain(self.node_option.iter().cloned()).collect()
     }
 
     /// The options for each node, with the reserve of free space that fits a disk of its own.

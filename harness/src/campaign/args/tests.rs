@@ -52,8 +52,7 @@ fn the_printed_command_reproduces_all_flags() {
         --fault-every 700ms --concurrency 3 --rate 50 --timeout 900ms --pinned-clients 2 --carts 2 \
         --cart-size 9 --add-fraction 0.7 --strict-fraction 0.2 \
         --r 2 --w 1 --quiet-within 2m \
-        --mutant expire-hints --fallback-after 30ms --handoff-every 40ms --fallbacks off \
-        --node-option shards=1 --node-option gossip-every=300ms";
+        --mutant expire-hints --node-option shards=1 --node-option gossip-every=300ms";
     let scheduled = "--nodes 1 --nemesis none --schedule s.json --node-option mutant=expire-hints";
     let dir = "--store elsewhere --keep-data";
     for words in ["", drawn, scheduled] {
