@@ -32,9 +32,9 @@ processes() { ps -o pid=,stat= -s "$session" | awk '$2 !~ /^Z/ { print $1 }'; }
 stop_processes() {
     [ -n "$session" ] || return 0
     local pids deadline=$((SECONDS + 10))
-    kill -TERM $(processes) 2>/dev/null || true
+    processes | xargs kill -TERM 2>/dev/null || true
     while pids=$(processes || true) && [ -n "$pids" ]; do
-        if ((SECONDS > deadline)); then kill -KILL $pids 2>/dev/null || true; fi
+        if ((SECONDS > deadline)); then xargs kill -KILL <<<"$pids" 2>/dev/null || true; fi
         sleep 0.1
     done
     session=

@@ -323,11 +323,11 @@ def conditional_writes(table, key_of):
 
 def tags(table):
     arns = [client.describe_table(TableName=table)["Table"]["TableArn"] for client in clients]
-    for operation, fields in (
+    for change in (
             ("TagResource", {"Tags": [{"Key": "a", "Value": "1"}, {"Key": "b", "Value": ""}]}),
             ("TagResource", {"Tags": [{"Key": "a", "Value": "2"}]}),
             ("UntagResource", {"TagKeys": ["b", "missing"]})):
-        for operation, fields in ((operation, fields), ("ListTagsOfResource", {})):
+        for operation, fields in (change, ("ListTagsOfResource", {})):
             corner(f"{operation} {fields}", operation, ResourceArn=arns[0], **fields,
                    equivalent=fields | {"ResourceArn": arns[1]})
 

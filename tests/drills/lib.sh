@@ -7,6 +7,7 @@ trap 'find . -maxdepth 1 -name "*.log" -exec tail --verbose --lines 15 {} +' EXI
 # Runs the guides' block that is fenced as "sh recipe NAME", in this shell.
 recipe() {
     echo "== recipe $1"
+    # shellcheck source=/dev/null
     source "$RECIPES/$1"
 }
 
@@ -112,6 +113,7 @@ check_additions() {
 }
 
 # check_items [TABLE]
+# shellcheck disable=SC2120 # Only drills pass a table.
 check_items() {
     dynamodb "$shop_key" Scan "{\"TableName\": \"${1:-shop-orders}\", \"ConsistentRead\": true}" |
         jq -cS '.Items[]' | same_lines items.txt

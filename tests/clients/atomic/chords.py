@@ -41,7 +41,7 @@ def on_finished(state, **_):
     finished.put(state)
 
 
-app.backend.client  # Creates the table.
+_ = app.backend.client  # Creates the table.
 with start_worker(app, pool="threads", concurrency=PARTS, perform_ping_check=False):
     results = [chord(double.s(n) for n in range(PARTS))(total.s()) for _ in range(CHORDS)]
     # A part sends the callback before it finishes, so no task follows once all sent ones are done.

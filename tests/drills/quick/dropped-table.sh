@@ -1,4 +1,5 @@
 # A table is dropped by mistake. It must come back without undoing later writes to other data.
+source "$(dirname "$0")/../lib.sh"
 set_up
 recipe backup
 write_additions later

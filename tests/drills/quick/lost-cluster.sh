@@ -1,4 +1,5 @@
 # Every disk is lost. The backup must bring back the carts, the table and the access keys.
+source "$(dirname "$0")/../lib.sh"
 set_up
 recipe backup
 write_additions after-backup

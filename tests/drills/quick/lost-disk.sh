@@ -1,4 +1,5 @@
 # One disk is lost. Its replacement must get everything, including what was written meanwhile.
+source "$(dirname "$0")/../lib.sh"
 set_up
 lose_disks n3
 write_additions degraded

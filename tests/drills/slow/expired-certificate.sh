@@ -1,4 +1,5 @@
 # A node's certificate expires. After renewal, the same process must serve again and catch up.
+source "$(dirname "$0")/../lib.sh"
 set_up
 cartwheel cert node n3 --host localhost --valid-for 10s
 

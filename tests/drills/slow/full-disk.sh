@@ -1,4 +1,5 @@
 # One bucket fills every disk. Deleting it must make the cluster writable again.
+source "$(dirname "$0")/../lib.sh"
 [ -n "${CAN_MOUNT-}" ] || skip "mounting a tmpfs needs root"
 for node in n1 n2 n3; do
     mkdir -p data/$node

@@ -1,4 +1,5 @@
 # An operator's private key leaks. After the CA is rotated, it must no longer be accepted.
+source "$(dirname "$0")/../lib.sh"
 set_up
 cp -r certs/ann leaked
 cartwheel status --tls leaked

@@ -1,4 +1,5 @@
 # Every node is restarted in turn, as in an upgrade.
+source "$(dirname "$0")/../lib.sh"
 set_up
 cat n?.pid >old-processes.txt
 

@@ -1,5 +1,6 @@
 # The cluster grows to four nodes and shrinks again. Then the node that left returns with its old
 # volume, as it does when a StatefulSet is scaled down and up.
+source "$(dirname "$0")/../lib.sh"
 check_members() {
     local members
     members=$(cartwheel ring --json | jq -r '[.members[].name] | sort | join(" ")')

@@ -1,5 +1,6 @@
 # The lease on a host: locks the campaign's directory, and cleans up when heartbeats on stdin end.
 # The harness defines $dir, $table, $ready, $expiry (in seconds) and the function `running`.
+# shellcheck disable=SC2154
 
 fail() {
     echo "$*" >&2
@@ -10,7 +11,7 @@ fail() {
 clean() {
     if [ -e cartwheel ]; then mv cartwheel stopping; fi
     while pids=$(running stopping) && [ -n "$pids" ]; do
-        kill -KILL $pids 2>/dev/null || : # A node may have ended by itself.
+        for pid in $pids; do kill -KILL "$pid" 2>/dev/null || :; done # It may have exited already.
         sleep 0.1
     done
     nft "add table $table; delete table $table"
@@ -23,8 +24,10 @@ for need in nft:nftables flock:util-linux tar:tar timeout:coreutils; do
 done
 nft list tables >/dev/null || fail "nftables needs root, and CAP_NET_ADMIN in a container"
 [ -e "$dir" ] || mkdir -m 700 "$dir"
-[ ! -L "$dir" ] && [ -O "$dir" ] || fail "$dir is a link or belongs to another user; remove it"
-cd "$dir"
+if [ -L "$dir" ] || [ ! -O "$dir" ]; then
+    fail "$dir is a link or belongs to another user; remove it"
+fi
+cd "$dir" || exit
 exec 9<.
 flock -n 9 || fail "another campaign uses this host, or lost it less than $expiry s ago"
 clean
