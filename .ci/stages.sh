@@ -1,23 +1,51 @@
-# Shared by .ci/run and .ci/nightly: runs named stages and reports how long each took.
+# Shared by .ci/run and .ci/nightly: runs named stages, and reports their times and skipped checks.
+#
+# A script or test that cannot run a check prints "skipped: REASON". A skip is an error unless
+# "STAGE: REASON" matches the extended regular expression in EXPECTED_SKIPS.
 export CARGO_TERM_COLOR=${CARGO_TERM_COLOR:-never} CARGO_INCREMENTAL=0 RUST_BACKTRACE=1
+set -o pipefail
 timings=()
+skips=()
 
 # stage NAME COMMAND...
 # `set -e` has no effect inside COMMAND, so a function must return the status of each step itself.
 stage() {
-    local name=$1 start=$SECONDS
+    local name=$1 start=$SECONDS status=0 result=passed log reason
     shift
     printf '\n== %s\n   %s\n' "$name" "$*"
-    if ! "$@"; then
+    log=$(mktemp)
+    "$@" 2>&1 | tee "$log" || status=$?
+    while read -r reason; do
+        skips+=("$name: $reason")
+        result=incomplete
+    done < <(LC_ALL=C sed -n 's/.*skipped: //p' "$log" | sort -u)
+    rm "$log"
+    if [ "$status" != 0 ]; then
         printf '== %s: FAILED after %d s: %s\n' "$name" $((SECONDS - start)) "$*"
         exit 1
     fi
-    timings+=("$(printf '%5d s  %s' $((SECONDS - start)) "$name")")
+    timings+=("$(printf '%5d s  %-10s  %s' $((SECONDS - start)) "$result" "$name")")
 }
 
+# Prints the result of each stage. Exits with 2 if a check was skipped unexpectedly.
 summary() {
-    printf '\nAll stages passed:\n'
+    printf '\n%7s  %-10s  %s\n' TIME RESULT STAGE
     printf '%s\n' "${timings[@]}"
+    if [ ${#skips[@]} = 0 ]; then
+        echo "All stages passed in $SECONDS s."
+        return
+    fi
+    echo "Nothing failed in $SECONDS s, but these checks did not run:"
+    local skip status=0
+    for skip in "${skips[@]}"; do
+        if [[ -n ${EXPECTED_SKIPS-} && $skip =~ $EXPECTED_SKIPS ]]; then
+            echo "  $skip"
+        else
+            echo "  $skip (error: not in EXPECTED_SKIPS)"
+            status=2
+        fi
+    done
+    exit "$status"
 }
 
 # has_packages PACKAGE...

@@ -13,10 +13,43 @@ jobs:
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
-      - uses: dtolnay/rust-toolchain@stable
+      # Pinned, so that a new clippy lint does not fail an unrelated change.
+      - uses: dtolnay/rust-toolchain@1.95.0
         with:
           components: rustfmt, clippy
-      - run: bash .ci/run
+      - uses: Swatinem/rust-cache@v2
+      # Mounts, loop devices and network namespaces need root.
+      - run: sudo --preserve-env env "HOME=$HOME" "PATH=$PATH" .ci/run
+        env:
+          # The job `deny` checks the licences.
+          EXPECTED_SKIPS: "^licences: "
+      - name: Let the cache read what root has built
+        run: sudo chown -R "$USER" target ~/.cargo
+
+  # The README's two commands, without root, on macOS and with the oldest supported Rust.
+  quick-start:
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - { os: macos-latest, rust: stable, skips: Linux }
+          - { os: ubuntu-latest, rust: "1.90", skips: "root|mounted|lossy disk|namespace" }
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v4
+      - uses: dtolnay/rust-toolchain@master
+        with:
+          toolchain: ${{ matrix.rust }}
+      - uses: Swatinem/rust-cache@v2
+      - shell: bash
+        env:
+          EXPECTED_SKIPS: ${{ matrix.skips }}
+        run: |
+          source .ci/stages.sh
+          stage campaign cargo run --locked --release -- campaign
+          stage tests cargo test --locked --workspace
+          summary
 
   campaign:
     runs-on: ubuntu-latest

@@ -18,7 +18,7 @@ jobs:
         stage:
           [verify, simulator, mutants, campaigns, items, cas, item_model, clients, atomic_clients,
            memory, gossip, fuzz, benchmarks, docs, drills, kernel, hosts, power, upgrade, targets,
-           overloaded, deployments, manifests, dist]
+           overloaded, deployments, manifests, dist, presets]
     steps:
       - uses: actions/checkout@v4
         with:
@@ -27,12 +27,16 @@ jobs:
       - uses: dtolnay/rust-toolchain@stable
         with:
           components: llvm-tools
+      - uses: Swatinem/rust-cache@v2
+        with:
+          # All stages share the dependencies of the release build.
+          save-if: ${{ matrix.stage == 'campaigns' }}
       - uses: mamba-org/setup-micromamba@v2
         if: matrix.stage == 'targets' || matrix.stage == 'manifests'
-      # Without root, a stage skips what needs packages, loop devices or network namespaces.
+      # Packages, loop devices and network namespaces need root. A skipped check fails the job.
       - run: sudo --preserve-env env "HOME=$HOME" "PATH=$PATH" .ci/nightly ${{ matrix.stage }}
-      - run: sudo mkdir -p store && sudo chown -R "$USER" store
-        if: failure()
+      - run: sudo chown -R "$USER" . ~/.cargo
+        if: always()
       - uses: actions/upload-artifact@v4
         if: failure()
         with:

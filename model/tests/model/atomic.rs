@@ -1,4 +1,4 @@
-//! `model atomic`. `.ci/run` checks all of its presets in a release build.
+//! `model atomic`. `.ci/nightly presets` checks all of its presets in a release build.
 
 use cartwheel_model::cli::Outcome;
 
