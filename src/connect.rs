@@ -165,7 +165,7 @@ impl Target {
 pub(crate) fn failure(error: Error) -> Failure {
     let exit = match &error {
         Error::Unknown(_) => Exit::Unknown,
-        Error::DamagedContext | Error::BucketName(_) | Error::Invalid(_) => Exit::BadArguments,
+        Error::CorruptContext | Error::BucketName(_) | Error::Invalid(_) => Exit::BadArguments,
         Error::Forbidden
         | Error::Refused(_)
         | Error::Unavailable { .. }

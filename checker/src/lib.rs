@@ -16,6 +16,40 @@
 //! The modules import downwards: `checkers` → `format` → `history`, and `checkers` → `verdict`. The
 //! crate depends on no other crate of the workspace, so it cannot share a bug with the protocol
 //! that it checks.
+//!
+//! # Example
+//!
+//! A client adds an item to a cart and gets an acknowledgement, so the final read must return it:
+//!
+//! ```
+//! use cartwheel_checker::{
+//!     Event, EventType, Verdict,
+//!     cart::{self, CartValue, Item},
+//! };
+//!
+//! let milk = Item { add_id: "a1".into(), sku: "milk".into(), quantity: 1 };
+//! let add = CartValue::Add { cart: "alice".into(), item: milk.clone() };
+//! let read = |items| CartValue::Read { cart: "alice".into(), items };
+//! let history = |final_items: Vec<Item>| {
+//!     [
+//!         Event::cart(EventType::Invoke, 0, add.clone()),
+//!         Event::cart(EventType::Ok, 0, add.clone()),
+//!         Event::cart(EventType::Invoke, 1, read(None)).with_final(),
+//!         Event::cart(EventType::Ok, 1, read(Some(final_items))).with_final(),
+//!     ]
+//! };
+//!
+//! let complete = history(vec![milk]);
+//! assert_eq!(cart::check(&complete).valid, Verdict::Valid);
+//!
+//! // An empty final read means that the acknowledged addition was lost.
+//! let results = cart::check(&history(Vec::new()));
+//! assert_eq!(results.valid, Verdict::Invalid);
+//! assert_eq!(results.lost, ["a1"]);
+//!
+//! // Without a final read, the history is inconclusive.
+//! assert_eq!(cart::check(&complete[..2]).valid, Verdict::Unknown);
+//! ```
 
 mod checkers;
 mod format;

@@ -2,16 +2,15 @@
 
 use serde::{Serialize, Serializer};
 
-/// A checker's conclusion about a history. `Unknown` is never as good as `Valid`: it says that the
-/// history cannot show whether the promise was kept (nothing was read at the end, a line is
-/// damaged).
+/// A checker's conclusion about a history. `Unknown` is not a pass: it means that the history is
+/// inconclusive, for example because it has no final read or a line is malformed.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum Verdict {
-    /// The history keeps every promise that the checker judges. Written `true`.
+    /// The history satisfies every checked property. Serialized as `true`.
     Valid,
-    /// At least one promise was broken. Written `false`.
+    /// At least one property is violated. Serialized as `false`.
     Invalid,
-    /// The history does not tell. Written `"unknown"`.
+    /// The history is inconclusive. Serialized as `"unknown"`.
     Unknown,
 }
 
@@ -26,8 +25,7 @@ impl Verdict {
         }
     }
 
-    /// The exit code of a command that ends with this verdict, as Jepsen has them: 0 valid,
-    /// 1 invalid, 2 unknown.
+    /// Returns the exit code for this verdict, as in Jepsen: 0 valid, 1 invalid, 2 unknown.
     pub fn exit_code(self) -> u8 {
         match self {
             Self::Valid => 0,
@@ -76,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn verdicts_are_written_and_exit_as_jepsen_does() {
+    fn serialization_and_exit_codes_match_jepsen() {
         let written = [Valid, Invalid, Unknown].map(|v| serde_json::to_string(&v).expect("json"));
         assert_eq!(written, ["true", "false", "\"unknown\""]);
         assert_eq!([Valid, Invalid, Unknown].map(Verdict::exit_code), [0, 1, 2]);

@@ -179,7 +179,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_changes_the_fingerprint_and_not_the_copy_that_was_shared() {
+    fn mutation_updates_the_fingerprint_and_leaves_clones_unchanged() {
         let before = Hashed::new(vec![1_u64, 2]);
         let first = before.fingerprint();
         let mut after = before.clone();

@@ -15,8 +15,8 @@ pub struct Caught {
     pub property: Property,
 }
 
-/// The mutants that presets of worlds catch, in the order of the rules. Where several presets catch
-/// a mutant, the one with the shortest trace comes first.
+/// The mutants that the data model catches, in rule order. If several presets catch a mutant, the
+/// one with the shortest trace comes first.
 pub const CAUGHT: &[Caught] = &[
     caught(Mutant::CounterPerKey, "forgetful", Property::DotNamesOneValue),
     caught(Mutant::ExtendAfterRestart, "restart", Property::DotNamesOneValue),
@@ -135,7 +135,7 @@ pub const CAUGHT: &[Caught] = &[
     caught(Mutant::FormerOwnerAwaited, "large-object-change", Property::QuorumsAreFound),
 ];
 
-/// The mutants that presets of decrees catch.
+/// The mutants that the membership model catches.
 pub const DECREED: &[Caught] = &[
     caught(Mutant::VoterIsFit, "reap-vote", Property::RoundsAreKept),
     caught(Mutant::DecreeForgetsRound, "reap-vote", Property::RoundsAreKept),
@@ -158,7 +158,7 @@ const fn caught(mutant: Mutant, preset: &'static str, property: Property) -> Cau
 }
 
 impl Caught {
-    /// Both tables, that of worlds first.
+    /// Returns the entries of [`CAUGHT`], then those of [`DECREED`].
     pub fn all() -> impl Iterator<Item = &'static Self> {
         CAUGHT.iter().chain(DECREED)
     }

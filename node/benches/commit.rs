@@ -1,7 +1,7 @@
 //! Durable writes through the committer and the engine.
 //!
-//! An iteration is one durable write of one writer, or with 64 writers 64 writes at once, one of
-//! each. The stores are in the temporary directory (`TMPDIR`).
+//! Each iteration is one durable write from each of the concurrent writers. The stores are in the
+//! temporary directory (`TMPDIR`).
 
 use std::{
     hint::black_box,
@@ -26,9 +26,9 @@ use criterion::{
 
 /// Value size in bytes, and number of concurrent writers.
 const CASES: [(usize, u16); 5] = [(100, 1), (100, 64), (4 << 10, 64), (64 << 10, 64), (1 << 20, 1)];
-/// Number of keys of a writer: they are overwritten, as records are.
+/// Number of keys that each writer overwrites in rotation.
 const KEYS: u64 = 100;
-/// Interval of the bytes that make each value differ from the key's last one.
+/// A value is stamped with its step number every this many bytes, so that every chunk changes.
 const STAMPED_BYTES: usize = 4096;
 
 /// Stands in for a shard: writes one record per step and waits until it is durable.
@@ -44,7 +44,7 @@ struct Writer {
 impl Writer {
     fn write(&mut self) {
         self.step += 1;
-        // sled writes nothing for an entry that has not changed, so each part of each value is new.
+        // Unchanged entries are not rewritten, so modify every part of the value.
         for part in self.value.chunks_mut(STAMPED_BYTES) {
             part[..8].copy_from_slice(&self.step.to_be_bytes());
         }
@@ -71,7 +71,7 @@ fn start(kind: EngineKind, dir: &Path, count: u16, bytes: usize) -> (Committer, 
         .unzip();
     let wake = move |shard: ShardId, step| {
         let waker = wakers[usize::from(shard.0)].lock().expect("no writer panics");
-        // A writer that has ended needs no waking.
+        // The writer may have exited already.
         let _ended = waker.send(step);
     };
     let watermarks = Arc::new(Watermarks::new(&vec![0; usize::from(count)], Box::new(wake)));
@@ -93,7 +93,7 @@ fn start(kind: EngineKind, dir: &Path, count: u16, bytes: usize) -> (Committer, 
     (committer, writers)
 }
 
-/// Has each of `writers` write `rounds` times at its own pace. Returns the time until all are done.
+/// Runs `rounds` writes on each writer concurrently, and returns the elapsed time.
 fn timed(writers: &mut [Writer], rounds: u64) -> Duration {
     let began = Instant::now();
     thread::scope(|scope| {

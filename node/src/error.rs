@@ -6,7 +6,7 @@ use std::{
     path::PathBuf,
 };
 
-use cartwheel_protocol::{id::NodeId, layout::LayoutError, membership::Sighting};
+use cartwheel_protocol::{id::NodeId, layout::LayoutError, membership::LastSeenIncarnation};
 
 use crate::{
     config::ConfigError,
@@ -14,13 +14,13 @@ use crate::{
     store::{SALVAGE_ADVICE, StoreError},
 };
 
-/// Reason why a node cannot start or go on.
+/// An error that prevents a node from starting or continuing.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
-    /// An option that is not allowed.
+    /// The configuration is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// An error of the store.
+    /// The store cannot be opened, read or written.
     #[error(transparent)]
     Store(#[from] StoreError),
     /// The cluster file describes an impossible layout.
@@ -42,7 +42,7 @@ pub enum NodeError {
         /// Line to add to the cluster file.
         line: String,
     },
-    /// Others remember more of the node than its store has.
+    /// The store was rolled back: peers have seen a later state of this node.
     #[error(
         "the store is behind: other nodes have seen {known}, which it lacks. It was rolled back \
          or is an old copy, so as {node} it would lose acknowledged writes; nothing was changed. \
@@ -53,8 +53,8 @@ pub enum NodeError {
     Behind {
         /// Id of the node.
         node: NodeId,
-        /// Run that the store lacks, or has not all of.
-        known: Sighting,
+        /// The incarnation that the store lacks, entirely or in part.
+        known: LastSeenIncarnation,
     },
     /// The store is unusable, and the members have not agreed to replace it.
     #[error(
@@ -65,7 +65,7 @@ pub enum NodeError {
     NoReplacement {
         /// Directory of the store.
         path: PathBuf,
-        /// Last answer of each seed.
+        /// The last response or error from each seed.
         why: String,
     },
     /// The store is unusable, and a new one does not fit beside it.
@@ -94,15 +94,15 @@ pub enum NodeError {
         flag: &'static str,
         /// Address that was tried.
         address: SocketAddr,
-        /// Error of the operating system.
+        /// The underlying OS error.
         source: io::Error,
     },
-    /// Any other error of the operating system.
+    /// Any other OS error.
     #[error("{what}: {source}")]
     System {
         /// Action that failed.
         what: &'static str,
-        /// Error of the operating system.
+        /// The underlying OS error.
         source: io::Error,
     },
 }
@@ -114,7 +114,7 @@ impl NodeError {
         match self {
             Self::Config(_) | Self::Layout(_) | Self::NotMember { .. } => true,
             Self::Store(error) => error.is_configuration(),
-            // The port is taken, privileged or not this machine's: another one helps.
+            // The address is in use, privileged or not local; configuring another one fixes that.
             Self::Listen { source, .. } => matches!(
                 source.kind(),
                 ErrorKind::AddrInUse | ErrorKind::AddrNotAvailable | ErrorKind::PermissionDenied

@@ -1,6 +1,6 @@
 //! Metrics of a node, read at `/metrics`.
 //!
-//! Every name is looked up once; the hot path has only the handles.
+//! Hot paths use cached metric handles instead of looking metrics up by name.
 
 use std::{sync::OnceLock, time::Duration};
 
@@ -13,14 +13,14 @@ use metrics::{
 };
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 
-/// Bounds of the histogram buckets of times, in seconds.
+/// Histogram bucket bounds for durations, in seconds.
 const SECONDS: &[f64] =
     &[0.000_25, 0.000_5, 0.001, 0.002, 0.004, 0.008, 0.016, 0.032, 0.064, 0.128, 0.5, 2.0, 10.0];
-/// Bounds of the histogram buckets of counts.
+/// Histogram bucket bounds for counts.
 const COUNTS: &[f64] = &[1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128.0, 256.0];
 
-/// The process's recorder, installed by the first call. `None` if the process has installed another
-/// one, which its owner renders.
+/// Returns the global Prometheus recorder, installing it on the first call. Returns `None` if the
+/// embedding process has installed its own recorder.
 pub(crate) fn recorder() -> Option<&'static PrometheusHandle> {
     static RECORDER: OnceLock<Option<PrometheusHandle>> = OnceLock::new();
     RECORDER
@@ -91,7 +91,7 @@ const COUNTERS: &[(&str, &str)] = &[
     ("cartwheel_reap_given_up_total", "Garbage collection rounds abandoned"),
     ("cartwheel_reaped_total", "Data freed on this node by garbage collection, by kind"),
     ("cartwheel_undecodable_total", "Connections closed because of undecodable data"),
-    ("cartwheel_connections_refused_total", "RPC connections refused at the connection limit"),
+    ("cartwheel_connections_refused_total", "RPC connections refused or with a failed handshake"),
     (
         "cartwheel_http_connections_refused_total",
         "HTTP connections refused at the connection limit",
@@ -112,7 +112,7 @@ const GAUGES: &[(&str, &str)] = &[
         "cartwheel_catalogue_age_seconds",
         "Time since the gateway last refreshed all tables and access keys, or since it started",
     ),
-    ("cartwheel_hints", "Hints that the node owes: one per record and owner that lacks it"),
+    ("cartwheel_hints", "Hints awaiting handoff: one per record and owner that lacks it"),
     ("cartwheel_members", "Members in the newest layout known to the node"),
     ("cartwheel_layout", "Number of the newest layout known to the node"),
     ("cartwheel_build_info", "Always 1; the version is in the label"),
@@ -180,7 +180,7 @@ impl RequestKind {
         (Self::Restore, "restore"),
     ];
 
-    /// Whether it only reads.
+    /// Returns whether the request is read-only.
     pub(crate) fn is_read(self) -> bool {
         matches!(self, Self::Get | Self::GetLocal)
     }
@@ -219,10 +219,10 @@ impl Outcome {
             Response::Refused(refusal) => match refusal {
                 Refusal::Unavailable { .. } | Refusal::OwnersSilent { .. } => Self::Unavailable,
                 Refusal::Overloaded => Self::Overloaded,
-                Refusal::NotReady | Refusal::Damaged => Self::Node,
+                Refusal::NotReady | Refusal::Corrupt => Self::Node,
                 Refusal::DiskFull => Self::DiskFull,
                 Refusal::KeyEmpty
-                | Refusal::NotDamaged
+                | Refusal::NotCorrupt
                 | Refusal::KeyTooLong(_)
                 | Refusal::ValueTooLong(_)
                 | Refusal::SkuLength(_)
@@ -264,7 +264,7 @@ impl RequestMetrics {
         Self { kinds: kinds.into() }
     }
 
-    pub(crate) fn answered(&self, kind: RequestKind, response: &Response, took: Duration) {
+    pub(crate) fn record_response(&self, kind: RequestKind, response: &Response, took: Duration) {
         let (outcomes, seconds) = &self.kinds[kind as usize];
         outcomes[Outcome::of(response) as usize].increment(1);
         seconds.record(took);
@@ -276,7 +276,7 @@ pub(crate) struct ShardMetrics {
     requests: RequestMetrics,
     steps: Counter,
     turns: Histogram,
-    /// Exchanges of trees that found no difference, found differences, or were given up.
+    /// Anti-entropy exchanges by outcome: equal, different or abandoned.
     exchanges: [Counter; 3],
     repaired: Counter,
     dropped_pages: Counter,
@@ -298,7 +298,7 @@ impl ShardMetrics {
         Self { requests, steps, turns, exchanges, repaired, dropped_pages, reaped }
     }
 
-    /// Counts what a reap round has freed.
+    /// Adds the data freed by a reap round to the counters.
     pub(crate) fn reaped(&self, freed: &Freed) {
         let kinds = [freed.records, freed.cancelled, freed.clock_entries, freed.bytes];
         self.reaped.iter().zip(kinds).for_each(|(counter, count)| counter.increment(count));
@@ -316,11 +316,11 @@ impl ShardMetrics {
         }
     }
 
-    pub(crate) fn answered(&self, kind: RequestKind, response: &Response, took: Duration) {
-        self.requests.answered(kind, response, took);
+    pub(crate) fn record_response(&self, kind: RequestKind, response: &Response, took: Duration) {
+        self.requests.record_response(kind, response, took);
     }
 
-    /// Counts a peer's request for a page that found the queue full.
+    /// Counts a page request that was dropped because the queue was full.
     pub(crate) fn dropped_page(&self) {
         self.dropped_pages.increment(1);
     }
@@ -331,7 +331,7 @@ impl ShardMetrics {
     }
 }
 
-/// Counter of what was dropped because a queue was full.
+/// Returns the counter of items dropped because `queue` was full.
 pub(crate) fn dropped(queue: &'static str) -> Counter {
     counter!("cartwheel_dropped_total", "queue" => queue)
 }

@@ -1,7 +1,7 @@
-//! Node processes: signals, kill -9, and death with the parent.
+//! Node processes: signals, kill -9, and exiting with the parent process.
 //!
-//! The processes run this test binary itself: [`child`] serves a node, as the other tests ask it
-//! to in the environment.
+//! The tests re-execute this binary to run [`child`], which starts the node that its environment
+//! variables describe.
 //!
 //! They need a binary of their own. Between `fork` and `exec`, a child holds copies of its parent's
 //! listeners and file locks, so a node that another test restarts could find them in use.
@@ -28,9 +28,9 @@ use cartwheel_protocol::{
 use rustix::process::{Pid, Resource, Signal, getrlimit, kill_process, setrlimit};
 
 const CONFIG: &str = "CARTWHEEL_TEST_CONFIG";
-/// Limit of open files with which a process starts.
+/// The soft limit on open files with which a child starts.
 const GIVEN_FILES: u64 = 256;
-/// Longest wait of a test.
+/// Timeout for every wait in a test.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A child process, which is killed when this is dropped.
@@ -48,7 +48,7 @@ impl Drop for Process {
 #[test]
 #[ignore = "a process of its own for the other tests"]
 fn child() {
-    let file = std::env::var(CONFIG).expect("the test that starts it says what to serve");
+    let file = std::env::var(CONFIG).expect("the parent test sets the configuration path");
     match std::env::var("CARTWHEEL_TEST_NEST") {
         Ok(_) => {
             let mut nested = spawn(Path::new(&file), false);
@@ -61,7 +61,7 @@ fn child() {
             // A login shell often passes on a fraction of the allowed limit.
             let mut files = getrlimit(Resource::Nofile);
             files.current = Some(GIVEN_FILES);
-            setrlimit(Resource::Nofile, files).expect("it can ask for less");
+            setrlimit(Resource::Nofile, files).expect("the limit can be lowered");
             rustix::process::umask(rustix::fs::Mode::empty());
             let config = NodeConfig::from_layers(Some(Path::new(&file)), Flags::default());
             let reason =
@@ -124,7 +124,7 @@ impl One {
         let process = spawn(&self.dir.path().join("node.toml"), nest);
         self.wait("the node listens", || self.is_listening());
         // The node listens a moment before it serves.
-        self.wait("the mark goes while a node runs", || !self.is_marked_clean());
+        self.wait("the clean-shutdown marker is removed", || !self.is_marked_clean());
         process
     }
 
@@ -173,22 +173,22 @@ fn a_second_signal_ends_a_node_that_waits_for_requests() {
     let mut process = one.start(false);
     let runtime = tokio::runtime::Runtime::new().expect("threads");
     let address = one.listen.to_string();
-    let client = runtime.block_on(Client::connect([address.clone()])).expect("it answers");
+    let client = runtime.block_on(Client::connect([address.clone()])).expect("a response");
     let asks = client.clone();
     let asking = runtime.spawn(async move {
         let three = Options::default().with_quorums(None, Some(3)).within(TIMEOUT * 4);
         asks.put(b"k", None, b"v", &three).await
     });
     let pending = || {
-        let seen = runtime.block_on(client.members_at(&address, TIMEOUT)).expect("it answers");
+        let seen = runtime.block_on(client.members_at(&address, TIMEOUT)).expect("a response");
         seen.shards.iter().map(|shard| shard.pending).sum::<u64>()
     };
-    one.wait("the put is under way", || pending() == 1);
+    one.wait("the put is in flight", || pending() == 1);
     kill_process(pid(&process), Signal::TERM).expect("it runs");
     let quickly = Options::default().with_quorums(None, Some(1)).within(Duration::from_millis(50));
     let late = || runtime.block_on(client.put(b"late", None, b"v", &quickly));
     let refuses = || late() == Err(Error::Refused(Refusal::NotReady));
-    one.wait("it takes no more requests", refuses);
+    one.wait("the node refuses new requests", refuses);
     assert!(process.0.try_wait().expect("it can be asked").is_none(), "it waits for the put");
     // Signals within the first second count as one.
     let began = Instant::now();
@@ -200,7 +200,7 @@ fn a_second_signal_ends_a_node_that_waits_for_requests() {
         kill_process(pid(&process), Signal::TERM).expect("it runs");
         std::thread::sleep(Duration::from_millis(20));
     };
-    assert_eq!(status.code(), Some(3), "requests were under way");
+    assert_eq!(status.code(), Some(3), "requests were in flight");
     assert!(!one.is_marked_clean());
     asking.abort();
 }

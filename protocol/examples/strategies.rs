@@ -3,7 +3,7 @@
 //! `cargo run --release -p cartwheel-protocol --example strategies > docs/images/strategies.svg`
 //! draws the picture; the table goes to standard error. There are 30 nodes and n = 3. Strategies 1
 //! and 2 have T random tokens per node, and strategies 2 and 3 and ours have Q = 1,024 equal
-//! partitions. Random placements are drawn ten times with fixed seeds, and the worst is shown.
+//! partitions. Random placements are generated with ten fixed seeds, and the worst is shown.
 
 #![expect(
     clippy::print_stdout,
@@ -25,16 +25,16 @@ const NODES: u64 = 30;
 const N: usize = 3;
 const Q: u32 = 1_024;
 const TOKENS: u64 = 34;
-const DRAWS: u64 = 10;
+const SEEDS: u64 = 10;
 
-/// Who owns what: all ranges of keys, in the order of the ring.
+/// All key ranges with their owners, in ring order.
 struct Ring(Vec<Range>);
 
 /// A range of keys with the same owners.
 struct Range {
     /// The range's share of all keys.
     share: f64,
-    /// The owners, and after them the first fallback.
+    /// The owners, followed by the first fallback.
     preference_list: Vec<u64>,
 }
 
@@ -45,16 +45,16 @@ struct Token {
     node: u64,
 }
 
-/// The cost of a strategy. Loads are ratios to the best that is possible.
+/// The costs of a strategy. Loads are relative to the optimum.
 #[derive(Clone, Copy, Default)]
 struct Costs {
-    /// The most loaded node's share of the copies, in fair shares.
+    /// The load of the most loaded node, as a multiple of its fair share.
     load: f64,
-    /// The copies that move when a node joins, in the joiner's fair shares.
+    /// The data moved by a join, as a multiple of the new node's fair share.
     moved: f64,
-    /// The largest load of a survivor when one node is dead, in its load before.
+    /// The largest factor by which a survivor's load grows when one node fails.
     failover: f64,
-    /// Bytes that describe who owns what.
+    /// The size of the ownership metadata, in bytes.
     metadata: f64,
 }
 
@@ -102,7 +102,7 @@ fn strategy_2(seed: u64, nodes: u64) -> Ring {
     equal_partitions((0..Q).map(|partition| preference_list(&tokens, next_token(partition))))
 }
 
-/// Strategy 3: equal partitions, Q/S of them a node, which each joiner steals at random from all.
+/// Strategy 3: equal partitions, Q/S per node. A joining node steals its share at random.
 fn strategy_3(seed: u64, nodes: u64) -> Ring {
     let mut owner: Vec<u64> = (0..Q).map(|_| 0).collect();
     for joiner in 1..nodes {
@@ -134,7 +134,7 @@ fn stepwise_layout(_: u64, nodes: u64) -> Ring {
     let partitions = Partitions::new(Q).expect("a power of two");
     let mut layout = Layout::form([member(0)], partitions, Bucket::built_in()).expect("a layout");
     for id in 1..nodes {
-        layout = layout.step(&[Command::Join(member(id))], false).expect("a joiner fits in");
+        layout = layout.step(&[Command::Join(member(id))], false).expect("a valid join");
     }
     let list = |p| layout.preference_list(p, N as u8).into_iter().take(N + 1).map(|id| id.0);
     equal_partitions(partitions.iter().map(|p| list(p).collect()))
@@ -179,8 +179,8 @@ impl Ring {
         pairs.filter(|(dead, node)| dead != node).map(|(d, n)| ratio(d, n)).fold(0.0, f64::max)
     }
 
-    /// The copies that change owner from this ring to the next, in shares of all keys. It goes
-    /// through both rings at once, from one end of a range to the next.
+    /// Returns the replicas that change owner between this ring and `next`, as a fraction of the
+    /// key space. Walks the range boundaries of both rings in order.
     fn moved_to(&self, next: &Self) -> f64 {
         let mut old_at = 0;
         let mut new_at = 0;
@@ -209,13 +209,13 @@ impl Ring {
 /// Measures a strategy, which makes a ring from a seed and a number of nodes.
 fn costs(ring: fn(u64, u64) -> Ring, metadata: f64) -> Costs {
     let fair_join = N as f64 / (NODES + 1) as f64;
-    let drawn = (0..DRAWS).map(|seed| {
+    let samples = (0..SEEDS).map(|seed| {
         let now = ring(seed, NODES);
         let next = ring(seed, NODES + 1);
         let moved = now.moved_to(&next) / fair_join;
         Costs { load: now.worst_load(), moved, failover: now.worst_failover(), metadata }
     });
-    drawn.fold(Costs::default(), |worst, one| Costs {
+    samples.fold(Costs::default(), |worst, one| Costs {
         load: worst.load.max(one.load),
         moved: worst.moved.max(one.moved),
         failover: worst.failover.max(one.failover),

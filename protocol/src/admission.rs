@@ -15,7 +15,8 @@ use crate::{
     versions::object::Object,
 };
 
-/// Decides whether a message is handled in this view, and answers those that must look elsewhere.
+/// Returns whether to handle a message in this view. Notifies the sender if it should retry at
+/// another node or in a newer view.
 pub(crate) fn admit<S: Storage>(
     env: &mut Env<'_, S>,
     from: Sender,
@@ -25,25 +26,26 @@ pub(crate) fn admit<S: Storage>(
     let is_misplaced = |key: &Key| env.view.partitions().of(key) != partition;
     let is_wrong = |key: &Key| key.name.len() > MAX_KEY || is_misplaced(key);
     if partition.0 >= env.view.partitions().count() || body.key().is_some_and(is_wrong) {
-        // A peer's fault. Taken in here, the record would stand where no reader looks for it.
+        // The peer is faulty. Storing this record would put it where no read can find it.
         return false;
     }
-    if !env.view.is_member(env.me) && !body.is_answer() {
-        // This node counts nowhere any more, or not yet. A forwarder is told, and goes elsewhere.
+    if !env.view.is_member(env.me) && !body.is_response() {
+        // This node is not a member. Refuse forwarded requests explicitly, so that they are retried
+        // elsewhere.
         if let Body::Forward { request, .. } = body {
             let response = Response::Refused(Refusal::NotReady);
             env.send(from.node, partition, Body::ForwardOk { request: *request, response });
         }
         return false;
     }
-    // The sender is no member yet, or its disk was given up: what it holds is refused.
+    // Reject data from a sender that has not joined yet or whose disk was declared lost.
     let is_forwarding = matches!(body, Body::Forward { .. } | Body::ForwardOk { .. });
     if !env.view.lists(from.node) && !is_forwarding {
         return false;
     }
-    let is_older = env.view.is_fenced(from.view) && body.brings_object();
+    let is_older = env.view.is_fenced(from.view) && body.carries_object();
     if is_older && !env.mutant(Mutant::ReapTakesOlderObjects) {
-        // The object may be what a reap round has made certain is nowhere (T1).
+        // The object predates a reap round and could resurrect deleted data (T1).
         env.send(from.node, partition, Body::Outdated);
         return false;
     }

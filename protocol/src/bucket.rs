@@ -13,7 +13,7 @@ pub const SYSTEM_BUCKET: &str = "system";
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct BucketName(Arc<str>);
 
-/// What the keys of a bucket hold.
+/// The data type of a bucket's keys.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub enum Kind {
     /// Opaque bytes: the paper's `get` and `put`.
@@ -22,16 +22,17 @@ pub enum Kind {
     Cart,
 }
 
-/// What becomes of concurrent puts to one register.
+/// The conflict resolution for concurrent puts to a register.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub enum Conflict {
     /// All are kept and returned; the client resolves them (paper §4.4).
     Siblings,
-    /// The one with the latest time wins and the others are lost: the control that loses.
+    /// The put with the latest timestamp wins. This loses writes, so tests use it as a negative
+    /// control.
     LastWriteWins,
 }
 
-/// Over what the copies of a key are spread, and what a write quorum counts.
+/// The failure domain across which replicas are spread, and which a write quorum counts.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub enum Spread {
     /// Distinct nodes.
@@ -40,40 +41,40 @@ pub enum Spread {
     Zone,
 }
 
-/// The restore that fills a bucket: a number that it derives from the backup, so that the same one
-/// goes on when it is begun again, and no other.
+/// Identifies the restore that is filling a bucket. It is derived from the backup, so an
+/// interrupted restore can be resumed only from the same backup.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct RestoreId(pub NonZeroU32);
 
-/// A bucket. All but `r`, `w` and `restore` is fixed when it is created.
+/// A bucket's settings. Only `r`, `w` and `restore` can change after creation.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Bucket {
-    /// Its name.
+    /// The bucket's name.
     pub name: BucketName,
-    /// How many owners a key has.
+    /// The replication factor: the number of owners per key.
     pub n: u8,
-    /// What its keys hold.
+    /// The data type of the keys.
     pub kind: Kind,
-    /// What becomes of concurrent puts.
+    /// The conflict resolution for concurrent puts.
     pub conflict: Conflict,
-    /// What a write quorum counts.
+    /// Whether a write quorum counts nodes or zones.
     pub spread: Spread,
-    /// The least `r` of a strict request (Rs); `strict_r + strict_w > n`.
+    /// The minimum `r` of a strict request (Rs); `strict_r + strict_w > n`.
     pub strict_r: u8,
-    /// The least `w` of a strict request (Ws).
+    /// The minimum `w` of a strict request (Ws).
     pub strict_w: u8,
     /// How many cancelled add_ids a cart remembers (K).
     pub cancelled_bound: u32,
-    /// How many nodes must answer a read that does not say.
+    /// The default read quorum.
     pub r: u8,
-    /// How many slots must hold a write that does not say.
+    /// The default write quorum.
     pub w: u8,
-    /// The restore that fills the bucket. As long as there is one, the bucket is *closed*: it takes
-    /// what is restored and no other request, and reap rounds pass it over (I5).
+    /// The restore in progress. While it is set, the bucket is *closed*: it refuses clients' reads
+    /// and writes, and reap rounds skip it (I5).
     pub restore: Option<RestoreId>,
 }
 
-/// Why a bucket was refused.
+/// The reason why a bucket's settings are invalid.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum BucketError {
     /// The name is empty, longer than 64 bytes or has a character that is not allowed.
@@ -89,10 +90,10 @@ pub enum BucketError {
 }
 
 impl BucketName {
-    /// The longest name, in bytes.
+    /// The maximum length of a name, in bytes.
     pub const MAX_LEN: usize = 64;
 
-    /// A valid name, or `None`.
+    /// Parses a bucket name. Returns `None` if it is invalid.
     pub fn new(name: &str) -> Option<Self> {
         let allowed = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b"-_".contains(&b);
         let valid = !name.is_empty() && name.len() <= Self::MAX_LEN && name.bytes().all(allowed);
@@ -104,27 +105,28 @@ impl BucketName {
         &self.0
     }
 
-    /// Sorts before every valid name.
+    /// Returns a lower bound that sorts before every valid name.
     pub(crate) fn least() -> Self {
         Self(Arc::from(""))
     }
 }
 
 impl Bucket {
-    /// Whether it was deleted. It stays in the layout, so that reap rounds find its owners and no
-    /// new bucket of its name shows a copy that was left.
+    /// Returns whether the bucket was deleted. A deleted bucket stays in the layout, so that reap
+    /// rounds can find its owners and a new bucket with the same name cannot expose leftover
+    /// records.
     pub fn is_deleted(&self) -> bool {
         self.restore == Some(RestoreId::NEVER)
     }
 
-    /// The most owners a key can have.
+    /// The maximum replication factor.
     pub const MAX_N: u8 = 16;
-    /// How many live entries a cart may have when a client adds to it.
+    /// The maximum number of live entries to which a client may grow a cart.
     pub const MAX_CART_ENTRIES: usize = 1_000;
     /// The default of `cancelled_bound`.
     pub const CANCELLED_BOUND: u32 = 2_048;
 
-    /// A bucket with `n` owners and majorities everywhere.
+    /// Creates a bucket with replication factor `n` and majority quorums.
     pub fn new(name: BucketName, kind: Kind, n: u8) -> Self {
         let majority = n / 2 + 1;
         Self {
@@ -148,7 +150,12 @@ impl Bucket {
         Vec::from([named("carts", Kind::Cart), named("default", Kind::Register)])
     }
 
-    /// Whether the bucket's numbers fit together.
+    /// Validates the bucket's settings.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the name is invalid, if `n`, a quorum or `cancelled_bound` is out of range, or if
+    /// the strict quorums do not overlap.
     pub fn check(&self) -> Result<(), BucketError> {
         if BucketName::new(self.name.as_str()).is_none() {
             return Err(BucketError::Name);
@@ -178,11 +185,11 @@ impl Bucket {
 }
 
 impl RestoreId {
-    /// The mark of a deleted bucket: it is closed for a restore that never comes, and cannot be
-    /// opened again.
+    /// The sentinel for a deleted bucket. No restore has this id, so the bucket stays closed
+    /// permanently.
     pub const NEVER: Self = Self(NonZeroU32::MAX);
 
-    /// The id with this number; `None` for zero.
+    /// Creates an id. Returns `None` for zero.
     pub fn new(number: u32) -> Option<Self> {
         NonZeroU32::new(number).map(Self)
     }
@@ -224,12 +231,12 @@ impl fmt::Display for BucketError {
                 "a bucket's name has 1 to {} characters of a-z, 0-9, - and _",
                 BucketName::MAX_LEN
             ),
-            Self::N(n) => write!(f, "n is {n}; allowed is 1 to {}", Bucket::MAX_N),
-            Self::Quorum(field, value) => write!(f, "{field} is {value}; allowed is 1 to n"),
+            Self::N(n) => write!(f, "n is {n}; expected 1 to {}", Bucket::MAX_N),
+            Self::Quorum(field, value) => write!(f, "{field} is {value}; expected 1 to n"),
             Self::StrictOverlap => f.write_str("strict_r + strict_w must be above n"),
             Self::CancelledBound(bound) => write!(
                 f,
-                "cancelled_bound is {bound}; at least {} is allowed",
+                "cancelled_bound is {bound}; expected at least {}",
                 2 * Bucket::MAX_CART_ENTRIES
             ),
         }

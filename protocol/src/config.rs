@@ -1,121 +1,116 @@
-//! Configuration of a replica: time-outs, page sizes and limits.
+//! Configuration of a replica: timeouts, page sizes and limits.
 
 use crate::{bucket::Bucket, id::ClusterId, requests::limits::MAX_SIBLINGS, rules::Rules};
 
-/// What varies between replicas and is fixed while one runs.
+/// A replica's settings, which are immutable while it runs.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Config {
-    /// The cluster, for contexts.
+    /// The id of the cluster, to which contexts are bound.
     pub cluster: ClusterId,
-    /// Silence of an owner after which a fallback is asked, in milliseconds.
+    /// Time to wait for an owner's response before trying a fallback, in milliseconds.
     pub fallback_after_ms: u32,
-    /// Number of times that this doubles between the retransmissions of one request. Without
-    /// backoff, the retransmissions to a slow node keep it from catching up.
+    /// Maximum exponent of a request's retransmission backoff. Without backoff, retransmissions to
+    /// a slow node keep it from catching up.
     pub retransmit_doublings: u8,
-    /// Whether fallbacks stand in for owners. Without them only owners fill slots and coordinate
-    /// writes, no hints arise, and a write fails where too few owners answer: for campaigns in
-    /// which only repair may bring the owners together.
+    /// Whether sloppy quorums are enabled. If not, only owners fill slots and coordinate writes, so
+    /// writes create no hints and fail if too few owners respond. Campaigns disable them to test
+    /// convergence by repair alone.
     pub fallbacks: bool,
-    /// The fallback that is asked first, by its place among those of the partition: which of them
-    /// holds a slot must not matter.
+    /// Index of the first fallback to try. Tests vary it, because correctness must not depend on
+    /// the choice.
     pub first_fallback: usize,
-    /// One of so many reads asks all owners at once, so that read repair reaches each of them. The
-    /// others ask as many as they need, and the rest when an answer is late or differs. With 1, as
-    /// in the paper, every read asks all; with 0 none does.
+    /// One in this many reads queries all owners immediately, so that read repair reaches each of
+    /// them. Other reads query only a quorum, and the remaining owners after a timeout or a
+    /// mismatch. With 1, every read queries all owners, as in the paper; with 0, none is forced to.
     pub read_all_one_in: usize,
-    /// The longest time-out of a request, in milliseconds; a longer one is cut to this.
+    /// Upper bound to which request timeouts are clamped, in milliseconds.
     pub max_timeout_ms: u32,
-    /// Entries of a version vector that a coordinator leaves, as the paper truncates its clocks
-    /// (§4.4); `None`, the default, keeps all. Truncation can bring back replaced values: see
+    /// Number of entries to which a coordinator truncates version vectors, as in the paper (§4.4).
+    /// The default, `None`, disables truncation, because it can resurrect overwritten values: see
     /// `Object::truncated`.
     pub clock_entries: Option<usize>,
     /// Pause between two passes over the hints, in milliseconds.
     pub handoff_every_ms: u32,
-    /// Records that a pass over hints, or the search for damage, reads in one step.
+    /// Number of records that hinted handoff or the corruption scan reads per step.
     pub handoff_page: usize,
-    /// Records in a page of a backup; the page ends sooner if they are large.
+    /// Maximum number of records in a backup page.
     pub backup_page: usize,
-    /// Bytes of objects at which a page of any background work ends, however few records it has.
-    /// The record that reaches the limit is the page's last one.
+    /// Size limit of a page of background work, in bytes. The record that reaches the limit is
+    /// still included.
     pub page_bytes: usize,
-    /// Partitions of a shard that catch up at the same time.
+    /// Number of partitions that a shard catches up on concurrently.
     pub catch_up_parallel: usize,
-    /// The place in the preference list of the owner that is asked first when a partition is caught
-    /// up: which of them hold a write must not matter.
+    /// Preference-list index of the first owner to catch up from. Tests vary it, because
+    /// correctness must not depend on the choice.
     pub first_source: usize,
-    /// Silence of the sources of catching up after which other sources are asked, in milliseconds.
+    /// Timeout after which catch-up tries other sources, in milliseconds.
     pub catch_up_retry_ms: u32,
-    /// Rate limit of each kind of background transfer (catching up, handing off), in bytes a
-    /// second.
+    /// Rate limit for each of catch-up and hinted handoff, in bytes per second.
     pub move_bytes_per_s: u32,
-    /// Pause between two batches of exchanges of trees, and between two pages of one exchange, in
-    /// milliseconds. 0 turns anti-entropy off: there are no trees then.
+    /// Pause between batches of anti-entropy exchanges, and between the pages of one exchange, in
+    /// milliseconds. 0 disables anti-entropy and Merkle trees.
     pub anti_entropy_every_ms: u32,
-    /// Roots that are compared at the same time.
+    /// Number of Merkle roots that are compared concurrently.
     pub anti_entropy_batch: usize,
     /// Pause after every tree was compared with every partner, in milliseconds.
     pub anti_entropy_rest_ms: u32,
-    /// Silence of a partner after which an exchange is given up, in milliseconds.
+    /// Timeout for a partner's response in an anti-entropy exchange, in milliseconds.
     pub anti_entropy_timeout_ms: u32,
-    /// Number of times that this doubles while a partner is late with a page of objects: they may
-    /// be large, and who asks again from the beginning would never get them.
+    /// Maximum number of times that the anti-entropy timeout doubles while a page of objects is
+    /// overdue. With a fixed timeout, an exchange of large objects could restart forever.
     pub anti_entropy_doublings: u8,
-    /// Levels of a tree below its root, each node with 16 children: 0 to
-    /// [`crate::MAX_TREE_DEPTH`]. Nodes may differ in it.
+    /// Depth of the Merkle trees, whose fan-out is 16: 0 to [`crate::MAX_TREE_DEPTH`]. Nodes may
+    /// use different depths.
     pub tree_depth: u8,
-    /// Records that are read in one step when trees are built and when keys are compared.
+    /// Number of records read per step when building trees or comparing keys.
     pub tree_page: usize,
-    /// Time after which the next partition's trees are built again, although all are complete, in
-    /// milliseconds: a disk may have lost something silently. 0 for never.
+    /// Interval at which the next partition's trees are rebuilt to detect silent data loss, in
+    /// milliseconds. 0 disables these rebuilds.
     pub tree_rescan_every_ms: u32,
-    /// Damaged records of a shard that other owners are asked about at the same time.
+    /// Number of corrupt records that a shard repairs concurrently.
     pub repair_parallel: usize,
-    /// Time after which the next damaged records are asked about, or the same again, in
-    /// milliseconds.
+    /// Interval between attempts to repair corrupt records, in milliseconds.
     pub repair_retry_ms: u32,
-    /// Marks of damaged records that a shard remembers, besides those whose loss is to be accepted.
-    /// The others are found again in later searches.
+    /// Maximum number of corruption marks that a shard tracks in memory, excluding those with a
+    /// pending accept-loss request. Later scans find the rest.
     pub max_marks: usize,
-    /// Losses that a shard may be asked to accept at the same time; more requests are refused as
-    /// overloaded.
+    /// Maximum number of concurrent accept-loss requests per shard; more are refused as overloaded.
     pub max_loss_requests: usize,
-    /// Siblings that a register may have and still take a put that resolves none of them. Clients
-    /// are told the default.
+    /// Number of siblings at which a register refuses puts that resolve none of them. The error
+    /// message always quotes the default.
     pub max_siblings: usize,
-    /// Live additions that a cart may have and still take another one.
+    /// Maximum number of live additions to which a client may grow a cart.
     pub max_cart_entries: usize,
-    /// Objects that one reap round names at most.
+    /// Maximum number of objects in one reap round.
     pub reap_page: usize,
-    /// Number of rounds after which a page that came to nothing is given up.
+    /// Number of failed reap rounds after which a page is skipped.
     pub reap_tries: u8,
-    /// Number of times that a view or a verdict is asked for before a round is given up.
+    /// Number of requests for a view bump or a verdict before a reap round is abandoned.
     pub reap_waits: u8,
-    /// Time after which the view of a reap round, or a verdict, is asked for again, in
-    /// milliseconds.
+    /// Retry interval for a reap round's view bump and verdicts, in milliseconds.
     pub reap_retry_ms: u32,
-    /// Requests that may wait for their reply; more are refused as overloaded.
+    /// Maximum number of requests that await their reply; more are refused as overloaded.
     pub max_pending: usize,
-    /// Requests that may go on after their reply, until all owners have answered or their time-out
-    /// (paper §4.5); beyond that the oldest ends early. This bounds memory and refuses nobody: an
-    /// acknowledged write is durable on its quorum, and read repair brings it to the other owners.
+    /// Maximum number of requests that continue after their reply, until all owners respond or they
+    /// time out (paper §4.5). Beyond it, the oldest is ended early. This bounds memory without
+    /// refusing requests: an acknowledged write is durable on a quorum, and read repair delivers it
+    /// to the other owners.
     pub max_replied: usize,
-    /// Bytes of the objects that requests may hold, those of reads counted twice, because the
-    /// answer is as large again. Where they hold more than half as much, those that go on after
-    /// their reply end early, the oldest first; where those that wait for theirs hold as much, more
-    /// are refused as overloaded.
+    /// Memory budget for the objects of in-flight requests, in bytes. Reads count twice, to include
+    /// the response. Above half the budget, requests that have already replied are ended early,
+    /// oldest first. At the full budget, new requests are refused as overloaded.
     pub max_object_bytes: usize,
-    /// Size in bytes from which an object is *large*: who has some of its entries is sent the
-    /// others alone.
+    /// Size in bytes from which an object is *large* and is replicated as a delta.
     pub large_object_bytes: usize,
-    /// Rate at which nodes are expected to read, send and store objects at least, in bytes a
-    /// second: the larger a request's object, the longer an owner may be silent.
+    /// Minimum expected throughput for reading, sending and storing objects, in bytes per second.
+    /// It extends `fallback_after_ms` in proportion to the object's size.
     pub object_bytes_per_s: u32,
-    /// Which rules hold.
+    /// The protocol rules in force: all of them, unless a mutant is enabled.
     pub rules: Rules,
 }
 
 impl Config {
-    /// Numbers to start from, for a cluster on one site.
+    /// Returns the default settings, which suit a single-site cluster.
     pub fn new(cluster: ClusterId) -> Self {
         Self {
             cluster,
@@ -161,8 +156,8 @@ impl Config {
         }
     }
 
-    /// A limit by its name: the field's, with hyphens. Small ones make small worlds show what needs
-    /// many records otherwise.
+    /// Looks up a limit by its field name in kebab case. Tests use small limits to reach edge cases
+    /// with few records.
     pub fn limit_mut(&mut self, name: &str) -> Option<&mut usize> {
         match name {
             "handoff-page" => Some(&mut self.handoff_page),

@@ -9,18 +9,18 @@ use crate::{
     message::{Body, Message},
     repair::{
         anti_entropy::trees::Trees,
-        damage::{loss_requests::LossRequests, marks::Marks},
+        corruption::{loss_requests::LossRequests, marks::Marks},
     },
     requests::{
         reply_to::{Receiver, ReplyTo},
         request::Response,
     },
     rules::Mutant,
-    step::{Effect, Effects, Fact, FreeSpace, Ticket, Timer},
-    versions::object::Merging,
+    step::{Effect, Effects, FreeSpace, Report, SyncToken, Timer},
+    versions::object::MergePolicy,
 };
 
-/// Who the replica is, its view, its store, and the list of effects.
+/// The replica's identity, view, storage and effect list, borrowed for one step.
 pub(crate) struct Env<'a, S> {
     pub(crate) me: NodeId,
     pub(crate) incarnation: Incarnation,
@@ -31,7 +31,7 @@ pub(crate) struct Env<'a, S> {
     pub(crate) suspected: &'a [NodeId],
     /// The level of free disk space.
     pub(crate) space: FreeSpace,
-    /// Damaged records: whoever reads one adds to them.
+    /// The known corrupt records. Any read may add to them.
     pub(crate) marks: &'a mut Marks,
     pub(crate) loss_requests: &'a mut LossRequests,
     pub(crate) storage: &'a mut S,
@@ -40,17 +40,18 @@ pub(crate) struct Env<'a, S> {
 }
 
 impl<'a, S> Env<'a, S> {
-    /// Whether to take the wrong way that a mutant stands for: `false` in a normal build.
+    /// Returns whether `mutant` is enabled; always `false` in a normal build.
     #[inline(always)]
     pub(crate) fn mutant(&self, mutant: Mutant) -> bool {
         self.config.rules.mutant(mutant)
     }
 
-    pub(crate) fn merging(&self, bucket: &Bucket) -> Merging {
-        Merging::of(bucket, self.config.rules)
+    pub(crate) fn merge_policy(&self, bucket: &Bucket) -> MergePolicy {
+        MergePolicy::of(bucket, self.config.rules)
     }
 
-    /// The bucket of a record. A peer in a newer view may name one that this view does not have.
+    /// Returns the record's bucket. It may be unknown if the key came from a peer with a newer
+    /// view.
     pub(crate) fn bucket(&self, key: &RecordKey) -> Option<&'a Bucket> {
         self.view.bucket(&key.key.bucket)
     }
@@ -60,7 +61,7 @@ impl<'a, S> Env<'a, S> {
         self.view.owns(self.me, key.partition, bucket.n)
     }
 
-    /// The nodes that may stand in for a silent owner, in the order in which they are asked.
+    /// Returns the partition's fallbacks, in the order in which they are tried.
     pub(crate) fn fallbacks(
         &self,
         partition: Partition,
@@ -80,12 +81,12 @@ impl<'a, S> Env<'a, S> {
     }
 
     pub(crate) fn send(&mut self, to: NodeId, partition: Partition, body: Body) {
-        debug_assert_ne!(to, self.me, "a replica never writes to itself");
+        debug_assert_ne!(to, self.me, "a replica never sends to itself");
         let message = self.message(partition, body.leave_out(self.config.rules));
         self.effects.push(Effect::Send { to, message });
     }
 
-    /// Sends the response to whoever waits for it.
+    /// Sends the response to the client, or to the node that forwarded the request.
     pub(crate) fn reply(&mut self, to: ReplyTo, key: &RecordKey, response: Response) {
         let response = to.weaken(response);
         match to.receiver {
@@ -96,17 +97,16 @@ impl<'a, S> Env<'a, S> {
         }
     }
 
-    /// Sends an acknowledgement at the barrier of this step, also when the step changed nothing
-    /// (D1).
+    /// Sends an acknowledgement after this step's fsync, even if the step changed nothing (D1).
     pub(crate) fn acknowledge(&mut self, to: NodeId, message: Message, changed: bool) {
         if self.acknowledges_at_once(changed) {
             self.effects.push(Effect::Send { to, message });
         } else {
-            self.effects.push(Effect::Sync(Ticket::Acknowledge { to, message }));
+            self.effects.push(Effect::Sync(SyncToken::Acknowledge { to, message }));
         }
     }
 
-    /// The mutants of D1: acknowledgements do not wait for the barrier.
+    /// Returns whether a mutant of rule D1 acknowledges without waiting for the fsync.
     pub(crate) fn acknowledges_at_once(&self, changed: bool) -> bool {
         self.mutant(Mutant::AckBeforeSync) || (!changed && self.mutant(Mutant::AckUnchangedAtOnce))
     }
@@ -124,21 +124,21 @@ impl<'a, S> Env<'a, S> {
         self.effects.push(Effect::CancelTimer(timer));
     }
 
-    /// Reports a suspected peer that has answered.
-    pub(crate) fn report_answer(&mut self, node: NodeId) {
+    /// Reports that a peer has responded, if it is suspected.
+    pub(crate) fn report_response(&mut self, node: NodeId) {
         if self.is_suspected(node) {
-            self.effects.push(Effect::Report(Fact::Answered(node)));
+            self.effects.push(Effect::Report(Report::Responded(node)));
         }
     }
 
-    /// Reports a peer that was silent for too long, unless it is suspected already.
+    /// Reports that a peer has timed out, unless it is already suspected.
     pub(crate) fn report_silence(&mut self, node: NodeId) {
         if !self.is_suspected(node) {
-            self.effects.push(Effect::Report(Fact::Silent(node)));
+            self.effects.push(Effect::Report(Report::Silent(node)));
         }
     }
 
-    /// Has the trees of a partition built again, if there are trees.
+    /// Schedules a rebuild of a partition's Merkle trees, if anti-entropy is enabled.
     pub(crate) fn rebuild_trees(&mut self, partition: Partition) {
         let has_trees = self.config.anti_entropy_every_ms > 0;
         if has_trees && self.trees.queue(partition) {

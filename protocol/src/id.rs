@@ -1,4 +1,4 @@
-//! Identifiers of nodes, process runs, requests and writes.
+//! Identifiers of nodes, incarnations, requests and writes.
 
 use alloc::sync::Arc;
 use core::fmt;
@@ -7,17 +7,19 @@ use serde::{Deserialize, Serialize};
 
 use crate::serde_fields::fixed;
 
-/// A node: a store (a disk) and the process that serves it. 64 random bits, drawn when the store is
-/// formatted; a wiped or rebuilt disk is a new node. Printed as `n` and hexadecimal digits.
+/// Identifies a node: a store (a disk) and the process that serves it. The 64 random bits are
+/// generated when the store is formatted, so a wiped or rebuilt disk is a new node. Printed as `n`
+/// and hexadecimal digits.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct NodeId(#[serde(with = "fixed")] pub u64);
 
-/// One run of a process: 64 random bits drawn by the driver at every start (the model numbers
-/// them). It is what makes an actor new after every restart without anything being persisted.
+/// Identifies one process lifetime: 64 random bits that the driver generates at every start (the
+/// model uses a counter). It makes actors unique across restarts without persistent state.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Incarnation(#[serde(with = "fixed")] pub u64);
 
-/// A cluster: 64 random bits, drawn when it is formed. It keeps strangers and their contexts out.
+/// Identifies a cluster: 64 random bits generated at bootstrap. It is used to reject the nodes and
+/// contexts of other clusters.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct ClusterId(pub u64);
 
@@ -25,38 +27,40 @@ pub struct ClusterId(pub u64);
 #[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Zone(pub Arc<str>);
 
-/// One client request at the node that coordinates it.
+/// Identifies a client request at its coordinator.
 ///
-/// It is made of the caller's number and of two incarnations, so that an answer to a request from
-/// before a restart never counts for one after it (rule Q1), and no counter lives in the core.
+/// It combines the caller's request number with two incarnations, so a response from before a
+/// restart never counts for a later request (rule Q1), and the core needs no counter.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct RequestId {
-    /// The run of the node that coordinates the request.
+    /// The coordinator's incarnation.
     pub coordinator: Incarnation,
-    /// The run of the node that the client talked to; the same but for a forwarded request.
+    /// The incarnation of the node that the client contacted. It differs from `coordinator` only
+    /// for a forwarded request.
     pub caller: Incarnation,
-    /// The caller's own number, unique within its run.
+    /// The caller's request number, unique within its incarnation.
     pub number: u64,
 }
 
-/// The unique, time-ordered id that a client gives one addition to a cart (a UUIDv7), the same in
-/// every retry. Larger is newer.
+/// The unique, time-ordered id (a UUIDv7) that a client assigns to a cart addition and reuses in
+/// retries. Larger ids are newer.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct AddId(#[serde(with = "fixed")] pub u128);
 
-/// The unique id that a client gives one register put, the same in every retry: entries that carry
-/// the same one are one value.
+/// The unique id that a client assigns to a register put and reuses in retries. Entries with the
+/// same id count as one value.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct PutId(#[serde(with = "fixed")] pub u128);
 
 impl AddId {
-    /// The time that a UUIDv7 begins with, in milliseconds since 1970.
+    /// Returns the UUIDv7 timestamp, in milliseconds since the Unix epoch.
     pub const fn time_ms(self) -> u64 {
         (self.0 >> 80) as u64
     }
 
-    /// The 56 bits that follow the time, which are random in a UUIDv7. A client whose attempts of
-    /// one operation have different ids marks them by equal bits here; zero marks none (rule T1).
+    /// Returns the 56 bits after the timestamp, which are random in a UUIDv7. A client that retries
+    /// an operation under new ids keeps these bits equal to link the attempts; zero means unlinked
+    /// (rule T1).
     pub const fn operation(self) -> u64 {
         (self.0 >> 24) as u64 & ((1 << 56) - 1)
     }

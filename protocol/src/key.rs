@@ -47,8 +47,8 @@ struct KeyParts {
     name: Arc<[u8]>,
 }
 
-/// Where a key's record stands in the ordered store: partition first, so that a partition is one
-/// contiguous range for scans, hand-off and trees.
+/// A record's key in the ordered store. The partition comes first, so that it forms one contiguous
+/// range for scans, handoff and Merkle trees.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct RecordKey {
     /// The partition that the key hashes into.
@@ -57,8 +57,7 @@ pub struct RecordKey {
     pub key: Key,
 }
 
-/// The partitions that one replica holds: those whose number leaves `index` when divided by
-/// `count`.
+/// The partitions that one replica serves: those with `partition % count == index`.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub(crate) struct Shard {
     pub(crate) index: u16,
@@ -77,12 +76,13 @@ pub fn shard_of(partition: Partition, count: u16) -> u16 {
 }
 
 impl Partitions {
-    /// The most partitions a cluster can have.
+    /// The maximum number of partitions.
     pub const MAX: u32 = 1 << 16;
     /// The default, 1,024.
     pub const DEFAULT: Self = Self(1024);
 
-    /// `count` partitions, or `None` unless it is a power of two from 1 to [`Partitions::MAX`].
+    /// Validates a partition count. Returns `None` unless it is a power of two from 1 to
+    /// [`Partitions::MAX`].
     pub const fn new(count: u32) -> Option<Self> {
         if count.is_power_of_two() && count <= Self::MAX { Some(Self(count)) } else { None }
     }
@@ -104,20 +104,20 @@ impl Partitions {
 }
 
 impl Key {
-    /// A key from its parts.
+    /// Creates a key and computes its hash bits.
     pub fn new(bucket: impl Into<BucketName>, name: impl Into<Arc<[u8]>>) -> Self {
         let key = Self::bound(bucket.into(), 0, name.into());
         let hash = key.hash128();
         Self { leaf_bits: (hash >> 48) as u16, partition_bits: (hash >> 112) as u16, ..key }
     }
 
-    /// The bound below all keys of a bucket with these or higher leaf bits: where a scan begins.
+    /// Returns a lower bound for scanning the bucket's keys from `leaf_bits` upwards.
     pub(crate) fn start_of(bucket: BucketName, leaf_bits: u16) -> Self {
         Self::bound(bucket, leaf_bits, Arc::from([]))
     }
 
-    /// A place in the order of keys, whatever the hash of its name. It must not be stored or sent:
-    /// it would be decoded as a key in another place.
+    /// Creates a scan bound whose leaf bits need not match its name. It must not be stored or sent,
+    /// because decoding would recompute the bits and change its position.
     fn bound(bucket: BucketName, leaf_bits: u16, name: Arc<[u8]>) -> Self {
         Self { bucket, leaf_bits, name, partition_bits: 0 }
     }
@@ -147,12 +147,13 @@ impl Key {
 }
 
 impl RecordKey {
-    /// The least record key of a partition: where its scan begins.
+    /// Returns a lower bound for scanning a partition.
     pub fn start_of(partition: Partition) -> Self {
         Self { partition, key: Key::start_of(BucketName::least(), 0) }
     }
 
-    /// The least bound above this record key: where a scan goes on. It is never sent.
+    /// Returns the smallest bound above this key, for resuming a scan. It must not be sent to
+    /// peers.
     pub(crate) fn successor(self) -> Self {
         let mut name = self.key.name.to_vec();
         name.push(0);

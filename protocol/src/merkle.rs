@@ -1,9 +1,9 @@
 //! Merkle trees: sums of digests, branches, and the tree of one partition (paper §4.7).
 //!
-//! A leaf holds the sum of the digests of all objects whose keys' hashes begin with the same
-//! digits; an inner node's sum is the sum of its children. So a write changes a tree without
-//! reading what else is in it: the old digest is taken away and the new one is added. Only the
-//! leaves and the root are stored.
+//! A leaf stores the sum of the digests of all objects whose key hashes share a prefix; an inner
+//! node is the sum of its children. A write therefore updates the tree without reading other
+//! records: it subtracts the old digest and adds the new one. Only the leaves and the root are
+//! stored.
 
 use alloc::{sync::Arc, vec::Vec};
 use core::{fmt, ops::RangeInclusive};
@@ -17,7 +17,7 @@ use crate::{
     versions::object::Object,
 };
 
-/// The most levels below the root: 4,096 leaves.
+/// The maximum depth of a Merkle tree, which gives 4,096 leaves.
 pub const MAX_DEPTH: u8 = 3;
 /// Bits of a key's hash that choose a child.
 const DIGIT_BITS: u32 = 4;
@@ -29,22 +29,22 @@ const DIGIT_BITS: u32 = 4;
 pub struct Sum(#[serde(with = "fixed")] pub(crate) u128);
 
 impl Sum {
-    /// The root of a tree that covers these objects, each under its key.
+    /// Computes the root of a Merkle tree over these objects.
     pub fn of_records<'a>(objects: impl Iterator<Item = (&'a Key, &'a Object)>) -> Self {
         Self(objects.fold(0, |sum: u128, (key, object)| sum.wrapping_add(object.digest(key).0)))
     }
 }
 
-/// A node of a tree: all keys of the partition whose hashes go on with these digits.
+/// A node of a Merkle tree, which covers the keys whose leaf bits start with `digits`.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(try_from = "(u8, u16)")]
 pub(crate) struct Branch {
     pub(crate) depth: u8,
-    /// The digits, the first one highest: below 16 to the power of `depth`.
+    /// The path from the root: `depth` hexadecimal digits, most significant first.
     pub(crate) digits: u16,
 }
 
-/// Names a tree: there is one for each partition and each replication factor in use.
+/// Identifies a Merkle tree. There is one per partition and replication factor in use.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct TreeId {
     /// The partition.
@@ -53,26 +53,27 @@ pub struct TreeId {
     pub n: u8,
 }
 
-/// A branch whose sums differ, with the responder's sums of its children; none below a leaf, or
-/// where the responder has no keys.
+/// A branch whose sums differ, with the responder's sums of its non-empty children. A leaf has no
+/// children.
 pub(crate) type Differing = (Branch, Arc<[(u8, Sum)]>);
 
-/// One tree: the sums of the leaves that are not empty.
+/// A sparse Merkle tree, stored as the sums of its non-empty leaves.
 #[derive(Clone, Debug, Default, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(from = "Vec<(u16, Sum)>", into = "Vec<(u16, Sum)>")]
 pub(crate) struct Tree {
     root: Sum,
-    /// The digits of the leaves, sorted. Apart from the sums a search reads few cache lines.
+    /// The digits of the leaves, sorted. They are kept separate from the sums, so that a binary
+    /// search touches few cache lines.
     digits: Vec<u16>,
     sums: Vec<Sum>,
 }
 
-/// Complete trees of a node that has stopped, for its next run.
+/// The complete Merkle trees that a node saves at shutdown for its next incarnation.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct KeptTrees(pub(crate) Vec<(TreeId, Tree)>);
 
 impl FromIterator<Self> for KeptTrees {
-    /// The trees of several shards.
+    /// Combines the trees of several shards.
     fn from_iter<I: IntoIterator<Item = Self>>(shards: I) -> Self {
         Self(shards.into_iter().flat_map(|kept| kept.0).collect())
     }
@@ -81,10 +82,10 @@ impl FromIterator<Self> for KeptTrees {
 impl Branch {
     pub(crate) const ROOT: Self = Self { depth: 0, digits: 0 };
 
-    /// The children of an inner node.
+    /// The number of children of an inner node.
     pub(crate) const CHILDREN: u8 = 1 << DIGIT_BITS;
 
-    /// The branch at `depth` above a key.
+    /// Returns the branch at `depth` that contains `key`.
     pub(crate) fn of(key: &Key, depth: u8) -> Self {
         let below = u16::BITS - DIGIT_BITS * u32::from(depth);
         Self { depth, digits: (u32::from(key.leaf_bits()) >> below) as u16 }
@@ -95,7 +96,7 @@ impl Branch {
         self.leaves((u16::BITS / DIGIT_BITS) as u8)
     }
 
-    /// The branch with these digits, if a tree can have it.
+    /// Creates a branch. Returns `None` if the depth or the digits are out of range.
     pub(crate) fn new(depth: u8, digits: u16) -> Option<Self> {
         let exists = depth <= MAX_DEPTH && u32::from(digits) < 1 << (DIGIT_BITS * u32::from(depth));
         exists.then_some(Self { depth, digits })
@@ -119,13 +120,13 @@ impl Sum {
         Self(self.0.wrapping_sub(before.0).wrapping_add(after.0))
     }
 
-    /// The sum of several branches. An answer repeats it, so that the asker knows what was
-    /// compared.
+    /// Adds up the sums of several branches. A response echoes this total, so that it can be
+    /// matched to its request.
     pub(crate) fn of_all(sums: &[(Branch, Self)]) -> Self {
         sums.iter().fold(Self::default(), |all, (_, sum)| all.replace(Self::default(), *sum))
     }
 
-    /// What an object contributes: nothing if no write has reached it.
+    /// Returns an object's contribution to its leaf: its digest, or zero if it was never written.
     pub(crate) fn of(key: &Key, object: &Object, rules: Rules) -> Self {
         if rules.mutant(Mutant::DigestWithoutValues) {
             return Self(object.digest_of_seen(key).0);
@@ -135,7 +136,7 @@ impl Sum {
 }
 
 impl Tree {
-    /// Exchanges what one object contributes to a leaf.
+    /// Replaces one object's contribution to a leaf.
     pub(crate) fn replace(&mut self, leaf: u16, before: Sum, after: Sum) {
         self.root = self.root.replace(before, after);
         let at = self.digits.binary_search(&leaf).unwrap_or_else(|at| {
@@ -155,7 +156,7 @@ impl Tree {
         self.digits.iter().copied().zip(self.sums.iter().copied())
     }
 
-    /// The sum of a branch; `depth` is the tree's.
+    /// Returns the sum of a branch in a tree with `depth` levels.
     pub(crate) fn sum(&self, branch: Branch, depth: u8) -> Sum {
         if branch == Branch::ROOT {
             return self.root;
@@ -168,7 +169,7 @@ impl Tree {
             .fold(Sum::default(), |all, sum| all.replace(Sum::default(), *sum))
     }
 
-    /// The children of a branch that are not empty; none below a leaf.
+    /// Returns the sums of a branch's non-empty children. A leaf has none.
     pub(crate) fn children(&self, branch: Branch, depth: u8) -> Vec<(u8, Sum)> {
         if branch.depth >= depth {
             return Vec::new();

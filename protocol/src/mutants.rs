@@ -1,7 +1,7 @@
 //! Mutants: the deliberately broken variants of the protocol that need more than one line.
 //!
-//! Only a build with the feature `mutants` has this file. Each function asks for its mutants
-//! itself, and says by its result whether one of them has taken over.
+//! This module is compiled only with the `mutants` feature. Most functions check whether their
+//! mutants are enabled, and their result tells the caller whether to skip the correct code.
 
 use alloc::{collections::BTreeMap, vec::Vec};
 
@@ -20,8 +20,8 @@ use crate::{
     },
 };
 
-/// Wrong dots: one counter for all keys of a node (V2), or one for each key that starts again where
-/// the record was forgotten, or goes on after a restart (V1).
+/// Allocates a dot incorrectly: from a node-wide counter (V2), or from a per-key counter that
+/// resets when the record is dropped or continues after a restart (V1).
 pub(crate) fn next_dot<S>(env: &Env<'_, S>, opened: &mut u64, own: Option<Dot>) -> Option<Dot> {
     let actor = Actor { incarnation: env.incarnation, n: 0 };
     if env.mutant(Mutant::NodeWideCounter) {
@@ -35,7 +35,7 @@ pub(crate) fn next_dot<S>(env: &Env<'_, S>, opened: &mut u64, own: Option<Dot>) 
     extended.map(|own| Dot { actor: own.actor, counter: own.counter + 1 })
 }
 
-/// A coordinator's write of which the trees do not hear (V5).
+/// Stores a coordinator's write without updating the Merkle trees (V5).
 pub(crate) fn store_beside_trees<S: Storage>(
     env: &mut Env<'_, S>,
     before: &OwnCopy<'_>,
@@ -47,8 +47,9 @@ pub(crate) fn store_beside_trees<S: Storage>(
     *env.trees = trees;
 }
 
-/// Wrong merges: `own` comes along with the object (V1), what did not change is not owed again, and
-/// what addresses a former owner is owed to nobody (H1). Returns whether the record changed.
+/// Merges incorrectly: derives `own` from the merged object (V1), adds no hint target if the object
+/// is unchanged, or creates no hint at a former owner (H1). Returns whether the record changed, or
+/// `None` if no mutant applies.
 pub(crate) fn merge<S: Storage>(
     env: &mut Env<'_, S>,
     before: &OwnCopy<'_>,
@@ -67,20 +68,20 @@ pub(crate) fn merge<S: Storage>(
     }
     let is_former_owner = slot == Some(env.me) && !env.owns(key, bucket);
     if is_former_owner && env.mutant(Mutant::OwnerAddressOwesNobody) {
-        // A record that is owed to nobody and not owned here is dropped.
+        // A non-owner drops a record that has no hint targets.
         records::write(env, key, &record.object, None);
         return Some(true);
     }
     None
 }
 
-/// Wrong read repair: the sent object replaces the own one (V5).
+/// Makes read repair overwrite the local object (V5). Returns whether the mutant is enabled.
 pub(crate) fn repair<S: Storage>(env: &mut Env<'_, S>, key: &RecordKey, object: &Object) -> bool {
     let overwrites = env.mutant(Mutant::RepairOverwrites);
     if overwrites {
         let before = match env.storage.read(key) {
             Stored::Found(before) => before.object,
-            Stored::Absent | Stored::Damaged => Object::new(),
+            Stored::Absent | Stored::Corrupt => Object::new(),
         };
         let record = Record { object: object.clone(), ..Record::default() };
         records::write(env, key, &before, Some(record));
@@ -88,8 +89,8 @@ pub(crate) fn repair<S: Storage>(env: &mut Env<'_, S>, key: &RecordKey, object: 
     overwrites
 }
 
-/// Wrong acknowledgements of hints: any of them drops the record (H1), or the first owner's does
-/// (H3).
+/// Returns whether a mutant drops the hint too early: on any acknowledgement (H1), or on the first
+/// owner's (H3).
 pub(crate) fn drops_hint<S: Storage>(
     env: &Env<'_, S>,
     from: Sender,
@@ -110,7 +111,8 @@ pub(crate) fn drops_hint<S: Storage>(
     first && record.object.digest(&key.key) == digest
 }
 
-/// `ack-counts-for-covered`: the other writes of the key that had seen no more than this one.
+/// For `ack-counts-for-covered`: returns the key's other in-flight writes whose version vectors
+/// this write covers.
 pub(crate) fn covered_writes<S, R>(
     env: &Env<'_, S>,
     puts: &BTreeMap<RequestId, (R, Put)>,

@@ -13,26 +13,28 @@ use crate::{
     versions::{object::Object, version::Dot},
 };
 
-/// One record a key, whoever owns it: the object, and what is private to the node.
+/// The stored state of one key, at an owner or a fallback: the object and node-local metadata.
 #[derive(Clone, Debug, Default, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Record {
-    /// The object, which all copies exchange.
+    /// The replicated object.
     pub object: Object,
-    /// The dot of this node's last coordination of the key; never sent, never merged (V1).
+    /// The dot of the last write that this node coordinated for the key. It is never sent or merged
+    /// (V1).
     pub own: Option<Dot>,
-    /// The owners that lack this record. A record that owes somebody is a *hint* (H1).
-    pub owed: Option<Owed>,
-    /// The mark of a damaged record: the view in which the damage was found. The object is what was
-    /// merged since, so readers get an error instead of it (W1).
-    pub damaged: Option<ViewId>,
+    /// The owners to which the record must still be handed off. A record with targets is a *hint*
+    /// (H1).
+    pub hint_targets: Option<HintTargets>,
+    /// The corruption mark: the view in which the record was found corrupt. While it is set, the
+    /// object contains only later merges, so reads return an error (W1).
+    pub corrupt: Option<ViewId>,
 }
 
-/// The owners that lack a record, as counted in one view.
+/// The owners to which a hint must still be handed off, as determined in one view.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
-pub struct Owed {
-    /// In another view than this, all owners of that view are owed.
+pub struct HintTargets {
+    /// The view in which `owners` is valid. In any other view, all owners are targets.
     pub view: ViewId,
-    /// Sorted, never empty.
+    /// The targets, sorted and never empty.
     #[serde(deserialize_with = "valid_owners")]
     pub owners: Arc<[NodeId]>,
 }
@@ -44,24 +46,24 @@ pub enum Stored {
     Absent,
     /// The record.
     Found(Record),
-    /// There is a record and its checksum fails. It is never "not found" (W1).
-    Damaged,
+    /// The record exists but fails its checksum. This must never be treated as "not found" (W1).
+    Corrupt,
 }
 
-/// A store: synchronous to read and write, asynchronous to become durable.
+/// The storage interface, with synchronous reads and writes and asynchronous durability.
 ///
-/// An ordered map of typed records. A read sees every write before it. What is written becomes
-/// durable in order, at the latest at the next barrier ([`crate::Effect::Sync`]); a crash loses a
-/// suffix of what was written since, in whole steps.
+/// It is an ordered map of typed records, in which a read sees all earlier writes. Writes become
+/// durable in order, no later than the next fsync ([`crate::Effect::Sync`]). A crash loses a suffix
+/// of the unsynced writes, in whole steps.
 pub trait Storage {
-    /// The record of `key`.
+    /// Reads the record of `key`.
     fn read(&self, key: &RecordKey) -> Stored;
 
     /// Replaces the record of `key`, or removes it.
     fn write(&mut self, key: RecordKey, record: Option<Record>);
 
-    /// The first `limit` records from `from` on and below the partition `until`, in order; shorter
-    /// only where there are no more of them. Without `until` they go on to the end of the store.
+    /// Returns records in key order, from `from` (inclusive) to the partition `until` (exclusive)
+    /// or the end of the store. Returns exactly `limit` records unless the range is exhausted.
     fn scan(
         &self,
         from: &RecordKey,
@@ -70,7 +72,7 @@ pub trait Storage {
     ) -> Vec<(RecordKey, Stored)>;
 }
 
-/// A map is a store that is always durable and never damaged.
+/// In-memory storage that never loses or corrupts a record.
 impl Storage for BTreeMap<RecordKey, Record> {
     fn read(&self, key: &RecordKey) -> Stored {
         self.get(key).cloned().map_or(Stored::Absent, Stored::Found)
@@ -95,8 +97,8 @@ impl Storage for BTreeMap<RecordKey, Record> {
     }
 }
 
-impl Owed {
-    /// The owners owed; `None` when there are none left.
+impl HintTargets {
+    /// Sorts and deduplicates the targets. Returns `None` if there are none.
     pub fn new(view: ViewId, owners: impl IntoIterator<Item = NodeId>) -> Option<Self> {
         let mut owners: Vec<NodeId> = owners.into_iter().collect();
         owners.sort_unstable();
@@ -106,28 +108,25 @@ impl Owed {
 }
 
 fn valid_owners<'de, D: Deserializer<'de>>(from: D) -> Result<Arc<[NodeId]>, D::Error> {
-    let owners = ascending(from, "the owners owed")?;
-    if owners.is_empty() {
-        Err(Error::custom("a record owes, and owes nobody"))
-    } else {
-        Ok(owners)
-    }
+    let owners = ascending(from, "the hint targets")?;
+    if owners.is_empty() { Err(Error::custom("a hint has no targets")) } else { Ok(owners) }
 }
 
 impl fmt::Display for Record {
-    /// The object, then `own i1.1:2`, `owes n2 n3` and the mark where there are any.
+    /// Prints the object, then `own i1.1:2`, the hint targets (`owes n2 n3`) and the corruption
+    /// mark, if present.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.object.fmt(f)?;
         if let Some(own) = self.own {
             write!(f, " own {own}")?;
         }
-        if let Some(owed) = &self.owed {
+        if let Some(hint_targets) = &self.hint_targets {
             f.write_str(" owes")?;
-            for owner in owed.owners.iter() {
+            for owner in hint_targets.owners.iter() {
                 write!(f, " {owner}")?;
             }
         }
-        self.damaged.iter().try_for_each(|view| write!(f, " damaged, found in {view}"))
+        self.corrupt.iter().try_for_each(|view| write!(f, " damaged, found in {view}"))
     }
 }
 
@@ -136,7 +135,7 @@ impl fmt::Display for Stored {
         match self {
             Self::Absent => f.write_str("absent"),
             Self::Found(record) => record.fmt(f),
-            Self::Damaged => f.write_str("damaged"),
+            Self::Corrupt => f.write_str("damaged"),
         }
     }
 }

@@ -1,9 +1,9 @@
-//! Rules, and the mutants that break one each.
+//! Protocol rules and their mutants: deliberate bugs that each violate one rule.
 //!
-//! The core asks `if env.mutant(Mutant::X)` at the one place that a mutant breaks, and the wrong
-//! way leaves first. In a normal build the answer is a constant `false` that costs nothing; with
-//! the cargo feature `mutants` it is read from the configuration, and each call counts towards the
-//! coverage of that rule, outside all state.
+//! The core checks `env.mutant(Mutant::X)` where the bug is injected. In a normal build this is a
+//! constant `false` with no runtime cost. With the cargo feature `mutants` it is read from the
+//! configuration, and each call increments a coverage counter that is not part of the replica's
+//! state.
 
 use core::fmt;
 #[cfg(feature = "mutants")]
@@ -11,8 +11,8 @@ use core::sync::atomic::{AtomicU64, Ordering};
 
 macro_rules! mutants {
     ($($(#[doc = $doc:literal])+ $variant:ident = $name:literal of $rule:literal,)+) => {
-        /// One rule left out, by the name of what goes wrong then. A mutant that no model kills
-        /// means that the model is too weak.
+        /// A deliberate violation of one rule. If no model catches a mutant, the models are too
+        /// weak.
         #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
         pub enum Mutant { $($(#[doc = $doc])+ $variant,)+ }
 
@@ -25,7 +25,7 @@ macro_rules! mutants {
                 match self { $(Self::$variant => $name,)+ }
             }
 
-            /// The rule that it breaks, by its name in `docs/reference/rules.md`.
+            /// Returns the id of the violated rule in `docs/reference/rules.md`.
             pub const fn rule(self) -> &'static str {
                 match self { $(Self::$variant => $rule,)+ }
             }
@@ -34,112 +34,112 @@ macro_rules! mutants {
 }
 
 mutants! {
-    /// A coordinator that holds no record counts its one actor from one again (Riak's kv679).
+    /// A coordinator without a local record restarts its actor's counter at one (Riak's kv679).
     CounterPerKey = "counter-per-key" of "V1",
-    /// A coordinator extends an actor of the run before.
+    /// A coordinator reuses an actor of its previous incarnation.
     ExtendAfterRestart = "extend-after-restart" of "V1",
-    /// A merge brings `own` along with the object.
+    /// A node recovers its last dot (`own`) from a merged object.
     ExtendOwnFromMerge = "extend-own-from-merge" of "V1",
     /// The additions of one change share a dot.
     AdditionsShareDot = "additions-share-dot" of "V1",
-    /// One counter for all keys of a node: version vectors get gaps.
+    /// A node uses one counter for all keys, which leaves gaps in version vectors.
     NodeWideCounter = "node-wide-counter" of "V2",
-    /// Owners are sent the new entry alone.
+    /// A coordinator replicates only the new entry instead of the whole object.
     ReplicateOnlyNewEntry = "replicate-only-new-entry" of "V3",
-    /// What is new in an object is merged where the rest was not seen.
+    /// A replica merges a delta as if it were the whole object.
     MergeDeltaAlone = "merge-delta-alone" of "V3",
-    /// A put drops every local entry, whatever its context covers.
+    /// A put drops every local entry, regardless of its context.
     PutOverwritesLocal = "put-overwrites-local" of "V4",
     /// A cart operation joins the client's context into `seen`.
     CartJoinsContext = "cart-joins-context" of "V4",
-    /// Read repair overwrites what arrived meanwhile.
+    /// Read repair overwrites the local object instead of merging.
     RepairOverwrites = "repair-overwrites" of "V5",
-    /// A merge keeps the later of two objects whole.
+    /// A merge picks one of the two objects and discards the other.
     LastWriteWins = "last-write-wins" of "V5",
-    /// A coordinator's own write leaves the tree as it was.
+    /// A coordinator's local write does not update the Merkle tree.
     TreeMissesAnUpdate = "tree-misses-an-update" of "V5",
-    /// A leaf of a tree hashes what an object has seen, and not what is live in it.
+    /// A Merkle leaf hashes an object's version vector but not its live entries.
     DigestWithoutValues = "digest-without-values" of "V5",
-    /// Who compares trees waits for an answer for ever.
+    /// An anti-entropy exchange never times out.
     ExchangeWaitsForEver = "exchange-waits-for-ever" of "V5",
-    /// Clock entries beyond a number are dropped, the first actors in their order, as the paper
-    /// drops the oldest.
+    /// Version vectors are truncated, lowest actors first, much as the paper drops the oldest
+    /// entries.
     TruncateOldest = "truncate-oldest" of "V6",
-    /// An owner is fit for a round that prunes entries of a clock if its own clock has them too,
-    /// whatever else it holds.
+    /// An owner agrees to prune version-vector entries if it has them too, even if its object
+    /// differs.
     PruneWhenCovered = "prune-when-covered" of "V6",
-    /// A context of another cluster, bucket or key is taken.
+    /// A context from another cluster, bucket or key is accepted.
     AcceptForeignContext = "accept-foreign-context" of "V7",
-    /// A cancellation removes what is there and is not remembered.
+    /// A cancellation removes the local entry but does not record the cancelled add_id.
     ForgetCancelled = "forget-cancelled" of "C1",
-    /// A replicated object leaves out what was cancelled.
+    /// A replicated write omits the cancelled add_ids.
     ReplicaWithoutCancelled = "replica-without-cancelled" of "C1",
-    /// A hint leaves out what was cancelled.
+    /// Hinted handoff omits the cancelled add_ids.
     HintWithoutCancelled = "hint-without-cancelled" of "C1",
-    /// A merge does not take in an addition that is live under another dot already.
+    /// A merge skips an addition that is already live under another dot.
     MergeKeepsOneEntry = "merge-keeps-one-entry" of "C1",
-    /// The bound of `cancelled` is applied before the entries that it names are dropped.
+    /// A merge trims `cancelled` to its bound before dropping the cancelled entries.
     CutBeforeDrop = "cut-before-drop" of "C1",
-    /// A change with one known add_id is taken for a retry, and its other additions are skipped.
+    /// A change with one known add_id is treated as a retry, and its other additions are skipped.
     KnownIdSkipsOthers = "known-id-skips-others" of "C1",
-    /// Acknowledgements leave before the barrier.
+    /// Acknowledgements are sent before the fsync.
     AckBeforeSync = "ack-before-sync" of "D1",
-    /// What changes nothing is acknowledged at once.
+    /// A write that changes nothing is acknowledged without an fsync.
     AckUnchangedAtOnce = "ack-unchanged-at-once" of "D1",
-    /// An acknowledgement counts for every write of the key that had seen no more.
+    /// An acknowledgement also counts for the key's other writes whose version vectors it covers.
     AckCountsForCovered = "ack-counts-for-covered" of "D1",
-    /// Where no other node is left a fallback stands in for two silent owners, and fills two slots
-    /// with one copy.
+    /// One fallback stands in for two unresponsive owners, and fills two slots with one copy.
     FallbackTwice = "fallback-twice" of "Q1",
-    /// A duplicated answer counts twice.
+    /// A duplicate acknowledgement counts twice.
     CountDuplicateAcks = "count-duplicate-acks" of "Q1",
     /// An owner and the fallback that stands in for it both count.
     CountOwnerAndFallback = "count-owner-and-fallback" of "Q1",
-    /// A read counts what owners have told another read of the key that is still under way.
+    /// A read reuses the responses to another in-flight read of the same key.
     ReadsShareAnswers = "reads-share-answers" of "Q1",
-    /// A fallback that does not answer is not asked again, though no other is left.
+    /// A write does not retry an unresponsive fallback, even if no other is left.
     FallbackAskedOnce = "fallback-asked-once" of "Q1",
-    /// A read does not ask a silent fallback again, although no other is left.
+    /// A read does not retry an unresponsive fallback, even if no other is left.
     ReadAsksFallbackOnce = "read-asks-fallback-once" of "Q1",
     /// A fallback stays bound to a slot that another fallback has filled.
     FallbackStaysBound = "fallback-stays-bound" of "Q1",
-    /// Request ids start again after a restart.
+    /// Request ids are reused after a restart.
     ReuseRequestIds = "reuse-request-ids" of "Q1",
     /// A fallback's "not found" counts in a strict read.
     FallbackNotfoundCounts = "fallback-notfound-counts" of "Q2",
-    /// Any acknowledgement deletes a hint, whatever it was for.
+    /// Any handoff acknowledgement deletes the hint, regardless of its digest.
     DeleteHintUnconditionally = "delete-hint-unconditionally" of "H1",
-    /// What changes nothing is not owed again.
+    /// A write that leaves a hint's object unchanged adds no hint target.
     OwedLeftWhenUnchanged = "owed-left-when-unchanged" of "H1",
-    /// The answer of a node that owns no copy, or goes by another view, settles a hint.
+    /// An acknowledgement from a non-owner, or from another view, completes a handoff.
     AnySettles = "any-ack-settles" of "H1",
-    /// What addresses a former owner as owner is owed to nobody.
+    /// A former owner that is addressed as an owner stores no hint for the write.
     OwnerAddressOwesNobody = "owner-address-owes-nobody" of "H1",
-    /// What was owed in another view is taken as owed in this one.
+    /// Hint targets are not reset after a view change.
     OwedWithoutView = "owed-without-view" of "H1",
     /// A hint is dropped when it could not be delivered for a while.
     ExpireHints = "expire-hints" of "H2",
-    /// Hand-off skips the partitions that the node owns for any bucket.
+    /// Hinted handoff skips the partitions that the node owns for any bucket.
     HandoffSkipsOwned = "handoff-skips-owned" of "H2",
-    /// A hint is sent once, and not again when nobody answers.
+    /// An unacknowledged hint is never retransmitted.
     HintSentOnce = "hint-sent-once" of "H2",
-    /// A copy is dropped when the first of those that it is owed to has it.
+    /// A hint is dropped as soon as one of its targets acknowledges it.
     DropAfterFirstOwnerAcks = "drop-after-first-owner-acks" of "H3",
-    /// Owners compare trees with fallbacks too, which get copies that nobody owes.
+    /// Anti-entropy includes fallbacks, which then receive records that they do not own.
     TreesWithFallbacks = "trees-with-fallbacks" of "H3",
-    /// A removed node drops what it holds.
+    /// A removed node discards its records instead of handing them off.
     RemovedNodeDiscards = "removed-node-discards" of "H3",
-    /// A forwarded register put is coordinated again by the forwarder after a silence.
+    /// After a timeout, the forwarder of a register put coordinates it again.
     RecoordinateOnForward = "recoordinate-on-forward" of "F1",
-    /// A request that is taken back from a silent owner may be refused for good.
+    /// A request that is retried locally after a forwarding timeout may be reported as a definite
+    /// failure.
     TakenBackIsAsNew = "taken-back-is-as-new" of "F1",
-    /// A reap round asks the owners alone.
+    /// A reap round collects verdicts only from owners.
     ReapWhenAllHoldIt = "reap-when-all-hold-it" of "T1",
-    /// A node judges when it is asked, and not when it comes to the view of a reap round.
+    /// A node computes its reap verdict on request, instead of when it adopts the round's view.
     ReapFitWhenAsked = "reap-fit-when-asked" of "T1",
-    /// Reads go on with what was answered before a reap round.
+    /// In-flight reads keep the responses that they received before a reap round.
     ReapKeepsReadsInMemory = "reap-keeps-reads-in-memory" of "T1",
-    /// Writes go on sending what they began with before a reap round.
+    /// In-flight writes keep sending their objects from before a reap round.
     ReapKeepsWritesInMemory = "reap-keeps-writes-in-memory" of "T1",
     /// After a reap round begins, a write continues with a stored copy that does not include it.
     ReapSwapsWrite = "reap-swaps-write" of "T1",
@@ -147,117 +147,117 @@ mutants! {
     ReapsLiveEntries = "reaps-live-entries" of "T1",
     /// Requests to a deleted bucket continue while it is reaped.
     DeletedBucketServes = "deleted-bucket-serves" of "T1",
-    /// A reap round does not ask who drains.
+    /// A reap round ignores draining nodes.
     ReapForgetsDraining = "reap-forgets-draining" of "T1",
-    /// Additions are taken however old their ids are.
+    /// Additions at or below the reap floor are accepted.
     ReapWithoutFloor = "reap-without-floor" of "T1",
-    /// A reap round begins whatever the clocks of the other nodes say.
+    /// A reap round begins without checking its floor against the other nodes' clocks.
     FloorWithoutClock = "floor-without-clock" of "T1",
-    /// Objects are taken that were sent before a reap round.
+    /// Objects that were sent before a reap round are accepted.
     ReapTakesOlderObjects = "reap-takes-older-objects" of "T1",
-    /// A verdict counts for whatever page the same layouts are asked about.
+    /// A reap verdict counts for any round in the same epoch.
     VerdictCountsInEra = "verdict-counts-in-era" of "T1",
-    /// A verdict leaves before what was judged is on disk.
+    /// A reap verdict is sent before the records that it refers to are fsynced.
     VerdictBeforeSync = "verdict-before-sync" of "T1",
-    /// A node judges again when it starts in the view of a reap round.
+    /// A node that restarts during a reap round computes a new verdict.
     RestartJudges = "restart-judges" of "T1",
     /// A node that has voted on the next decree takes part in a reap round.
     VoterIsFit = "voter-is-fit" of "T1",
-    /// An acceptor votes for a decree that does not know of a reap round.
+    /// An acceptor votes for a decree that does not account for a reap round.
     DecreeForgetsRound = "decree-forgets-round" of "T1",
-    /// An owner drops what a round named, whatever it holds by then.
+    /// An owner reaps a record even if it has changed since the round began.
     ReapsWhatChanged = "reaps-what-changed" of "T1",
-    /// Two answers from nodes of one zone count for a bucket spread over zones.
+    /// Two acknowledgements from the same zone both count in a bucket that is spread over zones.
     CountAcksInOneZone = "count-acks-in-one-zone" of "Q3",
-    /// A hint of another zone owes one owner, whose answer leaves both copies in one zone.
+    /// A cross-zone hint targets only one owner, so handoff can leave both copies in one zone.
     CrossZoneHintOwesOne = "cross-zone-hint-owes-one" of "Q3",
-    /// An owner that answers after its fallback has filled its slot does not count, though it lies
-    /// in another zone.
+    /// An owner's acknowledgement is ignored once a fallback has filled its slot, even if it would
+    /// add a zone.
     LateOwnerIgnored = "late-owner-ignored" of "Q3",
-    /// A fallback of a zone that counts anyway keeps its slot, and no other is asked for it.
+    /// A fallback that adds no new zone keeps its slot, and no other fallback is tried.
     FilledSlotsStay = "filled-slots-stay" of "Q3",
     /// A wiped disk serves under its old id.
     WipedDiskKeepsIdentity = "wiped-disk-keeps-identity" of "W1",
-    /// A disk that was put back to an earlier state serves under its old id.
+    /// A rolled-back disk serves under its old id.
     RolledBackKeepsIdentity = "rolled-back-keeps-identity" of "W1",
-    /// A damaged record is repaired from what fallbacks hold as if they were owners.
+    /// The repair of a corrupt record counts fallbacks as if they were owners.
     RepairFromFallback = "repair-from-fallback" of "W1",
-    /// A damaged record answers "not found".
+    /// A corrupt record reads as "not found".
     DamagedAnswersNotfound = "damaged-answers-notfound" of "W1",
-    /// A damaged record is repaired in the view in which it was found.
+    /// A corrupt record is repaired without a view bump.
     RecoverWithoutRaise = "recover-without-raise" of "W1",
-    /// It is repaired from owners that have not come to the raised view.
+    /// The repair of a corrupt record counts owners that have not adopted the bumped view.
     RecoverCountsOlderView = "recover-counts-older-view" of "W1",
-    /// It is repaired from one other owner, however many a write needs.
+    /// A corrupt record is repaired from a single owner, regardless of the write quorum.
     RecoverFromOne = "recover-from-one" of "W1",
-    /// An owner whose own copy is damaged counts among those that it is repaired from.
+    /// The repair of a corrupt record counts an owner whose replica is also corrupt.
     DamagedSourceCounts = "damaged-source-counts" of "W1",
-    /// A page of catching up leaves damaged records out.
+    /// Catch-up pages omit corrupt records.
     PageSkipsDamaged = "page-skips-damaged" of "W1",
-    /// What is written to a damaged record takes its mark away.
+    /// A write to a corrupt record clears its corruption mark.
     WriteClearsMark = "write-clears-mark" of "W1",
-    /// The other owners are asked once what repairs a mark.
+    /// Repair requests for a corrupt record are never retried.
     MarkAskedOnce = "mark-asked-once" of "W1",
-    /// Marks that are on disk at a start are not looked for.
+    /// Corruption marks on disk are not scheduled for repair after a restart.
     RestartForgetsMarks = "restart-forgets-marks" of "W1",
-    /// A mark waits for an owner that the operator has named as lost.
+    /// The repair of a corrupt record waits for an owner that the operator has declared lost.
     RecoverAwaitsTheLost = "recover-awaits-the-lost" of "W1",
-    /// The loss of a record is accepted before the other owners have told what they hold.
+    /// The loss of a record is accepted before the other owners' replicas have been merged.
     LossAcceptedUnread = "loss-accepted-unread" of "W1",
     /// Accepting a loss ignores the writes that another corrupt replica has stored since.
     LossIgnoresLaterWrites = "loss-ignores-later-writes" of "W1",
-    /// What gossip brings overwrites what is newer.
+    /// Gossip overwrites newer state with older state.
     GossipOverwritesNewer = "gossip-overwrites-newer" of "L0",
-    /// A node goes by a view before it is on disk.
+    /// A node uses a view before persisting it.
     ViewNotPersisted = "view-not-persisted" of "L1",
-    /// Strict requests count answers from whatever view.
+    /// Strict requests count responses from any view.
     NoViewMatch = "no-view-match" of "L2",
-    /// A strict write counts answers given in a view older than its own.
+    /// A strict write counts acknowledgements from an older view.
     StrictWriteCountsOlderView = "strict-write-counts-older-view" of "L2",
-    /// The own copy of the coordinator of a strict write counts on when the view changes.
+    /// A strict write still counts the coordinator's earlier local write after a view change.
     OwnCopyCountsOn = "own-copy-counts-on" of "L2",
-    /// A strict request counts owners of the older layout alone.
+    /// A strict request in a joint view needs a quorum only in the old layout.
     ReadOneLayout = "read-one-layout" of "L2",
-    /// Pages of owners that are not in the joint view yet count.
+    /// Catch-up counts pages from owners that have not adopted the joint view.
     UnfencedSync = "unfenced-sync" of "L3",
-    /// A page of catching up leaves out records in which nothing is live.
+    /// Catch-up pages omit tombstones.
     PageSkipsTombstones = "page-skips-tombstones" of "L3",
-    /// A change finishes while owners may not have seen it.
+    /// A membership change finishes before enough old owners know of it.
     FinishUnseen = "finish-unseen" of "L3",
-    /// The claim to have caught up leaves before the merged pages are durable.
+    /// A shard reports that it has caught up before the merged pages are durable.
     ClaimBeforeDurable = "claim-before-durable" of "L3",
-    /// Where a partition gets fewer owners, those that stay need not catch up.
+    /// When a partition's number of owners shrinks, the remaining owners skip catch-up.
     ClampWithoutShrinkSync = "clamp-without-shrink-sync" of "L3",
-    /// What was caught up before an amendment counts after it.
+    /// Catch-up progress is not reset when a membership change is amended.
     AmendKeepsProgress = "amend-keeps-progress" of "L3",
-    /// An owner whose loss is accepted counts as one that was merged from.
+    /// An owner that is declared lost counts as a completed catch-up source.
     AcceptLossCountsAsEmpty = "accept-loss-counts-as-empty" of "L3",
     /// An acceptor forgets its promise and its vote.
     TwoDecrees = "two-decrees" of "L3",
-    /// A raised view comes without the promises and votes on the decree that follows it.
+    /// A view bump discards the Paxos promises and votes for the next decree.
     RaiseForgetsVotes = "raise-forgets-votes" of "L3",
-    /// Who has a vote on disk and sees no outcome does not propose.
+    /// A node with a persisted vote for an undecided decree does not propose it.
     VoteNotDue = "vote-not-due" of "L3",
     /// A change finishes when one shard of each node has caught up.
     FirstShardReports = "first-shard-reports" of "L3",
-    /// A staged change that was carried out is staged again when gossip brings it back.
+    /// Gossip can re-stage a change that has already been applied.
     SettledForgotten = "settled-forgotten" of "L3",
-    /// Gossip tells that a node lives, and not how far it is.
+    /// Gossip carries a node's liveness but not its progress in a membership change.
     GossipWithoutProgress = "gossip-without-progress" of "L3",
-    /// The view is not raised while the layout changes.
+    /// The view is never bumped during a membership change.
     RaiseWaitsForChange = "raise-waits-for-change" of "W1",
-    /// A sloppy request waits for an owner that is none any more.
+    /// A sloppy request keeps waiting for a node that is no longer an owner.
     FormerOwnerAwaited = "former-owner-awaited" of "L4",
-    /// A sloppy request never asks an owner that was added after it began.
+    /// A sloppy request never contacts an owner that was added after it began.
     NewOwnerNotAsked = "new-owner-not-asked" of "L4",
-    /// A node votes on an earlier decree while it saves the view that came of it.
+    /// A node votes on a decided decree while it is persisting the resulting view.
     VotesWhileSaving = "votes-while-saving" of "L3",
-    /// A node that went on votes again on an earlier decree.
+    /// A node that has adopted a later view votes again on an earlier decree.
     ForgetDecree = "forget-decree" of "L3",
 }
 
 impl Mutant {
-    /// The mutant of that name.
+    /// Looks up a mutant by its command-line name.
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|mutant| mutant.name() == name)
     }
@@ -269,7 +269,7 @@ impl fmt::Display for Mutant {
     }
 }
 
-/// Which rules hold: all of them, but for the one that a mutant breaks.
+/// The protocol rules in force: all of them, except one if a mutant is enabled.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Rules {
     #[cfg(feature = "mutants")]
@@ -277,7 +277,7 @@ pub struct Rules {
 }
 
 impl Rules {
-    /// All rules.
+    /// Returns the correct protocol, with no mutant enabled.
     pub const fn sound() -> Self {
         Self {
             #[cfg(feature = "mutants")]
@@ -285,13 +285,17 @@ impl Rules {
         }
     }
 
-    /// All rules but the one that `mutant` breaks.
+    /// Returns all rules except the one that `mutant` violates.
     #[cfg(feature = "mutants")]
     pub const fn without(mutant: Mutant) -> Self {
         Self { broken: Some(mutant) }
     }
 
-    /// The rules with a mutant, if this build has mutants at all: only then can it break anything.
+    /// Returns the rules with `mutant` enabled, or the correct protocol for `None`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a mutant is requested in a build without the `mutants` feature.
     pub fn with_mutant(mutant: Option<Mutant>) -> Result<Self, NoMutants> {
         match mutant {
             None => Ok(Self::sound()),
@@ -302,7 +306,7 @@ impl Rules {
         }
     }
 
-    /// The mutant that these rules run, if any.
+    /// Returns the enabled mutant, if any.
     pub const fn broken(self) -> Option<Mutant> {
         #[cfg(feature = "mutants")]
         return self.broken;
@@ -310,20 +314,19 @@ impl Rules {
         None
     }
 
-    /// Whether a wiped disk is a new node, and its old id never comes back (W1): asked by drivers,
-    /// which start nodes.
+    /// Returns whether a wiped disk must get a new node id (W1). Drivers check this when they start
+    /// a node.
     pub fn wiped_disk_is_new(self) -> bool {
         !self.mutant(Mutant::WipedDiskKeepsIdentity)
     }
 
-    /// Whether a view is on disk before shards go by it (L1): asked by [`crate::membership`], and
-    /// by drivers that stand in for it.
+    /// Returns whether a view must be persisted before shards use it (L1). Checked by
+    /// [`crate::membership`] and by drivers that emulate it.
     pub fn saves_views(self) -> bool {
         !self.mutant(Mutant::ViewNotPersisted)
     }
 
-    /// Whether to take the wrong way that `mutant` stands for. Asked at the one place that it
-    /// breaks.
+    /// Returns whether `mutant` is enabled, and counts the call for [`coverage`].
     #[inline(always)]
     pub(crate) fn mutant(self, mutant: Mutant) -> bool {
         #[cfg(feature = "mutants")]
@@ -339,7 +342,7 @@ impl Rules {
     }
 }
 
-/// A mutant was asked for in a build without the feature `mutants`.
+/// A mutant was requested in a build without the `mutants` feature.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct NoMutants;
 
@@ -351,13 +354,14 @@ impl fmt::Display for NoMutants {
 
 impl core::error::Error for NoMutants {}
 
-/// Whether this build has mutants: such a build says so in its version and its status.
+/// Whether this build includes mutants. If so, its version string and status report it.
 pub const HAS_MUTANTS: bool = cfg!(feature = "mutants");
 
 #[cfg(feature = "mutants")]
 static COVERAGE: [AtomicU64; Mutant::ALL.len()] = [const { AtomicU64::new(0) }; Mutant::ALL.len()];
 
-/// How often each rule was asked for since the process started; `None` in a build without mutants.
+/// Returns how often this process has reached the mutant's injection point, or `None` in a build
+/// without mutants.
 pub fn coverage(mutant: Mutant) -> Option<u64> {
     #[cfg(feature = "mutants")]
     return Some(COVERAGE[mutant as usize].load(Ordering::Relaxed));

@@ -16,59 +16,61 @@ use crate::{
     versions::object::Object,
 };
 
-/// Everything that can happen to a replica.
+/// An event that the driver passes to a replica.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum Input {
     /// A client's request. The caller numbers requests; [`Effect::Reply`] repeats the number.
     Request {
-        /// Unique within the run of this process.
+        /// The request number, unique within this incarnation.
         number: u64,
         /// The request.
         request: Request,
     },
-    /// Nobody waits for the response to a read any more: it ends without one. Nothing happens for
-    /// any other request, which goes on.
+    /// Cancels a read whose client no longer waits; no reply is sent. Other requests are
+    /// unaffected.
     Abandon {
-        /// The caller's number of the request.
+        /// The number given in [`Input::Request`].
         number: u64,
     },
-    /// A message of a peer.
+    /// A message from a peer.
     Message {
-        /// The sender, as the transport knows it.
+        /// The sender, as identified by the transport.
         from: NodeId,
         /// The message.
         message: Message,
     },
     /// A timer that was set and not cancelled has fired.
     Timeout(Timer),
-    /// All writes of the step that asked for this barrier, and of those before it, are on disk.
-    Synced(Ticket),
+    /// An fsync has completed: all writes up to and including the step that requested it are
+    /// durable.
+    Synced(SyncToken),
     /// The view to adopt. It is the first input after a start; Membership has persisted it.
     View(Arc<View>),
-    /// A change of the failure detector's opinion of a peer. It only chooses fallbacks.
+    /// The failure detector has started or stopped suspecting a peer. This affects routing, but
+    /// never safety.
     Suspect {
         /// The peer.
         node: NodeId,
         /// Whether it is suspected.
         suspected: bool,
     },
-    /// Free disk space has reached another level (H2). After a start a replica assumes that it is
-    /// ample.
+    /// The level of free disk space has changed (H2). The initial level is [`FreeSpace::Ample`].
     Space(FreeSpace),
-    /// Begin a run of reap rounds over the partitions of which this node is the first owner (T1),
-    /// unless a run is under way. [`Fact::ReapEnded`] reports its end.
+    /// Starts a reap run over the partitions whose first owner is this node (T1), unless one is in
+    /// progress. [`Report::ReapEnded`] reports its end.
     Reap {
-        /// The newest cancelled add_id that may go; `None` keeps all. Later additions with such an
-        /// id are refused, so it must be older than any that a client may still send.
+        /// The newest cancelled add_id that may be reaped; `None` keeps all. Additions with ids up
+        /// to a reaped one are refused afterwards, so it must be older than any id that a client
+        /// may still send.
         bound: Option<AddId>,
     },
 }
 
 /// The level of free disk space, from the most to the least (H2).
 ///
-/// Reads, reaping, deletes, cancellations and writes to the
-/// [system bucket](crate::bucket::SYSTEM_BUCKET) go on at every level, because freeing space takes
-/// all of them.
+/// Reads, reaping, deletes, cancellations and writes to the [system
+/// bucket](crate::bucket::SYSTEM_BUCKET) are allowed at every level, because they are needed to
+/// free space.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum FreeSpace {
     /// At least the reserve is free.
@@ -80,13 +82,13 @@ pub enum FreeSpace {
     Critical,
 }
 
-/// What the driver must do, in order.
+/// An action for the driver to execute. Effects must be executed in order.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum Effect {
     /// Send a client its response. Each request gets exactly one, unless it is abandoned or the
     /// process ends first.
     Reply {
-        /// The caller's number of the request.
+        /// The number given in [`Input::Request`].
         number: u64,
         /// The response.
         response: Response,
@@ -98,49 +100,48 @@ pub enum Effect {
         /// The message.
         message: Message,
     },
-    /// Hand the ticket back when all writes up to and including this step's are on disk.
-    Sync(Ticket),
-    /// Set a timer; it replaces the same timer if that is set.
+    /// Fsync all writes up to and including this step's, then return the token as
+    /// [`Input::Synced`].
+    Sync(SyncToken),
+    /// Set a timer, or reset it if it is already running.
     SetTimer {
         /// The timer.
         timer: Timer,
         /// The delay from now, in milliseconds.
         after_ms: u32,
-        /// Whether it may fire later: it is the pause before the next page of background work,
-        /// which the driver makes longer while foreground requests suffer (paper §6.5). That holds
-        /// for [`Timer::Handoff`] and [`Timer::Recover`] within a pass, [`Timer::CatchUp`] between
-        /// two pages, [`Timer::Trees`] within a scan and [`Timer::AntiEntropy`] between two
-        /// exchanges or pages.
+        /// Whether this is a pause between pages of background work, which the driver may extend
+        /// while request latency is high (paper §6.5). True for [`Timer::Handoff`] and
+        /// [`Timer::Recover`] within a pass, [`Timer::CatchUp`] between pages, [`Timer::Trees`]
+        /// within a scan, and [`Timer::AntiEntropy`] between exchanges or pages.
         yields: bool,
     },
     /// Cancel the timer if it is set.
     CancelTimer(Timer),
-    /// Report a fact to Membership.
-    Report(Fact),
+    /// Pass a report to the node, for Membership or for metrics.
+    Report(Report),
 }
 
-/// The continuation of a step after its barrier. It is a value, not a number, so nothing has to be
-/// remembered; a crash loses it together with the writes that it waits for.
+/// The continuation to run after an fsync. It is self-contained, so the replica does not track
+/// pending fsyncs; a crash loses it together with the writes that it waits for.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
-pub enum Ticket {
-    /// The coordinator's own copy is durable, as it was written while the request counted in this
-    /// view.
+pub enum SyncToken {
+    /// The coordinator's local write for this request, made in this view, is durable.
     Coordinated(RequestId, ViewId),
-    /// All that a source held of a partition, for buckets of one replication factor, is merged and
-    /// durable.
+    /// Catch-up from one source is complete and durable, for one partition and replication factor.
     Merged {
         /// The partition, and the replication factor of the buckets.
         tree: TreeId,
-        /// The source.
+        /// The owner from which the data was fetched.
         source: NodeId,
         /// The joint view in which its pages were read.
         view: ViewId,
     },
-    /// The node, which is no member in this view, holds nothing any more.
+    /// The node is not a member in this view, and the shard has handed off all its records.
     Drained(ViewId),
-    /// The mark of a damaged record is gone, as this request asked.
+    /// This accept-loss request has cleared a record's corruption mark.
     LossAccepted(RequestId),
-    /// This node, which began a reap round with this view, is fit itself (T1).
+    /// This node started a reap round in this view, and its own positive verdict may now be counted
+    /// (T1).
     Judged(ViewId),
     /// An acknowledgement to send.
     Acknowledge {
@@ -151,77 +152,74 @@ pub enum Ticket {
     },
 }
 
-/// The named timers of a replica. One that fires after it lost its meaning does nothing.
+/// The named timers of a replica. A stale timer is a no-op.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum Timer {
-    /// An owner was silent for so long that a fallback is asked.
+    /// A replica has not responded in time: try a fallback, or retransmit.
     Fallback(RequestId),
-    /// The client waits no longer.
+    /// The request has timed out.
     Deadline(RequestId),
     /// The next page of hints is due.
     Handoff,
-    /// The next page of catching up is due, or pages that were asked for did not come.
+    /// The next catch-up page is due, or a page request has timed out.
     CatchUp,
-    /// The next page of a scan for trees is due.
+    /// The next page of the scan that builds Merkle trees is due.
     Trees,
-    /// The next exchange of trees is due, or a partner was silent.
+    /// The next anti-entropy exchange is due, or the current one has timed out.
     AntiEntropy,
-    /// The next search for damaged records is due, and other owners are asked about known ones.
+    /// The next corruption scan or repair attempt is due.
     Recover,
-    /// The next page of a run of reaping is due, or a node was silent.
+    /// The next page of a reap run is due, or a round's view bump or verdicts are overdue.
     Reap,
 }
 
-/// What a replica reports to its node.
+/// An event that a replica reports to its node.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
-pub enum Fact {
-    /// A suspected peer has answered.
-    Answered(NodeId),
-    /// A peer has not answered in time.
+pub enum Report {
+    /// A message has arrived from a suspected peer.
+    Responded(NodeId),
+    /// A peer has not responded in time.
     Silent(NodeId),
     /// A peer has a newer view.
     Newer(NodeId),
     /// The shard has adopted this view.
     Adopted(ViewId),
-    /// The shard has merged, durably and in this joint view, all that it must before the change may
-    /// finish (L3).
+    /// The shard has durably caught up on all its partitions in this joint view (L3).
     CaughtUp(ViewId),
-    /// The shard holds nothing any more in this view, in which the node is no member (H3).
+    /// The node is not a member in this view, and the shard has handed off all its records (H3).
     Drained(ViewId),
-    /// The shard has compared every tree with every other owner in this view, and merged what
-    /// differed. It is told only while a former member drains.
+    /// The shard has completed anti-entropy for every tree with every other owner in this view.
+    /// Reported only while a former member is draining.
     ComparedAll(ViewId),
-    /// The shard has found damage in this view, or before it, that can only be repaired in a newer
-    /// one (W1).
-    Damaged(ViewId),
+    /// The shard has found a corrupt record whose repair needs a view newer than this one (W1).
+    Corrupt(ViewId),
     /// The shard wants to begin a reap round (T1).
     Reap {
-        /// The view to raise.
+        /// The view to bump.
         view: ViewId,
-        /// The page of the round.
+        /// The objects to reap in the round.
         page: Arc<ReapPage>,
         /// The newest cancelled add_id of the page.
         floor: Option<AddId>,
     },
-    /// The shard's verdict in a reap round. Like all facts that follow it is for metrics and
+    /// The shard's verdict in a reap round. This and the following reports are for metrics and
     /// status.
     Judged {
-        /// Whether it was fit.
+        /// Whether the shard agreed that the page is safe to reap.
         fit: bool,
     },
-    /// A round has freed this at this owner.
+    /// The amount of data that a reap round has freed at this owner.
     Reaped(Freed),
-    /// A run of reaping is over.
+    /// A reap run has ended.
     ReapEnded {
         /// The reason.
         end: ReapEnd,
         /// The number of finished rounds.
         rounds: u32,
-        /// The number of pages that were given up: a node was not fit, or silent, or the view
-        /// changed, again and again.
+        /// The number of pages skipped after repeated negative verdicts, timeouts or view changes.
         given_up: u32,
     },
-    /// An exchange of trees has ended.
+    /// An anti-entropy exchange has ended.
     Compared {
         /// The tree.
         tree: TreeId,
@@ -232,32 +230,32 @@ pub enum Fact {
     },
 }
 
-/// The result of an exchange of trees.
+/// The result of an anti-entropy exchange.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum Compared {
     /// The roots were equal.
     Equal,
-    /// This number of keys differed, and were merged here and sent to the partner; with 0 a tree
-    /// was wrong.
+    /// This many keys differed and were merged in both directions. Zero means that a tree did not
+    /// match its data.
     Differed(u32),
-    /// Unknown: the partner is suspected, silent, or its tree is not complete.
+    /// The exchange failed: the partner is suspected, has timed out, or has an incomplete tree.
     Missed,
 }
 
-/// Why a run of reaping is over.
+/// The reason why a reap run ended.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum ReapEnd {
     /// All partitions were reaped.
     Done,
-    /// This node is away, and may hold what would come back.
+    /// The given node is unreachable, and may store data that reaping would let reappear.
     Away(NodeId),
-    /// A change of the layout is under way.
+    /// A membership change is in progress.
     Changing,
-    /// The view was not raised: this node is no member any more, or has voted on a change.
-    NotRaised,
+    /// The view was not bumped: this node is no longer a member, or has voted on a change.
+    NotBumped,
 }
 
-/// What a reap round has freed at one owner.
+/// The amount of data that a reap round has freed at one owner.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Freed {
     /// Records that were removed.
@@ -266,7 +264,7 @@ pub struct Freed {
     pub cancelled: u64,
     /// Entries of version vectors, including those of removed records.
     pub clock_entries: u64,
-    /// Their encoded size in bytes, about.
+    /// The approximate encoded size of the freed data, in bytes.
     pub bytes: u64,
 }
 
@@ -291,7 +289,7 @@ impl fmt::Display for Input {
             Self::Abandon { number } => write!(f, "abandon r{number}"),
             Self::Message { from, message } => write!(f, "{from}: {message}"),
             Self::Timeout(timer) => write!(f, "timeout {timer}"),
-            Self::Synced(ticket) => write!(f, "synced {ticket}"),
+            Self::Synced(token) => write!(f, "synced {token}"),
             Self::View(view) => write!(f, "view {}", view.id()),
             Self::Suspect { node, suspected: true } => write!(f, "suspect {node}"),
             Self::Suspect { node, suspected: false } => write!(f, "trust {node}"),
@@ -309,17 +307,17 @@ impl fmt::Display for Effect {
         match self {
             Self::Reply { number, response } => write!(f, "reply r{number} {response}"),
             Self::Send { to, message } => write!(f, "→ {to} {message}"),
-            Self::Sync(ticket) => write!(f, "sync {ticket}"),
+            Self::Sync(token) => write!(f, "sync {token}"),
             Self::SetTimer { timer, after_ms, yields } => {
                 write!(f, "set {timer} {after_ms} ms{}", if *yields { " or later" } else { "" })
             }
             Self::CancelTimer(timer) => write!(f, "cancel {timer}"),
-            Self::Report(fact) => write!(f, "report {fact}"),
+            Self::Report(report) => write!(f, "report {report}"),
         }
     }
 }
 
-impl fmt::Display for Ticket {
+impl fmt::Display for SyncToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Coordinated(request, _) => write!(f, "coordinated {request}"),
@@ -349,17 +347,17 @@ impl fmt::Display for Timer {
     }
 }
 
-impl fmt::Display for Fact {
+impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Answered(node) => write!(f, "{node} answered"),
+            Self::Responded(node) => write!(f, "{node} answered"),
             Self::Silent(node) => write!(f, "{node} silent"),
             Self::Newer(node) => write!(f, "{node} has a newer view"),
             Self::Adopted(view) => write!(f, "adopted {view}"),
             Self::CaughtUp(view) => write!(f, "caught up in {view}"),
             Self::Drained(view) => write!(f, "drained in {view}"),
             Self::ComparedAll(view) => write!(f, "all trees compared in {view}"),
-            Self::Damaged(view) => write!(f, "damage found in {view}"),
+            Self::Corrupt(view) => write!(f, "damage found in {view}"),
             Self::Reap { view, page, floor: None } => write!(f, "reap {page} above {view}"),
             Self::Reap { view, page, floor: Some(floor) } => {
                 write!(f, "reap {page} above {view}, up to {floor}")
@@ -386,8 +384,8 @@ impl fmt::Display for ReapEnd {
         match self {
             Self::Done => f.write_str("done"),
             Self::Away(node) => write!(f, "{node} is away"),
-            Self::Changing => f.write_str("a change is under way"),
-            Self::NotRaised => f.write_str("the view was not raised"),
+            Self::Changing => f.write_str("a membership change is in progress"),
+            Self::NotBumped => f.write_str("the view was not bumped"),
         }
     }
 }

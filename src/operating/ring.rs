@@ -2,7 +2,7 @@
 
 use cartwheel_client::{
     members::name_order,
-    service::{Directory, Seat},
+    service::{Directory, MemberEntry},
 };
 use cartwheel_protocol::{
     bucket::BucketName,
@@ -81,10 +81,10 @@ fn print_members(directory: &Directory, as_json: bool) -> Result<Exit, Failure> 
         let width = usize::from(directory.width.max(1));
         directory.owners.iter().step_by(width).filter(|o| usize::from(**o) == index).count()
     };
-    let mut seats: Vec<(usize, &Seat)> = directory.members.iter().enumerate().collect();
+    let mut seats: Vec<(usize, &MemberEntry)> = directory.members.iter().enumerate().collect();
     seats.sort_by(|(_, a), (_, b)| name_order(&a.name, &b.name));
     if as_json {
-        let member = |(index, seat): (usize, &Seat)| {
+        let member = |(index, seat): (usize, &MemberEntry)| {
             json!({ "name": seat.name, "id": NodeId(seat.node).to_string(), "zone": seat.zone,
                 "address": seat.address, "weight": seat.weight, "slots": owned(index),
                 "first": first(index) })

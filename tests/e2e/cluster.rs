@@ -8,7 +8,7 @@ use std::{
 use cartwheel_checker::cart::Item;
 use cartwheel_harness::{
     cluster::{
-        Action, Answer, Call, CallError, Cluster,
+        Action, Call, CallError, CallResponse, Cluster,
         process::{ClusterSpec, NetworkKind, ProcessCluster},
     },
     fault::{Kill, NodeNumber},
@@ -123,7 +123,7 @@ impl TestCluster {
         cart: &str,
         add_id: &str,
         w: Option<u8>,
-    ) -> Result<Answer, CallError> {
+    ) -> Result<CallResponse, CallError> {
         let item = Item { add_id: add_id.to_owned(), sku: "milk".to_owned(), quantity: 1 };
         let action = Action::Change { cancel: Vec::new(), add: Some(item) };
         self.call(node, cart, action, w).await
@@ -132,7 +132,9 @@ impl TestCluster {
     /// The add_ids that a cart shows.
     pub(crate) async fn show(&self, node: Option<usize>, cart: &str, r: Option<u8>) -> Vec<String> {
         match self.call(node, cart, Action::Read, r).await {
-            Ok(Answer::Cart { items, .. }) => items.into_iter().map(|item| item.add_id).collect(),
+            Ok(CallResponse::Cart { items, .. }) => {
+                items.into_iter().map(|item| item.add_id).collect()
+            }
             other => panic!("{cart} was not shown: {other:?}"),
         }
     }
@@ -143,7 +145,7 @@ impl TestCluster {
         cart: &str,
         action: Action,
         quorum: Option<u8>,
-    ) -> Result<Answer, CallError> {
+    ) -> Result<CallResponse, CallError> {
         let call = Call {
             node: node.map(NodeNumber),
             only: false,

@@ -143,7 +143,11 @@ fn large_objects_are_written_apart_merged_read_and_emptied_within_the_budget() {
         stage.quiet().await;
         stage.check("emptied").await;
         stage.cluster.nodes.stop().await;
-        assert_eq!(stage.cluster.nodes.mishaps(), Vec::<String>::new(), "they end when told to");
+        assert_eq!(
+            stage.cluster.nodes.unexpected_errors(),
+            Vec::<String>::new(),
+            "they end when told to"
+        );
         assert_eq!(stage.over, Vec::<String>::new());
     });
 }

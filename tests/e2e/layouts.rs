@@ -9,7 +9,7 @@ use std::{
 
 use cartwheel_client::{
     Client,
-    service::{Directory, Seat},
+    service::{Directory, MemberEntry},
 };
 use cartwheel_harness::{
     fault::{Fault, Join, Leave, NodeNumber, Replace, Weight, ZoneNumber},
@@ -143,7 +143,7 @@ async fn live_through(zones: usize, commands: &[Step], targets: &Targets) {
 }
 
 /// The owners of each partition.
-fn owners(directory: &Directory) -> Vec<Vec<&Seat>> {
+fn owners(directory: &Directory) -> Vec<Vec<&MemberEntry>> {
     let rows = directory.owners.chunks(directory.width.into());
     rows.map(|row| row[..N].iter().map(|at| &directory.members[usize::from(*at)]).collect())
         .collect()
@@ -152,7 +152,7 @@ fn owners(directory: &Directory) -> Vec<Vec<&Seat>> {
 /// The share of a node, in slots. With as many zones as owners each zone has one slot of every
 /// partition; with one zone all slots are dealt out over all nodes. No node has more than one slot
 /// of a partition.
-fn share(directory: &Directory, node: &Seat, zones: usize) -> f64 {
+fn share(directory: &Directory, node: &MemberEntry, zones: usize) -> f64 {
     let partitions = f64::from(directory.partitions);
     let group = directory.members.iter().filter(|seat| zones == 1 || seat.zone == node.zone);
     let mut weights: Vec<f64> = group.map(|seat| f64::from(seat.weight)).collect();
@@ -192,10 +192,10 @@ fn check(
             return Err(format!("partition {number} spans {spanned:?} of {zones} zones"));
         }
     }
-    let is_new = |seat: &&Seat| before.members.iter().all(|known| known.node != seat.node);
+    let is_new = |seat: &&MemberEntry| before.members.iter().all(|known| known.node != seat.node);
     let stay = before.members.iter().all(|seat| after.members.iter().any(|s| s.node == seat.node));
     let Some(joiner) = after.members.iter().find(is_new).filter(|_| stay) else { return Ok(()) };
-    let moved = |(old, new): (&Vec<&Seat>, &Vec<&Seat>)| {
+    let moved = |(old, new): (&Vec<&MemberEntry>, &Vec<&MemberEntry>)| {
         new.iter().filter(|owner| old.iter().all(|seat| seat.node != owner.node)).count()
     };
     let moved = owners(before).iter().zip(&rows).map(moved).sum::<usize>() as f64;
@@ -208,7 +208,7 @@ fn check(
 
 #[test]
 fn layouts_that_miss_a_target_are_noticed() {
-    let seat = |node: u64, zone: u64| Seat {
+    let seat = |node: u64, zone: u64| MemberEntry {
         node,
         name: format!("n{node}"),
         address: "nowhere:1".into(),

@@ -85,7 +85,7 @@ fn member_list_plan_weight_and_leave() {
 
         let rows: &[Row<'_>] = &[
             (&["member", "leave", "n9"], 254, "unknown node 'n9'; expected one of n1, n2, n3"),
-            (&["member", "weight", "n2", "0"], 1, "allowed is 1 to 1000000"),
+            (&["member", "weight", "n2", "0"], 1, "expected 1 to 1000000"),
             (&["member", "weight", "n2", "heavy"], 254, "invalid digit"),
             (&["member", "withdraw", "abc"], 254, "no change with id abc"),
             (&["member", "zone", "n1", ""], 254, "zone"),
@@ -210,7 +210,7 @@ fn buckets_are_created_listed_and_set() {
             (&["bucket", "create", "x", "-n", "0"], 254, "n"),
             (&["bucket", "create", "x", "--strict-r", "1", "--strict-w", "1"], 254, "strict"),
             (&["bucket", "set", "nowhere", "-r", "1"], 254, "unknown bucket 'nowhere'"),
-            (&["bucket", "set", "orders", "-w", "4"], 1, "allowed is 1 to n"),
+            (&["bucket", "set", "orders", "-w", "4"], 1, "expected 1 to n"),
         ];
         check(&node, rows);
         let after = json(&node, &["bucket", "list"]);

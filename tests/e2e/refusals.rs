@@ -69,7 +69,7 @@ fn out_of_bounds_input_is_refused_and_stores_nothing() {
             (&["cart", "change", "k", "--cancel", "tea"], 254, "add_id"),
             (&["cart", "add", "k", "milk", "--again", "tea"], 254, "add_id"),
             (&["reap", "--wait", "32d"], 254, "0s to 31d"),
-            (&["record", "accept-loss", "default", "k", "--at", "n1"], 1, "not damaged"),
+            (&["record", "accept-loss", "default", "k", "--at", "n1"], 1, "not corrupt"),
             (&["record", "accept-loss", "default", "k", "--at", "n9"], 254, "unknown node 'n9'"),
             (&["record", "accept-loss", "nowhere", "k", "--at", "n1"], 1, "no bucket"),
         ];

@@ -163,7 +163,7 @@ fn corrupt_files_lose_nothing() {
         let path = store.path().join(format!("latest/nodes/{node}.log"));
         fs::read_to_string(path).expect("a log")
     });
-    let reports = |log: &String| log.contains("damaged") || log.contains("is corrupt");
+    let reports = |log: &String| log.contains("corrupt record") || log.contains("is corrupt");
     assert!(logs.iter().any(reports), "{logs:?}\n{said}");
     assert!(results["acknowledged-count"].as_u64() > Some(60), "{said}");
 }
@@ -259,7 +259,7 @@ fn a_schedule_that_loses_more_than_is_promised_is_refused() {
     let said = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(254), "{said}");
     assert!(
-        said.contains("fault 2 is number 2 to lose a disk since the last quiet point"),
+        said.contains("fault 2 brings the disks lost since the last quiet point to 2"),
         "{said}"
     );
     assert!(!store.path().join("latest").exists(), "nothing was started");

@@ -71,7 +71,7 @@ fn harness_tracks_a_node_whose_id_changes_long_after_a_rollback() {
             let owners = cluster.nodes.owners("carts", "ann").await;
             assert_eq!(owners.expect("they are known").len(), 3, "restarted: {is_restarted}");
         }
-        assert_eq!(cluster.nodes.mishaps(), [""; 0]);
+        assert_eq!(cluster.nodes.unexpected_errors(), [""; 0]);
         cluster.nodes.stop().await;
     });
 }

@@ -56,7 +56,7 @@ fn unusable_binaries_are_refused_before_anything_starts() {
     let future = script(dir.path(), "future", "echo 'cartwheel 9.0.0 (formats 200 to 201)'");
     let ancient = script(dir.path(), "ancient", "echo 'cartwheel 0.0.1 (formats 0 to 0)'");
     let other = script(dir.path(), "other", "echo 'etcd 3.5'");
-    let Formats { oldest, newest } = Formats::SPOKEN;
+    let Formats { oldest, newest } = Formats::SUPPORTED;
     let ranges = format!("formats 200 to 201 and this binary {oldest} to {newest}");
     for (arguments, expected) in [
         (&["--nemesis", "upgrade"][..], "needs --binary"),

@@ -1,4 +1,4 @@
-//! A seeded cart history as a sound store would have left it: for the benchmark and for tests.
+//! Generates a valid cart history from a seed, for the benchmark and for tests.
 
 use std::io::{self, Write};
 
@@ -26,7 +26,7 @@ pub(crate) struct Shape {
 /// Owners of each cart, read one by one at the end.
 const OWNERS: usize = 3;
 
-/// Counts of what was written.
+/// Statistics of a generated history.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Written {
     pub(crate) events: u64,
@@ -34,7 +34,7 @@ pub(crate) struct Written {
     pub(crate) shown: u64,
 }
 
-/// Writes such a history.
+/// Generates a history of the given shape and writes it to `out`.
 pub(crate) fn write(shape: Shape, out: impl Write) -> io::Result<Written> {
     let mut store = Store {
         carts: vec![Vec::new(); shape.carts],
@@ -131,7 +131,7 @@ impl<W: Write> Store<W> {
                 *items = Some(self.carts[operation.cart].clone());
                 EventType::Ok
             }
-            // Unknown outcomes: one of two happened.
+            // Half of the writes with an unknown outcome take effect; this one does not.
             (_, 1) => EventType::Info,
             (write, other) => {
                 let cart = &mut self.carts[operation.cart];
@@ -157,8 +157,8 @@ impl<W: Write> Store<W> {
                 let cart = format!("cart-{number}");
                 let items = Some(self.carts[number].clone());
                 let ask = CartValue::Read { cart: cart.clone(), items: None };
-                let answer = CartValue::Read { cart, items };
-                for (event_type, value) in [(EventType::Invoke, ask), (EventType::Ok, answer)] {
+                let response = CartValue::Read { cart, items };
+                for (event_type, value) in [(EventType::Invoke, ask), (EventType::Ok, response)] {
                     let event = Event::cart(event_type, process, value);
                     let event = event.with_node(node(number + owner));
                     self.append(if owner == OWNERS {

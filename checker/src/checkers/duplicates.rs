@@ -16,12 +16,12 @@ use crate::{
 #[derive(Clone, Debug, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Results {
-    /// Whether there are none; unknown if nothing was read.
+    /// Valid if there are no duplicates; unknown if no read succeeded.
     #[serde(rename = "valid?")]
     pub valid: Verdict,
-    /// The number of distinct elements that some read showed more than once.
+    /// The number of distinct elements that some read returned more than once.
     pub duplicated_count: usize,
-    /// These elements, with the most times that one read showed them.
+    /// Each duplicated element, with its highest multiplicity in a single read.
     pub duplicated: BTreeMap<String, u64>,
 }
 

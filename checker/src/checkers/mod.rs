@@ -16,48 +16,48 @@ use std::{path::Path, str::FromStr};
 
 use crate::{format::read_history, history::Event, verdict::Verdict};
 
-/// Owners that a majority of three can do without, and so can w=2.
+/// The number of unavailable owners that a quorum tolerates with N=3 and W=2.
 const MAY_MISS: usize = 1;
 
-/// The checkers.
+/// Selects a checker.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Checker {
-    /// [`cart`].
+    /// The [`cart`] checker.
     Cart,
-    /// [`items`].
+    /// The [`items`] checker.
     Items,
-    /// [`cas_register`].
+    /// The [`cas_register`] checker.
     CasRegister,
-    /// [`writable`], with quorums that one of three owners may miss.
+    /// The [`writable`] checker, for quorums that tolerate one unavailable owner.
     Writable,
-    /// [`set`].
+    /// Jepsen's [`set`] checker.
     Set,
-    /// [`set_full`], eventual or linearizable.
+    /// Jepsen's [`set_full`] checker, for eventual consistency or linearizability.
     SetFull(set_full::Options),
 }
 
-/// A verdict and the results that it rests on.
+/// A verdict with the checker's detailed results.
 #[derive(Clone, Debug)]
 pub struct Judgement {
-    /// The conclusion.
+    /// Whether the history is valid.
     pub verdict: Verdict,
-    /// The checker's whole result, under its own keys.
+    /// The checker's full results, as JSON.
     pub results: serde_json::Value,
-    /// Elements shown twice, which Jepsen's checkers do not see; only for those. Reported beside
-    /// the verdict, not part of it.
+    /// Duplicate elements, which Jepsen's checkers do not detect. Present only for `set` and
+    /// `set-full`, and not part of the verdict.
     pub duplicates: Option<duplicates::Results>,
 }
 
 impl Checker {
-    /// The names that [`Checker::from_str`] knows.
+    /// The names that [`Checker::from_str`] accepts.
     pub const NAMES: [&'static str; 7] =
         ["cart", "items", "cas-register", "writable", "set", "set-full", "set-full-linearizable"];
 
-    /// Checks a history file. A file that cannot be read is unknown, and `error` in the results
-    /// says why, with the line.
+    /// Checks a history file. If the file cannot be read, the verdict is unknown and `error` in the
+    /// results says why.
     ///
     /// # Errors
-    /// Results that JSON cannot hold; no checker makes any.
+    /// Fails if the results cannot be serialized to JSON, which would be a bug in the checker.
     pub fn check_file(self, path: impl AsRef<Path>) -> serde_json::Result<Judgement> {
         let path = path.as_ref();
         match self {
@@ -98,7 +98,7 @@ impl Checker {
     }
 }
 
-/// Checks the events of a file; one that cannot be read is unknown.
+/// Reads a history file and runs `check` on it. An unreadable file gives an unknown verdict.
 fn check_events(
     path: &Path,
     check: impl FnOnce(&[Event]) -> serde_json::Result<Judgement>,
@@ -113,7 +113,7 @@ fn check_events(
     }
 }
 
-/// The report of a checker of sets, with the duplicates beside it.
+/// Combines a set checker's results with those of the duplicates checker.
 fn element_report(
     events: &[Event],
     verdict: Verdict,
@@ -134,7 +134,7 @@ impl FromStr for Checker {
             "set" => Ok(Self::Set),
             "set-full" => Ok(Self::SetFull(set_full::Options { linearizable: false })),
             "set-full-linearizable" => Ok(Self::SetFull(set_full::Options { linearizable: true })),
-            other => Err(format!("{other} is no checker; there are {}", Self::NAMES.join(", "))),
+            other => Err(format!("unknown checker {other}; expected {}", Self::NAMES.join(", "))),
         }
     }
 }

@@ -1,8 +1,8 @@
-//! Jepsen's `set`: additions of unique elements, and one final read that must show what was
-//! acknowledged and nothing that was not attempted.
+//! Jepsen's `set` checker: clients add unique elements, and a final read must return every
+//! acknowledged element and none that was never attempted.
 //!
 //! Definitions and result keys are Jepsen's: the final read is the *last* read that succeeded, a
-//! failed addition that is found counts as recovered, and an element shown twice goes unnoticed
+//! failed addition that is found counts as recovered, and an element returned twice goes unnoticed
 //! (see [`crate::duplicates`]).
 
 use std::{collections::BTreeSet, fmt::Write as _};
@@ -45,13 +45,13 @@ pub struct Counts {
     pub recovered_count: usize,
     /// The number of elements in `unexpected`.
     pub unexpected_count: usize,
-    /// Attempted and in the final read.
+    /// Attempted elements that the final read returned.
     pub ok: String,
-    /// Acknowledged and not in the final read.
+    /// Acknowledged elements that the final read missed.
     pub lost: String,
-    /// In the final read, never attempted.
+    /// Elements in the final read that were never attempted.
     pub unexpected: String,
-    /// In the final read, attempted, not acknowledged.
+    /// Elements in the final read that were attempted but not acknowledged.
     pub recovered: String,
 }
 
@@ -75,21 +75,21 @@ pub fn check<'a>(events: impl IntoIterator<Item = &'a Event>) -> Results {
     let Some(read) = last_read.filter(|read| read.value != Value::Nil) else {
         return unknown("Set was never read".to_owned());
     };
-    let Some(shown) = read.value.elements() else {
-        return unknown(format!("event {}: {} is no collection", read.index, read.value));
+    let Some(returned) = read.value.elements() else {
+        return unknown(format!("event {}: {} is not a collection", read.index, read.value));
     };
-    let shown: BTreeSet<&Value> = shown.into_iter().collect();
-    count(&attempts, &acknowledged, &shown).unwrap_or_else(unknown)
+    let returned: BTreeSet<&Value> = returned.into_iter().collect();
+    count(&attempts, &acknowledged, &returned).unwrap_or_else(unknown)
 }
 
 fn count(
     attempts: &BTreeSet<&Value>,
     acknowledged: &BTreeSet<&Value>,
-    shown: &BTreeSet<&Value>,
+    returned: &BTreeSet<&Value>,
 ) -> Result<Results, String> {
-    let ok: BTreeSet<_> = shown.intersection(attempts).copied().collect();
-    let unexpected: BTreeSet<_> = shown.difference(attempts).copied().collect();
-    let lost: BTreeSet<_> = acknowledged.difference(shown).copied().collect();
+    let ok: BTreeSet<_> = returned.intersection(attempts).copied().collect();
+    let unexpected: BTreeSet<_> = returned.difference(attempts).copied().collect();
+    let lost: BTreeSet<_> = acknowledged.difference(returned).copied().collect();
     let recovered: BTreeSet<_> = ok.difference(acknowledged).copied().collect();
     Ok(Results {
         valid: Verdict::from_bool(lost.is_empty() && unexpected.is_empty()),
@@ -113,8 +113,8 @@ fn unknown(error: String) -> Results {
     Results { valid: Verdict::Unknown, error: Some(error), counts: None }
 }
 
-/// A set of whole numbers as runs: `#{0..2 5 7..9}`. With a nil among them the elements stand for
-/// themselves; anything else is an error, as it is in Jepsen.
+/// Formats a set of integers as ranges: `#{0..2 5 7..9}`. As in Jepsen, a set that contains nil is
+/// printed verbatim, and any other non-integer is an error.
 fn intervals(set: &BTreeSet<&Value>) -> Result<String, String> {
     if set.contains(&Value::Nil) {
         return Ok(Value::Set(set.iter().map(|value| (*value).clone()).collect()).to_string());
@@ -122,7 +122,7 @@ fn intervals(set: &BTreeSet<&Value>) -> Result<String, String> {
     let mut runs: Vec<(i64, i64)> = Vec::new();
     for element in set {
         let Value::Int(number) = element else {
-            return Err(format!("the element {element} is no whole number"));
+            return Err(format!("the element {element} is not an integer"));
         };
         match runs.last_mut() {
             Some((_, end)) if end.checked_add(1) == Some(*number) => *end = *number,
@@ -130,8 +130,8 @@ fn intervals(set: &BTreeSet<&Value>) -> Result<String, String> {
         }
     }
     let mut text = String::from("#{");
-    for (place, (start, end)) in runs.into_iter().enumerate() {
-        let gap = if place > 0 { " " } else { "" };
+    for (position, (start, end)) in runs.into_iter().enumerate() {
+        let gap = if position > 0 { " " } else { "" };
         let written = if start == end {
             write!(text, "{gap}{start}")
         } else {
@@ -171,6 +171,6 @@ mod tests {
         ];
         let results = check(&events);
         assert_eq!(results.valid, Verdict::Unknown);
-        assert_eq!(results.error.as_deref(), Some("the element \"a\" is no whole number"));
+        assert_eq!(results.error.as_deref(), Some("the element \"a\" is not an integer"));
     }
 }

@@ -21,13 +21,13 @@ use crate::{
 /// The percentiles that latencies are reported at.
 const PERCENTILES: [(&str, f64); 5] =
     [("0", 0.0), ("0.5", 0.5), ("0.95", 0.95), ("0.99", 0.99), ("1", 1.0)];
-/// Limit of the stalest elements that are described.
+/// The maximum number of stale elements that are described in detail.
 const WORST_STALE: usize = 8;
 
 /// Options of the check.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Options {
-    /// Whether an element must be in every read that begins after it is known.
+    /// Whether every read must return an element once it is *known* (acknowledged or read).
     pub linearizable: bool,
 }
 
@@ -38,35 +38,35 @@ pub struct Results {
     /// Invalid if anything is lost or, when linearizable, stale; unknown if nothing is stable.
     #[serde(rename = "valid?")]
     pub valid: Verdict,
-    /// The reason why the history makes no sense; Jepsen has no such key, it throws.
+    /// Why the history is malformed. Jepsen throws an exception instead.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
     /// Distinct elements whose addition was invoked.
     pub attempt_count: usize,
-    /// Elements in the last read that could tell.
+    /// The number of *stable* elements: those that every read returned from some point on.
     pub stable_count: usize,
     /// The length of `lost`.
     pub lost_count: usize,
-    /// Known, and missing from the last read that could tell. Sorted.
+    /// Elements that were acknowledged or read, and then permanently disappeared. Sorted.
     pub lost: Vec<Value>,
     /// The length of `never-read`.
     pub never_read_count: usize,
-    /// Neither stable nor lost. Sorted.
+    /// Elements that are neither stable nor lost. Sorted.
     pub never_read: Vec<Value>,
     /// The length of `stale`.
     pub stale_count: usize,
-    /// Stable, but missing from a read that began a millisecond or more after it was known.
+    /// Stable elements that a read missed at least 1 ms after they were acknowledged or first read.
     pub stale: Vec<Value>,
-    /// The eight stalest.
+    /// The eight stale elements with the highest latency.
     pub worst_stale: Vec<Stale>,
-    /// Always 0: Jepsen's filter lets none through.
+    /// Always 0, as in Jepsen, whose duplicate detection never matches.
     pub duplicated_count: usize,
-    /// Always empty.
+    /// Always empty, for compatibility with Jepsen.
     pub duplicated: BTreeMap<String, u64>,
-    /// The times from being known to being missing for the last time, at percentiles.
+    /// Percentiles of the time from when a stable element became known to its last missing read.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub stable_latencies: BTreeMap<&'static str, i64>,
-    /// The times from being known to being seen for the last time, at percentiles.
+    /// Percentiles of the time from when a lost element became known until it was last read.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub lost_latencies: BTreeMap<&'static str, i64>,
 }
@@ -79,17 +79,17 @@ pub struct Stale {
     pub element: Value,
     /// Always `stable`.
     pub outcome: &'static str,
-    /// From being known to the last read that missed it, in milliseconds.
+    /// Milliseconds from `known` to the last read that missed the element.
     pub stable_latency: i64,
-    /// Always null.
+    /// Always null, for compatibility with Jepsen.
     pub lost_latency: Option<i64>,
-    /// The event by which it was known.
+    /// The first event that acknowledged or returned the element.
     pub known: Event,
     /// The invocation of the last read that missed it.
     pub last_absent: Option<Event>,
 }
 
-/// Checks a set history. One that makes no sense is unknown, with an `error`.
+/// Checks a set history. If it is malformed, the verdict is unknown and `error` says why.
 pub fn check(events: &[Event], options: Options) -> Results {
     let mut elements = Elements::default();
     match elements.observe_all(events) {
@@ -102,48 +102,48 @@ pub fn check(events: &[Event], options: Options) -> Results {
     }
 }
 
-/// An invocation, ordered as Jepsen orders them: by index. The second is its place in the list.
+/// An invocation's `index`, by which Jepsen orders events, and its position in the event list.
 type Invocation = (u64, usize);
 
 /// The state of one element since it was last added.
 #[derive(Clone, Copy, Debug, Default)]
 struct Record {
-    /// The place of the event by which it is known.
+    /// The position of the first event that acknowledged or returned the element.
     known: Option<usize>,
     last_present: Option<Invocation>,
     last_absent: Option<Invocation>,
-    /// The first read of those, up to now, that it is missing from.
+    /// The number of the read since which the element has been continuously missing.
     absent_since: Option<u32>,
-    shown_in: u32,
+    returned_in: u32,
 }
 
 #[derive(Debug, Default)]
 struct Elements<'a> {
     numbers: HashMap<&'a Value, u32>,
     records: Vec<Record>,
-    /// Those that the last read showed, or that were added since.
+    /// The elements that the last read returned, or that were added since.
     expected: Vec<u32>,
     reads: u32,
     invocations: SuffixMax<Invocation>,
-    /// The places at which clients' reads in flight began.
+    /// The invocation position of each in-flight read, by process.
     reading: HashMap<u64, usize>,
 }
 
 impl<'a> Elements<'a> {
     fn observe_all(&mut self, events: &'a [Event]) -> Result<(), String> {
-        for (place, event) in events.iter().enumerate() {
+        for (position, event) in events.iter().enumerate() {
             let Process::Client(process) = event.process else { continue };
             match (event.f.as_str(), event.event_type) {
                 ("add", EventType::Invoke) => self.add(&event.value),
-                ("add", EventType::Ok) => self.acknowledge(&event.value, place),
+                ("add", EventType::Ok) => self.acknowledge(&event.value, position),
                 ("read", EventType::Invoke) => {
-                    self.reading.insert(process, place);
+                    self.reading.insert(process, position);
                 }
                 ("read", EventType::Ok) => {
                     let began = self.reading.remove(&process).ok_or_else(|| {
                         format!("event {}: process {process} had not begun a read", event.index)
                     })?;
-                    self.read(event, place, (events[began].index, began))?;
+                    self.read(event, position, (events[began].index, began))?;
                 }
                 (_, _) => {}
             }
@@ -165,26 +165,26 @@ impl<'a> Elements<'a> {
         }
     }
 
-    fn acknowledge(&mut self, element: &Value, place: usize) {
+    fn acknowledge(&mut self, element: &Value, position: usize) {
         if let Some(number) = self.numbers.get(element) {
-            self.records[*number as usize].known.get_or_insert(place);
+            self.records[*number as usize].known.get_or_insert(position);
         }
     }
 
-    fn read(&mut self, event: &Event, place: usize, began: Invocation) -> Result<(), String> {
-        let odd = || format!("event {}: {} is no collection", event.index, event.value);
-        let shown = match event.value.elements() {
-            Some(shown) => shown,
+    fn read(&mut self, event: &Event, position: usize, began: Invocation) -> Result<(), String> {
+        let odd = || format!("event {}: {} is not a collection", event.index, event.value);
+        let returned = match event.value.elements() {
+            Some(returned) => returned,
             None if event.value == Value::Nil => Vec::new(),
             None => return Err(odd()),
         };
         self.reads += 1;
         let read = self.reads;
-        for element in shown {
+        for element in returned {
             let Some(number) = self.numbers.get(element) else { continue };
             let record = &mut self.records[*number as usize];
-            record.shown_in = read;
-            record.known.get_or_insert(place);
+            record.returned_in = read;
+            record.known.get_or_insert(position);
             record.last_present = record.last_present.max(Some(began));
             if let Some(since) = record.absent_since.take() {
                 record.last_absent = record.last_absent.max(self.invocations.since(since));
@@ -195,10 +195,10 @@ impl<'a> Elements<'a> {
         let records = &mut self.records;
         self.expected.retain(|number| {
             let record = &mut records[*number as usize];
-            if record.shown_in != read {
+            if record.returned_in != read {
                 record.absent_since = Some(read);
             }
-            record.shown_in == read
+            record.returned_in == read
         });
         Ok(())
     }
@@ -218,7 +218,7 @@ impl<'a> Elements<'a> {
     }
 }
 
-/// The elements by their outcomes, in the order of the elements.
+/// The elements grouped by outcome, each group sorted by element.
 #[derive(Debug, Default)]
 struct Outcomes {
     lost: Vec<Value>,
@@ -230,15 +230,15 @@ struct Outcomes {
 
 impl Outcomes {
     fn push(&mut self, element: &Value, record: &Record, events: &[Event]) {
-        let known_index = record.known.map(|place| events[place].index);
+        let known_index = record.known.map(|position| events[position].index);
         let present = record.last_present.map(|(index, _)| index);
         let absent = record.last_absent.map(|(index, _)| index);
         let since_known = |end: Option<Invocation>, known: usize| {
-            let end = end.map_or(0, |(_, place)| events[place].time.saturating_add(1));
+            let end = end.map_or(0, |(_, position)| events[position].time.saturating_add(1));
             end.saturating_sub(events[known].time).max(0) / 1_000_000
         };
         match record.known {
-            // `None`, no such event, is smaller than every index.
+            // `None` (no such read) compares less than every index.
             Some(known) if present.is_some() && absent < present => {
                 let latency = since_known(record.last_absent, known);
                 self.stable_latencies.push(latency);
@@ -249,7 +249,9 @@ impl Outcomes {
                         stable_latency: latency,
                         lost_latency: None,
                         known: events[known].clone(),
-                        last_absent: record.last_absent.map(|(_, place)| events[place].clone()),
+                        last_absent: record
+                            .last_absent
+                            .map(|(_, position)| events[position].clone()),
                     });
                 }
             }

@@ -23,10 +23,10 @@ impl<T: Copy + Ord> SuffixMax<T> {
         self.candidates.push((number, key));
     }
 
-    /// The largest key among those with this number or a larger one.
+    /// Returns the largest key whose number is at least `number`.
     pub(crate) fn since(&self, number: u32) -> Option<T> {
-        let place = self.candidates.partition_point(|(other, _)| *other < number);
-        self.candidates.get(place).map(|(_, key)| *key)
+        let position = self.candidates.partition_point(|(other, _)| *other < number);
+        self.candidates.get(position).map(|(_, key)| *key)
     }
 }
 
@@ -38,7 +38,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_is_the_maximum_of_every_suffix(keys in prop::collection::vec(0_u32..20, 0..30)) {
+        fn returns_the_maximum_of_each_suffix(keys in prop::collection::vec(0_u32..20, 0..30)) {
             let mut latest = SuffixMax::default();
             for (number, key) in keys.iter().enumerate() {
                 latest.push(number as u32, *key);

@@ -27,19 +27,18 @@ use crate::{
     verdict::Verdict,
 };
 
-/// The time for which nodes still count as disturbed after a fault, in nanoseconds: processes
-/// start, connections come back, opinions change.
+/// How long a node still counts as disturbed after a fault, in nanoseconds. This allows for
+/// restarts, reconnections and failure detection.
 pub const RECOVERY_NS: i64 = 5_000_000_000;
 /// The event that records a [`Stall`].
 pub const STALL: &str = "stall";
-/// The time in which a cluster works off a stall, as a multiple of its length. It is at most
-/// [`RECOVERY_NS`].
+/// The recovery time after a stall, as a multiple of its duration. It is capped at [`RECOVERY_NS`].
 const STALL_RECOVERY: i64 = 4;
-/// Limit of the refused writes that are described. All are counted.
+/// The maximum number of refused writes that are described in detail. All are counted.
 const MAX_DESCRIBED: usize = 100;
-/// The event that begins a fault of wall clocks.
+/// The event that starts a clock skew.
 const CLOCK_SKEW: &str = "skew-clocks";
-/// Faults that pass: the events that begin and end them.
+/// Transient faults, as pairs of start and end events.
 const TRANSIENT: [(&str, &str); 18] = [
     ("kill", "start"),
     ("pause", "resume"),
@@ -60,7 +59,7 @@ const TRANSIENT: [(&str, &str); 18] = [
     (CLOCK_SKEW, "restore-clocks"),
     ("readdress", "after-readdress"),
 ];
-/// Faults that last until the next quiet point, and the events that tell more of them later.
+/// Faults that last until the next quiet point, each paired with its follow-up event.
 const PERSISTENT: [(&str, &str); 10] = [
     ("join", "after-join"),
     ("leave", "after-leave"),
@@ -74,35 +73,36 @@ const PERSISTENT: [(&str, &str); 10] = [
     ("copy-store", "roll-back"),
 ];
 
-/// Whether a fault with these two events excuses writes to its own nodes only. One that is not
-/// known here excuses every write until the next quiet point.
+/// Returns whether the checker knows the fault with these start and end events. A known fault
+/// disturbs only the nodes that it names. An unknown one excuses every write until the next quiet
+/// point.
 pub fn is_known_fault(begin: &str, end: &str) -> bool {
     TRANSIENT.iter().chain(&PERSISTENT).any(|known| *known == (begin, end))
 }
 
-/// The writes that were judged.
+/// The results of the availability checker.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Writable {
-    /// The number of writes that could be judged.
+    /// The number of writes that were required to succeed.
     pub judged_count: u64,
-    /// The number of these that were not acknowledged.
+    /// The number of judged writes that were not acknowledged.
     pub refused_count: u64,
-    /// The first writes that were not acknowledged.
+    /// Details of the first 100 judged writes that were not acknowledged.
     pub refused: Vec<Refused>,
     /// The number of failed writes that were not judged because of a stall, by its cause.
     pub stalled: BTreeMap<String, u64>,
 }
 
-/// A time in which the machine kept the harness or a node from running. It is the value of a
+/// A period in which the machine kept the harness or a node from running. It is the value of a
 /// [`STALL`] event, which is recorded when the stall is over.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Stall {
-    /// Its start on the history's clock, in nanoseconds.
+    /// The start of the stall on the history's clock, in nanoseconds.
     pub from: i64,
-    /// Its end.
+    /// The end of the stall, on the same clock.
     pub to: i64,
-    /// What was measured, such as `cpu-wait`.
+    /// The measured cause, such as `cpu-wait`.
     pub cause: String,
 }
 
@@ -115,7 +115,7 @@ impl Stall {
         Some(Self { from: *from, to: *to, cause: cause.clone() })
     }
 
-    /// The time by which the cluster has recovered from it.
+    /// Returns the time by which the cluster should have recovered from this stall.
     pub fn recovered(&self) -> i64 {
         let length = self.to.saturating_sub(self.from);
         self.to.saturating_add(length.saturating_mul(STALL_RECOVERY).min(RECOVERY_NS))
@@ -128,7 +128,7 @@ impl From<Stall> for Value {
     }
 }
 
-/// A write that was refused without need.
+/// A write that was not acknowledged although a quorum was available.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Refused {
@@ -136,14 +136,14 @@ pub struct Refused {
     pub index: u64,
     /// The operation's name.
     pub f: String,
-    /// The node that was asked; `None` if the client had no preference.
+    /// The contacted node; `None` if the client had no preference.
     pub node: Option<String>,
     /// The error that the client got.
     pub error: Option<Value>,
 }
 
 impl Writable {
-    /// Invalid if a write was refused without need, unknown if none could be judged.
+    /// Returns invalid if a judged write was not acknowledged, and unknown if no write was judged.
     pub fn verdict(&self) -> Verdict {
         match (self.refused_count, self.judged_count) {
             (0, 0) => Verdict::Unknown,
@@ -153,18 +153,18 @@ impl Writable {
     }
 }
 
-/// Checks the writes of a cart workload. `may_miss` is the number of a key's owners that a quorum
-/// can do without: n − w, and no more than a strict write may miss if there are any.
+/// Checks the write availability of a cart workload. `may_miss` is the number of unavailable owners
+/// that a quorum tolerates: N − W, or fewer if the workload's strict writes tolerate fewer.
 pub fn check<'a>(events: impl IntoIterator<Item = &'a Event>, may_miss: usize) -> Writable {
     let mut checker = WritableChecker { may_miss, ..WritableChecker::default() };
     events.into_iter().for_each(|event| checker.observe(event));
     checker.finish()
 }
 
-/// The same for a history file of either format; one of JSON lines is not kept in memory.
+/// Like [`check`], for a history file of either format. JSON lines are streamed.
 ///
 /// # Errors
-/// The file cannot be read, or a line (named) is no event.
+/// Fails if the file cannot be read or contains a malformed event.
 pub fn check_file(path: impl AsRef<Path>, may_miss: usize) -> Result<Writable, ReadError> {
     let path = path.as_ref();
     let (format, reader) = format::open(path)?;
@@ -183,7 +183,7 @@ pub fn check_file(path: impl AsRef<Path>, may_miss: usize) -> Result<Writable, R
 struct WritableChecker {
     may_miss: usize,
     faults: Faults,
-    /// The beginnings of the writes in flight, by process.
+    /// The invocation times of in-flight writes, by process.
     open: BTreeMap<u64, i64>,
     stalls: Vec<Stall>,
     /// The writes that failed despite a quorum. They are judged at the end, because a stall is
@@ -259,12 +259,12 @@ impl WritableChecker {
     }
 }
 
-/// A node may say that it is overloaded, whatever the nemesis does.
+/// Returns whether a write was rejected for overload, which is allowed even without a fault.
 fn is_overload(event: &Event) -> bool {
     matches!(&event.error, Some(Value::Text(why)) if why.contains("overloaded"))
 }
 
-/// The faults that go on, and those of not long ago.
+/// The active and the recently ended faults.
 #[derive(Debug, Default)]
 struct Faults(Vec<Fault>);
 
@@ -272,12 +272,13 @@ struct Faults(Vec<Fault>);
 struct Fault {
     f: String,
     value: Value,
-    /// The nodes that it disturbs; `None` for all, where the fault is unknown.
+    /// The disturbed nodes. `None` means all nodes, and is used for unknown faults.
     nodes: Option<BTreeSet<String>>,
-    /// It lasts until the next quiet point.
+    /// Whether the fault lasts until the next quiet point.
     lasts: bool,
     begun: i64,
-    /// `None` while it goes on. The end is told twice: before and after it was brought about.
+    /// The end time; `None` while the fault is active. The nemesis logs the end twice, before and
+    /// after healing, and the later time wins.
     ended: Option<i64>,
 }
 
@@ -291,7 +292,7 @@ impl Faults {
         } else if matches!(f, "quiet" | "waits-for")
             || PERSISTENT.iter().any(|(_, later)| *later == f)
         {
-            // These say nothing of a node.
+            // These events neither start nor end a fault.
         } else if let Some((begin, _)) = TRANSIENT.iter().find(|(_, end)| *end == f) {
             self.end(event.time, |fault| fault.f == *begin && fault.value == event.value);
         } else {
@@ -311,22 +312,22 @@ impl Faults {
         }
     }
 
-    /// Ends these faults at this time, also those that had ended before.
+    /// Sets the end time of all matching faults, including those that have already ended.
     fn end(&mut self, time: i64, is_over: impl Fn(&Fault) -> bool) {
         for fault in self.0.iter_mut().filter(|fault| is_over(fault)) {
             fault.ended = Some(time);
         }
     }
 
-    /// Forgets the faults that no write since this moment can have met.
+    /// Drops the faults whose recovery period ended before the time `before`.
     fn forget(&mut self, before: i64) {
         let overlaps = |ended: i64| ended.saturating_add(RECOVERY_NS) >= before;
         self.0.retain(|fault| fault.ended.is_none_or(overlaps));
     }
 
-    /// Whether a write may have been refused because its id was too old: clocks were wrong. Its
-    /// client makes it anew with a newer one, and that is judged. If a node was late beside that,
-    /// the client cannot tell the outcome.
+    /// Returns whether clock skew may have caused a write to be refused because its add_id was too
+    /// old. The client retries with a new id, and that retry is judged instead. If a node was also
+    /// slow, the client sees an unknown outcome rather than the refusal.
     fn may_have_expired_id(&self, write: &Event, invoked: i64) -> bool {
         let is_too_old =
             matches!(&write.error, Some(Value::Text(why)) if why.contains("add_id is too old"));
@@ -334,7 +335,7 @@ impl Faults {
         may_be && self.0.iter().any(|fault| fault.f == CLOCK_SKEW && fault.overlaps(write, invoked))
     }
 
-    /// Returns whether a quorum of slots was there for a write all the time.
+    /// Returns whether a quorum and the contacted node were undisturbed throughout the write.
     fn leave_a_quorum(&self, write: &Event, invoked: i64, may_miss: usize) -> bool {
         let mut disturbed = BTreeSet::new();
         for fault in self.0.iter().filter(|fault| fault.overlaps(write, invoked)) {
@@ -347,14 +348,14 @@ impl Faults {
 }
 
 impl Fault {
-    /// Whether it disturbed nodes at some time between a write's invocation and its completion.
+    /// Returns whether this fault or its recovery period overlaps the write.
     fn overlaps(&self, write: &Event, invoked: i64) -> bool {
         let recovered = self.ended.map_or(i64::MAX, |ended| ended.saturating_add(RECOVERY_NS));
         self.begun <= write.time && invoked <= recovered
     }
 }
 
-/// The nodes that a value names, however deep: `n1`, `n2` and so on.
+/// Recursively collects the node names (`n1`, `n2` and so on) in a value.
 fn nodes(value: &Value) -> BTreeSet<String> {
     fn add(value: &Value, to: &mut BTreeSet<String>) {
         match value {
@@ -400,8 +401,8 @@ mod tests {
         }
     }
 
-    /// Checks one write, from second 10 to 11, that was not acknowledged. The nemesis caused these
-    /// faults, each at its second.
+    /// Checks one unacknowledged write that runs from second 10 to 11. Each fault is given as its
+    /// time in seconds, its `f` and its value.
     fn refused(faults: &[(i64, &str, Value)], node: Option<&str>, may_miss: usize) -> Writable {
         let mut events: Vec<Event> = faults
             .iter()
@@ -420,23 +421,23 @@ mod tests {
     #[test]
     fn write_refused_despite_a_quorum_is_a_violation() {
         assert!(is_violation(&[], Some("n1")));
-        assert!(is_violation(&[(9, "kill", "n2".into())], Some("n1")), "one may be missing");
-        assert!(is_violation(&[(9, "kill", "n2".into())], None), "whoever is asked");
+        assert!(is_violation(&[(9, "kill", "n2".into())], Some("n1")), "one node is down");
+        assert!(is_violation(&[(9, "kill", "n2".into())], None), "no preferred node");
         let over = [(1, "kill", "n1".into()), (2, "start", "n1".into())];
-        assert!(is_violation(&over, Some("n1")), "it has been back for long");
+        assert!(is_violation(&over, Some("n1")), "the node recovered long ago");
         let quiet = [(1, "wipe", "n1".into()), (4, "quiet", "reached".into())];
-        assert!(is_violation(&quiet, Some("n1")), "all was quiet since");
+        assert!(is_violation(&quiet, Some("n1")), "the cluster has converged since");
         let healed = [(1, "pause", "n1".into()), (2, "heal", "everything".into())];
         assert!(is_violation(&healed, Some("n1")));
-        assert!(is_violation(&[(12, "kill", "n1".into())], Some("n1")), "that came later");
+        assert!(is_violation(&[(12, "kill", "n1".into())], Some("n1")), "a later fault");
     }
 
     #[test]
     fn write_excused_by_a_fault_is_not_judged() {
         let pair = |f: &'static str, value: Value| [(9, f, value)];
-        assert!(!is_violation(&pair("kill", "n1".into()), Some("n1")), "it was asked itself");
+        assert!(!is_violation(&pair("kill", "n1".into()), Some("n1")), "its node is down");
         let two = [(8, "kill", "n2".into()), (9, "pause", "n3".into())];
-        assert!(!is_violation(&two, Some("n1")), "two are missing");
+        assert!(!is_violation(&two, Some("n1")), "two nodes are down");
         assert_eq!(refused(&pair("kill", "n2".into()), Some("n1"), 0).verdict(), Verdict::Unknown);
         let cut = Value::Map(BTreeMap::from([("n2".into(), Value::Vector(vec!["n3".into()]))]));
         let cut = Value::Vector(vec!["halves".into(), cut]);
@@ -444,12 +445,12 @@ mod tests {
         let just_back = [(1, "kill", "n1".into()), (7, "start", "n1".into())];
         assert!(!is_violation(&just_back, Some("n1")));
         let lasting = [(1, "wipe", "n1".into()), (2, "after-wipe", "n1".into())];
-        assert!(!is_violation(&lasting, Some("n1")), "its end ends nothing");
+        assert!(!is_violation(&lasting, Some("n1")), "a wipe lasts until the next quiet point");
         assert!(
             !is_violation(&pair("flood", "n9".into()), Some("n1")),
-            "nobody knows what that is"
+            "an unknown fault excuses every write"
         );
-        assert!(!is_violation(&[(10, "kill", "n1".into())], Some("n1")), "while it is asked");
+        assert!(!is_violation(&[(10, "kill", "n1".into())], Some("n1")), "killed mid-write");
     }
 
     /// A stall between these milliseconds, recorded after the write has failed.
@@ -470,9 +471,9 @@ mod tests {
     #[test]
     fn stall_at_another_time_excuses_nothing() {
         assert!(is_violation(&[stall(11_001, 19_000)], None), "it began later");
-        assert!(is_violation(&[stall(8_800, 9_000)], None), "a short one is soon worked off");
+        assert!(is_violation(&[stall(8_800, 9_000)], None), "short stall, short recovery");
         assert!(is_violation(&[stall(0, 4_900)], None), "recovery is limited");
-        assert!(is_violation(&[(9, STALL, Value::Nil)], None), "it has no times");
+        assert!(is_violation(&[(9, STALL, Value::Nil)], None), "a malformed stall");
     }
 
     #[test]
@@ -487,7 +488,7 @@ mod tests {
     }
 
     #[test]
-    fn an_addition_may_be_too_old_only_while_clocks_are_wrong() {
+    fn expired_add_id_is_excused_only_during_clock_skew() {
         let failed =
             add(EventType::Fail, 20 * S, None).with_error("refused: the add_id is too old");
         let judged = |faults: &[(i64, &str)]| {

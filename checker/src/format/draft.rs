@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use crate::history::{Event, EventType, Process, Value, duplicate_key};
 
-/// All that was read of an event so far, but for its value. Texts are borrowed where they can be.
+/// The fields of an event parsed so far, except its value. Strings are borrowed where possible.
 #[derive(Debug)]
 pub(crate) struct Draft<'a> {
     pub(crate) index: u64,
@@ -19,17 +19,17 @@ pub(crate) struct Draft<'a> {
     pub(crate) local: bool,
     pub(crate) digest: Option<Cow<'a, str>>,
     extras: Vec<(String, Value)>,
-    /// A bit for each of [`KEYS`] that was met.
+    /// A bitmap of the [`KEYS`] seen so far.
     seen_keys: u16,
 }
 
-/// The keys that have a meaning. Others are kept as extras.
+/// The recognized keys. Others are kept as extras.
 const KEYS: [&str; 12] = [
     "index", "time", "type", "process", "f", "value", "node", "strict", "error", "final?",
     "local?", "digest",
 ];
 
-/// The keys that every event has: they tell what its value means.
+/// The required fields of an event, which determine the type of its value.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Subject<'a> {
     pub(crate) process: &'a Process,
@@ -38,7 +38,7 @@ pub(crate) struct Subject<'a> {
 }
 
 impl<'a> Draft<'a> {
-    /// An event of which nothing was read yet. Its place in the history stands in for its index.
+    /// Creates an empty draft whose index defaults to `position`.
     pub(crate) fn new(position: u64) -> Self {
         Self {
             index: position,
@@ -57,9 +57,9 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Notes a key before its value is read. One that the event has already is an error.
+    /// Marks `key` as seen, before its value is parsed. Fails on a duplicate key.
     #[inline]
-    pub(crate) fn note_key(&mut self, key: &str) -> Result<(), String> {
+    pub(crate) fn mark_seen(&mut self, key: &str) -> Result<(), String> {
         let twice = match KEYS.iter().position(|known| *known == key) {
             Some(place) => {
                 let before = self.seen_keys;
@@ -71,7 +71,7 @@ impl<'a> Draft<'a> {
         if twice { Err(duplicate_key(key)) } else { Ok(()) }
     }
 
-    /// Takes a key. A value that a key of ours cannot have is an error that names it.
+    /// Sets a field. Fails if a recognized key has an invalid value.
     pub(crate) fn set(&mut self, key: &str, value: Value) -> Result<(), String> {
         let wrong = |what: &str, value: &Value| Err(format!("{key} is {value}, not {what}"));
         match (key, value) {
@@ -108,7 +108,7 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
-    /// The keys that every event has, or the one that is missing.
+    /// Returns the required fields, or an error that names a missing one.
     pub(crate) fn subject(&self) -> Result<Subject<'_>, String> {
         let missing = |key: &str| format!("the event has no {key}");
         Ok(Subject {
@@ -118,7 +118,7 @@ impl<'a> Draft<'a> {
         })
     }
 
-    /// The event with this value, or the key that it lacks.
+    /// Builds the event with `value`. Fails if a required field is missing.
     pub(crate) fn into_event(self, value: Value) -> Result<Event, String> {
         let Subject { process, event_type, f } = self.subject()?;
         Ok(Event {
@@ -139,7 +139,7 @@ impl<'a> Draft<'a> {
     }
 }
 
-/// What an event says beside its value, its error and its extras.
+/// Borrows all fields of an event except its value, error and extras.
 impl<'a> From<&'a Event> for Draft<'a> {
     fn from(event: &'a Event) -> Self {
         Self {

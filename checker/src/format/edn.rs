@@ -22,10 +22,10 @@ use crate::{
     history::{Event, Process, Value},
 };
 
-/// Reads a history: maps, or vectors (lists) of maps, one after the other.
+/// Parses an EDN history: a sequence of event maps, or of vectors or lists of them.
 ///
 /// # Errors
-/// The line and the reason, when the text is no EDN or a map is no event.
+/// Fails with the line number if the text is not EDN or a form is not a valid event.
 pub(crate) fn read(text: &str) -> Result<Vec<Event>, ReadError> {
     let mut events = Vec::new();
     let mut rest = text;
@@ -59,10 +59,10 @@ pub(crate) fn read(text: &str) -> Result<Vec<Event>, ReadError> {
     }
 }
 
-/// Writes a history: one map a line, in the key order that Jepsen writes.
+/// Writes a history as EDN, one map per line, in Jepsen's key order.
 ///
 /// # Errors
-/// The writer failed.
+/// Returns any I/O error from `writer`.
 pub fn write_edn<'a>(
     events: impl IntoIterator<Item = &'a Event>,
     writer: &mut impl io::Write,
@@ -113,7 +113,7 @@ fn syntax_error(line: u64, error: &Error) -> ReadError {
 fn to_event(form: &Edn<'_>, position: usize) -> Result<Event, String> {
     let map = match form {
         Edn::Map(map) => map,
-        // A record, as `#jepsen.history.Op{…}` prints it.
+        // A Clojure record, such as `#jepsen.history.Op{…}`.
         Edn::Tagged(_, inner) => return to_event(inner, position),
         _ => return Err("not an event: every event is a map".to_owned()),
     };
@@ -123,7 +123,7 @@ fn to_event(form: &Edn<'_>, position: usize) -> Result<Event, String> {
         let (Edn::Key(name) | Edn::Str(name) | Edn::Symbol(name)) = key else {
             return Err(format!("the key {key} is neither a keyword nor a string"));
         };
-        event.note_key(name)?;
+        event.mark_seen(name)?;
         match &**name {
             "value" => event_value = to_value(value),
             name => event.set(name, to_value(value))?,
@@ -150,7 +150,7 @@ fn to_value(form: &Edn<'_>) -> Value {
             entries.iter().map(|(key, value)| (to_value(key), to_value(value))).collect(),
         ),
         Edn::Tagged(tag, inner) => Value::Tagged(tag.to_string(), Box::new(to_value(inner))),
-        // Rationals, and whatever the reader learns to read later: kept as text.
+        // Rationals and any future variants are kept as text.
         other => Value::Symbol(other.to_string()),
     }
 }

@@ -1,19 +1,19 @@
-//! The error of reading a history file.
+//! The error type for reading history files.
 
 use std::io;
 
-/// Reasons why a history cannot be read. The verdict about it is unknown.
+/// An error while reading a history. It results in an unknown verdict.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// The file could not be opened or read.
     #[error("{0}")]
     Io(#[from] io::Error),
-    /// A line is no event, or the file ends within one.
+    /// A line is not a valid event, or the file is truncated.
     #[error("line {line}: {reason}")]
     Malformed {
-        /// The line's number, from 1.
+        /// The 1-based line number.
         line: u64,
-        /// The fault there, in words.
+        /// A description of the problem.
         reason: String,
     },
 }

@@ -15,13 +15,14 @@ use crate::{
     history::{EventType, Value},
 };
 
-/// A type that the `value` of an event is read as.
+/// A type into which an event's `value` can be deserialized.
 pub(crate) trait EventValue<'de>: Sized {
-    /// Reads the value from JSON. An error here is not the last word, [`EventValue::convert`] is.
-    /// So this must skip nothing: what it takes, a reader of any value would take too.
+    /// Fast path: deserializes the value directly. On a data error, the parser falls back to
+    /// [`EventValue::convert`]. This method must validate all of its input, so that it accepts
+    /// nothing that the untyped parser would reject.
     fn read<D: Deserializer<'de>>(event: &Draft<'_>, json: D) -> Result<Self, D::Error>;
 
-    /// Converts any value, or says what is wrong with it. A missing one is nil.
+    /// Slow path: converts an untyped value. A missing value is passed as nil.
     fn convert(event: &Draft<'_>, value: Value) -> Result<Self, String>;
 }
 
@@ -35,10 +36,10 @@ impl<'de> EventValue<'de> for Value {
     }
 }
 
-/// Parses the line of the event that has this place in its history.
+/// Parses one line. `position` is the default for the event's index.
 ///
 /// # Errors
-/// What is wrong with the line, in words.
+/// Fails if the line is not valid JSON or a field is invalid.
 pub(crate) fn parse<'a, V: EventValue<'a>>(
     line: &'a [u8],
     position: u64,
@@ -49,7 +50,8 @@ pub(crate) fn parse<'a, V: EventValue<'a>>(
     let value = match read(line, &mut event, Keys::Typed) {
         Ok(Some(value)) => return Ok((event, value)),
         Ok(None) => Value::Nil,
-        // Some key has an unusual type, or the value stands before the keys that tell its type.
+        // Slow path: a field has an unexpected type, or `value` precedes the keys that give its
+        // type.
         Err(error) if error.is_data() => {
             event = Draft::new(position);
             read(line, &mut event, Keys::Any).map_err(|error| reason(&error))?.unwrap_or_default()
@@ -71,7 +73,7 @@ fn read<'a, V: EventValue<'a>>(
     Ok(value)
 }
 
-/// What is wrong with a line of JSON, without serde's own line number, which is always 1.
+/// Formats a JSON error without serde's line number, which is always 1.
 fn reason(error: &serde_json::Error) -> String {
     let message = error.to_string();
     let column = error.column();
@@ -84,7 +86,7 @@ fn reason(error: &serde_json::Error) -> String {
     }
 }
 
-/// A string of JSON, borrowed from its line unless there are escapes in it.
+/// A JSON string, borrowed from the input unless it contains escapes.
 #[derive(Debug, Default, Deserialize)]
 pub(crate) struct Text<'a>(#[serde(borrow)] pub(crate) Cow<'a, str>);
 
@@ -101,11 +103,11 @@ struct LineVisitor<'e, 'a, V> {
     value: PhantomData<V>,
 }
 
-/// Ways to read the keys beside the value.
+/// How to parse the fields other than `value`.
 enum Keys {
-    /// Those that every line of ours has are read as what they are. That is quick.
+    /// Fast path: common fields are deserialized directly into their types.
     Typed,
-    /// All are read as any value, so that [`Draft::set`] can say what is wrong.
+    /// All fields are parsed as untyped values, so that [`Draft::set`] can report precise errors.
     Any,
 }
 
@@ -120,7 +122,7 @@ impl<'de, V: EventValue<'de>> Visitor<'de> for LineVisitor<'_, 'de, V> {
         let Self { event, keys, .. } = self;
         let mut value = None;
         while let Some(Text(key)) = map.next_key()? {
-            event.note_key(&key).map_err(A::Error::custom)?;
+            event.mark_seen(&key).map_err(A::Error::custom)?;
             match (&*key, &keys) {
                 ("value", _) => value = Some(map.next_value_seed(ValueSeed(event, PhantomData))?),
                 ("index", Keys::Typed) => event.index = map.next_value()?,
@@ -139,7 +141,7 @@ impl<'de, V: EventValue<'de>> Visitor<'de> for LineVisitor<'_, 'de, V> {
     }
 }
 
-/// Reads a value of this event.
+/// Deserializes `value`, given the event's fields so far.
 struct ValueSeed<'e, 'a, V>(&'e Draft<'a>, PhantomData<V>);
 
 impl<'de, V: EventValue<'de>> DeserializeSeed<'de> for ValueSeed<'_, '_, V> {

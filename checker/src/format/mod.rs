@@ -21,15 +21,15 @@ use crate::history::Event;
 /// Formats of history files.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Format {
-    /// One JSON object a line: our own format.
+    /// One JSON object per line: Cartwheel's native format.
     JsonLines,
-    /// EDN maps, one a line or all in one vector: Jepsen's, Knossos', elle-cli's.
+    /// EDN maps, one per line or all in one vector, as used by Jepsen, Knossos and elle-cli.
     Edn,
 }
 
 impl Format {
-    /// The format of a file: by its extension (`jsonl`, `ndjson`, `json`; `edn`), else by how its
-    /// contents begin.
+    /// Detects a file's format from its extension (`jsonl`, `ndjson`, `json` or `edn`), or else
+    /// from its first bytes.
     pub fn of(path: &Path, beginning: &[u8]) -> Self {
         match path.extension().and_then(|extension| extension.to_str()) {
             Some("jsonl" | "ndjson" | "json") => Self::JsonLines,
@@ -48,10 +48,10 @@ impl Format {
     }
 }
 
-/// Reads a whole history, whatever its format.
+/// Reads a history file of either format into memory.
 ///
 /// # Errors
-/// The file cannot be read, or a line (named) is no event.
+/// Fails if the file cannot be read or contains a malformed event.
 pub fn read_history(path: impl AsRef<Path>) -> Result<Vec<Event>, ReadError> {
     let (format, mut reader) = open(path.as_ref())?;
     match format {
@@ -64,14 +64,14 @@ pub fn read_history(path: impl AsRef<Path>) -> Result<Vec<Event>, ReadError> {
     }
 }
 
-/// Opens a history and tells its format; the reader still stands at the first byte.
+/// Opens a history file and detects its format, without consuming any input.
 pub(crate) fn open(path: &Path) -> io::Result<(Format, BufReader<File>)> {
     let mut reader = BufReader::with_capacity(1 << 16, File::open(path)?);
     let format = Format::of(path, reader.fill_buf()?);
     Ok((format, reader))
 }
 
-/// The bytes as text, or the line with the first byte that is none.
+/// Decodes UTF-8. The error names the line of the first invalid byte.
 pub(crate) fn text(bytes: &[u8]) -> Result<&str, ReadError> {
     std::str::from_utf8(bytes).map_err(|error| {
         let before = &bytes[..error.valid_up_to()];
@@ -80,11 +80,11 @@ pub(crate) fn text(bytes: &[u8]) -> Result<&str, ReadError> {
     })
 }
 
-/// The lines of a file that are not empty.
+/// A line reader that skips blank lines.
 #[derive(Debug)]
 pub(crate) struct Lines<R> {
     reader: R,
-    /// All lines that were read, and those that were not empty.
+    /// The number of lines read, including blank ones.
     lines: u64,
     events: u64,
 }
@@ -92,16 +92,15 @@ pub(crate) struct Lines<R> {
 /// A line of a file.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Line {
-    /// Its number in the file, from 1.
+    /// The 1-based line number.
     pub(crate) number: u64,
-    /// The place of its event in the history, from 0.
+    /// The 0-based position of the line's event in the history.
     pub(crate) position: u64,
-    /// Where it ends in the text that it was appended to.
+    /// The line's end offset in the caller's buffer.
     pub(crate) end: usize,
 }
 
 impl<R: BufRead> Lines<R> {
-    /// Reads from here on.
     pub(crate) fn new(reader: R) -> Self {
         Self { reader, lines: 0, events: 0 }
     }
@@ -123,7 +122,7 @@ impl<R: BufRead> Lines<R> {
     }
 }
 
-/// The events of a JSON-lines history, one by one. Empty lines are skipped.
+/// An iterator over the events of a JSON-lines history. Blank lines are skipped.
 #[derive(Debug)]
 pub struct JsonLines<R> {
     lines: Lines<R>,
@@ -131,7 +130,7 @@ pub struct JsonLines<R> {
 }
 
 impl<R: BufRead> JsonLines<R> {
-    /// Reads from here on.
+    /// Creates an iterator that starts at the current position of `reader`.
     pub fn new(reader: R) -> Self {
         Self { lines: Lines::new(reader), text: Vec::new() }
     }
@@ -161,42 +160,42 @@ pub struct HistoryWriter<W: Write> {
 }
 
 impl HistoryWriter<BufWriter<File>> {
-    /// Starts an empty file.
+    /// Creates the history file `path`, truncating it if it exists.
     ///
     /// # Errors
-    /// The file cannot be created.
+    /// Fails if the file cannot be created.
     pub fn create(path: impl AsRef<Path>) -> io::Result<Self> {
         Ok(Self::new(BufWriter::new(File::create(path)?)))
     }
 }
 
 impl<W: Write> HistoryWriter<W> {
-    /// Appends to this writer, which should be buffered.
+    /// Wraps `writer`, which should be buffered.
     pub fn new(writer: W) -> Self {
         Self { writer }
     }
 
-    /// Appends one event as it is: index and time are the caller's.
+    /// Appends one event. The caller must set its index and time.
     ///
     /// # Errors
-    /// The writer failed.
+    /// Returns any I/O error from the underlying writer.
     pub fn append(&mut self, event: &Event) -> io::Result<()> {
         serde_json::to_writer(&mut self.writer, event)?;
         self.writer.write_all(b"\n")
     }
 
-    /// Hands everything appended so far to the operating system.
+    /// Flushes the underlying writer, without fsync.
     ///
     /// # Errors
-    /// The writer failed.
+    /// Returns any I/O error from the underlying writer.
     pub fn flush(&mut self) -> io::Result<()> {
         self.writer.flush()
     }
 
-    /// The writer below, after flushing it.
+    /// Flushes and returns the underlying writer.
     ///
     /// # Errors
-    /// The writer failed.
+    /// Fails if the flush fails.
     pub fn into_inner(mut self) -> io::Result<W> {
         self.writer.flush()?;
         Ok(self.writer)

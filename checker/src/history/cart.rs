@@ -1,4 +1,4 @@
-//! Cart operations: the `value` of an event, typed.
+//! Cart operations: the typed form of an event's `value`.
 //!
 //! | f | value |
 //! | --- | --- |
@@ -16,18 +16,18 @@ use crate::history::{
     value::Value,
 };
 
-/// One addition: what a cart shows, and what an `add` asks for.
+/// One cart addition, as an `add` submits it and a read returns it.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Item {
     /// The client's unique id of this addition.
     pub add_id: String,
     /// The product.
     pub sku: String,
-    /// The number of pieces.
+    /// The number of units.
     pub quantity: u32,
 }
 
-/// A cart operation with its arguments, or its answer.
+/// A cart operation with its arguments or its result.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub enum CartValue {
     /// Add one item.
@@ -48,16 +48,16 @@ pub enum CartValue {
     Change {
         /// The cart's key.
         cart: String,
-        /// The ids of the additions that go.
+        /// The ids of the additions to remove.
         cancel: Vec<String>,
-        /// The addition that comes, if there is one.
+        /// The item to add, if any.
         add: Option<Item>,
     },
-    /// Show the cart.
+    /// Read the cart.
     Read {
         /// The cart's key.
         cart: String,
-        /// The additions that it showed; `None` unless the read succeeded.
+        /// The returned additions; `None` unless the read succeeded.
         items: Option<Vec<Item>>,
     },
 }
@@ -74,7 +74,7 @@ pub(crate) enum CartOperation {
 impl CartOperation {
     pub(crate) const ALL: [Self; 4] = [Self::Add, Self::Cancel, Self::Change, Self::Read];
 
-    /// The name in histories.
+    /// Returns the operation's `f` in histories.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Add => "add",
@@ -84,52 +84,52 @@ impl CartOperation {
         }
     }
 
-    /// The operation of that name.
+    /// Parses an operation name.
     ///
     /// # Errors
-    /// There is none.
+    /// Fails if `f` is not a cart operation.
     pub(crate) fn from_name(f: &str) -> Result<Self, String> {
         match f {
             "add" => Ok(Self::Add),
             "cancel" => Ok(Self::Cancel),
             "change" => Ok(Self::Change),
             "read" => Ok(Self::Read),
-            _ => Err(format!("{f} is no cart operation (add, cancel, change, read)")),
+            _ => Err(format!("{f} is not a cart operation (add, cancel, change, read)")),
         }
     }
 }
 
 impl Event {
-    /// An event of a cart operation by client `process`: `f` and `value` come from `operation`.
+    /// Creates an event for a cart operation of the client `process`.
     pub fn cart(event_type: EventType, process: u64, operation: CartValue) -> Self {
         Self::new(event_type, Process::Client(process), operation.f(), operation)
     }
 }
 
 impl CartValue {
-    /// The value of an event whose `f` is a cart operation.
+    /// Parses the cart operation of an event.
     ///
     /// # Errors
-    /// What is wrong with `f` or the shape of the value, in words.
+    /// Fails if `f` is not a cart operation or the value has the wrong shape.
     pub fn from_event(event: &Event) -> Result<Self, String> {
         Self::new(CartOperation::from_name(&event.f)?, &event.value)
     }
 
-    /// The typed value of an operation.
+    /// Parses the untyped `value` of `operation`.
     pub(crate) fn new(operation: CartOperation, value: &Value) -> Result<Self, String> {
         let pair = value.elements();
         let Some([cart, inner]) = pair.as_deref() else {
-            return Err(format!("{value} is no pair of a cart and a value"));
+            return Err(format!("{value} is not a pair of a cart and a value"));
         };
         let Value::Text(cart) = cart else {
-            return Err(format!("the cart {cart} is no string"));
+            return Err(format!("the cart {cart} is not a string"));
         };
         let cart = cart.clone();
         Ok(match operation {
             CartOperation::Add => Self::Add { cart, item: item(inner)? },
             CartOperation::Cancel => Self::Cancel { cart, add_ids: add_ids(inner)? },
             CartOperation::Change if !matches!(inner, Value::Map(_)) => {
-                return Err(format!("{inner} is no map of what to cancel and to add"));
+                return Err(format!("{inner} is not a map with the keys cancel and add"));
             }
             CartOperation::Change => Self::Change {
                 cart,
@@ -203,10 +203,10 @@ fn given<'a>(map: &'a Value, name: &str) -> Option<&'a Value> {
 }
 
 fn add_ids(value: &Value) -> Result<Vec<String>, String> {
-    let elements = value.elements().ok_or_else(|| format!("{value} is no list of add_ids"))?;
+    let elements = value.elements().ok_or_else(|| format!("{value} is not a list of add_ids"))?;
     let text = |element: &&Value| {
         let Value::Text(add_id) = element else {
-            return Err(format!("the add_id {element} is no string"));
+            return Err(format!("the add_id {element} is not a string"));
         };
         Ok(add_id.clone())
     };
@@ -217,7 +217,7 @@ fn items(value: &Value) -> Result<Option<Vec<Item>>, String> {
     if *value == Value::Nil {
         return Ok(None);
     }
-    let elements = value.elements().ok_or_else(|| format!("{value} is no list of items"))?;
+    let elements = value.elements().ok_or_else(|| format!("{value} is not a list of items"))?;
     elements.into_iter().map(item).collect::<Result<_, _>>().map(Some)
 }
 
@@ -233,6 +233,6 @@ fn item(value: &Value) -> Result<Item, String> {
     Ok(Item {
         add_id: text("add_id")?,
         sku: text("sku")?,
-        quantity: quantity.ok_or_else(|| format!("the item {value} has no whole quantity"))?,
+        quantity: quantity.ok_or_else(|| format!("the item {value} has no valid quantity"))?,
     })
 }

@@ -26,7 +26,7 @@ impl Request {
     /// Reads the key and the request of a client's event.
     ///
     /// # Errors
-    /// `f` is no operation on a register, or `value` does not have its shape.
+    /// Fails if `f` is not a register operation or `value` has the wrong shape.
     pub fn from_event(event: &Event) -> Result<(&Value, Self), String> {
         let Event { f, value, .. } = event;
         let (shape, parse): (_, fn(&Value) -> Option<Self>) = match f.as_str() {
@@ -42,7 +42,7 @@ impl Request {
         parsed.ok_or_else(|| format!("the value of a {f} is {value}, not {shape}"))
     }
 
-    /// Returns the event of a client that carries this request.
+    /// Creates a client event for this request on `key`.
     pub fn to_event(self, event_type: EventType, process: u64, key: impl Into<Value>) -> Event {
         let content = |content: Option<i64>| content.map_or(Value::Nil, Value::Int);
         let argument = match self {

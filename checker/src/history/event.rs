@@ -10,56 +10,57 @@ use crate::history::value::Value;
 /// process has at most one operation outstanding, and one that got `info` is never used again.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Event {
-    /// Position in the whole history, from 0. Readers count lines where it is missing.
+    /// The 0-based position in the history. Parsers fill it in if the file omits it.
     pub index: u64,
-    /// Nanoseconds since the start of the test on a monotonic clock; -1 if nobody took it.
+    /// Nanoseconds since the start of the test on a monotonic clock; -1 if not recorded.
     pub time: i64,
-    /// The process that acts.
+    /// The process that performs the operation.
     pub process: Process,
     /// Whether the operation begins, or how it ended.
     pub event_type: EventType,
     /// The operation's name, without EDN's colon: `add`, `read`, `start-partition`.
     pub f: String,
-    /// The operation's argument or answer; for carts see [`CartValue`](crate::cart::CartValue).
+    /// The operation's argument or result; for carts see [`CartValue`](crate::cart::CartValue).
     pub value: Value,
-    /// The reason why it did not end well.
+    /// The error of a failed or indeterminate operation.
     pub error: Option<Value>,
-    /// The node that was asked.
+    /// The node that the client contacted.
     pub node: Option<String>,
-    /// Whether the operation was strict: only owners counted. Written only when true.
+    /// Whether the operation used a strict quorum. Serialized only when true.
     pub strict: bool,
-    /// Whether this is a read after quiet, that must show what was promised (`final?`). Written
+    /// Whether this is a final read (`final?`), made after the cluster has converged. Serialized
     /// only when true.
     pub final_read: bool,
-    /// Whether the read shows the asked node's own stored copy, not merged with others' (`local?`).
-    /// Written only when true.
+    /// Whether the read returned only the contacted node's local replica (`local?`). Serialized
+    /// only when true.
     pub local: bool,
-    /// The hash of that own copy, also of what it does not show (cancellations): two copies are
-    /// equal if their digests are. Without it what they show is compared.
+    /// The digest of the local replica, which also covers hidden state such as cancellations.
+    /// Without it, replicas are compared only by their visible items.
     pub digest: Option<String>,
-    /// Further keys, kept as they were, in order.
+    /// Unrecognized keys, preserved in order.
     pub extras: Vec<(String, Value)>,
 }
 
-/// The acting side of an event: a client's process, or something with a name.
+/// The source of an event: a numbered client or a named process.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum Process {
     /// A client: one logical thread, with at most one operation outstanding.
     Client(u64),
-    /// Anything else; Jepsen knows `nemesis`.
+    /// A process that is not a client, such as Jepsen's `nemesis`.
     Named(String),
 }
 
-/// Types of events: an operation's beginning, and its three outcomes.
+/// The type of an event: an invocation, or one of three outcomes.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum EventType {
     /// The operation began.
     Invoke,
-    /// It happened.
+    /// The operation succeeded.
     Ok,
-    /// It did not happen and never will.
+    /// The operation failed and will never take effect.
     Fail,
-    /// Unknown: it may have happened or may happen later. The nemesis has only these.
+    /// The outcome is unknown: the operation may have taken effect, or may do so later. All nemesis
+    /// events have this type.
     Info,
 }
 
@@ -80,7 +81,7 @@ impl fmt::Display for Process {
 }
 
 impl EventType {
-    /// The name in histories.
+    /// Returns the type's name in histories.
     pub fn name(self) -> &'static str {
         match self {
             Self::Invoke => "invoke",
@@ -90,7 +91,7 @@ impl EventType {
         }
     }
 
-    /// The type of that name, if there is one.
+    /// Parses a type name; `None` if it is unknown.
     pub fn from_name(name: &str) -> Option<Self> {
         match name {
             "invoke" => Some(Self::Invoke),
@@ -109,7 +110,7 @@ impl fmt::Display for EventType {
 }
 
 impl Event {
-    /// An event with nothing but what every event has, at index 0 and time -1.
+    /// Creates an event with only the required fields, at index 0 and time -1.
     pub fn new(
         event_type: EventType,
         process: Process,
@@ -133,12 +134,12 @@ impl Event {
         }
     }
 
-    /// An event of the nemesis, whose type is always `info`.
+    /// Creates a nemesis event, whose type is always `info`.
     pub fn nemesis(f: impl Into<String>, value: impl Into<Value>) -> Self {
         Self::new(EventType::Info, Process::nemesis(), f, value)
     }
 
-    /// The same at this index and time (nanoseconds since the start of the test).
+    /// Sets the index and the time, in nanoseconds since the start of the test.
     #[must_use]
     pub fn at(mut self, index: u64, time: i64) -> Self {
         self.index = index;
@@ -146,35 +147,35 @@ impl Event {
         self
     }
 
-    /// The same with the node that was asked.
+    /// Sets the node that the client contacted.
     #[must_use]
     pub fn with_node(mut self, node: impl Into<String>) -> Self {
         self.node = Some(node.into());
         self
     }
 
-    /// The same, strict or sloppy.
+    /// Sets whether the operation used a strict quorum.
     #[must_use]
     pub fn with_strict(mut self, strict: bool) -> Self {
         self.strict = strict;
         self
     }
 
-    /// The same with a reason for not ending well.
+    /// Sets the error.
     #[must_use]
     pub fn with_error(mut self, error: impl Into<Value>) -> Self {
         self.error = Some(error.into());
         self
     }
 
-    /// The same as a read after quiet.
+    /// Marks the event as a final read.
     #[must_use]
     pub fn with_final(mut self) -> Self {
         self.final_read = true;
         self
     }
 
-    /// The same as a read after quiet of the asked owner's own copy.
+    /// Marks the event as a final read of the contacted node's local replica.
     #[must_use]
     pub fn with_local_final(mut self) -> Self {
         self.final_read = true;
@@ -182,7 +183,7 @@ impl Event {
         self
     }
 
-    /// The keys after `value`, as both formats write them: typed ones first, then the extras.
+    /// Returns the fields that are written after `value`: recognized ones first, then the extras.
     pub(crate) fn trailing(&self) -> impl Iterator<Item = (&str, Value)> {
         let flag = |name, set: bool| set.then_some((name, Value::Bool(true)));
         let typed = [
@@ -198,7 +199,7 @@ impl Event {
     }
 }
 
-/// One object with Jepsen's keys in its order.
+/// Serializes the event as a map in Jepsen's key order.
 impl Serialize for Event {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(None)?;

@@ -11,11 +11,11 @@ use serde_json::json;
 
 use crate::history::{Event, EventType, Process};
 
-/// How the `error` of an event begins if the table does not exist.
+/// The prefix of an event's `error` if the table does not exist.
 pub const NO_TABLE: &str = "ResourceNotFoundException";
-/// How the `error` of an event begins if the access key is not valid.
+/// The prefix of an event's `error` if the access key is not valid.
 pub const NO_KEY: &str = "UnrecognizedClientException";
-/// How the `error` of an event begins if the request can never succeed.
+/// The prefix of an event's `error` if the request is invalid.
 pub const INVALID: &str = "ValidationException";
 
 /// A request, and in a completion also its result.
@@ -99,7 +99,7 @@ pub struct Read {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub item: Option<u64>,
     /// In a successful completion: each item that was returned, with its elements. An element is
-    /// listed as often as it counted.
+    /// listed once for each time that it was applied.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub found: Vec<(u64, Vec<u32>)>,
 }
@@ -144,13 +144,13 @@ impl Request {
     /// Reads the request of a client's event.
     ///
     /// # Errors
-    /// `f` is no request, or `value` does not have its shape.
+    /// Fails if `f` is not a known request or `value` has the wrong shape.
     pub fn from_event(event: &Event) -> Result<Self, String> {
         let tagged = json!({ "f": event.f, "value": event.value });
         serde_json::from_value(tagged).map_err(|error| error.to_string())
     }
 
-    /// Returns the event of a client that carries this request.
+    /// Creates a client event for this request.
     pub fn to_event(&self, event_type: EventType, process: u64) -> Event {
         let tagged = json!(self);
         let f = tagged["f"].as_str().expect("a request is serialized with its tag");
@@ -187,7 +187,7 @@ impl Request {
         }
     }
 
-    /// The element that the request stores, if it is such a write.
+    /// Returns the element that this request stores, if any.
     pub fn added(&self) -> Option<u32> {
         let Self::Write(write) = self else { return None };
         write.element.filter(|_| write.form != Form::DeleteFromSet)
@@ -195,7 +195,7 @@ impl Request {
 }
 
 impl Write {
-    /// A write as it is invoked.
+    /// Creates a write without an expiry or a result.
     pub fn new(table: &str, item: u64, form: Form, element: Option<u32>) -> Self {
         let table = table.to_owned();
         Self { table, item, form, element, expires_ms: None, retried: false, old: Vec::new() }
@@ -214,7 +214,7 @@ impl Form {
         Self::SetInMap,
         Self::CreateMap,
     ];
-    /// The forms that remove what their path held.
+    /// The forms that remove existing elements at their path.
     pub const OVERWRITES: [Self; 6] = [
         Self::ReplaceNumber,
         Self::ReplaceList,
@@ -251,7 +251,7 @@ impl Form {
         matches!(self, Self::Increment | Self::Append | Self::SetInMap)
     }
 
-    /// Whether the write stores its element in the number.
+    /// Returns whether the write encodes its element in the number attribute `n`.
     pub(crate) fn is_numeric(self) -> bool {
         matches!(
             self,

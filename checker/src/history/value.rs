@@ -23,7 +23,7 @@ pub enum Value {
     Nil,
     /// A boolean.
     Bool(bool),
-    /// A whole number.
+    /// An integer.
     Int(i64),
     /// Any other number.
     Float(Float),
@@ -31,7 +31,7 @@ pub enum Value {
     Text(String),
     /// An EDN keyword, without its colon.
     Keyword(String),
-    /// An EDN symbol; rationals, which no checker computes with, are kept as their text here.
+    /// An EDN symbol. Rationals, which no checker uses, are also stored here as text.
     Symbol(String),
     /// An EDN vector or list, a JSON array.
     Vector(Vec<Self>),
@@ -39,17 +39,16 @@ pub enum Value {
     Set(BTreeSet<Self>),
     /// An EDN map, a JSON object.
     Map(BTreeMap<Self, Self>),
-    /// An EDN tagged value: the tag without `#`, and what it stands before.
+    /// An EDN tagged value: the tag without `#`, and the value.
     Tagged(String, Box<Self>),
 }
 
-/// A floating-point number by its bits, with a total order (`f64::total_cmp`), so that values can
-/// be set elements and map keys.
+/// An `f64` with a total order (`f64::total_cmp`), so that values can be set elements and map keys.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct Float(u64);
 
 impl Float {
-    /// The number.
+    /// Returns the number as an `f64`.
     pub fn get(self) -> f64 {
         f64::from_bits(self.0)
     }
@@ -74,7 +73,7 @@ impl Ord for Float {
 }
 
 impl Value {
-    /// The value of a map's key that is the keyword or the string `name`.
+    /// Looks up `name` in a map, whether the key is a keyword, a symbol or a string.
     pub fn entry(&self, name: &str) -> Option<&Self> {
         let Self::Map(entries) = self else { return None };
         entries.iter().find(|(key, _)| key.name() == Some(name)).map(|(_, value)| value)
@@ -95,7 +94,7 @@ impl Value {
         }
     }
 
-    /// The elements of a vector or set, in order, and of a tagged one of these.
+    /// Returns the elements of a vector or set in order, ignoring any tag.
     pub fn elements(&self) -> Option<Vec<&Self>> {
         match self {
             Self::Vector(elements) => Some(elements.iter().collect()),
@@ -112,13 +111,13 @@ impl Value {
         }
     }
 
-    /// The key that a JSON object's `name` stands for: a keyword where EDN could write one.
+    /// Converts a JSON object key to a keyword if it is a valid one, and otherwise to a string.
     pub(crate) fn key(name: String) -> Self {
         if is_keyword(&name) { Self::Keyword(name) } else { Self::Text(name) }
     }
 }
 
-/// Written as EDN.
+/// Formats the value as EDN.
 impl fmt::Display for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write_value(f, self)
@@ -259,7 +258,7 @@ fn write_value(out: &mut impl fmt::Write, value: &Value) -> fmt::Result {
         Value::Nil => out.write_str("nil"),
         Value::Bool(truth) => write!(out, "{truth}"),
         Value::Int(number) => write!(out, "{number}"),
-        // `Debug` keeps the point, without which the number would be read as a whole one.
+        // `Debug` keeps the decimal point, so the number is not read back as an integer.
         Value::Float(number) => write!(out, "{:?}", number.get()),
         Value::Text(text) => write_string(out, text),
         Value::Keyword(name) => write!(out, ":{name}"),
@@ -274,7 +273,7 @@ fn write_value(out: &mut impl fmt::Write, value: &Value) -> fmt::Result {
     }
 }
 
-/// Whether `name` can be written as a keyword that every reader takes for one.
+/// Returns whether every EDN parser accepts `name` as a keyword.
 fn is_keyword(name: &str) -> bool {
     let symbol = |c: char| c.is_ascii_alphanumeric() || "*+!-_?<>=.".contains(c);
     name.starts_with(|c: char| c.is_ascii_alphabetic()) && name.chars().all(symbol)
@@ -309,7 +308,7 @@ fn write_map(out: &mut impl fmt::Write, entries: &BTreeMap<Value, Value>) -> fmt
     out.write_str("}")
 }
 
-/// A string with the escapes that EDN knows; other control characters stand for themselves.
+/// Writes an EDN string. Control characters that have no EDN escape are written verbatim.
 fn write_string(out: &mut impl fmt::Write, text: &str) -> fmt::Result {
     out.write_str("\"")?;
     for c in text.chars() {

@@ -70,7 +70,7 @@ fn check(calls: &[Call]) -> Results {
     cas_register::check(&events(calls))
 }
 
-/// The verdict on these operations, one after the other, after a write of 1.
+/// Returns the verdict on `steps`, run sequentially after writing and reading 1.
 fn verdict(steps: &[(Request, Outcome)]) -> Verdict {
     check(&sequence(&[&[(write(1), OK), (read(1), OK)], steps].concat())).valid
 }
@@ -202,7 +202,7 @@ fn a_search_that_reaches_its_limit_is_unknown() {
 /// Each failed condition needs one of the unknown writes, and only the last reads show which ones
 /// must be left. A narrow beam drops that choice.
 #[test]
-fn a_linearization_that_the_beam_misses_is_no_violation() {
+fn linearization_missed_by_the_beam_is_not_a_violation() {
     let history = |count: i64| {
         let mut steps: Vec<_> = (1..=2 * count).map(|it| (write(it), Outcome::Info)).collect();
         for _ in 0..count {

@@ -29,7 +29,7 @@ fn as_edn(events: &[Event]) -> Vec<u8> {
     edn
 }
 
-/// Texts with what needs escaping, and what looks like something else.
+/// Generates strings, including ones that need escaping or resemble EDN syntax.
 fn text() -> impl Strategy<Value = String> {
     prop_oneof![
         "[a-z]{1,8}",
@@ -39,7 +39,7 @@ fn text() -> impl Strategy<Value = String> {
     ]
 }
 
-/// A key as JSON reads it: a keyword where EDN could write one.
+/// Generates map keys as the JSON parser produces them: keywords where valid, otherwise strings.
 fn key() -> impl Strategy<Value = Value> {
     prop_oneof![
         "[a-z][a-z0-9_-]{0,6}[?!]?".prop_map(Value::Keyword),
@@ -165,7 +165,7 @@ proptest! {
 }
 
 #[test]
-fn the_first_fault_is_located() {
+fn parse_error_names_the_first_bad_line() {
     let good = r#"{"type":"ok","process":0,"f":"add","value":1}"#;
     let cases = [
         (

@@ -19,7 +19,7 @@ use generate::Shape;
 fn lines(shape: Shape) -> Vec<u8> {
     let mut lines = Vec::new();
     let written = generate::write(shape, &mut lines).expect("a history");
-    assert!(written.reads > 0 && written.shown > 0, "a history that shows nothing tests nothing");
+    assert!(written.reads > 0 && written.shown > 0, "the history has no non-empty read");
     lines
 }
 
@@ -29,7 +29,7 @@ fn history(seed: u64) -> Vec<Event> {
     JsonLines::new(lines.as_slice()).collect::<Result<_, _>>().expect("events")
 }
 
-/// The add_ids that the last owner's copy of some cart shows.
+/// Returns the add_ids that any successful final read returned.
 fn shown_finally(history: &[Event]) -> Vec<String> {
     let finals = history.iter().filter(|e| e.final_read && e.event_type == EventType::Ok);
     let mut shown: Vec<_> = finals.flat_map(items).map(|item| item.add_id).collect();
@@ -45,7 +45,7 @@ fn items(event: &Event) -> Vec<cart::Item> {
     }
 }
 
-/// Changes what reads showed.
+/// Applies `edit` to the result of every read that `reads` selects.
 fn edit(
     history: &mut [Event],
     reads: impl Fn(&Event) -> bool,
@@ -74,8 +74,7 @@ fn acknowledged(history: &[Event], add_id: &str) -> bool {
     ok.any(|event| CartValue::from_event(event).is_ok_and(names))
 }
 
-/// An addition of the history that was acknowledged, is in the final reads, and that no
-/// cancellation names.
+/// Picks an acknowledged addition that the final reads returned and that was never cancelled.
 fn kept(history: &[Event], pick: prop::sample::Index) -> Option<String> {
     let cancelled: Vec<String> = history
         .iter()
@@ -196,7 +195,7 @@ proptest! {
         let mut lines = lines(shape);
         let whole = (lines.len() as f64 * cut) as usize;
         lines.truncate(whole);
-        // Within a line, not behind its end, where what is left would be whole.
+        // Truncate inside a line, because a cut at a line end leaves a well-formed file.
         while matches!(lines.last(), Some(b'\n' | b'}')) {
             lines.pop();
         }
@@ -213,7 +212,7 @@ proptest! {
     }
 }
 
-/// Several batches of the streaming reader long, and so is the place of the fault.
+/// The file spans many batches of the streaming reader, and errors are injected in different ones.
 #[test]
 fn streamed_file_matches_in_memory_check_and_errors_name_their_line() {
     let shape = Shape { operations: 8_000, carts: 40, items: 11, processes: 20, seed: 7 };
@@ -228,32 +227,32 @@ fn streamed_file_matches_in_memory_check_and_errors_name_their_line() {
     assert_eq!(results.valid, Verdict::Valid, "{:?}", results.error);
     assert_eq!(results, cart::check(&events));
 
-    for damaged in [1, 7_000, 16_000] {
+    for corrupt in [1, 7_000, 16_000] {
         let mut text = lines.clone();
         let mut starts = text.iter().enumerate().filter(|(_, byte)| **byte == b'\n');
-        let (newline, _) = starts.nth(damaged - 1).expect("a line");
+        let (newline, _) = starts.nth(corrupt - 1).expect("a line");
         text[newline - 1] = b'?';
         std::fs::write(&path, &text).expect("written");
         let results = cart::check_file(&path);
         assert_eq!(results.valid, Verdict::Unknown);
         let error = results.error.expect("a reason");
-        assert!(error.starts_with(&format!("line {damaged}: ")), "{error}");
+        assert!(error.starts_with(&format!("line {corrupt}: ")), "{error}");
         text[newline - 1] = 0xff;
         std::fs::write(&path, &text).expect("written");
-        assert_eq!(cart::check_file(&path).error, Some(format!("line {damaged}: not UTF-8")));
+        assert_eq!(cart::check_file(&path).error, Some(format!("line {corrupt}: not UTF-8")));
     }
 }
 
-/// The processor time of this thread, whatever else the machine does.
-fn computed() -> Duration {
+/// Returns this thread's CPU time, which does not depend on other load.
+fn cpu_time() -> Duration {
     let time = clock_gettime(ClockId::ThreadCPUTime);
-    Duration::try_from(time).expect("it has not run for less than nothing")
+    Duration::try_from(time).expect("CPU time is not negative")
 }
 
-/// An addition that is lost at once stays missing from every later read: a checker that compares
-/// each read with each of those takes a hundred times as long for ten times the history.
+/// Every addition is lost and stays missing from all later reads. A checker that compared each read
+/// with each lost addition would take quadratic time.
 #[test]
-fn losing_everything_costs_no_more_than_keeping_it() {
+fn check_time_is_linear_when_every_addition_is_lost() {
     let lossy = |writes: u64| -> Vec<Event> {
         let cart = || "cart-0".to_owned();
         (0..writes)
@@ -272,13 +271,13 @@ fn losing_everything_costs_no_more_than_keeping_it() {
             })
             .collect()
     };
-    // The fastest of some tries, because others use this machine's caches too.
+    // Take the fastest of several runs, to reduce noise from shared CPU caches.
     let time = |writes: u64| {
         let history = lossy(writes);
         let tries = (0..4).map(|_| {
-            let start = computed();
+            let start = cpu_time();
             assert_eq!(cart::check(&history).lost_count, writes);
-            computed() - start
+            cpu_time() - start
         });
         tries.min().expect("some tries")
     };

@@ -11,7 +11,7 @@ use cartwheel_checker::{
 const TABLE: &str = "T";
 const HOUR_MS: i64 = 3_600_000;
 
-/// A sequential history of item 0 of one table, in which n1 answers every request on that item.
+/// A sequential history of item 0 of one table, in which n1 serves every request on that item.
 #[derive(Clone)]
 struct History {
     events: Vec<Event>,
@@ -63,7 +63,7 @@ impl History {
         self.nemesis("quiet", "begins").nemesis("quiet", "reached")
     }
 
-    /// Lets more time pass than clocks can be wrong by.
+    /// Advances time by more than the tolerated clock error.
     fn later(mut self) -> Self {
         self.now_ms += 2 * CLOCK_ERROR_MS;
         self
@@ -103,7 +103,7 @@ fn add(element: u32) -> Request {
 }
 
 fn retried(request: Request) -> Request {
-    let Request::Write(write) = request else { panic!("{request} is no write") };
+    let Request::Write(write) = request else { panic!("{request} is not a write") };
     Request::Write(Write { retried: true, ..write })
 }
 
@@ -244,7 +244,7 @@ fn a_strict_read_returns_what_is_settled() {
 }
 
 #[test]
-fn an_item_expires_only_when_a_majority_of_clocks_may_say_so() {
+fn item_expires_only_by_a_majority_of_clocks() {
     let expiring = |at_ms| start().ok(add(1)).ok(expire(at_ms));
     assert_eq!(expiring(HOUR_MS).finally(&[]), [Class::ExpiredEarly]);
     assert_eq!(expiring(1_000).finally(&[]), []);
@@ -262,7 +262,7 @@ fn an_addition_outlives_an_earlier_expiry() {
 }
 
 #[test]
-fn a_deleted_table_takes_no_writes() {
+fn deleted_table_accepts_no_writes() {
     let finish = |history: History| history.ok(create()).witness(1).finally_read(&scan(&[], 1));
     let deleted = || start().ok(delete()).fails(describe(), NO_TABLE);
     assert_eq!(finish(deleted().ok(add(1))), [Class::DeletedTable]);

@@ -14,7 +14,7 @@ fn expected(name: &str) -> Vec<Value> {
     text.lines().map(|line| serde_json::from_str(line).expect("a line of JSON")).collect()
 }
 
-/// The results of the three variants, named as the expected ones are.
+/// Returns the results of the three set checkers on `file`.
 fn results(file: &Path) -> [Value; 3] {
     ["set", "set-full", "set-full-linearizable"].map(|name| {
         let checker: Checker = name.parse().expect("a checker's name");
@@ -62,7 +62,7 @@ fn duplicates_that_jepsen_misses_are_reported() {
 }
 
 #[test]
-fn one_vector_of_maps_is_read_as_lines_are() {
+fn edn_vector_is_equivalent_to_one_map_per_line() {
     let text = std::fs::read_to_string(data("set-0160.edn")).expect("the history");
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("vector.edn");
@@ -71,7 +71,7 @@ fn one_vector_of_maps_is_read_as_lines_are() {
 }
 
 #[test]
-fn without_index_and_time_lines_are_counted() {
+fn missing_index_and_time_get_defaults() {
     let text = "{:process 0, :type :invoke, :f :add, :value 1}
         {:process 0 :type :ok :f :add :value 1}
         ; a set, commas, and a tag

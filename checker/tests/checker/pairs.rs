@@ -12,7 +12,7 @@ use cartwheel_checker::{
     read_history,
 };
 
-/// The fault in the bad history of each pair: its class, and the addition or cart.
+/// The anomaly in the bad history of each pair: its class, and the addition or cart.
 const INVALID: [(&str, &str, &str); 19] = [
     ("lost", "lost", "a2"),
     ("lost-cancel", "lost", "a1"),
@@ -35,43 +35,43 @@ const INVALID: [(&str, &str, &str); 19] = [
     ("stale-strict-final", "stale-strict", "a1"),
 ];
 
-/// Histories that break a promise which nobody made: reported, and valid.
+/// Histories that violate only session guarantees, so they are reported but valid.
 const REPORTED: [(&str, &str, &str); 3] = [
     ("read-your-writes", "read-your-writes", "a2"),
     ("read-your-writes-cancel", "read-your-writes", "a2"),
     ("monotonic-reads", "monotonic-reads", "a2"),
 ];
 
-/// Bad histories that do not tell, and the reason that is given.
+/// Inconclusive histories, each with its expected error.
 const UNKNOWN: [(&str, &str); 8] = [
     ("unread", "1 carts have no final read after their last acknowledgement: c1"),
     ("unread-later", "1 carts have no final read after their last acknowledgement: c1"),
-    ("unread-failed", "1 carts have final reads that failed and were not made again: c1"),
-    ("senseless-busy", "line 4: process 1 is still busy and begins another"),
-    ("senseless-reused", "line 5: process 1 had an unknown outcome and goes on"),
-    ("senseless-uninvited", "line 3: process 1 completes what it did not begin"),
-    ("senseless-shape", "line 3: the value is not what cancel takes"),
-    ("senseless-operation", "line 3: drop is no cart operation (add, cancel, change, read)"),
+    ("unread-failed", "1 carts have final reads that failed and were not retried: c1"),
+    ("senseless-busy", "line 4: process 1 is still busy with another operation"),
+    ("senseless-reused", "line 5: process 1 is reused after an unknown outcome"),
+    ("senseless-uninvited", "line 3: process 1 has no open operation"),
+    ("senseless-shape", "line 3: invalid value for cancel"),
+    ("senseless-operation", "line 3: drop is not a cart operation (add, cancel, change, read)"),
 ];
 
 fn data() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data")
 }
 
-/// The verdict from the file, which must be the one from its events in memory.
+/// Checks a history file, and asserts that the in-memory check gives the same results.
 fn check(name: &str) -> Results {
     let path = data().join(format!("{name}.jsonl"));
     let results = cart::check_file(&path);
     let events = read_history(&path).expect("every line is an event");
     let again = cart::check(&events);
-    // Files have lines, lists of events have indices, and each has its own words for what is odd.
+    // The error texts differ: one names a line, the other an event index.
     assert_eq!(again.error.is_some(), results.error.is_some(), "{name}");
     let again = Results { error: results.error.clone(), ..again };
     assert_eq!(again, results, "{name}");
     results
 }
 
-/// Everything that makes these results invalid.
+/// Lists the anomalies that make `results` invalid.
 fn faults(results: &Results) -> Vec<(&'static str, String)> {
     let lists = [
         ("lost", &results.lost),
@@ -135,7 +135,7 @@ fn every_pair_in_the_directory_is_tested() {
         .chain(REPORTED.iter().map(|(name, ..)| *name))
         .flat_map(|name| [format!("{name}-ok.jsonl"), format!("{name}-bad.jsonl")])
         .collect();
-    let files = std::fs::read_dir(data()).expect("the folder").map(|file| file.expect("a file"));
+    let files = std::fs::read_dir(data()).expect("the directory").map(|file| file.expect("a file"));
     let present: BTreeSet<String> = files
         .map(|file| file.file_name().into_string().expect("a name"))
         .filter(|name| name.ends_with(".jsonl"))
@@ -164,7 +164,7 @@ fn permitted_anomalies_are_reported() {
 }
 
 #[test]
-fn results_have_the_promised_keys() {
+fn results_have_the_documented_keys() {
     let results = serde_json::to_value(check("lost-bad")).expect("JSON");
     assert_eq!(results["valid?"], false);
     assert_eq!((&results["lost-count"], &results["lost"][0]), (&1.into(), &"a2".into()));

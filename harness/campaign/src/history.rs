@@ -20,7 +20,7 @@ use cartwheel_checker::{
 
 use crate::fault::Fault;
 
-/// The history being written, and what the campaign needs to know of it. Shared by all clients.
+/// Records the history and keeps the summary that the driver needs. Shared by all clients.
 #[derive(Debug)]
 pub struct Recorder {
     log: Mutex<Log>,
@@ -29,7 +29,7 @@ pub struct Recorder {
 #[derive(Debug)]
 struct Log {
     sink: Sink,
-    /// The first error of the file. Nothing is written after it.
+    /// The first I/O error. Nothing is written after it.
     failed: Option<io::Error>,
     next_index: u64,
     carts: BTreeMap<String, Additions>,
@@ -39,30 +39,30 @@ struct Log {
     stalls: Vec<Stall>,
 }
 
-/// Where events go.
+/// The destination of recorded events.
 #[derive(Debug)]
 enum Sink {
     File(HistoryWriter<BufWriter<File>>),
     Memory(History),
 }
 
-/// A history in memory. Clients' values stay typed: as untyped ones they took a sixth of a
-/// simulated campaign's time.
+/// An in-memory history. Cart values stay typed, because untyped values cost a sixth of a simulated
+/// campaign's run time.
 #[derive(Debug, Default)]
 pub struct History(Vec<(Event, Option<CartValue>)>);
 
 impl History {
-    /// Checks the carts.
+    /// Runs the cart checker on the history.
     pub fn check(&self) -> cart::Results {
         cart::check_typed(self.0.iter().map(|(event, value)| (event, value.as_ref())))
     }
 
-    /// The events, those of clients without their values.
+    /// Returns the events without their cart values.
     pub fn outline(&self) -> impl Iterator<Item = &Event> {
         self.0.iter().map(|(event, _)| event)
     }
 
-    /// The events as a file would have them.
+    /// Returns the complete events, as they would be written to a file.
     pub fn to_events(&self) -> Vec<Event> {
         self.0.iter().cloned().map(|(event, value)| with_value(event, value)).collect()
     }
@@ -80,33 +80,33 @@ fn with_value(mut event: Event, value: Option<CartValue>) -> Event {
 struct Additions {
     /// Acknowledged additions, and whether one of the acknowledgements was strict.
     acknowledged: BTreeMap<String, bool>,
-    /// Additions that a cancellation names, whatever became of it.
+    /// Additions that a client has tried to cancel, whatever the outcome.
     cancelled: BTreeSet<String>,
 }
 
-/// The circumstances of a client's operation, which all of its events have in common.
+/// The metadata shared by all events of one client operation.
 #[derive(Clone, Debug)]
 pub struct Invocation {
     /// The client's process.
     pub process: u64,
-    /// The node that is asked; `None` if the client library chooses.
+    /// The target node; `None` if the client library chooses.
     pub node: Option<String>,
-    /// Whether only owners count.
+    /// Whether the operation uses a strict quorum.
     pub strict: bool,
-    /// Whether it is a read of the final phase.
+    /// Whether the operation is a read of the final phase.
     pub final_read: bool,
-    /// Whether it reads the node's own copy.
+    /// Whether the operation reads the node's local copy.
     pub local: bool,
-    /// The digest of that copy, once it is known.
+    /// The digest of the local copy, once it has been read.
     pub digest: Option<String>,
 }
 
-/// An acknowledged addition that no cancellation names.
+/// An acknowledged addition that no client has tried to cancel.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct LiveAddition {
-    /// Its add_id.
+    /// The addition's id.
     pub add_id: String,
-    /// Whether it was acknowledged strictly.
+    /// Whether a strict quorum acknowledged the addition.
     pub strict: bool,
 }
 
@@ -115,17 +115,17 @@ pub struct LiveAddition {
 pub struct FaultInterval {
     /// The fault.
     pub fault: Fault,
-    /// When it began.
+    /// The start time.
     pub from: Duration,
-    /// When it ended; `None` if it has not.
+    /// The end time; `None` while the fault is active.
     pub to: Option<Duration>,
 }
 
 impl Recorder {
-    /// Starts the history file.
+    /// Creates a recorder that writes to `path`.
     ///
     /// # Errors
-    /// It cannot be created.
+    /// Fails if the file cannot be created.
     pub fn create(path: &Path) -> io::Result<Self> {
         Ok(Self::new(Sink::File(HistoryWriter::create(path)?)))
     }
@@ -166,7 +166,7 @@ impl Recorder {
         log.append(now, event, Some(value));
     }
 
-    /// Records that a client learns that its operation happened.
+    /// Records that an operation succeeded.
     pub fn ok(&self, now: Duration, invocation: &Invocation, value: CartValue) {
         let mut log = self.log();
         match &value {
@@ -185,8 +185,7 @@ impl Recorder {
         log.append(now, event, Some(value));
     }
 
-    /// Records that a client learns that its operation did not happen (`definite`), or does not
-    /// learn what became of it.
+    /// Records that an operation failed if `definite`, and otherwise that its outcome is unknown.
     pub fn failed(
         &self,
         now: Duration,
@@ -269,7 +268,7 @@ impl Recorder {
         self.log().carts.keys().cloned().collect()
     }
 
-    /// The acknowledged additions of a cart that no cancellation names so far.
+    /// Returns the acknowledged additions of a cart that no client has tried to cancel.
     pub fn kept(&self, cart: &str) -> Vec<LiveAddition> {
         let log = self.log();
         let Some(additions) = log.carts.get(cart) else { return Vec::new() };
@@ -283,10 +282,10 @@ impl Recorder {
         self.log().acknowledged
     }
 
-    /// Ends the file and syncs it to the disk.
+    /// Flushes and fsyncs the history file.
     ///
     /// # Errors
-    /// The first error since the history began.
+    /// Returns the first I/O error since recording started.
     pub fn finish(self) -> io::Result<()> {
         let log = self.log.into_inner().unwrap_or_else(PoisonError::into_inner);
         match (log.failed, log.sink) {
@@ -299,7 +298,7 @@ impl Recorder {
         }
     }
 
-    /// The history that was kept in memory; an empty one for a file.
+    /// Returns the in-memory history, or an empty one if the recorder wrote to a file.
     pub fn into_history(self) -> History {
         match self.log.into_inner().unwrap_or_else(PoisonError::into_inner).sink {
             Sink::Memory(history) => history,
@@ -308,7 +307,7 @@ impl Recorder {
     }
 
     fn log(&self) -> MutexGuard<'_, Log> {
-        // A panic elsewhere does not make what was written untrue.
+        // Ignore poisoning: the recorded events are still valid after a panic.
         self.log.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -337,7 +336,7 @@ impl Log {
 }
 
 impl Invocation {
-    /// A sloppy operation of a process, through the client library's choice of nodes.
+    /// Returns the defaults for `process`: a sloppy quorum, with routing by the client library.
     pub fn by(process: u64) -> Self {
         let strict = false;
         let final_read = false;
@@ -349,7 +348,7 @@ impl Invocation {
         self.mark(Event::new(event_type, Process::Client(self.process), value.f(), Value::Nil))
     }
 
-    /// Adds these circumstances to an event.
+    /// Copies this metadata into `event`.
     fn mark(&self, mut event: Event) -> Event {
         event.node.clone_from(&self.node);
         event.strict = self.strict;
@@ -381,9 +380,9 @@ mod tests {
         CartValue::Read { cart: "c".to_owned(), items }
     }
 
-    /// One addition with the given outcome, then a final read of an empty cart.
+    /// Checks a history of one addition with the given outcome and a final read of an empty cart.
     fn history(outcome: impl Fn(&Recorder, &Invocation)) -> cart::Results {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("history.jsonl");
         let recorder = Recorder::create(&path).expect("a file");
         let invocation = Invocation { strict: true, ..Invocation::by(0) };
@@ -430,7 +429,7 @@ mod tests {
 
     #[test]
     fn live_additions_are_acknowledged_and_not_cancelled() {
-        let dir = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let recorder = Recorder::create(&dir.path().join("history.jsonl")).expect("a file");
         let now = Duration::ZERO;
         for (process, add_id, strict) in [(0, "a", false), (1, "b", true), (2, "c", false)] {

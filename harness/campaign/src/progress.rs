@@ -10,7 +10,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 /// The time between two lines if there is no terminal.
 const LINE_EVERY: Duration = Duration::from_secs(5);
 
-/// The progress of something of a known length.
+/// A progress indicator for a task of known duration.
 #[derive(Debug)]
 pub struct Progress {
     bar: Option<ProgressBar>,
@@ -19,7 +19,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// The progress of something that takes this long.
+    /// Creates an indicator for a task that takes `length`.
     pub fn new(length: Duration) -> Self {
         let bar = std::io::stderr().is_terminal().then(|| {
             let bar = ProgressBar::new(length.as_secs());
@@ -41,7 +41,7 @@ impl Progress {
         }
     }
 
-    /// Shows that another part of the work begins, of unknown length.
+    /// Announces a new phase of unknown duration.
     pub fn part(&self, message: &str) {
         match &self.bar {
             Some(bar) => bar.set_message(message.to_owned()),
@@ -57,7 +57,7 @@ impl Progress {
     }
 }
 
-/// Prints a line at once. If the reader of the output is gone, nothing is printed.
+/// Prints and flushes a line, ignoring errors such as a closed pipe.
 pub fn say(line: &str) {
     let mut out = std::io::stdout().lock();
     let _ = writeln!(out, "{line}").and_then(|()| out.flush());

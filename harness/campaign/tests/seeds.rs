@@ -1,6 +1,6 @@
-//! The scenarios in `model/simulator/seeds`. Each is the smallest that shows what goes wrong when one
-//! rule is left out, and has the name of that mutant; or it failed once, and must not again.
-//! Mutants of the proposer are tried on drawn scenarios.
+//! Replays the scenarios in `model/simulator/seeds`. Each is either a minimal scenario that detects
+//! the mutant it is named after, or a regression test for a past failure. Mutants of the proposer
+//! are tested with generated scenarios.
 
 use std::{fs, path::Path};
 
@@ -11,8 +11,8 @@ use cartwheel_simulator::protocol::rules::{HAS_MUTANTS, Mutant, Rules};
 fn saved_scenarios_pass_and_catch_their_mutants() {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../model/simulator/seeds");
     let mut count = 0;
-    let mut unnoticed = Vec::new();
-    for file in fs::read_dir(dir).expect("the folder is there") {
+    let mut undetected = Vec::new();
+    for file in fs::read_dir(dir).expect("the directory exists") {
         let path = file.expect("it can be listed").path();
         let text = fs::read_to_string(&path).expect("it can be read");
         let scenario: Scenario = serde_json::from_str(&text).expect("a scenario");
@@ -22,16 +22,16 @@ fn saved_scenarios_pass_and_catch_their_mutants() {
         if let Some(mutant) = Mutant::named(&name).filter(|_| HAS_MUTANTS) {
             let rules = Rules::with_mutant(Some(mutant)).expect("there are mutants");
             if play(&scenario, rules).failure.is_none() {
-                unnoticed.push(name.into_owned());
+                undetected.push(name.into_owned());
             }
         }
         count += 1;
     }
     assert!(count > 0, "there are no scenarios");
-    assert_eq!(unnoticed, [""; 0], "these scenarios no longer show what their rule is for");
+    assert_eq!(undetected, [""; 0], "these scenarios no longer detect their mutants");
 }
 
-/// The nodes are sound, so only the linearizability checker can notice these mutants. The others
+/// The nodes are correct, so only the linearizability checker can detect these mutants. The others
 /// need rarer interleavings, deletions or longer-lived keys, and are left to the model.
 #[test]
 fn seeds_with_atomic_registers_catch_mutants_of_the_proposer() {

@@ -149,7 +149,7 @@ pub(super) async fn measure(
         Either::Right((error, _)) => Err(error),
     }
     .with_context(|| fault.to_string())?;
-    if let Some(mishap) = cluster.mishaps().first() {
+    if let Some(mishap) = cluster.unexpected_errors().first() {
         bail!("{mishap}");
     }
 

@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use crate::{
     bench::{BenchArgs, Operation},
-    cluster::{Action, Answer, Call, process::SharedClient},
+    cluster::{Action, Call, CallResponse, process::SharedClient},
     rng::Rng,
     workload::CART_BUCKET,
 };
@@ -53,11 +53,11 @@ impl Requests<'_> {
             Operation::Put => self.put(key, None, number).await,
             Operation::Get => self.call(key, Action::Read).await.map(|_| ()),
             Operation::Update => match self.call(key.clone(), Action::Read).await? {
-                Answer::Register { context, .. } => self.put(key, context, number).await,
-                Answer::Cart { .. }
-                | Answer::Written
-                | Answer::Value(_)
-                | Answer::ConditionFailed => Err("no register".to_owned()),
+                CallResponse::Register { context, .. } => self.put(key, context, number).await,
+                CallResponse::Cart { .. }
+                | CallResponse::Written
+                | CallResponse::Value(_)
+                | CallResponse::ConditionFailed => Err("no register".to_owned()),
             },
             Operation::CartAdd => {
                 let add_id = Uuid::now_v7().to_string();
@@ -73,7 +73,7 @@ impl Requests<'_> {
         self.call(key, Action::Put { context, value }).await.map(|_| ())
     }
 
-    async fn call(&self, key: String, action: Action) -> Result<Answer, String> {
+    async fn call(&self, key: String, action: Action) -> Result<CallResponse, String> {
         let reads = matches!(action, Action::Read | Action::ReadLocal);
         let bucket = match self.operation {
             Operation::CartAdd => CART_BUCKET,

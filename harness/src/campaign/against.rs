@@ -94,7 +94,7 @@ pub(super) async fn run(
     };
     let judged = Observations {
         faults,
-        mishaps: unhealed.into_iter().collect(),
+        unexpected_errors: unhealed.into_iter().collect(),
         against: Some(against),
         ..Observations::default()
     };

@@ -174,7 +174,7 @@ async fn run_on_processes(
     let recorder = Recorder::create(&history).with_context(|| history.display().to_string())?;
     let mut epoch = Duration::ZERO;
     let mut network_report = None;
-    let (mut run, mishaps) = match stop.unless(ProcessCluster::start(&spec)).await {
+    let (mut run, unexpected_errors) = match stop.unless(ProcessCluster::start(&spec)).await {
         None => {
             let why = "interrupted before the nodes answered".to_owned();
             (Run::nothing(FinalPhase::unknown(vec![why])), Vec::new())
@@ -200,9 +200,10 @@ async fn run_on_processes(
             cluster.stop().await;
             network_report = cluster.network_report();
             let kept = cluster.keep_disks().await;
-            let mut mishaps = cluster.mishaps();
-            mishaps.extend(kept.err().map(|error| format!("a disk was not kept: {error:#}")));
-            (run, mishaps)
+            let mut unexpected_errors = cluster.unexpected_errors();
+            unexpected_errors
+                .extend(kept.err().map(|error| format!("a disk was not kept: {error:#}")));
+            (run, unexpected_errors)
         }
     };
     let mut faults = recorder.faults();
@@ -215,7 +216,7 @@ async fn run_on_processes(
     }
     recorder.finish().with_context(|| history.display().to_string())?;
     let key_traces = Some((spec.logs.as_path(), epoch));
-    let judged = Observations { faults, mishaps, key_traces, ..Observations::default() };
+    let judged = Observations { faults, unexpected_errors, key_traces, ..Observations::default() };
     let totals = check_history(args, plan, &dir, run, judged)?;
     if totals.verdict == Verdict::Valid && !args.keep_data {
         std::fs::remove_dir_all(&spec.data).context("the nodes' stores cannot be removed")?;
@@ -281,7 +282,7 @@ fn unix_time() -> Duration {
 #[derive(Debug, Default)]
 struct Observations<'a> {
     faults: Vec<FaultInterval>,
-    mishaps: Vec<String>,
+    unexpected_errors: Vec<String>,
     violation: Option<String>,
     /// The directory of the nodes' key traces, and the time at which the history began.
     key_traces: Option<(&'a Path, Duration)>,
@@ -346,7 +347,7 @@ fn findings<C>(
         check,
         lives: AdditionTraces::new(),
         always_writable: None,
-        mishaps: judged.mishaps.clone(),
+        unexpected_errors: judged.unexpected_errors.clone(),
         violation: judged.violation.clone(),
         mutant: args.mutant(),
         command: CampaignArgs { schedule, ..args.clone() }.command(plan.seed),

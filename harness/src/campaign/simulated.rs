@@ -30,7 +30,7 @@ const TRY_FOR: Duration = Duration::from_secs(20);
 /// What became of a simulated campaign, beside its history.
 struct Played {
     run: Run,
-    mishaps: Vec<String>,
+    unexpected_errors: Vec<String>,
     violation: Option<String>,
 }
 
@@ -40,10 +40,10 @@ pub(super) fn run(args: &CampaignArgs, plan: &CampaignPlan) -> anyhow::Result<(T
     dir.write_json("schedule.json", &plan.schedule)?;
     let history = dir.join("history.jsonl");
     let recorder = Recorder::create(&history).with_context(|| history.display().to_string())?;
-    let Played { run, mishaps, violation } = play(args, plan, &recorder)?;
+    let Played { run, unexpected_errors, violation } = play(args, plan, &recorder)?;
     let faults = recorder.faults();
     recorder.finish().with_context(|| history.display().to_string())?;
-    let judged = Observations { faults, mishaps, violation, ..Observations::default() };
+    let judged = Observations { faults, unexpected_errors, violation, ..Observations::default() };
     let totals = check_history(args, plan, &dir, run, judged)?;
     Ok((totals, dir.path().to_owned()))
 }
@@ -70,8 +70,8 @@ fn play(args: &CampaignArgs, plan: &CampaignPlan, recorder: &Recorder) -> anyhow
         let why = "the run stopped at the violation, before the final reads".to_owned();
         Run::nothing(FinalPhase::unknown(vec![why]))
     };
-    let mishaps = simulation.mishaps().to_vec();
-    Ok(Played { run: run.unwrap_or_else(ended), mishaps, violation })
+    let unexpected_errors = simulation.unexpected_errors().to_vec();
+    Ok(Played { run: run.unwrap_or_else(ended), unexpected_errors, violation })
 }
 
 /// Tries the flags of a campaign that failed on simulated clusters, from its seed on. Returns the

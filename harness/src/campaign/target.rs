@@ -117,9 +117,9 @@ impl Target {
         for line in network::describe(&report).into_iter().chain(cluster.adapter_restarts()) {
             say(&line);
         }
-        let mishaps = cluster.mishaps();
+        let unexpected_errors = cluster.unexpected_errors();
         let target = Some(file.name.clone());
-        let judged = Observations { faults, mishaps, target, ..Observations::default() };
+        let judged = Observations { faults, unexpected_errors, target, ..Observations::default() };
         let totals = check_history(args, &plan, &dir, run, judged)?;
         let disks = cluster.into_disks();
         if totals.verdict == Verdict::Valid && !args.keep_data {

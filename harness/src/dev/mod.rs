@@ -195,6 +195,6 @@ async fn serve(
     say("Stopping the cluster.");
     cluster.stop().await;
     interrupts.abort();
-    cluster.mishaps().iter().for_each(|mishap| say(mishap));
+    cluster.unexpected_errors().iter().for_each(|mishap| say(mishap));
     Ok(())
 }

@@ -16,10 +16,10 @@ use crate::proxy::links::LinkView;
 
 /// The number of bytes that are read at once.
 const CHUNK: usize = 16 << 10;
-/// The number of chunks of one direction that may be under way.
-const UNDER_WAY: usize = 64;
+/// The number of chunks of one direction that may be in progress.
+const MAX_IN_FLIGHT: usize = 64;
 
-/// Bytes under way; none at the end of the stream.
+/// Bytes in progress; none at the end of the stream.
 struct Chunk {
     arrives: Instant,
     bytes: Vec<u8>,
@@ -81,7 +81,7 @@ async fn carry(
     first: Vec<u8>,
     mut view: Option<LinkView>,
 ) -> io::Result<()> {
-    let (chunks, mut arriving) = mpsc::channel::<Chunk>(UNDER_WAY);
+    let (chunks, mut arriving) = mpsc::channel::<Chunk>(MAX_IN_FLIGHT);
     let reader = {
         let mut view = view.clone();
         async move {

@@ -62,7 +62,7 @@ fn results_of<C: Check>(check: C, missing: &[&str]) -> Results<C> {
     let found = Findings {
         check,
         always_writable: None,
-        mishaps: Vec::new(),
+        unexpected_errors: Vec::new(),
         violation: None,
         lives: AdditionTraces::new(),
         mutant: None,

@@ -10,8 +10,8 @@ use std::fmt::{self, Write as _};
 use cartwheel_protocol::{
     Effect, Input,
     format::{
-        encode_member_message, encode_message, encode_record, encode_request, encode_response,
-        encode_saved,
+        encode_member_message, encode_message, encode_persistent_state, encode_record,
+        encode_request, encode_response,
     },
     id::NodeId,
     key::RecordKey,
@@ -89,11 +89,11 @@ impl Behaviour {
                 self.describe(format_args!("{at} → {to} {message}"));
                 self.add(format_args!("{at} to {to}"), &encode_member_message(message));
             }
-            MemberEffect::Save { saved, ticket: _ } => {
+            MemberEffect::Save { saved, token: _ } => {
                 let view = saved.view.id();
                 line(
                     format_args!("saves {view} promised {}", saved.promised),
-                    &encode_saved(saved),
+                    &encode_persistent_state(saved),
                 );
             }
             MemberEffect::View(view) => line(format_args!("gives its shards {}", view.id()), &[]),
@@ -103,7 +103,7 @@ impl Behaviour {
             }
             MemberEffect::Addresses => line(format_args!("has new addresses"), &[]),
             MemberEffect::Displaced(newer) => line(format_args!("is displaced by {newer}"), &[]),
-            MemberEffect::Disagrees { node, era: _ } => {
+            MemberEffect::Disagrees { node, epoch: _ } => {
                 line(format_args!("disagrees with {node}"), &[]);
             }
             MemberEffect::SetTimer { timer, after_ms } => {

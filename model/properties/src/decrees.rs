@@ -12,42 +12,42 @@ use cartwheel_protocol::{
     id::NodeId,
     key::Partition,
     layout::Layout,
-    membership::{CLOCK_MARGIN_MS, Row, Run, Saved, Staged, Status, who_must_catch_up},
+    membership::{CLOCK_MARGIN_MS, PersistentState, Row, Run, Staged, Status, nodes_to_catch_up},
     reap_page::Reaped,
-    view::{Change, Era, View, ViewId},
+    view::{Change, Epoch, View, ViewId},
 };
 
 use crate::Property;
 
-/// The outcome of a decree. Views of one era differ only in how often they were raised.
+/// The outcome of a decree. Views of one epoch differ only by view bumps.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 struct Outcome {
     layouts: Vec<Arc<Layout>>,
     change: Change,
 }
 
-/// The views that shards were given so far, and the first property that one of them violated.
+/// The history of all installed views, and the first membership property that was violated.
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
 pub struct Decrees {
-    outcomes: BTreeMap<Era, Outcome>,
-    /// The leftovers of reap rounds that each view carries.
+    outcomes: BTreeMap<Epoch, Outcome>,
+    /// The reap fence and floor of each view.
     carried: BTreeMap<ViewId, Reaped>,
-    /// The reap rounds that began, each with the listed nodes that are not known to be fit. A node
-    /// is fit when its shards are given the round's view, but not if that happens at a start.
+    /// For each started reap round, the listed nodes that are not yet known to be fit. A node
+    /// counts as fit once it installs the round's view, unless it does so at startup.
     rounds: BTreeMap<ViewId, BTreeSet<NodeId>>,
-    /// The nodes that must catch up in an era, each with the number of its shards that have not.
-    awaited: BTreeMap<Era, BTreeMap<NodeId, u16>>,
-    /// The views above which a shard wants one.
+    /// For each epoch, the nodes that must catch up and their number of pending shards.
+    awaited: BTreeMap<Epoch, BTreeMap<NodeId, u16>>,
+    /// For each node, the view in which one of its shards requested a view bump.
     wanted: BTreeMap<NodeId, ViewId>,
-    /// The nodes that started and were given no view since.
+    /// The nodes that have not installed a view since they started.
     starting: BTreeSet<NodeId>,
-    /// The newest view that each node's shards were ever given.
+    /// The newest view that each node has ever installed.
     newest: BTreeMap<NodeId, ViewId>,
-    /// The first violated property, and what was observed.
+    /// The first violated property, with its message.
     violated: Option<(Property, String)>,
 }
 
-/// The parts of a gossip row that only grow while a node runs.
+/// The fields of a gossip row that are monotonic while a node runs.
 #[derive(Clone, Copy, Debug)]
 pub struct KnownRow {
     status: Status,
@@ -75,7 +75,7 @@ impl fmt::Display for KnownRow {
     }
 }
 
-/// The parts of gossip rows that only grow, by node.
+/// Returns the monotonic fields of each gossip row, by node.
 pub fn known_rows<'a>(rows: impl Iterator<Item = &'a Row>) -> BTreeMap<NodeId, KnownRow> {
     let known = |row: &Row| KnownRow {
         status: row.status,
@@ -100,60 +100,61 @@ pub fn lost_knowledge(
 }
 
 impl Decrees {
-    /// Notes that a shard of a node wants a view above this one.
+    /// Records that a shard of `node` has requested a view newer than `view`.
     pub fn wants_above(&mut self, node: NodeId, view: ViewId) {
         self.wanted.insert(node, view);
     }
 
-    /// The view above which a shard of this node wants one.
+    /// Returns the view in which a shard of `node` last requested a view bump.
     pub fn wanted_above(&self, node: NodeId) -> Option<ViewId> {
         self.wanted.get(&node).copied()
     }
 
-    /// Notes that a node starts.
+    /// Records that `node` has started.
     pub fn node_started(&mut self, node: NodeId) {
         self.wanted.remove(&node);
         self.starting.insert(node);
     }
 
-    /// Notes that so many shards of each node that must catch up have to, before the change of this
-    /// view may finish.
+    /// Records the nodes that must catch up before the change in `view` may finish. Each of them
+    /// has `shards` shards.
     pub fn awaits(&mut self, view: &View, shards: u16) {
-        let awaited = || who_must_catch_up(view).into_iter().map(|node| (node, shards)).collect();
-        self.awaited.entry(view.id().era()).or_insert_with(awaited);
+        let awaited = || nodes_to_catch_up(view).into_iter().map(|node| (node, shards)).collect();
+        self.awaited.entry(view.id().epoch()).or_insert_with(awaited);
     }
 
-    /// Notes that a shard of a node has caught up.
+    /// Records that one shard of `node` has caught up in `view`.
     pub fn shard_caught_up(&mut self, node: NodeId, view: ViewId) {
-        let awaited = self.awaited.get_mut(&view.era()).and_then(|nodes| nodes.get_mut(&node));
+        let awaited = self.awaited.get_mut(&view.epoch()).and_then(|nodes| nodes.get_mut(&node));
         awaited.into_iter().for_each(|left| *left = left.saturating_sub(1));
     }
 
-    /// Whether this view is of an era that a node's shards have seen.
+    /// Whether any node has installed a view of the same epoch as `view`.
     pub fn is_known(&self, view: &View) -> bool {
-        self.outcomes.contains_key(&view.id().era())
+        self.outcomes.contains_key(&view.id().epoch())
     }
 
-    /// Describes a partition whose former owners could still answer a strict read without the
-    /// change that this view finishes, because too few have adopted the joint view (rule L3).
-    /// `seen` returns the view that a node has adopted, or `None` if it can answer nobody.
+    /// Checks that enough old owners have adopted the joint view of the change that `view` finishes
+    /// (rule L3). Returns a message if a strict read quorum could still bypass it.
+    ///
+    /// `seen` returns the view that a node has adopted, or `None` if the node is gone.
     pub fn unseen(&self, view: &View, seen: impl Fn(NodeId) -> Option<ViewId>) -> Option<String> {
-        let (era, joint) = self.outcomes.range(..view.id().era()).next_back()?;
+        let (epoch, joint) = self.outcomes.range(..view.id().epoch()).next_back()?;
         let older = joint.layouts.first().filter(|_| joint.layouts.len() > 1)?;
-        let has_come = |node: &NodeId| {
+        let has_adopted = |node: &NodeId| {
             let is_lost = joint.change.accepted_losses.contains(node);
-            is_lost || seen(*node).is_none_or(|seen| seen.era() >= *era)
+            is_lost || seen(*node).is_none_or(|seen| seen.epoch() >= *epoch)
         };
         let before = View::new(older.clone());
         let is_unseen = |partition: &Partition| {
             older.buckets().iter().any(|bucket| {
                 let owners = before.owners(*partition, bucket.n);
-                let left = owners.iter().filter(|node| !has_come(node)).count();
+                let left = owners.iter().filter(|node| !has_adopted(node)).count();
                 left >= usize::from(bucket.strict_r)
             })
         };
         let partition = before.partitions().iter().find(is_unseen)?;
-        let behind = before.listed().into_iter().filter(|node| !has_come(node));
+        let behind = before.listed().into_iter().filter(|node| !has_adopted(node));
         let behind: Vec<String> = behind.map(|node| node.to_string()).collect();
         Some(format!(
             "{} finishes a change, but a strict read quorum of partition {} has not adopted the \
@@ -169,18 +170,18 @@ impl Decrees {
         self.violated.as_ref().map(|(property, _)| *property)
     }
 
-    /// What was observed when the first property was violated, in a sentence.
+    /// The message of the first violation.
     pub fn why(&self) -> Option<&str> {
         self.violated.as_ref().map(|(_, why)| why.as_str())
     }
 
-    /// Checks the view that finishes a change: every shard has caught up that must, and the view
-    /// remembers what is settled, for members that were away.
+    /// Checks a view that finishes a change: all required shards have caught up, and the view lists
+    /// the change as settled so that members that were offline do not stage it again.
     fn check_finish(&mut self, view: &View) {
         if view.next().is_some() {
             return;
         }
-        let joint = self.outcomes.iter().rev().find(|(era, _)| era.layout < view.id().layout);
+        let joint = self.outcomes.iter().rev().find(|(epoch, _)| epoch.layout < view.id().layout);
         let commands = joint.map(|(_, outcome)| outcome.change.commands.clone());
         let id = view.id();
         let is_missing = |staged: &&Staged| !view.change().settled.contains(&staged.id);
@@ -190,7 +191,7 @@ impl Decrees {
                 format!("{id} finishes the change {staged}, but does not list it as settled.");
             self.violate(Property::SettledStaysSettled, why);
         }
-        let before = self.awaited.iter().rev().find(|(era, _)| era.layout < view.id().layout);
+        let before = self.awaited.iter().rev().find(|(epoch, _)| epoch.layout < view.id().layout);
         let behind = before.and_then(|(_, nodes)| nodes.iter().find(|(_, left)| **left > 0));
         if let Some((node, _)) = behind {
             let why = format!("{id} finishes a change, but a shard of {node} has not caught up.");
@@ -198,30 +199,30 @@ impl Decrees {
         }
     }
 
-    /// Whether a staged change was carried out in a layout before that of the view.
+    /// Whether the staged change `id` was applied in a layout older than that of `view`.
     pub fn is_settled(&self, id: u128, view: ViewId) -> bool {
-        let earlier = self.outcomes.iter().filter(|(era, _)| era.layout < view.layout);
+        let earlier = self.outcomes.iter().filter(|(epoch, _)| epoch.layout < view.layout);
         // The last decree of a layout is the one that was finished.
-        let last = earlier.filter(|(era, _)| {
-            !self.outcomes.keys().any(|o| o.layout == era.layout && o.decree > era.decree)
+        let last = earlier.filter(|(epoch, _)| {
+            !self.outcomes.keys().any(|o| o.layout == epoch.layout && o.decree > epoch.decree)
         });
         last.flat_map(|(_, outcome)| &*outcome.change.commands).any(|staged| staged.id == id)
     }
 
-    /// Checks a view that a node's shards are given, while the least of all clocks says `now_ms`.
-    /// Returns whether it completes a reap round: all listed nodes are fit.
+    /// Checks a view that `node` installs in its shards. `now_ms` is the time of the slowest clock.
+    /// Returns whether this completes a reap round, that is, all listed nodes are now fit.
     pub fn view_installed(&mut self, node: NodeId, view: &View, now_ms: u64) -> bool {
         let id = view.id();
-        if !self.outcomes.contains_key(&id.era()) {
+        if !self.outcomes.contains_key(&id.epoch()) {
             self.check_finish(view);
         }
         let outcome =
             Outcome { layouts: view.layouts().cloned().collect(), change: view.change().clone() };
         let carried = *self.carried.entry(id).or_insert(view.reaped());
-        if *self.outcomes.entry(id.era()).or_insert_with(|| outcome.clone()) != outcome
+        if *self.outcomes.entry(id.epoch()).or_insert_with(|| outcome.clone()) != outcome
             || carried != view.reaped()
         {
-            let why = format!("{node} installs {id} with other contents than it had elsewhere.");
+            let why = format!("{node} installs {id} with different contents than another node.");
             self.violate(Property::OneViewANumber, why);
         }
         let newest = self.newest.entry(node).or_insert(id);
@@ -258,11 +259,11 @@ impl Decrees {
     }
 
     /// Returns the view of a completed reap round and a later view that lacks its fence or floor
-    /// (T1). One of the two is `id`, which is the round only if it was just `completed`.
+    /// (rule T1). `id` is checked as the later view, and also as the round if `completed` is set.
     fn forgotten_round(&self, id: ViewId, completed: bool) -> Option<(ViewId, ViewId)> {
         let lacks = |has: &Reaped, left: &Reaped| has.fence < left.fence || has.floor < left.floor;
         let has = &self.carried[&id];
-        // That one carries what the rounds before it have left, or was noticed.
+        // Only the latest completed round matters: it was itself checked against the earlier ones.
         let mut earlier = self.rounds.range(..id).rev();
         let last = earlier.find(|(_, unfit)| unfit.is_empty());
         if let Some((round, _)) = last.filter(|(round, _)| lacks(has, &self.carried[round])) {
@@ -275,20 +276,20 @@ impl Decrees {
         later.find(|(_, other)| lacks(other, has)).map(|(later, _)| (id, *later))
     }
 
-    /// Records a violation, unless there was one before. `why` states what was observed.
+    /// Records a violation with the message `why`. Only the first violation is kept.
     pub fn violate(&mut self, property: Property, why: String) {
         assert!(Property::OF_DECREES.contains(&property), "no checker would report `{property}`");
         self.violated.get_or_insert((property, why));
     }
 }
 
-/// The property that a member violates by what it saves after `before`.
-pub fn violated_by(before: &Saved, after: &Saved) -> Option<Property> {
-    let ballot = |saved: &Saved| saved.accepted.as_ref().map(|vote| vote.ballot);
+/// Returns the property, if any, that a member violates by persisting `after` over `before`.
+pub fn violated_by(before: &PersistentState, after: &PersistentState) -> Option<Property> {
+    let ballot = |saved: &PersistentState| saved.accepted.as_ref().map(|vote| vote.ballot);
     if after.view.id() < before.view.id() {
         return Some(Property::NobodyGoesBack);
     }
-    if after.view.id().era() > before.view.id().era() {
+    if after.view.id().epoch() > before.view.id().epoch() {
         let has_votes = after.accepted.is_some() || after.promised.round > 0;
         return has_votes.then_some(Property::VotesAreLeftBehind);
     }
@@ -298,14 +299,14 @@ pub fn violated_by(before: &Saved, after: &Saved) -> Option<Property> {
 }
 
 /// Describes a member's persistent state: `v1, promised b2/n1, voted in b1/n3 to …`.
-pub fn describe_saved(saved: &Saved) -> String {
+pub fn describe_saved(saved: &PersistentState) -> String {
     let vote = saved.accepted.as_ref();
     let vote = vote.map(|vote| format!(", voted in {} to {}", vote.ballot, vote.decree));
     format!("{}, promised {}{}", saved.view.id(), saved.promised, vote.unwrap_or_default())
 }
 
 /// Describes two consecutive saves of a member, for a violation that [`violated_by`] has found.
-pub fn describe_save(node: NodeId, before: &Saved, after: &Saved) -> String {
+pub fn describe_save(node: NodeId, before: &PersistentState, after: &PersistentState) -> String {
     format!("{node} saves [{}] over [{}].", describe_saved(after), describe_saved(before))
 }
 
@@ -324,7 +325,7 @@ mod tests {
 
     const N1: NodeId = NodeId(1);
 
-    /// Three members, and one bucket of three owners.
+    /// Returns the initial view: three members and one bucket with N = 3.
     fn first() -> View {
         let member = |id| {
             let name = format!("n{id}").into();
@@ -337,7 +338,7 @@ mod tests {
         View::new(Arc::new(layout.expect("the layout forms")))
     }
 
-    /// The joint view in which n1 comes to weigh more.
+    /// Returns the joint view that changes the weight of n1.
     fn joint(view: &View, weight: u32) -> View {
         let change = StagedChange::Change {
             command: Command::Weight(N1, weight),
@@ -351,21 +352,21 @@ mod tests {
     }
 
     #[test]
-    fn two_views_of_one_number_are_detected() {
+    fn conflicting_views_of_one_epoch_are_detected() {
         let first = first();
         let mut decrees = Decrees::default();
         decrees.view_installed(N1, &joint(&first, 2), 0);
-        decrees.view_installed(NodeId(2), &joint(&first, 2).raised(N1), 0);
-        assert_eq!(decrees.violated(), None, "a raised view is of the same era");
-        decrees.view_installed(NodeId(2), &joint(&first, 3).raised(N1).raised(N1), 0);
+        decrees.view_installed(NodeId(2), &joint(&first, 2).bumped(N1), 0);
+        assert_eq!(decrees.violated(), None, "a view bump keeps the epoch");
+        decrees.view_installed(NodeId(2), &joint(&first, 3).bumped(N1).bumped(N1), 0);
         assert_eq!(decrees.violated(), Some(Property::OneViewANumber));
     }
 
     #[test]
-    fn a_node_that_goes_back_is_detected() {
+    fn view_regression_is_detected() {
         let first = first();
         let mut decrees = Decrees::default();
-        decrees.view_installed(N1, &first.raised(N1), 0);
+        decrees.view_installed(N1, &first.bumped(N1), 0);
         decrees.view_installed(NodeId(2), &first, 0);
         assert_eq!(decrees.violated(), None);
         decrees.view_installed(N1, &first, 0);
@@ -373,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn less_knowledge_is_detected() {
+    fn gossip_regression_is_detected() {
         let row = |view| Row { view, ..Row::new(N1, "n1".into(), "host".into()) };
         let of = |row: &Row| known_rows([row].into_iter());
         let less = row(None);
@@ -385,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn a_view_that_forgets_a_round_is_detected_if_all_were_fit_for_it() {
+    fn view_that_drops_a_completed_reap_round_is_detected() {
         let view = first();
         let page = ReapPage { partition: Partition(0), items: [].into() };
         let page = Arc::new(page);
@@ -406,7 +407,7 @@ mod tests {
         assert!(decrees.view_installed(NodeId(3), &round, 0));
         decrees.view_installed(N1, &joint(&round, 2), 0);
         assert_eq!(decrees.violated(), None, "this one carries the round");
-        decrees.view_installed(N1, &joint(&round, 2).carrying(Reaped::default()).raised(N1), 0);
+        decrees.view_installed(N1, &joint(&round, 2).carrying(Reaped::default()).bumped(N1), 0);
         assert_eq!(decrees.violated(), Some(Property::RoundsAreKept));
     }
 
@@ -418,9 +419,9 @@ mod tests {
         let finished = joint.finished().expect("there is a change");
         let old = first().id();
         let new = joint.id();
-        let but = |late: u64| move |node: NodeId| Some(if node.0 <= late { old } else { new });
-        assert_eq!(decrees.unseen(&finished, but(1)), None, "one owner answers no strict read");
-        let why = decrees.unseen(&finished, but(2)).expect("two owners answer a strict read");
+        let lagging = |late: u64| move |node: NodeId| Some(if node.0 <= late { old } else { new });
+        assert_eq!(decrees.unseen(&finished, lagging(1)), None, "one owner answers no strict read");
+        let why = decrees.unseen(&finished, lagging(2)).expect("two owners answer a strict read");
         assert!(why.contains("partition 0") && why.ends_with("older view: n1 n2."), "{why}");
         assert_eq!(decrees.unseen(&finished, |_| None), None, "they are gone");
     }

@@ -2,10 +2,10 @@
 
 use std::fmt;
 
-/// A property. The first ones are about worlds, then come decrees and claims.
+/// A safety or liveness property of replicas, of membership, or of a node's claims.
 ///
-/// Those about replies are checked when a client hears the reply, those about records when they are
-/// written, the others in every world.
+/// Properties of replies are checked when a client receives the reply, properties of records when a
+/// record is written, and the others in every state.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum Property {
     /// Every acknowledged write is durable on at least w distinct disks, less those lost since its
@@ -14,45 +14,43 @@ pub enum Property {
     /// Every entry that is stored or read comes from a write that a client invoked and that was not
     /// refused.
     NothingFromNowhere,
-    /// No dot ever names two entries.
+    /// A dot never identifies two different entries.
     DotNamesOneValue,
-    /// A read returns an addition once, as it was made.
+    /// A read returns each cart addition at most once, unchanged.
     AddShownOnce,
-    /// An addition that an acknowledged strict request cancelled is in no later strict read, and
-    /// one that any acknowledged request cancelled is at no owner when quiet (within the bound of
-    /// `cancelled`).
+    /// After an acknowledged strict cancellation, no strict read returns the addition. After any
+    /// acknowledged cancellation, no owner has the addition once the cluster is quiet. Both hold
+    /// within the size limit of `cancelled`.
     CancelledStaysCancelled,
-    /// A value that an acknowledged strict put replaced is in no later strict read. An entry that
-    /// any acknowledged write removed stays away from w disks, less those lost since its
-    /// invocation.
+    /// No strict read returns a value that an earlier acknowledged strict put replaced. Every
+    /// acknowledged removal stays durable on W disks, less those lost since its invocation.
     NoResurrectedSibling,
-    /// An entry that a reap round has taken away is live at no member, and in no record that is
-    /// written afterwards.
+    /// A reaped entry is not live on any member, and is never written again.
     ReapedStaysReaped,
     /// A strict read returns the effects of every strict write that was acknowledged before it
     /// began.
     StrictReadsSeeStrictWrites,
-    /// In a quiet world all owners hold the same objects.
+    /// In a quiet cluster, all owners store the same objects.
     OwnersAreEqualWhenQuiet,
-    /// In a world at rest every hint can be handed off, so that none is left in the end.
+    /// Once faults and requests stop, hinted handoff can deliver every hint.
     HintsCanEnd,
-    /// In a world at rest owners become equal by comparing their trees.
+    /// Once faults and requests stop, anti-entropy makes all owners converge.
     OwnersConverge,
     /// Two owners whose trees are complete and equal hold the same objects.
     EqualTreesMeanEqualCopies,
-    /// In a world at rest every damaged record that was found is repaired in the end, if enough
-    /// other owners hold an undamaged copy.
+    /// Once faults and requests stop, every detected corrupt record is eventually repaired,
+    /// provided that enough other owners have an intact copy.
     RepairCanEnd,
     /// No record, reply or table outgrows its limit.
     LimitsHold,
     /// A request with another key's context is refused.
     ForeignContextsAreRefused,
-    /// A write that every owner holds is acknowledged once all answers have come.
+    /// A write that every owner has stored is acknowledged once all their responses have arrived.
     HeldIsAcknowledged,
-    /// Every request is answered if as many nodes live as it needs, however long the others stay
-    /// silent.
+    /// Every request completes if a quorum of nodes is up, however long the others are
+    /// unresponsive.
     QuorumsAreFound,
-    /// Each request gets exactly one reply, at the latest when the world is quiet.
+    /// Each request gets exactly one reply, at the latest when the cluster is quiet.
     OneReplyPerRequest,
     /// Some copy of every acknowledged write exists until a client that has read it removes it.
     /// Unlike [`Self::AcknowledgedIsDurable`], this excuses neither lost disks nor last-write-wins.
@@ -60,34 +58,34 @@ pub enum Property {
     /// Every read, sloppy or strict, returns the effects of every write that was acknowledged
     /// before it began.
     ReadsSeeAcknowledgedWrites,
-    /// All views of one number are the same, and all of one era have the same layouts: a decree has
-    /// one outcome.
+    /// A decree has one outcome: views with the same id are equal, and views of the same epoch have
+    /// the same layouts.
     OneViewANumber,
-    /// No node's shards are ever given an older view than before, not even after a restart.
+    /// A node never installs an older view than before, even after a restart.
     NobodyGoesBack,
-    /// While a node runs, what it knows of another only grows.
+    /// A running node's gossip state about its peers never regresses.
     KnowledgeGrows,
-    /// Every later view carries what a completed reap round has left behind.
+    /// The fence and floor of a completed reap round are kept in every later view.
     RoundsAreKept,
-    /// At rest a member that has voted, and sees no outcome, plans to propose: no vote stays for
-    /// ever.
+    /// In an idle cluster, a member with an undecided vote has a proposal scheduled, so no vote
+    /// stays pending forever.
     VotesCanEnd,
-    /// A member that comes to the view of the next decree brings no promise and no vote along.
+    /// A member clears its Paxos promise and vote when it moves to the next epoch.
     VotesAreLeftBehind,
-    /// What a member promises, and the ballots that it votes in, only go up.
+    /// A member's promised and accepted ballots never decrease.
     BallotsGoUp,
-    /// No member stages a change again that was carried out.
+    /// No member stages a change again after it has been applied.
     SettledStaysSettled,
-    /// Gossip alone is enough for all members to know the same of each other.
+    /// Gossip alone makes the membership state of all members converge.
     GossipIsEnough,
-    /// A view that a shard waits for comes, also while the layout changes.
+    /// A shard that requests a newer view eventually gets one, even during a layout change.
     WantedViewsCome,
-    /// A change finishes when all shards have caught up that must.
+    /// A change finishes only after all affected shards have caught up.
     ChangesWaitForShards,
-    /// When a change finishes, so many owners have come to it that no strict read can be answered
-    /// without it.
+    /// A change finishes only after enough old owners have adopted it to intersect every strict
+    /// read quorum.
     ChangesAreSeen,
-    /// No reap round has a floor that lies beyond the least of all clocks by more than the margin.
+    /// A reap floor is never ahead of the slowest clock by more than the clock margin.
     FloorsAreOfThePast,
     /// A node that acknowledges a write, a hint or a ballot has it on disk, and a coordinator
     /// counts only such nodes.
@@ -101,21 +99,21 @@ pub enum Property {
     /// acknowledged write.
     BackupsAreComplete,
     /// An owner that has caught up, or has repaired a record, holds every strict write that was
-    /// acknowledged before the change began, or before the damage was found.
+    /// acknowledged before the change began, or before the corruption was detected.
     CaughtUpHoldsStrictWrites,
-    /// A strict write is acknowledged when a quorum has come to its view, and a record is repaired
-    /// when no quorum is left in the view of its damage.
+    /// A strict write is acknowledged only after a quorum has adopted its view. A record is
+    /// repaired only when no write quorum remains in the view in which its corruption was detected.
     QuorumsShareAView,
-    /// A node that says it is fit was so when it first came to the round's view, and that is on
-    /// disk. Nothing is reaped unless all were.
+    /// A node reports that it is fit to reap only if its records matched the round when it first
+    /// adopted the round's view, and are durable. Nothing is reaped unless all nodes were fit.
     VerdictsAreTrue,
-    /// No coordinator makes an addition at or below the floor of its view.
+    /// No coordinator accepts a cart addition at or below the reap floor of its view.
     FloorsBind,
-    /// A store is free to serve if and only if its node does not answer and it lacks nothing that
-    /// an answering peer was told.
+    /// A store may serve if and only if no other process responds as its node, and the store has
+    /// all the commits that reachable peers know of.
     OnlyCurrentStoresServe,
-    /// A running node keeps a change that it has accepted until a decree settles it, or until every
-    /// layout of its view makes it needless.
+    /// A running node keeps an accepted change until a decree settles it, or until the change is
+    /// redundant in every layout of the node's view.
     AcceptedChangesAreKept,
     /// A node that a view lists stays listed until a change that forgets it has finished.
     NodesStayListed,
@@ -124,7 +122,7 @@ pub enum Property {
 }
 
 impl Property {
-    /// The properties of worlds, in the order in which they are reported.
+    /// The properties that the replica model checks, in reporting order.
     pub const OF_WORLDS: [Self; 28] = [
         Self::AcknowledgedIsDurable,
         Self::NothingFromNowhere,
@@ -156,12 +154,12 @@ impl Property {
         Self::ReadsSeeAcknowledgedWrites,
     ];
 
-    /// The properties of worlds that only some configurations provide. The model checks them in
+    /// The replica properties that only some configurations provide. The model checks them in
     /// presets that name them in a `require` line.
     pub const OPT_IN: &[Self] =
         &[Self::NoAcknowledgedWriteIsLost, Self::ReadsSeeAcknowledgedWrites];
 
-    /// The properties of decrees, in the order in which they are reported.
+    /// The properties that the membership model checks, in reporting order.
     pub const OF_DECREES: [Self; 15] = [
         Self::OneViewANumber,
         Self::NobodyGoesBack,
@@ -192,7 +190,7 @@ impl Property {
         Self::SuspicionFollowsEvidence,
     ];
 
-    /// Its name in reports and replay files.
+    /// Returns the name used in reports and replay files.
     pub const fn name(self) -> &'static str {
         match self {
             Self::AcknowledgedIsDurable => "acknowledged is durable",
@@ -243,15 +241,15 @@ impl Property {
         }
     }
 
-    /// The promise in a sentence.
+    /// Returns a one-sentence description of the property.
     pub const fn meaning(self) -> &'static str {
         match self {
             Self::AcknowledgedIsDurable => {
-                "Every acknowledged write stays on as many disks as it was promised on."
+                "Every acknowledged write stays on W disks, less those lost since."
             }
-            Self::NothingFromNowhere => "Only what a client wrote is ever stored or read.",
-            Self::DotNamesOneValue => "No dot ever names two entries (rules V1, V2).",
-            Self::AddShownOnce => "A read returns an addition once, as it was made (rule C1).",
+            Self::NothingFromNowhere => "Every stored or returned value was written by a client.",
+            Self::DotNamesOneValue => "A dot never identifies two entries (rules V1, V2).",
+            Self::AddShownOnce => "A read returns each addition once, unchanged (rule C1).",
             Self::CancelledStaysCancelled => "A cancelled addition does not come back (rule C1).",
             Self::NoResurrectedSibling => "A replaced or deleted value does not come back.",
             Self::ReapedStaysReaped => "Data that was reaped does not come back (rule T1).",
@@ -260,7 +258,7 @@ impl Property {
             }
             Self::OwnersAreEqualWhenQuiet => "In an idle cluster, all owners have equal copies.",
             Self::HintsCanEnd => "Every hint can eventually be handed off (rules H1 to H3).",
-            Self::OwnersConverge => "Owners become equal by comparing their trees.",
+            Self::OwnersConverge => "Owners converge by comparing their Merkle trees.",
             Self::EqualTreesMeanEqualCopies => {
                 "Owners whose Merkle trees are equal have equal copies (rule V5)."
             }
@@ -268,7 +266,7 @@ impl Property {
             Self::LimitsHold => "No record, reply or table outgrows its limit.",
             Self::ForeignContextsAreRefused => "Another key's context is refused (rule V7).",
             Self::HeldIsAcknowledged => "A write that every owner holds is acknowledged.",
-            Self::QuorumsAreFound => "While enough nodes live, every request is answered.",
+            Self::QuorumsAreFound => "Every request completes while a quorum of nodes is up.",
             Self::OneReplyPerRequest => "Every request gets one reply.",
             Self::NoAcknowledgedWriteIsLost => {
                 "An acknowledged write exists until a client that has read it removes it."
@@ -276,15 +274,15 @@ impl Property {
             Self::ReadsSeeAcknowledgedWrites => {
                 "A read returns every write that was acknowledged before it began."
             }
-            Self::OneViewANumber => "A decree has one outcome: one number means one view.",
+            Self::OneViewANumber => "A decree has one outcome: views with the same id are equal.",
             Self::NobodyGoesBack => "No shard is ever given an older view than before.",
-            Self::KnowledgeGrows => "While a node runs, what it knows of another only grows.",
-            Self::RoundsAreKept => "Later views carry what a finished reap round left behind.",
+            Self::KnowledgeGrows => "A running node's gossip state never regresses.",
+            Self::RoundsAreKept => "Later views keep a finished reap round's fence and floor.",
             Self::VotesCanEnd => "A member that has voted proposes until it sees an outcome.",
             Self::VotesAreLeftBehind => {
                 "A vote applies to one decree, and is not saved with a newer view (rule L3)."
             }
-            Self::BallotsGoUp => "A member breaks no promise that it made to a proposer.",
+            Self::BallotsGoUp => "A member's promised and accepted ballots never decrease.",
             Self::SettledStaysSettled => "A change that was carried out is not staged again.",
             Self::GossipIsEnough => {
                 "Gossip makes up for any other membership message that is lost."
@@ -298,9 +296,9 @@ impl Property {
             }
             Self::FloorsAreOfThePast => "No reap floor is later than every clock (rule T1).",
             Self::AcknowledgementsAreTrue => {
-                "A node has on disk what it acknowledges or is counted for (rules D1, H1, Q1)."
+                "A node acknowledges or counts in a quorum only after fsync (rules D1, H1, Q1)."
             }
-            Self::AnswersAreTrue => "A node's answers and reports agree with what it stores.",
+            Self::AnswersAreTrue => "A node's responses and reports match its stored data.",
             Self::DrainedIsEmpty => "A node that claims to have drained stores nothing (rule H3).",
             Self::BackupsAreComplete => "Backup pages hold every record of their node (rule I5).",
             Self::CaughtUpHoldsStrictWrites => {
@@ -310,23 +308,23 @@ impl Property {
                 "Strict writes and repairs count only owners that reached their view (L2, W1)."
             }
             Self::VerdictsAreTrue => {
-                "A node counts as fit to reap only if it durably was on joining (rule T1)."
+                "A node is fit to reap only if its durable records matched the round (rule T1)."
             }
             Self::FloorsBind => "No addition at or below the reap floor is accepted (rule T1).",
             Self::AcceptedChangesAreKept => {
-                "A node keeps an accepted change until it is carried out, withdrawn or needless."
+                "A node keeps an accepted change until it is applied, withdrawn or redundant."
             }
             Self::NodesStayListed => "A node that may hold data is listed until it is forgotten.",
             Self::SuspicionFollowsEvidence => {
                 "A node suspects a peer that failed to respond, until the peer responds."
             }
             Self::OnlyCurrentStoresServe => {
-                "A store serves unless it is in use or older than its peers know it (rule I3)."
+                "A store serves unless it is in use or its peers know of a newer state (rule I3)."
             }
         }
     }
 
-    /// The property of that name.
+    /// Returns the property with this name.
     pub fn named(name: &str) -> Option<Self> {
         let mut all = Self::OF_WORLDS.into_iter().chain(Self::OF_DECREES).chain(Self::OF_CLAIMS);
         all.find(|property| property.name() == name)

@@ -1,6 +1,5 @@
-//! The smallest simulated cluster: five nodes, a bad network, a crash, and two hundred additions to
-//! carts. It prints the trace, a hash of everything that happened. One seed has one trace, on every
-//! machine and in every build:
+//! A minimal simulation: five nodes, a lossy network, a crash, and 200 cart additions. It prints a
+//! hash of all events, which is the same for a given seed on every machine and in every build:
 //!
 //! ```text
 //! cargo run -p cartwheel-simulator --example trace 7
@@ -11,7 +10,7 @@
 use std::env;
 
 use cartwheel_simulator::{
-    Answer, Cluster, Network, Settings,
+    Cluster, Network, RequestOutcome, Settings,
     protocol::{
         bucket::BucketName,
         id::AddId,
@@ -25,7 +24,7 @@ fn main() {
     let seed = env::args().nth(1).map_or(1, |seed| seed.parse().expect("a seed is a number"));
     let network = Network { lost_ppm: 20_000, twice_ppm: 20_000, ..Network::SOUND };
     let settings = Settings { network, encodes: true, ..Settings::new(seed, 5) };
-    let mut cluster = Cluster::new(settings).expect("five nodes can found a cluster");
+    let mut cluster = Cluster::new(settings).expect("five nodes form a valid layout");
     let mut acknowledged = 0;
 
     for id in 0..200 {
@@ -35,11 +34,11 @@ fn main() {
             _ => {}
         }
         cluster.request(2 + id % 3, add(&format!("cart-{}", id % 7), id as u128 + 1));
-        acknowledged += pass(&mut cluster, 10_000);
+        acknowledged += run_for(&mut cluster, 10_000);
     }
     while !cluster.unsettled().is_empty() {
         assert!(cluster.now_us() < 100_000_000, "not at rest: {:?}", cluster.unsettled());
-        acknowledged += pass(&mut cluster, 100_000);
+        acknowledged += run_for(&mut cluster, 100_000);
     }
 
     let seconds = cluster.now_us() as f64 / 1e6;
@@ -47,20 +46,20 @@ fn main() {
     println!("{acknowledged} acknowledged, at rest after {seconds:.1} s, trace {trace:016x}");
 }
 
-/// Lets time pass, in microseconds, and counts the writes that are acknowledged meanwhile.
-fn pass(cluster: &mut Cluster, us: u64) -> usize {
+/// Runs the cluster for `us` microseconds, and returns the number of acknowledged writes.
+fn run_for(cluster: &mut Cluster, us: u64) -> usize {
     let until_us = cluster.now_us() + us;
     let mut written = 0;
     while cluster.now_us() < until_us {
         cluster.run_until(until_us);
-        let answers = cluster.take_answers().into_iter();
-        written += answers.filter(|(_, answer)| is_written(answer)).count();
+        let outcomes = cluster.take_outcomes().into_iter();
+        written += outcomes.filter(|(_, outcome)| is_written(outcome)).count();
     }
     written
 }
 
-fn is_written(answer: &Answer) -> bool {
-    matches!(answer, Answer::Response(Response::Written { .. }))
+fn is_written(outcome: &RequestOutcome) -> bool {
+    matches!(outcome, RequestOutcome::Response(Response::Written { .. }))
 }
 
 fn add(cart: &str, id: u128) -> Request {

@@ -8,40 +8,40 @@ use std::{
 use cartwheel_protocol::{
     id::{Incarnation, NodeId},
     key::{Partition, RecordKey},
-    membership::{Past, Saved, Sighting, Sightings},
+    membership::{IncarnationHistory, LastSeenIncarnation, LastSeenIncarnations, PersistentState},
     record::{Record, Storage, Stored},
     shard_of,
 };
 
-/// The writer of membership's state. Shards count from zero.
+/// The writer id of the membership state machine. Shards use their index.
 pub(crate) const MEMBERSHIP: u16 = u16::MAX;
 
 /// One node's disk.
 ///
-/// It holds everything as it was last written, and for what is not synced yet the way back.
+/// It holds the latest version of all data, and an undo log of the unsynced writes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Disk {
     records: BTreeMap<RecordKey, Stored>,
-    saved: Option<Arc<Saved>>,
+    saved: Option<Arc<PersistentState>>,
     /// Unsynced writes, oldest first.
     tail: VecDeque<Write>,
-    /// The number of the last step that wrote or asked for a barrier.
+    /// The number of the most recent step.
     step: u64,
-    /// The number of syncs that made something durable.
+    /// The number of fsyncs that committed at least one write.
     pub(crate) commits: u64,
-    /// The runs of the store.
-    pub(crate) past: Past,
-    /// The last known runs of other nodes.
-    pub(crate) known: Sightings,
+    /// The store's incarnation history.
+    pub(crate) past: IncarnationHistory,
+    /// The last seen incarnations of other nodes.
+    pub(crate) known: LastSeenIncarnations,
     /// The last process that ran on the store.
     pub(crate) incarnation: Option<Incarnation>,
-    /// The furthest progress of each other store that this node was told: the checks' counterpart
-    /// of `known`.
-    pub(crate) told: BTreeMap<NodeId, Progress>,
+    /// The latest progress of each peer's store that was reported to this node. Ghost state, which
+    /// the checks use instead of `known`.
+    pub(crate) peer_progress: BTreeMap<NodeId, Progress>,
 }
 
-/// How far a store has come: its last process, and its commits. The incarnations of a host ascend,
-/// so a greater value is a later state.
+/// A store's last incarnation and commit count. Simulated incarnations increase on each host, so a
+/// greater value is a later state.
 pub(crate) type Progress = (Option<Incarnation>, u64);
 
 /// An unsynced write.
@@ -52,12 +52,12 @@ struct Write {
     before: Before,
 }
 
-/// What was there before a write.
+/// The previous value that a write replaced.
 #[derive(Clone, Debug)]
 #[expect(clippy::large_enum_variant, reason = "nearly every write is of a record")]
 enum Before {
     Record(RecordKey, Stored),
-    Saved(Option<Arc<Saved>>),
+    Saved(Option<Arc<PersistentState>>),
 }
 
 /// The part of a disk that belongs to one shard.
@@ -74,23 +74,24 @@ impl Disk {
         self.step
     }
 
-    /// The number of the last step.
+    /// The sequence number of the current state-machine step, with which new writes are tagged.
     pub(crate) fn step(&self) -> u64 {
         self.step
     }
 
-    /// How far this store has come.
+    /// Returns the store's last incarnation and commit count.
     pub(crate) fn progress(&self) -> Progress {
         (self.incarnation, self.commits)
     }
 
-    /// Records for the checks that this node was told of another node's run.
-    pub(crate) fn note_told(&mut self, sighting: &Sighting) {
-        let told = self.told.entry(sighting.node).or_default();
-        *told = (Some(sighting.run.incarnation), sighting.run.commits).max(*told);
+    /// Records a peer's reported progress in the ghost state.
+    pub(crate) fn record_progress(&mut self, last_seen: &LastSeenIncarnation) {
+        let peer_progress = self.peer_progress.entry(last_seen.node).or_default();
+        *peer_progress =
+            (Some(last_seen.run.incarnation), last_seen.run.commits).max(*peer_progress);
     }
 
-    /// Whether something is not synced.
+    /// Whether there are unsynced writes.
     pub(crate) fn has_tail(&self) -> bool {
         !self.tail.is_empty()
     }
@@ -104,8 +105,8 @@ impl Disk {
         self.commits += u64::from(self.tail.len() < before);
     }
 
-    /// Loses unsynced writes: of each writer's steps the first few survive, as `keep` says for
-    /// their number. Returns how many steps were lost.
+    /// Rolls back a suffix of each writer's unsynced steps. `keep` maps a writer's number of
+    /// unsynced steps to the number that survive. Returns the number of lost steps.
     pub(crate) fn crash(&mut self, mut keep: impl FnMut(u64) -> u64) -> u64 {
         let mut steps: BTreeMap<u16, Vec<u64>> = BTreeMap::new();
         for write in &self.tail {
@@ -133,13 +134,13 @@ impl Disk {
         lost
     }
 
-    /// Membership's state as it was last written.
-    pub(crate) fn saved(&self) -> Option<Arc<Saved>> {
+    /// Returns the latest membership state, synced or not.
+    pub(crate) fn saved(&self) -> Option<Arc<PersistentState>> {
         self.saved.clone()
     }
 
-    /// What a crash that loses the whole tail would leave of membership's state.
-    pub(crate) fn durable_saved(&self) -> Option<&Saved> {
+    /// Returns the durable membership state, ignoring unsynced writes.
+    pub(crate) fn durable_saved(&self) -> Option<&PersistentState> {
         let first = self.tail.iter().find_map(|write| match &write.before {
             Before::Saved(before) => Some(before),
             Before::Record(..) => None,
@@ -147,18 +148,17 @@ impl Disk {
         first.unwrap_or(&self.saved).as_deref()
     }
 
-    /// Writes membership's state, in the present step.
-    pub(crate) fn save(&mut self, saved: Arc<Saved>) {
+    /// Writes the membership state as part of the current step.
+    pub(crate) fn save(&mut self, saved: Arc<PersistentState>) {
         let before = Before::Saved(self.saved.replace(saved));
         self.tail.push_back(Write { step: self.step, writer: MEMBERSHIP, before });
     }
 
-    /// All records.
     pub(crate) fn records(&self) -> &BTreeMap<RecordKey, Stored> {
         &self.records
     }
 
-    /// The records that the present step has written: what was there before, and what is now.
+    /// Returns the writes of the current step as (key, before, after), newest first.
     pub(crate) fn written(&self) -> impl Iterator<Item = (&RecordKey, &Stored, &Stored)> {
         let now = self.tail.iter().rev().take_while(|write| write.step == self.step);
         now.filter_map(|write| match &write.before {
@@ -167,12 +167,12 @@ impl Disk {
         })
     }
 
-    /// A record as it was last written.
+    /// Returns the latest version of a record, synced or not.
     pub(crate) fn record(&self, key: &RecordKey) -> &Stored {
         self.records.get(key).unwrap_or(&Stored::Absent)
     }
 
-    /// What a crash that loses the whole tail would leave of a record.
+    /// Returns the durable version of a record, ignoring unsynced writes.
     pub(crate) fn durable(&self, key: &RecordKey) -> &Stored {
         let first = self.tail.iter().find_map(|write| match &write.before {
             Before::Record(written, before) if written == key => Some(before),
@@ -186,18 +186,18 @@ impl Disk {
         !self.tail.iter().any(|write| matches!(&write.before, Before::Record(of, _) if of == key))
     }
 
-    /// Damages a record for good, as a failing checksum shows it.
-    pub(crate) fn damage(&mut self, key: &RecordKey) {
+    /// Corrupts a record, so that it reads as a checksum failure.
+    pub(crate) fn corrupt(&mut self, key: &RecordKey) {
         if let Some(stored) = self.records.get_mut(key) {
-            *stored = Stored::Damaged;
+            *stored = Stored::Corrupt;
         }
     }
 
-    /// Replaces a record outside of any step, and returns what was there.
+    /// Replaces a record without an undo log entry, and returns the previous one.
     pub(crate) fn set(&mut self, key: RecordKey, stored: Stored) -> Stored {
         let before = match stored {
             Stored::Absent => self.records.remove(&key),
-            Stored::Found(_) | Stored::Damaged => self.records.insert(key, stored),
+            Stored::Found(_) | Stored::Corrupt => self.records.insert(key, stored),
         };
         before.unwrap_or(Stored::Absent)
     }
@@ -260,7 +260,7 @@ mod tests {
         let mut restored = disk.clone();
         assert_eq!(restored.crash(|steps| steps), 0);
         assert_eq!(restored.records().len(), 4);
-        // Shard 0 has written once since, shard 1 twice.
+        // Shard 0 has one unsynced step, and shard 1 has two.
         assert_eq!(disk.crash(|steps| steps - 1), 2);
         assert_eq!(disk.records().keys().collect::<Vec<_>>(), [&keys[0], &keys[1]]);
         assert!(!disk.has_tail());

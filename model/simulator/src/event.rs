@@ -10,89 +10,89 @@ use cartwheel_protocol::{
     request::{Request, Response},
 };
 
-/// Something that will happen.
+/// A scheduled event.
 #[derive(Clone, Debug)]
 pub(crate) enum Event {
     /// A message arrives.
     Envelope { to: usize, from: NodeId, envelope: Envelope },
-    /// A shard's timer runs out, if it is still the one that was `set`.
+    /// A shard's timer fires, unless it was reset or cancelled after event number `set`.
     Timer { of: Run, shard: u16, timer: Timer, set: u64 },
-    /// A timer of membership runs out, if it is still the one that was `set`.
+    /// A membership timer fires, unless it was reset after event number `set`.
     MemberTimer { of: Run, timer: MemberTimer, set: u64 },
     /// All writes up to this step are on disk.
     Synced { of: Run, step: u64 },
-    /// A node dials another one to which it is not connected.
+    /// A node tries to connect to a peer.
     Dial { of: Run, node: NodeId },
-    /// A connection has come or gone.
+    /// A connection has opened or closed.
     Connection { of: Run, evidence: Evidence },
-    /// A node asks who answers at the seeds' addresses.
+    /// A node queries its seeds.
     Seeds { of: Run },
-    /// The adversary strikes.
+    /// The adversary injects a fault.
     Strike { of: Run, strike: Strike },
     /// A client's request arrives.
     Request { to: usize, number: u64, request: Box<Request> },
-    /// A client learns what became of its request.
-    Answer { number: u64, answer: Answer },
+    /// A client receives the outcome of its request.
+    RequestOutcome { number: u64, outcome: RequestOutcome },
 }
 
-/// A message on its way.
+/// A message in flight.
 #[derive(Clone, Debug)]
 pub(crate) enum Envelope {
-    /// Between shards.
+    /// A message between shards.
     Shard(Box<Message>),
-    /// Between memberships.
+    /// A message between membership state machines.
     Member(Box<MemberMessage>),
 }
 
-/// A fault that the adversary has decided on.
+/// A fault that the adversary injects.
 #[derive(Clone, Debug)]
 pub(crate) enum Strike {
     Crash,
     PowerLoss,
-    Damage(RecordKey),
+    Corrupt(RecordKey),
     Change,
 }
 
-/// What a client learns of its request.
+/// The outcome of a request, as its client sees it.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub enum Answer {
+pub enum RequestOutcome {
     /// The node's response.
     Response(Response),
-    /// No node answers there: nothing was started.
+    /// The connection was refused, so the request had no effect.
     Refused,
     /// The connection was lost before there was a response.
     Closed,
 }
 
-/// One run of the process at a host. An event of a run that is over does not happen.
+/// Identifies one incarnation of a host's process. Events for an ended incarnation are ignored.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Run {
     pub(crate) host: usize,
     pub(crate) number: u64,
 }
 
-/// Events by time, those of one moment in the order in which they were added.
+/// The event queue, ordered by time and then by insertion.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Events {
-    /// Messages and syncs, and apart from them the timers: those are many and far away, and every
-    /// message would have to pass them in one heap.
+    /// One heap for shard timers (index 1) and one for all other events. Timers are numerous and
+    /// far in the future, so they would slow down every message in a shared heap.
     queues: [BinaryHeap<Reverse<Entry>>; 2],
-    /// The events of the queue, each in its place: they are large, and the queue moves its entries.
-    places: Vec<Option<Event>>,
+    /// A slab of the queued events, which are too large to move around in the heaps.
+    slab: Vec<Option<Event>>,
     free: Vec<u32>,
     added: u64,
 }
 
-/// When an event happens, and the place where it is kept.
+/// A heap entry: an event's time, sequence number and slab index.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 struct Entry {
     at_us: u64,
     number: u64,
-    place: u32,
+    index: u32,
 }
 
 impl Event {
-    /// The host whose process must take it, and its kind as a number.
+    /// Returns the host that handles the event, if any, and a numeric tag for the event's kind.
     pub(crate) fn receiver(&self) -> (Option<usize>, u8) {
         match self {
             Self::Envelope { to, envelope: Envelope::Shard(_), .. } => (Some(*to), 0),
@@ -104,7 +104,7 @@ impl Event {
             Self::Connection { of, .. } => (Some(of.host), 6),
             Self::Seeds { of } => (Some(of.host), 7),
             Self::Request { to, .. } => (Some(*to), 8),
-            Self::Answer { .. } => (None, 9),
+            Self::RequestOutcome { .. } => (None, 9),
             Self::Strike { .. } => (None, 10),
         }
     }
@@ -114,16 +114,16 @@ impl Events {
     /// Adds an event, and returns its number.
     pub(crate) fn add(&mut self, at_us: u64, event: Event) -> u64 {
         self.added += 1;
-        let place = self.free.pop().unwrap_or_else(|| {
-            self.places.push(None);
-            self.places.len() as u32 - 1
+        let index = self.free.pop().unwrap_or_else(|| {
+            self.slab.push(None);
+            self.slab.len() as u32 - 1
         });
         let is_timer = matches!(event, Event::Timer { .. });
-        self.places[place as usize] = Some(event);
+        self.slab[index as usize] = Some(event);
         self.queues[usize::from(is_timer)].push(Reverse(Entry {
             at_us,
             number: self.added,
-            place,
+            index,
         }));
         self.added
     }
@@ -133,7 +133,7 @@ impl Events {
         self.added + 1
     }
 
-    /// Takes the next event that happens at `until_us` or before, with its time.
+    /// Pops the next event due at or before `until_us`, with its time.
     pub(crate) fn next_until(&mut self, until_us: u64) -> Option<(u64, Event)> {
         let [others, timers] = &mut self.queues;
         let queue = if others.peek() > timers.peek() { others } else { timers };
@@ -141,8 +141,8 @@ impl Events {
         if next.at_us > until_us {
             return None;
         }
-        let Reverse(Entry { at_us, place, .. }) = queue.pop()?;
-        self.free.push(place);
-        self.places[place as usize].take().map(|event| (at_us, event))
+        let Reverse(Entry { at_us, index, .. }) = queue.pop()?;
+        self.free.push(index);
+        self.slab[index as usize].take().map(|event| (at_us, event))
     }
 }

@@ -7,15 +7,15 @@ use std::{
 
 use cartwheel_properties::claims::stages_own_forget;
 use cartwheel_protocol::{
-    Replica, Ticket, Timer,
+    Replica, SyncToken, Timer,
     bucket::{Bucket, Spread},
     id::{AddId, Incarnation, NodeId},
     key::{Partition, RecordKey},
     layout::{Command, Member},
-    membership::{Contacts, MemberTicket, MemberTimer, Membership, Staged},
+    membership::{Contacts, MemberSyncToken, MemberTimer, Membership, Staged},
     request::Request,
     shard_of,
-    view::{Era, View, ViewId},
+    view::{Epoch, View, ViewId},
 };
 
 use crate::{
@@ -23,30 +23,30 @@ use crate::{
     event::{Event, Run},
 };
 
-/// A place for a node. One node after another may be there: a lost disk makes another one.
+/// A simulated machine. It runs one node at a time, and gets a new node id when its disk is lost.
 #[derive(Clone, Debug)]
 pub(crate) struct Host {
-    /// The node as its next start tells it. Its id is written on the disk.
+    /// The identity with which the node starts. The node id belongs to the disk.
     pub(crate) member: Member,
-    /// The number of its zone.
+    /// The index of the host's zone.
     pub(crate) zone: usize,
-    /// The number of addresses that the host has had.
+    /// The number of times that the host's address has changed.
     pub(crate) moves: u32,
     /// The number of disks that were lost here.
     pub(crate) disks_lost: u64,
     /// The number of processes that were started here.
     pub(crate) runs: u64,
-    /// The command that makes the node a member, if it was none at the beginning.
+    /// The command with which the node joins, unless it is an initial member.
     pub(crate) joins: Option<Command>,
-    /// The hosts whose addresses this node is started with, beside the cluster's seeds.
+    /// Seed hosts of this node, in addition to the cluster's seeds.
     pub(crate) seeds: Vec<usize>,
-    /// The newest view that stubs of shards have adopted. Real shards adopt a view at once.
+    /// The newest view that the stub shards have adopted. Real shards adopt views immediately.
     pub(crate) adopted: Option<ViewId>,
     pub(crate) disk: Disk,
-    /// A copy of the disk, to be put back.
+    /// A disk snapshot, for rollback and clone faults.
     pub(crate) copy: Option<Box<Disk>>,
     pub(crate) process: Option<Process>,
-    /// What has come in while the process is paused; `None` while it is not.
+    /// The events queued while the process is paused; `None` if it is not paused.
     pub(crate) deferred: Option<Vec<Event>>,
     /// Whether the disk is short of space.
     pub(crate) is_full: bool,
@@ -54,11 +54,11 @@ pub(crate) struct Host {
     pub(crate) is_hung: bool,
     /// How far the wall clock is ahead, in milliseconds.
     pub(crate) clock_ms: i64,
-    /// The number of shards of the next run.
+    /// The number of shards at the next start.
     pub(crate) shards: u16,
 }
 
-/// A node's process: what a crash loses.
+/// A node's volatile state, which is lost in a crash.
 #[derive(Clone, Debug)]
 pub(crate) struct Process {
     pub(crate) run: Run,
@@ -67,50 +67,49 @@ pub(crate) struct Process {
     pub(crate) accepted: Vec<Staged>,
     pub(crate) member_timers: BTreeMap<MemberTimer, u64>,
     pub(crate) contacts: Contacts,
-    /// The hosts to which the node is connected, by the node there.
+    /// The host of each connected peer.
     pub(crate) connected: BTreeMap<NodeId, usize>,
     pub(crate) shards: Vec<Shard>,
-    /// Barriers that are not on disk yet, in the order of their steps.
-    pub(crate) barriers: VecDeque<(u64, Barrier)>,
+    /// The sync tokens that wait for an fsync, in step order.
+    pub(crate) pending_syncs: VecDeque<(u64, PendingSync)>,
     pub(crate) is_syncing: bool,
-    /// The number of requests that the process has taken.
+    /// The number of client requests that the process has received.
     pub(crate) taken: u64,
-    /// Requests that have no reply yet, by their numbers in this run: the client's number, and the
-    /// shard.
+    /// Pending requests: maps the per-process request number to the client's number and the shard.
     pub(crate) requests: BTreeMap<u64, (u64, u16)>,
-    /// The writes among them that the node coordinates as an owner.
+    /// The pending writes that the node coordinates as an owner.
     pub(crate) writes: BTreeMap<u64, Write>,
-    /// The run of reap rounds, if there is one.
+    /// The garbage collection in progress, if any.
     pub(crate) reaping: Option<Reaping>,
     /// The number of reap rounds that were completed.
     pub(crate) rounds: u64,
 }
 
-/// A shard, with its timers. Each is known by the number of the event that will fire it.
+/// A shard and its pending timers. Each timer maps to the number of the event that will fire it.
 #[derive(Clone, Debug)]
 pub(crate) struct Shard {
     pub(crate) replica: Replica,
     pub(crate) timers: BTreeMap<Timer, u64>,
-    /// The view by which the shard goes.
+    /// The shard's current view.
     pub(crate) view: Option<Arc<View>>,
-    /// The era in which it has caught up last.
-    pub(crate) caught_up: Option<Era>,
+    /// The last epoch in which the shard caught up.
+    pub(crate) caught_up: Option<Epoch>,
 }
 
-/// What waits for the disk.
+/// A sync token that waits for an fsync.
 #[derive(Clone, Debug)]
-pub(crate) enum Barrier {
-    Shard(u16, Ticket),
-    Member(MemberTicket),
+pub(crate) enum PendingSync {
+    Shard(u16, SyncToken),
+    Member(MemberSyncToken),
 }
 
-/// A run of reap rounds, one shard after the other.
+/// A garbage collection pass, which visits the shards in order.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reaping {
     pub(crate) bound: Option<AddId>,
 }
 
-/// A client's write that an owner coordinates and has not answered.
+/// A pending client write that an owner coordinates.
 #[derive(Clone, Debug)]
 pub(crate) struct Write {
     pub(crate) key: RecordKey,
@@ -121,7 +120,7 @@ pub(crate) struct Write {
 }
 
 impl Write {
-    /// The write of a request; `None` if it is a read or stays at one node.
+    /// Returns the write in `request`; `None` for reads and node-local operations.
     pub(crate) fn of(key: RecordKey, request: &Request, bucket: &Bucket) -> Option<Self> {
         let is_write = !request.operation.is_read() && !request.operation.is_local();
         let default = if request.strict { bucket.strict_w } else { bucket.w };
@@ -159,23 +158,23 @@ impl Host {
         }
     }
 
-    /// The node that is here now.
+    /// Returns the id of the host's current node.
     pub(crate) fn id(&self) -> NodeId {
         self.member.id
     }
 
     /// Whether a process runs and is not paused.
-    pub(crate) fn answers(&self) -> bool {
+    pub(crate) fn is_responsive(&self) -> bool {
         self.process.is_some() && self.deferred.is_none()
     }
 
-    /// The view by which the shard of a partition goes, if the process runs.
+    /// Returns the view of the shard that serves `partition`, if the process is running.
     pub(crate) fn view_of(&self, partition: Partition) -> Option<&Arc<View>> {
         let shards = &self.process.as_ref()?.shards;
         shards[usize::from(shard_of(partition, shards.len() as u16))].view.as_ref()
     }
 
-    /// Whether the node runs and has staged that the cluster forget it.
+    /// Whether the node is running and has staged a `Forget` command for itself.
     pub(crate) fn stages_own_forget(&self) -> bool {
         self.process.as_ref().is_some_and(|of| stages_own_forget(self.id(), &of.membership))
     }
@@ -185,7 +184,7 @@ impl Host {
     }
 }
 
-/// The names of the node at a host: the id is another one after each lost disk.
+/// Returns the member record of the node on `host`. The node id changes with each lost disk.
 pub(crate) fn member(host: usize, disks_lost: u64, zone: usize) -> Member {
     Member {
         id: NodeId(host as u64 + 1 + (disks_lost << 8)),
@@ -196,16 +195,16 @@ pub(crate) fn member(host: usize, disks_lost: u64, zone: usize) -> Member {
     }
 }
 
-/// The low bits of an incarnation, which count the runs of its host.
+/// The number of low bits of an incarnation that hold the host's start count.
 const RUN_BITS: u32 = 12;
 
-/// The incarnation of a host's run, counted from 1.
+/// Returns the incarnation of a host's `run`-th start, counted from 1.
 pub(crate) fn incarnation(host: usize, run: u64) -> Incarnation {
     Incarnation((host as u64 + 1) << RUN_BITS | run)
 }
 
-/// Replaces the incarnations in request ids by the names of their nodes: `r1@i3001` becomes
-/// `r1@n3`. Request numbers are unique in a simulated cluster, so the ids remain distinct.
+/// Replaces the incarnations in request ids with node names: `r1@i3001` becomes `r1@n3`. Ids from
+/// different incarnations of one node may then look the same.
 pub fn with_node_names(text: &str) -> String {
     let mut named = String::with_capacity(text.len());
     let mut is_in_id = false;
@@ -222,7 +221,7 @@ pub fn with_node_names(text: &str) -> String {
     named
 }
 
-/// The address of a host after it has moved so many times.
+/// Returns a host's address after `moves` address changes.
 pub(crate) fn address(host: usize, moves: u32) -> Arc<str> {
     format!("host{}:{}", host + 1, 7_400 + moves).into()
 }

@@ -49,15 +49,15 @@ pub mod rng;
 mod settings;
 
 pub use cartwheel_properties::{Behaviour, Property, Violation};
-/// The core, for who drives a cluster.
+/// The protocol core, re-exported for code that drives a cluster.
 pub use cartwheel_protocol as protocol;
 pub use cluster::{
-    Cluster, Counts, WAYS,
+    Cluster, Counts, REPLICATION_PATHS,
     entry_trace::{EntryEvent, Subject},
     links::{Cut, Link},
     scripted,
 };
-pub use event::Answer;
+pub use event::RequestOutcome;
 pub use host::with_node_names;
 pub use rng::Rng;
 pub use settings::{Adversary, DiskSpeed, Network, Settings, Span};

@@ -1,20 +1,20 @@
 //! Pseudo-random numbers for schedules and workloads: splitmix64.
 //!
-//! The generator is in this repository because a seed that a report names must mean the same
-//! schedule on every machine and after every update of a dependency. No library promises that for
-//! its ranges and shuffles.
+//! The generator is implemented here because a reported seed must reproduce the same schedule on
+//! every machine and after every dependency update. No library guarantees that for its ranges and
+//! shuffles.
 
-/// A stream of numbers that depends on its seed alone.
+/// A deterministic pseudo-random number generator.
 #[derive(Clone, Debug)]
 pub struct Rng(u64);
 
 impl Rng {
-    /// The stream of a seed.
+    /// Creates a generator from a seed.
     pub fn new(seed: u64) -> Self {
         Self(seed)
     }
 
-    /// The stream of a seed and a label. The schedule and each client have streams of their own.
+    /// Creates an independent stream of `seed` for `label`, such as the schedule or one client.
     pub fn of(seed: u64, label: u64) -> Self {
         let mut mixed = Self(seed ^ Self(label).bits());
         Self(mixed.bits())
@@ -29,27 +29,27 @@ impl Rng {
         z ^ (z >> 31)
     }
 
-    /// A number from 0 to `limit`, which is excluded; 0 if `limit` is 0.
+    /// Returns a number in `0..limit`, or 0 if `limit` is 0.
     pub fn below(&mut self, limit: u64) -> u64 {
         ((u128::from(self.bits()) * u128::from(limit)) >> 64) as u64
     }
 
-    /// A number from `low` to `high`, both included; `low` if `high` is less.
+    /// Returns a number in `low..=high`, or `low` if that range is empty.
     pub fn between(&mut self, low: u64, high: u64) -> u64 {
         low + self.below(high.saturating_sub(low).saturating_add(1))
     }
 
-    /// A number from 0 to 1, which is excluded.
+    /// Returns a number in `0.0..1.0`.
     pub fn unit(&mut self) -> f64 {
         (self.bits() >> 11) as f64 / (1_u64 << 53) as f64
     }
 
-    /// True with this probability.
+    /// Returns `true` with the given probability.
     pub fn chance(&mut self, probability: f64) -> bool {
         self.unit() < probability
     }
 
-    /// One of the elements; `None` if there are none.
+    /// Returns a random element, or `None` if the slice is empty.
     pub fn pick<'a, T>(&mut self, elements: &'a [T]) -> Option<&'a T> {
         elements.get(self.below(elements.len() as u64) as usize)
     }

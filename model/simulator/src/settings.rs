@@ -9,153 +9,153 @@ use serde::{Deserialize, Serialize};
 
 use crate::rng::Rng;
 
-/// A range of numbers, both ends included.
+/// An inclusive range.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Span {
-    /// The least.
+    /// The minimum.
     pub least: u64,
-    /// The greatest.
+    /// The maximum.
     pub most: u64,
 }
 
-/// The faults that the network always has. Chances are in parts per million of the messages.
+/// The baseline faults of the network. Probabilities are in parts per million.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Network {
     /// One-way delay, in microseconds.
     pub delay_us: Span,
-    /// Chance of a message to be lost.
+    /// The probability that a message is dropped.
     pub lost_ppm: u64,
-    /// Chance of a message to arrive twice.
+    /// The probability that a message is duplicated.
     pub twice_ppm: u64,
-    /// Chance of a message to be late.
+    /// The probability that a message is delayed by `late_us`.
     pub late_ppm: u64,
     /// Delay of a late message, in microseconds.
     pub late_us: Span,
 }
 
-/// The time that disks take.
+/// The fsync latency of the disks.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct DiskSpeed {
-    /// Time of one sync, in microseconds.
+    /// The normal fsync latency, in microseconds.
     pub sync_us: Span,
-    /// Chance of a sync to take long, in parts per million.
+    /// The probability of a slow fsync, in parts per million.
     pub slow_ppm: u64,
-    /// Time of such a sync, in microseconds.
+    /// The latency of a slow fsync, in microseconds.
     pub slow_us: Span,
 }
 
-/// The means of an adversary. Chances are in parts per million; the default does nothing.
+/// The faults that the adversary injects; none by default. Probabilities are in parts per million.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Adversary {
     /// The length of a jam, in microseconds.
     pub jam_us: u64,
-    /// Chance that one kind of message to one node is jammed: lost, or held until the jam is over.
+    /// The probability that one kind of message to one node is *jammed* for a period of `jam_us`:
+    /// dropped, or delayed until the period ends.
     pub jam_ppm: u64,
-    /// Chance that a message, or a duplicate of it, is withheld until its receiver has restarted,
-    /// adopted another view or reaped a record. If it is a page for a node that catches up, that
-    /// node may also crash.
+    /// The probability that a message or its duplicate is withheld until its receiver restarts,
+    /// adopts a new view or reaps a record. Withholding a catch-up page may also crash the
+    /// receiver.
     pub withhold_ppm: u64,
-    /// Whether owners are kept from having writes: most replicas are lost or late, and all repairs
-    /// are lost.
+    /// Whether to keep owners stale: most replication messages are dropped or delayed, and all
+    /// copies sent by read repair or anti-entropy are dropped.
     pub starves: bool,
-    /// Chance that a node crashes, and starts again, soon after it has saved a view or a vote.
+    /// The probability that a node crashes and restarts soon after persisting a view or a vote.
     pub crash_ppm: u64,
-    /// Chance that a node which was not fit in the present reap round crashes, and starts again,
-    /// soon after it has written a record: it may look fit by then.
+    /// The probability that a node that is unfit in the current reap round crashes and restarts
+    /// soon after a write, which may make it look fit.
     pub unfit_crash_ppm: u64,
-    /// Chance that a record is damaged soon after it was written, while its node runs. It spends
-    /// the whole fault budget for that key, so nothing else may lose a disk.
+    /// The probability that a record is corrupted on a running node soon after it was written. This
+    /// uses the key's whole fault budget, so it cannot be combined with disk losses.
     pub damage_ppm: u64,
-    /// Chance that a client's request is followed by a change of some member's weight.
+    /// The probability that a client request triggers a change of the receiving node's weight.
     pub change_ppm: u64,
-    /// Chance that a node is given random operator commands in a gossip period. They may withdraw
-    /// any change, so nothing else may change the members.
+    /// The probability per gossip period that a node gets random operator commands. They may
+    /// withdraw any change, so they cannot be combined with other membership changes.
     pub command_ppm: u64,
-    /// Whether an operator accepts the loss of every damaged record and removed node at once.
-    /// Within the fault budget that loses nothing.
+    /// Whether the operator immediately accepts data loss for every corrupt record and removed
+    /// node. Within the fault budget, this must not lose any write.
     pub accepts_losses: bool,
-    /// Whether a node that is removed or replaced for good keeps running with a hung disk until the
-    /// layout no longer has it, instead of being killed first.
+    /// Whether a permanently removed or replaced node keeps running with a hung disk until it has
+    /// left the layout, instead of being killed first.
     pub hangs_disks: bool,
 }
 
 impl fmt::Display for Adversary {
-    /// `jams messages, damages records`.
+    /// Formats as `jams messages, corrupts records`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let means = [
+        let faults = [
             (self.jam_ppm > 0, "jams messages"),
             (self.withhold_ppm > 0, "withholds messages"),
-            (self.starves, "keeps writes from owners"),
+            (self.starves, "keeps owners stale"),
             (self.crash_ppm > 0, "crashes nodes that save a view or a vote"),
             (self.unfit_crash_ppm > 0, "crashes nodes that are not fit in a reap round"),
-            (self.damage_ppm > 0, "damages records"),
+            (self.damage_ppm > 0, "corrupts records"),
             (self.change_ppm > 0, "changes weights"),
             (self.command_ppm > 0, "issues and withdraws operator commands"),
             (self.accepts_losses, "accepts losses"),
-            (self.hangs_disks, "hangs the disks of nodes that are taken out"),
+            (self.hangs_disks, "hangs the disks of removed nodes"),
         ];
-        let used: Vec<&str> = means.iter().filter(|(is, _)| *is).map(|(_, what)| *what).collect();
+        let used: Vec<&str> = faults.iter().filter(|(is, _)| *is).map(|(_, what)| *what).collect();
         f.write_str(&used.join(", "))
     }
 }
 
-/// A cluster to simulate.
+/// The configuration of a simulated cluster.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// The seed from which everything random follows.
+    /// The seed for all random choices.
     pub seed: u64,
-    /// Other futures, in their order: from this moment on, in microseconds, everything random
-    /// follows from the number instead.
+    /// Seed changes as `(time_us, seed)`, in time order. Each replaces the seed from that time on,
+    /// so a run can branch after a common prefix.
     pub futures: Vec<(u64, u64)>,
-    /// The number of each first member's zone.
+    /// The zone index of each initial member.
     pub zones: Vec<usize>,
     /// The buckets.
     pub buckets: Vec<Bucket>,
     /// The number of partitions.
     pub partitions: Partitions,
-    /// The number of shards of each node. A restart may have one more or one less where
-    /// `shards_vary`.
+    /// The initial number of shards per node.
     pub shards: u16,
-    /// Whether nodes start with other numbers of shards than before.
+    /// Whether a crashed node restarts with a random number of shards, from one to three.
     pub shards_vary: bool,
-    /// The configuration of every replica, with the rules that hold.
+    /// The configuration of every replica, including the enabled protocol rules.
     pub core: Config,
     /// The gossip period, in milliseconds.
     pub gossip_every_ms: u32,
     /// The number of periods without a heartbeat after which a node is suspected.
     pub suspect_after: u32,
-    /// The step of the random pause before a proposal, in milliseconds.
+    /// The unit of the random backoff before a Paxos proposal, in milliseconds.
     pub backoff_ms: u32,
     /// The network between nodes.
     pub network: Network,
-    /// The disks.
+    /// The disks' latency.
     pub disk: DiskSpeed,
     /// Faults that are aimed at steps of the protocol.
     pub adversary: Option<Adversary>,
-    /// Whether every message is encoded and decoded on its way.
+    /// Whether every message is round-tripped through its wire encoding.
     pub encodes: bool,
     /// The wall clock at the beginning, in microseconds since 1970.
     pub epoch_us: u64,
 }
 
 impl Span {
-    /// A range.
+    /// Creates the range `least..=most`.
     pub const fn new(least: u64, most: u64) -> Self {
         Self { least, most }
     }
 
-    /// Draws a number.
+    /// Returns a uniformly random number in the range.
     pub(crate) fn draw(self, rng: &mut Rng) -> u64 {
         rng.between(self.least, self.most)
     }
 }
 
 impl Network {
-    /// A local network that works.
+    /// A reliable local network.
     pub const SOUND: Self = Self {
         delay_us: Span::new(50, 400),
         lost_ppm: 0,
@@ -166,14 +166,14 @@ impl Network {
 }
 
 impl DiskSpeed {
-    /// A solid-state disk that works.
+    /// A healthy SSD.
     pub const SOUND: Self =
         Self { sync_us: Span::new(200, 2_000), slow_ppm: 0, slow_us: Span::new(0, 0) };
 }
 
 impl Settings {
-    /// A cluster of this number of nodes in one zone, on a sound network and sound disks, with the
-    /// built-in buckets and the defaults of the core.
+    /// Returns settings for `nodes` nodes in one zone, with a reliable network, healthy disks, the
+    /// built-in buckets and the core's defaults.
     pub fn new(seed: u64, nodes: usize) -> Self {
         Self {
             seed,
@@ -183,7 +183,7 @@ impl Settings {
             partitions: const { Partitions::new(16).unwrap() },
             shards: 1,
             shards_vary: false,
-            // Small enough that the backups of the checks have several pages.
+            // Small enough that the backup check covers pagination.
             core: Config { backup_page: 4, ..Config::new(ClusterId(1)) },
             gossip_every_ms: 1_000,
             suspect_after: 10,

@@ -8,7 +8,7 @@ use cartwheel_protocol::{
     object::{Addition, Object},
     request::{Operation, Refusal, Request, Response},
 };
-use cartwheel_simulator::{Answer, Cluster, DiskSpeed, Network, Settings, Span};
+use cartwheel_simulator::{Cluster, DiskSpeed, Network, RequestOutcome, Settings, Span};
 
 const SECOND: u64 = 1_000_000;
 
@@ -22,16 +22,17 @@ fn add(cart: Key, id: u128) -> Request {
     Request { key: cart, operation, quorum: None, strict: false, timeout_ms: 1_000 }
 }
 
-/// Has a node answer a request.
-fn call(cluster: &mut Cluster, host: usize, request: Request) -> Answer {
+/// Sends a request and runs the cluster until it completes.
+fn call(cluster: &mut Cluster, host: usize, request: Request) -> RequestOutcome {
     let number = cluster.request(host, request);
     let deadline = cluster.now_us() + 10 * SECOND;
     while cluster.now_us() < deadline {
         cluster.run_until(deadline);
         assert!(cluster.violation().is_none(), "{:?}", cluster.violation());
-        if let Some((_, answer)) = cluster.take_answers().into_iter().find(|(of, _)| *of == number)
+        if let Some((_, outcome)) =
+            cluster.take_outcomes().into_iter().find(|(of, _)| *of == number)
         {
-            return answer;
+            return outcome;
         }
     }
     panic!("no answer within ten seconds");
@@ -46,7 +47,7 @@ fn settle(cluster: &mut Cluster) {
     }
 }
 
-/// A network and disks with all their faults.
+/// Returns settings with an unreliable network and occasional slow fsyncs.
 fn rough(seed: u64) -> Settings {
     let network = Network {
         lost_ppm: 20_000,
@@ -60,7 +61,7 @@ fn rough(seed: u64) -> Settings {
     Settings { network, disk, encodes: true, ..Settings::new(seed, 5) }
 }
 
-/// A minute of carts, with a node that crashes and one that is paused. Returns the trace.
+/// Runs 300 cart additions while one node crashes and another is paused. Returns the trace hash.
 fn play(seed: u64) -> u64 {
     let mut cluster = Cluster::new(rough(seed)).expect("the layout forms");
     let mut acknowledged = Vec::new();
@@ -73,8 +74,8 @@ fn play(seed: u64) -> u64 {
             _ => {}
         }
         let name = format!("cart-{}", id % 7);
-        let answer = call(&mut cluster, [0, 3, 4][id as usize % 3], add(cart(&name), id + 1));
-        if matches!(answer, Answer::Response(Response::Written { .. })) {
+        let outcome = call(&mut cluster, [0, 3, 4][id as usize % 3], add(cart(&name), id + 1));
+        if matches!(outcome, RequestOutcome::Response(Response::Written { .. })) {
             acknowledged.push((name, AddId(id + 1)));
         }
     }
@@ -82,14 +83,15 @@ fn play(seed: u64) -> u64 {
     settle(&mut cluster);
     for (name, add_id) in acknowledged {
         let read = Request { operation: Operation::Get, strict: true, ..add(cart(&name), 0) };
-        let Answer::Response(Response::Found { object, .. }) = call(&mut cluster, 1, read) else {
+        let RequestOutcome::Response(Response::Found { object, .. }) = call(&mut cluster, 1, read)
+        else {
             panic!("{name} cannot be read");
         };
         assert!(object.additions().iter().any(|found| found.add_id == add_id), "{add_id} is lost");
     }
     let counts = cluster.counts();
     assert!(counts.lost > 0 && counts.twice > 0 && counts.late > 0, "{counts:?}");
-    assert_eq!(cluster.mishaps(), [""; 0]);
+    assert_eq!(cluster.unexpected_errors(), [""; 0]);
     cluster.trace()
 }
 
@@ -101,7 +103,7 @@ fn acknowledged_additions_survive_a_crash_a_pause_and_a_bad_network() {
 }
 
 #[test]
-fn one_seed_has_one_trace() {
+fn same_seed_gives_same_trace() {
     assert_eq!(play(7), play(7));
     assert_ne!(play(7), play(8));
 }
@@ -126,13 +128,14 @@ fn reaping_a_deleted_bucket_leaves_other_buckets_intact() {
                 _ => {}
             }
             call(&mut cluster, 2, add(old(id), id));
-            let answer = call(&mut cluster, 3, add(cart("kept"), 100 + id));
+            let outcome = call(&mut cluster, 3, add(cart("kept"), 100 + id));
             kept.extend(
-                matches!(answer, Answer::Response(Response::Written { .. })).then_some(100 + id),
+                matches!(outcome, RequestOutcome::Response(Response::Written { .. }))
+                    .then_some(100 + id),
             );
         }
         settle(&mut cluster);
-        let refused = Answer::Response(Response::Refused(Refusal::UnknownBucket));
+        let refused = RequestOutcome::Response(Response::Refused(Refusal::UnknownBucket));
         assert_eq!(call(&mut cluster, 1, add(old(0), 99)), refused, "seed {seed}");
         let copies = |cluster: &mut Cluster| {
             (0..8).map(|id| holders(cluster, &old(id)).len()).sum::<usize>()
@@ -154,11 +157,12 @@ fn reaping_a_deleted_bucket_leaves_other_buckets_intact() {
     }
 }
 
-/// The copies that nodes store of a key.
+/// Returns every node's non-empty local copy of `key`.
 fn holders(cluster: &mut Cluster, key: &Key) -> Vec<Object> {
     let read = Request { operation: Operation::GetLocal, ..add(key.clone(), 0) };
     let held = |host| {
-        let Answer::Response(Response::Held { object, .. }) = call(cluster, host, read.clone())
+        let RequestOutcome::Response(Response::Held { object, .. }) =
+            call(cluster, host, read.clone())
         else {
             panic!("host {host} does not show its copy");
         };
@@ -167,8 +171,8 @@ fn holders(cluster: &mut Cluster, key: &Key) -> Vec<Object> {
     (0..5).map(held).filter(|object| !object.is_new()).collect()
 }
 
-/// The hung node must catch up for the change under way and never does. It keeps gossiping, so
-/// nobody suspects it, and its removal must not wait for that change.
+/// The change in progress waits for the hung node, which never catches up. The node keeps
+/// gossiping, so it is not suspected, yet its removal must not wait for that change.
 #[test]
 fn member_with_a_hung_disk_is_removed_during_a_change_that_waits_for_it() {
     for asked in [0, 1] {

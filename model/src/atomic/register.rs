@@ -18,7 +18,7 @@ const BITS_PER_OPERATION: usize = 8;
 pub(super) struct Register {
     /// The puts that have begun and that a get can still return, sorted by bit.
     puts: Vec<Put>,
-    /// What a strict get sees at least, if it begins now.
+    /// The puts that a strict get must see if it begins now.
     pub(super) acknowledged: Puts,
 }
 

@@ -1,4 +1,4 @@
-//! The clients' operations, and the sequential register that their answers are compared with.
+//! The clients' operations, and the sequential register that their responses are compared with.
 
 use std::fmt;
 
@@ -16,7 +16,7 @@ pub(super) enum Operation {
     Delete,
 }
 
-/// What a client is told. An operation whose outcome is unknown has no answer.
+/// The response to a client. An operation whose outcome is unknown has no response.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub(super) enum Answer {
     Ok(Versioned),

@@ -25,7 +25,8 @@ pub(super) struct World {
     /// while its client goes on.
     history: Hashed<LinearizabilityTester<usize, Sequential>>,
     pub(super) is_linearizable: bool,
-    /// What the last action showed, if the preset asks for it. The next action clears it.
+    /// The witness produced by the last action, if the preset requires it. The next action clears
+    /// it.
     witness: Option<Witness>,
 }
 
@@ -72,7 +73,7 @@ pub(super) enum Reaction {
     Get,
     Put(Record),
     Retry,
-    /// The operation has ended, without an answer if its outcome is unknown.
+    /// The operation has ended, without a response if its outcome is unknown.
     End(Option<Answer>),
 }
 

@@ -11,8 +11,8 @@ use crate::world::{World, action::Action, disk::Cell, host::Host};
 const ROUNDS: usize = 3;
 
 impl World {
-    /// Whether all hints would be handed off if only background work went on. Nothing is required
-    /// where an owner is lost, damaged or behind, since hints wait for it.
+    /// Whether background work alone would hand off all hints. Vacuously true if an owner is lost,
+    /// has a corrupt record or has a stale view, because hints wait for that owner.
     pub(super) fn hints_can_end(&self) -> bool {
         let may_have_hints = self.has_hints() || self.setup.plan.trees;
         !may_have_hints
@@ -21,9 +21,9 @@ impl World {
             || !self.after_background().has_hints()
     }
 
-    /// Whether the living owners would become equal if only background work went on. Nothing is
-    /// required where a node suspects another, since it does not compare trees with it, nor during
-    /// a change: a new owner's trees are compared when it is done.
+    /// Whether background work alone would make the live owners converge. Vacuously true while a
+    /// node suspects a peer, because anti-entropy skips suspected peers, and during a layout
+    /// change, because a new owner's Merkle trees are compared only afterwards.
     pub(super) fn owners_converge(&self) -> bool {
         let trusts = |host: &Host| host.suspects == 0;
         let is_readable = |host: &Host| host.is_lost || host.disk.is_intact();
@@ -44,7 +44,7 @@ impl World {
         self.hosts().all(is_sound)
     }
 
-    /// The world after hand-off and anti-entropy have gone on alone.
+    /// Returns the world after running only hinted handoff and anti-entropy.
     pub(crate) fn after_background(&self) -> Self {
         let mut world = self.clone();
         // A page may have nothing but keys of another bucket.
@@ -54,8 +54,8 @@ impl World {
         world
     }
 
-    /// Hands off as many hints as possible, then takes one step of anti-entropy. That comes last,
-    /// so that a copy that it leaves at a node that is no owner is noticed.
+    /// Hands off as many hints as possible, then runs one anti-entropy step. Anti-entropy runs last
+    /// so that a record that it leaves on a non-owner is detected.
     fn hand_off_and_compare(&mut self) {
         self.reaches(|world| !world.has_hints(), |world| world.fire_everywhere(Timer::Handoff));
         self.fire_everywhere(Timer::AntiEntropy);
@@ -77,7 +77,7 @@ impl World {
         goal(self)
     }
 
-    /// Fires a timer at every node where it is set, then runs to rest.
+    /// Fires a timer at every node where it is set, then runs until quiescent.
     fn fire_everywhere(&mut self, timer: Timer) {
         for at in 0..self.hosts.len() {
             if self.hosts[at].timers.contains(&timer) {
@@ -97,9 +97,8 @@ impl World {
         }
     }
 
-    /// Whether every damaged record would be repaired of which enough other owners hold an
-    /// undamaged copy, and every node that catches up would finish, if nodes went on to repair, to
-    /// catch up and to raise views.
+    /// Whether continued repair, catch-up and view bumps would finish every catch-up and repair
+    /// every corrupt record that is intact on enough other owners.
     pub(super) fn repair_can_end(&self) -> bool {
         let repairable: Vec<(usize, &RecordKey)> = self.repairable().collect();
         if repairable.is_empty() || !self.waits_for_background() {
@@ -109,14 +108,14 @@ impl World {
             let is_repaired = |(at, key): &(usize, &RecordKey)| {
                 world.hosts[*at].disk.durable_cell(key).is_none_or(Cell::is_intact)
             };
-            repairable.iter().all(is_repaired) && !world.waits_for_a_living_source()
+            repairable.iter().all(is_repaired) && !world.waits_for_a_live_source()
         };
         let mut world = self.clone();
         world.reaches(has_ended, Self::repair) || world.lacks_a_view()
     }
 
-    /// Whether a node still catches up although every owner that it may need is whole.
-    fn waits_for_a_living_source(&self) -> bool {
+    /// Whether a node is still catching up although all of its possible sources are intact.
+    fn waits_for_a_live_source(&self) -> bool {
         let newest = self.newest();
         let serves = |node: &NodeId| {
             let host = &self.hosts[self.setup.index(*node)];
@@ -125,33 +124,33 @@ impl World {
         // A node catches up in every partition and every bucket.
         let n = self.setup.bucket.n.max(self.setup.plan.others.owners);
         let mut sources = newest.partitions().iter().flat_map(|part| newest.owners(part, n));
-        sources.all(|owner| newest.names_lost(*owner) || serves(owner))
+        sources.all(|owner| newest.is_declared_lost(*owner) || serves(owner))
             && self.hosts().any(|host| !host.is_lost && host.timers.contains(&Timer::CatchUp))
     }
 
-    /// The records marked as damaged that other owners can repair, each with the number of its
-    /// node.
+    /// Returns the records marked corrupt that other owners can repair, each with its node index.
     fn repairable(&self) -> impl Iterator<Item = (usize, &RecordKey)> {
         let newest = self.newest();
         let bucket = &self.setup.bucket;
         let is_repairable = move |at: usize, key: &RecordKey| {
             let owners = newest.owners(key.partition, bucket.n);
-            let counts =
-                |owner: &&NodeId| **owner != self.setup.nodes[at] && !newest.names_lost(**owner);
+            let counts = |owner: &&NodeId| {
+                **owner != self.setup.nodes[at] && !newest.is_declared_lost(**owner)
+            };
             let others = owners.iter().filter(counts);
             let others: Vec<usize> = others.map(|owner| self.setup.index(*owner)).collect();
-            let need = (owners.len() + 1).saturating_sub(bucket.strict_w.into()).max(1);
+            let quorum = (owners.len() + 1).saturating_sub(bucket.strict_w.into()).max(1);
             let is_sound = |other: &&usize| {
                 let host = &self.hosts[**other];
                 !host.is_lost && host.disk.durable_cell(key).is_none_or(Cell::is_intact)
             };
             let sound = others.iter().filter(is_sound).count();
             let owns = self.setup.owns_in(at, newest);
-            owns && sound > 0 && sound >= need.min(others.len())
+            owns && sound > 0 && sound >= quorum.min(others.len())
         };
         let hosts = self.hosts().enumerate();
         hosts.flat_map(move |(at, host)| {
-            let is_marked = |cell: &Cell| cell.record().is_some_and(|r| r.damaged.is_some());
+            let is_marked = |cell: &Cell| cell.record().is_some_and(|r| r.corrupt.is_some());
             let marked = host.disk.durable().filter(move |(_, cell)| is_marked(cell));
             marked
                 .map(|(key, _)| key)
@@ -160,19 +159,19 @@ impl World {
         })
     }
 
-    /// The world after repairing, catching up and raising views have gone on alone.
+    /// Returns the world after running only repair, catch-up and view bumps.
     pub(crate) fn after_repair(&self) -> Self {
         let mut world = self.clone();
         world.reaches(|_| false, Self::repair);
         world
     }
 
-    /// Takes one step of repairing, catching up and raising views.
+    /// Runs one step of repair, catch-up and view bumps.
     fn repair(&mut self) {
         self.fire_everywhere(Timer::Recover);
         self.fire_everywhere(Timer::CatchUp);
-        if let Some(at) = (0..self.hosts.len()).find(|at| self.next_raised_view(*at).is_some()) {
-            self.raise(at, &mut ());
+        if let Some(at) = (0..self.hosts.len()).find(|at| self.next_bumped_view(*at).is_some()) {
+            self.bump(at, &mut ());
             self.run_to_rest();
         }
         let is_adoption = |action: &Action| matches!(action, Action::Adopt { .. });
@@ -182,14 +181,14 @@ impl World {
         }
     }
 
-    /// Whether a node wants to raise its view further than the plan allows.
+    /// Whether a node needs more view bumps than the plan allows.
     fn lacks_a_view(&self) -> bool {
         (0..self.hosts.len()).any(|at| {
             let host = &self.hosts[at];
-            let raised = |at| Some(self.view_of(at)?.raised(self.setup.nodes[at]).id());
+            let bumped = |at| Some(self.view_of(at)?.bumped(self.setup.nodes[at]).id());
             host.wants_above.is_some()
                 && host.wants_above == host.view
-                && raised(at).is_some_and(|id| self.setup.number_of(id).is_none())
+                && bumped(at).is_some_and(|id| self.setup.number_of(id).is_none())
         })
     }
 }

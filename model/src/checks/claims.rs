@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use cartwheel_properties::{Violation, claims};
 use cartwheel_protocol::{
-    Compared, Content, Fact, Input, Ticket, TreeId,
+    Compared, Content, Input, Report, SyncToken, TreeId,
     bucket::Spread,
     id::NodeId,
     key::RecordKey,
@@ -67,7 +67,7 @@ impl World {
             && let Some(Content::WriteHeld { .. } | Content::HintHeld { .. }) = message.content()
         {
             self.setup.index(*from)
-        } else if let Input::Synced(Ticket::Coordinated(..)) = input {
+        } else if let Input::Synced(SyncToken::Coordinated(..)) = input {
             at
         } else {
             return;
@@ -94,11 +94,11 @@ impl World {
         self.is_deleted() || self.setup.plan.clock_entries.is_some()
     }
 
-    /// Checks a fact that a shard reports.
-    pub(crate) fn check_fact(&mut self, at: usize, fact: &Fact) {
-        if let Fact::CaughtUp(view) = fact {
+    /// Checks that a shard's report is true.
+    pub(crate) fn check_report(&mut self, at: usize, report: &Report) {
+        if let Report::CaughtUp(view) = report {
             self.check_caught_up(at, *view);
-        } else if let Fact::Compared { tree, with, outcome: Compared::Equal } = fact {
+        } else if let Report::Compared { tree, with, outcome: Compared::Equal } = report {
             self.check_equal(at, *tree, *with);
         }
     }
@@ -114,7 +114,7 @@ impl World {
         let present = newest.owners(partition, n);
         let is_due =
             next.contains(&node) && (!present.contains(&node) || next.len() < present.len());
-        if !is_due || view.era() != newest.id().era() || self.may_forget_writes() {
+        if !is_due || view.epoch() != newest.id().epoch() || self.may_forget_writes() {
             return;
         }
         let is_missing = |op: &Op| {
@@ -134,7 +134,7 @@ impl World {
     }
 
     /// Checks that a partner whose tree was found equal holds everything that the node holds. It
-    /// may have merged more since it answered, and lost some in a crash or a reap round.
+    /// may have merged more since it responded, and lost some in a crash or a reap round.
     fn check_equal(&mut self, at: usize, tree: TreeId, with: NodeId) {
         let partner = self.setup.index(with);
         let has_happened = |kind| self.left(kind) < self.setup.plan.budgets.left(kind);
@@ -161,7 +161,7 @@ impl World {
     /// Checks that a node stores no record after it has reported that it is drained (rule H3).
     pub(crate) fn check_stays_drained(&mut self, at: usize, batch: &Batch) {
         let Some(drained) = self.hosts[at].drained else { return };
-        if self.view_of(at).is_some_and(|view| view.id().era() == drained.era())
+        if self.view_of(at).is_some_and(|view| view.id().epoch() == drained.epoch())
             && let Some((key, _)) = batch.records().next()
         {
             let node = self.setup.nodes[at];
@@ -178,8 +178,8 @@ impl World {
         }
     }
 
-    /// Checks that the view of a reap round lowers no floor, and has the one that its page needs
-    /// (rule T1).
+    /// Checks that a reap round's view does not lower the floor, and has the floor that the round's
+    /// page requires (rule T1).
     pub(crate) fn check_round(&mut self, at: usize, round: &View) {
         let before = self.view_of(at).and_then(|view| view.reaped().floor);
         let wanted = self.hosts[at].round_request.as_ref().and_then(|request| request.floor);

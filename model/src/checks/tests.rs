@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use cartwheel_properties::claims;
 use cartwheel_protocol::{
-    Compared, CopyPage, CopyQuery, Effect, Fact, FreeSpace, Input, TreeId,
+    Compared, CopyPage, CopyQuery, Effect, FreeSpace, Input, Report, TreeId,
     bucket::Kind,
     id::{AddId, Incarnation, NodeId},
     object::{Addition, Value},
     reap_page::Reaped,
-    record::{Owed, Record, Storage as _, Stored},
+    record::{HintTargets, Record, Storage as _, Stored},
     request::{Refusal, Response},
     rules::Rules,
     version::{Actor, Dot, VersionVector},
@@ -218,19 +218,19 @@ fn an_undeliverable_hint_is_detected() {
         panic!("node 1 holds a hint")
     };
     let view = world.newest().id();
-    // A node that owns nothing may take the hint, and that does not settle it.
-    record.owed = Owed::new(view, [world.setup().nodes[2]]);
+    // A non-owner may accept the hint, but that does not complete the handoff.
+    record.hint_targets = HintTargets::new(view, [world.setup().nodes[2]]);
     write_at(&mut world, 1, key, record);
     assert_eq!(world.violation(), Some(Property::HintsCanEnd));
 }
 
 #[test]
-fn owners_that_differ_and_whose_trees_do_not_are_detected() {
+fn divergent_owners_with_equal_trees_are_detected() {
     let plan = WorldPlan::new(2, 0, Kind::Register).trees();
     let mut world = World::new(&plan, Rules::sound());
     run_to_end(&mut world);
     assert!(!world.breaks(Property::OwnersConverge));
-    // The record is written behind the tree's back.
+    // Write the record without updating the Merkle tree.
     store(&mut world, object(Vec::new(), &[AddId(1)]));
     assert!(world.breaks(Property::OwnersConverge));
     assert!(world.breaks(Property::EqualTreesMeanEqualCopies));
@@ -241,14 +241,14 @@ fn owners_that_differ_and_whose_trees_do_not_are_detected() {
 }
 
 #[test]
-fn a_damaged_record_that_is_never_repaired_is_detected() {
+fn an_unrepaired_corrupt_record_is_detected() {
     let plan =
         WorldPlan::new(2, 0, Kind::Register).client(Script::new([put()])).may(Budget::Raise, 1);
     let mut world = World::new(&plan, Rules::sound());
     world.apply(Action::Invoke { client: 0, at: 0 }, &mut ());
     run_to_end(&mut world);
     let key = world.setup().keys[0].clone();
-    let record = Record { damaged: Some(world.newest().id()), ..Record::default() };
+    let record = Record { corrupt: Some(world.newest().id()), ..Record::default() };
     write_at(&mut world, 0, key, record);
     world.ghost.make_mut().lose(1);
     assert_eq!(world.violation(), None, "the scan after the start is still to come");
@@ -285,7 +285,7 @@ fn a_stalled_request_is_detected() {
 }
 
 #[test]
-fn what_was_reaped_and_is_written_again_is_detected() {
+fn a_resurrected_reaped_entry_is_detected() {
     let deleted = Object::from_parts(VersionVector::from_dots([dot(1)]), Vec::new(), Vec::new());
     let cancelled = Object::from_parts(VersionVector::default(), Vec::new(), vec![op(0).add_id()]);
     for (kind, task, entry, reaped) in [
@@ -390,7 +390,7 @@ fn claimed(world: &World, input: &Input, effects: &[Effect]) -> Option<Property>
     checked.err().map(|violation| violation.property)
 }
 
-/// The request that is in flight to the second node, and the effects with which it answers.
+/// The request that is in flight to the second node, and the effects with which it responds.
 fn answered(world: &World) -> (Input, Vec<Effect>) {
     let packet = &world.network.packets()[0];
     let input = Input::Message { from: packet.from, message: packet.message.clone() };
@@ -432,7 +432,7 @@ fn impossible_counts_are_detected() {
 }
 
 #[test]
-fn an_answer_that_differs_from_the_record_is_detected() {
+fn a_response_that_differs_from_the_record_is_detected() {
     let mut world = requested(Kind::Register, &[get()]);
     let (input, effects) = answered(&world);
     assert_eq!(claimed(&world, &input, &effects), None);
@@ -444,23 +444,23 @@ fn an_answer_that_differs_from_the_record_is_detected() {
 fn equal_trees_of_unequal_copies_are_detected() {
     let mut world = done(Kind::Register, &[]);
     let tree = TreeId { partition: world.setup.keys[0].partition, n: 2 };
-    let equal = Fact::Compared { tree, with: world.node(1), outcome: Compared::Equal };
-    world.check_fact(0, &equal);
+    let equal = Report::Compared { tree, with: world.node(1), outcome: Compared::Equal };
+    world.check_report(0, &equal);
     assert_eq!(world.violation(), None);
     store(&mut world, object(Vec::new(), &[AddId(1)]));
-    world.check_fact(0, &equal);
+    world.check_report(0, &equal);
     assert_eq!(world.violation(), Some(Property::AnswersAreTrue));
 }
 
-/// The property that `node` violates in `view` by a step that reports a fact, leaves the disk of
-/// the first node, and finds the key absent before.
-fn reported(world: &World, node: NodeId, view: &View, fact: Fact) -> Option<Property> {
+/// Returns the property that `node` violates by emitting a report in `view`, in a step that starts
+/// with the key absent and ends with the first node's disk contents.
+fn reported(world: &World, node: NodeId, view: &View, report: Report) -> Option<Property> {
     let storage = &world.hosts[0].disk;
     let step = claims::Step {
         node,
         view,
         input: &Input::Space(FreeSpace::Ample),
-        effects: &[Effect::Report(fact)],
+        effects: &[Effect::Report(report)],
         written: &[(world.setup.keys[0].clone(), Stored::Absent)],
         storage,
         durable: &|key| storage.read_durable(key),
@@ -472,7 +472,7 @@ fn reported(world: &World, node: NodeId, view: &View, fact: Fact) -> Option<Prop
 fn a_drained_node_with_a_record_is_detected() {
     let view = done(Kind::Register, &[]).newest().clone();
     let drained = |tasks: &[Task]| {
-        reported(&done(Kind::Register, tasks), NodeId(99), &view, Fact::Drained(view.id()))
+        reported(&done(Kind::Register, tasks), NodeId(99), &view, Report::Drained(view.id()))
     };
     assert_eq!(drained(&[]), None);
     assert_eq!(drained(&[put()]), Some(Property::DrainedIsEmpty));
@@ -483,7 +483,7 @@ fn an_addition_at_the_floor_is_detected() {
     let world = done(Kind::Cart, &[Task::new(TaskKind::Add, &[0])]);
     let added = |floor: u128| {
         let view = world.newest().carrying(Reaped { fence: None, floor: Some(AddId(floor)) });
-        reported(&world, world.node(0), &view, Fact::Adopted(view.id()))
+        reported(&world, world.node(0), &view, Report::Adopted(view.id()))
     };
     assert_eq!(added(op(0).id() - 1), None);
     assert_eq!(added(op(0).id()), Some(Property::FloorsBind));
@@ -506,6 +506,6 @@ fn incomplete_backup_pages_are_detected() {
     };
     assert_eq!(check(|_| {}), None);
     assert_eq!(check(|page| page.copies.clear()), Some(Property::BackupsAreComplete));
-    assert_eq!(check(|page| page.damaged += 1), Some(Property::BackupsAreComplete));
+    assert_eq!(check(|page| page.corrupt += 1), Some(Property::BackupsAreComplete));
     assert_eq!(check(|page| page.listed.clear()), Some(Property::BackupsAreComplete));
 }

@@ -50,7 +50,7 @@ pub(crate) fn draw(start: &World, actions: &[Action]) -> String {
             Action::Invoke { at, .. }
             | Action::Retry { at, .. }
             | Action::Sync(at)
-            | Action::Raise(at)
+            | Action::Bump(at)
             | Action::Reap(at)
             | Action::Fire(at, _)
             | Action::Suspect { node: at, .. }
@@ -63,7 +63,7 @@ pub(crate) fn draw(start: &World, actions: &[Action]) -> String {
             | Action::PutBack(at)
             | Action::Fill(at)
             | Action::Adopt { node: at, .. }
-            | Action::Damage { node: at, .. } => {
+            | Action::Corrupt { node: at, .. } => {
                 let x = x(usize::from(*at));
                 put(format!("<circle cx='{x}' cy='{y}' r='3'/>"));
                 put(format!("<text x='{}' y='{}'>{label}</text>", x + 6, y - 7));

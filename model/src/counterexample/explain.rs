@@ -43,7 +43,7 @@ const PREDICATES: &[(Property, Facts)] = &[
     (Property::EqualTreesMeanEqualCopies, hidden_divergence),
     (Property::OwnersConverge, lasting_divergence),
     (Property::HintsCanEnd, lasting_hints),
-    (Property::RepairCanEnd, lasting_damage),
+    (Property::RepairCanEnd, unrepaired_corruption),
     (Property::HeldIsAcknowledged, unacknowledged_write),
     (Property::QuorumsAreFound, unanswered_request),
     (Property::OneReplyPerRequest, missing_reply),
@@ -146,7 +146,8 @@ impl Observer for Acknowledgements {
     }
 }
 
-/// States who acknowledged a write, who has it at the end, and which steps took copies away.
+/// Describes which nodes acknowledged a write, which store it at the end, and which steps removed
+/// copies.
 fn history(start: &World, actions: &[Action], op: Op) -> String {
     let key = key_of(start, op);
     let mut world = start.clone();
@@ -343,7 +344,7 @@ fn lasting_hints(world: &World) -> Option<String> {
     Some(format!("{BACKGROUND} a copy is still not handed off: {}.", records.join("; ")))
 }
 
-fn lasting_damage(world: &World) -> Option<String> {
+fn unrepaired_corruption(world: &World) -> Option<String> {
     let after = world.after_repair();
     let mut left = records_where(&after, |_, cell| !cell.is_intact());
     let behind = nodes(&after, |at| after.hosts[at].timers.contains(&Timer::CatchUp));
@@ -366,7 +367,7 @@ fn unacknowledged_write(world: &World) -> Option<String> {
 
 fn unanswered_request(world: &World) -> Option<String> {
     let op =
-        pending(world).find(|op| world.has_quorum(*op) && !world.are_answered_in_time(&[*op]))?;
+        pending(world).find(|op| world.has_quorum(*op) && !world.eventually_complete(&[*op]))?;
     Some(format!(
         "Enough nodes are up for the quorum of {op}: {}. The model then fired all fallback timers \
          several times without faults, and the request got no reply.",

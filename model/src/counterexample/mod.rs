@@ -32,7 +32,7 @@ pub struct Counterexample {
     pub steps: Vec<Step>,
     /// The last state.
     pub end: String,
-    /// A sequence diagram in SVG, of worlds only.
+    /// A sequence diagram in SVG; data model only.
     pub diagram: Option<String>,
 }
 
@@ -43,7 +43,7 @@ pub struct Step {
     pub action: String,
     /// The position of the action among those that were enabled.
     pub index: usize,
-    /// The inputs that nodes took and the effects that they gave.
+    /// The inputs that nodes handled and the effects that they emitted.
     pub effects: Vec<String>,
     /// The action and its main consequences in plain words, if the model can narrate them.
     pub narration: Option<Vec<String>>,
@@ -74,12 +74,12 @@ impl Counterexample {
         Self { property, why, state: summary, steps, end: state.to_string(), diagram }
     }
 
-    /// The sentence that ends a report: where it is, what is violated, and in how many steps.
+    /// Returns a report's last line: the scenario, the violated property and the step count.
     pub fn summary(&self, scenario: impl fmt::Display) -> String {
         format!("{scenario} violates `{}` at step {}", self.property, self.steps.len())
     }
 
-    /// The path that leads there in the Explorer's address.
+    /// Returns the URL path of the final state in the Explorer.
     pub fn address(&self) -> String {
         self.steps
             .iter()
@@ -134,7 +134,7 @@ impl fmt::Display for Counterexample {
     }
 }
 
-/// What the states of a path show about its violation.
+/// The explanation of a violation, derived from the states on its path.
 pub(crate) struct Explanation {
     /// The facts that violate the property, if its check states any.
     why: Option<String>,
@@ -166,7 +166,7 @@ pub(crate) trait Describe: State {
     /// Explains the violation of a property after these actions.
     fn explain(&self, actions: &[Self::Action], property: Property) -> Explanation;
 
-    /// Returns a sequence diagram of these actions in SVG, if the model draws them.
+    /// Returns a sequence diagram of these actions in SVG, if the model supports diagrams.
     fn diagram(&self, _actions: &[Self::Action]) -> Option<String> {
         None
     }

@@ -5,7 +5,7 @@
 //! with its vector clock. `check --verbose` prints every input and effect instead.
 
 use cartwheel_protocol::{
-    Effect, Fact, MESSAGE_KINDS, Message,
+    Effect, MESSAGE_KINDS, Message, Report,
     id::{AddId, NodeId},
     key::RecordKey,
     object::Object,
@@ -130,7 +130,9 @@ fn headline(world: &World, action: Action) -> String {
         Action::DropSent(at) => format!("the messages in flight from {} are lost", node_name(at)),
         Action::Restart(at) => format!("{} restarts", node_name(at)),
         Action::Wipe(at) => format!("{} loses its disk", node_name(at)),
-        Action::Damage { node, .. } => format!("the disk of {} corrupts a record", node_name(node)),
+        Action::Corrupt { node, .. } => {
+            format!("the disk of {} corrupts a record", node_name(node))
+        }
         Action::Suspect { .. }
         | Action::Trust { .. }
         | Action::Copy(_)
@@ -139,7 +141,7 @@ fn headline(world: &World, action: Action) -> String {
         | Action::Decree(_)
         | Action::Adopt { .. }
         | Action::Reap(_)
-        | Action::Raise(_) => world.line(action),
+        | Action::Bump(_) => world.line(action),
     }
 }
 
@@ -205,12 +207,12 @@ fn stored(
     })
 }
 
-/// `{c1.1} [n1:1] as a hint for n2`: a record with the owners that it is owed to and its mark of
-/// corruption, and its key if there are several.
+/// Formats a record with its hint targets, its corruption mark and, if there are several keys, its
+/// key: `{c1.1} [n1:1] as a hint for n2`.
 pub(super) fn record(world: &World, key: &RecordKey, cell: Option<&Cell>) -> String {
     let mut text = match cell {
         None => "nothing".to_owned(),
-        Some(Cell::Damaged) => "a corrupt record".to_owned(),
+        Some(Cell::Corrupt) => "a corrupt record".to_owned(),
         Some(Cell::Sound(record)) if record.object == Object::default() => "an empty record".into(),
         Some(Cell::Sound(record)) => object(world, &record.object),
     };
@@ -219,13 +221,13 @@ pub(super) fn record(world: &World, key: &RecordKey, cell: Option<&Cell>) -> Str
     }
     let Some(record) = cell.and_then(Cell::record) else { return text };
     let mut notes = String::new();
-    if let Some(owed) = &record.owed {
+    if let Some(owed) = &record.hint_targets {
         notes += &format!(" as a hint for {}", list(owed.owners.iter().map(NodeId::to_string)));
         if owed.view != world.view(0).id() {
             notes += &format!(" in {}", owed.view);
         }
     }
-    if let Some(view) = record.damaged {
+    if let Some(view) = record.corrupt {
         notes += &format!(", marked as corrupt in {view}");
     }
     text + &world.setup.renamed(&notes)
@@ -244,12 +246,12 @@ fn effect(world: &World, action: Action, node: NodeId, effect: &Effect) -> Optio
             let receiver = node_name(world.setup.index(*to));
             is_shown.then(|| format!("{node} sends {} to {receiver}", MESSAGE_KINDS[sent.kind()]))
         }
-        Effect::Report(Fact::Answered(_) | Fact::Silent(_) | Fact::Adopted(_))
+        Effect::Report(Report::Responded(_) | Report::Silent(_) | Report::Adopted(_))
         | Effect::Sync(_)
         | Effect::SetTimer { .. }
         | Effect::CancelTimer(_) => None,
-        Effect::Report(fact) => {
-            Some(format!("{node} reports: {}", world.setup.renamed(&fact.to_string())))
+        Effect::Report(report) => {
+            Some(format!("{node} reports: {}", world.setup.renamed(&report.to_string())))
         }
     }
 }

@@ -25,11 +25,11 @@ pub struct Scenario {
 /// A replay file.
 #[derive(Clone, Debug)]
 pub struct Replay {
-    /// The start.
+    /// The preset and mutant to replay.
     pub scenario: Scenario,
     /// The property that is violated at the end; `None` if all properties hold all the way.
     pub expected: Option<Property>,
-    /// The build that wrote it.
+    /// The commit of the build that wrote the file.
     pub commit: String,
     /// Its actions, with their line numbers in the file.
     pub actions: Vec<(usize, String)>,
@@ -38,7 +38,7 @@ pub struct Replay {
 /// The reason why a replay failed.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum ReplayError {
-    /// A line of the header is not understood.
+    /// A header line is invalid.
     Header {
         /// The number of the line.
         line: usize,
@@ -54,7 +54,7 @@ pub enum ReplayError {
         /// The lines of the enabled actions.
         enabled: Vec<String>,
     },
-    /// The replay violates another property than its header says.
+    /// The violated property differs from the one in the header.
     Unexpected {
         /// The property that the header names.
         expected: Option<Property>,
@@ -144,7 +144,7 @@ impl Replay {
         Ok(Self { scenario, expected, commit, actions })
     }
 
-    /// The path in the Explorer's address that leads to the end.
+    /// Returns the URL path of the final state in the Explorer.
     pub fn address(&self) -> Result<String, ReplayError> {
         let mut path = "/#/steps/0".to_owned();
         self.follow(&mut |world, action| {
@@ -174,7 +174,7 @@ impl Replay {
         Ok(world)
     }
 
-    /// Has `apply` carry out each action, and returns the last world.
+    /// Calls `apply` for each action, and returns the final world.
     fn follow(&self, apply: &mut dyn FnMut(&mut World, Action)) -> Result<World, ReplayError> {
         let rules = self.scenario.rules().map_err(|NoMutants| ReplayError::NoMutants)?;
         let mut world = World::new(self.scenario.preset.world(), rules);

@@ -5,16 +5,16 @@ use std::cell::Cell;
 
 use cartwheel_properties::{claims, describe_save, violated_by};
 use cartwheel_protocol::{
-    Fact,
+    Report,
     id::NodeId,
-    membership::{Ballot, Choice, MemberEffect, MemberInput, MemberTimer, Saved},
+    membership::{Ballot, Choice, MemberEffect, MemberInput, MemberTimer, PersistentState},
     view::ViewId,
 };
 
 use super::{Cluster, host::Host};
 use crate::{hashed::fingerprint, property::Property};
 
-/// How often members propose in turn before a vote must have ended.
+/// The number of proposal rounds within which a vote must terminate.
 const ROUNDS: usize = 4;
 
 thread_local! {
@@ -70,15 +70,15 @@ impl Cluster {
     fn unreported_progress(&self) -> Option<String> {
         self.members().find_map(|(node, host)| {
             let told = host.membership.as_ref()?.rows().find(|row| row.node == node)?;
-            let is_told = |fact: &Fact| {
-                let adopted = matches!(fact, Fact::Adopted(view) if told.view >= Some(*view));
+            let is_told = |report: &Report| {
+                let adopted = matches!(report, Report::Adopted(view) if told.view >= Some(*view));
                 let caught_up =
-                    matches!(fact, Fact::CaughtUp(view) if told.caught_up >= Some(*view));
+                    matches!(report, Report::CaughtUp(view) if told.caught_up >= Some(*view));
                 adopted || caught_up
             };
-            let (shard, fact) = host.unreported.iter().find(|(_, fact)| is_told(fact))?;
+            let (shard, report) = host.unreported.iter().find(|(_, report)| is_told(report))?;
             Some(format!(
-                "{node} gossips [{told}], but its shard {shard} has not reported `{fact}`."
+                "{node} gossips [{told}], but its shard {shard} has not reported `{report}`."
             ))
         })
     }
@@ -185,24 +185,24 @@ impl Cluster {
     }
 
     /// Returns a shard that a member would not wait for before it asks to be forgotten (rule H3).
-    /// Nobody leaves in this model, so a copy of the member is told that all other shards have
-    /// drained in `view`, and that this one has not, or only in an earlier era.
+    /// No member leaves in this model, so a clone of the member receives reports that all other
+    /// shards have drained in `view`, while this shard has not, or only in an earlier epoch.
     fn undrained_shard(&self, at: usize, view: ViewId) -> Option<u16> {
         let shards = 0..self.setup().shards;
-        let earlier = Some(self.setup().view.id()).filter(|first| first.era() < view.era());
+        let earlier = Some(self.setup().view.id()).filter(|first| first.epoch() < view.epoch());
         shards.clone().find(|late| {
             let Some(mut membership) = self.hosts[at].membership.clone() else { return false };
             let others = shards.clone().filter(|shard| shard != late).map(|shard| (shard, view));
             for (shard, view) in others.chain(earlier.map(|earlier| (*late, earlier))) {
-                let fact = Fact::Drained(view);
-                membership.step(MemberInput::Report { shard, fact }, &mut Vec::new());
+                let report = Report::Drained(view);
+                membership.step(MemberInput::Report { shard, report }, &mut Vec::new());
             }
             claims::stages_own_forget(self.setup().nodes[at], &membership)
         })
     }
 
-    /// Checks what a member saves next.
-    pub(super) fn check_save(&mut self, at: usize, after: &Saved) {
+    /// Checks the state that a member is about to persist.
+    pub(super) fn check_save(&mut self, at: usize, after: &PersistentState) {
         let before = self.hosts[at].newest_save();
         if let Some(property) = violated_by(before, after) {
             let why = describe_save(self.setup().nodes[at], before, after);
@@ -210,11 +210,11 @@ impl Cluster {
         }
     }
 
-    /// Checks that a majority has promised the ballot that is put to the vote, on disk.
+    /// Checks that a majority has durably promised the ballot of an `Accept`.
     pub(super) fn check_majority(&mut self, after: ViewId, ballot: Ballot) {
         let has_promised = |host: &&Host| {
-            let Saved { view, promised, .. } = &*host.saved;
-            view.id().era() > after.era() || *promised >= ballot
+            let PersistentState { view, promised, .. } = &*host.saved;
+            view.id().epoch() > after.epoch() || *promised >= ballot
         };
         let promised = self.hosts().filter(has_promised).count();
         let members = self.hosts().len();

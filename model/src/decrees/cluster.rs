@@ -5,10 +5,11 @@ use std::{fmt, sync::Arc};
 
 use cartwheel_properties::{Decrees, describe_saved, known_rows, lost_knowledge};
 use cartwheel_protocol::{
-    Fact,
+    Report,
     id::NodeId,
     membership::{
-        MemberEffect, MemberInput, MemberMessage, MemberTimer, Membership, Saved, who_must_catch_up,
+        MemberEffect, MemberInput, MemberMessage, MemberTimer, Membership, PersistentState,
+        nodes_to_catch_up,
     },
     rules::Rules,
     view::{View, ViewId},
@@ -26,23 +27,22 @@ use crate::{
     property::Property,
 };
 
-/// A state of the exploration. Parts that an event does not change are shared with the cluster
-/// before.
+/// A state of the membership model. Unchanged parts are shared with the previous state.
 #[derive(Clone, Eq, Hash, PartialEq)]
 pub struct Cluster {
     setup: Hashed<DecreeSetup>,
     pub(super) hosts: Vec<Hashed<Host>>,
     network: Hashed<Vec<Hashed<Packet>>>,
     pub(super) ghost: Hashed<Decrees>,
-    /// The events that may still happen.
+    /// The remaining event budgets.
     left: Budgets,
 }
 
 impl Cluster {
-    /// The first cluster: every member runs, has the first view, and knows that the others have it.
+    /// Returns the initial state: every member is up and knows that all have the first view.
     pub fn new(plan: &DecreePlan, rules: Rules) -> Self {
         let setup = plan.setup(rules);
-        let host = |_: &NodeId| Hashed::new(Host::new(Saved::new(setup.view.clone())));
+        let host = |_: &NodeId| Hashed::new(Host::new(PersistentState::new(setup.view.clone())));
         let mut cluster = Self {
             hosts: setup.nodes.iter().map(host).collect(),
             network: Hashed::new(Vec::new()),
@@ -76,7 +76,7 @@ impl Cluster {
         &self.network
     }
 
-    /// How often an event of this kind may still happen.
+    /// Returns the remaining budget for this kind of event.
     pub fn left(&self, kind: Budget) -> u8 {
         self.left.left(kind)
     }
@@ -94,7 +94,7 @@ impl Cluster {
         at.expect("members know only members")
     }
 
-    /// Whether this member may propose next, as far as the plan says who does.
+    /// Whether the plan's proposer order, if any, lets this member propose next.
     pub(super) fn is_the_turn_of(&self, node: u8) -> bool {
         let so_far = self.setup.proposals - self.left(Budget::Propose);
         let next = self.setup.proposing.get(usize::from(so_far));
@@ -121,19 +121,19 @@ impl Cluster {
                 self.step(usize::from(at), input, observer);
             }
             Event::Report(at) => self.report(usize::from(at), observer),
-            Event::Raise(at) => {
+            Event::Bump(at) => {
                 self.spend(Budget::Raise);
                 let view = self.hosts[usize::from(at)].membership.as_ref().and_then(|of| of.view());
                 if let Some(view) = view.map(|view| view.id()) {
                     self.ghost.make_mut().wants_above(self.setup.nodes[usize::from(at)], view);
                 }
-                self.report_from_shard(usize::from(at), Fact::Damaged, observer);
+                self.report_from_shard(usize::from(at), Report::Corrupt, observer);
             }
             Event::Reap(at) => {
                 self.spend(Budget::Reap);
                 let page = self.setup.page.clone();
                 let floor = Some(self.setup.floor);
-                let reap = |view| Fact::Reap { view, page, floor };
+                let reap = |view| Report::Reap { view, page, floor };
                 self.report_from_shard(usize::from(at), reap, observer);
             }
             Event::Crash { node, keep } => {
@@ -149,16 +149,16 @@ impl Cluster {
         self.drop_ignored_messages();
     }
 
-    /// A shard reports something about the view that it has.
+    /// Passes membership a shard's report about its current view.
     fn report_from_shard(
         &mut self,
         at: usize,
-        fact: impl FnOnce(ViewId) -> Fact,
+        report: impl FnOnce(ViewId) -> Report,
         observer: &mut dyn Observer,
     ) {
         let view = self.hosts[at].membership.as_ref().and_then(|of| of.view());
         let Some(view) = view.map(|view| view.id()) else { return };
-        self.step(at, MemberInput::Report { shard: 0, fact: fact(view) }, observer);
+        self.step(at, MemberInput::Report { shard: 0, report: report(view) }, observer);
     }
 
     fn spend(&mut self, kind: Budget) {
@@ -194,7 +194,7 @@ impl Cluster {
 
     fn crash(&mut self, at: usize, keep: usize, observer: &mut dyn Observer) {
         let me = self.setup.nodes[at].0;
-        let Saved { promised, accepted, .. } = self.hosts[at].newest_save();
+        let PersistentState { promised, accepted, .. } = self.hosts[at].newest_save();
         let has_voted = accepted.as_ref().is_some_and(|vote| vote.ballot == *promised);
         if promised.round > 0 && promised.proposer != me && !has_voted {
             observer.note(Witness::VoterCrashed);
@@ -213,21 +213,21 @@ impl Cluster {
         host.propose_is_set = false;
     }
 
-    /// Makes the oldest pending state of a node durable and hands its ticket back.
+    /// Makes a node's oldest pending state durable and delivers its sync token.
     fn sync(&mut self, at: usize, observer: &mut dyn Observer) {
         let host = self.hosts[at].make_mut();
-        let PendingSave { saved, ticket } = host.tail.remove(0);
+        let PendingSave { saved, token } = host.tail.remove(0);
         host.saved = saved;
-        self.step(at, MemberInput::Synced(ticket), observer);
+        self.step(at, MemberInput::Synced(token), observer);
     }
 
-    /// Membership receives the next report of the node's shards on their view.
+    /// Delivers the next pending shard report to the node's membership.
     fn report(&mut self, at: usize, observer: &mut dyn Observer) {
-        let (shard, fact) = self.hosts[at].make_mut().unreported.remove(0);
-        if let Fact::CaughtUp(view) = fact {
+        let (shard, report) = self.hosts[at].make_mut().unreported.remove(0);
+        if let Report::CaughtUp(view) = report {
             self.ghost.make_mut().shard_caught_up(self.setup.nodes[at], view);
         }
-        self.step(at, MemberInput::Report { shard, fact }, observer);
+        self.step(at, MemberInput::Report { shard, report }, observer);
     }
 
     /// Loses all messages in flight.
@@ -235,12 +235,12 @@ impl Cluster {
         self.network = Hashed::new(Vec::new());
     }
 
-    /// Lets all members gossip until each knows what the others know.
+    /// Runs gossip until all members converge.
     pub(super) fn gossip_everywhere(&mut self) {
         (0..self.hosts.len()).chain(0..self.hosts.len()).for_each(|at| self.gossip(at));
     }
 
-    /// Lets the members propose one after the other, as far as they want to.
+    /// Lets each member with a pending proposal propose in turn.
     pub(super) fn propose_everywhere(&mut self) {
         for at in 0..self.hosts.len() {
             if std::mem::take(&mut self.hosts[at].make_mut().propose_is_set) {
@@ -256,7 +256,7 @@ impl Cluster {
         self.settle();
     }
 
-    /// Delivers and saves everything that is under way, and what follows from it.
+    /// Delivers messages and syncs disks until nothing is pending.
     fn settle(&mut self) {
         loop {
             if let Some(at) = self.hosts.iter().position(|host| !host.tail.is_empty()) {
@@ -289,7 +289,7 @@ impl Cluster {
         }
     }
 
-    /// Gives a membership one input and carries out the effects.
+    /// Passes one input to a node's membership and executes the effects.
     fn step(&mut self, at: usize, input: MemberInput, observer: &mut dyn Observer) {
         let id = self.setup.nodes[at];
         let Some(membership) = &mut self.hosts[at].make_mut().membership else { return };
@@ -302,9 +302,9 @@ impl Cluster {
                 MemberEffect::Send { to, message } => {
                     self.send(Packet { from: id, to, message }, observer);
                 }
-                MemberEffect::Save { saved, ticket } => {
+                MemberEffect::Save { saved, token } => {
                     self.check_save(at, &saved);
-                    self.hosts[at].make_mut().tail.push(PendingSave { saved, ticket });
+                    self.hosts[at].make_mut().tail.push(PendingSave { saved, token });
                 }
                 MemberEffect::View(view) => self.install_view(at, &view, observer),
                 MemberEffect::Suspect { .. }
@@ -318,7 +318,8 @@ impl Cluster {
                 MemberEffect::ReadClock { asker } => {
                     self.step(at, MemberInput::Clock { asker, now_ms: 0 }, observer);
                 }
-                // The choice is the length of a pause, and time does not pass here.
+                // The choice is a backoff duration, which is irrelevant because the model has no
+                // time.
                 MemberEffect::Choose { choice, among: _ } => {
                     self.step(at, MemberInput::Chosen(choice, 0), observer);
                 }
@@ -333,7 +334,7 @@ impl Cluster {
             let differs = |host: &Host| {
                 let save = host.newest_save();
                 let voted = save.accepted.as_ref().filter(|vote| vote.decree != proposal.decree);
-                voted.is_some() && save.view.id().era() == after.era()
+                voted.is_some() && save.view.id().epoch() == after.epoch()
             };
             if proposal.is_bound {
                 observer.note(Witness::VoteTakenUp);
@@ -358,7 +359,7 @@ impl Cluster {
         finishes.then(|| self.ghost.unseen(view, seen)).flatten()
     }
 
-    /// Gives a view to the shards of a node.
+    /// Installs a view in a node's shards.
     fn install_view(&mut self, at: usize, view: &Arc<View>, observer: &mut dyn Observer) {
         let id = view.id();
         let node = self.setup.nodes[at];
@@ -375,10 +376,10 @@ impl Cluster {
             observer.note(Witness::Unfit);
         }
         let host = self.hosts[at].make_mut();
-        if id.raise.number > 0 {
-            observer.note(Witness::Raised);
-            if id.raise.by == node && host.has_promised() {
-                observer.note(Witness::RaisedAmidVote);
+        if id.bump.number > 0 {
+            observer.note(Witness::ViewBumped);
+            if id.bump.by == node && host.has_promised() {
+                observer.note(Witness::BumpedDuringVote);
             }
         }
         if id.layout > 1 && view.next().is_none() {
@@ -388,9 +389,9 @@ impl Cluster {
         if self.setup.reports {
             self.ghost.make_mut().awaits(view, self.setup.shards);
             for shard in 0..self.setup.shards {
-                host.unreported.push((shard, Fact::Adopted(id)));
-                if who_must_catch_up(view).contains(&node) {
-                    host.unreported.push((shard, Fact::CaughtUp(id)));
+                host.unreported.push((shard, Report::Adopted(id)));
+                if nodes_to_catch_up(view).contains(&node) {
+                    host.unreported.push((shard, Report::CaughtUp(id)));
                 }
             }
         }

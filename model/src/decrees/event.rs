@@ -11,24 +11,24 @@ use crate::{budget::Budget, hashed::FoldHasher};
 pub enum Event {
     /// A message arrives.
     Deliver(u16),
-    /// The oldest pending state of a node becomes durable, and its ticket is handed back.
+    /// A node's oldest pending state becomes durable, and its sync token is delivered.
     Sync(u8),
-    /// The timer before a proposal runs out at a node.
+    /// A node's proposal timer fires.
     Propose(u8),
     /// A node's shards report that they have adopted a view, or caught up.
     Report(u8),
-    /// A node's shard found damage and wants a newer view.
-    Raise(u8),
+    /// A node's shard detects corruption and requests a view bump.
+    Bump(u8),
     /// A node's shard begins a reap round.
     Reap(u8),
-    /// A process dies.
+    /// A process crashes.
     Crash {
         /// The node.
         node: u8,
         /// Number of pending states that survive, oldest first.
         keep: u8,
     },
-    /// A process starts again.
+    /// A process restarts.
     Restart(u8),
 }
 
@@ -55,9 +55,9 @@ impl Cluster {
             if !host.unreported.is_empty() {
                 events.push(Event::Report(node));
             }
-            let may_raise = self.setup().raising.contains(&node) && host.may_raise();
-            if may_raise && self.left(Budget::Raise) > 0 {
-                events.push(Event::Raise(node));
+            let may_bump = self.setup().raising.contains(&node) && host.may_bump();
+            if may_bump && self.left(Budget::Raise) > 0 {
+                events.push(Event::Bump(node));
             }
             if self.setup().reaper == Some(node) && self.left(Budget::Reap) > 0 {
                 events.push(Event::Reap(node));
@@ -77,7 +77,7 @@ impl Cluster {
             Event::Sync(at) => format!("sync {}", node(at)),
             Event::Propose(at) => format!("{} proposes", node(at)),
             Event::Report(at) => format!("the shards of {} report", node(at)),
-            Event::Raise(at) => format!("{} raises the view", node(at)),
+            Event::Bump(at) => format!("{} raises the view", node(at)),
             Event::Reap(at) => format!("{} begins a reap round", node(at)),
             Event::Crash { node: at, keep } => format!("crash {} keep {keep}", node(at)),
             Event::Restart(at) => format!("restart {}", node(at)),
@@ -95,7 +95,7 @@ impl Cluster {
             Event::Sync(_)
             | Event::Propose(_)
             | Event::Report(_)
-            | Event::Raise(_)
+            | Event::Bump(_)
             | Event::Reap(_)
             | Event::Crash { .. }
             | Event::Restart(_) => (1_u8, event).hash(&mut hasher),

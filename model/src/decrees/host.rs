@@ -4,9 +4,9 @@
 use std::{fmt, sync::Arc};
 
 use cartwheel_protocol::{
-    Fact,
+    Report,
     id::NodeId,
-    membership::{MemberInput, MemberMessage, MemberTicket, Membership, Saved},
+    membership::{MemberInput, MemberMessage, MemberSyncToken, Membership, PersistentState},
 };
 
 /// A node: its disk and, while it runs, its membership.
@@ -15,20 +15,20 @@ pub struct Host {
     /// `None` while the process is down.
     pub(super) membership: Option<Membership>,
     /// The durable state.
-    pub(super) saved: Arc<Saved>,
+    pub(super) saved: Arc<PersistentState>,
     /// The states that are not durable yet, oldest first.
     pub(super) tail: Vec<PendingSave>,
-    /// Whether the timer before a proposal is set.
+    /// Whether the proposal timer is set.
     pub(super) propose_is_set: bool,
-    /// Reports of its shards, by number, on their newest view that membership has not received yet.
-    pub(super) unreported: Vec<(u16, Fact)>,
+    /// Reports on the newest view that membership has not received yet, each with its shard index.
+    pub(super) unreported: Vec<(u16, Report)>,
 }
 
-/// A state that a member saves, and the ticket that waits until it is durable.
+/// An unsynced persistent state, and the sync token to deliver once it is durable.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub(super) struct PendingSave {
-    pub(super) saved: Arc<Saved>,
-    pub(super) ticket: MemberTicket,
+    pub(super) saved: Arc<PersistentState>,
+    pub(super) token: MemberSyncToken,
 }
 
 /// One message in flight.
@@ -43,8 +43,8 @@ pub struct Packet {
 }
 
 impl Host {
-    /// A member that has saved this state and does not run yet.
-    pub(super) fn new(saved: Saved) -> Self {
+    /// Returns a stopped member with this persistent state.
+    pub(super) fn new(saved: PersistentState) -> Self {
         Self {
             membership: None,
             saved: Arc::new(saved),
@@ -59,7 +59,7 @@ impl Host {
         self.membership.is_some()
     }
 
-    /// Whether the timer before a proposal is set, and there is something to propose.
+    /// Whether the proposal timer is set and a proposal is due.
     pub(super) fn may_propose(&self) -> bool {
         let is_due = |membership: &Membership| {
             let changes = membership.view().is_some_and(|view| view.next().is_some());
@@ -73,14 +73,14 @@ impl Host {
         self.newest_save().promised.round > 0
     }
 
-    /// Whether a raised view would differ from this one in more than its number.
-    pub(super) fn may_raise(&self) -> bool {
+    /// Whether a bumped view would differ from the current view in more than its id.
+    pub(super) fn may_bump(&self) -> bool {
         let view = self.membership.as_ref().and_then(|membership| membership.view());
         self.has_promised() || view.is_some_and(|view| view.next().is_some())
     }
 
-    /// The newest state that it has saved, durable or not.
-    pub(super) fn newest_save(&self) -> &Saved {
+    /// Returns the most recently written state, synced or not.
+    pub(super) fn newest_save(&self) -> &PersistentState {
         self.tail.last().map_or(&self.saved, |pending| &pending.saved)
     }
 
@@ -97,15 +97,15 @@ impl Host {
 
     /// Whether a message can have no effect from now on, whatever else happens.
     pub(super) fn ignores(&self, message: &MemberMessage) -> bool {
-        let Saved { view: durable, promised, .. } = &*self.saved;
+        let PersistentState { view: durable, promised, .. } = &*self.saved;
         let waits = || self.membership.as_ref().is_some_and(|of| of.waits_for(message));
         match message {
             MemberMessage::View(view) => view.id() <= durable.id(),
             MemberMessage::Promise(..) | MemberMessage::Accepted(..) => !waits(),
             // Every later proposal has a higher ballot than the promised one.
             MemberMessage::Rejected(after, ballot) => {
-                let now = durable.id().era();
-                let of = after.era();
+                let now = durable.id().epoch();
+                let of = after.epoch();
                 !waits() && (now > of || (now == of && promised >= ballot))
             }
             MemberMessage::Gossip { .. }

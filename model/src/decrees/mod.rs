@@ -3,7 +3,7 @@
 //! A *decree* is the outcome of one Paxos round on the next layout. In the data model a plan lists
 //! the decrees. Here two or three production
 //! [`Membership`](cartwheel_protocol::membership::Membership) state machines propose, vote, crash,
-//! raise the view and finish a change. Their shards are stubs that only report progress.
+//! bump the view and finish a change. Their shards are stubs that only report progress.
 //!
 //! # Abstractions
 //!

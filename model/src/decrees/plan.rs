@@ -21,7 +21,7 @@ use crate::budget::{Budget, Budgets};
 pub struct DecreePlan {
     /// Number of members, named n1, n2 and so on.
     pub members: u8,
-    /// Number of owners that a key has.
+    /// The replication factor N.
     pub owners: u8,
     /// The members, numbered from zero, at which a change is staged. The n-th change gives n1 the
     /// weight n + 1.
@@ -30,25 +30,25 @@ pub struct DecreePlan {
     pub reports: bool,
     /// Number of shards of each member. They report one after the other.
     pub shards: u16,
-    /// Whether members know of all changes at the start, and gossip alone must be enough in every
-    /// state for all to know the same.
+    /// Whether members know all staged changes initially, and gossip alone must make them converge
+    /// from every state.
     pub gossip: bool,
-    /// The members that propose, one after the other; without any all may, within the budget.
+    /// The proposers, in order. If empty, any member may propose within the budget.
     pub proposing: Vec<u8>,
     /// The members that may crash, within the budget.
     pub crashing: Vec<u8>,
-    /// The members whose shards may want a newer view, within the budget, once the member has made
-    /// a promise. Before that a raised view differs from the first one in its number only.
+    /// The members whose shards may request a view bump, within the budget, once the member has
+    /// made a promise. Before that, a bumped view differs from the first view only in its id.
     pub raising: Vec<u8>,
     /// The member whose shard may begin a reap round, within the budget.
     pub reaper: Option<u8>,
-    /// The floor of that round. All members' clocks say zero.
+    /// The floor of the reap round. Every member's wall clock reads zero.
     pub floor: AddId,
     /// How often each kind of event may happen.
     pub budgets: Budgets,
 }
 
-/// Everything in a cluster that never changes.
+/// The constants shared by all states of a membership model.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub(super) struct DecreeSetup {
     pub(super) nodes: Vec<NodeId>,
@@ -69,7 +69,7 @@ pub(super) struct DecreeSetup {
     pub(super) page: Arc<ReapPage>,
 }
 
-/// A change that is staged at a member, by its number.
+/// A staged change and the index of the member that stages it.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub(super) struct StagedAt {
     pub(super) at: u8,
@@ -102,7 +102,7 @@ impl DecreePlan {
         self
     }
 
-    /// Sets how often something may happen.
+    /// Sets the budget for a kind of event.
     #[must_use]
     pub fn may(mut self, kind: Budget, count: u8) -> Self {
         self.budgets = self.budgets.with(kind, count);

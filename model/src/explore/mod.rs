@@ -48,7 +48,7 @@ pub enum Verdict {
     Incomplete(&'static str),
 }
 
-/// The result and the figures of an exploration.
+/// The verdict and statistics of an exploration.
 #[derive(Clone, Debug)]
 pub struct Report {
     /// The result.

@@ -12,19 +12,19 @@ use crate::world::disk::Batch;
 
 /// An observer of the steps of a world, or of a cluster of members.
 pub trait Observer {
-    /// A replica takes an input.
+    /// Called when a replica handles an input.
     fn input(&mut self, _at: NodeId, _input: &Input) {}
 
-    /// A replica gives an effect.
+    /// Called when a replica emits an effect.
     fn effect(&mut self, _at: NodeId, _effect: &Effect) {}
 
-    /// A replica writes the batch of one step.
+    /// Called when a replica writes the batch of one step.
     fn write(&mut self, _at: NodeId, _batch: &Batch) {}
 
-    /// A membership gives an effect.
+    /// Called when a membership state machine emits an effect.
     fn member_effect(&mut self, _at: NodeId, _effect: &MemberEffect) {}
 
-    /// A witness was seen.
+    /// Called when a witness occurs.
     fn note(&mut self, _witness: Witness) {}
 }
 
@@ -60,7 +60,7 @@ impl Observer for Lines {
     fn member_effect(&mut self, at: NodeId, effect: &MemberEffect) {
         let text = match effect {
             MemberEffect::Send { to, message } => format!("sends {to} {message}"),
-            MemberEffect::Save { saved, ticket: _ } => format!("saves {}", describe_saved(saved)),
+            MemberEffect::Save { saved, token: _ } => format!("saves {}", describe_saved(saved)),
             MemberEffect::View(view) => format!("gives its shards {}", view.id()),
             // Members do not suspect each other here, and time does not pass.
             MemberEffect::Suspect { .. }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// An event that shows that an exploration covers something.
+/// A coverage event, which shows that an exploration exercises a particular behaviour.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum Witness {
     /// A write was acknowledged.
@@ -17,25 +17,25 @@ pub enum Witness {
     FallbackRead,
     /// A hint was delivered and dropped.
     HintDelivered,
-    /// A crash lost something that was not synced.
+    /// A crash lost an unsynced write.
     CrashLost,
-    /// A crash kept something that was not synced.
+    /// An unsynced write survived a crash.
     CrashKept,
     /// Messages of a dead node were lost with it.
     CrashDroppedSent,
     /// A crashed node started again.
     Restarted,
-    /// A disk was wiped that held something.
+    /// A non-empty disk was wiped.
     DiskLost,
-    /// A disk was put back to an earlier state.
+    /// A disk was rolled back to an earlier state.
     RolledBack,
-    /// A record was damaged.
-    Damaged,
-    /// A view was raised.
-    Raised,
-    /// A damaged record was repaired.
-    DamageRepaired,
-    /// A damaged record was repaired without an owner that is named as lost.
+    /// A record was corrupted.
+    Corrupt,
+    /// A view was bumped.
+    ViewBumped,
+    /// A corrupt record was repaired.
+    CorruptionRepaired,
+    /// A corrupt record was repaired without an owner that was declared lost.
     RepairedDespiteLoss,
     /// The loss of a record was accepted.
     LossAccepted,
@@ -51,7 +51,7 @@ pub enum Witness {
     Cancelled,
     /// A value was missing from a read after a later put replaced it.
     Replaced,
-    /// A node opened a second actor for a key within one run.
+    /// A node created a second actor for a key within one incarnation.
     FreshActor,
     /// A cart forgot the oldest of its cancelled add_ids.
     CancelledBound,
@@ -69,7 +69,7 @@ pub enum Witness {
     Unavailable,
     /// A write was acknowledged when all of its slots were filled.
     SlotsAll,
-    /// Every owner answered a read after something was lost.
+    /// Every owner responded to a read after the owners may have diverged.
     ReadRepaired,
     /// Owners compared their trees and repaired a difference.
     TreesRepaired,
@@ -83,32 +83,32 @@ pub enum Witness {
     JointRead,
     /// A write was acknowledged in a joint view.
     JointWrite,
-    /// A node was not fit for a reap round.
+    /// A node did not meet the preconditions of a reap round.
     Unfit,
-    /// An owner dropped what a reap round named.
+    /// An owner garbage-collected the entries listed by a reap round.
     Reaped,
     /// An addition was refused because its id is too old.
     TooOld,
-    /// A former member reported that it holds nothing any more.
+    /// A former member reported that it is drained.
     Drained,
     /// A node started with its old view after it was removed.
     RemovedReturns,
     /// The world was quiet after the last task.
     Quiet,
-    /// Two decrees were put to the vote, of which at most one could be made.
+    /// Two competing decrees were put to the vote.
     Rivals,
-    /// A proposer took up the decree that an earlier vote was for.
+    /// A proposer adopted a decree accepted in an earlier ballot.
     VoteTakenUp,
     /// A node crashed after its promise and before its vote.
     VoterCrashed,
-    /// A node raised the view between a promise or vote and the decree.
-    RaisedAmidVote,
-    /// All members were fit for a reap round.
+    /// A node bumped the view between a promise or vote and the decree.
+    BumpedDuringVote,
+    /// All members met the preconditions of a reap round.
     RoundCompleted,
 }
 
 impl Witness {
-    /// All of them, in the order in which they are reported.
+    /// All witnesses, in reporting order.
     pub const ALL: [Self; 50] = [
         Self::Acknowledged,
         Self::FallbackCounted,
@@ -122,9 +122,9 @@ impl Witness {
         Self::Restarted,
         Self::DiskLost,
         Self::RolledBack,
-        Self::Damaged,
-        Self::Raised,
-        Self::DamageRepaired,
+        Self::Corrupt,
+        Self::ViewBumped,
+        Self::CorruptionRepaired,
         Self::RepairedDespiteLoss,
         Self::LossAccepted,
         Self::Duplicated,
@@ -158,7 +158,7 @@ impl Witness {
         Self::Rivals,
         Self::VoteTakenUp,
         Self::VoterCrashed,
-        Self::RaisedAmidVote,
+        Self::BumpedDuringVote,
         Self::RoundCompleted,
     ];
 
@@ -177,9 +177,9 @@ impl Witness {
             Self::Restarted => "a node restarts",
             Self::DiskLost => "a disk is lost",
             Self::RolledBack => "a disk is put back to an earlier state",
-            Self::Damaged => "a record is damaged",
-            Self::Raised => "a view is raised",
-            Self::DamageRepaired => "a damaged record is recovered",
+            Self::Corrupt => "a record is damaged",
+            Self::ViewBumped => "a view is raised",
+            Self::CorruptionRepaired => "a damaged record is recovered",
             Self::RepairedDespiteLoss => {
                 "a damaged record is recovered without an owner that is named as lost"
             }
@@ -215,7 +215,7 @@ impl Witness {
             Self::Rivals => "two decrees are put to the vote",
             Self::VoteTakenUp => "a vote of a lower ballot is taken up",
             Self::VoterCrashed => "a node crashes between promise and vote",
-            Self::RaisedAmidVote => "a node that has promised raises the view",
+            Self::BumpedDuringVote => "a node that has promised raises the view",
             Self::RoundCompleted => "all are fit for a reap round",
         }
     }

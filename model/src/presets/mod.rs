@@ -1,7 +1,7 @@
 //! Presets: short text files that each describe a cluster small enough to check exhaustively.
 //!
 //! ```text
-//! why: An owner answers late, after its fallback: together they count as one copy.
+//! why: An owner responds after its fallback: together they count as one copy.
 //! owners: 2
 //! fallbacks: 1
 //! client: put at n1
@@ -28,30 +28,30 @@ use crate::{
     world::plan::WorldPlan,
 };
 
-/// A cluster to explore, the reason, and the events that it must show.
+/// A cluster to explore, with its purpose and its required witnesses.
 #[derive(Clone, Debug)]
 pub struct Preset {
     /// Its name on the command line, or the path of its file.
     pub name: String,
-    /// The reason why it is explored, in one sentence.
+    /// The purpose of the preset, in one sentence.
     pub why: String,
     /// The cluster.
     pub plan: Plan,
-    /// The witnesses without which the exploration shows nothing.
+    /// The witnesses that must occur, or the exploration is vacuous.
     pub shows: Vec<Witness>,
     /// The property that it violates on purpose, if it is an example.
     pub expects: Option<Property>,
-    /// About the number of its states, if it is known. Small presets are explored first.
+    /// The approximate number of states, if known. Small presets are explored first.
     pub states: Option<u64>,
-    /// The lines that the command line adds to its text.
+    /// The `--set` overrides from the command line.
     pub settings: Vec<String>,
     text: String,
 }
 
-/// One of the two kinds of worlds.
+/// A plan for the data model or the membership model.
 #[derive(Clone, Debug)]
 pub enum Plan {
-    /// Replicas that serve clients, in layouts that the plan decrees.
+    /// Replicas serve clients, and the plan prescribes the layout changes.
     World(Box<WorldPlan>),
     /// Members that vote on layouts.
     Decrees(DecreePlan),
@@ -66,8 +66,8 @@ macro_rules! files {
     };
 }
 
-/// The files in `model/presets`, by theme: requests, fallbacks, carts, trees, changes, damage, reap
-/// rounds, votes.
+/// The files in `model/presets`, by theme: requests, fallbacks, carts, trees, changes, corruption,
+/// reap rounds, votes.
 const FILES: &[(&str, &str)] = files!["presets":
     "owners-crash"
     "restart"
@@ -293,7 +293,7 @@ impl Preset {
         preset.map_err(|message| format!("{name}: {message}"))
     }
 
-    /// Reads a text and checks that it can be explored.
+    /// Parses and validates a preset.
     pub(crate) fn checked(
         name: &str,
         text: &str,
@@ -304,7 +304,7 @@ impl Preset {
         Ok(preset)
     }
 
-    /// What its file says in the last line of this name.
+    /// Returns the value of the file's last line with this key.
     pub(crate) fn line(&self, name: &str) -> Option<&str> {
         let mut lines = self.text.lines().rev();
         lines.find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(':')?.trim()))
@@ -315,7 +315,7 @@ impl Preset {
         self.text.lines().map_while(|line| line.strip_prefix('#')).map(str::trim)
     }
 
-    /// The properties that are checked in it.
+    /// Returns the properties that the preset checks.
     pub fn properties(&self) -> Vec<Property> {
         match &self.plan {
             Plan::World(plan) => {
@@ -332,11 +332,11 @@ impl Preset {
         self.states.is_some_and(|states| states <= MAX_QUICK_STATES)
     }
 
-    /// Its plan.
+    /// Returns the plan of a data-model preset.
     ///
     /// # Panics
     ///
-    /// If it is a preset of decrees.
+    /// If it is a membership-model preset.
     pub fn world(&self) -> &WorldPlan {
         match &self.plan {
             Plan::World(plan) => plan,

@@ -26,7 +26,7 @@ use crate::{
 /// A line of a file: `key: value`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Line<'a> {
-    /// Its number, or none for a setting of the command line.
+    /// The line number, or `None` for a command-line setting.
     number: Option<usize>,
     pub(super) key: &'a str,
     pub(super) value: &'a str,
@@ -59,7 +59,7 @@ impl Line<'_> {
         rest.map_or(Ok(nodes), |word| Err(format!("`{word}` is not a node such as n1")))
     }
 
-    /// The property that it names, which must be among `allowed`.
+    /// Parses the value as a property, which must be in `allowed`.
     fn property(&self, allowed: &[Property]) -> Result<Property, ErrorMessage> {
         let name = self.value;
         Property::named(name).filter(|property| allowed.contains(property)).ok_or_else(|| {
@@ -130,7 +130,7 @@ impl Preset {
         Ok(preset)
     }
 
-    /// Takes a line that is not part of the plan; `false` if it is.
+    /// Applies a metadata line. Returns `false` if the line belongs to the plan instead.
     fn take_title(&mut self, line: &Line<'_>) -> Result<bool, ErrorMessage> {
         let value = line.value;
         match line.key {
@@ -150,7 +150,7 @@ impl Preset {
     }
 }
 
-/// Reads the plan of a world. The numbers of nodes come first, since majorities follow from them.
+/// Parses a data-model plan. Node counts are read first, because default quorums depend on them.
 fn world_plan(lines: &[Line<'_>]) -> Result<WorldPlan, ErrorMessage> {
     let count = |key: &str, default: u8| {
         let line = lines.iter().rev().find(|line| line.key == key);
@@ -187,7 +187,7 @@ fn unknown(key: &str, keys: &str) -> ErrorMessage {
     format!("unknown name; {}", suggest(meant, names, &all))
 }
 
-/// Applies one line; `false` if its key means nothing.
+/// Applies one line. Returns `false` if its key is unknown.
 fn set_world(plan: &mut WorldPlan, line: &Line<'_>) -> Result<bool, ErrorMessage> {
     match line.key {
         "owners" | "fallbacks" => {}
@@ -292,7 +292,7 @@ fn spread(name: &str) -> Result<Spread, ErrorMessage> {
 const DECREE_KEYS: &str = "voters owners change reports shards gossip proposing crashing raising \
                            reaper floor why shows states";
 
-/// Reads the plan of members that vote.
+/// Parses a membership-model plan.
 fn decree_plan(lines: &[Line<'_>]) -> Result<DecreePlan, ErrorMessage> {
     let mut plan = DecreePlan::new(0);
     for line in lines {

@@ -1,4 +1,4 @@
-//! The texts of clients' tasks and of decrees: `put at n1 strict`, `replace n2 by n3`.
+//! Parsing and printing of client tasks and decrees: `put at n1 strict`, `replace n2 by n3`.
 
 use std::fmt;
 
@@ -11,7 +11,7 @@ use crate::{
     },
 };
 
-/// The words of a text, taken one by one.
+/// A tokenizer for whitespace-separated words.
 pub(super) struct Words<'a>(std::iter::Peekable<std::str::SplitWhitespace<'a>>);
 
 /// The kinds of tasks that need no argument, by the words that name them.
@@ -36,24 +36,24 @@ impl<'a> Words<'a> {
         self.0.next()
     }
 
-    /// The next word, which must be there.
+    /// Returns the next word, or an error that `what` is missing.
     fn expect(&mut self, what: &str) -> Result<&'a str, ErrorMessage> {
         self.next().ok_or_else(|| format!("{what} is missing at the end"))
     }
 
-    /// A number.
+    /// Parses a number.
     fn number(&mut self) -> Result<u8, ErrorMessage> {
         let word = self.expect("a number")?;
         word.parse().map_err(|_| format!("`{word}` is not a number from 0 to 255"))
     }
 
-    /// A node such as `n1`, as its number from zero.
+    /// Parses a node name such as `n1` into a zero-based index.
     pub(super) fn node(&mut self) -> Result<u8, ErrorMessage> {
         let word = self.expect("a node")?;
         node(word).ok_or_else(|| format!("`{word}` is not a node such as n1"))
     }
 
-    /// As many nodes as follow.
+    /// Parses zero or more node names.
     pub(super) fn nodes(&mut self) -> Vec<u8> {
         let mut nodes = Vec::new();
         while let Some(known) = self.0.peek().and_then(|word| node(word)) {
@@ -63,7 +63,7 @@ impl<'a> Words<'a> {
         nodes
     }
 
-    /// A task such as `c1.2`: the first client's second one.
+    /// Parses a task name such as `c1.2`, the first client's second task.
     pub(super) fn op(&mut self) -> Result<Op, ErrorMessage> {
         let word = self.expect("a task")?;
         let parts = word.strip_prefix('c').and_then(|rest| rest.split_once('.'));

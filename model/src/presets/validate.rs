@@ -25,13 +25,13 @@ const MAX_KEYS: u8 = 3;
 /// Clients and their tasks are limited so that a set of operations fits in 64 bits.
 const MAX_CLIENTS: usize = 8;
 const MAX_TASKS: usize = 8;
-/// An incarnation has four bits for the number of the run.
+/// An incarnation id has four bits for the start count.
 const MAX_RESTARTS: u32 = 14;
 /// Views are numbered with one byte.
 const MAX_VIEWS: usize = 255;
 
 const CLIENT_KEYS: [&str; 2] = ["client", "client-goes-on"];
-/// The keys whose lines add up. Of any other key the last line counts.
+/// The keys whose lines accumulate. For any other key the last line wins.
 const REPEATABLE_KEYS: [&str; 6] =
     ["client", "client-goes-on", "decree", "suspects", "may-suspect", "change"];
 
@@ -97,8 +97,8 @@ fn check_sizes(plan: &WorldPlan, lines: Lines<'_>) -> Result<(), ErrorMessage> {
     let why = format!("crash, wipe and copy may add up to at most {MAX_RESTARTS}");
     lines.ensure(count <= MAX_RESTARTS, &restarts.map(Budget::name), &why)?;
 
-    let raised = usize::from(plan.budgets.left(Budget::Raise)) * usize::from(nodes);
-    let views = (plan.decrees.len() + 1) * (raised + 1);
+    let bumped = usize::from(plan.budgets.left(Budget::Raise)) * usize::from(nodes);
+    let views = (plan.decrees.len() + 1) * (bumped + 1);
     let why = format!("this allows {views} views, and the limit is {MAX_VIEWS}");
     lines.ensure(views <= MAX_VIEWS, &["raise", "decree"], &why)
 }

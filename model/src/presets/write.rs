@@ -25,7 +25,7 @@ impl fmt::Display for Preset {
     }
 }
 
-/// Writes the lines that differ from what a file says by default.
+/// Writes the lines whose values differ from the defaults.
 fn write_world(plan: &WorldPlan, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     let default = WorldPlan::new(plan.owners, plan.fallbacks, Kind::Register);
     if plan.kind == Kind::Cart {
@@ -105,7 +105,7 @@ fn write_world(plan: &WorldPlan, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     write_budgets(plan.budgets, f)
 }
 
-/// Writes where faults may strike.
+/// Writes the lines that restrict faults to particular nodes.
 fn write_places(plan: &WorldPlan, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     write_nodes("slow", &plan.slow, f)?;
     write_nodes("behind", &plan.behind, f)?;

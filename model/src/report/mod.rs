@@ -31,7 +31,7 @@ pub enum Outcome {
     Holds,
     /// An exploration reached a limit before anything was found.
     Incomplete,
-    /// A property is violated, or an exploration shows nothing; with a mutant: it was not caught.
+    /// A property is violated or an exploration is vacuous; with a mutant: it was not caught.
     Violated,
 }
 

@@ -50,7 +50,7 @@ const fn rule(id: &'static str, says: &'static str) -> Rule {
     Rule { id, says }
 }
 
-/// The figures of a run against one mutant.
+/// The statistics of a run against one mutant.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Figures {
     /// Number of unique states that were checked until it was caught.
@@ -60,7 +60,7 @@ pub struct Figures {
 }
 
 impl Figures {
-    /// The figures of a report on the run that was to catch this mutant.
+    /// Extracts the statistics from the report of a run against this mutant.
     pub fn of(caught: &Caught, report: &Report) -> Self {
         let steps = match &report.verdict {
             Verdict::Violated(found) if found.property == caught.property => {

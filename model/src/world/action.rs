@@ -35,9 +35,9 @@ pub enum Action {
     Duplicate(u16),
     /// A message is lost.
     Drop(u16),
-    /// The oldest unsynced batch of a node becomes durable, and its tickets are handed back.
+    /// A node's oldest unsynced batch becomes durable, and its sync tokens are delivered.
     Sync(u8),
-    /// A timer of a node runs out.
+    /// A node's timer fires.
     Fire(u8, Timer),
     /// A node begins to suspect another.
     Suspect {
@@ -53,7 +53,7 @@ pub enum Action {
         /// The node that is trusted again.
         other: u8,
     },
-    /// A process dies.
+    /// A process crashes.
     Crash {
         /// The node.
         node: u8,
@@ -62,13 +62,13 @@ pub enum Action {
     },
     /// All messages in flight from a dead process are lost with it.
     DropSent(u8),
-    /// A process starts again.
+    /// A process restarts.
     Restart(u8),
     /// A disk is lost, and with it the node.
     Wipe(u8),
     /// A disk is copied.
     Copy(u8),
-    /// The copy of a disk is put in its place.
+    /// A disk is restored from its earlier copy.
     PutBack(u8),
     /// The free space of a disk falls below its reserve.
     Fill(u8),
@@ -83,10 +83,10 @@ pub enum Action {
     },
     /// An operator starts reaping at a node.
     Reap(u8),
-    /// A node raises the view, because a shard of it found damage or wants to begin a reap round.
-    Raise(u8),
+    /// A node bumps the view, because a shard detected corruption or requested a reap round.
+    Bump(u8),
     /// The checksum of a durable record fails from now on.
-    Damage {
+    Corrupt {
         /// The node.
         node: u8,
         /// The number of the key.
@@ -138,8 +138,8 @@ impl World {
                 format!("{} adopts {}", node(at), self.view(view).id())
             }
             Action::Reap(at) => format!("{} reaps", node(at)),
-            Action::Raise(at) => format!("{} raises the view", node(at)),
-            Action::Damage { node: at, key } => {
+            Action::Bump(at) => format!("{} raises the view", node(at)),
+            Action::Corrupt { node: at, key } => {
                 format!("damage {} {}", node(at), self.setup().keys[usize::from(key)])
             }
         }
@@ -175,8 +175,8 @@ impl World {
             | Action::Decree(_)
             | Action::Adopt { .. }
             | Action::Reap(_)
-            | Action::Raise(_)
-            | Action::Damage { .. } => (3_u8, action).hash(&mut hasher),
+            | Action::Bump(_)
+            | Action::Corrupt { .. } => (3_u8, action).hash(&mut hasher),
         }
         hasher.finish()
     }
@@ -242,7 +242,7 @@ impl World {
         for (at, host) in self.hosts.iter().enumerate() {
             for timer in &host.timers {
                 let matters = match timer {
-                    Timer::Recover => host.disk.has_damage(),
+                    Timer::Recover => host.disk.has_corruption(),
                     Timer::Handoff => self.may_hand_off(at),
                     Timer::Fallback(_)
                     | Timer::Deadline(_)
@@ -258,9 +258,9 @@ impl World {
         }
     }
 
-    /// Whether the timer of hand-off makes a difference at a node. Owners hold no hints, and a node
-    /// with an empty disk has only to report that it is drained. Where there are more partitions
-    /// than one, a pass may be half done when the view changes.
+    /// Whether the handoff timer can have an effect at a node. Owners store no hints, and a node
+    /// with an empty disk only has to report that it is drained. With several partitions, a pass
+    /// may be incomplete when the view changes.
     fn may_hand_off(&self, at: usize) -> bool {
         let host = &self.hosts[at];
         self.view_of(at).is_some_and(|view| {
@@ -288,14 +288,14 @@ impl World {
         if host.is_up() && self.left(Budget::Crash) > 0 && is_among(&self.setup.plan.crashing) {
             actions.push(Action::Crash { node, keep: 0 });
             let tail = host.disk.tail().iter().enumerate();
-            // To keep a batch that writes nothing is the same as to lose it.
+            // Keeping an empty batch is equivalent to losing it.
             actions.extend(
                 tail.filter(|(_, batch)| !batch.is_empty())
                     .map(|(keep, _)| Action::Crash { node, keep: keep as u8 + 1 }),
             );
         }
-        // All messages of the dead process are lost, or none: some of them may have arrived before.
-        // That some arrive after its restart and others never do takes the budget of drops.
+        // The crashed process's remaining messages are dropped all together or not at all.
+        // Delivering some after the restart and losing others requires the `drop` budget.
         if !host.is_up() && self.network.packets().iter().any(|p| p.from == self.node(node)) {
             actions.push(Action::DropSent(node));
         }
@@ -319,7 +319,7 @@ impl World {
         if may_lose && self.left(Budget::Damage) > 0 {
             for (number, key) in self.setup.keys.iter().enumerate() {
                 if host.disk.durable_cell(key).is_some_and(|cell| cell.record().is_some()) {
-                    actions.push(Action::Damage { node, key: number as u8 });
+                    actions.push(Action::Corrupt { node, key: number as u8 });
                 }
             }
         }

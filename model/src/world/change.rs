@@ -1,14 +1,13 @@
 //! Layout changes in a world: when a planned decree may be made, which view each node has, and what
 //! shards report of it.
 //!
-//! Members do not vote on decrees here: a plan lists them, and each may be made at any moment at
-//! which the core allows it ([`crate::decrees`] explores the votes). Membership's part, to save a
-//! view before the shards adopt it, is one action. What a shard has reported stays true, whatever
-//! becomes of its node.
+//! Members do not vote on decrees here: a plan lists them, and each may take effect whenever the
+//! core allows it ([`crate::decrees`] explores the votes). Persisting a view and installing it in
+//! the shards is a single action. A shard's reports remain valid even if its node fails.
 
 use std::sync::Arc;
 
-use cartwheel_protocol::{Compared, Fact, Input, membership::may_finish, view::View};
+use cartwheel_protocol::{Compared, Input, Report, membership::may_finish, view::View};
 
 use crate::{
     budget::Budget,
@@ -17,20 +16,20 @@ use crate::{
 };
 
 impl World {
-    /// The newest view of the cluster, decreed or raised.
+    /// The newest view of the cluster, decreed or bumped.
     pub(crate) fn newest(&self) -> &Arc<View> {
         self.view(self.newest_number())
     }
 
     pub(crate) fn newest_number(&self) -> u8 {
         let decreed = self.setup.decreed_views[usize::from(self.decreed)];
-        self.raised.last().map_or(decreed, |raised| decreed.max(*raised))
+        self.bumped.last().map_or(decreed, |bumped| decreed.max(*bumped))
     }
 
-    /// Whether the view with this number was decreed or raised.
+    /// Whether the view with this number was decreed or bumped.
     fn exists(&self, view: u8) -> bool {
         let decrees = &self.setup.decreed_views[..=usize::from(self.decreed)];
-        decrees.contains(&view) || self.raised.contains(&view)
+        decrees.contains(&view) || self.bumped.contains(&view)
     }
 
     /// The view that a node's shards have adopted.
@@ -50,7 +49,7 @@ impl World {
         })
     }
 
-    /// Lists the decree that may be made now, and the views that nodes may adopt or raise.
+    /// Lists the enabled decree, view adoptions and view bumps.
     pub(crate) fn list_changes(&self, actions: &mut Vec<Action>) {
         if self.may_decree() {
             actions.push(Action::Decree(self.decreed + 1));
@@ -65,43 +64,43 @@ impl World {
             let newer = first.into_iter().flat_map(|first| first..=newest);
             let newer = newer.filter(|view| self.exists(*view));
             actions.extend(newer.map(|view| Action::Adopt { node: at as u8, view }));
-            if self.left(Budget::Raise) > 0 && self.next_raised_view(at).is_some() {
-                actions.push(Action::Raise(at as u8));
+            if self.left(Budget::Raise) > 0 && self.next_bumped_view(at).is_some() {
+                actions.push(Action::Bump(at as u8));
             }
         }
     }
 
-    /// The number of the view that a node would raise next, if one of its shards wants that.
-    pub(crate) fn next_raised_view(&self, at: usize) -> Option<u8> {
+    /// Returns the index of the view that a node would bump to, if a shard has requested a bump.
+    pub(crate) fn next_bumped_view(&self, at: usize) -> Option<u8> {
         let host = &self.hosts[at];
         let wants = host.wants_above.is_some() && host.wants_above == host.view;
         let wants = wants || self.view_of_round(at).is_some();
         let view = self.view_of(at).filter(|_| wants)?;
-        let raised = self.setup.number_of(view.raised(self.setup.nodes[at]).id())?;
-        (!self.exists(raised)).then_some(raised)
+        let bumped = self.setup.number_of(view.bumped(self.setup.nodes[at]).id())?;
+        (!self.exists(bumped)).then_some(bumped)
     }
 
-    /// A node raises the view, saves it, and its shards adopt it.
-    pub(crate) fn raise(&mut self, at: usize, observer: &mut dyn Observer) {
-        let raised = self.next_raised_view(at).expect("a shard wants a newer view");
+    /// Bumps a node's view, persists it and installs it in the shards.
+    pub(crate) fn bump(&mut self, at: usize, observer: &mut dyn Observer) {
+        let bumped = self.next_bumped_view(at).expect("a shard wants a newer view");
         match self.view_of_round(at) {
             Some(view) => {
                 self.check_round(at, &view);
                 let view = Arc::new(view);
-                self.reap_views.make_mut().push(ReapView { number: raised, view });
-                // What was sent in a lower view is refused, and its sender may die before it sends
-                // that again.
+                self.reap_views.make_mut().push(ReapView { number: bumped, view });
+                // Messages from an older view are refused, and their sender may crash before
+                // retransmitting.
                 self.mark_dirty();
             }
             None => {
                 let reaped = self.view_of(at).map(|view| view.reaped()).unwrap_or_default();
-                self.carry_rounds(raised, reaped);
+                self.carry_rounds(bumped, reaped);
             }
         }
-        let position = self.raised.partition_point(|known| *known < raised);
-        self.raised.insert(position, raised);
-        observer.note(Witness::Raised);
-        self.adopt(at, raised, observer);
+        let position = self.bumped.partition_point(|known| *known < bumped);
+        self.bumped.insert(position, bumped);
+        observer.note(Witness::ViewBumped);
+        self.adopt(at, bumped, observer);
     }
 
     /// Whether the next planned decree may be made.
@@ -122,14 +121,14 @@ impl World {
             }
     }
 
-    /// Whether a command may be decreed. A node is forgotten when it has reported that it is
-    /// drained, or when its disk is lost: operators name no node as lost that may come back.
+    /// Whether a command may be decreed. A node is forgotten once it has reported that it is
+    /// drained or its disk is lost: operators never declare a node lost if it may return.
     fn is_ready(&self, command: PlannedCommand) -> bool {
         match command {
             PlannedCommand::Forget(node) => {
                 let host = &self.hosts[usize::from(node)];
-                let era = self.newest().id().era();
-                host.is_lost || host.drained.is_some_and(|drained| drained.era() == era)
+                let epoch = self.newest().id().epoch();
+                host.is_lost || host.drained.is_some_and(|drained| drained.epoch() == epoch)
             }
             PlannedCommand::ReplaceLost { old, .. } => self.hosts[usize::from(old)].is_lost,
             PlannedCommand::Join(_)
@@ -144,7 +143,7 @@ impl World {
     /// Makes the next planned decree.
     pub(crate) fn decree(&mut self, observer: &mut dyn Observer) {
         let was_joint = self.newest().next().is_some();
-        // The core ensures that a decree carries what completed reap rounds have left behind.
+        // The core ensures that a decree preserves the results of completed reap rounds.
         let reaped = self.newest().reaped();
         self.decreed += 1;
         self.carry_rounds(self.setup.decreed_views[usize::from(self.decreed)], reaped);
@@ -153,7 +152,7 @@ impl World {
             (true, false) => observer.note(Witness::Changed),
             (false, _) => {}
         }
-        // New owners may lack what others hold.
+        // New owners may be missing writes.
         self.mark_dirty();
     }
 
@@ -168,42 +167,42 @@ impl World {
         self.install_view(at, view, observer);
     }
 
-    /// Gives a view to the shards of a node.
+    /// Installs a view in a node's shards.
     pub(crate) fn install_view(&mut self, at: usize, view: Arc<View>, observer: &mut dyn Observer) {
         self.input(at, Input::View(view), observer);
     }
 
-    /// Notes what follows from a shard's report for others.
-    pub(crate) fn report(&mut self, at: usize, fact: &Fact, observer: &mut dyn Observer) {
-        self.check_fact(at, fact);
-        match fact {
-            Fact::CaughtUp(view) => {
+    /// Checks a shard's report and applies its cluster-wide consequences.
+    pub(crate) fn report(&mut self, at: usize, report: &Report, observer: &mut dyn Observer) {
+        self.check_report(at, report);
+        match report {
+            Report::CaughtUp(view) => {
                 let must = |view: u8| &self.setup.must_catch_up[usize::from(view)];
                 let must = self.setup.number_of(*view).map(must);
                 if must.is_some_and(|must| must.contains(&self.setup.nodes[at])) {
                     observer.note(Witness::CaughtUp);
                 }
             }
-            Fact::Drained(_) => observer.note(Witness::Drained),
-            Fact::Compared { outcome: Compared::Differed(keys), .. } if *keys > 0 => {
+            Report::Drained(_) => observer.note(Witness::Drained),
+            Report::Compared { outcome: Compared::Differed(keys), .. } if *keys > 0 => {
                 observer.note(Witness::TreesRepaired);
             }
-            Fact::Judged { fit: false } => observer.note(Witness::Unfit),
-            Fact::Reaped(_) => {
+            Report::Judged { fit: false } => observer.note(Witness::Unfit),
+            Report::Reaped(_) => {
                 observer.note(Witness::Reaped);
-                // Owners drop what was reaped one after the other.
+                // Owners drop reaped entries at different times, so they diverge temporarily.
                 self.mark_dirty();
             }
-            Fact::Judged { fit: true }
-            | Fact::ReapEnded { .. }
-            | Fact::ComparedAll(_)
-            | Fact::Adopted(_)
-            | Fact::Damaged(_)
-            | Fact::Reap { .. }
-            | Fact::Answered(_)
-            | Fact::Silent(_)
-            | Fact::Newer(_)
-            | Fact::Compared { .. } => {}
+            Report::Judged { fit: true }
+            | Report::ReapEnded { .. }
+            | Report::ComparedAll(_)
+            | Report::Adopted(_)
+            | Report::Corrupt(_)
+            | Report::Reap { .. }
+            | Report::Responded(_)
+            | Report::Silent(_)
+            | Report::Newer(_)
+            | Report::Compared { .. } => {}
         }
     }
 }

@@ -1,7 +1,7 @@
 //! A node's disk: durable records, and the batches that are not synced yet.
 
 use cartwheel_protocol::{
-    Ticket,
+    SyncToken,
     id::Incarnation,
     key::{Partition, RecordKey},
     object::Object,
@@ -30,17 +30,17 @@ pub enum Cell {
     /// A record that can be read.
     Sound(Record),
     /// A record whose checksum fails.
-    Damaged,
+    Corrupt,
 }
 
-/// The writes of one step, and the tickets that wait until they are durable.
+/// The writes of one step, and the sync tokens to deliver once they are durable.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub struct Batch {
     writes: Vec<Write>,
-    tickets: Vec<Ticket>,
+    tokens: Vec<SyncToken>,
 }
 
-/// An object that is replaced, and the one that comes in its place.
+/// An object before and after a write.
 #[derive(Clone, Debug)]
 pub(crate) struct Replacement {
     pub(crate) before: Object,
@@ -48,7 +48,7 @@ pub(crate) struct Replacement {
 }
 
 impl Batch {
-    /// Whether it writes nothing.
+    /// Whether the batch has no writes.
     pub fn is_empty(&self) -> bool {
         self.writes.is_empty()
     }
@@ -68,20 +68,20 @@ impl Cell {
     fn stored(&self) -> Stored {
         match self {
             Self::Sound(record) => Stored::Found(record.clone()),
-            Self::Damaged => Stored::Damaged,
+            Self::Corrupt => Stored::Corrupt,
         }
     }
 
-    /// Whether the record can be read and has no mark of earlier damage.
+    /// Whether the record can be read and has no mark of earlier corruption.
     pub fn is_intact(&self) -> bool {
-        self.record().is_some_and(|record| record.damaged.is_none())
+        self.record().is_some_and(|record| record.corrupt.is_none())
     }
 
     /// The record, if it can be read.
     pub fn record(&self) -> Option<&Record> {
         match self {
             Self::Sound(record) => Some(record),
-            Self::Damaged => None,
+            Self::Corrupt => None,
         }
     }
 }
@@ -102,7 +102,7 @@ impl Disk {
         self.durable.iter().find(|(known, _)| known == key).map(|(_, cell)| &**cell)
     }
 
-    /// The record under `key` that the node reads, with all writes so far.
+    /// Returns the current record under `key`, including unsynced writes.
     pub fn cell(&self, key: &RecordKey) -> Option<&Cell> {
         match self.open.iter().find(|(written, _)| written == key) {
             Some((_, cell)) => cell.as_deref(),
@@ -119,19 +119,19 @@ impl Disk {
         }
     }
 
-    /// Whether the node finds no record.
+    /// Whether the disk has no durable records and no unsynced writes.
     pub fn is_empty(&self) -> bool {
         self.durable.is_empty() && self.tail.iter().all(|batch| batch.is_empty())
     }
 
-    /// Whether a record is damaged, or marked as damaged and not repaired yet.
-    pub(crate) fn has_damage(&self) -> bool {
+    /// Whether a record is corrupt, or marked as corrupt and not repaired yet.
+    pub(crate) fn has_corruption(&self) -> bool {
         let unsynced = self.tail.iter().flat_map(|batch| batch.writes.iter()).map(|(key, _)| key);
         let mut keys = self.durable.iter().map(|(key, _)| key).chain(unsynced);
         keys.any(|key| self.cell(key).is_some_and(|cell| !cell.is_intact()))
     }
 
-    /// Whether every durable record is whole.
+    /// Whether every durable record is readable and not marked corrupt.
     pub(crate) fn is_intact(&self) -> bool {
         self.durable.iter().all(|(_, cell)| cell.is_intact())
     }
@@ -157,11 +157,11 @@ impl Disk {
         self.durable_cell(key).map_or(Stored::Absent, Cell::stored)
     }
 
-    /// Whether the step in progress repairs a damaged record.
+    /// Whether the step in progress repairs a corrupt record.
     pub(crate) fn repairs_record(&self) -> bool {
         self.open.iter().any(|(key, cell)| {
             let before = self.cell_before(key).and_then(Cell::record);
-            let was_marked = before.is_some_and(|record| record.damaged.is_some());
+            let was_marked = before.is_some_and(|record| record.corrupt.is_some());
             was_marked && cell.as_ref().is_some_and(|cell| cell.is_intact())
         })
     }
@@ -170,7 +170,7 @@ impl Disk {
     pub(crate) fn drops_hint(&self) -> bool {
         let removed = self.open.iter().filter(|(_, cell)| cell.is_none()).map(|(key, _)| key);
         let mut before = removed.filter_map(|key| self.cell_before(key)?.record());
-        before.any(|record| record.owed.is_some())
+        before.any(|record| record.hint_targets.is_some())
     }
 
     /// Whether the step in progress makes a cart forget a cancelled add_id.
@@ -184,18 +184,18 @@ impl Disk {
     }
 
     /// Ends the step in progress and returns its writes as one batch, unless it has neither writes
-    /// nor tickets.
-    pub(crate) fn end_step(&mut self, tickets: Vec<Ticket>) -> Option<Hashed<Batch>> {
-        if self.open.is_empty() && tickets.is_empty() {
+    /// nor sync tokens.
+    pub(crate) fn end_step(&mut self, tokens: Vec<SyncToken>) -> Option<Hashed<Batch>> {
+        if self.open.is_empty() && tokens.is_empty() {
             return None;
         }
-        let batch = Hashed::new(Batch { writes: std::mem::take(&mut self.open), tickets });
+        let batch = Hashed::new(Batch { writes: std::mem::take(&mut self.open), tokens });
         self.tail.push(batch.clone());
         Some(batch)
     }
 
-    /// Makes the oldest batch durable and returns its tickets.
-    pub(crate) fn sync(&mut self) -> Vec<Ticket> {
+    /// Makes the oldest batch durable and returns its sync tokens.
+    pub(crate) fn sync(&mut self) -> Vec<SyncToken> {
         if self.tail.is_empty() {
             return Vec::new();
         }
@@ -203,7 +203,7 @@ impl Disk {
         for (key, cell) in &batch.writes {
             set(&mut self.durable, key, cell.clone());
         }
-        batch.tickets.clone()
+        batch.tokens.clone()
     }
 
     /// Loses the tail in a crash, apart from its first `keep` batches.
@@ -214,7 +214,7 @@ impl Disk {
         self.tail.clear();
     }
 
-    /// Holds what a delete has left behind, durably.
+    /// Stores a durable tombstone under `key`.
     pub(crate) fn hold_tombstone(&mut self, key: RecordKey) {
         let dot = Dot { actor: Actor { incarnation: Incarnation(1), n: 1 }, counter: 1 };
         let seen = VersionVector::from_dots([dot]);
@@ -224,9 +224,9 @@ impl Disk {
         self.sync();
     }
 
-    /// Damages the durable record under `key`. Unsynced writes to it are not affected.
-    pub(crate) fn damage(&mut self, key: &RecordKey) {
-        set(&mut self.durable, key, Some(Hashed::new(Cell::Damaged)));
+    /// Corrupts the durable record under `key`. Unsynced writes to it are not affected.
+    pub(crate) fn corrupt(&mut self, key: &RecordKey) {
+        set(&mut self.durable, key, Some(Hashed::new(Cell::Corrupt)));
     }
 }
 
@@ -323,14 +323,14 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_record_is_not_absent() {
+    fn a_corrupt_record_is_not_absent() {
         let mut disk = disk_with_three_batches();
         disk.crash(2);
-        disk.damage(&key("a"));
-        assert_eq!(disk.read(&key("a")), Stored::Damaged);
+        disk.corrupt(&key("a"));
+        assert_eq!(disk.read(&key("a")), Stored::Corrupt);
         assert_eq!(
             disk.scan(&RecordKey::start_of(Partition(0)), None, 2),
-            [(key("b"), Stored::Found(record(2))), (key("a"), Stored::Damaged)]
+            [(key("b"), Stored::Found(record(2))), (key("a"), Stored::Corrupt)]
         );
     }
 }

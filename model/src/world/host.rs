@@ -5,14 +5,14 @@ use std::{collections::BTreeSet, sync::Arc};
 use cartwheel_protocol::{
     Config, Replica, Timer,
     id::{Incarnation, NodeId},
-    membership::{Past, Progress, Run, Sighting, Sightings},
+    membership::{IncarnationHistory, LastSeenIncarnation, LastSeenIncarnations, Progress, Run},
     rules::Rules,
     view::ViewId,
 };
 
 use crate::world::{disk::Disk, reap::RoundRequest};
 
-/// A node: its process, which a crash loses, and its disk.
+/// A node: its volatile process state and its disk.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub struct Host {
     /// The process; `None` while it is down.
@@ -21,33 +21,33 @@ pub struct Host {
     pub(crate) disk: Disk,
     /// The timers that are set.
     pub(crate) timers: BTreeSet<Timer>,
-    /// The nodes that it suspects, as a set of bits.
+    /// The bitset of suspected peers.
     pub(crate) suspects: u16,
-    /// Number of its runs.
+    /// Number of times the process has started.
     starts: u8,
-    /// Number of requests that clients sent to this run.
+    /// Number of client requests sent to this incarnation.
     pub(crate) requests: u64,
     /// Its disk was lost, and the node never comes back.
     pub(crate) is_lost: bool,
-    /// The view that its shards have adopted, by number.
+    /// The index of the view that the shards have adopted.
     pub(crate) view: Option<u8>,
-    /// The view on its disk, with which it starts, by number.
+    /// The index of the persisted view, which the node restarts with.
     pub(crate) saved_view: Option<u8>,
-    /// Clients' writes are refused until the process starts again.
+    /// Clients' writes are refused until the process restarts.
     pub(crate) is_full: bool,
-    /// A copy of its disk, which may be put back.
+    /// A disk snapshot, which may be restored.
     pub(crate) copy: Option<Copy>,
-    /// What its shards have ever reported of their views, which stays true.
+    /// The cumulative progress that the shards have reported, which survives crashes.
     pub(crate) progress: Progress,
-    /// The view in which a shard found damage, by number: that shard wants a newer one.
+    /// The index of the view in which a shard detected corruption and requested a view bump.
     pub(crate) wants_above: Option<u8>,
     /// The reap round that a shard wants to begin.
     pub(crate) round_request: Option<RoundRequest>,
-    /// The view in which it reported that it holds nothing any more.
+    /// The view in which the node reported that it is drained.
     pub(crate) drained: Option<ViewId>,
 }
 
-/// What is copied of a disk.
+/// A snapshot of a node's durable state.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub(crate) struct Copy {
     disk: Disk,
@@ -76,7 +76,7 @@ impl Host {
         }
     }
 
-    /// Starts a new run of the process.
+    /// Starts a new incarnation of the process.
     pub(crate) fn start(&mut self, id: NodeId, config: &Arc<Config>) {
         self.starts += 1;
         let incarnation = Incarnation(id.0 * 16 + u64::from(self.starts));
@@ -104,25 +104,30 @@ impl Host {
         self.is_lost = true;
     }
 
-    /// Copies what is durable.
+    /// Takes a snapshot of the durable state.
     pub(crate) fn copy(&mut self) {
         let mut disk = self.disk.clone();
         disk.crash(0);
         self.copy = Some(Copy { disk, saved_view: self.saved_view });
     }
 
-    /// Puts the copy of the disk in its place. Returns whether that loses anything.
+    /// Restores the disk snapshot. Returns whether any data is lost.
     ///
-    /// The other nodes remember how far the store was. If the copy lacks any of that, the node does
-    /// not come back (I3).
+    /// Peers remember how far the store had advanced. If the snapshot is older than that, the node
+    /// cannot rejoin (I3).
     pub(crate) fn put_back(&mut self, rules: Rules) -> bool {
         self.crash(0);
         let Some(copy) = self.copy.take() else { return false };
         let is_behind = (&copy.disk, copy.saved_view) != (&self.disk, self.saved_view);
         let run = |commits| Run { start: 1, incarnation: Incarnation(1), commits };
-        let past = Past::new(Vec::from([run(0)])).expect("one run is in order");
-        let told = |commits| Sighting { node: NodeId(1), run: run(commits), address: "".into() };
-        let mut known: Sightings = [told(0), told(is_behind.into())].into_iter().collect();
+        let past = IncarnationHistory::new(Vec::from([run(0)])).expect("one run is in order");
+        let told = |commits| LastSeenIncarnation {
+            node: NodeId(1),
+            run: run(commits),
+            address: "".into(),
+        };
+        let mut known: LastSeenIncarnations =
+            [told(0), told(is_behind.into())].into_iter().collect();
         if known.take(NodeId(1), "", &past, rules).is_ok() {
             (self.disk, self.saved_view) = (copy.disk, copy.saved_view);
         } else {

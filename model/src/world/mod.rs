@@ -46,8 +46,7 @@ use crate::{
     observer::{Observer, Witness},
 };
 
-/// A state of the exploration. Parts that an action does not change are shared with the world
-/// before.
+/// A state of the data model. Unchanged parts are shared with the previous state.
 #[derive(Clone, Eq, Hash, PartialEq)]
 pub struct World {
     pub(crate) setup: Hashed<Setup>,
@@ -55,19 +54,18 @@ pub struct World {
     pub(crate) network: Hashed<Network>,
     pub(crate) clients: Hashed<Vec<ClientState>>,
     pub(crate) ghost: Hashed<Ghost>,
-    /// The events that may still happen.
+    /// The remaining event budgets.
     pub(crate) left: Budgets,
     /// Number of decrees that were made.
     pub(crate) decreed: u8,
-    /// The numbers of the views that nodes raised, ascending.
-    pub(crate) raised: Vec<u8>,
-    /// The views that begin a reap round or carry what one has left behind, in place of those of
-    /// the setup.
+    /// The indices of the views created by view bumps, ascending.
+    pub(crate) bumped: Vec<u8>,
+    /// The views that start a reap round or carry its results. They override the setup's views.
     pub(crate) reap_views: Hashed<Vec<ReapView>>,
 }
 
 impl World {
-    /// The first world: every node runs and has its view.
+    /// Returns the initial state: every node is up and has its view.
     pub fn new(plan: &WorldPlan, rules: Rules) -> Self {
         let setup = Setup::new(plan, rules);
         let mut world = Self {
@@ -77,7 +75,7 @@ impl World {
             ghost: Hashed::new(Ghost::new(plan)),
             left: plan.budgets,
             decreed: plan.decreed,
-            raised: Vec::new(),
+            bumped: Vec::new(),
             reap_views: Hashed::new(Vec::new()),
             setup: Hashed::new(setup),
         };
@@ -96,7 +94,7 @@ impl World {
         for Suspicion { node, other } in plan.suspicions.iter().copied() {
             world.suspect(node, other, true, &mut ());
         }
-        // Nothing is written yet, so that trees are complete; after a crash they are not.
+        // Start with fully built Merkle trees. Only a crash makes them incomplete again.
         for at in 0..world.hosts.len() {
             while world.hosts[at].timers.contains(&Timer::Trees) {
                 world.input(at, Input::Timeout(Timer::Trees), &mut ());
@@ -123,7 +121,7 @@ impl World {
         &self.network
     }
 
-    /// How often an event of this kind may still happen.
+    /// Returns the remaining budget for this kind of event.
     pub fn left(&self, kind: Budget) -> u8 {
         self.left.left(kind)
     }
@@ -198,12 +196,12 @@ impl World {
                 let bound = Some(up_to.map_or(AddId(u128::MAX), Op::add_id));
                 self.input(usize::from(at), Input::Reap { bound }, observer);
             }
-            Action::Raise(at) => {
+            Action::Bump(at) => {
                 self.spend(Budget::Raise);
-                self.raise(usize::from(at), observer);
+                self.bump(usize::from(at), observer);
             }
-            Action::Damage { node, key } => {
-                self.damage(usize::from(node), usize::from(key), observer)
+            Action::Corrupt { node, key } => {
+                self.corrupt(usize::from(node), usize::from(key), observer)
             }
         }
         self.sync_safe_disks(observer);
@@ -213,7 +211,7 @@ impl World {
     fn lose_message(&mut self, index: usize, observer: &mut dyn Observer) {
         observer.note(Witness::Dropped);
         self.network.make_mut().take(index);
-        // The message might have made owners equal.
+        // The lost message might have made the owners converge.
         self.mark_dirty();
     }
 
@@ -222,11 +220,11 @@ impl World {
         self.hosts[at].make_mut().copy();
     }
 
-    fn damage(&mut self, at: usize, key: usize, observer: &mut dyn Observer) {
+    fn corrupt(&mut self, at: usize, key: usize, observer: &mut dyn Observer) {
         self.spend(Budget::Damage);
-        observer.note(Witness::Damaged);
+        observer.note(Witness::Corrupt);
         let key = self.setup.keys[key].clone();
-        self.hosts[at].make_mut().disk.damage(&key);
+        self.hosts[at].make_mut().disk.corrupt(&key);
         self.count_loss(at);
     }
 
@@ -297,7 +295,7 @@ impl World {
         self.count_loss(at);
     }
 
-    /// Puts the copy of a disk in its place: what was written since is lost.
+    /// Restores a node's disk snapshot, losing all later writes.
     fn put_back(&mut self, at: usize, observer: &mut dyn Observer) {
         self.crash(at, 0, observer);
         let rules = self.setup.config.rules;
@@ -319,7 +317,7 @@ impl World {
         self.mark_dirty();
     }
 
-    /// From now on an owner may lack what another holds.
+    /// Records that the owners may have diverged.
     pub(crate) fn mark_dirty(&mut self) {
         if !self.ghost.dirty {
             self.ghost.make_mut().dirty = true;
@@ -336,14 +334,14 @@ impl World {
         self.left(Budget::Crash) == 0
     }
 
-    /// Whether the delay of a node's disk makes no difference: no crash can happen any more.
+    /// Whether a node's fsync latency can be ignored: no crash is left and its disk is not slow.
     fn is_safe(&self, at: usize) -> bool {
         let plan = &self.setup.plan;
         let may_be_slow = plan.slow.is_empty() || plan.slow.contains(&(at as u8));
         self.disks_are_safe() && !(plan.slow_disks && may_be_slow)
     }
 
-    /// Syncs what is not synced yet once no crash can happen any more.
+    /// Syncs pending batches once the crash budget is spent.
     fn sync_safe_disks(&mut self, observer: &mut dyn Observer) {
         if self.disks_are_safe() {
             for at in (0..self.hosts.len()).filter(|at| self.is_safe(*at)).collect::<Vec<_>>() {
@@ -354,12 +352,12 @@ impl World {
         }
     }
 
-    /// Gives a process one input.
+    /// Passes one input to a node's replica.
     pub(crate) fn input(&mut self, at: usize, input: Input, observer: &mut dyn Observer) {
         self.step(at, &Cause::Input(Box::new(input)), observer);
     }
 
-    /// Lets a node take its turn, and carries out what others notice of it.
+    /// Runs a node's turn and applies its externally visible effects.
     fn step(&mut self, at: usize, cause: &Cause, observer: &mut dyn Observer) {
         let id = self.setup.nodes[at];
         let is_safe = self.is_safe(at);
@@ -382,7 +380,7 @@ impl World {
                         Effect::Send { to, message } => {
                             self.send(id, *to, message.clone());
                         }
-                        Effect::Report(fact) => self.report(at, fact, observer),
+                        Effect::Report(report) => self.report(at, report, observer),
                         Effect::Sync(_) | Effect::SetTimer { .. } | Effect::CancelTimer(_) => {}
                     }
                 }
@@ -423,7 +421,7 @@ impl World {
             for key in &self.setup.keys {
                 match host.disk.durable_cell(key) {
                     Some(Cell::Sound(record)) => write!(f, " {key} {record}")?,
-                    Some(Cell::Damaged) => write!(f, " {key} damaged")?,
+                    Some(Cell::Corrupt) => write!(f, " {key} damaged")?,
                     None => {}
                 }
             }

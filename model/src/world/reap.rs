@@ -12,10 +12,10 @@ use cartwheel_protocol::{
 
 use crate::world::World;
 
-/// A shard's wish to begin a reap round.
+/// A shard's request to start a reap round.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub(crate) struct RoundRequest {
-    /// The view that the round's is to follow.
+    /// The view that the round's view must follow.
     pub(crate) above: ViewId,
     pub(crate) page: Arc<ReapPage>,
     pub(crate) floor: Option<AddId>,
@@ -28,7 +28,7 @@ pub(crate) struct ReapView {
     pub(crate) view: Arc<View>,
 }
 
-/// The entries that reap rounds have taken away, at any node.
+/// The entries that reap rounds have removed, at any node.
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
 pub(crate) struct ReapedEntries {
     /// Entries of version vectors: no write that they cover was live any more.
@@ -38,7 +38,7 @@ pub(crate) struct ReapedEntries {
 }
 
 impl ReapedEntries {
-    /// Adds what a round took away when it left `after` of the object `before`.
+    /// Records the entries that a round removed in turning `before` into `after`.
     pub(crate) fn add(&mut self, before: &Object, after: &Object) {
         let is_kept = |actor| after.seen().dots().iter().any(|dot| dot.actor == actor);
         let dots = before.seen().dots().iter().copied().filter(|dot| !is_kept(dot.actor));
@@ -51,13 +51,13 @@ impl ReapedEntries {
 }
 
 impl World {
-    /// The view with this number, with what reap rounds have changed of it.
+    /// Returns the view with this index, including changes by reap rounds.
     pub(crate) fn view(&self, number: u8) -> &Arc<View> {
         let changed = self.reap_views.iter().find(|changed| changed.number == number);
         changed.map_or_else(|| self.setup.view(number), |changed| &changed.view)
     }
 
-    /// Makes a new view carry what earlier rounds have left behind.
+    /// Copies the results of earlier reap rounds into a new view.
     pub(crate) fn carry_rounds(&mut self, number: u8, reaped: Reaped) {
         if reaped != Reaped::default() {
             let view = Arc::new(self.setup.view(number).carrying(reaped));
@@ -65,12 +65,12 @@ impl World {
         }
     }
 
-    /// The view that would begin the round that a shard of this node wants, if it may begin now.
-    /// Once a newer decree was made no round begins: the members that voted for it are not fit.
+    /// Returns the view that would start the round requested by this node's shard, if it may start
+    /// now. No round starts after a newer decree, whose voters fail the round's preconditions.
     pub(crate) fn view_of_round(&self, at: usize) -> Option<View> {
         let view = self.view_of(at)?;
         let request = self.hosts[at].round_request.as_ref()?;
-        let is_newest = view.next().is_none() && self.newest().id().era() == view.id().era();
+        let is_newest = view.next().is_none() && self.newest().id().epoch() == view.id().epoch();
         let may_begin = request.above == view.id() && is_newest;
         may_begin.then(|| view.reaping(self.setup.nodes[at], request.page.clone(), request.floor))
     }

@@ -11,7 +11,7 @@ use cartwheel_protocol::{
 use crate::world::{World, client::Op, ghost::id_of, host::Host, reap::ReapedEntries};
 
 impl World {
-    /// Whether an operation is over, with whatever outcome.
+    /// Whether an operation has finished, with whatever outcome.
     pub(crate) fn is_over(&self, op: Op) -> bool {
         let client = &self.clients[usize::from(op.client)];
         let running = client.current.as_ref().is_some_and(|current| current.step == op.step);
@@ -28,8 +28,8 @@ impl World {
         })
     }
 
-    /// Whether the world is at rest, no hints are left, and all owners should be equal: their trees
-    /// are. Without trees, all owners have answered a read since something was last lost.
+    /// Whether the world is quiescent, has no hints, and the owners should have converged: their
+    /// Merkle trees match or, without trees, all have responded to a read since the last loss.
     pub fn is_quiet(&self) -> bool {
         let is_intact = |host: &Host| host.is_lost || host.disk.is_intact();
         let newest = self.newest();
@@ -51,7 +51,7 @@ impl World {
         (0..self.hosts.len()).any(|at| self.holds_a_hint(at))
     }
 
-    /// Whether the trees of all living owners are complete and the same.
+    /// Whether the trees of all live owners are complete and the same.
     fn trees_agree(&self) -> bool {
         let newest = self.newest();
         let hosts = self.hosts().enumerate();
@@ -64,7 +64,7 @@ impl World {
         first.is_some() && trees.all(|other| other == first)
     }
 
-    /// Whether no node that the newest view lists holds an entry that a reap round has taken away.
+    /// Whether no node that the newest view lists holds an entry that a reap round has removed.
     pub(crate) fn reaped_is_gone(&self) -> bool {
         let reaped = &self.ghost.reaped;
         if *reaped == ReapedEntries::default() {
@@ -106,15 +106,15 @@ impl World {
         })
     }
 
-    /// Whether a node holds a durable record that it does not own, and so owes to others, whatever
-    /// the record says.
+    /// Whether a node durably stores a record that it does not own and so must hand off, regardless
+    /// of the record's hint targets.
     pub(crate) fn holds_a_hint(&self, at: usize) -> bool {
         let owns = self.view_of(at).is_some_and(|view| self.setup.owns_in(at, view));
         let bucket = &self.setup.bucket.name;
         !owns && self.hosts[at].disk.durable().any(|(key, _)| key.key.bucket == *bucket)
     }
 
-    /// Whether nothing is in progress: every living node runs and has the newest view, everything
+    /// Whether nothing is in progress: every live node runs and has the newest view, everything
     /// is durable, no message is in flight, no request is open, and no node catches up.
     pub(crate) fn is_at_rest(&self) -> bool {
         let catches_up = |host: &Host| host.timers.contains(&Timer::CatchUp);

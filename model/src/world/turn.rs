@@ -7,7 +7,7 @@
 use std::{cell::RefCell, collections::HashMap, hash::BuildHasherDefault, rc::Rc};
 
 use cartwheel_properties::{Violation, claims};
-use cartwheel_protocol::{Effect, Fact, FreeSpace, Input, Ticket, view::View};
+use cartwheel_protocol::{Effect, FreeSpace, Input, Report, SyncToken, view::View};
 
 use crate::{
     hashed::{Hashed, IdentityHasher, fingerprint},
@@ -20,10 +20,10 @@ use crate::{
     },
 };
 
-/// The start of a turn.
+/// The event that triggers a turn.
 #[derive(Clone, Debug, Hash)]
 pub(crate) enum Cause {
-    /// The process takes an input.
+    /// The process handles an input.
     Input(Box<Input>),
     /// A message arrives.
     Message(Hashed<Packet>),
@@ -31,19 +31,19 @@ pub(crate) enum Cause {
     Sync,
 }
 
-/// A node after a turn, and what others may notice of it.
+/// A node's state after a turn, and the turn's externally visible events.
 #[derive(Debug)]
 pub(crate) struct Turn {
     pub(crate) host: Hashed<Host>,
     pub(crate) acts: Vec<Act>,
 }
 
-/// A part of a turn, in the order in which they happen.
+/// One event in a turn.
 #[derive(Debug)]
 pub(crate) enum Act {
-    /// The process took this input.
+    /// The process handled this input.
     Input(Input),
-    /// The process gave this effect.
+    /// The process emitted this effect.
     Effect(Effect),
     /// The process wrote to its disk.
     Write(Written),
@@ -97,8 +97,8 @@ impl Turn {
         })
     }
 
-    /// Runs the core. With `is_safe` every batch becomes durable at once: its delay makes no
-    /// difference. Neither does that of a batch that writes nothing.
+    /// Runs the core. A batch becomes durable immediately if it is empty or `is_safe` is set,
+    /// because fsync latency is then irrelevant.
     fn new(
         setup: &Setup,
         host: &Hashed<Host>,
@@ -134,14 +134,14 @@ impl Turn {
 }
 
 impl Host {
-    /// Makes the oldest batch durable and hands its tickets back.
+    /// Makes the oldest batch durable and delivers its sync tokens.
     fn sync(&mut self, setup: &Setup, view: Option<&View>, acts: &mut Vec<Act>) {
-        for ticket in self.disk.sync() {
-            self.take(setup, view, Input::Synced(ticket), acts);
+        for token in self.disk.sync() {
+            self.take(setup, view, Input::Synced(token), acts);
         }
     }
 
-    /// Gives the process one input and carries out the effects that concern the node alone.
+    /// Passes one input to the replica and executes the node-local effects.
     fn take(&mut self, setup: &Setup, view: Option<&View>, input: Input, acts: &mut Vec<Act>) {
         self.note_input(setup, &input);
         let Some(replica) = &mut self.replica else { return };
@@ -149,19 +149,19 @@ impl Host {
         replica.step(&mut self.disk, input.clone(), &mut effects);
         let claimed = view.map(|view| self.check_claims(setup, view, &input, &effects));
         acts.push(Act::Input(input));
-        let mut tickets: Vec<Ticket> = Vec::new();
-        let is_reap = |effect: &Effect| matches!(effect, Effect::Report(Fact::Reaped(_)));
+        let mut tokens: Vec<SyncToken> = Vec::new();
+        let is_reap = |effect: &Effect| matches!(effect, Effect::Report(Report::Reaped(_)));
         let reaps = effects.iter().any(is_reap);
         for effect in effects {
             match &effect {
-                Effect::Sync(ticket) => tickets.push(ticket.clone()),
+                Effect::Sync(token) => tokens.push(token.clone()),
                 Effect::SetTimer { timer, after_ms: _, yields: _ } => {
                     self.timers.insert(*timer);
                 }
                 Effect::CancelTimer(timer) => {
                     self.timers.remove(timer);
                 }
-                Effect::Report(fact) => self.note_fact(setup, fact),
+                Effect::Report(report) => self.note_report(setup, report),
                 Effect::Reply { .. } | Effect::Send { .. } => {}
             }
             acts.push(Act::Effect(effect));
@@ -170,7 +170,7 @@ impl Host {
         let repairs_record = self.disk.repairs_record();
         let forgets_cancel = self.disk.forgets_cancel();
         let reaped = self.disk.replacements().filter(|_| reaps).collect();
-        if let Some(batch) = self.disk.end_step(tickets) {
+        if let Some(batch) = self.disk.end_step(tokens) {
             let written = Written { batch, drops_hint, forgets_cancel, repairs_record, reaped };
             acts.push(Act::Write(written));
         }
@@ -198,7 +198,7 @@ impl Host {
         claims::check_backup(node, view, storage, setup.keys[0].partition, read)
     }
 
-    /// Keeps what the model knows of a node in step with its inputs.
+    /// Updates the model's bookkeeping of a node for an input.
     fn note_input(&mut self, setup: &Setup, input: &Input) {
         match input {
             Input::Request { number, .. } => self.requests = *number,
@@ -218,30 +218,30 @@ impl Host {
         }
     }
 
-    /// Keeps what a shard reports of itself, which stays true.
-    fn note_fact(&mut self, setup: &Setup, fact: &Fact) {
-        match fact {
-            Fact::Adopted(view) => self.progress.view = self.progress.view.max(Some(*view)),
-            Fact::CaughtUp(view) => {
+    /// Records a shard's report in the host's state.
+    fn note_report(&mut self, setup: &Setup, report: &Report) {
+        match report {
+            Report::Adopted(view) => self.progress.view = self.progress.view.max(Some(*view)),
+            Report::CaughtUp(view) => {
                 self.progress.caught_up = self.progress.caught_up.max(Some(*view));
             }
-            Fact::Drained(view) => self.drained = self.drained.max(Some(*view)),
-            Fact::Damaged(view) => {
+            Report::Drained(view) => self.drained = self.drained.max(Some(*view)),
+            Report::Corrupt(view) => {
                 self.wants_above = self.wants_above.max(setup.number_of(*view));
             }
-            Fact::Reap { view: above, page, floor } => {
+            Report::Reap { view: above, page, floor } => {
                 self.round_request =
                     Some(RoundRequest { above: *above, page: page.clone(), floor: *floor });
             }
-            // To suspect a node and to learn of a newer view are actions of their own here.
-            Fact::Answered(_)
-            | Fact::Silent(_)
-            | Fact::Newer(_)
-            | Fact::Compared { .. }
-            | Fact::ComparedAll(_)
-            | Fact::Judged { .. }
-            | Fact::Reaped(_)
-            | Fact::ReapEnded { .. } => {}
+            // The model has separate actions for suspecting a node and for adopting a newer view.
+            Report::Responded(_)
+            | Report::Silent(_)
+            | Report::Newer(_)
+            | Report::Compared { .. }
+            | Report::ComparedAll(_)
+            | Report::Judged { .. }
+            | Report::Reaped(_)
+            | Report::ReapEnded { .. } => {}
         }
     }
 }

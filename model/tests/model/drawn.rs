@@ -1,5 +1,5 @@
-//! Drawn presets: a seed draws the same ones each time, they are ordinary files, and one that fails
-//! is shrunk to a file that fails too.
+//! Random presets: a seed generates the same ones each time, they are ordinary files, and one that
+//! fails is shrunk to a file that fails too.
 
 use cartwheel_model::{
     cli::Outcome,

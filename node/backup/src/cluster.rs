@@ -29,11 +29,11 @@ const CONCURRENT_PARTITIONS: usize = 4;
 struct Cluster {
     client: Client,
     directory: Arc<Directory>,
-    within: Duration,
+    timeout: Duration,
 }
 
 /// Backs up a cluster, or the bucket `only`, into `path`, as [`NewBackup::begin`] allows.
-/// `within` is the timeout of each request. `on_progress` is called after each partition.
+/// `timeout` is the timeout of each request. `on_progress` is called after each partition.
 ///
 /// # Errors
 /// [`BackupError`].
@@ -41,7 +41,7 @@ pub async fn back_up(
     client: &Client,
     path: &Path,
     only: Option<&str>,
-    within: Duration,
+    timeout: Duration,
     mut on_progress: impl FnMut(Progress),
 ) -> Result<BackupDir, BackupError> {
     let unreachable = |error| BackupError::Cluster(format!("{error}"));
@@ -56,7 +56,7 @@ pub async fn back_up(
     let origin =
         Origin { cluster: format!("{:016x}", directory.cluster), partitions: directory.partitions };
     let merger = Merger::new(&buckets)?;
-    let cluster = Cluster { client: client.clone(), directory: directory.clone(), within };
+    let cluster = Cluster { client: client.clone(), directory: directory.clone(), timeout };
     let mut collectors = cluster.collectors();
     let mut walk = Walk::new(NewBackup::begin(path)?, origin);
     let mut coverage = Coverage::default();
@@ -83,7 +83,7 @@ pub async fn back_up(
 pub(crate) async fn scan(
     client: &Client,
     buckets: &[BucketEntry],
-    within: Duration,
+    timeout: Duration,
     visit: impl AsyncFn(Merged) -> Result<(), BackupError>,
 ) -> Result<(), BackupError> {
     if buckets.is_empty() {
@@ -94,7 +94,7 @@ pub(crate) async fn scan(
     let merger = Merger::new(buckets)?;
     let directory = client.refresh().await.map_err(|why| BackupError::Cluster(why.to_string()))?;
     let mut partitions = 0..directory.partitions;
-    let mut collectors = Cluster { client: client.clone(), directory, within }.collectors();
+    let mut collectors = Cluster { client: client.clone(), directory, timeout }.collectors();
     while !partitions.is_empty() {
         let reading =
             collectors.iter_mut().zip(partitions.by_ref()).map(|(collector, partition)| {
@@ -163,7 +163,7 @@ impl Cluster {
 
 impl Nodes for Cluster {
     async fn listed(&self) -> Result<Vec<NodeInfo>, String> {
-        let members = self.client.members(self.within).await.map_err(|error| error.to_string())?;
+        let members = self.client.members(self.timeout).await.map_err(|error| error.to_string())?;
         let draining = members.view.map(|view| view.draining).unwrap_or_default();
         let rows = members.rows.into_iter();
         let listed = rows.filter(|row| row.is_member() || draining.contains(&row.node));
@@ -178,7 +178,7 @@ impl Nodes for Cluster {
         let Directory { members, buckets, owners, width, .. } = &*self.directory;
         let width = usize::from(*width);
         let row = owners.iter().skip(partition as usize * width).take(width);
-        let mut row = row.map(|owner| members.get(usize::from(*owner)).map(|seat| seat.node));
+        let mut row = row.map(|owner| members.get(usize::from(*owner)).map(|member| member.node));
         let Some(place) = row.position(|owner| owner == Some(node)) else { return 0 };
         let mut sizes: Vec<u8> = buckets.iter().map(|bucket| bucket.n).collect();
         sizes.sort_unstable();
@@ -187,7 +187,7 @@ impl Nodes for Cluster {
     }
 
     async fn copies(&self, node: &NodeInfo, query: CopyQuery) -> Result<CopyPage, String> {
-        let answer = self.client.copies_at(&node.address, query, self.within).await;
+        let answer = self.client.copies_at(&node.address, query, self.timeout).await;
         answer.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
     }
 }

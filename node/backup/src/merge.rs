@@ -6,7 +6,7 @@ use cartwheel_client::service::BucketEntry;
 use cartwheel_protocol::{
     bucket::BucketName,
     key::RecordKey,
-    object::{Merging, Object},
+    object::{MergePolicy, Object},
     rules::Rules,
 };
 
@@ -14,7 +14,7 @@ use crate::error::BackupError;
 
 /// How the objects of each bucket merge.
 #[derive(Debug)]
-pub(crate) struct Merger(BTreeMap<BucketName, Merging>);
+pub(crate) struct Merger(BTreeMap<BucketName, MergePolicy>);
 
 /// Copies merged by key.
 pub(crate) type Merged = BTreeMap<RecordKey, Object>;
@@ -32,19 +32,19 @@ pub(crate) fn with_quorums(bucket: &BucketEntry) -> BucketEntry {
 impl Merger {
     /// The merger for these buckets.
     pub(crate) fn new(buckets: &[BucketEntry]) -> Result<Self, BackupError> {
-        let merging = |entry: &BucketEntry| {
+        let policy = |entry: &BucketEntry| {
             let bucket = with_quorums(entry).to_core().map_err(BackupError::Cluster)?;
-            let merging = Merging::of(&bucket, Rules::sound());
-            Ok((bucket.name, merging))
+            let policy = MergePolicy::of(&bucket, Rules::sound());
+            Ok((bucket.name, policy))
         };
-        buckets.iter().map(merging).collect::<Result<_, _>>().map(Self)
+        buckets.iter().map(policy).collect::<Result<_, _>>().map(Self)
     }
 
     /// Merges one more copy. One of a bucket that was created after the backup began is left out.
     pub(crate) fn add(&self, merged: &mut Merged, key: RecordKey, object: Object) {
-        let Some(merging) = self.0.get(&key.key.bucket) else { return };
+        let Some(policy) = self.0.get(&key.key.bucket) else { return };
         match merged.get_mut(&key) {
-            Some(known) => *known = known.merge(&object, *merging),
+            Some(known) => *known = known.merge(&object, *policy),
             None => drop(merged.insert(key, object)),
         }
     }

@@ -39,9 +39,9 @@ impl Client {
     /// is behind, or else of a removed or joining node.
     ///
     /// # Errors
-    /// Returns [`Error::Unreachable`] if no node responds before the timeout `within`.
-    pub async fn members(&self, within: Duration) -> Result<Members, Error> {
-        let deadline = Instant::now() + within;
+    /// Returns [`Error::Unreachable`] if no node responds before the timeout `timeout`.
+    pub async fn members(&self, timeout: Duration) -> Result<Members, Error> {
+        let deadline = Instant::now() + timeout;
         let mut fallback = Err(Error::Unreachable("no node is known".into()));
         let mut behind = None;
         for address in self.addresses() {
@@ -62,16 +62,16 @@ impl Client {
     /// Returns the cluster state as seen by the node at `address`.
     ///
     /// # Errors
-    /// Returns [`Error::Unreachable`] if the node does not respond before the timeout `within`.
-    pub async fn members_at(&self, address: &str, within: Duration) -> Result<Members, Error> {
-        self.call_at(address, within, async |connection| connection.members(within).await).await
+    /// Returns [`Error::Unreachable`] if the node does not respond before the timeout `timeout`.
+    pub async fn members_at(&self, address: &str, timeout: Duration) -> Result<Members, Error> {
+        self.call_at(address, timeout, async |connection| connection.members(timeout).await).await
     }
 
     /// Makes one call at the node at this address.
     pub(crate) async fn call_at<T>(
         &self,
         address: &str,
-        within: Duration,
+        timeout: Duration,
         call: impl AsyncFnOnce(&Connection) -> Result<T, Closed>,
     ) -> Result<T, Error> {
         let calling = async {
@@ -83,9 +83,9 @@ impl Client {
                 closed.to_string()
             })
         };
-        let answered = tokio::time::timeout(within, calling).await;
+        let answered = tokio::time::timeout(timeout, calling).await;
         let answered = answered.unwrap_or_else(|_| {
-            let why = format!("no response within {within:?}");
+            let why = format!("no response within {timeout:?}");
             self.routes().mark_failed(address, &why);
             self.routes().suspect(address);
             Err(why)
@@ -98,9 +98,9 @@ impl Client {
     ///
     /// # Errors
     /// Returns [`Error::Unreachable`] if the list of members cannot be fetched.
-    pub async fn survey(&self, within: Duration) -> Result<Vec<NodeReport>, Error> {
-        let deadline = Instant::now() + within;
-        let members = self.members(within).await?;
+    pub async fn survey(&self, timeout: Duration) -> Result<Vec<NodeReport>, Error> {
+        let deadline = Instant::now() + timeout;
+        let members = self.members(timeout).await?;
         let draining = members.view.map(|view| view.draining).unwrap_or_default();
         let is_listed = |row: &RowSeen| row.is_member() || draining.contains(&row.node);
         let rows: Vec<RowSeen> = members.rows.into_iter().filter(is_listed).collect();
@@ -131,13 +131,13 @@ impl Client {
         &self,
         changes: Vec<NewChange>,
         only_plan: bool,
-        within: Duration,
+        timeout: Duration,
     ) -> Result<Result<ChangePreview, StageError>, Error> {
-        let deadline = Instant::now() + within;
+        let deadline = Instant::now() + timeout;
         let mut last = Err(Error::Unreachable("no node is known".into()));
         for address in self.addresses() {
-            let within = left(deadline).min(ONE_NODE_TIMEOUT);
-            match self.stage_at(&address, changes.clone(), only_plan, within).await {
+            let timeout = left(deadline).min(ONE_NODE_TIMEOUT);
+            match self.stage_at(&address, changes.clone(), only_plan, timeout).await {
                 Ok(Err(why)) if why.may_retry_elsewhere() => last = Ok(Err(why)),
                 Ok(answer) => return Ok(answer),
                 Err(error) => last = last.or(Err(error)),
@@ -155,19 +155,19 @@ impl Client {
         address: &str,
         changes: Vec<NewChange>,
         only_plan: bool,
-        within: Duration,
+        timeout: Duration,
     ) -> Result<Result<ChangePreview, StageError>, Error> {
         let stage =
-            async |connection: &Connection| connection.stage(changes, only_plan, within).await;
-        self.call_at(address, within, stage).await
+            async |connection: &Connection| connection.stage(changes, only_plan, timeout).await;
+        self.call_at(address, timeout, stage).await
     }
 
     /// Returns the progress of a staged change, according to [`Client::members`].
     ///
     /// # Errors
     /// Returns [`Error::Unreachable`] if no node responds.
-    pub async fn progress(&self, change: &NewChange, within: Duration) -> Result<Progress, Error> {
-        let members = self.members(within).await?;
+    pub async fn progress(&self, change: &NewChange, timeout: Duration) -> Result<Progress, Error> {
+        let members = self.members(timeout).await?;
         let progress = members.progress(change, &[]);
         let Progress::GivenUp { layout } = progress else { return Ok(progress) };
         if !change.change.is_of_a_bucket() {
@@ -184,8 +184,8 @@ impl Client {
     ///
     /// # Errors
     /// Returns [`Error::Unreachable`] if no node responds.
-    pub async fn fulfils(&self, change: &NewChange, within: Duration) -> Result<bool, Error> {
-        let members = self.members(within).await?;
+    pub async fn fulfils(&self, change: &NewChange, timeout: Duration) -> Result<bool, Error> {
+        let members = self.members(timeout).await?;
         if !change.change.is_of_a_bucket() {
             return Ok(members.fulfils(change, &[]));
         }
@@ -206,18 +206,18 @@ impl Client {
         &self,
         address: &str,
         up_to: Option<AddId>,
-        within: Duration,
+        timeout: Duration,
     ) -> Result<Result<(), ReapError>, Error> {
-        let reap = async |connection: &Connection| connection.reap(up_to, within).await;
-        self.call_at(address, within, reap).await
+        let reap = async |connection: &Connection| connection.reap(up_to, timeout).await;
+        self.call_at(address, timeout, reap).await
     }
 
     /// Returns the progress of reaping on the node at `address`.
     ///
     /// # Errors
     /// Returns [`Error::Unreachable`] if the node does not respond.
-    pub async fn reaping_at(&self, address: &str, within: Duration) -> Result<ReapSeen, Error> {
-        self.call_at(address, within, async |connection| connection.reaping(within).await).await
+    pub async fn reaping_at(&self, address: &str, timeout: Duration) -> Result<ReapSeen, Error> {
+        self.call_at(address, timeout, async |connection| connection.reaping(timeout).await).await
     }
 
     /// Waits until the gateway of the node at `address` has durably stored these revisions of the
@@ -230,10 +230,10 @@ impl Client {
         &self,
         address: &str,
         revisions: Vec<Revision>,
-        within: Duration,
+        timeout: Duration,
     ) -> Result<Result<Members, ConfirmError>, Error> {
-        let confirm = async |connection: &Connection| connection.confirm(revisions, within).await;
-        self.call_at(address, within, confirm).await
+        let confirm = async |connection: &Connection| connection.confirm(revisions, timeout).await;
+        self.call_at(address, timeout, confirm).await
     }
 
     /// Merges an object from a backup into a bucket that is closed for `restore`, or with `None`
@@ -263,9 +263,9 @@ impl Client {
         &self,
         address: &str,
         query: CopyQuery,
-        within: Duration,
+        timeout: Duration,
     ) -> Result<Result<CopyPage, CopyError>, Error> {
-        self.call_at(address, within, async |connection| connection.copies(query, within).await)
+        self.call_at(address, timeout, async |connection| connection.copies(query, timeout).await)
             .await
     }
 }

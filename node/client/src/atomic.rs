@@ -242,7 +242,7 @@ impl Store for Register {
             | Error::Unknown(_)
             | Error::Unreachable(_)
             | Error::Contended => true,
-            Error::DamagedContext
+            Error::CorruptContext
             | Error::Forbidden
             | Error::BucketName(_)
             | Error::Unexpected(_)

@@ -18,7 +18,7 @@ use cartwheel_protocol::{
     request::{Refusal, Request, Response},
     requests::retry::Outcome,
 };
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use crate::{
     client::Client,
@@ -40,10 +40,10 @@ struct Asked {
     generation: u64,
 }
 
-/// One attempt under way.
+/// One attempt in progress.
 type AttemptFuture<'a> = Pin<Box<dyn Future<Output = (Asked, Attempt)> + Send + 'a>>;
 
-/// The attempts under way; each ends with its destination.
+/// The attempts in progress; each ends with its destination.
 ///
 /// `FuturesUnordered` wakes itself after it has polled all its futures. An application's
 /// `join_all` takes that as a wish to yield, and then each request leaves in a write of its own.
@@ -51,7 +51,7 @@ type AttemptFuture<'a> = Pin<Box<dyn Future<Output = (Asked, Attempt)> + Send + 
 struct Running<'a>(Vec<AttemptFuture<'a>>);
 
 impl Running<'_> {
-    /// Waits for the next attempt to end; `None` if none is under way.
+    /// Waits for the next attempt to end; `None` if none is in progress.
     async fn next(&mut self) -> Option<(Asked, Attempt)> {
         poll_fn(|context| {
             for at in 0..self.0.len() {
@@ -66,7 +66,7 @@ impl Running<'_> {
     }
 }
 
-/// One operation under way.
+/// One operation in progress.
 pub(crate) struct Attempts<'a> {
     client: &'a Client,
     request: Request,
@@ -119,7 +119,8 @@ impl<'a> Attempts<'a> {
 
     /// Fetches the directory again while the attempts go on. If that fails the known one stays.
     async fn refresh(&mut self) -> Option<OperationResult> {
-        let mut fetching = pin!(timeout(self.left(), self.routes().refresh(self.left())));
+        let mut fetching =
+            pin!(tokio::time::timeout(self.left(), self.routes().refresh(self.left())));
         loop {
             tokio::select! {
                 _ = &mut fetching => return None,
@@ -165,11 +166,11 @@ impl<'a> Attempts<'a> {
         let request = Request { timeout_ms, ..self.request.clone() };
         let client = self.client;
         let connect_timeout = if self.can_fail_over() { self.hedge_delay.min(left) } else { left };
-        let within = left + client.config.grace;
+        let timeout = left + client.config.grace;
         self.asked.push(asked.clone());
         self.running.0.push(Box::pin(async move {
             let address = &asked.address;
-            let attempt = attempt(client.routes(), address, &request, connect_timeout, within);
+            let attempt = attempt(client.routes(), address, &request, connect_timeout, timeout);
             let attempt = attempt.await;
             (asked, attempt)
         }));
@@ -180,7 +181,7 @@ impl<'a> Attempts<'a> {
     async fn wait(&mut self) -> Option<OperationResult> {
         let mut received: usize = 0;
         while self.outcome.may_repeat() && self.can_fail_over() {
-            match timeout(self.hedge_delay, self.running.next()).await {
+            match tokio::time::timeout(self.hedge_delay, self.running.next()).await {
                 Ok(ended) => return self.record(ended),
                 Err(_) => {
                     let sums = self.asked.iter().map(|at| self.routes().received(&at.address));
@@ -196,17 +197,17 @@ impl<'a> Attempts<'a> {
         self.record(ended)
     }
 
-    /// Waits between two rounds: for the attempts that are under way, or a while.
+    /// Waits between two rounds: for the attempts that are in progress, or a while.
     async fn pause(&mut self, pause: Duration) -> Option<OperationResult> {
         if self.running.0.is_empty() {
             sleep(pause).await;
             return None;
         }
-        let ended = timeout(pause, self.running.next()).await.ok()?;
+        let ended = tokio::time::timeout(pause, self.running.next()).await.ok()?;
         self.record(ended)
     }
 
-    /// Waits for the attempts that are under way: nodes answer *unavailable* just when the time is
+    /// Waits for the attempts that are in progress: nodes answer *unavailable* just when the time is
     /// over.
     async fn give_up(mut self) -> OperationResult {
         while let Some(ended) = self.running.next().await {
@@ -265,7 +266,7 @@ fn refusal(rejected: RequestError) -> Result<Refusal, Error> {
     match rejected {
         RequestError::Overloaded => Ok(Refusal::Overloaded),
         RequestError::ShuttingDown | RequestError::Removed => Ok(Refusal::NotReady),
-        RequestError::DamagedContext => Err(Error::DamagedContext),
+        RequestError::CorruptContext => Err(Error::CorruptContext),
         RequestError::Undecodable(why) => Err(Error::Unexpected(why)),
         RequestError::Forbidden => Err(Error::Forbidden),
     }
@@ -278,17 +279,19 @@ async fn attempt(
     address: &str,
     request: &Request,
     connect_timeout: Duration,
-    within: Duration,
+    timeout: Duration,
 ) -> Attempt {
     let attempt = match routes.local_at(address) {
-        Some(local) => tracked(routes, address, pin!(request_local(local, request, within))).await,
-        None => match timeout(connect_timeout, routes.member_connection(address)).await {
-            Ok(Ok(connection)) => {
-                tracked(routes, address, pin!(connection.request(request, within))).await
+        Some(local) => tracked(routes, address, pin!(request_local(local, request, timeout))).await,
+        None => {
+            match tokio::time::timeout(connect_timeout, routes.member_connection(address)).await {
+                Ok(Ok(connection)) => {
+                    tracked(routes, address, pin!(connection.request(request, timeout))).await
+                }
+                Ok(Err(why)) => Attempt::NotSent(why),
+                Err(_) => Attempt::NotSent(format!("no connection within {connect_timeout:?}")),
             }
-            Ok(Err(why)) => Attempt::NotSent(why),
-            Err(_) => Attempt::NotSent(format!("no connection within {connect_timeout:?}")),
-        },
+        }
     };
     let refuses_all = matches!(
         &attempt,
@@ -310,7 +313,7 @@ async fn attempt(
             routes.mark_failed(address, &why.to_string());
         }
         Attempt::Rejected(
-            RequestError::DamagedContext | RequestError::Undecodable(_) | RequestError::Forbidden,
+            RequestError::CorruptContext | RequestError::Undecodable(_) | RequestError::Forbidden,
         ) => {}
     }
     attempt
@@ -330,11 +333,11 @@ async fn tracked(
     attempt
 }
 
-async fn request_local(local: &dyn LocalNode, request: &Request, within: Duration) -> Attempt {
-    match timeout(within, local.request(request.clone())).await {
+async fn request_local(local: &dyn LocalNode, request: &Request, timeout: Duration) -> Attempt {
+    match tokio::time::timeout(timeout, local.request(request.clone())).await {
         Ok(Ok(response)) => Attempt::Answered(response),
         Ok(Err(rejected)) => Attempt::Rejected(rejected),
-        Err(_) => Attempt::Silent(format!("timed out after {within:?}")),
+        Err(_) => Attempt::Silent(format!("timed out after {timeout:?}")),
     }
 }
 

@@ -19,17 +19,17 @@ use crate::connection::{Closed, Connecting};
 /// certificate.
 ///
 /// # Errors
-/// Returns [`Closed`] if the node is unreachable or refuses. If the timeout `within` expires, the
+/// Returns [`Closed`] if the node is unreachable or refuses. If the timeout `timeout` expires, the
 /// cluster may have been created. It is safe to retry at the same node, which refuses to bootstrap
 /// twice.
 pub async fn bootstrap_cluster(
     address: &str,
     despite_silence: bool,
     tls: Option<&Tls>,
-    within: Duration,
+    timeout: Duration,
 ) -> Result<Welcome, Closed> {
     let kind = Kind::Bootstrap { despite_silence };
-    let hello = Hello { kind, cluster: None, formats: Formats::SPOKEN, layout: None };
-    let (_, welcome) = dial(address, &hello, tls, Connecting::default().connect, within).await?;
+    let hello = Hello { kind, cluster: None, formats: Formats::SUPPORTED, layout: None };
+    let (_, welcome) = dial(address, &hello, tls, Connecting::default().connect, timeout).await?;
     Ok(welcome)
 }

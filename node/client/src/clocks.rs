@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::{BoxFuture, join_all};
 
-use crate::{client::Client, connection::Connection, service::Seat};
+use crate::{client::Client, connection::Connection, service::MemberEntry};
 
 /// A reading of one node's wall clock.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -19,24 +19,24 @@ pub struct ClockReading {
 
 impl Client {
     /// Reads the wall clocks of all members of the cached layout. Returns one element per member,
-    /// which is `None` if the member did not respond before the timeout `within`.
-    pub fn clocks(&self, within: Duration) -> BoxFuture<'_, Vec<Option<ClockReading>>> {
+    /// which is `None` if the member did not respond before the timeout `timeout`.
+    pub fn clocks(&self, timeout: Duration) -> BoxFuture<'_, Vec<Option<ClockReading>>> {
         Box::pin(async move {
             self.routes().maybe_refresh(false);
             let Some(directory) = self.directory() else { return Vec::new() };
-            join_all(directory.members.iter().map(|seat| self.clock_of(seat, within))).await
+            join_all(directory.members.iter().map(|member| self.clock_of(member, timeout))).await
         })
     }
 
-    async fn clock_of(&self, seat: &Seat, within: Duration) -> Option<ClockReading> {
+    async fn clock_of(&self, member: &MemberEntry, timeout: Duration) -> Option<ClockReading> {
         let read = async |connection: &Connection| {
             let sent = Instant::now();
-            let time = connection.clock(within).await?;
+            let time = connection.clock(timeout).await?;
             let reading = ClockReading { time, sent, received: Instant::now() };
             // A node that has taken over another's address must not count twice (rule I1).
-            Ok((connection.node().0 == seat.node).then_some(reading))
+            Ok((connection.node().0 == member.node).then_some(reading))
         };
-        self.call_at(&seat.address, within, read).await.unwrap_or_else(|error| {
+        self.call_at(&member.address, timeout, read).await.unwrap_or_else(|error| {
             tracing::debug!(%error, "a member's clock could not be read");
             None
         })

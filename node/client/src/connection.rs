@@ -23,7 +23,7 @@ use tarpc::{
     client::{self, RpcError},
     context,
 };
-use tokio::{task::JoinHandle, time::timeout};
+use tokio::task::JoinHandle;
 
 use crate::{
     copies::{CopyError, CopyPage, CopyQuery},
@@ -53,7 +53,7 @@ impl Default for Connecting {
     fn default() -> Self {
         Self {
             cluster: None,
-            formats: Formats::SPOKEN,
+            formats: Formats::SUPPORTED,
             connect: Duration::from_secs(1),
             handshake: Duration::from_secs(1),
             tls: None,
@@ -64,7 +64,7 @@ impl Default for Connecting {
 /// A multiplexed connection to a single node.
 ///
 /// It does not route, retry or reconnect; most applications should use [`Client`](crate::Client).
-/// Each method's `within` is the timeout of the call. Dropping the connection closes it.
+/// Each method's `timeout` is the timeout of the call. Dropping the connection closes it.
 #[derive(Debug)]
 pub struct Connection {
     api: ClientApiClient,
@@ -136,9 +136,9 @@ impl Connection {
         !self.dispatching.is_finished()
     }
 
-    /// Sends a request and waits up to `within` for the response. Dropping the future leaves the
+    /// Sends a request and waits up to `timeout` for the response. Dropping the future leaves the
     /// outcome of a write unknown.
-    pub async fn request(&self, request: &Request, within: Duration) -> Attempt {
+    pub async fn request(&self, request: &Request, timeout: Duration) -> Attempt {
         if !self.is_open() {
             return Attempt::NotSent("the connection is closed".into());
         }
@@ -146,7 +146,7 @@ impl Connection {
         if bytes.len() + 64 > MAX_FRAME {
             return Attempt::Answered(Response::Refused(too_long(request)));
         }
-        match call_within(within, |context| self.api.request(context, Bytes(bytes))).await {
+        match call_within(timeout, |context| self.api.request(context, Bytes(bytes))).await {
             Ok(Ok(answer)) => match format::decode_response(&answer.bytes) {
                 Ok(response) => Attempt::Answered(response),
                 Err(error) => Attempt::Silent(format!("cannot decode the response: {error}")),
@@ -154,7 +154,7 @@ impl Connection {
             Ok(Err(rejected)) => Attempt::Rejected(rejected),
             Err(RpcError::Send(why)) => Attempt::NotSent(why.to_string()),
             Err(RpcError::DeadlineExceeded) => {
-                Attempt::Silent(format!("timed out after {within:?}"))
+                Attempt::Silent(format!("timed out after {timeout:?}"))
             }
             Err(lost @ (RpcError::Shutdown | RpcError::Channel(_) | RpcError::Server(_))) => {
                 Attempt::Silent(lost.to_string())
@@ -166,24 +166,24 @@ impl Connection {
     ///
     /// # Errors
     /// Returns [`Closed`] if the connection is lost or the call times out.
-    pub fn directory(&self, within: Duration) -> BoxFuture<'_, Result<Option<Directory>, Closed>> {
-        boxed_call(within, |context| self.api.directory(context))
+    pub fn directory(&self, timeout: Duration) -> BoxFuture<'_, Result<Option<Directory>, Closed>> {
+        boxed_call(timeout, |context| self.api.directory(context))
     }
 
     /// Returns the node's status and counters.
     ///
     /// # Errors
     /// Returns [`Closed`] if the connection is lost or the call times out.
-    pub fn status(&self, within: Duration) -> BoxFuture<'_, Result<Status, Closed>> {
-        boxed_call(within, |context| self.api.status(context))
+    pub fn status(&self, timeout: Duration) -> BoxFuture<'_, Result<Status, Closed>> {
+        boxed_call(timeout, |context| self.api.status(context))
     }
 
     /// Returns the cluster state as this node sees it.
     ///
     /// # Errors
     /// Returns [`Closed`] if the connection is lost or the call times out.
-    pub fn members(&self, within: Duration) -> BoxFuture<'_, Result<Members, Closed>> {
-        let call = boxed_call(within, |context| self.api.members(context));
+    pub fn members(&self, timeout: Duration) -> BoxFuture<'_, Result<Members, Closed>> {
+        let call = boxed_call(timeout, |context| self.api.members(context));
         Box::pin(async move {
             let mut members = call.await?;
             members.rows.sort_by(|a, b| name_order(&a.name, &b.name));
@@ -200,10 +200,10 @@ impl Connection {
         &self,
         changes: Vec<NewChange>,
         only_plan: bool,
-        within: Duration,
+        timeout: Duration,
     ) -> BoxFuture<'_, Result<Result<ChangePreview, StageError>, Closed>> {
         let stage = move |context| self.api.stage(context, changes, only_plan);
-        boxed_call(within, stage)
+        boxed_call(timeout, stage)
     }
 
     /// Starts reaping on this node; see [`Client::reap_at`](crate::Client::reap_at).
@@ -214,18 +214,18 @@ impl Connection {
     pub fn reap(
         &self,
         up_to: Option<AddId>,
-        within: Duration,
+        timeout: Duration,
     ) -> BoxFuture<'_, Result<Result<(), ReapError>, Closed>> {
         let reap = move |context| self.api.reap(context, up_to.map(|up_to| up_to.0));
-        boxed_call(within, reap)
+        boxed_call(timeout, reap)
     }
 
     /// Returns the progress of reaping on this node.
     ///
     /// # Errors
     /// Returns [`Closed`] if the connection is lost or the call times out.
-    pub fn reaping(&self, within: Duration) -> BoxFuture<'_, Result<ReapSeen, Closed>> {
-        boxed_call(within, |context| self.api.reaping(context))
+    pub fn reaping(&self, timeout: Duration) -> BoxFuture<'_, Result<ReapSeen, Closed>> {
+        boxed_call(timeout, |context| self.api.reaping(context))
     }
 
     /// Returns one page of this node's records; see
@@ -236,23 +236,23 @@ impl Connection {
     pub fn copies(
         &self,
         query: CopyQuery,
-        within: Duration,
+        timeout: Duration,
     ) -> BoxFuture<'_, Result<Result<CopyPage, CopyError>, Closed>> {
-        boxed_call(within, |context| self.api.copies(context, query))
+        boxed_call(timeout, |context| self.api.copies(context, query))
     }
 
     /// Returns one page of this node's keys.
     pub(crate) fn list(
         &self,
         query: ListQuery,
-        within: Duration,
+        timeout: Duration,
     ) -> BoxFuture<'_, Result<Result<ListPage, CopyError>, Closed>> {
-        boxed_call(within, |context| self.api.list(context, query))
+        boxed_call(timeout, |context| self.api.list(context, query))
     }
 
     /// Returns this node's wall clock, as the time since the Unix epoch.
-    pub(crate) fn clock(&self, within: Duration) -> BoxFuture<'_, Result<Duration, Closed>> {
-        boxed_call(within, |context| self.api.clock(context))
+    pub(crate) fn clock(&self, timeout: Duration) -> BoxFuture<'_, Result<Duration, Closed>> {
+        boxed_call(timeout, |context| self.api.clock(context))
     }
 
     /// Asks this node to confirm revisions of the catalogue; see
@@ -263,9 +263,9 @@ impl Connection {
     pub fn confirm(
         &self,
         revisions: Vec<Revision>,
-        within: Duration,
+        timeout: Duration,
     ) -> BoxFuture<'_, Result<Result<Members, ConfirmError>, Closed>> {
-        boxed_call(within, |context| self.api.confirm(context, revisions))
+        boxed_call(timeout, |context| self.api.confirm(context, revisions))
     }
 }
 
@@ -279,28 +279,30 @@ impl Drop for Connection {
 /// call that waits to be written, because the node reads nothing or many calls are before it, ends
 /// here.
 async fn call_within<T, F: Future<Output = Result<T, RpcError>>>(
-    within: Duration,
+    timeout: Duration,
     call: impl FnOnce(context::Context) -> F,
 ) -> Result<T, RpcError> {
     const MAX_TIMEOUT: Duration = Duration::from_secs(3_600);
-    let within = within.min(MAX_TIMEOUT);
+    let timeout = timeout.min(MAX_TIMEOUT);
     let mut context = context::current();
-    context.deadline = Instant::now() + within;
-    timeout(within, call(context)).await.unwrap_or(Err(RpcError::DeadlineExceeded))
+    context.deadline = Instant::now() + timeout;
+    tokio::time::timeout(timeout, call(context)).await.unwrap_or(Err(RpcError::DeadlineExceeded))
 }
 
 /// Makes an administrative call. An `async fn` is compiled again in every crate that awaits it, so
 /// the callers return this boxed future instead, which keeps tarpc's code in this crate.
 fn boxed_call<'a, T, F: Future<Output = Result<T, RpcError>> + Send>(
-    within: Duration,
+    timeout: Duration,
     call: impl FnOnce(context::Context) -> F + Send + 'a,
 ) -> BoxFuture<'a, Result<T, Closed>> {
-    Box::pin(async move { call_within(within, call).await.map_err(|error| closed(&error, within)) })
+    Box::pin(
+        async move { call_within(timeout, call).await.map_err(|error| closed(&error, timeout)) },
+    )
 }
 
-fn closed(error: &RpcError, within: Duration) -> Closed {
+fn closed(error: &RpcError, timeout: Duration) -> Closed {
     match error {
-        RpcError::DeadlineExceeded => Closed::Silent(within),
+        RpcError::DeadlineExceeded => Closed::Silent(timeout),
         RpcError::Shutdown | RpcError::Send(_) | RpcError::Channel(_) | RpcError::Server(_) => {
             Closed::Ended
         }

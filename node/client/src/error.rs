@@ -35,7 +35,7 @@ pub enum Error {
     Unreachable(String),
     /// The causal context is corrupt. Read the key again to get a valid one.
     #[error("the causal context is corrupt; read the key again to get a valid one")]
-    DamagedContext,
+    CorruptContext,
     /// The client's certificate does not authorize the operation. Nothing has changed.
     #[error("forbidden: this requires a certificate for admin.cartwheel.internal")]
     Forbidden,
@@ -80,7 +80,7 @@ impl Error {
             | Self::Unavailable { .. }
             | Self::Unknown(_)
             | Self::Unreachable(_)
-            | Self::DamagedContext
+            | Self::CorruptContext
             | Self::Forbidden
             | Self::BucketName(_)
             | Self::Unexpected(_)
@@ -98,7 +98,7 @@ impl Error {
             Self::Refused(_)
             | Self::Unavailable { .. }
             | Self::Unreachable(_)
-            | Self::DamagedContext
+            | Self::CorruptContext
             | Self::Forbidden
             | Self::BucketName(_)
             | Self::Unexpected(_)

@@ -141,7 +141,7 @@ fn busy(name: &str, shards: &[ShardSeen]) -> Vec<String> {
     let counts = counts.into_iter().filter(|(count, ..)| *count > 0);
     let mut waits: Vec<_> =
         counts.map(|(count, has, what)| format!("{name} {has} {count} {what}")).collect();
-    if shards.iter().any(|shard| shard.looks_for_damage) {
+    if shards.iter().any(|shard| shard.is_scanning_for_corruption) {
         waits.push(format!("{name} is scanning for corrupt records"));
     }
     waits
@@ -275,7 +275,7 @@ mod tests {
                 "n1 has 3 corrupt records to repair",
             ),
             (
-                |report| answer(report).shards[1].looks_for_damage = true,
+                |report| answer(report).shards[1].is_scanning_for_corruption = true,
                 "n1 is scanning for corrupt records",
             ),
             (

@@ -97,9 +97,9 @@ impl Context {
     /// Deserializes a context produced by [`Context::to_bytes`].
     ///
     /// # Errors
-    /// Returns [`Error::DamagedContext`] if the bytes are malformed or the checksum does not match.
+    /// Returns [`Error::CorruptContext`] if the bytes are malformed or the checksum does not match.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Error> {
-        CoreContext::decode(bytes).map(Self).map_err(|_| Error::DamagedContext)
+        CoreContext::decode(bytes).map(Self).map_err(|_| Error::CorruptContext)
     }
 }
 
@@ -114,9 +114,9 @@ impl FromStr for Context {
 
     fn from_str(text: &str) -> Result<Self, Error> {
         if !text.len().is_multiple_of(2) {
-            return Err(Error::DamagedContext);
+            return Err(Error::CorruptContext);
         }
-        let digit = |byte: u8| char::from(byte).to_digit(16).ok_or(Error::DamagedContext);
+        let digit = |byte: u8| char::from(byte).to_digit(16).ok_or(Error::CorruptContext);
         let pairs = text.as_bytes().chunks_exact(2);
         let bytes = pairs.map(|pair| Ok((digit(pair[0])? << 4 | digit(pair[1])?) as u8));
         Self::from_bytes(&bytes.collect::<Result<Vec<u8>, Error>>()?)
@@ -195,10 +195,10 @@ mod tests {
             let mut damaged = text.clone().into_bytes();
             damaged[at] = if damaged[at] == b'0' { b'1' } else { b'0' };
             let damaged = String::from_utf8(damaged).expect("ASCII");
-            assert_eq!(damaged.parse::<Context>(), Err(Error::DamagedContext), "at {at}");
+            assert_eq!(damaged.parse::<Context>(), Err(Error::CorruptContext), "at {at}");
         }
         for text in ["", "0", "zz", "+1"] {
-            assert_eq!(text.parse::<Context>(), Err(Error::DamagedContext), "{text:?}");
+            assert_eq!(text.parse::<Context>(), Err(Error::CorruptContext), "{text:?}");
         }
     }
 }

@@ -8,7 +8,6 @@ use cartwheel_rpc::{
     service::{BucketEntry, Status},
 };
 use futures::future::BoxFuture;
-use tokio::time::timeout;
 
 use crate::{
     client::Client,
@@ -37,16 +36,16 @@ const MAX_NAMED: usize = 3;
 
 impl Client {
     /// Returns the cluster's membership, and the [`Answer`] of every node that has not been
-    /// removed. The timeout `within` applies to each of the two steps.
+    /// removed. The timeout `timeout` applies to each of the two steps.
     ///
     /// # Errors
     /// Returns [`Error::Unreachable`] if no node responds.
-    pub fn states(&self, within: Duration) -> BoxFuture<'_, Result<States, Error>> {
+    pub fn states(&self, timeout: Duration) -> BoxFuture<'_, Result<States, Error>> {
         Box::pin(async move {
-            let members = self.members(within).await?;
+            let members = self.members(timeout).await?;
             let rows = members.rows.iter().filter(|row| row.status != "removed").cloned();
             let asking = rows.map(async |row| {
-                let answer = state_of(&row, &self.config.connecting, within).await;
+                let answer = state_of(&row, &self.config.connecting, timeout).await;
                 (row, answer)
             });
             let answers = futures::future::join_all(asking).await;
@@ -58,20 +57,20 @@ impl Client {
 /// Fetches one node's status and view of the cluster over a new connection.
 ///
 /// # Errors
-/// Returns a message if the node does not respond before the timeout `within`, or if a different
+/// Returns a message if the node does not respond before the timeout `timeout`, or if a different
 /// node is at its address.
-pub async fn state_of(row: &RowSeen, how: &Connecting, within: Duration) -> Answer {
+pub async fn state_of(row: &RowSeen, how: &Connecting, timeout: Duration) -> Answer {
     let asking = async {
         let open = Connection::open(&row.address, how).await;
         let connection = open.map_err(|error| error.to_string())?;
         if connection.node().0 != row.node {
             return Err(format!("node {} has that address", connection.node()));
         }
-        let status = connection.status(within).await.map_err(|error| error.to_string())?;
-        let members = connection.members(within).await.map_err(|error| error.to_string())?;
+        let status = connection.status(timeout).await.map_err(|error| error.to_string())?;
+        let members = connection.members(timeout).await.map_err(|error| error.to_string())?;
         Ok((status, members))
     };
-    timeout(within, asking).await.unwrap_or_else(|_| Err("timed out".to_owned()))
+    tokio::time::timeout(timeout, asking).await.unwrap_or_else(|_| Err("timed out".to_owned()))
 }
 
 /// Judges the result of [`Client::states`].
@@ -121,22 +120,22 @@ pub fn verdict(members: &Members, answers: &[(RowSeen, Answer)]) -> Verdict {
     let stuck = members.staged.iter().filter(|change| is_stuck(change.disposition));
     reasons.extend(stuck.map(|change| format!("staged change '{}' {}", change.text, change.why)));
     reasons.extend(lost_majority(view, answers_us));
-    let mut under_way = Vec::new();
-    under_way.extend(view.next.map(|next| format!("changing to layout {next}")));
+    let mut in_progress = Vec::new();
+    in_progress.extend(view.next.map(|next| format!("changing to layout {next}")));
     let drains: Vec<_> = view.draining.iter().map(|node| members.name_of(*node)).collect();
-    under_way.extend((!drains.is_empty()).then(|| format!("{} draining", drains.join(", "))));
+    in_progress.extend((!drains.is_empty()).then(|| format!("{} draining", drains.join(", "))));
     let owed: u64 = answers
         .iter()
         .filter_map(|(_, answer)| answer.as_ref().ok())
         .map(|(_, members)| sum(members, |shard| shard.hints))
         .sum();
-    under_way.extend((owed > 0).then(|| format!("{owed} hints pending")));
+    in_progress.extend((owed > 0).then(|| format!("{owed} hints pending")));
     let health = match answers.len() {
         _ if !reasons.is_empty() => format!("not healthy: {}", reasons.join("; ")),
         1 => "healthy: the only node answers".to_owned(),
         nodes => format!("healthy: all {nodes} nodes answer"),
     };
-    let parts = [health, format!("layout {}", view.layout)].into_iter().chain(under_way);
+    let parts = [health, format!("layout {}", view.layout)].into_iter().chain(in_progress);
     Verdict { is_healthy: reasons.is_empty(), summary: parts.collect::<Vec<_>>().join("; ") }
 }
 

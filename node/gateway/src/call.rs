@@ -26,7 +26,7 @@ const READ_UNIT: usize = 4_096;
 /// The bytes of one write capacity unit.
 const WRITE_UNIT: usize = 1_024;
 
-/// A request under way.
+/// A request in progress.
 pub(crate) struct Call<'a> {
     pub(crate) gateway: &'a Gateway,
     pub(crate) client: &'a Client,

@@ -186,10 +186,10 @@ impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         let status = match &error {
             Error::Refused(
-                Refusal::Overloaded | Refusal::NotReady | Refusal::Damaged | Refusal::DiskFull,
+                Refusal::Overloaded | Refusal::NotReady | Refusal::Corrupt | Refusal::DiskFull,
             ) => StatusCode::SERVICE_UNAVAILABLE,
             Error::Refused(_)
-            | Error::DamagedContext
+            | Error::CorruptContext
             | Error::BucketName(_)
             | Error::Invalid(_) => StatusCode::BAD_REQUEST,
             Error::Forbidden => StatusCode::FORBIDDEN,

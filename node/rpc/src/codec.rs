@@ -22,12 +22,13 @@ use tokio_util::codec::{Decoder, Encoder, Framed};
 
 use crate::stream::Stream;
 
-/// The longest frame that a node takes: peers split what is longer ([`crate::service::Piece`]).
+/// The maximum frame size that a node accepts. Peers split larger messages into
+/// [`crate::service::Chunk`]s.
 pub const MAX_FRAME: usize = 16 << 20;
 
-/// The longest answer that a client takes. A read returns the merge of whatever was written, which
-/// nothing bounds but the frame's length.
-pub const MAX_ANSWER: usize = u32::MAX as usize;
+/// The maximum response size that a client accepts. A read returns the merge of all writes, so only
+/// the length prefix limits it.
+pub const MAX_RESPONSE: usize = u32::MAX as usize;
 
 const LENGTH_BYTES: usize = 4;
 
@@ -38,15 +39,15 @@ pub type Transport<In, Out> = Framed<Stream, Frames<In, Out>>;
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Bytes(pub Vec<u8>);
 
-/// A value that is dropped when an answer is written.
+/// A value that is dropped when a response is written.
 pub type Keeper = Box<dyn Any + Send + Sync>;
 
-/// Bytes that answer a request, on the wire the same as [`Bytes`].
+/// An encoded response, with the same wire format as [`Bytes`].
 #[derive(Default)]
-pub struct Answer {
-    /// The encoded answer.
+pub struct EncodedResponse {
+    /// The encoded response.
     pub bytes: Vec<u8>,
-    /// Counts the answer's memory on the side that writes it.
+    /// Counts the response's memory on the side that writes it.
     pub keeper: Option<Keeper>,
 }
 
@@ -101,13 +102,13 @@ impl<In, Out> Frames<In, Out> {
     /// The codec of the side that dialled.
     pub fn of_dialler(format: u8) -> Self {
         let received = Received::default();
-        Self { format, max_in: MAX_ANSWER, max_out: MAX_FRAME, received, types: PhantomData }
+        Self { format, max_in: MAX_RESPONSE, max_out: MAX_FRAME, received, types: PhantomData }
     }
 
     /// The codec of the side that accepted.
     pub fn of_acceptor(format: u8) -> Self {
         let received = Received::default();
-        Self { format, max_in: MAX_FRAME, max_out: MAX_ANSWER, received, types: PhantomData }
+        Self { format, max_in: MAX_FRAME, max_out: MAX_RESPONSE, received, types: PhantomData }
     }
 
     /// Tells `received` how much has arrived of each frame.
@@ -220,31 +221,31 @@ impl From<Vec<u8>> for Bytes {
     }
 }
 
-impl fmt::Debug for Answer {
+impl fmt::Debug for EncodedResponse {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "an answer of {} bytes", self.bytes.len())
     }
 }
 
-impl PartialEq for Answer {
+impl PartialEq for EncodedResponse {
     fn eq(&self, other: &Self) -> bool {
         self.bytes == other.bytes
     }
 }
 
-impl Serialize for Answer {
+impl Serialize for EncodedResponse {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_bytes(&self.bytes)
     }
 }
 
-impl<'de> Deserialize<'de> for Answer {
+impl<'de> Deserialize<'de> for EncodedResponse {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         Bytes::deserialize(deserializer).map(|Bytes(bytes)| bytes.into())
     }
 }
 
-impl From<Vec<u8>> for Answer {
+impl From<Vec<u8>> for EncodedResponse {
     fn from(bytes: Vec<u8>) -> Self {
         Self { bytes, keeper: None }
     }

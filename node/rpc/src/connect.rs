@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use rustix::net::sockopt;
 use tokio::{net::TcpStream, time::timeout};
 
-use cartwheel_protocol::membership::Testimony;
+use cartwheel_protocol::membership::IdentityResponse;
 
 use crate::{
     handshake::{self, HandshakeError, Hello, Welcome},
@@ -69,21 +69,20 @@ pub async fn dial(
     Ok((stream, welcome))
 }
 
-/// Connects to `address` (`host:port`), and asks what is known there of the node that sends this
-/// inquiry.
+/// Connects to `address` (`host:port`) and sends an identity query.
 ///
 /// # Errors
-/// Nobody listens, no answer in time, a refusal.
-pub async fn inquire(
+/// Returns [`Closed`] if the node is unreachable, refuses, or does not respond in time.
+pub async fn query_identity(
     address: &str,
-    inquiry: &Hello,
+    query: &Hello,
     tls: Option<&Tls>,
     deadline: Duration,
-) -> Result<Testimony, Closed> {
+) -> Result<IdentityResponse, Closed> {
     let mut stream = reach(address, tls, deadline).await?;
-    let mut testimony = handshake::inquire(&mut stream, inquiry, deadline).await?;
-    testimony.from.address = address.into();
-    Ok(testimony)
+    let mut identity_response = handshake::query_identity(&mut stream, query, deadline).await?;
+    identity_response.from.address = address.into();
+    Ok(identity_response)
 }
 
 async fn reach(address: &str, tls: Option<&Tls>, deadline: Duration) -> Result<Stream, Closed> {
@@ -104,9 +103,8 @@ async fn open_stream(address: &str, deadline: Duration) -> std::io::Result<TcpSt
     Ok(stream)
 }
 
-/// Sets the options of a connection: small writes are not held back, and keepalive probes end a
-/// connection whose other side vanished without a word. Behind each one that a router has forgotten
-/// there would otherwise be a descriptor for ever.
+/// Enables `TCP_NODELAY` and keepalive. Without keepalive, each half-open connection would leak a
+/// file descriptor.
 pub fn set_options(stream: &TcpStream) -> std::io::Result<()> {
     stream.set_nodelay(true)?;
     sockopt::set_socket_keepalive(stream, true)?;

@@ -101,7 +101,7 @@ impl CopyPage {
             listed: page.listed.iter().map(|node| node.0).collect(),
             owned_sizes: page.owned_sizes,
             copies: copies.map(|(key, object)| (place(key), record(object).into())).collect(),
-            damaged: page.damaged,
+            damaged: page.corrupt,
             next: page.next.map(place),
         }
     }

@@ -44,7 +44,7 @@ pub struct ListQuery {
 pub struct ListPage {
     /// The node's id.
     pub node: u64,
-    /// The view in which the page was read. The node's shards may differ in its raise only.
+    /// The view in which the page was read. The node's shards may differ in its bump only.
     pub view: ViewId,
     /// The keys in ascending order, each with its versions, or `None` if the record is corrupt.
     pub keys: Vec<(Position, Option<Versions>)>,

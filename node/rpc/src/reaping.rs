@@ -60,7 +60,7 @@ pub enum ReapEnd {
     /// A layout change is in progress.
     Changing,
     /// The node could not advance the view, which each round requires.
-    NotRaised,
+    NotBumped,
 }
 
 /// The amount of garbage collected.
@@ -90,7 +90,7 @@ impl From<CoreEnd> for ReapEnd {
             CoreEnd::Done => Self::Done,
             CoreEnd::Away(node) => Self::Away(node.0),
             CoreEnd::Changing => Self::Changing,
-            CoreEnd::NotRaised => Self::NotRaised,
+            CoreEnd::NotBumped => Self::NotBumped,
         }
     }
 }
@@ -143,7 +143,7 @@ impl fmt::Display for ReapEnd {
             Self::Done => f.write_str("done"),
             Self::Away(node) => write!(f, "{} is unreachable", NodeId(*node)),
             Self::Changing => f.write_str("the layout is changing"),
-            Self::NotRaised => f.write_str("the view was not raised"),
+            Self::NotBumped => f.write_str("the view was not bumped"),
         }
     }
 }

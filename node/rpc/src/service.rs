@@ -12,13 +12,13 @@ use cartwheel_protocol::{
     key::{Key, Partition, Partitions},
     layout::Layout,
     request::{Request, Response},
-    view::{Era, View},
+    view::{Epoch, View},
 };
 use serde::{Deserialize, Serialize};
 
 use crate::{
     catalogue::{ConfirmError, Revision},
-    codec::{Answer, Bytes},
+    codec::{Bytes, EncodedResponse},
     copies::{CopyError, CopyPage, CopyQuery},
     listing::{ListPage, ListQuery},
     members::{ChangePreview, Members, NewChange, StageError},
@@ -30,17 +30,17 @@ use crate::{
 #[tarpc::service]
 pub trait Peer {
     /// Queues a batch of messages, in order. The sender is known from the handshake.
-    async fn deliver(batch: Vec<Piece>) -> Result<(), DeliverError>;
-    /// Queues a piece of a gossip message. Gossip has its own queue, so that it is not delayed by
+    async fn deliver(batch: Vec<Chunk>) -> Result<(), DeliverError>;
+    /// Queues a chunk of a gossip message. Gossip has its own queue, so that it is not delayed by
     /// data.
-    async fn gossip(piece: Piece) -> Result<(), DeliverError>;
+    async fn gossip(chunk: Chunk) -> Result<(), DeliverError>;
 }
 
 /// The service that clients call.
 #[tarpc::service]
 pub trait ClientApi {
     /// Executes an encoded [`Request`] and returns an encoded [`Response`].
-    async fn request(request: Bytes) -> Result<Answer, RequestError>;
+    async fn request(request: Bytes) -> Result<EncodedResponse, RequestError>;
     /// Returns the node's current layout, or `None` if it does not have one yet.
     async fn directory() -> Option<Directory>;
     /// Returns the node's status and counters.
@@ -67,7 +67,7 @@ pub trait ClientApi {
 }
 
 /// The future returned by [`LocalNode::request`].
-pub type LocalAnswer = Pin<Box<dyn Future<Output = Result<Response, RequestError>> + Send>>;
+pub type LocalResponse = Pin<Box<dyn Future<Output = Result<Response, RequestError>> + Send>>;
 
 /// A node in the same process as its client. Requests bypass the network and authorization.
 pub trait LocalNode: fmt::Debug + Send + Sync {
@@ -81,7 +81,7 @@ pub trait LocalNode: fmt::Debug + Send + Sync {
     fn clock(&self) -> Duration;
 
     /// Executes one request. Dropping the future does not cancel a write.
-    fn request(&self, request: Request) -> LocalAnswer;
+    fn request(&self, request: Request) -> LocalResponse;
 
     /// Counts the memory of an HTTP request's body against the node's budget, until the result is
     /// dropped. Returns `None` while the node is not serving.
@@ -95,7 +95,7 @@ pub struct KnownConnection;
 /// A message, or a fragment of one that is too large for a batch. The fragments of a message are
 /// sent consecutively on one connection.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub enum Piece {
+pub enum Chunk {
     /// An unfragmented message.
     Whole(Bytes),
     /// A fragment other than the last.
@@ -114,7 +114,7 @@ pub enum Piece {
     },
 }
 
-impl Piece {
+impl Chunk {
     /// Returns the size of the payload in bytes.
     pub fn bytes(&self) -> usize {
         match self {
@@ -147,7 +147,7 @@ pub enum RequestError {
     ShuttingDown,
     /// The request's causal context is corrupt.
     #[error("the causal context is corrupt; read the key again to get a valid one")]
-    DamagedContext,
+    CorruptContext,
     /// The request could not be decoded.
     #[error("undecodable request: {0}")]
     Undecodable(String),
@@ -174,7 +174,7 @@ pub struct Directory {
     /// The number of partitions.
     pub partitions: u32,
     /// The members, sorted by id.
-    pub members: Vec<Seat>,
+    pub members: Vec<MemberEntry>,
     /// The buckets, sorted by name.
     pub buckets: Vec<BucketEntry>,
     /// The names of the closed buckets, each with the restore for which it is closed.
@@ -189,7 +189,7 @@ pub struct Directory {
 
 /// A member of the cluster, as listed in a [`Directory`].
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Seat {
+pub struct MemberEntry {
     /// The node's id.
     pub node: u64,
     /// The node's name, a label that need not be unique over time.
@@ -282,7 +282,7 @@ pub struct BadDirectory(&'static str);
 impl Directory {
     /// Builds the directory for a layout. Deleted buckets are omitted.
     pub fn new(cluster: ClusterId, layout: &Layout) -> Self {
-        let members = layout.members().iter().map(|member| Seat {
+        let members = layout.members().iter().map(|member| MemberEntry {
             node: member.id.0,
             name: member.name.to_string(),
             address: member.address.to_string(),
@@ -315,9 +315,9 @@ impl Directory {
         Self { decree: view.id().decree, next, ..Self::new(cluster, view.layout()) }
     }
 
-    /// Returns the era of the view. Directories of one era have the same layouts.
-    pub fn era(&self) -> Era {
-        Era { layout: self.layout, decree: self.decree }
+    /// Returns the epoch of the view. Directories of one epoch have the same layouts.
+    pub fn epoch(&self) -> Epoch {
+        Epoch { layout: self.layout, decree: self.decree }
     }
 
     /// Returns this layout, and then the next one if a change is in progress.
@@ -353,8 +353,8 @@ impl Directory {
     }
 
     /// Returns the member with the id `node`, if there is one.
-    pub fn member(&self, node: NodeId) -> Option<&Seat> {
-        self.members.iter().find(|seat| seat.node == node.0)
+    pub fn member(&self, node: NodeId) -> Option<&MemberEntry> {
+        self.members.iter().find(|member| member.node == node.0)
     }
 
     /// Returns the partition of a key. It is `None` only if [`Directory::check`] fails.
@@ -363,20 +363,20 @@ impl Directory {
     }
 
     /// Returns the owners of `key` in `bucket`, or `None` if the bucket does not exist.
-    pub fn owners_of(&self, bucket: &str, key: &[u8]) -> Option<Vec<&Seat>> {
+    pub fn owners_of(&self, bucket: &str, key: &[u8]) -> Option<Vec<&MemberEntry>> {
         let bucket = self.bucket(bucket)?.bucket_name()?;
         Some(self.owners(&Key::new(bucket, key)))
     }
 
     /// Returns the N owners of a key in preference order, or none if its bucket does not exist.
-    pub fn owners(&self, key: &Key) -> Vec<&Seat> {
+    pub fn owners(&self, key: &Key) -> Vec<&MemberEntry> {
         let partition = self.partition(key);
         partition.map_or_else(Vec::new, |partition| self.owners_in(key.bucket.as_str(), partition))
     }
 
     /// Returns the N owners of a bucket's partition in preference order, or none if the bucket does
     /// not exist.
-    pub fn owners_in(&self, bucket: &str, partition: Partition) -> Vec<&Seat> {
+    pub fn owners_in(&self, bucket: &str, partition: Partition) -> Vec<&MemberEntry> {
         let Some(bucket) = self.bucket(bucket) else { return Vec::new() };
         let width = usize::from(self.width);
         let listed = self.owners.iter().skip(partition.0 as usize * width).take(width);
@@ -414,7 +414,7 @@ impl BucketEntry {
     }
 }
 
-impl fmt::Display for Seat {
+impl fmt::Display for MemberEntry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {} ({})", self.name, NodeId(self.node), self.address)
     }

@@ -15,9 +15,9 @@ use tokio_rustls::TlsStream;
 /// A connection between two processes.
 #[derive(Debug)]
 pub enum Stream {
-    /// Anybody on the way can read it and write into it.
+    /// Unencrypted, unauthenticated TCP.
     Plain(TcpStream),
-    /// Both sides know each other.
+    /// TCP secured with TLS.
     Tls(Box<TlsStream<TcpStream>>),
 }
 

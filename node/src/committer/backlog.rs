@@ -4,7 +4,7 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError};
 
 use crate::sync::Gate;
 
-/// The bytes, and the shards that wait for some of them to be gone.
+/// Counts the queued bytes, and blocks shards while the count is at its limit.
 #[derive(Debug)]
 pub(super) struct Backlog {
     bytes: Arc<Gate>,
@@ -17,20 +17,19 @@ impl Backlog {
         Self { bytes, has_closed: Mutex::new(false), changed: Condvar::new() }
     }
 
-    /// Counts the bytes of a step, and waits for room if there is none. Once the backlog is closed
-    /// nobody waits.
+    /// Adds the bytes of a step, blocking until they fit or the backlog is closed.
     pub(super) fn enter(&self, bytes: usize) {
         if self.bytes.enter(bytes) {
             return;
         }
         let mut has_closed = self.has_closed.lock().unwrap_or_else(PoisonError::into_inner);
-        // Room is made before the lock is taken, so none goes unnoticed between check and wait.
+        // `leave` frees the bytes before it takes the lock, so no wakeup is lost.
         while !*has_closed && !self.bytes.enter(bytes) {
             has_closed = self.changed.wait(has_closed).unwrap_or_else(PoisonError::into_inner);
         }
     }
 
-    /// Notes that steps of so many bytes are durable.
+    /// Releases the bytes of steps that have become durable, and wakes the blocked shards.
     pub(super) fn leave(&self, bytes: usize) {
         self.bytes.leave(bytes);
         drop(self.has_closed.lock().unwrap_or_else(PoisonError::into_inner));
@@ -38,10 +37,10 @@ impl Backlog {
     }
 }
 
-/// Closes a backlog when it is dropped: the committer has ended.
-pub(super) struct Closing(pub(super) Arc<Backlog>);
+/// Closes the backlog when the committer exits, which unblocks all shards.
+pub(super) struct CloseOnDrop(pub(super) Arc<Backlog>);
 
-impl Drop for Closing {
+impl Drop for CloseOnDrop {
     fn drop(&mut self) {
         *self.0.has_closed.lock().unwrap_or_else(PoisonError::into_inner) = true;
         self.0.changed.notify_all();
@@ -75,8 +74,8 @@ mod tests {
         entries.recv_timeout(DEADLINE).expect("there is room");
         backlog.leave(8);
         entries.recv_timeout(DEADLINE).expect("there is room again");
-        drop(Closing(backlog));
-        entries.recv_timeout(DEADLINE).expect("nobody waits any more");
+        drop(CloseOnDrop(backlog));
+        entries.recv_timeout(DEADLINE).expect("closing unblocks the sender");
         waiting.join().expect("it has ended");
     }
 }

@@ -31,7 +31,7 @@ use std::{
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use self::backlog::{Backlog, Closing};
+use self::backlog::{Backlog, CloseOnDrop};
 pub use self::{
     overlay::Overlay,
     watermark::{Wake, Watermarks},
@@ -44,14 +44,15 @@ use crate::{
 /// First byte of the committer's keys in the engine. All other keys begin with a greater byte.
 pub const STEP_PREFIX: u8 = 0;
 
-/// Key of the number of commits that the store has taken. Every commit writes it, so that a store
-/// which is rolled back tells (rule I3).
+/// Key of the store's commit count. Every commit increments it, so that a rollback of the store can
+/// be detected (rule I3).
 const COMMITS: &[u8] = &[STEP_PREFIX];
 
-/// Number of times that the committer yields after lingering. On an idle CPU they take no time.
+/// Maximum number of times that the committer yields after lingering. On an idle CPU, a yield
+/// returns immediately.
 const MAX_YIELDS: usize = 16;
-/// Time after lingering from which the committer yields no more.
-const YIELDS_WITHIN: Duration = Duration::from_millis(3);
+/// Time limit for these yields, counted from the end of the linger time.
+const YIELD_TIMEOUT: Duration = Duration::from_millis(3);
 
 /// Number of a shard within its node, from 0.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
@@ -66,11 +67,11 @@ impl std::fmt::Display for ShardId {
 /// Writes of one step of a shard.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Commit {
-    /// Shard that took the step.
+    /// The shard that ran the step.
     pub shard: ShardId,
-    /// Number of the step. A shard sends its steps in order, and no number twice.
+    /// Number of the step. A shard's step numbers strictly increase.
     pub step: u64,
-    /// Writes in order. A step without any is a barrier: it is durable when all before it are.
+    /// The writes, in order. A step without writes only waits for the fsync of earlier steps.
     pub writes: Vec<(Bytes, Option<Bytes>)>,
 }
 
@@ -87,22 +88,22 @@ impl Commit {
 /// Limits of the committer.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Number of steps that may be queued; a shard that sends one more waits.
+    /// Maximum number of queued steps. Shards block while the queue is full.
     pub queue: usize,
-    /// Counts the bytes of the queued steps and of those in the running round, up to its limit; a
-    /// shard with one more waits. One step is always taken.
+    /// Limit on the bytes of the queued steps and the running round. A shard that would exceed it
+    /// blocks, except that an empty queue admits a step of any size.
     pub queued_bytes: Arc<Gate>,
-    /// Size in bytes from which a round takes no more steps. A step is never split, so a round may
-    /// be larger by one step.
+    /// Size in bytes at which a round is full. A step is never split, so a round may exceed this by
+    /// one step.
     pub round_bytes: usize,
-    /// Maximum linger time after a round of several steps. It is twice the duration of the round
-    /// where that is less. So a quick disk is not held up, a slow one gathers steps by itself, and
-    /// a lone writer never waits.
+    /// Maximum linger time. After a round of several steps the committer lingers for twice the
+    /// round's duration, up to this limit. A fast disk is thus barely delayed, a slow disk batches
+    /// steps anyway, and a single writer never waits.
     pub linger: Duration,
 }
 
 impl Config {
-    /// Returns the linger time after a round of this many steps and bytes, which took this long.
+    /// Returns how long to linger after a round with the given size and duration.
     fn linger_after(&self, steps: usize, bytes: usize, took: Duration) -> Duration {
         // After a full round there is enough queued for the next one.
         let lingers = steps > 1 && bytes < self.round_bytes;
@@ -121,8 +122,8 @@ impl Default for Config {
     }
 }
 
-/// Called when the engine has failed. It must not return to a state in which the process answers
-/// requests: in production it logs and aborts.
+/// Callback for an engine failure. It must stop the process from serving requests; in production it
+/// logs the error and aborts.
 pub type FailStop = Box<dyn FnOnce(EngineError) + Send>;
 
 /// Handle of the committer's thread.
@@ -138,7 +139,7 @@ impl Committer {
     /// in the committer's thread, and nothing is acknowledged after it.
     ///
     /// # Errors
-    /// When the operating system refuses a thread.
+    /// Fails if the thread cannot be spawned.
     pub fn spawn(
         engine: Arc<dyn Engine>,
         watermarks: Arc<Watermarks>,
@@ -148,10 +149,10 @@ impl Committer {
         let (sender, receiver) = mpsc::sync_channel(config.queue);
         let marks = watermarks.clone();
         let backlog = Arc::new(Backlog::new(config.queued_bytes.clone()));
-        let closing = Closing(backlog.clone());
+        let closing = CloseOnDrop(backlog.clone());
         let thread = std::thread::Builder::new().name("committer".into()).spawn(move || {
-            // Dropped before the receiver: whoever waits finds that nobody takes the step.
-            let Closing(backlog) = &closing;
+            // Captures the guard, so that blocked senders wake up when this thread exits.
+            let CloseOnDrop(backlog) = &closing;
             let rounds = || run(&receiver, engine.as_ref(), &marks, backlog, &config);
             let error = match panic::catch_unwind(AssertUnwindSafe(rounds)) {
                 Ok(Ok(())) => return,
@@ -163,7 +164,7 @@ impl Committer {
         Ok(Self { sender, backlog, watermarks, thread })
     }
 
-    /// A new sender for a shard.
+    /// Returns a new sender for a shard.
     #[must_use]
     pub fn sender(&self) -> CommitSender {
         CommitSender { sender: self.sender.clone(), backlog: self.backlog.clone() }
@@ -198,20 +199,20 @@ pub struct CommitSender {
 pub struct Stopped;
 
 impl CommitSender {
-    /// Sends a step; blocks while the committer's queue is full, in number or in bytes.
+    /// Queues a step. Blocks while the queue is at its limit of steps or bytes.
     ///
     /// # Errors
-    /// [`Stopped`]; the step will never be durable.
+    /// Returns [`Stopped`] if the committer has exited. The step will never be durable.
     pub fn send(&self, commit: Commit) -> Result<(), Stopped> {
         self.backlog.enter(commit.bytes());
         self.sender.send(commit).map_err(|_| Stopped)
     }
 }
 
-/// One round: makes all of `commits` durable, then advances the watermarks.
+/// Runs one round: makes all of `commits` durable, then advances the watermarks.
 ///
 /// # Errors
-/// The engine's; then no watermark has advanced.
+/// Fails if the engine's commit fails. No watermark advances in that case.
 #[doc(hidden)]
 pub fn commit_round(
     engine: &(impl Engine + ?Sized),
@@ -235,7 +236,7 @@ pub fn commit_round(
         let value = checksum::seal(&key, &step.to_be_bytes());
         batch.write(key, Some(value));
     }
-    // Without writes these steps are durable already: the rounds before this one have ended.
+    // An empty batch needs no fsync, because all earlier rounds are already durable.
     if !batch.is_empty() {
         let count = watermarks.commits() + 1;
         let key = Bytes::from_static(COMMITS);
@@ -248,7 +249,7 @@ pub fn commit_round(
         metrics::counter!("cartwheel_commit_bytes_total").increment(bytes as u64);
     }
     metrics::counter!("cartwheel_commit_steps_total").increment(steps.len() as u64);
-    // The last step of a shard stands for those before it.
+    // Advance each shard's watermark once, to its highest step.
     steps.sort_unstable();
     for pair in steps.chunk_by(|a, b| a.0 == b.0) {
         if let Some(&(shard, step)) = pair.last() {
@@ -258,38 +259,39 @@ pub fn commit_round(
     Ok(())
 }
 
-/// Newest durable step of `shard`, 0 if it never wrote. The shard numbers its steps from there.
+/// Reads the newest durable step of `shard`, or 0 if it never wrote. The shard continues its
+/// numbering from there.
 ///
 /// # Errors
-/// The engine's, and [`EngineError::Damaged`].
+/// Fails if the read fails or the stored number is corrupt.
 pub fn durable_step(engine: &dyn Engine, shard: ShardId) -> Result<u64, EngineError> {
     read_number(engine, &step_key(shard), || format!("the step number of {shard}"))
 }
 
-/// Number of commits that a store has taken in all its runs.
+/// Reads the store's commit count, which spans all incarnations.
 ///
 /// # Errors
-/// The engine's, and [`EngineError::Damaged`].
+/// Fails if the read fails or the stored number is corrupt.
 pub(crate) fn durable_commits(engine: &dyn Engine) -> Result<u64, EngineError> {
     read_number(engine, COMMITS, || "the number of commits".to_owned())
 }
 
-/// Reads a sealed number, 0 if there is none.
+/// Reads a checksummed number, or 0 if the key is absent. `what` describes it in errors.
 fn read_number(
     engine: &dyn Engine,
     key: &[u8],
     what: impl Fn() -> String,
 ) -> Result<u64, EngineError> {
     let Some(sealed) = engine.read(key)? else { return Ok(0) };
-    let damaged = || EngineError::Damaged(what());
-    let number = checksum::open(key, &sealed).map_err(|_| damaged())?;
-    Ok(u64::from_be_bytes(number.as_ref().try_into().map_err(|_| damaged())?))
+    let corrupt = || EngineError::Corrupt(what());
+    let number = checksum::open(key, &sealed).map_err(|_| corrupt())?;
+    Ok(u64::from_be_bytes(number.as_ref().try_into().map_err(|_| corrupt())?))
 }
 
 /// Checks that the number of commits and the step numbers of all shards can be read.
 ///
 /// # Errors
-/// As [`durable_step`].
+/// Fails if a read fails or a stored number is corrupt.
 pub(crate) fn check_steps(engine: &dyn Engine) -> Result<(), EngineError> {
     durable_commits(engine)?;
     let all = usize::from(u16::MAX) + 2;
@@ -331,12 +333,12 @@ fn run(
     Ok(())
 }
 
-/// Lets steps gather: until the linger time is over, and then while other threads want this CPU. A
-/// longer sleep would leave it idle once all clients wait for this round.
+/// Lets steps accumulate: sleeps until `linger_until`, then yields to other runnable threads. A
+/// longer sleep would leave the CPU idle once all clients are waiting for this round.
 fn gather(linger_until: Instant) {
-    // A sleep, not a wait on the queue: that would wake this thread with each step.
+    // Sleep instead of waiting on the queue, which would wake this thread for every step.
     std::thread::sleep(linger_until.saturating_duration_since(Instant::now()));
-    for _ in (0..MAX_YIELDS).take_while(|_| linger_until.elapsed() < YIELDS_WITHIN) {
+    for _ in (0..MAX_YIELDS).take_while(|_| linger_until.elapsed() < YIELD_TIMEOUT) {
         std::thread::yield_now();
     }
 }
@@ -359,7 +361,7 @@ mod tests {
         let ms = Duration::from_millis;
         assert_eq!(config.linger_after(1, 10, ms(1)), ms(0));
         assert_eq!(config.linger_after(2, 10, ms(1)), ms(2));
-        assert_eq!(config.linger_after(9, 99, ms(3)), ms(4), "at most");
+        assert_eq!(config.linger_after(9, 99, ms(3)), ms(4), "capped");
         assert_eq!(config.linger_after(9, 100, ms(1)), ms(0), "full");
     }
 }

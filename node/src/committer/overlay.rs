@@ -1,7 +1,7 @@
 //! Overlay: one shard's uncommitted writes over the storage engine.
 //!
-//! A step reads its own writes and those of all steps before it at once; the committer brings them
-//! to the engine later. The overlay belongs to one shard's thread, and a crash loses it.
+//! A step sees its own writes and those of earlier steps immediately, before the committer has
+//! applied them to the engine. The overlay belongs to one shard's thread and is lost in a crash.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -18,18 +18,18 @@ use crate::engine::{Engine, EngineError, Entry};
 pub struct Overlay {
     engine: Arc<dyn Engine>,
     shard: ShardId,
-    /// Number of the present step.
+    /// Number of the current step.
     step: u64,
     /// Newest uncommitted write of each key, with its step.
     newest: BTreeMap<Bytes, (u64, Option<Bytes>)>,
-    /// Writes of the present step, in order.
+    /// Writes of the current step, in order.
     writes: Vec<(Bytes, Option<Bytes>)>,
     /// Keys of each step whose writes may not be durable, oldest first.
     untrimmed: VecDeque<(u64, Vec<Bytes>)>,
 }
 
 impl Overlay {
-    /// An empty overlay, for a shard whose last durable step is `durable` (0 in a new store).
+    /// Creates an empty overlay for a shard whose last durable step is `durable` (0 if none).
     #[must_use]
     pub fn new(engine: Arc<dyn Engine>, shard: ShardId, durable: u64) -> Self {
         Self {
@@ -42,10 +42,10 @@ impl Overlay {
         }
     }
 
-    /// Reads the value of `key` as the present step sees it.
+    /// Reads the value of `key`, including uncommitted writes.
     ///
     /// # Errors
-    /// The engine's.
+    /// Fails if the engine's read fails.
     pub fn read(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         match self.newest.get(key) {
             Some((_, value)) => Ok(value.clone()),
@@ -53,10 +53,10 @@ impl Overlay {
         }
     }
 
-    /// Reads a page as [`Engine::scan`] does, as the present step sees it.
+    /// Reads a page like [`Engine::scan`], including uncommitted writes.
     ///
     /// # Errors
-    /// The engine's.
+    /// Fails if the engine's scan fails.
     pub fn scan(
         &self,
         from: &[u8],
@@ -73,7 +73,7 @@ impl Overlay {
         loop {
             let page = self.engine.scan(&from, until, limit - found.len())?;
             let is_last = page.len() < limit - found.len();
-            // The least key greater than the page's last one: the same with a zero byte at its end.
+            // Appending a zero byte gives the immediate successor of the page's last key.
             let next = page.last().map(|(key, _)| Bytes::from([key.as_ref(), &[0]].concat()));
             for (key, value) in page {
                 while let Some((above, written)) = over.next_if(|(above, _)| **above < key) {
@@ -98,14 +98,14 @@ impl Overlay {
         Ok(found)
     }
 
-    /// Writes `value` to `key` in the present step, or removes `key`.
+    /// Writes `value` to `key` in the current step. `None` removes the key.
     pub fn write(&mut self, key: Bytes, value: Option<Bytes>) {
         self.newest.insert(key.clone(), (self.step, value.clone()));
         self.writes.push((key, value));
     }
 
-    /// Ends the present step and returns what must be sent to the committer, in the order of the
-    /// steps. A step that asked for a barrier must be sent too if it wrote nothing.
+    /// Ends the current step and returns its commit. Commits must be sent to the committer in step
+    /// order. If the step requested an fsync, its commit must be sent even if it is empty.
     #[must_use = "the overlay keeps the writes until they are committed"]
     pub fn end_step(&mut self) -> Commit {
         let step = self.step;
@@ -117,7 +117,7 @@ impl Overlay {
         Commit { shard: self.shard, step, writes }
     }
 
-    /// Drops the writes that the engine has now: those of the steps up to `durable`, inclusive.
+    /// Drops the writes of the steps up to and including `durable`, which the engine now stores.
     pub fn trim(&mut self, durable: u64) {
         while self.untrimmed.front().is_some_and(|(step, _)| *step <= durable) {
             for key in self.untrimmed.pop_front().map(|(_, keys)| keys).unwrap_or_default() {
@@ -128,7 +128,7 @@ impl Overlay {
         }
     }
 
-    /// Number of the present step.
+    /// Returns the number of the current step.
     #[must_use]
     pub fn step(&self) -> u64 {
         self.step
@@ -140,14 +140,14 @@ impl Overlay {
         self.newest.len()
     }
 
-    /// Whether the engine has all writes.
+    /// Returns whether there are no uncommitted writes.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.newest.is_empty()
     }
 }
 
-/// Entry of an uncommitted write, `None` if it removes the key.
+/// Converts an uncommitted write to a scan entry. Returns `None` for a removal.
 fn entry(key: &Bytes, (_, value): &(u64, Option<Bytes>)) -> Option<Entry> {
     value.as_ref().map(|value| (key.clone(), Ok(value.clone())))
 }
@@ -171,7 +171,7 @@ mod tests {
         for (key, value) in commit.writes {
             batch.write(key, value);
         }
-        engine.commit(batch).expect("memory takes everything");
+        engine.commit(batch).expect("a memory commit cannot fail");
     }
 
     fn read(overlay: &Overlay, key: &str) -> Option<Bytes> {
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_step_reads_its_own_writes_and_hands_them_over_in_order() {
+    fn step_reads_its_own_writes_and_commits_them_in_order() {
         let (_, mut overlay) = overlay();
         overlay.write(bytes("k"), Some(bytes("1")));
         overlay.write(bytes("k"), None);
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn trimming_keeps_what_a_later_step_wrote() {
+    fn trim_keeps_writes_of_later_steps() {
         let (engine, mut overlay) = overlay();
         overlay.write(bytes("k"), Some(bytes("old")));
         overlay.write(bytes("l"), Some(bytes("old")));
@@ -210,11 +210,11 @@ mod tests {
         assert_eq!(read(&overlay, "l"), Some(bytes("old")));
         overlay.trim(12);
         assert!(overlay.is_empty());
-        assert_eq!(read(&overlay, "k"), Some(bytes("old")), "trimmed too early, as this test did");
+        assert_eq!(read(&overlay, "k"), Some(bytes("old")), "trimmed before it was committed");
     }
 
     #[test]
-    fn a_scan_merges_in_order_whatever_the_limit() {
+    fn scan_merges_in_key_order_for_any_limit() {
         let (engine, mut overlay) = overlay();
         for key in ["b", "c", "d", "f", "h"] {
             overlay.write(bytes(key), Some(bytes("engine")));

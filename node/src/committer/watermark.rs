@@ -6,21 +6,21 @@
 //! mark. In this order a mark that advances meanwhile is either read or followed by another
 //! notification. So a notification needs one place in the inbox, and sending it never blocks.
 //!
-//! Both sides change the flag by a read-modify-write with acquire and release: whoever finds it set
-//! knows that the other side's next read of the mark sees what was stored before.
+//! Both sides swap the flag with acquire-release ordering. If the committer finds the flag set, the
+//! shard's next read of the mark is therefore guaranteed to see the new value.
 
 use super::ShardId;
 use crate::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// Wakes a shard whose mark has advanced, here to the given step. The committer's thread calls it,
-/// so it must not block. It is called again only after the shard has [taken](Watermarks::take) its
-/// mark.
+/// Callback that wakes a shard whose watermark has advanced to the given step. It runs on the
+/// committer's thread, so it must not block. It is not called again for that shard until the shard
+/// has called [`Watermarks::take`].
 pub type Wake = Box<dyn Fn(ShardId, u64) + Send + Sync>;
 
 /// Watermarks of all shards of a node.
 pub struct Watermarks {
     marks: Box<[Mark]>,
-    /// Durable commits of the store, of all its runs.
+    /// The store's durable commit count, across all incarnations.
     commits: AtomicU64,
     wake: Wake,
 }
@@ -31,7 +31,7 @@ struct Mark {
 }
 
 impl Watermarks {
-    /// Marks of as many shards as `durable` has elements: the newest durable step of each.
+    /// Creates the watermarks from `durable`, which lists the newest durable step of each shard.
     #[must_use]
     pub fn new(durable: &[u64], wake: Wake) -> Self {
         let mark =
@@ -40,30 +40,30 @@ impl Watermarks {
         Self { marks, commits: AtomicU64::new(0), wake }
     }
 
-    /// Goes on counting from the durable commits of earlier runs.
+    /// Sets the initial commit count to the number of commits of earlier incarnations.
     #[must_use]
     pub fn counting_from(self, commits: u64) -> Self {
         Self { commits: AtomicU64::new(commits), ..self }
     }
 
-    /// Durable commits of the store, of all its runs.
+    /// Returns the store's durable commit count, across all incarnations.
     #[must_use]
     pub fn commits(&self) -> u64 {
         self.commits.load(Ordering::Acquire)
     }
 
-    /// For the committer: notes the number of durable commits.
+    /// Publishes the durable commit count. Only the committer calls this.
     pub(super) fn set_commits(&self, commits: u64) {
         self.commits.store(commits, Ordering::Release);
     }
 
-    /// For the committer: notes that the steps of `shard` up to `step` are durable.
+    /// Marks the steps of `shard` up to `step` as durable. Only the committer calls this.
     ///
     /// # Panics
-    /// When there is no such shard, or its mark would not advance: a bug of the shard.
+    /// Panics if the shard does not exist, or if it sent its steps out of order.
     pub fn advance(&self, shard: ShardId, step: u64) {
         let mark = self.mark(shard);
-        // Only the committer stores, so this is the value that it stored last.
+        // A relaxed load suffices, because the committer is the only writer.
         let before = mark.durable.load(Ordering::Relaxed);
         assert!(before < step, "{shard} sent step {step} after step {before}");
         mark.durable.store(step, Ordering::Release);
@@ -72,10 +72,10 @@ impl Watermarks {
         }
     }
 
-    /// For a shard that was woken: its newest durable step. Further steps wake it again.
+    /// Returns the newest durable step of `shard` and re-arms its wakeup. A woken shard calls this.
     ///
     /// # Panics
-    /// When there is no such shard.
+    /// Panics if the shard does not exist.
     #[must_use]
     pub fn take(&self, shard: ShardId) -> u64 {
         let mark = self.mark(shard);
@@ -83,10 +83,10 @@ impl Watermarks {
         mark.durable.load(Ordering::Acquire)
     }
 
-    /// Newest durable step of `shard`. Reading it does not change whether the shard is woken.
+    /// Returns the newest durable step of `shard` without re-arming its wakeup.
     ///
     /// # Panics
-    /// When there is no such shard.
+    /// Panics if the shard does not exist.
     #[must_use]
     pub fn durable(&self, shard: ShardId) -> u64 {
         self.mark(shard).durable.load(Ordering::Acquire)

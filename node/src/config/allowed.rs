@@ -1,4 +1,4 @@
-//! Allowed values of an option: their check, their description, and how a flag's text is read.
+//! Option value types: validation, help text and flag parsing.
 
 use std::{
     fmt,
@@ -12,21 +12,22 @@ use super::Unit;
 /// Values that an option may have.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Allowed {
-    /// A whole number within these bounds, both included.
+    /// An integer within these inclusive bounds.
     Number(i64, i64),
-    /// Text with a unit, which amounts to a whole number within these bounds, both included.
+    /// A quantity such as `90s` that converts to a whole number of the unit within these inclusive
+    /// bounds.
     Amount(Unit, i64, i64),
     /// True or false; on a command line also on or off.
     Switch,
-    /// Text.
+    /// Any string.
     Text,
     /// Text of 1 to this many bytes.
     TextOfUpTo(usize),
-    /// Where a node is reached: a name or an IP address that can be dialled, and a port.
+    /// An address to connect to: a host name or unicast IP address, and a port.
     Address,
-    /// A list of such addresses.
+    /// A list of [`Allowed::Address`] values.
     Addresses,
-    /// Where a node listens: an IP address and a port.
+    /// A listen address: an IP address and a port.
     SocketAddress,
     /// A list of prefixes of DynamoDB table names, which may be empty strings.
     TablePrefixes,
@@ -60,8 +61,8 @@ impl Allowed {
         }
     }
 
-    /// Reads the text of a flag. Text that is none of the allowed values stays text, for
-    /// [`Allowed::allows`] to refuse.
+    /// Parses a flag's value. Unparsable input is returned as a string, which [`Allowed::allows`]
+    /// then rejects.
     pub(super) fn parse(&self, text: &str) -> Value {
         match self {
             Self::Number(..) => text.parse::<i64>().map_or_else(|_| text.into(), Value::from),
@@ -102,14 +103,14 @@ impl fmt::Display for Allowed {
     }
 }
 
-/// Whether a text is an address that can be dialled: neither that of all interfaces, nor of many
-/// hosts, nor without a port.
+/// Returns whether `text` is a connectable `host:port`. Rejects wildcard, multicast and broadcast
+/// addresses, and port 0.
 fn is_address(text: &str) -> bool {
     let Some((host, port)) = text.rsplit_once(':') else { return false };
     let is_host = match text.parse::<SocketAddr>().map(|address| address.ip()) {
         Ok(IpAddr::V4(ip)) => !ip.is_unspecified() && !ip.is_multicast() && !ip.is_broadcast(),
         Ok(IpAddr::V6(ip)) => !ip.is_unspecified() && !ip.is_multicast(),
-        // An IPv6 address without brackets ends where nobody can tell.
+        // Reject IPv6 addresses without brackets, because the port would be ambiguous.
         Err(_) => !host.is_empty() && !host.contains([':', '/', ' ']),
     };
     is_host && port.parse::<u16>().is_ok_and(|port| port > 0) && text.len() <= 255
@@ -125,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_that_nobody_can_dial_is_refused() {
+    fn unconnectable_address_is_rejected() {
         for good in ["127.0.0.1:7400", "n1:1", "n1.shop.example:65535", "[::1]:7400", "10.0.0.1:7"]
         {
             assert!(is_address(good), "{good}");

@@ -15,8 +15,8 @@
 //! conflict = "last-write-wins"
 //! ```
 //!
-//! Every node of a new cluster is given the same file, which *is* the first layout. Later layouts
-//! follow from it by decrees, and the file has no effect any more.
+//! Every node of a new cluster gets the same file, which defines the initial layout. Later layouts
+//! are decided by Paxos, not by the file.
 
 use std::{fmt::Write as _, fs, path::Path};
 
@@ -32,16 +32,16 @@ use serde::Deserialize;
 use super::ConfigError;
 use crate::system::durable;
 
-/// A cluster as its operator describes it.
+/// The parsed contents of a cluster file.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct ClusterFile {
-    /// Id of the cluster, which keeps unauthenticated clients out.
+    /// The cluster id. Handshakes that name a different cluster are refused.
     pub cluster: ClusterId,
-    /// Number of partitions, for the cluster's life.
+    /// The number of partitions, fixed for the lifetime of the cluster.
     pub partitions: Partitions,
     /// Members of the first layout.
     pub members: Vec<Member>,
-    /// Buckets beside the built-in ones. A bucket with the name of a built-in one replaces it.
+    /// Additional buckets. A bucket with the name of a built-in one overrides it.
     pub buckets: Vec<Bucket>,
 }
 
@@ -55,7 +55,7 @@ impl ClusterFile {
     /// Reads a cluster file.
     ///
     /// # Errors
-    /// [`ConfigError::File`], or what is wrong with a field.
+    /// Returns [`ConfigError::File`] if the file is unreadable or invalid.
     pub fn read(path: &Path) -> Result<Self, ConfigError> {
         let failed = |reason| ConfigError::File { path: path.to_owned(), reason };
         let text = fs::read_to_string(path).map_err(|error| failed(error.to_string()))?;
@@ -65,7 +65,7 @@ impl ClusterFile {
     /// Parses the text of a cluster file.
     ///
     /// # Errors
-    /// The first field that is wrong.
+    /// Fails on malformed TOML, an invalid field or an invalid layout.
     pub fn parse(text: &str) -> Result<Self, ConfigError> {
         let raw: RawFile = toml::from_str(text)
             .map_err(|error| ConfigError::Invalid(super::read::with_line_number(text, &error)))?;
@@ -86,7 +86,7 @@ impl ClusterFile {
         Ok(file)
     }
 
-    /// The text of the file.
+    /// Serializes the cluster file as TOML.
     #[must_use]
     pub fn to_toml(&self) -> String {
         let mut text = String::new();
@@ -107,7 +107,7 @@ impl ClusterFile {
     /// Writes the file durably and atomically.
     ///
     /// # Errors
-    /// [`ConfigError::File`].
+    /// Returns [`ConfigError::File`] on an I/O error.
     pub fn write(&self, path: &Path) -> Result<(), ConfigError> {
         let failed = |error: std::io::Error| ConfigError::File {
             path: path.to_owned(),
@@ -116,10 +116,10 @@ impl ClusterFile {
         durable::write(path, &self.to_toml()).map_err(failed)
     }
 
-    /// First layout of this cluster, the same at every node.
+    /// Computes the cluster's initial layout, which is the same on every node.
     ///
     /// # Errors
-    /// Those of the layout.
+    /// Fails if the members and buckets do not form a valid layout.
     pub fn layout(&self) -> Result<Layout, LayoutError> {
         let mut buckets = self.buckets.clone();
         for built_in in Bucket::built_in() {
@@ -127,7 +127,7 @@ impl ClusterFile {
                 buckets.push(built_in);
             }
         }
-        // The catalogue has as many replicas as the items of its tables.
+        // The catalogue uses the same replication factor as table items.
         let default = buckets.iter().find(|bucket| bucket.name.as_str() == "default");
         let n = default.expect("it is built in").n;
         let name = BucketName::new(SYSTEM_BUCKET).expect("the name is valid");
@@ -135,7 +135,7 @@ impl ClusterFile {
         Layout::form(self.members.iter().cloned(), self.partitions, buckets)
     }
 
-    /// Member with this id.
+    /// Looks up a member by id.
     #[must_use]
     pub fn member(&self, id: NodeId) -> Option<&Member> {
         self.members.iter().find(|member| member.id == id)
@@ -364,13 +364,13 @@ mod tests {
             ((":7403", ""), "127.0.0.1 for address of n3 \"quoted\": expected host:port"),
             (("\"register\"", "\"box\""), "box for kind of bucket last-write-wins: expected"),
             (("name = \"last-write-wins", "name = \"system"), "this one is reserved"),
-            (("r = 2", "r = 4"), "r is 4; allowed is 1 to n"),
+            (("r = 2", "r = 4"), "r is 4; expected 1 to n"),
             (
                 ("\"node\"", "\"rack\""),
                 "rack for spread of bucket last-write-wins: expected node or zone",
             ),
             (("zone =", "zoned ="), "zoned"),
-            (("\"nffffffffffffffff\"", "\"na\""), "na is a member already"),
+            (("\"nffffffffffffffff\"", "\"na\""), "na is already a member"),
         ];
         for (change, expected) in cases {
             let message = refused(change);

@@ -32,15 +32,15 @@ pub use self::{
 /// rest only if a response is late or differs.
 const READ_ALL_ONE_IN: usize = 16;
 
-/// Reason why a configuration or a cluster file is refused.
+/// An error in the node configuration or the cluster file.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    /// A file that cannot be read or is no TOML.
+    /// A file is inaccessible or has invalid contents.
     #[error("{}: {reason}", path.display())]
     File {
-        /// The file.
+        /// Path of the file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The I/O or parse error.
         reason: String,
     },
     /// An option that does not exist.
@@ -54,7 +54,7 @@ pub enum ConfigError {
         /// An existing option with a similar name.
         similar: Option<&'static str>,
     },
-    /// Any other mistake, described in a sentence.
+    /// Any other error, with its message.
     #[error("{0}")]
     Invalid(String),
     /// A value that is not allowed.
@@ -62,25 +62,25 @@ pub enum ConfigError {
     NotAllowed {
         /// Name of the option or field.
         name: String,
-        /// Its value.
+        /// The rejected value.
         value: String,
         /// Allowed values.
         allowed: String,
     },
-    /// A flag that is given twice and is no list.
+    /// A single-valued flag was given twice.
     #[error("{name} is given twice, the second time as {value}")]
     Twice {
         /// Name of the option.
         name: String,
-        /// Its second value.
+        /// The second value.
         value: String,
     },
-    /// An option that is needed.
+    /// A required option is missing.
     #[error("--{name} is required: {what}")]
     Missing {
         /// Name of the option.
         name: &'static str,
-        /// What its value would be.
+        /// What the option specifies, or why it is required.
         what: &'static str,
     },
     /// A mutant in a build without mutants.
@@ -110,10 +110,10 @@ impl NodeConfig {
         HAS_MUTANTS && self.mutant.as_deref() == Some(SKIP_FSYNC)
     }
 
-    /// Rules of the protocol that the node keeps: all, or all but the mutant's.
+    /// Returns the protocol rules to enforce: all except the one that a configured mutant breaks.
     ///
     /// # Errors
-    /// When there is no such mutant, or this build has none.
+    /// Fails if the mutant is unknown or this build has no mutants.
     pub fn rules(&self) -> Result<Rules, ConfigError> {
         let Some(name) = &self.mutant else { return Ok(Rules::sound()) };
         if name == SKIP_FSYNC {
@@ -127,10 +127,10 @@ impl NodeConfig {
         Ok(Rules::with_mutant(Some(mutant))?)
     }
 
-    /// Certificate of the node, if it has one.
+    /// Loads the node's TLS certificate, if one is configured.
     ///
     /// # Errors
-    /// When the directory has none that can be used.
+    /// Fails if the certificate files are missing or invalid.
     pub(crate) fn certificate(&self) -> Result<Option<Tls>, ConfigError> {
         if self.tls.as_os_str().is_empty() {
             return Ok(None);
@@ -141,7 +141,7 @@ impl NodeConfig {
         read.map(Some).map_err(refused)
     }
 
-    /// Whether callers at the HTTP port must show an access key.
+    /// Returns whether HTTP requests must authenticate with an access key.
     pub(crate) fn needs_keys(&self) -> bool {
         self.require_keys || !self.tls.as_os_str().is_empty()
     }
@@ -156,12 +156,12 @@ impl NodeConfig {
         self.cache_mib.unwrap_or(self.memory_mib * 9 / 20)
     }
 
-    /// The part of it for the shards' records; the storage engine has the rest.
+    /// Memory for the shards' record caches, in MiB. The storage engine gets the remaining cache.
     pub(crate) fn record_cache_mib(&self) -> u64 {
         self.cache_mib() / 4
     }
 
-    /// Transfer rate limit of one shard: an equal part of the node's.
+    /// Returns the node's transfer rate limit divided by the number of shards.
     fn move_bytes_per_s(&self) -> u32 {
         let bytes = (u64::from(self.move_mib_per_s) << 20) / u64::from(self.shards);
         u32::try_from(bytes).unwrap_or(u32::MAX)
@@ -170,7 +170,7 @@ impl NodeConfig {
     /// Configuration of the protocol core, except for its share of the memory budget.
     ///
     /// # Errors
-    /// As [`NodeConfig::rules`].
+    /// Fails if [`NodeConfig::rules`] fails.
     pub(crate) fn core(&self, cluster: ClusterId) -> Result<CoreConfig, ConfigError> {
         Ok(CoreConfig {
             cluster,

@@ -23,27 +23,27 @@ use crate::engine::EngineKind;
 pub struct NodeOption {
     /// Name of the field in a configuration file. The flag has dashes for underscores.
     pub name: &'static str,
-    /// Meaning, in a sentence or two.
+    /// Help text of a sentence or two.
     pub meaning: &'static str,
     /// Values that the option may have.
     pub allowed: Allowed,
     /// Heading under which the option is listed.
     pub section: &'static str,
-    /// Who sets the option.
+    /// Determines whether `--help` shows the option.
     pub audience: Audience,
 }
 
-/// Who sets an option.
+/// The intended users of an option.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Audience {
-    /// Every operator: `cartwheel serve --help` shows the option.
+    /// For all operators; shown by `cartwheel serve --help`.
     Operators,
-    /// Whoever tunes or tests a node: only `--list-options` shows the option.
+    /// For tuning and testing; shown only by `--list-options`.
     Experts,
 }
 
-/// Makes [`NodeConfig`], its defaults and [`NodeOption::ALL`] from the rows below. The doc comment
-/// of a row is the option's meaning.
+/// Generates [`NodeConfig`], its defaults and [`NodeOption::ALL`] from the rows below. A row's doc
+/// comment becomes the option's help text.
 macro_rules! node_options {
     ($($audience:ident $section:literal {$(
         $(#[doc = $meaning:literal])+

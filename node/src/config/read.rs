@@ -1,4 +1,4 @@
-//! Reading a configuration: a TOML file, and over it the options of a command line.
+//! Configuration loading: a TOML file, overridden by command-line flags.
 
 use std::{path::Path, sync::LazyLock};
 
@@ -8,11 +8,10 @@ use toml::{Table, Value};
 use super::{Allowed, ConfigError, NodeConfig, NodeOption, Unit};
 
 impl NodeConfig {
-    /// Reads the options in `file`, if any, and replaces those that `flags` has too.
+    /// Reads the options in `file`, if any, and overrides them with `flags`.
     ///
     /// # Errors
-    /// An unreadable file, or the first option that does not exist or has a value that is not
-    /// allowed.
+    /// Fails on an unreadable file, an unknown option or an invalid value.
     pub fn from_layers(file: Option<&Path>, flags: Flags) -> Result<Self, ConfigError> {
         let mut table = match file {
             Some(path) => read_table(path)?,
@@ -25,7 +24,7 @@ impl NodeConfig {
     /// Reads the options in `table`; the others have their defaults.
     ///
     /// # Errors
-    /// The first option that does not exist or has a value that is not allowed.
+    /// Fails on the first unknown option or invalid value.
     pub fn from_table(mut table: Table) -> Result<Self, ConfigError> {
         check_values(&table)?;
         convert_amounts(&mut table, |unit, value| Some(unit.parse(value.as_str()?)?.into()));
@@ -35,10 +34,10 @@ impl NodeConfig {
         Ok(config)
     }
 
-    /// Returns the options as a configuration file has them.
+    /// Returns the options in configuration file format.
     ///
     /// # Errors
-    /// A value that TOML cannot represent, such as a path that is not UTF-8.
+    /// Fails if TOML cannot represent a value, such as a path that is not UTF-8.
     pub fn to_table(&self) -> Result<Table, ConfigError> {
         let mut table =
             Table::try_from(self).map_err(|error| ConfigError::Invalid(error.to_string()))?;
@@ -49,13 +48,13 @@ impl NodeConfig {
     /// Checks all values.
     ///
     /// # Errors
-    /// The first value that is not allowed.
+    /// Fails on the first invalid value.
     pub fn check(&self) -> Result<(), ConfigError> {
         check_values(&self.to_table()?)?;
         self.check_together()
     }
 
-    /// Checks what depends on other options, on this build or on the system.
+    /// Validates constraints that involve several options, the build or the operating system.
     fn check_together(&self) -> Result<(), ConfigError> {
         self.rules()?;
         self.certificate()?;
@@ -115,7 +114,7 @@ impl NodeOption {
         })
     }
 
-    /// The default, as a configuration file has it; `None` where the option is unset by default.
+    /// Returns the default in configuration file syntax, or `None` if it is unset.
     #[must_use]
     pub fn default_value(&self) -> Option<String> {
         static DEFAULTS: LazyLock<Table> =
@@ -127,22 +126,22 @@ impl NodeOption {
     }
 }
 
-/// Options of a command line.
+/// Options given on the command line.
 #[derive(Clone, Debug, Default)]
 pub struct Flags(Table);
 
 impl Flags {
-    /// Adds an option: its name, with dashes or underscores, and the text of its value.
+    /// Parses and adds a flag. `name` may use dashes or underscores.
     ///
     /// # Errors
-    /// When the option does not exist, has a value that is not allowed, or is given twice.
+    /// Fails on an unknown option, an invalid value or a repeated single-valued option.
     pub fn add(&mut self, name: &str, text: &str) -> Result<(), ConfigError> {
         let name = name.replace('-', "_");
         let option = NodeOption::named(&name)?;
         let mut value = option.allowed.parse(text);
         option.check(&value)?;
         if let Some(before) = self.0.get(&name) {
-            // A list is given one element at a time.
+            // Repeating a list option appends to the list.
             let (Value::Array(before), Value::Array(more)) = (before, &value) else {
                 return Err(ConfigError::Twice { name, value: text.to_owned() });
             };
@@ -153,7 +152,7 @@ impl Flags {
     }
 }
 
-/// The TOML table in a file.
+/// Reads and parses a TOML file.
 fn read_table(path: &Path) -> Result<Table, ConfigError> {
     let failed = |reason: String| ConfigError::File { path: path.to_owned(), reason };
     let text = std::fs::read_to_string(path).map_err(|error| failed(error.to_string()))?;
@@ -166,7 +165,7 @@ pub(super) fn with_line_number(text: &str, error: &toml::de::Error) -> String {
     format!("line {line}: {}", one_line_message(error))
 }
 
-/// A message of the TOML library, in one line.
+/// Formats a TOML error as a single line.
 fn one_line_message(error: &toml::de::Error) -> String {
     error.message().replace('\n', " ")
 }

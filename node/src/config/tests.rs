@@ -1,4 +1,4 @@
-//! Options as they are read, refused, defaulted and written.
+//! Tests of option parsing, validation, defaults and serialization.
 
 use std::net::SocketAddr;
 

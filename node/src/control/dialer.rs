@@ -38,7 +38,7 @@ impl Dialer {
         }
     }
 
-    /// Sends a message at most once. To membership, a dropped message is lost on the network.
+    /// Sends a message at most once. The membership protocol treats a drop as message loss.
     pub(crate) fn send(&self, to: NodeId, message: &MemberMessage) {
         match self.transport.gossip(to, message) {
             Ok(()) => self.sent.increment(1),
@@ -47,7 +47,7 @@ impl Dialer {
         }
     }
 
-    /// Connects to the contacts, at the addresses that membership has.
+    /// Updates the transport's peer set, using the addresses in `known`.
     pub(crate) fn dial(&mut self, known: BTreeMap<NodeId, Arc<str>>) {
         if let Some(all) = self.contacts.dial(known) {
             let _within = self.runtime.enter();

@@ -10,9 +10,9 @@ use std::{
 };
 
 use cartwheel_protocol::{
-    Fact,
+    Report,
     id::{AddId, NodeId},
-    membership::{Evidence, MemberMessage, Sighting},
+    membership::{Evidence, LastSeenIncarnation, MemberMessage},
 };
 use cartwheel_rpc::{
     connect::Closed,
@@ -25,54 +25,54 @@ use tokio::sync::oneshot;
 
 use crate::{metrics::dropped, sync::Gate, transport::PeerEvents};
 
-/// Limit of queued evidence about peers. The next request or answer repeats what is dropped.
-const EVIDENCE: usize = 1_024;
-/// Limit of queued gossip, which repeats itself.
-const MESSAGES: usize = 1_024;
-/// Limit of queued requests of clients and operators.
-const REQUESTS: usize = 64;
+/// Maximum queued failure detector events. Dropping one is safe, since later traffic repeats it.
+const MAX_EVIDENCE: usize = 1_024;
+/// Maximum queued gossip messages. Dropping one is safe, since gossip is periodic.
+const MAX_MESSAGES: usize = 1_024;
+/// Maximum queued requests from clients and operators.
+const MAX_REQUESTS: usize = 64;
 
 /// Event for the control thread.
 pub(crate) enum ControlEvent {
-    /// A peer has answered, or was silent.
+    /// A peer responded or timed out.
     Evidence(Evidence),
     /// A connection has opened or closed.
     Connection(Evidence),
-    /// A message of another node's membership.
+    /// A membership message from a peer.
     Message { from: NodeId, message: MemberMessage },
-    /// A shard's fact about itself.
-    Fact { shard: u16, fact: Fact },
+    /// A shard's report on its own state.
+    Report { shard: u16, report: Report },
     /// Some nodes have newer views: see [`Newer`].
     Newer,
-    /// A peer has dialled this node, and told its run and the address under which it is reached.
-    Greeted(Sighting),
-    /// A node answers at a seed's address.
-    Seed(Sighting),
-    /// A peer refuses this node: it knows of a run that the store lacks.
-    Displaced(Sighting),
+    /// A peer has connected and announced its incarnation and address.
+    Greeted(LastSeenIncarnation),
+    /// A node was discovered at a seed address.
+    Seed(LastSeenIncarnation),
+    /// A peer refused this node because it has seen an incarnation that the local store lacks.
+    Displaced(LastSeenIncarnation),
     /// Request for the members and their state.
     Members { reply: oneshot::Sender<Members> },
     /// Request to stage changes, or to preview them only.
     Stage { changes: Vec<NewChange>, only_plan: bool, reply: oneshot::Sender<StageResult> },
-    /// Request for a run of reap rounds, with cancelled add_ids up to this one.
+    /// Request to start a reap run, which may collect cancelled add ids up to `up_to`.
     Reap { up_to: Option<AddId>, reply: oneshot::Sender<Result<(), ReapError>> },
-    /// Request for the state of that run.
+    /// Request for the progress of the reap run.
     Reaping { reply: oneshot::Sender<ReapSeen> },
-    /// Membership's watermark has advanced.
+    /// The committer has made more of the control thread's writes durable.
     Durable,
     /// The scheduled sweep has ended, complete or not.
     Swept { is_complete: bool },
-    /// The node is about to stop cleanly, and saves what it knows of its peers' runs (rule I3).
-    SaveRuns,
-    /// The order to end, after all events before it.
+    /// Persists the peers' last seen incarnations before a graceful shutdown (rule I3).
+    SaveIncarnations,
+    /// Stops the thread after all earlier events.
     Stop,
 }
 
-/// Answer to a request to stage changes.
+/// The result of a request to stage changes.
 pub(crate) type StageResult = Result<ChangePreview, StageError>;
 
-/// Nodes whose views are newer, as shards have found, each once however many messages say so. So
-/// none is lost, and there are no more entries than nodes.
+/// Peers that shards have seen using a newer view. A set bounds the memory by the cluster size
+/// without dropping any report.
 type Newer = Mutex<BTreeSet<NodeId>>;
 
 /// Sending end of the inbox, for any thread. It never blocks.
@@ -96,13 +96,13 @@ pub(crate) struct ControlReceiver {
     gates: Arc<Gates>,
 }
 
-/// Makes an inbox.
+/// Creates both ends of the control thread's inbox.
 pub(crate) fn inbox() -> (ControlInbox, ControlReceiver) {
     let (sender, receiver) = mpsc::channel();
     let gates = Arc::new(Gates {
-        evidence: Gate::new(EVIDENCE),
-        messages: Gate::new(MESSAGES),
-        requests: Gate::new(REQUESTS),
+        evidence: Gate::new(MAX_EVIDENCE),
+        messages: Gate::new(MAX_MESSAGES),
+        requests: Gate::new(MAX_REQUESTS),
         newer: Newer::default(),
     });
     let dropped = [dropped("evidence"), dropped("gossip")];
@@ -110,52 +110,52 @@ pub(crate) fn inbox() -> (ControlInbox, ControlReceiver) {
 }
 
 impl ControlInbox {
-    /// Queues a shard's fact.
-    pub(crate) fn report(&self, shard: u16, fact: Fact) {
-        match fact {
-            Fact::Answered(node) => self.evidence(Evidence::Answered(node)),
-            Fact::Silent(node) => self.evidence(Evidence::Silent(node)),
-            Fact::Newer(node) => {
+    /// Queues a shard's report.
+    pub(crate) fn report(&self, shard: u16, report: Report) {
+        match report {
+            Report::Responded(node) => self.evidence(Evidence::Responded(node)),
+            Report::Silent(node) => self.evidence(Evidence::Silent(node)),
+            Report::Newer(node) => {
                 let mut newer = self.gates.newer.lock().unwrap_or_else(PoisonError::into_inner);
                 if newer.insert(node) {
                     self.send(ControlEvent::Newer);
                 }
             }
-            Fact::Adopted(_)
-            | Fact::CaughtUp(_)
-            | Fact::Drained(_)
-            | Fact::ComparedAll(_)
-            | Fact::Damaged(_)
-            | Fact::Reap { .. }
-            | Fact::ReapEnded { .. } => {
-                self.send(ControlEvent::Fact { shard, fact });
+            Report::Adopted(_)
+            | Report::CaughtUp(_)
+            | Report::Drained(_)
+            | Report::ComparedAll(_)
+            | Report::Corrupt(_)
+            | Report::Reap { .. }
+            | Report::ReapEnded { .. } => {
+                self.send(ControlEvent::Report { shard, report });
             }
-            // The shard keeps these.
-            Fact::Compared { .. } | Fact::Judged { .. } | Fact::Reaped(_) => {}
+            // The shard handles these reports itself.
+            Report::Compared { .. } | Report::Judged { .. } | Report::Reaped(_) => {}
         }
     }
 
-    /// Queues a message of another node's membership. Returns false if the queue is full.
+    /// Queues a membership message from a peer. Returns false if the queue is full.
     pub(crate) fn message(&self, from: NodeId, message: MemberMessage) -> bool {
-        let enters = self.gates.messages.enter(1);
-        if enters {
+        let is_admitted = self.gates.messages.enter(1);
+        if is_admitted {
             self.send(ControlEvent::Message { from, message });
         } else {
             self.dropped[1].increment(1);
         }
-        enters
+        is_admitted
     }
 
     /// Queues a request of a client or operator. Returns false if too many are queued.
     pub(crate) fn request(&self, request: ControlEvent) -> bool {
-        let enters = self.gates.requests.enter(1);
-        if enters {
+        let is_admitted = self.gates.requests.enter(1);
+        if is_admitted {
             self.send(request);
         }
-        enters
+        is_admitted
     }
 
-    /// Queues an event that is never refused, because there are few of its kind.
+    /// Queues a low-volume event, bypassing the limits.
     pub(crate) fn notify(&self, event: ControlEvent) {
         self.send(event);
     }
@@ -169,12 +169,12 @@ impl ControlInbox {
     }
 
     fn send(&self, event: ControlEvent) {
-        // A node that has ended needs no events.
+        // The control thread may have stopped already.
         let _: Result<(), mpsc::SendError<ControlEvent>> = self.sender.send(event);
     }
 }
 
-/// Connections that open and close are evidence about peers too.
+/// Feeds connection events to the failure detector.
 impl PeerEvents for ControlInbox {
     fn on_opened(&self, node: NodeId) {
         self.send(ControlEvent::Connection(Evidence::Opened(node)));
@@ -189,7 +189,7 @@ impl PeerEvents for ControlInbox {
 }
 
 impl ControlReceiver {
-    /// Takes the next event, or waits for it until `until`; `None` if none comes.
+    /// Returns the next event, blocking until the deadline `until`. Returns `None` on timeout.
     pub(crate) fn receive(&self, until: Option<Instant>) -> Option<ControlEvent> {
         let got = match until {
             None => self.receiver.recv().map_err(|_| RecvTimeoutError::Disconnected),
@@ -204,7 +204,7 @@ impl ControlReceiver {
         }
     }
 
-    /// Takes the nodes that were found to have newer views.
+    /// Returns and clears the set of peers with newer views.
     pub(crate) fn newer(&self) -> BTreeSet<NodeId> {
         std::mem::take(&mut self.gates.newer.lock().unwrap_or_else(PoisonError::into_inner))
     }
@@ -218,14 +218,14 @@ impl ControlReceiver {
             | ControlEvent::Reap { .. }
             | ControlEvent::Reaping { .. } => self.gates.requests.leave(1),
             ControlEvent::Connection(_)
-            | ControlEvent::Fact { .. }
+            | ControlEvent::Report { .. }
             | ControlEvent::Newer
             | ControlEvent::Greeted(_)
             | ControlEvent::Seed(_)
             | ControlEvent::Displaced(_)
             | ControlEvent::Durable
             | ControlEvent::Swept { .. }
-            | ControlEvent::SaveRuns
+            | ControlEvent::SaveIncarnations
             | ControlEvent::Stop => {}
         }
         event
@@ -243,17 +243,18 @@ mod tests {
     }
 
     #[test]
-    fn evidence_and_gossip_are_bounded_but_shard_facts_are_never_dropped() {
+    fn evidence_and_gossip_are_bounded_but_shard_reports_are_never_dropped() {
         let (inbox, receiver) = inbox();
-        for _ in 0..2 * EVIDENCE {
-            inbox.report(0, Fact::Silent(NodeId(2)));
+        for _ in 0..2 * MAX_EVIDENCE {
+            inbox.report(0, Report::Silent(NodeId(2)));
         }
-        assert_eq!(waiting(&receiver), EVIDENCE);
-        let took = (0..2 * MESSAGES).filter(|_| inbox.message(NodeId(2), MemberMessage::AskView));
-        assert_eq!(took.count(), MESSAGES);
-        assert_eq!(waiting(&receiver), MESSAGES);
+        assert_eq!(waiting(&receiver), MAX_EVIDENCE);
+        let took =
+            (0..2 * MAX_MESSAGES).filter(|_| inbox.message(NodeId(2), MemberMessage::AskView));
+        assert_eq!(took.count(), MAX_MESSAGES);
+        assert_eq!(waiting(&receiver), MAX_MESSAGES);
         for layout in 0..3_000 {
-            inbox.report(1, Fact::Adopted(ViewId::of_layout(layout)));
+            inbox.report(1, Report::Adopted(ViewId::of_layout(layout)));
         }
         assert_eq!(waiting(&receiver), 3_000);
     }
@@ -262,11 +263,11 @@ mod tests {
     fn newer_view_reports_are_deduplicated() {
         let (inbox, receiver) = inbox();
         for number in [3, 2, 3, 3, 2] {
-            inbox.report(0, Fact::Newer(NodeId(number)));
+            inbox.report(0, Report::Newer(NodeId(number)));
         }
         assert_eq!(receiver.newer(), BTreeSet::from([NodeId(2), NodeId(3)]));
-        inbox.report(0, Fact::Newer(NodeId(3)));
+        inbox.report(0, Report::Newer(NodeId(3)));
         assert_eq!(receiver.newer(), BTreeSet::from([NodeId(3)]));
-        assert_eq!(waiting(&receiver), 3, "a poke for each");
+        assert_eq!(waiting(&receiver), 3, "one event per insertion");
     }
 }

@@ -10,10 +10,10 @@
 
 mod dialer;
 mod inbox;
+mod incarnations;
 pub(crate) mod outbound;
 mod reaping;
 mod seeds;
-mod sightings;
 mod snapshot;
 mod staging;
 mod suspicions;
@@ -29,13 +29,13 @@ use std::{
 
 use bytes::Bytes;
 use cartwheel_protocol::{
-    Fact, Input,
+    Input, Report,
     id::{AddId, NodeId},
     membership::{
-        Evidence, MemberEffect, MemberEffects, MemberInput, MemberTicket, MemberTimer, Membership,
-        Saved, Sighting,
+        Evidence, LastSeenIncarnation, MemberEffect, MemberEffects, MemberInput, MemberSyncToken,
+        MemberTimer, Membership, PersistentState,
     },
-    view::{Era, View},
+    view::{Epoch, View},
 };
 use cartwheel_rpc::{
     members::{ChangePreview, NewChange, StageError, Standing},
@@ -66,91 +66,89 @@ use crate::{
         pool::{FailStop, Writer, panic_message},
     },
     store::metadata,
-    transport::Runs,
+    transport::Incarnations,
 };
 
-/// Parts that the control thread is made of.
+/// The dependencies of the control thread.
 pub(crate) struct Parts {
     pub(crate) me: NodeId,
     pub(crate) name: String,
     pub(crate) membership: Membership,
     pub(crate) receiver: ControlReceiver,
-    /// Sends membership's steps to the committer.
+    /// Sends membership state to the committer.
     pub(crate) writer: Writer,
     pub(crate) router: Arc<Router>,
     pub(crate) dialer: Dialer,
     pub(crate) snapshot: watch::Sender<Snapshot>,
     pub(crate) shards: Vec<Arc<ShardStatus>>,
     pub(crate) reaping: Reaping,
-    /// Orders the [`Sweeper`] to sweep these partitions. There is one order at a time.
+    /// Sends the [`Sweeper`] the partitions to sweep. At most one sweep is in progress.
     pub(crate) sweeps: UnboundedSender<Vec<u32>>,
-    /// Runs that handshakes tell and check.
-    pub(crate) runs: Arc<Runs>,
+    /// The incarnations that handshakes announce and verify.
+    pub(crate) incarnations: Arc<Incarnations>,
 }
 
 /// State of the control thread.
 pub(crate) struct Control {
     parts: Parts,
     timers: BTreeMap<MemberTimer, Instant>,
-    /// Tickets of saved states that are not durable yet, with their steps.
-    tickets: VecDeque<(u64, MemberTicket)>,
+    /// The step number and sync token of each state write that is not durable yet.
+    pending_syncs: VecDeque<(u64, MemberSyncToken)>,
     effects: MemberEffects,
     suspicions: Suspicions,
-    /// Peers that have another layout under the same number, with that layout's era: each is logged
-    /// once.
-    disagreeing: BTreeMap<NodeId, Era>,
-    /// Time of the last change of the view.
+    /// Peers with a conflicting layout, and the epoch of the conflict, so that each is logged once.
+    disagreeing: BTreeMap<NodeId, Epoch>,
+    /// Time of the last view change.
     changed: Instant,
     /// Whether the committer has stopped the node.
     has_stopped: bool,
-    /// Newer run of this very node that others know: this one must end.
-    displaced: Option<Sighting>,
-    /// Runs of other nodes that were saved last, and when.
-    saved_runs: (Instant, Vec<Sighting>),
+    /// A newer incarnation of this node that a peer has seen. If set, this process must stop.
+    displaced: Option<LastSeenIncarnation>,
+    /// The time and contents of the last save of the peers' incarnations.
+    saved_incarnations: (Instant, Vec<LastSeenIncarnation>),
 }
 
 impl Control {
-    /// Starts membership with the state on disk. On return the shards have been given the view, if
-    /// there is one.
-    pub(crate) fn new(parts: Parts, saved: Option<Arc<Saved>>) -> Self {
+    /// Starts the membership state machine from its persisted state, and sends the view, if any, to
+    /// the shards.
+    pub(crate) fn new(parts: Parts, saved: Option<Arc<PersistentState>>) -> Self {
         let mut control = Self {
             parts,
             timers: BTreeMap::new(),
-            tickets: VecDeque::new(),
+            pending_syncs: VecDeque::new(),
             effects: MemberEffects::new(),
             suspicions: Suspicions::new(),
             disagreeing: BTreeMap::new(),
             changed: Instant::now(),
             has_stopped: false,
             displaced: None,
-            saved_runs: (Instant::now(), Vec::new()),
+            saved_incarnations: (Instant::now(), Vec::new()),
         };
         control.step(MemberInput::Start(saved));
-        control.remember_runs();
+        control.restore_incarnations();
         control.save_schedule();
         control
     }
 
-    /// Runs in a thread of its own until it is told to stop.
+    /// Spawns the control thread, which runs until it is stopped.
     ///
-    /// Without this thread views and suspicions would never change again, so its panic stops the
-    /// node as a shard's does.
+    /// A panic halts the node, because views and suspicions would never be updated again.
     pub(crate) fn spawn(self, fail_stop: FailStop) -> Result<JoinHandle<()>, NodeError> {
         std::thread::Builder::new()
             .name("control".into())
             .spawn(move || match panic::catch_unwind(AssertUnwindSafe(|| self.run())) {
                 Ok(None) => {}
-                Ok(Some(newer)) => fail_stop(&sightings::displaced(&newer)),
+                Ok(Some(newer)) => fail_stop(&incarnations::displaced(&newer)),
                 Err(panic) => {
                     let why = panic_message(panic.as_ref());
                     fail_stop(&format!("membership panicked: {why}"));
                 }
             })
-            .map_err(|source| NodeError::System { what: "no thread for membership", source })
+            .map_err(|source| NodeError::System { what: "cannot spawn the control thread", source })
     }
 
-    /// Runs until the node ends. Returns the newer run of this node that has displaced this one.
-    fn run(mut self) -> Option<Sighting> {
+    /// Runs the event loop. If a newer incarnation supersedes this one, stops and returns it.
+    fn run(mut self) -> Option<LastSeenIncarnation> {
         while !self.has_stopped && self.displaced.is_none() {
             let until = self.timers.values().copied().chain(self.parts.reaping.next()).min();
             match self.parts.receiver.receive(until) {
@@ -180,22 +178,22 @@ impl Control {
                     self.dial();
                 }
                 self.step(MemberInput::Message { from, message });
-                self.note_runs();
+                self.update_incarnations();
             }
-            ControlEvent::Fact { shard, fact: Fact::ReapEnded { end, rounds, given_up } } => {
+            ControlEvent::Report { shard, report: Report::ReapEnded { end, rounds, given_up } } => {
                 let ended = ShardRun { shard, end: end.into(), rounds, given_up };
                 let next = self.parts.reaping.shard_ended(&ended);
                 self.order_reap(next);
                 self.save_schedule();
             }
-            ControlEvent::Fact { shard, fact } => {
-                self.step(MemberInput::Report { shard, fact });
+            ControlEvent::Report { shard, report } => {
+                self.step(MemberInput::Report { shard, report });
                 self.publish();
             }
             ControlEvent::Newer => {
                 for node in self.parts.receiver.newer() {
-                    let fact = Fact::Newer(node);
-                    self.step(MemberInput::Report { shard: 0, fact });
+                    let report = Report::Newer(node);
+                    self.step(MemberInput::Report { shard: 0, report });
                 }
             }
             ControlEvent::Greeted(peer) => self.greeted(peer),
@@ -211,37 +209,38 @@ impl Control {
                 let Parts { me, name, membership, shards, reaping, .. } = &self.parts;
                 let members =
                     snapshot::members(*me, name, membership, shards, reaping.is_running());
-                // The client may have gone away.
+                // The client may have disconnected.
                 let _ = reply.send(members);
             }
             ControlEvent::Stage { changes, only_plan, reply } => {
-                // The client may have gone away; its changes stay staged.
+                // If the client has disconnected, its changes stay staged.
                 let _ = reply.send(self.stage(&changes, only_plan));
             }
             ControlEvent::Reap { up_to, reply } => {
-                // The client may have gone away; the run goes on.
+                // If the client has disconnected, the reap run continues.
                 let _ = reply.send(self.reap(up_to));
             }
             ControlEvent::Reaping { reply } => {
-                // The client may have gone away.
+                // The client may have disconnected.
                 let _ = reply.send(self.parts.reaping.state());
             }
-            ControlEvent::Durable => self.return_tickets(),
+            ControlEvent::Durable => self.complete_syncs(),
             ControlEvent::Swept { is_complete } => self.parts.reaping.sweep_ended(is_complete),
-            ControlEvent::SaveRuns => self.save_runs(),
+            ControlEvent::SaveIncarnations => self.save_incarnations(),
             ControlEvent::Stop => {}
         }
     }
 
-    fn greeted(&mut self, peer: Sighting) {
+    fn greeted(&mut self, peer: LastSeenIncarnation) {
         self.step(MemberInput::Met(peer.clone()));
-        self.note_runs();
-        let Sighting { node, address, .. } = peer;
+        self.update_incarnations();
+        let LastSeenIncarnation { node, address, .. } = peer;
         if self.parts.dialer.contacts.greeted(node, address) {
             self.dial();
         }
         if self.parts.membership.view().is_none() {
-            // The only seed may be the node that has lost its disk: this one.
+            // Treat the peer as a seed: this node may be the only configured seed and have lost its
+            // disk.
             self.step(MemberInput::Seed(node));
         }
     }
@@ -252,7 +251,7 @@ impl Control {
             if self.timers.get(&timer).is_some_and(|at| *at <= now) {
                 self.timers.remove(&timer);
                 self.announce_commits();
-                self.note_runs();
+                self.update_incarnations();
                 self.step(MemberInput::Timeout(timer));
             }
         }
@@ -267,8 +266,8 @@ impl Control {
         }
     }
 
-    /// Saves when the next scheduled run is due, if that has changed, so that a restart does not
-    /// postpone it.
+    /// Persists the due time of the next scheduled reap if it has changed, so that a restart does
+    /// not postpone it.
     fn save_schedule(&mut self) {
         if let Some(due_in) = self.parts.reaping.take_unsaved_delay() {
             let due = self.parts.router.clock().since_1970() + due_in;
@@ -276,11 +275,11 @@ impl Control {
         }
     }
 
-    /// Orders a sweep of the partitions that this node reaps.
+    /// Starts a sweep of the partitions that this node reaps.
     fn order_sweep(&self) {
         let Parts { me, membership, sweeps, .. } = &self.parts;
         let share = membership.view().map(|view| sweeping::share(*me, view)).unwrap_or_default();
-        // The sweeper ends only with the node.
+        // Sending fails only while the node is stopping.
         let _: Result<_, _> = sweeps.send(share);
     }
 
@@ -289,7 +288,7 @@ impl Control {
         membership.view().is_some_and(|view| view.is_member(*me))
     }
 
-    /// Begins a run of reap rounds.
+    /// Starts a reap run at an operator's request.
     fn reap(&mut self, up_to: Option<AddId>) -> Result<(), ReapError> {
         if !self.is_member() {
             return Err(ReapError::NoMember);
@@ -299,23 +298,24 @@ impl Control {
         Ok(())
     }
 
-    /// Orders a shard to reap.
+    /// Sends the reap command, if any, to its shard.
     fn order_reap(&self, order: Option<ReapOrder>) {
         if let Some(ReapOrder { shard, up_to }) = order {
             self.parts.router.send(shard, Input::Reap { bound: up_to });
         }
     }
 
-    /// Returns to membership the tickets of all states that are durable now.
-    fn return_tickets(&mut self) {
+    /// Reports all completed fsyncs to the membership state machine.
+    fn complete_syncs(&mut self) {
         let durable = self.parts.writer.watermarks.take(self.parts.writer.shard);
-        while self.tickets.front().is_some_and(|(step, _)| *step <= durable) {
-            let Some((_, ticket)) = self.tickets.pop_front() else { break };
-            self.step(MemberInput::Synced(ticket));
+        while self.pending_syncs.front().is_some_and(|(step, _)| *step <= durable) {
+            let Some((_, token)) = self.pending_syncs.pop_front() else { break };
+            self.step(MemberInput::Synced(token));
         }
     }
 
-    /// Runs a step of membership, and further steps with the random choices that it asks for.
+    /// Steps the membership state machine, and feeds back any random numbers and clock readings
+    /// that it requests.
     fn step(&mut self, input: MemberInput) {
         let mut inputs = VecDeque::from([input]);
         while let Some(input) = inputs.pop_front() {
@@ -330,16 +330,16 @@ impl Control {
         }
     }
 
-    /// Carries out an effect. Returns an input that follows from it.
+    /// Applies an effect, and returns the resulting input, if any.
     fn apply_effect(&mut self, effect: MemberEffect) -> Option<MemberInput> {
         match effect {
             MemberEffect::Send { to, message } => self.parts.dialer.send(to, &message),
-            MemberEffect::Save { saved, ticket } => self.save(&saved, ticket),
+            MemberEffect::Save { saved, token } => self.save(&saved, token),
             MemberEffect::View(view) => self.adopt(&view),
             MemberEffect::Suspect { node, suspected } => self.set_suspected(node, suspected),
             MemberEffect::Addresses => self.dial(),
             MemberEffect::Displaced(newer) => self.displaced = Some(newer),
-            MemberEffect::Disagrees { node, era } => self.log_disagreement(node, era),
+            MemberEffect::Disagrees { node, epoch } => self.log_disagreement(node, epoch),
             MemberEffect::SetTimer { timer, after_ms } => {
                 let at = Instant::now() + Duration::from_millis(after_ms.into());
                 self.timers.insert(timer, at);
@@ -356,9 +356,9 @@ impl Control {
         None
     }
 
-    fn save(&mut self, saved: &Saved, ticket: MemberTicket) {
+    fn save(&mut self, saved: &PersistentState, token: MemberSyncToken) {
         self.commit(metadata::write(saved));
-        self.tickets.push_back((self.parts.writer.step, ticket));
+        self.pending_syncs.push_back((self.parts.writer.step, token));
     }
 
     /// Sends a write to the committer, as the writer's next step.
@@ -366,7 +366,7 @@ impl Control {
         let writer = &mut self.parts.writer;
         writer.step += 1;
         let commit = Commit { shard: writer.shard, step: writer.step, writes: vec![write] };
-        // The committer has stopped the node: this write will never be durable.
+        // Sending fails if the committer has halted the node; the write will never be durable.
         self.has_stopped |= writer.commits.send(commit).is_err();
     }
 
@@ -387,20 +387,20 @@ impl Control {
         self.publish();
     }
 
-    /// Counts a peer that has made another layout of the same decree. Each gossip of it tells that
-    /// again, so it is logged once.
-    fn log_disagreement(&mut self, node: NodeId, era: Era) {
+    /// Records that a peer computed a different layout from the same decree. Every gossip message
+    /// repeats the conflict, so it is logged once per peer and epoch.
+    fn log_disagreement(&mut self, node: NodeId, epoch: Epoch) {
         counter!("cartwheel_layout_disagreements_total").increment(1);
-        if self.disagreeing.insert(node, era) != Some(era) {
+        if self.disagreeing.insert(node, epoch) != Some(epoch) {
             tracing::error!(
-                peer = %node, layout = era.layout, decree = era.decree,
-                "the peer has another layout under this number: the two run programs that lay out \
+                peer = %node, layout = epoch.layout, decree = epoch.decree,
+                "the peer has a different layout with the same number: the two binaries lay out \
                  a cluster differently; run one version, and replace one of the nodes by a new one"
             );
         }
     }
 
-    /// Publishes the present state of membership.
+    /// Publishes a new membership snapshot, and logs any change in this node's status.
     fn publish(&self) {
         let Parts { me, membership, snapshot, .. } = &self.parts;
         let now = Snapshot::new(*me, membership);
@@ -411,7 +411,7 @@ impl Control {
         }
         match now.standing {
             Standing::Removed | Standing::Draining => tracing::warn!(
-                "this node was removed from the cluster: it hands off what it holds and takes no \
+                "this node was removed from the cluster: it hands off its data and accepts no \
                  requests; after that, a restart with --name, --seed and --join adds it as a new \
                  node"
             ),

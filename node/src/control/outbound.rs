@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cartwheel_protocol::{Fact, Message, format, id::NodeId};
+use cartwheel_protocol::{Message, Report, format, id::NodeId};
 use metrics::{Counter, counter};
 use tokio::{runtime::Handle, sync::oneshot};
 
@@ -14,20 +14,19 @@ use crate::{
     transport::{Dropped, PeerTransport},
 };
 
-/// Bytes of messages from which on they are not kept until the end of a turn.
+/// Buffered message bytes that trigger a flush before the end of the turn.
 const WAITING_BYTES: usize = 256 << 10;
 
-/// Outbound side of one shard.
+/// Buffers one shard's outgoing messages and replies.
 pub(crate) struct ShardOutbound {
     shard: ShardId,
     transport: Arc<dyn PeerTransport>,
     control: ControlInbox,
-    /// Messages of this turn. They are sent together, so that the transport makes few and large
-    /// batches.
+    /// Messages buffered in this turn, so that the transport can send them in large batches.
     waiting: Vec<(NodeId, Message)>,
-    /// Size of these messages.
+    /// Estimated size of the buffered messages.
     bytes: usize,
-    /// Replies of this turn.
+    /// Client replies buffered in this turn.
     replies: Vec<(oneshot::Sender<Reply>, Reply)>,
     network: Handle,
     sent: Counter,
@@ -78,7 +77,7 @@ impl Outbound for ShardOutbound {
         }
         self.bytes = 0;
         let mut peers = Vec::new();
-        // To the protocol, a dropped message is lost on the network.
+        // The protocol treats a dropped message as network loss.
         for (to, message) in self.waiting.drain(..) {
             if !peers.contains(&to) {
                 peers.push(to);
@@ -89,18 +88,18 @@ impl Outbound for ShardOutbound {
                 Err(Dropped::NotConnected | Dropped::UnknownPeer) => self.unconnected.increment(1),
             }
         }
-        // The network's thread is woken once. Woken for each, it would take this one's CPU,
-        // and write each to its socket alone.
+        // Wake the network thread only once. If it were woken per message, it would preempt this
+        // thread and issue one socket write per message.
         let transport = self.transport.clone();
         let replies = std::mem::take(&mut self.replies);
         self.network.spawn(async move {
             peers.into_iter().for_each(|peer| transport.flush(peer));
-            // A client may have gone away.
+            // A client may have disconnected.
             replies.into_iter().for_each(|(to, reply)| drop(to.send(reply)));
         });
     }
 
-    fn report(&mut self, fact: Fact) {
-        self.control.report(self.shard.0, fact);
+    fn report(&mut self, report: Report) {
+        self.control.report(self.shard.0, report);
     }
 }

@@ -1,8 +1,8 @@
-//! Runs of reap rounds (T1): begun by an operator or by the node's schedule, one shard after the
-//! other.
+//! Reap scheduling (rule T1): a *reap run* garbage-collects the node's shards one at a time, in
+//! rounds. An operator or the node's schedule starts it.
 //!
-//! Each round is a view of its own, so rounds of two shards or two nodes at once would end each
-//! other. A scheduled run therefore waits until the view has not changed for a while.
+//! Each round bumps the view, so concurrent rounds on two shards or nodes would abort each other. A
+//! scheduled run therefore waits until the view has been stable for a while.
 //!
 //! A scheduled run follows a sweep, whose tombstones it collects. The time at which it is due is
 //! saved, and advances only when both have completed, so restarts neither postpone nor skip it.
@@ -18,21 +18,21 @@ use metrics::{Counter, counter};
 
 use crate::{config::NodeConfig, shard::ShardStatus};
 
-/// Time without a change of the view before a scheduled run begins: another node's rounds may be
-/// running.
+/// How long the view must be stable before a scheduled run starts. A recent change may mean that
+/// another node is reaping.
 const VIEW_STABLE_FOR: Duration = Duration::from_secs(2);
-/// Pause before a scheduled run that failed is tried again, because a node was away or the layout
-/// changed. An overdue run also waits up to this long after a start.
+/// Retry delay for a scheduled run that failed because a node was down or the layout changed. An
+/// overdue run also waits up to this long after startup.
 const RETRY_AFTER: Duration = Duration::from_secs(60);
 /// Pause before an incomplete sweep is repeated. It is long, because a sweep reads every item.
 const SWEEP_AGAIN_AFTER: Duration = Duration::from_secs(3_600);
 
-/// Schedule of the node's own runs.
+/// The schedule of automatic reap runs.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Schedule {
-    /// Interval of the runs.
+    /// Interval between runs.
     pub(crate) every: Duration,
-    /// Age from which cancelled additions may be forgotten.
+    /// Minimum age of the cancelled cart additions that are collected.
     pub(crate) older_than: Duration,
 }
 
@@ -45,7 +45,7 @@ impl Schedule {
     }
 }
 
-/// State of the node's runs.
+/// Schedules reap runs and tracks their progress.
 pub(crate) struct Reaping {
     /// Status of each shard.
     shards: Vec<Arc<ShardStatus>>,
@@ -54,60 +54,60 @@ pub(crate) struct Reaping {
     next: Option<Instant>,
     /// Whether the sweep before the next scheduled run was complete; `None` until it has ended.
     swept: Option<bool>,
-    /// Whether `next` begins a new period, and is not saved yet.
+    /// Whether `next` is the due time of a new period and still has to be persisted.
     is_unsaved: bool,
     run: Option<Run>,
     begun: u64,
-    /// Rounds of the present run, or of the last one.
+    /// Number of rounds in the current or last run.
     rounds: u64,
     given_up: u64,
     end: Option<ReapEnd>,
     counters: [Counter; 2],
 }
 
-/// A run that has begun.
+/// A reap run in progress.
 struct Run {
     up_to: Option<AddId>,
-    /// Shard that reaps now.
+    /// The shard that is currently reaping.
     shard: u16,
     is_scheduled: bool,
 }
 
-/// Work that the schedule begins.
+/// A scheduled job.
 #[derive(Debug, Eq, PartialEq)]
 pub(super) enum Job {
-    /// A sweep, whose end is to be reported to [`Reaping::sweep_ended`].
+    /// A sweep. The caller must report its completion to [`Reaping::sweep_ended`].
     Sweep,
-    /// The run that follows it.
+    /// The reap run that follows a sweep.
     Reap(ReapOrder),
 }
 
-/// Order to a shard to reap.
+/// A command that starts reaping on one shard.
 #[derive(Debug, Eq, PartialEq)]
 pub(super) struct ReapOrder {
     pub(super) shard: u16,
-    /// Newest add_id whose cancelled addition may go.
+    /// The highest cancelled add id that may be collected.
     pub(super) up_to: Option<AddId>,
 }
 
-/// A shard's part of a run, at its end.
+/// The result of one shard's part of a reap run.
 pub(super) struct ShardRun {
     pub(super) shard: u16,
     pub(super) end: ReapEnd,
     /// Number of rounds.
     pub(super) rounds: u32,
-    /// Number of rounds that were given up.
+    /// Number of abandoned rounds.
     pub(super) given_up: u32,
 }
 
 impl Reaping {
-    /// `due_in` is the time that is left until the saved due time, if there is one.
+    /// Creates the scheduler. `due_in` is the time until the persisted due time, if there is one.
     pub(crate) fn new(
         shards: Vec<Arc<ShardStatus>>,
         schedule: Option<Schedule>,
         due_in: Option<Duration>,
     ) -> Self {
-        // A random part, so that nodes that start together do not reap together.
+        // Add jitter, so that nodes that start together do not reap together.
         let spread = |delay: Duration| delay.mul_f64(rand::random_range(0.5..1.0));
         // The upper bound corrects a due time from a wrong clock or a longer interval.
         let first = |Schedule { every, .. }| match due_in {
@@ -131,24 +131,24 @@ impl Reaping {
         }
     }
 
-    /// Time at which the schedule must be looked at.
+    /// Returns when [`Reaping::begin_scheduled`] should next be called.
     pub(super) fn next(&self) -> Option<Instant> {
         self.next
     }
 
-    /// Returns the time until the next scheduled run, once for each period, for it to be saved.
+    /// Returns the delay until the next scheduled run if it has to be persisted, once per period.
     pub(super) fn take_unsaved_delay(&mut self) -> Option<Duration> {
         let next = self.next.filter(|_| self.is_unsaved)?;
         self.is_unsaved = false;
         Some(next.saturating_duration_since(Instant::now()))
     }
 
-    /// Whether a run has begun and not ended.
+    /// Returns whether a reap run is in progress.
     pub(super) fn is_running(&self) -> bool {
         self.run.is_some()
     }
 
-    /// Begins a run for an operator.
+    /// Starts a manual run. Fails if a run is already in progress.
     pub(super) fn begin(&mut self, up_to: Option<AddId>) -> Result<ReapOrder, ReapError> {
         if self.run.is_some() { Err(ReapError::UnderWay) } else { Ok(self.start(up_to, false)) }
     }
@@ -178,7 +178,7 @@ impl Reaping {
         Some(Job::Reap(self.start(Some(made_before(clock, schedule.older_than)), true)))
     }
 
-    /// Notes that the scheduled sweep has ended. The run follows even if it was incomplete.
+    /// Records the end of the scheduled sweep. The reap run follows even an incomplete sweep.
     pub(super) fn sweep_ended(&mut self, is_complete: bool) {
         self.swept = Some(is_complete);
         self.next = Some(Instant::now());
@@ -201,11 +201,11 @@ impl Reaping {
         (self.rounds, self.given_up, self.end) = (0, 0, None);
         self.begun += 1;
         self.run = Some(Run { up_to, shard: 0, is_scheduled });
-        tracing::info!(run = self.begun, is_scheduled, "a run of reap rounds begins");
+        tracing::info!(run = self.begun, is_scheduled, "reap run started");
         ReapOrder { shard: 0, up_to }
     }
 
-    /// Notes that a shard has ended its part. Returns the order for the next shard.
+    /// Records a shard's result. Returns the command for the next shard if the run continues.
     pub(super) fn shard_ended(&mut self, ended: &ShardRun) -> Option<ReapOrder> {
         let ShardRun { shard, end, rounds, given_up } = *ended;
         let run = self.run.as_mut().filter(|run| run.shard == shard)?;
@@ -224,11 +224,11 @@ impl Reaping {
         (self.run, self.end) = (None, Some(end));
         let rounds = self.rounds;
         let given_up = self.given_up;
-        tracing::info!(run = self.begun, %end, rounds, given_up, "a run of reap rounds is over");
+        tracing::info!(run = self.begun, %end, rounds, given_up, "reap run finished");
         None
     }
 
-    /// State of the runs, as clients see it.
+    /// Returns the reap status in its RPC representation.
     pub(super) fn state(&self) -> ReapSeen {
         let freed = self.shards.iter().map(|shard| shard.freed.sums());
         ReapSeen {
@@ -242,8 +242,10 @@ impl Reaping {
     }
 
     fn permille(&self, shard: u16) -> u32 {
-        let within =
-            self.shards.get(usize::from(shard)).map_or(0, |at| at.reaps_at.load(Ordering::Relaxed));
+        let within = self
+            .shards
+            .get(usize::from(shard))
+            .map_or(0, |at| at.reap_permille.load(Ordering::Relaxed));
         (u32::from(shard) * 1_000 + within.min(1_000)) / (self.shards.len() as u32).max(1)
     }
 }
@@ -263,7 +265,7 @@ mod tests {
         Reaping::new(vec![Arc::default()], Some(schedule), due_in)
     }
 
-    /// Begins the next job when it is due, in a view that has been stable for long.
+    /// Starts the next job as if it were due and the view were stable.
     fn next_job(reaping: &mut Reaping) -> Option<Job> {
         let due = reaping.next().expect("a job is planned");
         reaping.begin_scheduled(due + VIEW_STABLE_FOR, SystemTime::now(), due, true)
@@ -313,7 +315,7 @@ mod tests {
         assert!(is_due_within(&reaping, EVERY) && !is_due_within(&reaping, EVERY / 3));
         assert_eq!(reaping.begin_scheduled(due - VIEW_STABLE_FOR, clock, started, true), None);
         assert_eq!(reaping.begin_scheduled(due, clock, due, true), None, "the view is new");
-        let stable = reaping.next().expect("it waits");
+        let stable = reaping.next().expect("pending");
         assert_eq!(reaping.begin_scheduled(stable, clock, due, false), None, "no member");
         assert!(reaping.next() > Some(stable));
         assert_eq!(next_job(&mut reaping), Some(Job::Sweep));

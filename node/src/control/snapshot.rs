@@ -26,13 +26,13 @@ use crate::shard::ShardStatus;
 /// State of membership that other threads may read.
 #[derive(Clone, Default)]
 pub(crate) struct Snapshot {
-    /// View of the shards; `None` before the first one.
+    /// The view that the shards use; `None` before the first one.
     pub(crate) view: Option<Arc<View>>,
-    /// Standing of this node in the cluster.
+    /// This node's membership status.
     pub(crate) standing: Standing,
     /// Suspected peers, sorted.
     pub(crate) suspected: Vec<NodeId>,
-    /// Addresses of all nodes, this one included, in their newest runs (rule I2).
+    /// The address of each node's newest incarnation, including this node (rule I2).
     pub(crate) addresses: BTreeMap<NodeId, Arc<str>>,
 }
 
@@ -48,7 +48,7 @@ impl Snapshot {
             Some(_) if is_removed => Standing::Removed,
             Some(_) => Standing::Joining,
         };
-        // Of a removed node it does not matter whether it lives.
+        // Removed nodes are not reported as suspected.
         let is_gone = |node: &NodeId| {
             let row = membership.rows().find(|row| row.node == *node);
             row.is_some_and(|row| row.status == Status::Removed)
@@ -61,7 +61,7 @@ impl Snapshot {
     }
 }
 
-/// Report on the members, their views and this node's shards.
+/// Builds the `members` response: all members, their views, and this node's shard status.
 pub(super) fn members(
     me: NodeId,
     name: &str,
@@ -89,13 +89,13 @@ pub(super) fn members(
 
 /// Whether some node has reported the outcome of a later decree than `view`.
 fn is_behind<'a>(view: Option<&View>, mut rows: impl Iterator<Item = &'a Row>) -> bool {
-    rows.any(|row| row.view.map(ViewId::era) > view.map(|view| view.id().era()))
+    rows.any(|row| row.view.map(ViewId::epoch) > view.map(|view| view.id().epoch()))
 }
 
-/// Number of ranges of partitions that are reported.
+/// Number of partition ranges in the anti-entropy summary.
 const RANGES: u32 = 8;
 
-/// Exchanges of the trees that this node has, by ranges of partitions.
+/// Summarizes this node's anti-entropy exchanges by partition range.
 fn trees_seen(me: NodeId, view: &View, shards: &[Arc<ShardStatus>]) -> Vec<TreeRange> {
     let sizes = view.layout().sizes();
     let all = view.partitions().count();
@@ -127,9 +127,9 @@ fn trees_seen(me: NodeId, view: &View, shards: &[Arc<ShardStatus>]) -> Vec<TreeR
 fn row_seen(row: &Row, view: Option<&View>, suspected: &[NodeId]) -> RowSeen {
     let listed: Option<&Member> = view.and_then(|view| view.member(row.node));
     let must_catch_up = view.is_some_and(|view| must_catch_up(view, row.node));
-    // A raised view asks for no new catching up.
-    let caught_up = row.caught_up.map(ViewId::era);
-    let has_caught_up = view.is_some_and(|view| caught_up >= Some(view.id().era()));
+    // Compare epochs, because a view bump does not require catching up again.
+    let caught_up = row.caught_up.map(ViewId::epoch);
+    let has_caught_up = view.is_some_and(|view| caught_up >= Some(view.id().epoch()));
     RowSeen {
         node: row.node.0,
         name: row.label.name.to_string(),
@@ -152,7 +152,7 @@ fn must_catch_up(view: &View, node: NodeId) -> bool {
 }
 
 fn shard_seen(shard: &ShardStatus) -> ShardSeen {
-    // Read before the number of partitions left: a shard that has not begun must not look complete.
+    // Read this before `left`, so that trees whose build has not started never appear complete.
     let (exchanges, equal) = shard.exchanges.equal();
     ShardSeen {
         pending: shard.pending.load(Ordering::Relaxed) as u64,
@@ -165,7 +165,7 @@ fn shard_seen(shard: &ShardStatus) -> ShardSeen {
         exchanges,
         equal,
         unrepaired: shard.unrepaired.load(Ordering::Relaxed) as u64,
-        looks_for_damage: shard.looks_for_damage.load(Ordering::Relaxed),
+        is_scanning_for_corruption: shard.is_scanning_for_corruption.load(Ordering::Relaxed),
     }
 }
 
@@ -176,7 +176,7 @@ fn view_seen(view: &View) -> ViewSeen {
         layout: view.layout().number(),
         hash: view.layout().hash().0,
         next: view.next().map(|next| next.number()),
-        under_way: view.change().commands.iter().map(|staged| staged.id).collect(),
+        in_progress: view.change().commands.iter().map(|staged| staged.id).collect(),
         settled: view.change().settled.to_vec(),
         draining: view.layout().draining().iter().map(|member| member.id.0).collect(),
         zones: ZoneRange::of(view.layout()),
@@ -205,14 +205,14 @@ mod tests {
     }
 
     #[test]
-    fn node_is_behind_a_later_decree_but_not_a_raised_view() {
+    fn node_is_behind_a_later_decree_but_not_a_view_bump() {
         let partitions = Partitions::new(8).expect("a power of two");
         let layout = Layout::form((1..=3).map(member), partitions, Bucket::built_in());
         let view = View::new(Arc::new(layout.expect("a layout")));
         let next = view.layout().step(&[Command::Join(member(4))], false).expect("it fits");
         let joint = view.joint(1, Arc::new(next), Change::default(), Reaped::default());
         let mut row = Row::new(NodeId(2), "n".into(), "127.0.0.1:1".into());
-        for (theirs, expected) in [(&view, false), (&view.raised(NodeId(2)), false), (&joint, true)]
+        for (theirs, expected) in [(&view, false), (&view.bumped(NodeId(2)), false), (&joint, true)]
         {
             row.view = Some(theirs.id());
             assert_eq!(is_behind(Some(&view), [&row].into_iter()), expected, "{}", theirs.id());
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn caught_up_node_stays_caught_up_in_a_raised_view() {
+    fn caught_up_node_stays_caught_up_after_a_view_bump() {
         let partitions = Partitions::new(8).expect("a power of two");
         let layout = Layout::form((1..=3).map(member), partitions, Bucket::built_in());
         let view = View::new(Arc::new(layout.expect("a layout")));
@@ -232,11 +232,11 @@ mod tests {
         };
         let amended = joint(2);
         let joint = joint(1);
-        let raised = joint.raised(NodeId(1));
-        assert!(raised.id() > joint.id());
+        let bumped = joint.bumped(NodeId(1));
+        assert!(bumped.id() > joint.id());
         let mut row = Row::new(NodeId(4), "n".into(), "127.0.0.1:1".into());
         row.caught_up = Some(joint.id());
-        for (view, has_caught_up) in [(&joint, true), (&raised, true), (&amended, false)] {
+        for (view, has_caught_up) in [(&joint, true), (&bumped, true), (&amended, false)] {
             let seen = row_seen(&row, Some(view), &[]);
             assert!(seen.must_catch_up, "{}", view.id());
             assert_eq!(seen.has_caught_up, has_caught_up, "{}", view.id());

@@ -1,4 +1,4 @@
-//! Staging of changes: checks what an operator wants to change, and previews its effect.
+//! Staging: validates an operator's layout changes and previews their effect.
 
 use cartwheel_protocol::{
     id::NodeId,
@@ -10,7 +10,7 @@ use cartwheel_rpc::members::{ChangePreview, NewChange, StageError, Standing};
 
 use super::Snapshot;
 
-/// Changes that may be staged.
+/// Changes that have passed validation.
 pub(super) struct Allowed {
     pub(super) staged: Vec<Staged>,
     /// Effect of these changes together with those that were staged before.
@@ -43,7 +43,7 @@ pub(super) fn check(
         return Err(StageError::Full(Staged::MAX as u32));
     }
     let preview = preview(membership, &new, &all)?;
-    let living = new.iter().find_map(|new| membership.names_a_living_owner(&new.change));
+    let living = new.iter().find_map(|new| membership.live_owner_declared_lost(&new.change));
     if let Some(node) = living {
         let why = format!(
             "{node} is not suspected, so its loss cannot be accepted: strict reads that it answers \
@@ -55,7 +55,7 @@ pub(super) fn check(
     Ok(Allowed { staged: new, preview })
 }
 
-/// Previews the effect of all staged changes, or refuses them because of one of the new ones.
+/// Previews the effect of `all` changes. Fails if one of the `new` ones is refused or blocked.
 fn preview(
     membership: &Membership,
     new: &[Staged],
@@ -94,7 +94,7 @@ fn join_in_progress(view: &View, removal: &Staged) -> Option<u128> {
     view.change().commands.iter().find(joins).map(|staged| staged.id)
 }
 
-/// Whether a change would be carried out if its loss were accepted.
+/// Returns whether a change with this disposition requires `--accept-loss`.
 fn needs_accepted_loss(disposition: &Disposition) -> bool {
     use LayoutError::{ZoneQuorum, ZonesLost};
     matches!(
@@ -103,21 +103,19 @@ fn needs_accepted_loss(disposition: &Disposition) -> bool {
     )
 }
 
-/// Reason to refuse the replacement of a member by a member. The layout would ignore it as nothing
-/// to do, and the operator must be told.
+/// Returns an error message if `staged` replaces a member with an existing member. The layout would
+/// silently treat that as a no-op.
 fn replaces_by_member(view: &View, staged: &Staged) -> Option<String> {
     let StagedChange::Change { command: Command::Replace { old, new }, .. } = &staged.change else {
         return None;
     };
     let layout = view.layout();
     let both = layout.member(*old).is_some() && layout.member(new.id).is_some();
-    both.then(|| {
-        format!("{} is a member already: a member is replaced by a node that is none", new.name)
-    })
+    both.then(|| format!("{} is a member already: the replacement must be a new node", new.name))
 }
 
-/// The staged change; if a dead owner blocks it or it costs zones, with its loss accepted. So the
-/// preview shows what it would do.
+/// Returns `staged` with `accept_loss` set if a dead owner or the loss of a zone blocks it, so that
+/// the preview can show its effect.
 fn with_loss_accepted(staged: &Staged, dispositions: &[(Staged, Disposition)]) -> Staged {
     let mut staged = staged.clone();
     let blocks = |(of, disposition): &(Staged, Disposition)| {

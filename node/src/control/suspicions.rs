@@ -1,17 +1,17 @@
-//! Suspicions, counted for the metrics: all of them, and those that were false.
+//! Failure detector metrics: counts suspicions and false positives.
 
 use std::collections::BTreeSet;
 
 use cartwheel_protocol::{id::NodeId, membership::Evidence};
 use metrics::{Counter, Gauge, counter, gauge};
 
-/// Counts suspicions. A suspicion was *false* if it is withdrawn and the peer's connection held all
-/// the time: the peer ran, and was slow, paused or unreachable for a moment. If the connection was
-/// lost, nobody can tell.
+/// Counts suspicions. A suspicion is *false* if it is withdrawn and the connection stayed open
+/// throughout: the peer was alive, but briefly slow, paused or unreachable. If the connection was
+/// lost, the peer may really have failed.
 pub(super) struct Suspicions {
-    /// Peers whose connection is lost.
+    /// Disconnected peers.
     lost: BTreeSet<NodeId>,
-    /// Suspected peers whose connection has held since they were suspected.
+    /// Suspected peers whose connection has stayed open since the suspicion began.
     unproven: BTreeSet<NodeId>,
     all: Counter,
     wrong: Counter,
@@ -29,7 +29,8 @@ impl Suspicions {
         }
     }
 
-    /// Notes that a connection has opened or closed. Call it before membership is told.
+    /// Records that a connection opened or closed. Must be called before the failure detector sees
+    /// the event.
     pub(super) fn connection(&mut self, evidence: Evidence) {
         match evidence {
             Evidence::Closed(node) => {
@@ -39,11 +40,11 @@ impl Suspicions {
             Evidence::Opened(node) => {
                 self.lost.remove(&node);
             }
-            Evidence::Answered(_) | Evidence::Silent(_) => {}
+            Evidence::Responded(_) | Evidence::Silent(_) => {}
         }
     }
 
-    /// Notes that a peer became suspected, or is no longer. Returns whether a suspicion was false.
+    /// Records the start or end of a suspicion. Returns true if a false suspicion ended.
     pub(super) fn changed(&mut self, node: NodeId, suspected: bool) -> bool {
         if suspected {
             self.all.increment(1);
@@ -70,7 +71,7 @@ mod tests {
     const PEER: NodeId = NodeId(2);
 
     #[test]
-    fn a_suspicion_is_false_only_where_the_connection_held() {
+    fn suspicion_is_false_only_if_the_connection_stayed_open() {
         let mut suspicions = Suspicions::new();
         assert!(!suspicions.changed(PEER, true));
         assert!(suspicions.changed(PEER, false), "it was there all the time");

@@ -1,7 +1,7 @@
 //! Scheduled sweeps: before a node reaps, it deletes the expired items and deleted tables in the
 //! same partitions, so that each partition is swept by one node only.
 //!
-//! Items belong to the gateway, so the node's caller supplies the [`Sweep`].
+//! Only the gateway understands DynamoDB items, so the embedding binary supplies the [`Sweep`].
 
 use std::{net::SocketAddr, sync::Arc};
 
@@ -12,7 +12,7 @@ use tokio::sync::mpsc::UnboundedReceiver;
 
 use super::{ControlEvent, ControlInbox};
 
-/// Sweeps a node's share of the partitions as a client of the cluster, or says why it could not.
+/// A callback that sweeps a node's share of the partitions, acting as a client of the cluster.
 pub type Sweep = Arc<dyn Fn(SweepShare) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
 
 /// The partitions that a node sweeps, and how a client reaches the cluster through that node.
@@ -20,7 +20,7 @@ pub type Sweep = Arc<dyn Fn(SweepShare) -> BoxFuture<'static, Result<(), String>
 pub struct SweepShare {
     /// Address at which the node serves clients.
     pub address: SocketAddr,
-    /// The node itself, for requests that need no connection.
+    /// In-process access to the node.
     pub local: Arc<dyn LocalNode>,
     /// Certificate with which to connect to nodes.
     pub tls: Option<Tls>,
@@ -28,18 +28,18 @@ pub struct SweepShare {
     pub partitions: Vec<u32>,
 }
 
-/// The task that runs the sweeps that the control thread orders.
+/// The task that runs sweeps on behalf of the control thread.
 pub(crate) struct Sweeper {
-    /// `None` if the node's caller has nothing to sweep.
+    /// The sweep callback, if one was supplied.
     pub(crate) sweep: Option<Sweep>,
-    /// The node, with no partitions yet.
+    /// A template for the callback's argument, with an empty partition list.
     pub(crate) node: SweepShare,
     pub(crate) orders: UnboundedReceiver<Vec<u32>>,
     pub(crate) control: ControlInbox,
 }
 
 impl Sweeper {
-    /// Runs each sweep and reports its end, until the control thread has ended.
+    /// Runs each requested sweep and reports its outcome, until the control thread stops.
     pub(crate) async fn run(mut self) {
         while let Some(partitions) = self.orders.recv().await {
             let swept = match &self.sweep {

@@ -1,8 +1,8 @@
-//! Checksum of every stored value, whatever the engine.
+//! Value checksums, independent of the storage engine.
 //!
-//! A sealed value is the value followed by eight bytes: the 64-bit xxh3 of the value,
-//! little-endian, seeded with the xxh3 of its key. With the key in it, a value that turns up under
-//! another key (a page written to the wrong place) counts as damaged too.
+//! A *sealed* value is the value followed by its 64-bit xxh3, little-endian, seeded with the xxh3
+//! of its key. The seed also detects misdirected writes, which put an intact value under the wrong
+//! key.
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -10,10 +10,10 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 /// Length that sealing adds to a value, in bytes.
 pub const SEAL_BYTES: usize = size_of::<u64>();
 
-/// Error of a value that was not sealed like this under this key.
+/// A stored value does not match its checksum.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
-#[error("the stored value is damaged: checksum mismatch")]
-pub struct Damaged;
+#[error("the stored value is corrupt: checksum mismatch")]
+pub struct Corrupt;
 
 /// Seals `value`, to be stored under `key`: appends its checksum.
 #[must_use]
@@ -31,20 +31,20 @@ pub fn seal_owned(key: &[u8], mut value: Vec<u8>) -> Bytes {
     value.into()
 }
 
-/// Opens a value that was [sealed](seal) under `key`, without copying it.
+/// Verifies a value that was [sealed](seal) under `key` and strips the checksum, without copying.
 ///
 /// # Errors
-/// [`Damaged`] when `sealed` was changed, cut, or sealed under another key.
-pub fn open(key: &[u8], sealed: &Bytes) -> Result<Bytes, Damaged> {
+/// Returns [`Corrupt`] if `sealed` was modified, truncated, or sealed under another key.
+pub fn open(key: &[u8], sealed: &Bytes) -> Result<Bytes, Corrupt> {
     verify(key, sealed).map(|value| sealed.slice(..value.len()))
 }
 
-/// The same for bytes that are borrowed.
-pub(crate) fn verify<'a>(key: &[u8], sealed: &'a [u8]) -> Result<&'a [u8], Damaged> {
-    let at = sealed.len().checked_sub(SEAL_BYTES).ok_or(Damaged)?;
+/// Like [`open`], for a borrowed slice.
+pub(crate) fn verify<'a>(key: &[u8], sealed: &'a [u8]) -> Result<&'a [u8], Corrupt> {
+    let at = sealed.len().checked_sub(SEAL_BYTES).ok_or(Corrupt)?;
     let (value, sum) = sealed.split_at(at);
     if checksum(key, value).to_le_bytes() != sum {
-        return Err(Damaged);
+        return Err(Corrupt);
     }
     Ok(value)
 }
@@ -70,7 +70,7 @@ mod tests {
         for bit in 0..sealed.len() * 8 {
             let mut bytes = sealed.to_vec();
             bytes[bit / 8] ^= 1 << (bit % 8);
-            assert_eq!(open(b"k", &Bytes::from(bytes)), Err(Damaged), "bit {bit}");
+            assert_eq!(open(b"k", &Bytes::from(bytes)), Err(Corrupt), "bit {bit}");
         }
     }
 
@@ -78,12 +78,12 @@ mod tests {
     fn truncated_value_is_detected() {
         let sealed = seal(b"k", b"milk");
         for len in 0..sealed.len() {
-            assert_eq!(open(b"k", &sealed.slice(..len)), Err(Damaged), "{len} bytes");
+            assert_eq!(open(b"k", &sealed.slice(..len)), Err(Corrupt), "{len} bytes");
         }
     }
 
     #[test]
     fn value_under_another_key_is_detected() {
-        assert_eq!(open(b"l", &seal(b"k", b"milk")), Err(Damaged));
+        assert_eq!(open(b"l", &seal(b"k", b"milk")), Err(Corrupt));
     }
 }

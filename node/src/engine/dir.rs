@@ -14,18 +14,18 @@ use super::{
 };
 use crate::system::durable;
 
-/// File that marks a store as found damaged while it was in use.
+/// Marker file that is written when corruption is detected at runtime.
 const CORRUPT_FILE: &str = "damaged";
 
 /// Returns the directory in which the store `path` is created. A crash may leave it behind.
 pub(crate) fn unfinished_dir(path: &Path) -> PathBuf {
-    let mut beside = OsString::from(path);
-    beside.push(".creating");
-    beside.into()
+    let mut temporary = OsString::from(path);
+    temporary.push(".creating");
+    temporary.into()
 }
 
-/// Has `create` make a store beside `path`, and renames it when it is complete and durable. A crash
-/// at any moment leaves either no store or a good one.
+/// Creates a store atomically, unless `path` already holds one. `create` builds it in a temporary
+/// directory, which is fsynced and then renamed, so a crash never leaves a partial store at `path`.
 pub(super) fn create_if_absent(
     path: &Path,
     create: impl FnOnce(&Path) -> Result<(), EngineError>,
@@ -33,21 +33,21 @@ pub(super) fn create_if_absent(
     if !is_absent_or_empty(path)? {
         return Ok(());
     }
-    let beside = unfinished_dir(path);
-    if beside.exists() {
-        fs::remove_dir_all(&beside)?;
+    let temporary = unfinished_dir(path);
+    if temporary.exists() {
+        fs::remove_dir_all(&temporary)?;
     }
     let parent = durable::parent(path);
     durable::create_dir(parent)?;
-    create(&beside)?;
-    Ledger::create(&beside)?;
-    sync_all_below(&beside)?;
-    fs::rename(&beside, path)?;
+    create(&temporary)?;
+    Ledger::create(&temporary)?;
+    sync_all_below(&temporary)?;
+    fs::rename(&temporary, path)?;
     Ok(durable::sync_dir(parent)?)
 }
 
 /// Opens a store, and turns the engine's panics into errors.
-pub(super) fn caught<T>(path: &Path, open: impl FnOnce() -> T) -> Result<T, EngineError> {
+pub(super) fn catch_panic<T>(path: &Path, open: impl FnOnce() -> T) -> Result<T, EngineError> {
     panic::catch_unwind(AssertUnwindSafe(open)).map_err(|panic| {
         let message = panic
             .downcast_ref::<String>()
@@ -59,16 +59,16 @@ pub(super) fn caught<T>(path: &Path, open: impl FnOnce() -> T) -> Result<T, Engi
     })
 }
 
-/// Space of the file system that holds a directory.
+/// Returns the free and total space of the file system that contains `path`.
 pub(crate) fn space(path: &Path) -> Result<DiskSpace, EngineError> {
     let stat = rustix::fs::statvfs(path).map_err(io::Error::from)?;
     let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
     Ok(DiskSpace { free_bytes: bytes(stat.f_bavail), total_bytes: bytes(stat.f_blocks) })
 }
 
-/// Removes the marker file and resets the ledger of a store's *copy*, so that it opens with
-/// whatever is left of it.
-pub(super) fn forget_damage(copy: &Path) -> io::Result<()> {
+/// Removes the corruption marker and resets the ledger in a *copy* of a store, so that the copy
+/// opens with its remaining data.
+pub(super) fn clear_corruption(copy: &Path) -> io::Result<()> {
     for name in [CORRUPT_FILE, ledger::FILE] {
         match fs::remove_file(copy.join(name)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -93,26 +93,26 @@ pub(super) fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Reads a page of keys, and marks the store as damaged if they cannot be listed. That stops the
-/// node. An engine reads little at a start, so it would open the store again, and stop at the same
-/// page again.
+/// Runs the scan `page`, and writes the corruption marker if the scan fails on corrupt data. Such
+/// an error stops the node. Engines read little at startup, so without the marker the node would
+/// reopen the store and crash on the same page again.
 pub(super) fn list<T>(
     path: &Path,
     page: impl Fn() -> Result<T, EngineError>,
 ) -> Result<T, EngineError> {
-    // Read twice: if the second read succeeds, the page on the disk is sound.
+    // Retry once: after a transient read error, the data on disk is still intact.
     let page = page().or_else(|_| page());
-    if let Err(EngineError::Damaged(what)) = &page
+    if let Err(EngineError::Corrupt(what)) = &page
         && !path.join(CORRUPT_FILE).exists()
         && let Err(error) = durable::write(&path.join(CORRUPT_FILE), &format!("{what}\n"))
     {
-        tracing::error!(%error, what, "that the store is damaged could not be noted");
+        tracing::error!(%error, what, "failed to write the corruption marker");
     }
     page
 }
 
-/// Refuses a store that is marked as damaged or lacks a file. Without it the engine would silently
-/// begin a new one, and so forget all data.
+/// Refuses a store that is marked as corrupt or lacks one of the `needed` files. If such a file is
+/// missing, the engine would silently create an empty store and lose all data.
 pub(super) fn check_files(path: &Path, needed: &[&str]) -> Result<(), EngineError> {
     let marker = path.join(CORRUPT_FILE);
     match fs::read(&marker) {
@@ -121,7 +121,7 @@ pub(super) fn check_files(path: &Path, needed: &[&str]) -> Result<(), EngineErro
             let file = marker.display();
             let what = what.trim_end();
             let reason =
-                format!("it was found damaged while it was in use: {what} (noted in {file})");
+                format!("corruption was detected while it was in use: {what} (recorded in {file})");
             return Err(EngineError::CannotOpen { path: path.to_owned(), reason });
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}

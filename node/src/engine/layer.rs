@@ -1,18 +1,18 @@
-//! Engine layers: an engine over another one, to watch it or to inject faults.
+//! Engine layers: wrappers around an engine, for monitoring or fault injection.
 
 use bytes::Bytes;
 
 use super::{Batch, DiskSpace, Engine, EngineError, Entry};
 
-/// An [`Engine`] over another one, which does by default what the other does.
+/// A wrapper around an [`Engine`]. By default, every method delegates to the wrapped engine.
 pub trait Layer: Send + Sync + 'static {
-    /// Engine below this one.
+    /// Returns the wrapped engine.
     fn below(&self) -> &dyn Engine;
 
     /// See [`Engine::read`].
     ///
     /// # Errors
-    /// Those of the engine below.
+    /// Propagates the wrapped engine's error.
     fn read(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         self.below().read(key)
     }
@@ -20,7 +20,7 @@ pub trait Layer: Send + Sync + 'static {
     /// See [`Engine::scan`].
     ///
     /// # Errors
-    /// Those of the engine below.
+    /// Propagates the wrapped engine's error.
     fn scan(
         &self,
         from: &[u8],
@@ -33,7 +33,7 @@ pub trait Layer: Send + Sync + 'static {
     /// See [`Engine::commit`].
     ///
     /// # Errors
-    /// Those of the engine below.
+    /// Propagates the wrapped engine's error.
     fn commit(&self, batch: Batch) -> Result<(), EngineError> {
         self.below().commit(batch)
     }
@@ -41,7 +41,7 @@ pub trait Layer: Send + Sync + 'static {
     /// See [`Engine::size_bytes`].
     ///
     /// # Errors
-    /// Those of the engine below.
+    /// Propagates the wrapped engine's error.
     fn size_bytes(&self) -> Result<u64, EngineError> {
         self.below().size_bytes()
     }
@@ -49,7 +49,7 @@ pub trait Layer: Send + Sync + 'static {
     /// See [`Engine::space`].
     ///
     /// # Errors
-    /// Those of the engine below.
+    /// Propagates the wrapped engine's error.
     fn space(&self) -> Result<DiskSpace, EngineError> {
         self.below().space()
     }

@@ -1,17 +1,16 @@
 //! Commit ledger: the number of the last durable commit, in a file beside the engine's log.
 //!
-//! At a start an engine reads its log up to the first entry whose checksum fails, and takes that
-//! for the end, which is right after a power loss. A flipped bit in the middle of the log looks the
-//! same, and everything behind it would silently be gone: a store rolled back, which may not serve
-//! under its old id (rule W1). So each commit carries its number in the log, and once it is durable
-//! that number is written to the ledger. A log that ends before the ledger's number has lost
-//! commits that may have been acknowledged.
+//! During recovery, an engine treats the first log entry with a bad checksum as the end of the log.
+//! That is correct after a power loss. But a flipped bit in the middle of the log looks the same
+//! and would silently roll the store back, after which it must not serve under its old id (rule
+//! W1). Each commit therefore carries its number in the log, and that number is written to the
+//! ledger once the commit is durable. A log that ends before the ledger's number has lost commits
+//! that may have been acknowledged.
 //!
-//! The ledger is created with the store, and fsynced with it, before the store serves. After that
-//! it is never fsynced: its few bytes lie in one sector, so a power loss leaves the newest number
-//! or an older one, which proves less but nothing wrong. A power loss never removes the file or
-//! makes it unreadable. A missing or unreadable ledger is therefore damage, and nobody can tell
-//! then whether the log is complete.
+//! The ledger is fsynced only once, when the store is created. It fits in one sector, so a power
+//! loss leaves either the newest number or an older one, which is still a valid lower bound. A
+//! power loss cannot remove the file or make it unreadable. A missing or unreadable ledger
+//! therefore means corruption, and the log cannot be verified.
 
 use std::{fs::File, io, os::unix::fs::FileExt, path::Path};
 
@@ -30,12 +29,12 @@ impl Ledger {
     /// Creates the ledger in the directory of a new store. The caller fsyncs file and directory.
     pub(super) fn create(dir: &Path) -> io::Result<()> {
         let file = File::options().write(true).create_new(true).open(dir.join(FILE))?;
-        Self(file).note(0)
+        Self(file).record(0)
     }
 
-    /// Opens the ledger of a store whose log ends with this commit, and refuses a store that has
-    /// lost some.
-    pub(super) fn confirming(path: &Path, commits: u64) -> Result<Self, EngineError> {
+    /// Opens the ledger, and refuses the store if the ledger is missing, corrupt, or ahead of
+    /// `commits`, the last commit in the log.
+    pub(super) fn open_verified(path: &Path, commits: u64) -> Result<Self, EngineError> {
         let cannot_open = |reason| EngineError::CannotOpen { path: path.to_owned(), reason };
         let unknown = |is: &str| {
             cannot_open(format!(
@@ -43,20 +42,20 @@ impl Ledger {
                  verified"
             ))
         };
-        let ledger = Self::open(path)?.ok_or_else(|| unknown("gone"))?;
-        let noted = ledger.noted()?.ok_or_else(|| unknown("damaged"))?;
-        if commits < noted {
+        let ledger = Self::open(path)?.ok_or_else(|| unknown("missing"))?;
+        let recorded = ledger.recorded()?.ok_or_else(|| unknown("corrupt"))?;
+        if commits < recorded {
             return Err(cannot_open(format!(
-                "its log ends at commit {commits}, but commit {noted} was durable: the rest is \
+                "its log ends at commit {commits}, but commit {recorded} was durable: the rest is \
                  corrupt or missing"
             )));
         }
         Ok(ledger)
     }
 
-    /// Reads the number of a store's last durable commit; `None` if nobody can tell.
-    pub(super) fn noted_in(dir: &Path) -> io::Result<Option<u64>> {
-        Self::open(dir)?.map_or(Ok(None), |ledger| ledger.noted())
+    /// Reads the last durable commit number in `dir`; `None` if the ledger is missing or corrupt.
+    pub(super) fn recorded_in(dir: &Path) -> io::Result<Option<u64>> {
+        Self::open(dir)?.map_or(Ok(None), |ledger| ledger.recorded())
     }
 
     /// Opens the ledger in the engine's directory; `None` if it is missing.
@@ -67,8 +66,8 @@ impl Ledger {
         }
     }
 
-    /// Reads the number of the last durable commit; `None` if the ledger is damaged.
-    pub(super) fn noted(&self) -> io::Result<Option<u64>> {
+    /// Reads the number of the last durable commit; `None` if the ledger is corrupt.
+    pub(super) fn recorded(&self) -> io::Result<Option<u64>> {
         let mut sealed = [0; size_of::<u64>() + checksum::SEAL_BYTES];
         match self.0.read_exact_at(&mut sealed, 0) {
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
@@ -80,7 +79,7 @@ impl Ledger {
     }
 
     /// Writes the number of the last durable commit.
-    pub(super) fn note(&self, commits: u64) -> io::Result<()> {
+    pub(super) fn record(&self, commits: u64) -> io::Result<()> {
         self.0.write_all_at(&checksum::seal(NAME, &commits.to_be_bytes()), 0)
     }
 }
@@ -92,18 +91,18 @@ mod tests {
     #[test]
     fn ledger_round_trips_and_detects_a_missing_or_corrupt_file() {
         let dir = tempfile::tempdir().expect("a directory");
-        assert!(Ledger::open(dir.path()).expect("it can be looked for").is_none());
+        assert!(Ledger::open(dir.path()).expect("no I/O error").is_none());
         Ledger::create(dir.path()).expect("a file");
-        let open = || Ledger::open(dir.path()).expect("it can be looked for").expect("the file");
+        let open = || Ledger::open(dir.path()).expect("no I/O error").expect("the file");
         let ledger = open();
-        assert_eq!(ledger.noted().expect("it can be read"), Some(0));
+        assert_eq!(ledger.recorded().expect("it can be read"), Some(0));
         for number in [1, 300, 299] {
-            ledger.note(number).expect("it can be written");
-            assert_eq!(open().noted().expect("it can be read"), Some(number));
+            ledger.record(number).expect("it can be written");
+            assert_eq!(open().recorded().expect("it can be read"), Some(number));
         }
         ledger.0.write_all_at(&[7], 3).expect("it can be written");
-        assert_eq!(ledger.noted().expect("it can be read"), None);
+        assert_eq!(ledger.recorded().expect("it can be read"), None);
         ledger.0.set_len(9).expect("it can be cut off");
-        assert_eq!(ledger.noted().expect("it can be read"), None);
+        assert_eq!(ledger.recorded().expect("it can be read"), None);
     }
 }

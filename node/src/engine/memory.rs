@@ -1,4 +1,4 @@
-//! Memory engine: a store that ends with the process, for tests and for nodes that may forget.
+//! Memory engine: a non-persistent store, for tests and disposable nodes.
 
 use std::{
     collections::BTreeMap,
@@ -10,21 +10,21 @@ use bytes::Bytes;
 
 use super::{Batch, DiskSpace, Engine, EngineError, Entry};
 
-/// An [`Engine`] in the process's memory: commits survive until the value is dropped.
+/// An in-memory [`Engine`]. Its data is lost when it is dropped.
 #[derive(Debug, Default)]
 pub struct MemoryEngine {
     map: RwLock<BTreeMap<Bytes, Bytes>>,
 }
 
 impl MemoryEngine {
-    /// An empty store.
+    /// Creates an empty store.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 }
 
-// A panic may leave the map half changed, which does not matter: the node stops on it.
+// Lock poisoning is ignored: a panic may leave a batch half applied, but it also stops the node.
 impl Engine for MemoryEngine {
     fn read(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         Ok(self.map.read().unwrap_or_else(PoisonError::into_inner).get(key).cloned())
@@ -61,8 +61,8 @@ impl Engine for MemoryEngine {
         Ok(map.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum())
     }
 
-    /// Boundless: memory has no reserve.
+    /// Reports unlimited space, so that the disk reserve never applies.
     fn space(&self) -> Result<DiskSpace, EngineError> {
-        Ok(DiskSpace::BOUNDLESS)
+        Ok(DiskSpace::UNLIMITED)
     }
 }

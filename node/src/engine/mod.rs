@@ -3,19 +3,19 @@
 //! An engine knows nothing of records, shards or steps. [`FjallEngine`] is the default,
 //! [`SledEngine`] the alternative, and [`MemoryEngine`] persists nothing. The two disk engines
 //! share crash-safe directory creation (`dir`), detection of lost commits (`ledger`), and the
-//! splitting of large values (`values`, `pieces`). ARCHITECTURE.md lists where they rely on library
+//! splitting of large values (`values`, `chunks`). ARCHITECTURE.md lists where they rely on library
 //! internals.
 //!
 //! **Invariant:** an engine need not detect corrupt values. Callers add a
 //! [checksum](checksum::seal) to every value, so corruption is detected with any engine.
 
 pub mod checksum;
+mod chunks;
 mod dir;
 mod fjall;
 mod layer;
 mod ledger;
 mod memory;
-mod pieces;
 mod salvage;
 mod sled;
 mod values;
@@ -39,21 +39,21 @@ pub use self::{fjall::FjallEngine, layer::Layer, memory::MemoryEngine, sled::Sle
 /// An ordered map of bytes on a disk.
 ///
 /// Any number of threads may read while one thread commits. If two threads commit to the same key
-/// at once, one of the two values stays.
+/// concurrently, either value may win.
 pub trait Engine: Send + Sync + 'static {
     /// Reads the value of `key`, or `None` if there is none.
     ///
     /// # Errors
-    /// [`EngineError::Damaged`] when the engine knows that there is a value and cannot read it.
+    /// Returns [`EngineError::Corrupt`] if the value exists but cannot be read.
     fn read(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError>;
 
-    /// Reads the first `limit` entries in the order of their keys, from `from` (inclusive) and, if
-    /// given, to `until` (exclusive). A shorter page means that there are no more. Each entry is
-    /// read at some moment during the call; the page is no snapshot. Where a value cannot be read,
-    /// its entry says so and the page goes on.
+    /// Reads up to `limit` entries in key order, from `from` (inclusive) to `until` (exclusive, if
+    /// given). A short page means that the range is exhausted. The page is not a snapshot: each
+    /// entry is read at some moment during the call. An unreadable value is reported in its entry
+    /// and does not end the scan.
     ///
     /// # Errors
-    /// [`EngineError::Damaged`] when the engine cannot even list the keys.
+    /// Returns [`EngineError::Corrupt`] if the keys themselves cannot be read.
     fn scan(
         &self,
         from: &[u8],
@@ -61,8 +61,7 @@ pub trait Engine: Send + Sync + 'static {
         limit: usize,
     ) -> Result<Vec<Entry>, EngineError>;
 
-    /// Applies all of `batch` or nothing of it, and returns when it survives a power loss. By then
-    /// all batches before it do too.
+    /// Applies `batch` atomically, and returns once it and all earlier batches are durable.
     ///
     /// # Errors
     /// After an error the state of the batch is unknown, and the process must stop: a file system
@@ -73,14 +72,14 @@ pub trait Engine: Send + Sync + 'static {
     /// Size of the store on the disk, in bytes.
     ///
     /// # Errors
-    /// When the file system does not say.
+    /// Fails if the file system cannot be queried.
     fn size_bytes(&self) -> Result<u64, EngineError>;
 
     /// Free and total space of the disk. Clients' writes are refused below a reserve, long before a
     /// commit could fail for lack of space.
     ///
     /// # Errors
-    /// When the file system does not say.
+    /// Fails if the file system cannot be queried.
     fn space(&self) -> Result<DiskSpace, EngineError>;
 
     /// Free space that the engine's next compaction may need, in bytes.
@@ -101,7 +100,7 @@ pub enum EngineKind {
     Sled,
     /// fjall, on disk.
     Fjall,
-    /// The process's memory: all data is gone when the process ends, so the store serves only once.
+    /// In memory. All data is lost when the process exits, so the store cannot be restarted.
     Memory,
 }
 
@@ -109,7 +108,7 @@ impl EngineKind {
     /// The engines that keep their records on a disk.
     pub const ON_DISK: [Self; 2] = [Self::Sled, Self::Fjall];
 
-    /// The engine's directory within a node's.
+    /// Returns the engine's subdirectory of the data directory `data`.
     pub fn dir(self, data: &Path) -> PathBuf {
         data.join(self.to_string())
     }
@@ -125,7 +124,7 @@ impl fmt::Display for EngineKind {
     }
 }
 
-/// Options of an engine on a disk.
+/// Options for the on-disk engines.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Memory for the engine's cache and write buffers, in bytes. sled's own default is 1 GiB, too
@@ -146,7 +145,7 @@ impl Default for Options {
 /// Opens the store of an engine in the directory `path`, and creates it if there is none.
 ///
 /// # Errors
-/// [`EngineError::InUse`], [`EngineError::CannotOpen`], or an error of the disk.
+/// Returns [`EngineError::InUse`], [`EngineError::CannotOpen`] or an I/O error.
 pub fn open(
     kind: EngineKind,
     path: &Path,
@@ -170,13 +169,13 @@ pub struct DiskSpace {
 
 impl DiskSpace {
     /// A disk without limits.
-    pub const BOUNDLESS: Self = Self { free_bytes: u64::MAX, total_bytes: u64::MAX };
+    pub const UNLIMITED: Self = Self { free_bytes: u64::MAX, total_bytes: u64::MAX };
 }
 
 /// A key and its value, or why the value cannot be read.
 pub type Entry = (Bytes, Result<Bytes, Unreadable>);
 
-/// A value that exists and cannot be read; the text says why.
+/// The reason why an existing value cannot be read.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("{0}")]
 pub struct Unreadable(pub String);
@@ -190,7 +189,7 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// An empty batch.
+    /// Creates an empty batch.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -217,7 +216,7 @@ impl Batch {
         self.bytes
     }
 
-    /// Writes in the order of their keys.
+    /// Iterates over the writes in key order.
     pub fn iter(&self) -> impl Iterator<Item = (&Bytes, Option<&Bytes>)> {
         self.writes.iter().map(|(key, value)| (key, value.as_ref()))
     }
@@ -241,22 +240,22 @@ pub enum EngineError {
         /// Directory of the store.
         path: PathBuf,
     },
-    /// The store exists and cannot be opened. Its log may have been cut where it cannot be read.
-    /// The caller decides what becomes of the node.
+    /// The store exists but cannot be opened. The engine may have truncated its log at the
+    /// unreadable part. The caller decides whether to replace the node.
     #[error("the store in {} cannot be opened: {reason}", path.display())]
     CannotOpen {
         /// Directory of the store.
         path: PathBuf,
-        /// Message of the engine.
+        /// The engine's error message.
         reason: String,
     },
-    /// A value exists and cannot be read.
-    #[error("the store is damaged: {0}")]
-    Damaged(String),
-    /// A value is sound and has a format that this build does not know.
+    /// Stored data exists but cannot be read.
+    #[error("the store is corrupt: {0}")]
+    Corrupt(String),
+    /// A value is intact, but its format is newer than this build.
     #[error("{0}; it was written by a newer version, which is needed to read it")]
     Newer(String),
-    /// Error of the operating system.
+    /// An I/O error.
     #[error("the store's disk failed: {0}")]
     Io(#[from] io::Error),
     /// Any other failure of the engine.

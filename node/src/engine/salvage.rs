@@ -1,4 +1,4 @@
-//! Salvage copies: opens a copy of a store that a node might refuse, and reports its damage.
+//! Salvage copies: opens a copy of a possibly corrupt store, and reports any lost commits.
 
 use std::{path::Path, sync::Arc};
 
@@ -8,7 +8,7 @@ use super::{Engine, EngineError, EngineKind, Options, dir, fjall, open};
 /// of its entries. Also returns the reason why commits may be missing, if there is one.
 ///
 /// # Errors
-/// If the store cannot be copied, or the engine cannot open it even without our checks.
+/// Fails if the store cannot be copied, or the engine cannot open it even without our checks.
 pub(crate) fn open_copy(
     kind: EngineKind,
     from: &Path,
@@ -20,10 +20,10 @@ pub(crate) fn open_copy(
     let gap = has_gap.then(|| "its journal has corrupt batches, which were skipped".to_owned());
     let refusal = match open(kind, to, &Options::default()) {
         Ok(engine) => return Ok((engine, gap)),
-        Err(EngineError::CannotOpen { reason, .. } | EngineError::Damaged(reason)) => reason,
+        Err(EngineError::CannotOpen { reason, .. } | EngineError::Corrupt(reason)) => reason,
         Err(error) => return Err(error),
     };
-    dir::forget_damage(to)?;
+    dir::clear_corruption(to)?;
     if is_fjall {
         fjall::accept_version_files(to)?;
     }

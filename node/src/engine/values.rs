@@ -1,4 +1,4 @@
-//! Values in an engine's tree: small ones whole, large ones in [pieces](super::pieces).
+//! Value storage: small values are stored inline, large ones in [chunks](super::chunks).
 
 use std::sync::{
     Mutex, PoisonError, RwLock,
@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::{
     Batch, EngineError, Entry, Unreadable,
-    pieces::{self, BATCH_PIECES, Cut, Head, Tags},
+    chunks::{self, BATCH_CHUNKS, ChunkIndex, Head, Tags},
 };
 
 /// Writes to a tree: for each entry key new bytes, or `None` to remove the entry.
@@ -17,22 +17,22 @@ pub(super) type Writes = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
 /// An ordered map whose entries must stay small.
 pub(super) trait Tree {
-    /// The tags of its entries.
+    /// The prefixes that this tree uses for each kind of entry.
     const TAGS: Tags;
 
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError>;
 
-    /// Lists the entries from `from` to before `until`.
+    /// Iterates over the entries in `from..until`.
     fn range(
         &self,
         from: Vec<u8>,
         until: Vec<u8>,
     ) -> impl Iterator<Item = Result<(Bytes, Bytes), EngineError>>;
 
-    /// Applies all writes or none. They are durable with the next commit at the latest.
+    /// Applies `writes` atomically, without fsync. The next commit makes them durable.
     fn apply(&self, writes: Writes) -> Result<(), EngineError>;
 
-    /// Applies all writes or none, and returns when they and all before them are durable.
+    /// Applies `writes` atomically, and returns once they and all earlier writes are durable.
     fn apply_durably(&self, writes: Writes) -> Result<(), EngineError>;
 }
 
@@ -41,35 +41,35 @@ pub(super) trait Tree {
 pub(super) struct Values {
     /// Held during a commit.
     committing: Mutex<()>,
-    /// Locked for reading while a value in pieces is assembled. Who has had it for writing may
-    /// remove the pieces that no head names any more.
+    /// Read-locked while a chunked value is reassembled. A commit acquires the write lock once
+    /// before deleting orphaned chunks, to wait for these readers.
     assembling: RwLock<()>,
-    /// Whether any value is in pieces. While none is, a commit need not look for old pieces.
-    has_pieces: AtomicBool,
+    /// Whether the tree may contain chunks. If not, commits skip the lookup of replaced chunks.
+    has_chunks: AtomicBool,
 }
 
 impl Values {
-    /// Removes the stray pieces that a crash has left. It is called before anything else.
+    /// Removes the chunks that a crash has orphaned. Must be called before any other method.
     pub(super) fn recover<T: Tree>(&self, tree: &T) -> Result<(), EngineError> {
-        let removed = keys_under(tree, pieces::strays_key(&[])).try_for_each(|entry_key| {
-            Strays::find(tree, pieces::key_of(&entry_key?))?.remove(tree)
+        let removed = keys_under(tree, chunks::orphan_marker_key(&[])).try_for_each(|entry_key| {
+            Orphans::find(tree, chunks::key_of(&entry_key?))?.remove(tree)
         });
         match removed {
-            // They only take room, and the records of a damaged store can still be salvaged.
-            Err(error @ (EngineError::Damaged(_) | EngineError::Failed(_))) => {
-                tracing::warn!(%error, "stray pieces of values stay until the next start");
+            // Not fatal: orphans only waste space, and a corrupt store must open for salvage.
+            Err(error @ (EngineError::Corrupt(_) | EngineError::Failed(_))) => {
+                tracing::warn!(%error, "cannot remove orphaned chunks; retrying at the next start");
             }
             removed => removed?,
         }
-        // A piece that cannot be read is one too.
-        let has_pieces = keys_under(tree, vec![T::TAGS.pieces]).next().is_some();
-        self.has_pieces.store(has_pieces, Ordering::Relaxed);
+        // A read error also counts as a chunk, to be safe.
+        let has_chunks = keys_under(tree, vec![T::TAGS.chunks]).next().is_some();
+        self.has_chunks.store(has_chunks, Ordering::Relaxed);
         Ok(())
     }
 
     /// See [`Engine::read`](super::Engine::read).
     pub(super) fn read(&self, tree: &impl Tree, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        let head = tree.get(&pieces::head_key(key))?;
+        let head = tree.get(&chunks::head_key(key))?;
         head.map_or(Ok(None), |head| self.value_of(tree, key, head))
     }
 
@@ -84,18 +84,18 @@ impl Values {
         if until.is_some_and(|until| until <= from) {
             return Ok(Vec::new());
         }
-        let until = until.map_or_else(pieces::end_of_heads, pieces::head_key);
-        let mut heads = tree.range(pieces::head_key(from), until);
+        let until = until.map_or_else(chunks::end_of_heads, chunks::head_key);
+        let mut heads = tree.range(chunks::head_key(from), until);
         let mut page = Vec::new();
         while page.len() < limit
             && let Some((head_key, head)) = heads.next().transpose()?
         {
-            let key = head_key.slice_ref(pieces::key_of(&head_key));
+            let key = head_key.slice_ref(chunks::key_of(&head_key));
             match self.value_of(tree, &key, head) {
                 Ok(Some(value)) => page.push((key, Ok(value))),
-                // The key was removed meanwhile.
+                // A concurrent commit removed the key.
                 Ok(None) => {}
-                Err(EngineError::Damaged(reason)) => page.push((key, Err(Unreadable(reason)))),
+                Err(EngineError::Corrupt(reason)) => page.push((key, Err(Unreadable(reason)))),
                 Err(error) => return Err(error),
             }
         }
@@ -104,114 +104,117 @@ impl Values {
 
     /// See [`Engine::commit`](super::Engine::commit).
     pub(super) fn commit(&self, tree: &impl Tree, batch: &Batch) -> Result<(), EngineError> {
-        let _alone = self.committing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.committing.lock().unwrap_or_else(PoisonError::into_inner);
         let mut writes = Writes::new();
-        let mut strays = Vec::new();
+        let mut orphans = Vec::new();
         for (key, value) in batch.iter() {
-            strays.extend(self.add(tree, &mut writes, key, value.map(AsRef::as_ref))?);
+            orphans.extend(self.add(tree, &mut writes, key, value.map(AsRef::as_ref))?);
         }
         tree.apply_durably(writes)?;
-        if !strays.is_empty() {
-            // Whoever has read a head that is replaced now has its pieces by then.
+        if !orphans.is_empty() {
+            // Wait for readers that are still reassembling a replaced value.
             drop(self.assembling.write().unwrap_or_else(PoisonError::into_inner));
         }
-        strays.into_iter().try_for_each(|strays| strays.remove(tree))
+        orphans.into_iter().try_for_each(|orphans| orphans.remove(tree))
     }
 
-    /// Reads the value of a head. One that names pieces is read again: a commit may have replaced
-    /// it, and removed the pieces.
+    /// Resolves `head` to its value. A chunked head is read again under the lock, because a
+    /// concurrent commit may have replaced it and removed its chunks.
     fn value_of<T: Tree>(
         &self,
         tree: &T,
         key: &[u8],
         head: Bytes,
     ) -> Result<Option<Bytes>, EngineError> {
-        if let Head::Whole(value) = Head::parse(T::TAGS, head)? {
+        if let Head::Inline(value) = Head::parse(T::TAGS, head)? {
             return Ok(Some(value));
         }
-        let _stay = self.assembling.read().unwrap_or_else(PoisonError::into_inner);
-        let Some(head) = tree.get(&pieces::head_key(key))? else { return Ok(None) };
+        let _guard = self.assembling.read().unwrap_or_else(PoisonError::into_inner);
+        let Some(head) = tree.get(&chunks::head_key(key))? else { return Ok(None) };
         match Head::parse(T::TAGS, head)? {
-            Head::Whole(value) => Ok(Some(value)),
-            Head::Cut(cut) => cut.assemble(key, |piece| tree.get(piece)).map(Some),
+            Head::Inline(value) => Ok(Some(value)),
+            Head::Chunked(index) => index.assemble(key, |chunk| tree.get(chunk)).map(Some),
         }
     }
 
-    /// Adds the write of `key` to `writes`; pieces are written at once. Returns the pieces that are
-    /// stray after `writes`.
+    /// Appends the new head of `key` to `writes`, and writes any chunks immediately. Returns the
+    /// chunks that applying `writes` will orphan.
     fn add<T: Tree>(
         &self,
         tree: &T,
         writes: &mut Writes,
         key: &[u8],
         value: Option<&[u8]>,
-    ) -> Result<Option<Strays>, EngineError> {
-        if key.len() > pieces::MAX_KEY_BYTES {
-            return Err(EngineError::Failed(format!("a key of {} bytes", key.len())));
+    ) -> Result<Option<Orphans>, EngineError> {
+        if key.len() > chunks::MAX_KEY_BYTES {
+            return Err(EngineError::Failed(format!("a key of {} bytes is too long", key.len())));
         }
-        let has_pieces = self.has_pieces.load(Ordering::Relaxed);
-        let before = if has_pieces { replaced_cut(tree, key)? } else { None };
+        let has_chunks = self.has_chunks.load(Ordering::Relaxed);
+        let before = if has_chunks { replaced_index(tree, key)? } else { None };
         let (head, after) = match value {
-            Some(value) if T::TAGS.must_cut(value) => {
-                self.has_pieces.store(true, Ordering::Relaxed);
-                let cut = write_pieces(tree, key, value, before.as_ref())?;
-                (Some(cut.head()), Some(cut))
+            Some(value) if T::TAGS.must_chunk(value) => {
+                self.has_chunks.store(true, Ordering::Relaxed);
+                let index = write_chunks(tree, key, value, before.as_ref())?;
+                (Some(index.head()), Some(index))
             }
-            value => (value.map(|value| [T::TAGS.whole, value].concat()), None),
+            value => (value.map(|value| [T::TAGS.inline, value].concat()), None),
         };
-        writes.push((pieces::head_key(key), head));
+        writes.push((chunks::head_key(key), head));
         if before.is_none() && after.is_none() {
             return Ok(None);
         }
-        writes.push((pieces::strays_key(key), Some(Vec::new())));
-        let old = before.iter().flat_map(|cut| (0..cut.count()).map(|n| cut.piece_key(key, n)));
-        let is_stray = |piece: &Vec<u8>| !after.as_ref().is_some_and(|cut| cut.names(key, piece));
-        Ok(Some(Strays { key: key.to_vec(), pieces: old.filter(is_stray).collect() }))
+        writes.push((chunks::orphan_marker_key(key), Some(Vec::new())));
+        let old =
+            before.iter().flat_map(|index| (0..index.count()).map(|n| index.chunk_key(key, n)));
+        let is_orphan =
+            |chunk: &Vec<u8>| !after.as_ref().is_some_and(|index| index.references(key, chunk));
+        Ok(Some(Orphans { key: key.to_vec(), chunks: old.filter(is_orphan).collect() }))
     }
 }
 
-/// Reads which pieces the head of a key names. One of no known kind names none.
-fn stored_cut<T: Tree>(tree: &T, key: &[u8]) -> Result<Option<Cut>, EngineError> {
-    match tree.get(&pieces::head_key(key))?.map(|head| Head::parse(T::TAGS, head)) {
-        Some(Ok(Head::Cut(cut))) => Ok(Some(cut)),
-        Some(Ok(Head::Whole(_)) | Err(_)) | None => Ok(None),
+/// Reads the chunk index of `key`; `None` if its head is absent, inline or malformed.
+fn stored_index<T: Tree>(tree: &T, key: &[u8]) -> Result<Option<ChunkIndex>, EngineError> {
+    match tree.get(&chunks::head_key(key))?.map(|head| Head::parse(T::TAGS, head)) {
+        Some(Ok(Head::Chunked(index))) => Ok(Some(index)),
+        Some(Ok(Head::Inline(_)) | Err(_)) | None => Ok(None),
     }
 }
 
-/// Reads which pieces a write of a key replaces. A head that two reads find damaged names none, so
-/// that its record can be repaired.
-fn replaced_cut(tree: &impl Tree, key: &[u8]) -> Result<Option<Cut>, EngineError> {
-    match stored_cut(tree, key).or_else(|_| stored_cut(tree, key)) {
-        Err(EngineError::Damaged(_)) => Ok(None),
-        cut => cut,
+/// Reads the chunk index that a write of `key` replaces. A head that is still corrupt after one
+/// retry is treated as absent, so that a repair can overwrite it.
+fn replaced_index(tree: &impl Tree, key: &[u8]) -> Result<Option<ChunkIndex>, EngineError> {
+    match stored_index(tree, key).or_else(|_| stored_index(tree, key)) {
+        Err(EngineError::Corrupt(_)) => Ok(None),
+        index => index,
     }
 }
 
-/// Writes the pieces of a value that differ from those before, beside them.
-fn write_pieces<T: Tree>(
+/// Writes the new and changed chunks of `value` without overwriting those of `before`. Returns the
+/// new chunk index.
+fn write_chunks<T: Tree>(
     tree: &T,
     key: &[u8],
     value: &[u8],
-    before: Option<&Cut>,
-) -> Result<Cut, EngineError> {
-    let mut cut = Cut::new(T::TAGS, value.len(), before);
-    let mut writes = vec![(pieces::strays_key(key), Some(Vec::new()))];
-    for (number, piece) in (0..).zip(pieces::cut(value)) {
+    before: Option<&ChunkIndex>,
+) -> Result<ChunkIndex, EngineError> {
+    let mut index = ChunkIndex::new(T::TAGS, value.len(), before);
+    let mut writes = vec![(chunks::orphan_marker_key(key), Some(Vec::new()))];
+    for (number, chunk) in (0..).zip(chunks::split(value)) {
         if before.is_some_and(|before| number < before.count()) {
-            // A piece that cannot be read is written anew.
-            let old = tree.get(&cut.piece_key(key, number));
-            if old.is_ok_and(|old| old.is_some_and(|old| old == piece)) {
+            // An unreadable chunk is rewritten.
+            let old = tree.get(&index.chunk_key(key, number));
+            if old.is_ok_and(|old| old.is_some_and(|old| old == chunk)) {
                 continue;
             }
-            cut.turn(number);
+            index.flip_side(number);
         }
-        writes.push((cut.piece_key(key, number), Some(piece.to_vec())));
-        if writes.len() == BATCH_PIECES {
+        writes.push((index.chunk_key(key, number), Some(chunk.to_vec())));
+        if writes.len() == BATCH_CHUNKS {
             tree.apply(std::mem::take(&mut writes))?;
         }
     }
     tree.apply(writes)?;
-    Ok(cut)
+    Ok(index)
 }
 
 /// Lists the entry keys that begin with a prefix, whose first byte is a tag.
@@ -223,32 +226,32 @@ fn keys_under(
     keys.take_while(move |key| !key.as_ref().is_ok_and(|key| !key.starts_with(&prefix)))
 }
 
-/// Pieces of a key that no head names any more, by their entry keys.
-struct Strays {
+/// The entry keys of one key's chunks that its head no longer references.
+struct Orphans {
     key: Vec<u8>,
-    pieces: Vec<Vec<u8>>,
+    chunks: Vec<Vec<u8>>,
 }
 
-impl Strays {
-    /// Finds the stray pieces that a crash has left of a key.
+impl Orphans {
+    /// Finds the chunks of `key` that a crash has orphaned.
     fn find<T: Tree>(tree: &T, key: &[u8]) -> Result<Self, EngineError> {
-        let cut = stored_cut(tree, key)?;
+        let index = stored_index(tree, key)?;
         let mut found = Vec::new();
-        for piece in keys_under(tree, T::TAGS.pieces_of(key)) {
-            let piece = piece?.to_vec();
-            if !cut.as_ref().is_some_and(|cut| cut.names(key, &piece)) {
-                found.push(piece);
+        for chunk in keys_under(tree, T::TAGS.chunks_of(key)) {
+            let chunk = chunk?.to_vec();
+            if !index.as_ref().is_some_and(|index| index.references(key, &chunk)) {
+                found.push(chunk);
             }
         }
-        Ok(Self { key: key.to_vec(), pieces: found })
+        Ok(Self { key: key.to_vec(), chunks: found })
     }
 
-    /// Removes them, from the last one on: so sled copies less.
+    /// Removes the chunks, then the orphan marker. Reverse order makes sled copy less.
     fn remove(self, tree: &impl Tree) -> Result<(), EngineError> {
-        for some in self.pieces.rchunks(BATCH_PIECES) {
-            tree.apply(some.iter().rev().map(|piece| (piece.clone(), None)).collect())?;
+        for batch in self.chunks.rchunks(BATCH_CHUNKS) {
+            tree.apply(batch.iter().rev().map(|chunk| (chunk.clone(), None)).collect())?;
         }
-        tree.apply(vec![(pieces::strays_key(&self.key), None)])
+        tree.apply(vec![(chunks::orphan_marker_key(&self.key), None)])
     }
 }
 
@@ -269,11 +272,11 @@ mod tests {
     }
 
     impl Tree for Flaky {
-        const TAGS: Tags = Tags { pieces: 1, whole: &[0], cut: &[1] };
+        const TAGS: Tags = Tags { chunks: 1, inline: &[0], chunked: &[1] };
 
         fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
             if self.fails.take() {
-                return Err(EngineError::Damaged("a block".into()));
+                return Err(EngineError::Corrupt("a block".into()));
             }
             Ok(self.entries.borrow().get(key).cloned().map(Bytes::from))
         }
@@ -304,17 +307,17 @@ mod tests {
     }
 
     #[test]
-    fn one_failed_read_of_a_head_neither_removes_live_pieces_nor_leaves_stray_ones() {
+    fn transient_read_error_neither_removes_live_chunks_nor_leaks_orphans() {
         let tree = Flaky::default();
         let values = Values::default();
         let mut batch = Batch::new();
         let value = Some(Bytes::from(vec![7; 100_000]));
         batch.write("k".into(), value.clone());
         values.commit(&tree, &batch).expect("it commits");
-        tree.entries.borrow_mut().insert(pieces::strays_key(b"k"), Vec::new());
+        tree.entries.borrow_mut().insert(chunks::orphan_marker_key(b"k"), Vec::new());
         tree.fails.set(true);
         values.recover(&tree).expect("the store opens");
-        assert_eq!(values.read(&tree, b"k").expect("it is whole"), value);
+        assert_eq!(values.read(&tree, b"k").expect("the value is intact"), value);
         batch.write("k".into(), None);
         tree.fails.set(true);
         values.commit(&tree, &batch).expect("it commits");

@@ -6,64 +6,64 @@
 //! of load cannot starve another. An empty queue always admits one item, because an object can be
 //! larger than any limit.
 //!
-//! The gateway counts HTTP request bodies with all their copies. It keeps them within half of what
-//! the caches leave, so the requests that it makes for those bodies still find room.
+//! The gateway accounts for HTTP request bodies including all their copies. It limits them to half
+//! of the non-cache budget, which leaves memory for the storage requests that they cause.
 
 use std::{sync::Arc, time::Duration};
 
 use crate::{config::NodeConfig, engine::Engine, sync::Gate};
 
-/// It stands here because the command's own crate is not optimized, and every allocation would pass
-/// through that.
+/// The allocator is declared here because the binary's own crate is not optimized, which would slow
+/// down every allocation.
 #[cfg(feature = "mimalloc")]
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// The number of copies in which waiting data exists at most.
+/// The maximum number of in-memory copies of queued or in-flight data.
 const COPIES: usize = 4;
 
-/// What waits in memory.
+/// A category of buffered data.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Part {
     /// Clients' requests queued for the shards.
     Requests,
     /// Peers' messages queued for the shards.
     Messages,
-    /// Objects of the requests that the shards coordinate, replied ones included.
+    /// Objects held by coordinated requests, including requests that have already responded.
     InFlight,
     /// Steps queued for the disk.
     Commits,
     /// Messages and pages queued for the peers.
     Peers,
-    /// Answers that clients have not received yet.
-    Answers,
+    /// Responses that clients have not received yet.
+    Responses,
     /// Bodies of HTTP requests, with everything that is parsed or copied from them.
     Bodies,
 }
 
 impl Part {
-    /// All parts with their names, in the order of their numbers.
+    /// All parts with their names, in discriminant order.
     pub(crate) const ALL: [(Self, &'static str); 7] = [
         (Self::Requests, "requests"),
         (Self::Messages, "messages"),
         (Self::InFlight, "in-flight"),
         (Self::Commits, "commits"),
         (Self::Peers, "peers"),
-        (Self::Answers, "answers"),
+        (Self::Responses, "answers"),
         (Self::Bodies, "bodies"),
     ];
 
-    /// Share of the waiting bytes that this part may take, as a divisor.
+    /// Returns the divisor that derives this part's limit from the total limit.
     fn divisor(self) -> usize {
         match self {
             Self::Requests | Self::Commits => 4,
             Self::Messages => 2,
-            Self::InFlight | Self::Peers | Self::Answers | Self::Bodies => 1,
+            Self::InFlight | Self::Peers | Self::Responses | Self::Bodies => 1,
         }
     }
 }
 
-/// The budget of a node, and the bytes that wait now.
+/// A node's memory budget and its current usage.
 #[derive(Debug)]
 pub(crate) struct Memory {
     budget_bytes: usize,
@@ -72,15 +72,15 @@ pub(crate) struct Memory {
     parts: [Arc<Gate>; Part::ALL.len()],
 }
 
-/// Bytes that are counted until this is dropped.
+/// A guard that counts bytes against the budget until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Held {
+pub(crate) struct Reservation {
     part: Arc<Gate>,
     bytes: usize,
 }
 
 impl Memory {
-    /// A budget of so many bytes, the caches included.
+    /// Creates a budget of `budget_bytes`, of which the caches get `cache_bytes`.
     pub(crate) fn new(budget_bytes: usize, cache_bytes: usize) -> Self {
         let waiting_limit = budget_bytes.saturating_sub(cache_bytes) / COPIES;
         let gate = |(part, _): (Part, _)| Arc::new(Gate::new(waiting_limit / part.divisor()));
@@ -93,17 +93,17 @@ impl Memory {
         Self::new(bytes(config.memory_mib), bytes(config.cache_mib()))
     }
 
-    /// The whole budget.
+    /// Returns the total budget, including the caches.
     pub(crate) fn budget_bytes(&self) -> usize {
         self.budget_bytes
     }
 
-    /// The share of the caches.
+    /// Returns the caches' share of the budget.
     pub(crate) fn cache_bytes(&self) -> usize {
         self.cache_bytes
     }
 
-    /// Number of waiting bytes above which clients' requests are refused.
+    /// Returns the number of buffered bytes above which client requests are refused.
     pub(crate) fn waiting_limit(&self) -> usize {
         self.waiting_limit
     }
@@ -113,22 +113,22 @@ impl Memory {
         self.waiting_limit * COPIES / 2
     }
 
-    /// Counter and limit of one part.
+    /// Returns the counter and limit of one part.
     pub(crate) fn part(&self, part: Part) -> &Arc<Gate> {
         &self.parts[part as usize]
     }
 
-    /// Counts bytes that are there in any case, until the guard is dropped.
-    pub(crate) fn hold(&self, part: Part, bytes: usize) -> Held {
+    /// Counts `bytes` against the budget, even above the limit, until the guard is dropped.
+    pub(crate) fn hold(&self, part: Part, bytes: usize) -> Reservation {
         let part = self.part(part).clone();
         part.add(bytes);
-        Held { part, bytes }
+        Reservation { part, bytes }
     }
 
-    /// Whether one more request of a client may be admitted.
+    /// Returns whether another client request may be admitted.
     pub(crate) fn has_room(&self) -> bool {
         let waiting = Part::ALL.iter().map(|&(part, _)| {
-            let bytes = self.part(part).within();
+            let bytes = self.part(part).in_use();
             if part == Part::Bodies { bytes / COPIES } else { bytes }
         });
         waiting.sum::<usize>() <= self.waiting_limit
@@ -137,12 +137,12 @@ impl Memory {
 
 /// Warns once when the store has outgrown its cache.
 pub(crate) async fn watch_cache(engine: Arc<dyn Engine>, cache_mib: u64) {
-    /// Engines keep journals and old versions, which no read needs.
+    /// Tolerated ratio of store size to cache size. Journals and old versions need no caching.
     const ON_DISK_PER_CACHED: u64 = 3;
     loop {
         tokio::time::sleep(Duration::from_secs(60)).await;
         let engine = engine.clone();
-        // A disk that does not answer is reported by whoever watches its space.
+        // Errors are ignored here, because the disk space monitor reports a failing disk.
         if let Ok(Ok(bytes)) = tokio::task::spawn_blocking(move || engine.size_bytes()).await
             && bytes >> 20 > ON_DISK_PER_CACHED * cache_mib
         {
@@ -152,7 +152,7 @@ pub(crate) async fn watch_cache(engine: Arc<dyn Engine>, cache_mib: u64) {
     }
 }
 
-impl Drop for Held {
+impl Drop for Reservation {
     fn drop(&mut self) {
         self.part.leave(self.bytes);
     }
@@ -165,17 +165,17 @@ mod tests {
     const MIB: usize = 1 << 20;
 
     #[test]
-    fn parts_are_in_the_order_of_their_numbers() {
+    fn parts_are_in_discriminant_order() {
         for (number, (part, _)) in Part::ALL.into_iter().enumerate() {
             assert_eq!(part as usize, number);
         }
     }
 
     #[test]
-    fn http_bodies_take_at_most_half_of_the_room() {
+    fn http_bodies_use_at_most_half_of_the_limit() {
         let memory = Memory::new(500 * MIB, 100 * MIB);
         let _bodies = memory.hold(Part::Bodies, memory.body_limit());
-        let _answers = memory.hold(Part::Answers, 50 * MIB);
+        let _responses = memory.hold(Part::Responses, 50 * MIB);
         assert!(memory.has_room());
         let _object = memory.hold(Part::InFlight, MIB);
         assert!(!memory.has_room());
@@ -184,12 +184,12 @@ mod tests {
     #[test]
     fn all_parts_count_against_one_limit_until_released() {
         let memory = Memory::new(500 * MIB, 100 * MIB);
-        let answer = memory.hold(Part::Answers, 60 * MIB);
+        let response = memory.hold(Part::Responses, 60 * MIB);
         assert!(memory.part(Part::Messages).enter(40 * MIB));
         assert!(memory.has_room());
         let object = memory.hold(Part::InFlight, MIB);
         assert!(!memory.has_room(), "a quarter of what the cache leaves");
-        drop((answer, object));
+        drop((response, object));
         assert!(memory.has_room());
         assert!(!memory.part(Part::Messages).enter(20 * MIB), "it has a limit of its own");
     }

@@ -6,13 +6,12 @@
 //! is for replication, hints and handoff, which are refused only when it is used up. While space is
 //! short, the engine is asked to return the space of removed records to the file system.
 //!
-//! Space is measured once a second, and by the committer before each round: an engine may write
-//! several times what is committed, so counting committed bytes would not do, and a measurement
-//! costs nothing beside a sync. If another program fills the disk, a commit fails all the same,
-//! which stops the process.
+//! Free space is measured once per second and before each commit. Counting committed bytes would
+//! miss write amplification, and a measurement is cheap compared with an fsync. If another program
+//! fills the disk, a commit can still fail, which stops the process.
 //!
-//! A commit may also hang without an error. The age of the running commit is shown, and a node
-//! whose disk has not answered for [`STALL`] is unhealthy.
+//! A commit may also hang without an error. The node reports the age of the running commit, and is
+//! unhealthy once that age reaches [`STALL`].
 
 use std::{
     mem,
@@ -25,20 +24,20 @@ use tokio::task::JoinHandle;
 
 use crate::engine::{Batch, DiskSpace, Engine, EngineError, Layer};
 
-/// Interval of measurements while nothing is committed.
+/// Interval of the periodic free-space measurement.
 const MEASURE_EVERY: Duration = Duration::from_secs(1);
-/// Default headroom in bytes, unless [`SHARE`] of the disk is less. It is many times what can be in
-/// flight at one moment with values of some KiB, and negligible on a disk for data.
+/// Default headroom, in bytes; small disks get less (see [`SMALL_DISK_DIVISOR`]). It far exceeds
+/// the data in flight with values of a few KiB, and is negligible on a typical data disk.
 const DEFAULT_HEADROOM: u64 = 256 << 20;
 /// Divisor for the headroom of a small disk: below 2 GiB it is an eighth.
-const SHARE: u64 = 8;
+const SMALL_DISK_DIVISOR: u64 = 8;
 /// Divisor for the margin above a threshold at which writes are accepted again. Without it, a disk
 /// just at the threshold would turn writes on and off with every commit.
 const MARGIN: u64 = 8;
 /// The largest margin, in bytes.
 const MAX_MARGIN: u64 = 16 << 20;
 
-/// Age from which a running commit counts as hanging.
+/// Age at which a running commit counts as stalled.
 pub(crate) const STALL: Duration = Duration::from_secs(10);
 
 /// Monitor of a node's disk.
@@ -63,7 +62,7 @@ struct State {
     failed: bool,
 }
 
-/// Last measurement.
+/// The result of a free-space measurement.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Measured {
     pub(crate) free_bytes: u64,
@@ -91,17 +90,18 @@ impl Measured {
 }
 
 impl Space {
-    /// Measures for the first time. `headroom_bytes` is the configured headroom, if any.
+    /// Creates the monitor and takes a first measurement. `headroom_bytes` overrides the default.
     ///
     /// # Errors
-    /// When the file system does not report its free space.
+    /// Fails if the file system does not report its free space.
     pub(crate) fn new(
         engine: Arc<dyn Engine>,
         headroom_bytes: Option<u64>,
         notify: impl Fn(FreeSpace) + Send + Sync + 'static,
     ) -> Result<Self, EngineError> {
         let DiskSpace { free_bytes, total_bytes } = engine.space()?;
-        let headroom_bytes = headroom_bytes.unwrap_or(DEFAULT_HEADROOM.min(total_bytes / SHARE));
+        let headroom_bytes =
+            headroom_bytes.unwrap_or(DEFAULT_HEADROOM.min(total_bytes / SMALL_DISK_DIVISOR));
         let state = Mutex::new(State {
             hangs: false,
             level: FreeSpace::Ample,
@@ -116,14 +116,14 @@ impl Space {
         Ok(space)
     }
 
-    /// Measures once a second, until the task is aborted.
+    /// Checks for low space and stalled commits once per second, until the task is aborted.
     pub(crate) async fn watch(self: Arc<Self>) {
         let mut ticks = tokio::time::interval(MEASURE_EVERY);
         let mut measuring: Option<JoinHandle<()>> = None;
         loop {
             ticks.tick().await;
             self.log_stall();
-            // One measurement at a time, and in a thread of its own: the disk may not answer.
+            // The disk may hang, so measure on a blocking thread, one measurement at a time.
             if measuring.as_ref().is_none_or(JoinHandle::is_finished) {
                 let space = self.clone();
                 measuring = Some(tokio::task::spawn_blocking(move || space.measure(0)));
@@ -131,15 +131,15 @@ impl Space {
         }
     }
 
-    /// Last measurement.
+    /// Returns the latest measurement.
     pub(crate) fn measured(&self) -> Measured {
         let State { level, free_bytes, reserve_bytes, .. } = *self.lock();
         Measured { free_bytes, reserve_bytes, level }
     }
 
-    /// Measures, with `coming` bytes about to be written, and reports a new level to the shards.
-    fn measure(&self, coming: u64) {
-        // Not under the lock: where the disk does not answer, nobody else should wait.
+    /// Measures the free space minus `pending_bytes`, and notifies the shards if the level changed.
+    fn measure(&self, pending_bytes: u64) {
+        // Query the disk before locking, so that a hung disk does not block other threads.
         let space = self.engine.space();
         let compaction_bytes = self.engine.compaction_bytes();
         let mut state = self.lock();
@@ -156,7 +156,7 @@ impl Space {
         let before = state.level;
         let is_below = |threshold: u64, level| {
             let margin = if before >= level { (threshold / MARGIN).min(MAX_MARGIN) } else { 0 };
-            free_bytes.saturating_sub(coming) < threshold.saturating_add(margin)
+            free_bytes.saturating_sub(pending_bytes) < threshold.saturating_add(margin)
         };
         let level = if is_below(compaction_bytes, FreeSpace::Critical) {
             FreeSpace::Critical
@@ -175,10 +175,10 @@ impl Space {
         match (Measured { free_bytes, reserve_bytes, level }).problem() {
             Some(problem) => tracing::warn!(free_bytes, reserve_bytes, "{problem}"),
             None => {
-                tracing::info!(free_bytes, reserve_bytes, "there is space again: writes are taken");
+                tracing::info!(free_bytes, reserve_bytes, "there is space again: writes resume");
             }
         }
-        // The lock is still held, so that the shards learn of two changes in their order.
+        // Notify under the lock, so that the shards receive level changes in order.
         (self.notify)(level);
     }
 
@@ -187,7 +187,7 @@ impl Space {
         lock(&self.commit).map_or(Duration::ZERO, |began| began.elapsed())
     }
 
-    /// Logs once that a commit hangs, and once that it has ended.
+    /// Logs the start and the end of a disk stall, once each.
     fn log_stall(&self) {
         let age = self.commit_age();
         let hangs = age >= STALL;
@@ -197,10 +197,10 @@ impl Space {
         if hangs {
             tracing::error!(
                 ?age,
-                "the disk does not answer: a commit hangs, and nothing is acknowledged"
+                "the disk has stalled: a commit hangs, and no write is acknowledged"
             );
         } else {
-            tracing::info!("the disk answers again");
+            tracing::info!("the disk is responding again");
         }
     }
 
@@ -209,7 +209,7 @@ impl Space {
     }
 }
 
-/// Locks a mutex, also after a panic, which cannot have left these values half changed.
+/// Locks a mutex and ignores poisoning, because a panic cannot leave these values inconsistent.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -247,7 +247,7 @@ mod tests {
         free_bytes: Mutex<Option<u64>>,
         total_bytes: u64,
         compaction_bytes: Mutex<u64>,
-        /// Locked by a test to hold commits back.
+        /// A test holds this lock to block commits.
         held: Mutex<()>,
     }
 
@@ -267,7 +267,7 @@ mod tests {
         }
 
         fn set(&self, free_bytes: Option<u64>) {
-            *self.free_bytes.lock().expect("nobody panicked") = free_bytes;
+            *self.free_bytes.lock().expect("the lock is not poisoned") = free_bytes;
         }
     }
 
@@ -278,14 +278,14 @@ mod tests {
 
         fn commit(&self, batch: Batch) -> Result<(), EngineError> {
             drop(self.held.lock());
-            let mut free = self.free_bytes.lock().expect("nobody panicked");
+            let mut free = self.free_bytes.lock().expect("the lock is not poisoned");
             *free = free.map(|free| free.saturating_sub(AMPLIFIED * batch.bytes() as u64));
             self.records.commit(batch)
         }
 
         fn space(&self) -> Result<DiskSpace, EngineError> {
-            let free = *self.free_bytes.lock().expect("nobody panicked");
-            let free_bytes = free.ok_or_else(|| EngineError::Failed("no answer".into()))?;
+            let free = *self.free_bytes.lock().expect("the lock is not poisoned");
+            let free_bytes = free.ok_or_else(|| EngineError::Failed("no response".into()))?;
             Ok(DiskSpace { free_bytes, total_bytes: self.total_bytes })
         }
 
@@ -294,26 +294,26 @@ mod tests {
         }
     }
 
-    /// A disk with this much free space, its monitor, and the changes that the monitor told.
+    /// Returns a fake disk, a monitored engine on it, and the log of reported level changes.
     fn watched(
         free_bytes: u64,
         reserve_bytes: Option<u64>,
     ) -> (Arc<Disk>, WatchedEngine, Arc<Mutex<Vec<FreeSpace>>>) {
         let disk = Disk::new(100 << 30, free_bytes);
-        let told = Arc::new(Mutex::new(Vec::new()));
-        let hears = told.clone();
-        let notify = move |level| hears.lock().expect("nobody panicked").push(level);
+        let reported = Arc::new(Mutex::new(Vec::new()));
+        let sink = reported.clone();
+        let notify = move |level| sink.lock().expect("the lock is not poisoned").push(level);
         let space = Space::new(disk.clone(), reserve_bytes, notify).expect("it can be measured");
-        (disk.clone(), WatchedEngine { engine: disk, space: Arc::new(space) }, told)
+        (disk.clone(), WatchedEngine { engine: disk, space: Arc::new(space) }, reported)
     }
 
-    fn told(told: &Mutex<Vec<FreeSpace>>) -> Vec<FreeSpace> {
-        told.lock().expect("nobody panicked").clone()
+    fn reported(reported: &Mutex<Vec<FreeSpace>>) -> Vec<FreeSpace> {
+        reported.lock().expect("the lock is not poisoned").clone()
     }
 
     #[test]
     fn low_space_is_reported_on_change_with_hysteresis() {
-        let (disk, watched, heard) = watched(1_000, Some(800));
+        let (disk, watched, levels) = watched(1_000, Some(800));
         for (free, expected) in [
             (800, &[][..]),
             (799, &[Short]),
@@ -326,12 +326,12 @@ mod tests {
         ] {
             disk.set(Some(free));
             watched.space.measure(0);
-            assert_eq!(told(&heard), expected, "{free} free");
+            assert_eq!(reported(&levels), expected, "{free} free");
         }
     }
 
     #[test]
-    fn the_reserve_includes_what_the_next_compaction_needs() {
+    fn reserve_includes_space_for_the_next_compaction() {
         let (disk, watched, _) = watched(10_000, Some(800));
         *lock(&disk.compaction_bytes) = 1_600;
         for (free, level) in
@@ -346,22 +346,22 @@ mod tests {
 
     #[test]
     fn low_space_is_reported_at_startup_unless_the_reserve_is_zero() {
-        assert_eq!(told(&watched(799, Some(800)).2), [Short]);
-        assert!(told(&watched(0, Some(0)).2).is_empty());
+        assert_eq!(reported(&watched(799, Some(800)).2), [Short]);
+        assert!(reported(&watched(0, Some(0)).2).is_empty());
     }
 
     #[test]
-    fn a_disk_that_does_not_answer_changes_nothing() {
-        let (disk, watched, heard) = watched(0, Some(800));
+    fn failed_measurement_keeps_the_previous_state() {
+        let (disk, watched, levels) = watched(0, Some(800));
         disk.set(None);
         watched.space.measure(0);
-        assert_eq!(told(&heard), [Short]);
+        assert_eq!(reported(&levels), [Short]);
         let now = Measured { free_bytes: 0, reserve_bytes: 800, level: Short };
         assert_eq!(watched.space.measured(), now);
     }
 
     #[test]
-    fn the_reserve_of_a_small_disk_is_a_share_of_it() {
+    fn reserve_scales_down_on_small_disks() {
         let reserve = |total_bytes| {
             let disk = Disk::new(total_bytes, total_bytes);
             let space = Space::new(disk, None, |_| {}).expect("it can be measured");
@@ -378,12 +378,12 @@ mod tests {
     }
 
     #[test]
-    fn an_engine_that_writes_more_than_is_committed_does_not_use_up_the_reserve() {
-        let (disk, watched, heard) = watched(40 << 20, Some(16 << 20));
-        let taken = (0..1_000).take_while(|_| told(&heard).is_empty());
+    fn write_amplification_does_not_exhaust_the_reserve() {
+        let (disk, watched, levels) = watched(40 << 20, Some(16 << 20));
+        let taken = (0..1_000).take_while(|_| reported(&levels).is_empty());
         taken.for_each(|_| commit(&watched, 64 << 10));
-        assert_eq!(told(&heard), [Short], "it is short in the end");
-        let left = Layer::space(&*disk).expect("it says").free_bytes;
+        assert_eq!(reported(&levels), [Short], "low space is eventually reported");
+        let left = Layer::space(&*disk).expect("the free space").free_bytes;
         assert!(left > 15 << 20, "{left} bytes are left when the first write is refused");
     }
 
@@ -392,7 +392,7 @@ mod tests {
         let (disk, watched, _) = watched(8_000, Some(2_000));
         let age = || watched.space.commit_age();
         std::thread::scope(|scope| {
-            let held = disk.held.lock().expect("nobody panicked");
+            let held = disk.held.lock().expect("the lock is not poisoned");
             let commits = scope.spawn(|| commit(&watched, 10));
             let began = Instant::now();
             let least = Duration::from_millis(5);
@@ -408,8 +408,8 @@ mod tests {
 
     #[test]
     fn pending_commit_counts_as_used_space() {
-        let (_, watched, heard) = watched(3_999, Some(2_000));
+        let (_, watched, levels) = watched(3_999, Some(2_000));
         commit(&watched, 2_000);
-        assert_eq!(told(&heard), [Short]);
+        assert_eq!(reported(&levels), [Short]);
     }
 }

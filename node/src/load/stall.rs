@@ -10,7 +10,7 @@ use cartwheel_args::format_duration;
 
 use super::space::{STALL, Space};
 
-/// Interval at which the watchdog looks at the running commit.
+/// Interval at which the watchdog checks the age of the running commit.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 
 /// Returns the problem to report if a commit of this age counts as stalled.
@@ -27,8 +27,8 @@ pub(crate) fn problem(commit_age: Duration) -> Option<String> {
 /// Starts a watchdog that calls `fail_stop` when a commit has stalled for `limit`. It ends when
 /// `space` is dropped.
 ///
-/// It has a thread of its own, because every other thread may be blocked on the disk, also during a
-/// shutdown.
+/// The watchdog has its own thread, because every other thread may be blocked on the disk, even
+/// during shutdown.
 pub(crate) fn watch(
     space: Weak<Space>,
     limit: Duration,
@@ -49,8 +49,8 @@ pub(crate) fn watch(
 
 /// Whether a commit stalls for `limit`, given the age of the running commit at each check.
 ///
-/// A check counts for [`CHECK_EVERY`] at most, so the time for which the process was paused or
-/// starved of CPU is not blamed on the disk.
+/// Each check adds at most [`CHECK_EVERY`] to the stall time, so a pause of the process or CPU
+/// starvation is not blamed on the disk.
 fn reaches(limit: Duration, mut ages: impl Iterator<Item = Duration>) -> bool {
     let mut stalled = Duration::ZERO;
     ages.any(|age| {

@@ -16,7 +16,7 @@ use cartwheel_protocol::{
     Config as CoreConfig, Input, KeptTrees,
     format::Formats,
     id::{ClusterId, Incarnation},
-    membership::{MemberConfig, Membership, Saved},
+    membership::{MemberConfig, Membership, PersistentState},
 };
 use cartwheel_rpc::service::Status;
 use futures::FutureExt;
@@ -52,45 +52,45 @@ use crate::{
     startup::{
         Prepared,
         bootstrap::BootstrapRequest,
-        claim::{Claimant, StoredRuns},
+        claim::{Claimant, StoredIncarnations},
         listeners::Listeners,
         prepare,
     },
     store::{
         Store,
-        metadata::{read_reap_due, write_saved},
+        metadata::{read_reap_due, write_membership},
         tree_file::TreeFile,
     },
     system::clock::WallClock,
     transport::{Identity, Limits, TcpPeers},
 };
 
-/// Exit code of a process whose store failed or stalled, or whose shard or membership panicked.
+/// Exit code after a storage failure or stall, or a panic in a shard or the control thread.
 pub const EXIT_FAIL_STOP: i32 = 74;
 /// Interval at which a shutdown checks whether requests are still in flight.
 const DRAIN_CHECK: Duration = Duration::from_millis(5);
 
-/// Optional parts that a caller provides.
+/// Optional resources and callbacks for [`Node::start`].
 #[derive(Default)]
 pub struct Options {
     /// Socket to listen on in place of the configured address. Tests bind port 0 first, so that the
     /// cluster file can name the port.
     pub listener: Option<StdListener>,
-    /// Further routes of the HTTP port.
+    /// Additional routes for the HTTP port.
     pub routes: Option<Routes>,
     /// Sweeps the node's share of the partitions before each scheduled reap.
     pub sweep: Option<Sweep>,
-    /// Called when the store fails or stalls, or a shard or membership panics. By default the
-    /// process exits with [`EXIT_FAIL_STOP`]. A caller that sets this must see to it that the node
-    /// is used no more.
+    /// Called when the store fails or stalls, or a shard or the control thread panics. By default
+    /// the process exits with [`EXIT_FAIL_STOP`]. A custom handler must ensure that the node is no
+    /// longer used.
     pub on_failure: Option<OnFailure>,
 }
 
-/// Called with the reason for which a node has failed.
+/// A callback that receives the cause of a fatal failure.
 pub type OnFailure = Box<dyn Fn(&str) + Send + Sync>;
 
-/// A running node. Dropped, it ends in its own time as if killed; see [`Node::shutdown`] and
-/// [`Node::kill`].
+/// A running node. Dropping it stops the node as in a crash, without waiting for its threads; see
+/// [`Node::shutdown`] and [`Node::kill`].
 pub struct Node {
     handle: Arc<NodeHandle>,
     server: Option<Server>,
@@ -104,17 +104,17 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts a node in the present tokio runtime. It serves when this returns. With a new store
-    /// and no cluster file it waits until it has a cluster to join or to bootstrap.
+    /// Starts a node in the current tokio runtime, and returns once it is serving. With a new store
+    /// and no cluster file, first waits to join or bootstrap a cluster.
     ///
     /// # Errors
-    /// Those of [`NodeError`]. Then nothing is left running.
+    /// Returns a [`NodeError`] if startup fails. Nothing is left running.
     pub async fn start(config: NodeConfig, mut options: Options) -> Result<Self, NodeError> {
         let _: Option<_> = metrics::recorder();
         let mut prepared = prepare(config, &mut options.listener).await?;
         let (listeners, bootstrap) = prepared.listeners(options.listener, options.routes).await?;
-        let stored = StoredRuns::read(prepared.store.engine.as_ref())?;
-        let advertised = prepared.address(listeners.address, stored.listened())?;
+        let stored = StoredIncarnations::read(prepared.store.engine.as_ref())?;
+        let advertised = prepared.address(listeners.address, stored.last_listen_address())?;
         let (saved, is_on_disk) = prepared.saved(&advertised)?;
         let member_config = prepared.member_config(&advertised)?;
         let Prepared { config, cluster, first, store, .. } = prepared;
@@ -124,16 +124,17 @@ impl Node {
             cluster,
             node: store.id.id,
             address: advertised,
-            formats: Formats::SPOKEN,
+            formats: Formats::SUPPORTED,
             layout: first,
-            runs: Arc::new(stored.runs(incarnation, config.rules()?)),
+            incarnations: Arc::new(stored.incarnations(incarnation, config.rules()?)),
             tls: listeners.tls.clone(),
         };
         let claimant = Claimant::new(identity, &config, stored.addresses(saved.as_deref()));
         let identity = claimant.claim(&store, &listeners).await?;
-        let member_config = MemberConfig { run: identity.runs.past().last(), ..member_config };
+        let member_config =
+            MemberConfig { run: identity.incarnations.history().last(), ..member_config };
         if let Some(saved) = saved.as_deref().filter(|_| !is_on_disk) {
-            write_saved(store.engine.as_ref(), saved)?;
+            write_membership(store.engine.as_ref(), saved)?;
         }
         store.begin()?;
 
@@ -197,17 +198,18 @@ impl Node {
         self.http_address
     }
 
-    /// Status of the node, as clients see it.
+    /// Returns the same status as the `status` RPC.
     #[must_use]
     pub fn status(&self) -> Status {
         self.handle.status()
     }
 
-    /// Ends cleanly: refuses new requests, waits a bounded time for those in flight, makes all
-    /// writes durable and marks the store. Returns whether all requests were answered.
+    /// Shuts down gracefully: refuses new requests, waits a bounded time for those in flight and
+    /// fsyncs all writes. Returns whether all requests completed, in which case the store is marked
+    /// as cleanly shut down.
     ///
     /// # Errors
-    /// When the store cannot be marked; nothing acknowledged is lost.
+    /// Fails if the clean-shutdown marker cannot be written. No acknowledged write is lost.
     pub async fn shutdown(mut self) -> Result<bool, NodeError> {
         self.handle.router.drain();
         let began = Instant::now();
@@ -215,13 +217,13 @@ impl Node {
         while !self.handle.is_idle() && began.elapsed() < drain {
             tokio::time::sleep(DRAIN_CHECK).await;
         }
-        // The last answers may still be on their way to the clients.
+        // Allow time for the last responses to be sent.
         tokio::time::sleep(DRAIN_CHECK).await;
         let mut drained = self.handle.is_idle();
         if let Some(server) = self.server.take() {
             drained &= server.shutdown(DRAIN_CHECK).await;
         }
-        self.handle.control.notify(ControlEvent::SaveRuns);
+        self.handle.control.notify(ControlEvent::SaveIncarnations);
         let (store, trees) = self.end().await;
         if let Some(store) = store.filter(|_| drained) {
             TreeFile::of(&self.config).write(&store, &trees);
@@ -230,8 +232,8 @@ impl Node {
         Ok(drained)
     }
 
-    /// Ends at once, as if killed to all others. Acknowledged writes are durable, others may be. On
-    /// return the store can be opened again.
+    /// Stops immediately, which peers see as a crash. Only acknowledged writes are guaranteed to be
+    /// durable. The store can be reopened once this returns.
     pub async fn kill(mut self) {
         drop(self.end().await);
     }
@@ -240,14 +242,14 @@ impl Node {
     async fn end(&mut self) -> (Option<Store>, KeptTrees) {
         self.cut_off();
         if let Some(control) = self.control.take() {
-            // A panic of this thread has stopped the node already. Without the thread nobody is
-            // dialled.
+            // Join the control thread first, so that it cannot dial new peers. A panic in it has
+            // already been reported.
             let _: Result<_, JoinError> = tokio::task::spawn_blocking(move || control.join()).await;
         }
         self.handle.peers.shutdown().await;
         self.tasks.shutdown().await;
         let shards = self.shards.take();
-        // A shard's panic has stopped the node already.
+        // A panic in a shard has already been reported.
         let joined = tokio::task::spawn_blocking(move || shards.map(Shards::join)).await;
         (self.store.take(), joined.ok().flatten().unwrap_or_default())
     }
@@ -261,7 +263,8 @@ impl Node {
     }
 }
 
-/// Begins to watch the disk. A lack of space is in the shards' inboxes before any client's request.
+/// Creates the disk space monitor. If space is already low, the shards are notified before any
+/// client request arrives.
 fn watch_space(
     store: &Store,
     config: &NodeConfig,
@@ -281,11 +284,12 @@ fn watch_stalls(
     if limit.is_zero() {
         return Ok(());
     }
-    stall::watch(Arc::downgrade(space), limit, move |reason| fail_stop(reason))
-        .map_err(|source| NodeError::System { what: "no thread for the disk's watchdog", source })
+    stall::watch(Arc::downgrade(space), limit, move |reason| fail_stop(reason)).map_err(|source| {
+        NodeError::System { what: "cannot spawn the disk watchdog thread", source }
+    })
 }
 
-/// A node whose shards run, and that does not listen yet.
+/// A node whose shards are running, but whose control thread and RPC server are not.
 struct Starting {
     config: NodeConfig,
     cluster: ClusterId,
@@ -299,19 +303,19 @@ struct Starting {
     shards: Shards,
     fail_stop: FailStop,
     membership: Membership,
-    saved: Option<Arc<Saved>>,
+    saved: Option<Arc<PersistentState>>,
     control: ControlInbox,
     receiver: ControlReceiver,
     listeners: Listeners,
     /// The operator's request, if this node bootstraps the cluster.
     bootstrap: Option<BootstrapRequest>,
     sweep: Option<Sweep>,
-    /// The time until the scheduled reap that an earlier run has planned.
+    /// The time until the reap that an earlier incarnation scheduled.
     reap_due_in: Option<Duration>,
 }
 
 impl Starting {
-    /// Starts membership, then the services.
+    /// Starts the control thread, the RPC server and the background tasks.
     fn serve(self) -> Result<Node, NodeError> {
         let Self { config, cluster, identity, incarnation, store, peers, router, .. } = self;
         let Self {
@@ -328,7 +332,7 @@ impl Starting {
         let Listeners { listener, address, http_address, pages, catalogue, mut tasks, .. } =
             listeners;
         let (snapshot, snapshot_now) = watch::channel(Snapshot::default());
-        let writer = shards.take_writer().expect("it is taken once");
+        let writer = shards.take_writer().expect("the writer is taken only once");
         let schedule = Schedule::from_config(&config);
         let (sweeps, orders) = mpsc::unbounded_channel();
         let local = Arc::new(OwnNode { pages: Arc::downgrade(&pages), clock: router.clock() });
@@ -347,7 +351,7 @@ impl Starting {
             shards: shards.statuses(),
             reaping: Reaping::new(shards.statuses(), schedule, self.reap_due_in),
             sweeps,
-            runs: identity.runs.clone(),
+            incarnations: identity.incarnations.clone(),
         };
         let thread = Control::new(parts, self.saved);
         let handle = Arc::new(NodeHandle {
@@ -389,7 +393,7 @@ impl Starting {
             "the node serves"
         );
         if let Some(bootstrap) = bootstrap {
-            bootstrap.welcome(cluster, handle.id(), identity.runs.past().last());
+            bootstrap.welcome(cluster, handle.id(), identity.incarnations.history().last());
         }
         let server = Some(server);
         let shards = Some(shards);
@@ -411,7 +415,7 @@ fn core_config(config: &NodeConfig, cluster: ClusterId) -> Result<CoreConfig, No
     Ok(CoreConfig { max_object_bytes, ..config.core(cluster)? })
 }
 
-/// Limits of the transport: the configured ones, and the defaults for the others.
+/// Derives the transport's limits from the configuration.
 fn limits(config: &NodeConfig) -> Limits {
     Limits {
         queued_bytes: Memory::from_config(config).waiting_limit() / 4,

@@ -15,35 +15,36 @@ use crate::{
     system::process,
 };
 
-/// Time within which further signals count as the first one: some programs pass a signal on twice.
+/// Repeated signals within this window are ignored, because some supervisors forward a signal
+/// twice.
 const SAME_SIGNAL: Duration = Duration::from_secs(1);
 
-/// Reason why a node that ran has ended.
+/// How the node shut down.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct ExitReason {
-    /// Signal that ended the node.
+    /// The signal that triggered the shutdown.
     pub signal: &'static str,
-    /// Whether all requests in flight were answered.
+    /// Whether all requests in flight completed.
     pub drained: bool,
 }
 
 impl fmt::Display for ExitReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let how = if self.drained { "drained" } else { "requests may still have been under way" };
+        let how = if self.drained { "drained" } else { "requests may still have been in flight" };
         write!(f, "{}: {how}", self.signal)
     }
 }
 
-/// Runs a node until SIGTERM or SIGINT. A second signal at least a second later ends it without
-/// waiting for requests or the disk. Its HTTP port has further `routes`, and `sweep` precedes each
-/// scheduled reap. Logs go to the caller's tracing subscriber, which should filter `tarpc=error`.
-/// The process's umask becomes 077.
+/// Runs a node until SIGTERM or SIGINT. A second signal at least a second later stops it without
+/// waiting for requests or the disk. `routes` are added to the HTTP port, and `sweep` runs before
+/// each scheduled reap. Logs go to the caller's tracing subscriber, which should filter
+/// `tarpc=error`. Sets the process's umask to 077.
 ///
 /// If the store fails or stalls, or a shard panics, the process ends with
 /// [`EXIT_FAIL_STOP`](crate::EXIT_FAIL_STOP).
 ///
 /// # Errors
-/// When the node cannot start, or its clean shutdown cannot be marked.
+/// Fails if the node cannot start or cannot write its clean-shutdown marker.
 pub fn run(
     config: NodeConfig,
     routes: Option<Routes>,
@@ -71,7 +72,7 @@ pub fn run(
         let starting = start(config, routes, sweep);
         let node = tokio::select! {
             started = starting => started?,
-            // A node with a new store may wait long for its seeds.
+            // Startup must be interruptible: a new node may wait indefinitely for a cluster.
             _ = terminate.recv() => return Ok(ExitReason { signal: "SIGTERM", drained: true }),
             _ = interrupt.recv() => return Ok(ExitReason { signal: "SIGINT", drained: true }),
         };
@@ -89,13 +90,13 @@ pub fn run(
         };
         Ok(ExitReason { signal, drained })
     });
-    // Opening a store or looking up a name must not hold up a process that was told to end.
+    // Blocking tasks, such as opening the store or a DNS lookup, must not delay the exit.
     runtime.shutdown_background();
     ended
 }
 
-/// Starts the node. If its store turns out to be behind, and the others can do without it, it is
-/// set aside, and a new node starts in its place.
+/// Starts the node. If the store was rolled back and the cluster agrees to replace it, sets the
+/// store aside and starts again with a new node id.
 async fn start(
     config: NodeConfig,
     routes: Option<Routes>,
@@ -114,7 +115,7 @@ async fn start(
     }
 }
 
-/// Ends with the next signal after [`SAME_SIGNAL`].
+/// Waits for another SIGTERM or SIGINT, ignoring any within [`SAME_SIGNAL`].
 async fn signalled_again() -> std::io::Result<()> {
     tokio::time::sleep(SAME_SIGNAL).await;
     let mut terminate = signal(SignalKind::terminate())?;

@@ -11,36 +11,36 @@ use std::{
 
 use cartwheel_rpc::{
     codec::{FrameError, Transport},
-    service::{PeerRequest, PeerResponse, Piece},
+    service::{Chunk, PeerRequest, PeerResponse},
 };
 use futures::{Sink, Stream};
 use tarpc::{ClientMessage, Response};
 use tokio::time::{Instant, Sleep, sleep};
 
-/// Number of answers that leave at once: well below the batches that a peer may have in flight.
-const MAX_HELD: usize = 8;
-/// Bytes of batches whose answers leave at once: far below those that a peer may have in flight.
+/// Number of buffered acknowledgements that triggers a flush; well below a peer's send window.
+const MAX_BUFFERED: usize = 8;
+/// Number of unacknowledged bytes that triggers a flush; well below a peer's send window.
 const MAX_BYTES: usize = 64 << 10;
-/// Longest that an answer is held.
-const HELD_FOR: Duration = Duration::from_millis(20);
+/// Maximum delay of an acknowledgement.
+const MAX_DELAY: Duration = Duration::from_millis(20);
 
 type Frames = Transport<ClientMessage<PeerRequest>, Response<PeerResponse>>;
 
-/// The transport of one peer's connection.
+/// The transport of a peer connection, which coalesces acknowledgements.
 pub(super) struct Acks {
     frames: Frames,
-    /// Number of answers in the write buffer.
-    held: usize,
-    /// Bytes of the batches that came since the last write.
+    /// Number of acknowledgements in the write buffer.
+    buffered: usize,
+    /// Bytes received in batches since the last flush.
     bytes: usize,
-    /// Whether an answer is a refusal, or to gossip.
+    /// Whether the buffer contains an error or a gossip response, which must not be delayed.
     is_urgent: bool,
     due: Pin<Box<Sleep>>,
 }
 
 impl Acks {
     pub(super) fn over(frames: Frames) -> Self {
-        Self { frames, held: 0, bytes: 0, is_urgent: false, due: Box::pin(sleep(HELD_FOR)) }
+        Self { frames, buffered: 0, bytes: 0, is_urgent: false, due: Box::pin(sleep(MAX_DELAY)) }
     }
 }
 
@@ -52,7 +52,7 @@ impl Stream for Acks {
         if let Some(Ok(ClientMessage::Request(request))) = &next
             && let PeerRequest::Deliver { batch } = &request.message
         {
-            self.bytes += batch.iter().map(Piece::bytes).sum::<usize>();
+            self.bytes += batch.iter().map(Chunk::bytes).sum::<usize>();
         }
         Poll::Ready(next)
     }
@@ -69,23 +69,23 @@ impl Sink<Response<PeerResponse>> for Acks {
         mut self: Pin<&mut Self>,
         response: Response<PeerResponse>,
     ) -> Result<(), FrameError> {
-        if self.held == 0 {
-            self.due.as_mut().reset(Instant::now() + HELD_FOR);
+        if self.buffered == 0 {
+            self.due.as_mut().reset(Instant::now() + MAX_DELAY);
         }
-        self.held += 1;
+        self.buffered += 1;
         self.is_urgent |= !matches!(response.message, Ok(PeerResponse::Deliver(Ok(()))));
         Pin::new(&mut self.frames).start_send(response)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<(), FrameError>> {
-        if self.held == 0 {
+        if self.buffered == 0 {
             return Poll::Ready(Ok(()));
         }
-        if !self.is_urgent && self.held < MAX_HELD && self.bytes < MAX_BYTES {
+        if !self.is_urgent && self.buffered < MAX_BUFFERED && self.bytes < MAX_BYTES {
             ready!(self.due.as_mut().poll(cx));
         }
         ready!(Pin::new(&mut self.frames).poll_flush(cx))?;
-        (self.held, self.bytes, self.is_urgent) = (0, 0, false);
+        (self.buffered, self.bytes, self.is_urgent) = (0, 0, false);
         Poll::Ready(Ok(()))
     }
 

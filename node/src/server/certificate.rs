@@ -5,7 +5,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use cartwheel_rpc::tls::{Expiry, RELOAD_INTERVAL, Tls};
 use metrics::gauge;
 
-/// The interval at which a lasting problem is logged again.
+/// The interval at which a persistent problem is logged again.
 const REPEAT_EVERY: Duration = Duration::from_secs(60 * 60);
 
 /// Logs each reload and each problem of the certificate, until the task is aborted.

@@ -1,4 +1,4 @@
-//! A client's connection: concurrent requests, and queries of the cluster's state.
+//! Client connections: serves concurrent data requests and administrative calls.
 
 use std::{
     pin::Pin,
@@ -14,7 +14,7 @@ use cartwheel_protocol::{
 };
 use cartwheel_rpc::{
     catalogue::{ConfirmError, Revision, SYSTEM_BUCKET},
-    codec::{Answer, Bytes, Frames, Keeper},
+    codec::{Bytes, EncodedResponse, Frames, Keeper},
     copies::{CopyError, CopyPage, CopyQuery},
     handshake::Welcome,
     listing::{ListPage, ListQuery},
@@ -61,15 +61,15 @@ pub(super) async fn serve<S: NodeService>(
         .await;
 }
 
-/// The limit of calls in flight on one connection, including those whose answers the client has
-/// not read: no more are read.
+/// Maximum calls in flight per connection, including those whose responses the client has not read.
+/// At the limit the server stops reading requests.
 const MAX_IN_FLIGHT: usize = 1_024;
 
-/// The longest that an answer waits for the connection; a client's own deadline is earlier as a
-/// rule. Large answers may wait long behind others, and a client that is told nothing waits on.
+/// Upper bound on a call's deadline; the client's own is normally earlier. It is generous because
+/// large responses may queue for a long time, and dropping one would leave the client waiting.
 const MAX_WAIT: Duration = Duration::from_secs(3_600);
 
-/// Who is at the other end of a connection.
+/// The address and role of a connected client.
 #[derive(Clone, Copy)]
 pub(super) struct Caller {
     pub(super) from: Sender,
@@ -77,12 +77,12 @@ pub(super) struct Caller {
 }
 
 impl Caller {
-    /// Whether the caller may do what operators do.
+    /// Returns whether the caller has admin privileges.
     fn is_operator(self) -> bool {
         self.role >= Some(Role::Admin)
     }
 
-    fn may(self, request: &Request) -> bool {
+    fn is_authorized(self, request: &Request) -> bool {
         let is_open = match request.operation {
             Operation::AcceptLoss | Operation::Restore { .. } => false,
             Operation::Get
@@ -95,7 +95,7 @@ impl Caller {
     }
 }
 
-/// The service of one client's connection.
+/// The RPC handler for one client connection.
 struct ClientLink<S> {
     caller: Caller,
     common: Arc<Common>,
@@ -109,18 +109,18 @@ impl<S: NodeService> ClientLink<S> {
         if *self.stages.borrow() != Stage::Open {
             return Err(RequestError::ShuttingDown);
         }
-        if let Some(why) = self.service.refuses() {
+        if let Some(why) = self.service.refusal() {
             return Err(why);
         }
         let permit = self.common.admit_request()?;
         let mut request = format::decode_request(bytes).map_err(|error| {
-            if error == DecodeError::DamagedContext {
-                return RequestError::DamagedContext;
+            if error == DecodeError::CorruptContext {
+                return RequestError::CorruptContext;
             }
             self.common.refusals.note_undecodable(self.caller.from, &error);
             RequestError::Undecodable(error.to_string())
         })?;
-        if !self.caller.may(&request) {
+        if !self.caller.is_authorized(&request) {
             return Err(RequestError::Forbidden);
         }
         let max_ms = u32::try_from(self.common.limits.request.as_millis()).unwrap_or(u32::MAX);
@@ -130,21 +130,22 @@ impl<S: NodeService> ClientLink<S> {
 }
 
 impl<S: NodeService> ClientApi for ClientLink<S> {
-    async fn request(self, _: Context, request: Bytes) -> Result<Answer, RequestError> {
+    async fn request(self, _: Context, request: Bytes) -> Result<EncodedResponse, RequestError> {
         let (request, permit) = self.admit(&request.0)?;
         let service = self.service;
         if request.operation.is_read() {
-            // A client that asks no longer, because another node was quicker, drops this.
+            // This future is dropped if the client cancels, for example because another node was
+            // faster.
             let reply = service.handle(request).await;
             drop(permit);
-            return Ok(answer(reply));
+            return Ok(encode_reply(reply));
         }
         let work = async move {
             let reply = service.handle(request).await;
             drop(permit);
             reply
         };
-        Ok(answer(DetachOnDrop(Some(work.boxed())).await))
+        Ok(encode_reply(DetachOnDrop(Some(work.boxed())).await))
     }
 
     async fn directory(self, _: Context) -> Option<Directory> {
@@ -165,7 +166,7 @@ impl<S: NodeService> ClientApi for ClientLink<S> {
         changes: Vec<NewChange>,
         only_plan: bool,
     ) -> Result<ChangePreview, StageError> {
-        // Whoever may not stage may still ask what a change would do.
+        // A dry run needs no admin privileges.
         if !only_plan && !self.caller.is_operator() {
             return Err(StageError::Forbidden);
         }
@@ -210,15 +211,15 @@ impl<S: NodeService> ClientApi for ClientLink<S> {
     }
 }
 
-/// A write that goes on in a task of its own if its client gives up: it counts against the limits,
-/// and a shutdown waits for it, until it has ended.
+/// A write that continues in a separate task if its client cancels. Until it completes, it counts
+/// against the request limit and delays a graceful shutdown.
 struct DetachOnDrop(Option<BoxFuture<'static, Reply>>);
 
 impl Future for DetachOnDrop {
     type Output = Reply;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut task::Context<'_>) -> Poll<Reply> {
-        let mut work = self.0.take().expect("it is not polled after its end");
+        let mut work = self.0.take().expect("polled after completion");
         let polled = work.poll_unpin(cx);
         self.0 = polled.is_pending().then_some(work);
         polled
@@ -235,9 +236,9 @@ impl Drop for DetachOnDrop {
     }
 }
 
-fn answer(Reply { response, memory }: Reply) -> Answer {
+fn encode_reply(Reply { response, memory }: Reply) -> EncodedResponse {
     let keeper = memory.map(|held| Box::new(held) as Keeper);
-    Answer { bytes: format::encode_response(&response), keeper }
+    EncodedResponse { bytes: format::encode_response(&response), keeper }
 }
 
 impl<S> Clone for ClientLink<S> {

@@ -9,7 +9,7 @@ use std::{
 use cartwheel_protocol::{
     Message,
     id::{AddId, ClusterId, Incarnation, NodeId},
-    membership::{MemberMessage, Sighting},
+    membership::{LastSeenIncarnation, MemberMessage},
     request::Request,
     rules::HAS_MUTANTS,
 };
@@ -40,13 +40,13 @@ use crate::{
     transport::TcpPeers,
 };
 
-/// Version of the binary; a build with mutants says so.
+/// The version of the binary, with a suffix for builds that include mutants.
 pub(crate) const VERSION: &str = if HAS_MUTANTS {
     concat!(env!("CARGO_PKG_VERSION"), " MUTANT BUILD")
 } else {
     env!("CARGO_PKG_VERSION")
 };
-/// The bytes of a page after which a backup pauses like a peer that asks for one.
+/// Page size at which a backup incurs the full throttling delay of a peer's page request.
 const FULL_PAGE_BYTES: usize = 64 << 10;
 
 /// Handle of a running node, shared by its services.
@@ -87,7 +87,7 @@ impl NodeHandle {
         self.router.is_draining()
     }
 
-    /// Standing of the node in the cluster.
+    /// Returns the node's membership status.
     pub(crate) fn standing(&self) -> Standing {
         self.snapshot.borrow().standing
     }
@@ -114,7 +114,7 @@ impl NodeHandle {
         Err(why.to_owned())
     }
 
-    /// Id of the node's view, with its standing unless it is a member.
+    /// Formats the node's view id, followed by its membership status if it is not a member.
     pub(crate) fn view_text(&self) -> String {
         let Snapshot { view, standing, .. } = self.snapshot.borrow().clone();
         match (view, standing) {
@@ -124,18 +124,18 @@ impl NodeHandle {
         }
     }
 
-    /// Number of partitions whose trees are not complete.
+    /// Returns the number of partitions whose Merkle trees are still being built.
     pub(crate) fn trees_left(&self) -> u64 {
         self.shards.iter().map(|shard| shard.exchanges.left()).sum()
     }
 
-    /// Most entries of a version vector written since the start.
+    /// Returns the length of the largest version vector written since startup.
     pub(crate) fn clock_entries(&self) -> usize {
         let entries = |shard: &Arc<ShardStatus>| shard.clock_entries.load(Ordering::Relaxed);
         self.shards.iter().map(entries).max().unwrap_or(0)
     }
 
-    /// Number of hints that the node owes.
+    /// Returns the number of hints that await handoff.
     pub(crate) fn hints(&self) -> u64 {
         self.shards.iter().map(|shard| shard.hints.load(Ordering::Relaxed)).sum()
     }
@@ -145,7 +145,7 @@ impl NodeHandle {
         pending(&self.shards)
     }
 
-    /// Whether no request is in flight, neither of clients nor forwarded by peers.
+    /// Returns true if no requests are in flight, including those forwarded by peers.
     pub(crate) fn is_idle(&self) -> bool {
         self.router.in_flight() == 0 && self.pending() == 0
     }
@@ -182,7 +182,7 @@ impl NodeHandle {
         ]);
         counts.extend(resident_bytes().map(|bytes| ("memory-resident-bytes".into(), bytes)));
         for (part, name) in Part::ALL {
-            let waiting = memory.part(part).within();
+            let waiting = memory.part(part).in_use();
             counts.push((format!("memory-{name}-bytes"), waiting as u64));
         }
         let stats = self.throttle.stats();
@@ -196,7 +196,7 @@ impl NodeHandle {
         }
         for ((_, kind), latency) in Foreground::ALL.iter().zip(stats.latencies) {
             counts.push((format!("foreground-{kind}-us"), latency.recent_us as u64));
-            counts.push((format!("foreground-{kind}-usual-us"), latency.usual_us as u64));
+            counts.push((format!("foreground-{kind}-usual-us"), latency.baseline_us as u64));
         }
         let freed = self.shards.iter().map(|shard| shard.freed.sums());
         let freed = freed.fold(Freed::default(), Freed::and);
@@ -223,7 +223,7 @@ impl NodeService for NodeHandle {
         if self.router.deliver(from, messages) { Ok(()) } else { Err(Overloaded) }
     }
 
-    fn greeted(&self, peer: Sighting) {
+    fn greeted(&self, peer: LastSeenIncarnation) {
         self.control.notify(ControlEvent::Greeted(peer));
     }
 
@@ -231,7 +231,7 @@ impl NodeService for NodeHandle {
         if self.control.message(from, message) { Ok(()) } else { Err(Overloaded) }
     }
 
-    fn refuses(&self) -> Option<RequestError> {
+    fn refusal(&self) -> Option<RequestError> {
         match self.standing() {
             Standing::Draining | Standing::Removed => Some(RequestError::Removed),
             Standing::NoView | Standing::Joining | Standing::Member => None,
@@ -239,15 +239,15 @@ impl NodeService for NodeHandle {
     }
 
     async fn members(&self) -> Members {
-        let (reply, answer) = oneshot::channel();
-        let asked = self.control.request(ControlEvent::Members { reply });
-        let answered = if asked { answer.await.ok() } else { None };
+        let (reply, receiver) = oneshot::channel();
+        let is_queued = self.control.request(ControlEvent::Members { reply });
+        let members = if is_queued { receiver.await.ok() } else { None };
         let nothing = || Members {
             node: self.store.id.0,
             name: self.store.name.clone(),
             ..Members::default()
         };
-        answered.unwrap_or_else(nothing)
+        members.unwrap_or_else(nothing)
     }
 
     async fn stage(
@@ -255,33 +255,32 @@ impl NodeService for NodeHandle {
         changes: Vec<NewChange>,
         only_plan: bool,
     ) -> Result<ChangePreview, StageError> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, receiver) = oneshot::channel();
         if !self.control.request(ControlEvent::Stage { changes, only_plan, reply }) {
             return Err(StageError::Busy);
         }
-        answer.await.unwrap_or(Err(StageError::Busy))
+        receiver.await.unwrap_or(Err(StageError::Busy))
     }
 
     async fn reap(&self, up_to: Option<AddId>) -> Result<(), ReapError> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, receiver) = oneshot::channel();
         if !self.control.request(ControlEvent::Reap { up_to, reply }) {
             return Err(ReapError::Busy);
         }
-        answer.await.unwrap_or(Err(ReapError::Busy))
+        receiver.await.unwrap_or(Err(ReapError::Busy))
     }
 
     async fn reaping(&self) -> ReapSeen {
-        let (reply, answer) = oneshot::channel();
-        let asked = self.control.request(ControlEvent::Reaping { reply });
-        if asked { answer.await.unwrap_or_default() } else { ReapSeen::default() }
+        let (reply, receiver) = oneshot::channel();
+        let is_queued = self.control.request(ControlEvent::Reaping { reply });
+        if is_queued { receiver.await.unwrap_or_default() } else { ReapSeen::default() }
     }
 
     async fn copies(&self, query: CopyQuery) -> Result<CopyPage, CopyError> {
         let query = query.to_core()?;
         let partition = query.partition;
         let page = CopyPage::new(self.id(), partition, self.router.copies(query).await?);
-        // Like a peer that asks for a page, a backup waits while clients' requests suffer: the
-        // more it has read, the longer.
+        // Throttle backups like other background work, in proportion to the page size.
         let share = page.bytes().min(FULL_PAGE_BYTES) as f64 / FULL_PAGE_BYTES as f64;
         tokio::time::sleep(self.throttle.page_pause().mul_f64(share)).await;
         Ok(page)
@@ -306,9 +305,9 @@ impl NodeService for NodeHandle {
         let snapshot = self.snapshot.borrow().clone();
         let mut directory = Directory::of_view(self.cluster, snapshot.view.as_deref()?);
         let next = directory.next.iter_mut().flat_map(|next| &mut next.members);
-        for seat in directory.members.iter_mut().chain(next) {
-            if let Some(address) = snapshot.addresses.get(&NodeId(seat.node)) {
-                seat.address = address.to_string();
+        for member in directory.members.iter_mut().chain(next) {
+            if let Some(address) = snapshot.addresses.get(&NodeId(member.node)) {
+                member.address = address.to_string();
             }
         }
         Some(directory)

@@ -9,11 +9,11 @@ use tokio::time::Instant;
 
 use super::{Counter, NodeHandle};
 
-/// Interval at which the connections are looked at.
+/// Interval between connectivity checks.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// Time for which a node must be isolated before it says so: others may be starting.
+/// How long a node must be isolated before it logs a warning, since its peers may be starting.
 const LOG_AFTER: Duration = Duration::from_secs(10);
-/// Interval at which it says so again.
+/// Interval at which the warning is repeated.
 const LOG_EVERY: Duration = Duration::from_secs(300);
 
 /// Connections between this node and the other members.
@@ -21,13 +21,13 @@ const LOG_EVERY: Duration = Duration::from_secs(300);
 struct Connections {
     /// Number of other members.
     others: usize,
-    /// Number of nodes that this one is connected to.
-    reached: usize,
-    /// Number of connections of other nodes to this one.
-    heard: u64,
-    /// Address under which this node is to be reached.
+    /// Number of outgoing peer connections.
+    outgoing: usize,
+    /// Number of incoming peer connections.
+    incoming: u64,
+    /// This node's advertised address.
     address: Arc<str>,
-    /// Reasons why there is no connection to some nodes, with their addresses.
+    /// The address and last connection error of each unreachable peer.
     connect_errors: Vec<(Arc<str>, String)>,
 }
 
@@ -38,8 +38,8 @@ impl Connections {
         let members = view.as_deref().map_or(0, |view| view.layout().members().len());
         Self {
             others: members.saturating_sub(1),
-            reached: node.peers.connected().len(),
-            heard: server.counts().peers,
+            outgoing: node.peers.connected().len(),
+            incoming: server.counts().peers,
             address: address.clone(),
             connect_errors: node.peers.connect_errors(),
         }
@@ -47,23 +47,23 @@ impl Connections {
 
     /// Describes the isolation with its likeliest reason; `None` if the node is not isolated.
     fn isolation(&self) -> Option<String> {
-        let Self { others, reached, heard, address, connect_errors } = self;
-        if *others == 0 || *reached > 0 && *heard > 0 {
+        let Self { others, outgoing, incoming, address, connect_errors } = self;
+        if *others == 0 || *outgoing > 0 && *incoming > 0 {
             return None;
         }
-        if *reached > 0 {
+        if *outgoing > 0 {
             return Some(format!(
                 "this node reaches others, and none of the {others} other members reaches it at \
-                 {address}; set --advertise to an address under which they can"
+                 {address}; set --advertise to an address that they can connect to"
             ));
         }
         let why = connect_errors.first().map_or_else(
-            || "it knows no address of theirs".to_owned(),
+            || "it knows no address for any of them".to_owned(),
             |(address, why)| format!("at {address}: {why}"),
         );
-        let way_back = if *heard > 0 { "though some reach it" } else { "and none reaches it" };
+        let inbound = if *incoming > 0 { "though some reach it" } else { "and none reaches it" };
         Some(format!(
-            "this node reaches none of the {others} other members, {way_back}; {why}; if they have \
+            "this node reaches none of the {others} other members, {inbound}; {why}; if they have \
              moved, start this node with --seed and the address of one"
         ))
     }
@@ -78,7 +78,7 @@ pub(crate) async fn watch(node: Arc<NodeHandle>, server: Counter, address: Arc<s
         ticks.tick().await;
         let Some(isolation) = Connections::of(&node, &server, &address).isolation() else {
             if logged.take().is_some() {
-                tracing::info!("this node is isolated no more");
+                tracing::info!("this node is no longer isolated");
             }
             since = None;
             continue;
@@ -97,11 +97,11 @@ mod tests {
 
     #[test]
     fn an_isolated_node_names_the_likeliest_reason() {
-        let message = |others, reached, heard| {
+        let message = |others, outgoing, incoming| {
             let refused = "connection refused".to_owned();
             let connect_errors = vec![("10.0.0.2:7400".into(), refused)];
             let address = "10.0.0.1:7400".into();
-            Connections { others, reached, heard, address, connect_errors }.isolation()
+            Connections { others, outgoing, incoming, address, connect_errors }.isolation()
         };
         assert_eq!(message(0, 0, 0), None, "a node alone is not isolated");
         assert_eq!(message(4, 1, 1), None);

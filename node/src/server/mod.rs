@@ -34,7 +34,7 @@ use std::{
 use cartwheel_protocol::{
     Message,
     id::{AddId, NodeId},
-    membership::{MemberMessage, Sighting},
+    membership::{LastSeenIncarnation, MemberMessage},
     request::Request,
 };
 use cartwheel_rpc::{
@@ -42,7 +42,7 @@ use cartwheel_rpc::{
     codec::FrameError,
     connect::set_options,
     copies::{CopyError, CopyPage, CopyQuery},
-    handshake::{self, Answer, Hello, Kind, Refused, Welcome},
+    handshake::{self, Hello, HelloResponse, Kind, Refused, Welcome},
     listing::{ListPage, ListQuery},
     members::{ChangePreview, Members, NewChange, StageError},
     reaping::{ReapError, ReapSeen},
@@ -70,38 +70,38 @@ use crate::{
 
 /// The node behind the server: it handles requests, messages and gossip.
 pub(crate) trait NodeService: Send + Sync + 'static {
-    /// Carries out a client's request. It runs to its end even if the client disconnects.
+    /// Executes a client request. Writes run to completion even if the client disconnects.
     fn handle(&self, request: Request) -> impl Future<Output = Reply> + Send;
 
-    /// Queues a peer's messages, in order, and returns at once.
+    /// Queues a peer's messages in order, without blocking.
     fn deliver(&self, from: NodeId, messages: Vec<Message>) -> Result<(), Overloaded>;
 
-    /// Told when a peer has dialled, with its run and the address under which it is reached.
-    fn greeted(&self, peer: Sighting);
+    /// Called when a peer connects, with its incarnation and advertised address.
+    fn greeted(&self, peer: LastSeenIncarnation);
 
-    /// Queues a message of a peer's membership and returns at once.
+    /// Queues a membership message from a peer, without blocking.
     fn gossip(&self, from: NodeId, message: MemberMessage) -> Result<(), Overloaded>;
 
-    /// Returns why no client request is admitted now; `None` if they are.
-    fn refuses(&self) -> Option<RequestError>;
+    /// Returns the error to send if the node currently refuses all client requests.
+    fn refusal(&self) -> Option<RequestError>;
 
     /// Returns the cluster's state as this node knows it.
     fn members(&self) -> impl Future<Output = Members> + Send;
 
-    /// Stages changes, all or none of them; with `only_plan` none.
+    /// Stages all of `changes` or none. With `only_plan`, only previews them.
     fn stage(
         &self,
         changes: Vec<NewChange>,
         only_plan: bool,
     ) -> impl Future<Output = Result<ChangePreview, StageError>> + Send;
 
-    /// Begins a run of reap rounds, in which cancelled add_ids up to `up_to` may go.
+    /// Starts a reap run, which may garbage-collect cancelled add ids up to `up_to`.
     fn reap(&self, up_to: Option<AddId>) -> impl Future<Output = Result<(), ReapError>> + Send;
 
-    /// Returns how far the node's runs of reap rounds are.
+    /// Returns the progress of the current or last reap run.
     fn reaping(&self) -> impl Future<Output = ReapSeen> + Send;
 
-    /// Returns a page of what the node itself holds of a partition.
+    /// Returns a page of the node's local records in one partition.
     fn copies(&self, query: CopyQuery) -> impl Future<Output = Result<CopyPage, CopyError>> + Send;
 
     /// Returns a page of the keys that the node itself stores.
@@ -123,8 +123,7 @@ pub(crate) trait NodeService: Send + Sync + 'static {
     fn status(&self) -> Status;
 }
 
-/// The queue is full: the messages were dropped, which the protocol treats like messages lost on
-/// the way.
+/// The queue is full and the messages were dropped. The protocol treats this as message loss.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Overloaded;
 
@@ -133,11 +132,11 @@ pub(crate) struct Overloaded;
 pub(crate) struct ServerCounts {
     /// Connections that are open now.
     pub(crate) connections: u64,
-    /// Those of them that are other nodes'.
+    /// Open connections from peers, a subset of `connections`.
     pub(crate) peers: u64,
-    /// Connections that were refused or sent no hello.
+    /// Connections that were refused or did not complete the handshake.
     pub(crate) refused_connections: u64,
-    /// Connections closed for bytes that cannot be decoded.
+    /// Connections closed because of undecodable data.
     pub(crate) undecodable: u64,
     /// Requests refused as *overloaded*.
     pub(crate) overloaded_requests: u64,
@@ -147,7 +146,8 @@ pub(crate) struct ServerCounts {
     pub(crate) requests: u64,
 }
 
-/// A listener and its connections. Dropped, it closes them all at once; see [`Server::shutdown`].
+/// A listener and its connections. Dropping it closes them immediately; see [`Server::shutdown`]
+/// for a graceful stop.
 pub(crate) struct Server {
     common: Arc<Common>,
     stage: watch::Sender<Stage>,
@@ -158,7 +158,7 @@ pub(crate) struct Server {
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 enum Stage {
     Open,
-    /// No new connections, no new requests of clients.
+    /// New connections and client requests are refused.
     Draining,
     Closed,
 }
@@ -180,7 +180,7 @@ struct Common {
 pub(crate) struct Counter(Arc<Common>);
 
 impl Counter {
-    /// Counts a request that comes over no connection; see [`Common::admit_request`].
+    /// Admits an in-process request; see [`Common::admit_request`].
     pub(crate) fn admit_request(&self) -> Result<OwnedSemaphorePermit, RequestError> {
         self.0.admit_request()
     }
@@ -192,7 +192,7 @@ impl Counter {
 }
 
 impl Common {
-    /// Counts a request in flight until the permit is dropped, unless there are too many.
+    /// Acquires a permit for one in-flight request, or fails as overloaded.
     fn admit_request(&self) -> Result<OwnedSemaphorePermit, RequestError> {
         self.requests.clone().try_acquire_owned().map_err(|_| {
             self.overloaded_requests.fetch_add(1, Ordering::Relaxed);
@@ -201,7 +201,7 @@ impl Common {
     }
 
     fn counts(&self) -> ServerCounts {
-        let under_way = self.limits.requests_in_flight - self.requests.available_permits();
+        let in_flight = self.limits.requests_in_flight - self.requests.available_permits();
         ServerCounts {
             connections: self.connections.load(Ordering::Relaxed) as u64,
             peers: self.peers.load(Ordering::Relaxed) as u64,
@@ -209,7 +209,7 @@ impl Common {
             undecodable: self.refusals.undecodable(),
             overloaded_requests: self.overloaded_requests.load(Ordering::Relaxed),
             overloaded_batches: self.overloaded_batches.load(Ordering::Relaxed),
-            requests: under_way as u64,
+            requests: in_flight as u64,
         }
     }
 }
@@ -242,9 +242,9 @@ impl Server {
         Counter(self.common.clone())
     }
 
-    /// Admits no new connections and requests, waits at most `grace` for those in flight, then
-    /// closes all connections. Peers are heard until the end, for requests in flight need their
-    /// answers. Returns whether every request ended in time.
+    /// Refuses new connections and requests, waits up to `grace` for requests in flight, then
+    /// closes all connections. Peer connections stay open meanwhile, because those requests need
+    /// replica responses. Returns whether every request completed in time.
     pub(crate) async fn shutdown(self, grace: Duration) -> bool {
         self.stage.send_replace(Stage::Draining);
         let all = u32::try_from(self.common.limits.requests_in_flight).unwrap_or(u32::MAX);
@@ -276,7 +276,7 @@ async fn accept<S: NodeService>(
                 tokio::spawn(serve(stream, from, common, stages.clone(), service).boxed());
             }
             Err(error) => {
-                // Out of file descriptors, most likely: other connections must end first.
+                // Probably out of file descriptors; wait for other connections to close.
                 tracing::warn!(%error, "a connection could not be accepted");
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
@@ -294,22 +294,25 @@ async fn serve<S: NodeService>(
 ) {
     let open = Open::new(common.clone(), |common| &common.connections);
     if let Err(error) = set_options(&stream) {
-        tracing::debug!(%from, %error, "the connection broke at once");
+        tracing::debug!(%from, %error, "cannot set socket options");
         return;
     }
-    let within = common.limits.handshake;
-    let mut stream = match tls::accept(common.identity.tls.as_ref(), stream, within).await {
-        Ok(stream) => stream,
-        Err(error) => return common.refusals.note_connection(from, &error.into()),
-    };
+    let handshake_timeout = common.limits.handshake;
+    let mut stream =
+        match tls::accept(common.identity.tls.as_ref(), stream, handshake_timeout).await {
+            Ok(stream) => stream,
+            Err(error) => return common.refusals.note_connection(from, &error.into()),
+        };
     let role = tls::role(&stream);
-    let receive = handshake::receive(&mut stream, within, |hello| match Role::check(role, hello) {
-        Ok(()) => common.answer(hello, open.number),
-        Err(refused) => Answer::Refused(refused),
+    let receive = handshake::receive(&mut stream, handshake_timeout, |hello| {
+        match Role::check(role, hello) {
+            Ok(()) => common.respond(hello, open.number),
+            Err(refused) => HelloResponse::Refused(refused),
+        }
     });
     let (hello, welcome) = match receive.await {
         Ok((hello, Some(welcome))) => (hello, welcome),
-        // That was all that it wanted to know.
+        // An identity query ends with the handshake.
         Ok((_, None)) => return,
         Err(error) => {
             common.refusals.note_connection(from, &error);
@@ -321,23 +324,22 @@ async fn serve<S: NodeService>(
         match hello.kind {
             Kind::Peer { node, address, past } => {
                 let _open = Open::new(common.clone(), |common| &common.peers);
-                let peer = Sighting { node, run: past.last(), address: address.into() };
+                let peer = LastSeenIncarnation { node, run: past.last(), address: address.into() };
                 service.greeted(peer.clone());
                 peer::serve(stream, peer, welcome, common, service).await;
             }
-            Kind::Inquiry { .. } => {}
+            Kind::IdentityQuery { .. } => {}
             Kind::Client => {
                 let from = Sender::At(from.ip());
                 let caller = Caller { from, role };
                 client::serve(stream, caller, welcome, common, closed, service).await;
             }
-            // It was refused.
+            // The handshake has already refused bootstrap requests.
             Kind::Bootstrap { .. } => {}
         }
     };
     tokio::pin!(serving);
-    // Answers that are ready are sent before the connection is closed: one poll gathers them, and
-    // the next writes them.
+    // Flush completed responses before closing: one poll buffers them, and the next writes them.
     tokio::select! {
         biased;
         () = &mut serving => return,
@@ -346,27 +348,27 @@ async fn serve<S: NodeService>(
     let _: std::task::Poll<()> = futures::poll!(serving);
 }
 
-/// The connections beyond the limit that are kept for peers: clients cannot crowd them out.
-const KEPT_FOR_PEERS: usize = 1_024;
+/// Extra connections above the limit that are reserved for peers, so clients cannot starve them.
+const RESERVED_FOR_PEERS: usize = 1_024;
 
 impl Common {
-    fn answer(&self, hello: &Hello, open: usize) -> Answer {
+    fn respond(&self, hello: &Hello, open: usize) -> HelloResponse {
         match (self.admit(hello, open), &hello.kind) {
-            (Err(refused), _) => Answer::Refused(refused),
-            (Ok(_), Kind::Inquiry { node, address, past }) => {
+            (Err(refused), _) => HelloResponse::Refused(refused),
+            (Ok(_), Kind::IdentityQuery { node, address, past }) => {
                 if *node == self.identity.node {
                     self.refusals.note_duplicate(address, past.last());
                 }
-                self.identity.testify(*node, false)
+                self.identity.identity_response(*node, false)
             }
-            (Ok(welcome), _) => Answer::Welcome(welcome),
+            (Ok(welcome), _) => HelloResponse::Welcome(welcome),
         }
     }
 
     fn admit(&self, hello: &Hello, open: usize) -> Result<Welcome, Refused> {
         let Identity { cluster, node, formats, layout, .. } = self.identity;
         let is_peer = match hello.kind {
-            Kind::Peer { .. } | Kind::Inquiry { .. } => true,
+            Kind::Peer { .. } | Kind::IdentityQuery { .. } => true,
             Kind::Client => false,
             Kind::Bootstrap { .. } => return Err(Refused::HasCluster { cluster, node }),
         };
@@ -385,21 +387,21 @@ impl Common {
         {
             return Err(Refused::OtherLayout { ours, theirs: Some(theirs) });
         }
-        let kept = if is_peer { KEPT_FOR_PEERS } else { 0 };
+        let kept = if is_peer { RESERVED_FOR_PEERS } else { 0 };
         if open > self.limits.connections + kept {
             let max = u32::try_from(self.limits.connections).unwrap_or(u32::MAX);
             return Err(Refused::TooManyConnections(max));
         }
         let format = formats.highest_common(hello.formats)?;
-        let runs = &self.identity.runs;
+        let incarnations = &self.identity.incarnations;
         if let Kind::Peer { node, address, past } = &hello.kind {
-            runs.take(*node, address, past).map_err(Refused::Behind)?;
+            incarnations.admit(*node, address, past).map_err(Refused::Behind)?;
         }
-        Ok(Welcome { cluster, node, format, run: runs.past().last() })
+        Ok(Welcome { cluster, node, format, run: incarnations.history().last() })
     }
 
-    /// Returns the next request of a connection. `None` ends the connection; bytes that are no
-    /// frame are counted.
+    /// Unwraps the next request, or returns `None` to close the connection. Counts malformed
+    /// frames.
     fn valid_request<T>(
         &self,
         from: Sender,
@@ -419,8 +421,7 @@ impl Common {
     }
 }
 
-/// Limits a caller's deadline to the longest that a call may take: tarpc's timers do not accept
-/// arbitrary ones.
+/// Clamps a request's deadline to `max` from now, because tarpc's timers have a limited range.
 fn clamped<T>(max: Duration) -> impl Fn(ClientMessage<T>) -> ClientMessage<T> {
     move |mut message| {
         if let ClientMessage::Request(request) = &mut message {

@@ -1,16 +1,16 @@
-//! A peer's connection: batches of messages, one after the other.
+//! Peer connections: receives batches of messages and delivers them in order.
 
 use std::sync::{Arc, Mutex, PoisonError, atomic::Ordering};
 
 use cartwheel_protocol::{
     Message, format,
     id::NodeId,
-    membership::{MemberMessage, Run, Sighting},
+    membership::{LastSeenIncarnation, MemberMessage, Run},
 };
 use cartwheel_rpc::{
     codec::Frames,
     handshake::Welcome,
-    service::{DeliverError, Peer, Piece},
+    service::{Chunk, DeliverError, Peer},
     stream::Stream,
 };
 use futures::{StreamExt, TryStreamExt, future::ready};
@@ -26,7 +26,7 @@ use crate::transport::Assembler;
 /// Serves a peer until its connection ends, or it sends bytes that cannot be decoded.
 pub(super) async fn serve<S: NodeService>(
     stream: Stream,
-    peer: Sighting,
+    peer: LastSeenIncarnation,
     welcome: Welcome,
     common: Arc<Common>,
     service: Arc<S>,
@@ -35,10 +35,10 @@ pub(super) async fn serve<S: NodeService>(
     let assemblers = Arc::default();
     let transport = Acks::over(Frames::of_acceptor(welcome.format).over(stream));
     let channel = BaseChannel::with_defaults(transport.map_ok(clamped(common.limits.request)));
-    let Sighting { node: from, run, .. } = peer;
+    let LastSeenIncarnation { node: from, run, .. } = peer;
     let link = PeerLink { from, run, common, service, assemblers, broken: broken.clone() };
     let serve = link.clone().serve();
-    // One after the other: batches and the parts of a message stay in order.
+    // Handle calls sequentially, so that batches and the chunks of a message stay in order.
     let serving = channel
         .requests()
         .scan((), |(), next| ready(link.common.valid_request(Sender::Peer(from), next)))
@@ -49,48 +49,48 @@ pub(super) async fn serve<S: NodeService>(
     }
 }
 
-/// The service of one peer's connection.
+/// The RPC handler for one peer connection.
 struct PeerLink<S> {
     from: NodeId,
     run: Run,
     common: Arc<Common>,
     service: Arc<S>,
-    /// One for messages between shards, one for those between memberships.
+    /// Reassembly buffers: one for replication messages and one for membership messages.
     assemblers: Arc<[Mutex<Assembler>; 2]>,
     broken: Arc<Notify>,
 }
 
 impl<S: NodeService> PeerLink<S> {
-    fn decode_batch(&self, batch: Vec<Piece>) -> Result<Vec<Message>, String> {
+    fn decode_batch(&self, batch: Vec<Chunk>) -> Result<Vec<Message>, String> {
         let mut assembler = self.assemblers[0].lock().unwrap_or_else(PoisonError::into_inner);
         let mut messages = Vec::with_capacity(batch.len());
-        for piece in batch {
-            if let Some(bytes) = assembler.add(piece).map_err(|error| error.to_string())? {
+        for chunk in batch {
+            if let Some(bytes) = assembler.add(chunk).map_err(|error| error.to_string())? {
                 messages.push(format::decode_message(&bytes).map_err(|error| error.to_string())?);
             }
         }
         Ok(messages)
     }
 
-    fn decode_gossip(&self, piece: Piece) -> Result<Option<MemberMessage>, String> {
+    fn decode_gossip(&self, chunk: Chunk) -> Result<Option<MemberMessage>, String> {
         let mut assembler = self.assemblers[1].lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(bytes) = assembler.add(piece).map_err(|error| error.to_string())? else {
+        let Some(bytes) = assembler.add(chunk).map_err(|error| error.to_string())? else {
             return Ok(None);
         };
         format::decode_member_message(&bytes).map(Some).map_err(|error| error.to_string())
     }
 
-    /// Ends the connection of a peer that sent bytes that cannot be decoded.
+    /// Closes the connection after undecodable data, and returns the error for the peer.
     fn broken(&self, why: String) -> DeliverError {
         self.common.refusals.note_undecodable(Sender::Peer(self.from), &why);
         self.broken.notify_one();
         DeliverError::Undecodable(why)
     }
 
-    /// Ends the connection of a run that another one has followed: a process that was thought to be
-    /// gone must not speak beside its successor (rule I3).
-    fn check_run(&self) -> Result<(), DeliverError> {
-        if self.common.identity.runs.is_outdated(self.from, &self.run) {
+    /// Closes the connection if a newer incarnation of the peer is known. This fences off an old
+    /// process that was presumed dead (rule I3).
+    fn check_incarnation(&self) -> Result<(), DeliverError> {
+        if self.common.identity.incarnations.is_outdated(self.from, &self.run) {
             self.broken.notify_one();
             return Err(DeliverError::Overloaded);
         }
@@ -104,8 +104,8 @@ impl<S: NodeService> PeerLink<S> {
 }
 
 impl<S: NodeService> Peer for PeerLink<S> {
-    async fn deliver(self, _: Context, batch: Vec<Piece>) -> Result<(), DeliverError> {
-        self.check_run()?;
+    async fn deliver(self, _: Context, batch: Vec<Chunk>) -> Result<(), DeliverError> {
+        self.check_incarnation()?;
         let messages = self.decode_batch(batch).map_err(|why| self.broken(why))?;
         if messages.is_empty() {
             return Ok(());
@@ -113,9 +113,9 @@ impl<S: NodeService> Peer for PeerLink<S> {
         self.service.deliver(self.from, messages).map_err(|Overloaded| self.overloaded())
     }
 
-    async fn gossip(self, _: Context, piece: Piece) -> Result<(), DeliverError> {
-        self.check_run()?;
-        match self.decode_gossip(piece).map_err(|why| self.broken(why))? {
+    async fn gossip(self, _: Context, chunk: Chunk) -> Result<(), DeliverError> {
+        self.check_incarnation()?;
+        match self.decode_gossip(chunk).map_err(|why| self.broken(why))? {
             None => Ok(()),
             Some(message) => {
                 self.service.gossip(self.from, message).map_err(|Overloaded| self.overloaded())

@@ -1,8 +1,7 @@
-//! Refused connections and undecodable bytes. Each is counted; a connection's reason is logged once
-//! for each sender, undecodable bytes once for each sender.
+//! Refusal log: counts refused connections and undecodable data, and deduplicates their warnings.
 //!
-//! A refused peer dials again twice a second for as long as it runs: the reason must be in the log,
-//! and must not fill it. Bytes may be wrong in a new way each time, so their reason does not count.
+//! A refused peer keeps reconnecting about twice per second, so each reason is logged only once per
+//! sender. Decoding errors can differ every time, so only the first one per sender is logged.
 
 use std::{
     collections::BTreeSet,
@@ -17,15 +16,15 @@ use std::{
 use cartwheel_protocol::{id::NodeId, membership::Run};
 use cartwheel_rpc::handshake::HandshakeError;
 
-/// The limit of remembered reasons; one more, and all are forgotten and may be logged again.
-const REMEMBERED: usize = 1_024;
+/// Maximum number of remembered warnings. At the limit the set is cleared, so warnings may repeat.
+const MAX_REMEMBERED: usize = 1_024;
 
 /// The sender of a refused connection or of undecodable bytes.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) enum Sender {
-    /// A client, or a connection without a hello.
+    /// A client, or a connection that did not complete the handshake.
     At(IpAddr),
-    /// A peer. Several may dial from one address.
+    /// A peer, identified by node id because several peers may share an IP address.
     Peer(NodeId),
 }
 
@@ -46,7 +45,7 @@ pub(crate) struct Refusals {
     logged: Mutex<BTreeSet<(Sender, String)>>,
 }
 
-/// Stands for every reason why bytes cannot be decoded.
+/// The deduplication key shared by all decoding errors.
 const UNDECODABLE: &str = "undecodable";
 
 impl Refusals {
@@ -80,24 +79,25 @@ impl Refusals {
         }
     }
 
-    /// Counts bytes that cannot be decoded, and logs them if they are the sender's first.
+    /// Counts a decoding error, and logs a warning if it is the sender's first.
     pub(crate) fn note_undecodable(&self, from: Sender, error: &dyn fmt::Display) {
         self.undecodable.fetch_add(1, Ordering::Relaxed);
         if self.is_new(from, UNDECODABLE.to_owned()) {
-            let note = "what was sent cannot be decoded; more of it is only counted";
+            let note =
+                "received undecodable data; further errors from this sender are only counted";
             tracing::warn!(%from, %error, "{note}");
         } else {
-            tracing::debug!(%from, %error, "what was sent cannot be decoded");
+            tracing::debug!(%from, %error, "received undecodable data");
         }
     }
 
-    /// Logs, once for each run, that another process wants to run as this very node.
+    /// Warns that another process claims this node's id, once per incarnation of that process.
     pub(crate) fn note_duplicate(&self, address: &str, run: Run) {
         let node = format!("{} at {address}", run.incarnation);
         if self.is_new(Sender::At(IpAddr::from([0, 0, 0, 0])), node) {
             tracing::warn!(
                 address, %run,
-                "another process wants to run as this node, and waits until this one ends: its \
+                "another process claims this node's id and is waiting for this one to stop: its \
                  store is a copy of this one's, or it is this node's successor"
             );
         }
@@ -105,7 +105,7 @@ impl Refusals {
 
     fn is_new(&self, from: Sender, reason: String) -> bool {
         let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
-        if logged.len() >= REMEMBERED {
+        if logged.len() >= MAX_REMEMBERED {
             logged.clear();
         }
         logged.insert((from, reason))
@@ -170,9 +170,9 @@ mod tests {
     #[test]
     fn the_memory_for_reasons_is_bounded() {
         let refusals = Refusals::default();
-        for number in 0..3 * REMEMBERED {
+        for number in 0..3 * MAX_REMEMBERED {
             assert!(refusals.is_new(at(1), number.to_string()));
-            assert!(refusals.logged.lock().expect("nobody panicked").len() <= REMEMBERED);
+            assert!(refusals.logged.lock().expect("lock not poisoned").len() <= MAX_REMEMBERED);
         }
     }
 
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn undecodable_bytes_are_counted_and_logged_once_for_each_sender_whatever_is_wrong() {
+    fn decoding_errors_are_counted_and_logged_once_per_sender() {
         let refusals = Refusals::default();
         let senders = [at(1), at(2), Sender::Peer(NodeId(1)), Sender::Peer(NodeId(2))];
         let logged = warnings(|| {

@@ -19,9 +19,10 @@ type Frames = Transport<ClientMessage<ClientApiRequest>, Response<ClientApiRespo
 /// The transport of one client's connection.
 pub(super) struct Responses {
     frames: Frames,
-    /// The guards of the answers in the write buffer.
+    /// Memory reservations of the responses in the write buffer.
     unwritten: Vec<Keeper>,
-    /// Whether an answer has come since a flush was last asked for. tarpc asks after each one.
+    /// Whether a response was added since the last `poll_flush`. tarpc flushes after every
+    /// response.
     has_grown: bool,
 }
 
@@ -30,7 +31,7 @@ impl Responses {
         Self { frames, unwritten: Vec::new(), has_grown: false }
     }
 
-    /// Lets go of answers that are written, and of the buffer that grew with them.
+    /// Frees the memory reservations and the enlarged write buffer once the buffer is flushed.
     fn release(&mut self) {
         let buffer = self.frames.write_buffer_mut();
         if !self.unwritten.is_empty() && buffer.is_empty() {
@@ -61,15 +62,16 @@ impl Sink<Response<ClientApiResponse>> for Responses {
         mut self: Pin<&mut Self>,
         mut response: Response<ClientApiResponse>,
     ) -> Result<(), FrameError> {
-        if let Ok(ClientApiResponse::Request(Ok(answer))) = &mut response.message {
-            self.unwritten.extend(answer.keeper.take());
+        if let Ok(ClientApiResponse::Request(Ok(reply))) = &mut response.message {
+            self.unwritten.extend(reply.keeper.take());
         }
         self.has_grown = true;
         Pin::new(&mut self.frames).start_send(response)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<(), FrameError>> {
-        // The wait is bounded: `poll_ready` writes a buffer that is full.
+        // Yield once to coalesce responses. `poll_ready` flushes a full buffer, which bounds the
+        // delay.
         if std::mem::take(&mut self.has_grown) {
             cx.waker().wake_by_ref();
             return Poll::Pending;
@@ -88,13 +90,13 @@ impl Sink<Response<ClientApiResponse>> for Responses {
 mod tests {
     use std::sync::Arc;
 
-    use cartwheel_rpc::codec::Answer;
+    use cartwheel_rpc::codec::EncodedResponse;
     use futures::{SinkExt, poll};
     use tokio::net::{TcpListener, TcpStream};
 
     use super::*;
 
-    /// A connection that takes small answers for as long as its listener is there.
+    /// Opens a connection that accepts small writes while the returned listener is alive.
     async fn connect() -> (Responses, TcpListener) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let stream = TcpStream::connect(listener.local_addr().expect("its address")).await;
@@ -106,13 +108,11 @@ mod tests {
     async fn response_counts_against_memory_until_written() {
         let (mut responses, _listener) = connect().await;
         let counted = Arc::new(());
-        let answer = || Ok(Answer { bytes: vec![7], keeper: Some(Box::new(counted.clone())) });
+        let response =
+            || Ok(EncodedResponse { bytes: vec![7], keeper: Some(Box::new(counted.clone())) });
         for request_id in 0..3 {
-            let message = ClientApiResponse::Request(answer());
-            responses
-                .feed(Response { request_id, message: Ok(message) })
-                .await
-                .expect("it is taken");
+            let message = ClientApiResponse::Request(response());
+            responses.feed(Response { request_id, message: Ok(message) }).await.expect("buffered");
         }
         assert_eq!(Arc::strong_count(&counted) - 1, 3);
         responses.flush().await.expect("they are written");
@@ -124,7 +124,7 @@ mod tests {
         let (mut responses, _listener) = connect().await;
         for request_id in 0..3 {
             let message = Ok(ClientApiResponse::Directory(None));
-            responses.feed(Response { request_id, message }).await.expect("it is taken");
+            responses.feed(Response { request_id, message }).await.expect("buffered");
             assert!(poll!(responses.flush()).is_pending());
         }
         responses.flush().await.expect("they are written");

@@ -1,4 +1,4 @@
-//! Scripted nodes behind real servers: each answers requests by a list that the test gives.
+//! Test fixture: real RPC servers backed by mock nodes that follow a script of responses.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -13,7 +13,7 @@ use cartwheel_protocol::{
     format::Formats,
     id::{AddId, ClusterId, NodeId},
     layout::LayoutHash,
-    membership::{MemberMessage, Sighting},
+    membership::{LastSeenIncarnation, MemberMessage},
     request::{Request, Response},
 };
 use cartwheel_rpc::{
@@ -39,23 +39,23 @@ pub(crate) const WRITTEN: Response = Response::Written { slots: 2, nodes: 2, zon
 
 /// A node's reaction to one request.
 pub(crate) enum Act {
-    /// It answers.
-    Answer(Response),
-    /// It never answers.
+    /// Responds immediately.
+    Respond(Response),
+    /// Never responds.
     Silence,
-    /// It answers when the test says so.
+    /// Responds when notified.
     When(Arc<Notify>, Response),
 }
 
-/// A node that answers by a list, and records requests and messages.
+/// A mock node that follows a script and records the requests and messages it receives.
 #[derive(Default)]
 pub(crate) struct Node {
     pub(crate) acts: Mutex<VecDeque<Act>>,
     pub(crate) requests: Mutex<Vec<Request>>,
     pub(crate) delivered: Mutex<Vec<(NodeId, Message)>>,
     pub(crate) gossip: Mutex<Vec<(NodeId, MemberMessage)>>,
-    pub(crate) refuses_batches: Mutex<bool>,
-    /// The number of requests that were held until the test said so.
+    pub(crate) rejects_batches: Mutex<bool>,
+    /// The number of [`Act::When`] requests that have completed.
     pub(crate) held: Mutex<usize>,
 }
 
@@ -74,7 +74,7 @@ impl NodeService for Node {
         self.requests.lock().unwrap().push(request);
         let act = self.acts.lock().unwrap().pop_front();
         match act.expect("the test says what to do with each request") {
-            Act::Answer(response) => response.into(),
+            Act::Respond(response) => response.into(),
             Act::Silence => std::future::pending().await,
             Act::When(told, response) => {
                 told.notified().await;
@@ -85,24 +85,24 @@ impl NodeService for Node {
     }
 
     fn deliver(&self, from: NodeId, messages: Vec<Message>) -> Result<(), Overloaded> {
-        if *self.refuses_batches.lock().unwrap() {
+        if *self.rejects_batches.lock().unwrap() {
             return Err(Overloaded);
         }
         self.delivered.lock().unwrap().extend(messages.into_iter().map(|m| (from, m)));
         Ok(())
     }
 
-    fn greeted(&self, _: Sighting) {}
+    fn greeted(&self, _: LastSeenIncarnation) {}
 
     fn gossip(&self, from: NodeId, message: MemberMessage) -> Result<(), Overloaded> {
-        if *self.refuses_batches.lock().unwrap() {
+        if *self.rejects_batches.lock().unwrap() {
             return Err(Overloaded);
         }
         self.gossip.lock().unwrap().push((from, message));
         Ok(())
     }
 
-    fn refuses(&self) -> Option<RequestError> {
+    fn refusal(&self) -> Option<RequestError> {
         None
     }
 
@@ -165,9 +165,9 @@ pub(crate) fn identity(node: NodeId, address: &str) -> Identity {
         cluster: CLUSTER,
         node,
         address: Arc::from(address),
-        formats: Formats::SPOKEN,
+        formats: Formats::SUPPORTED,
         layout: Some(LAYOUT),
-        runs: Arc::default(),
+        incarnations: Arc::default(),
         tls: None,
     }
 }
@@ -203,7 +203,7 @@ pub(crate) async fn until(what: &str, holds: impl Fn() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(30);
     while !holds() {
         assert!(Instant::now() < deadline, "not within half a minute: {what}");
-        // Between two checks of the condition, which alone decides.
+        // This is only the polling interval; the test does not depend on its length.
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
 }

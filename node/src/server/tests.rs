@@ -1,4 +1,4 @@
-//! The server against unauthenticated clients, undecodable bytes, and more requests than it admits.
+//! Server tests: refused handshakes, undecodable data, overload and shutdown.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -17,7 +17,7 @@ use cartwheel_rpc::{
     codec::{Bytes, Frames, MAX_FRAME},
     handshake::{self, HandshakeError, Hello, Kind, Refused},
     service::{
-        ClientApiClient, ClientApiRequest, ClientApiResponse, DeliverError, PeerClient, Piece,
+        Chunk, ClientApiClient, ClientApiRequest, ClientApiResponse, DeliverError, PeerClient,
         RequestError,
     },
 };
@@ -59,7 +59,7 @@ async fn wrong_cluster_or_format_is_refused_and_both_sides_are_named() {
     let how = Connecting { formats: newer, ..Connecting::default() };
     match Connection::open(address, &how).await {
         Err(Closed::Handshake(HandshakeError::Refused(refused))) => {
-            let ours = Formats::SPOKEN;
+            let ours = Formats::SUPPORTED;
             let theirs = newer;
             assert_eq!(refused, Refused::Formats(DisjointFormats { ours, theirs }));
         }
@@ -85,7 +85,7 @@ async fn peers_with_another_cluster_file_are_refused_and_those_without_one_are_n
         let theirs = other;
         let mut stream = TcpStream::connect(address).await.unwrap();
         let cluster = Some(CLUSTER);
-        let formats = Formats::SPOKEN;
+        let formats = Formats::SUPPORTED;
         let hello = Hello { kind: peer(), cluster, formats, layout: theirs };
         match handshake::greet(&mut stream, &hello, Duration::from_secs(5)).await {
             Err(HandshakeError::Refused(refused)) => {
@@ -102,7 +102,7 @@ async fn peers_with_another_cluster_file_are_refused_and_those_without_one_are_n
     let mut stream = TcpStream::connect(address).await.unwrap();
     let kind = peer();
     let cluster_id = Some(CLUSTER);
-    let formats = Formats::SPOKEN;
+    let formats = Formats::SUPPORTED;
     let joiner = Hello { kind, cluster: cluster_id, formats, layout: None };
     handshake::greet(&mut stream, &joiner, Duration::from_secs(5)).await.unwrap();
 
@@ -111,7 +111,7 @@ async fn peers_with_another_cluster_file_are_refused_and_those_without_one_are_n
     let peers = TcpPeers::new(edited, quick(), events.clone(), Arc::new(Gate::new(1)));
     peers.set_peers([(node_id(0), address.as_str().into())]);
     until("it was refused more than once", || counts().refused_connections > 4).await;
-    assert_eq!(events.heard(), ["n1 closed"], "told once");
+    assert_eq!(events.heard(), ["n1 closed"], "reported once");
     assert_eq!(peers.connected(), []);
     peers.shutdown().await;
 }
@@ -134,7 +134,7 @@ async fn invalid_frame_closes_only_its_connection() {
             until("it is counted", || counts().undecodable == closed).await;
         }
     }
-    cluster.nodes[0].will([Act::Answer(WRITTEN)]);
+    cluster.nodes[0].will([Act::Respond(WRITTEN)]);
     let connection = Connection::open(address, &Connecting::default()).await.unwrap();
     let attempt = connection.request(&get(5_000), Duration::from_secs(5)).await;
     assert_eq!(attempt, Attempt::Answered(WRITTEN));
@@ -150,7 +150,7 @@ async fn late_response_is_sent_while_the_client_waits() {
     let how = Connecting::default();
     let connection = Connection::open(&cluster.addresses[0], &how).await.unwrap();
     let late = async {
-        // The subject of the test: more than a second after the request's own time.
+        // The delay under test: respond more than a second after the request's timeout.
         tokio::time::sleep(Duration::from_millis(1_200)).await;
         told.notify_one();
     };
@@ -166,7 +166,7 @@ async fn peers_are_accepted_at_the_client_connection_limit() {
     let _client = greet(&cluster.addresses[0], Kind::Client).await;
     let mut stream = TcpStream::connect(&cluster.addresses[0]).await.unwrap();
     let cluster_id = Some(CLUSTER);
-    let formats = Formats::SPOKEN;
+    let formats = Formats::SUPPORTED;
     let hello = Hello { kind: Kind::Client, cluster: cluster_id, formats, layout: None };
     let second = handshake::greet(&mut stream, &hello, Duration::from_secs(5)).await;
     let refused = HandshakeError::Refused(Refused::TooManyConnections(1));
@@ -178,15 +178,15 @@ async fn peers_are_accepted_at_the_client_connection_limit() {
 async fn a_batch_that_cannot_be_decoded_is_refused_and_the_connection_ends() {
     let cluster = Cluster::start(&Limits::default()).await;
     let parts = [
-        vec![Piece::Whole(Bytes(vec![1, 2, 3]))],
-        vec![Piece::Part { number: 1, bytes: Bytes(vec![]) }],
+        vec![Chunk::Whole(Bytes(vec![1, 2, 3]))],
+        vec![Chunk::Part { number: 1, bytes: Bytes(vec![]) }],
     ];
     for batch in parts {
         let stream = greet(&cluster.addresses[0], peer()).await;
         let peer = PeerClient::new(client::Config::default(), Frames::of_dialler(1).over(stream));
         let peer = peer.spawn();
         let refused = peer.deliver(context::current(), batch).await;
-        // Either the refusal arrives or the connection has ended before it.
+        // The client receives an error response, unless the connection closes first.
         assert!(!matches!(refused, Ok(Ok(()))), "{refused:?}");
         if let Ok(told) = refused {
             assert!(matches!(told, Err(DeliverError::Undecodable(_))), "{told:?}");
@@ -197,7 +197,7 @@ async fn a_batch_that_cannot_be_decoded_is_refused_and_the_connection_ends() {
 }
 
 #[tokio::test]
-async fn damaged_requests_are_refused_by_the_node_and_never_reach_it() {
+async fn corrupt_requests_are_refused_before_dispatch() {
     let cluster = Cluster::start(&Limits::default()).await;
     let stream = greet(&cluster.addresses[0], Kind::Client).await;
     let api = ClientApiClient::new(client::Config::default(), Frames::of_dialler(1).over(stream));
@@ -210,8 +210,8 @@ async fn damaged_requests_are_refused_by_the_node_and_never_reach_it() {
     let mut bytes = format::encode_request(&request);
     let at = bytes.windows(encoded.len()).position(|part| part == encoded).unwrap();
     bytes[at + 2] ^= 1;
-    let damaged = api.request(context::current(), Bytes(bytes)).await.unwrap();
-    assert_eq!(damaged, Err(RequestError::DamagedContext));
+    let corrupt = api.request(context::current(), Bytes(bytes)).await.unwrap();
+    assert_eq!(corrupt, Err(RequestError::CorruptContext));
     let garbage = api.request(context::current(), Bytes(vec![1, 2, 3])).await.unwrap();
     assert!(matches!(garbage, Err(RequestError::Undecodable(_))), "{garbage:?}");
     assert!(cluster.nodes[0].requests().is_empty());
@@ -225,14 +225,14 @@ async fn requests_above_the_limit_are_refused_as_overloaded() {
     node.will([Act::Silence]);
     let connection = Connection::open(&cluster.addresses[0], &Connecting::default()).await.unwrap();
     let first = get(5_000);
-    let within = Duration::from_secs(5);
+    let timeout = Duration::from_secs(5);
     let second = async {
-        until("the first is under way", || node.requests().len() == 1).await;
-        connection.request(&get(5_000), within).await
+        until("the first request is in flight", || node.requests().len() == 1).await;
+        connection.request(&get(5_000), timeout).await
     };
     tokio::select! {
         second = second => assert_eq!(second, Attempt::Rejected(RequestError::Overloaded)),
-        first = connection.request(&first, within) => panic!("{first:?}"),
+        first = connection.request(&first, timeout) => panic!("{first:?}"),
     }
     let counts = cluster.servers[0].as_ref().unwrap().counter().counts();
     assert_eq!((counts.overloaded_requests, counts.requests, counts.connections), (1, 1, 1));
@@ -248,24 +248,24 @@ async fn requests_above_the_limit_are_refused_as_overloaded() {
 async fn write_completes_after_its_client_disconnects() {
     let mut cluster = Cluster::start(&Limits::default()).await;
     let node = cluster.nodes[0].clone();
-    let answers = Arc::new(Notify::new());
-    node.will([Act::When(answers.clone(), WRITTEN)]);
+    let release = Arc::new(Notify::new());
+    node.will([Act::When(release.clone(), WRITTEN)]);
     let connection = Connection::open(&cluster.addresses[0], &Connecting::default()).await.unwrap();
     let request = Request { operation: Operation::Delete { context: None }, ..get(5_000) };
-    // The server holds the connection for as long as the call may take: less than is waited for
-    // below.
-    let within = Duration::from_secs(5);
+    // The server keeps the connection until the call's deadline, which must be shorter than the
+    // wait below.
+    let timeout = Duration::from_secs(5);
     tokio::select! {
-        answered = connection.request(&request, within) => panic!("{answered:?}"),
-        () = until("it is under way", || node.requests().len() == 1) => {}
+        answered = connection.request(&request, timeout) => panic!("{answered:?}"),
+        () = until("the request is in flight", || node.requests().len() == 1) => {}
     }
     drop(connection);
     let server = cluster.servers[0].take().unwrap();
     until("the connection is closed", || server.counter().counts().connections == 0).await;
-    assert_eq!(server.counter().counts().requests, 1, "it is still under way");
-    answers.notify_one();
+    assert_eq!(server.counter().counts().requests, 1, "the write is still in flight");
+    release.notify_one();
     assert!(server.shutdown(Duration::from_secs(5)).await, "and ends in time");
-    assert_eq!(*node.held.lock().unwrap(), 1, "it ran to its end");
+    assert_eq!(*node.held.lock().unwrap(), 1, "the write completed");
 }
 
 #[tokio::test]
@@ -279,7 +279,7 @@ async fn abandoned_read_is_cancelled() {
         answered = connection.request(&slow, Duration::from_secs(60)) => {
             panic!("{answered:?}")
         }
-        () = until("it is under way", || node.requests().len() == 1) => {}
+        () = until("the request is in flight", || node.requests().len() == 1) => {}
     }
     let counter = cluster.servers[0].as_ref().unwrap().counter();
     until("it is cancelled", || counter.counts().requests == 0).await;
@@ -290,15 +290,15 @@ async fn abandoned_read_is_cancelled() {
 async fn draining_server_finishes_requests_in_flight_and_refuses_new_ones() {
     let mut cluster = Cluster::start(&Limits::default()).await;
     let node = cluster.nodes[0].clone();
-    let answers = Arc::new(Notify::new());
-    node.will([Act::When(answers.clone(), WRITTEN)]);
+    let release = Arc::new(Notify::new());
+    node.will([Act::When(release.clone(), WRITTEN)]);
     let connection =
         Arc::new(Connection::open(&cluster.addresses[0], &Connecting::default()).await.unwrap());
     let first = tokio::spawn({
         let connection = connection.clone();
         async move { connection.request(&get(5_000), Duration::from_secs(5)).await }
     });
-    until("the first is under way", || node.requests().len() == 1).await;
+    until("the first request is in flight", || node.requests().len() == 1).await;
     let server = cluster.servers[0].take().unwrap();
     let draining = tokio::spawn(server.shutdown(Duration::from_secs(5)));
     let mut second = connection.request(&get(5_000), Duration::from_secs(5)).await;
@@ -306,7 +306,7 @@ async fn draining_server_finishes_requests_in_flight_and_refuses_new_ones() {
         second = connection.request(&get(5_000), Duration::from_secs(5)).await;
     }
     assert_eq!(second, Attempt::Rejected(RequestError::ShuttingDown));
-    answers.notify_one();
+    release.notify_one();
     assert_eq!(first.await.unwrap(), Attempt::Answered(WRITTEN));
     assert!(draining.await.unwrap(), "all ended in time");
     until("the connection is closed", || !connection.is_open()).await;
@@ -326,12 +326,12 @@ async fn extreme_deadlines_are_clamped_or_refused() {
     let message = ClientApiRequest::Status {};
     let request = tarpc::Request { context, id: 1, message };
     wire.send(tarpc::ClientMessage::Request(request)).await.unwrap();
-    let answer = wire.next().await.unwrap().unwrap();
+    let response = wire.next().await.unwrap().unwrap();
     assert!(
-        matches!(answer.message, Ok(ClientApiResponse::Status(status)) if status.name == "fake")
+        matches!(response.message, Ok(ClientApiResponse::Status(status)) if status.name == "fake")
     );
 
-    // A request whose deadline no clock can hold.
+    // A request whose deadline overflows `Instant`.
     let mut stream = greet(&cluster.addresses[0], Kind::Client).await;
     let mut frame = vec![0, 0, 0, 13, 1, 0];
     frame.extend([255; 9]);

@@ -6,19 +6,19 @@
 
 use quick_cache::{Weighter, unsync::Cache};
 
-/// Size of the largest record that is kept, in bytes. A search is a small part of a larger one's
-/// cost.
+/// Size of the largest cached record, in bytes. For larger records the engine lookup is only a
+/// small part of the cost.
 const MAX_BYTES: usize = 4 << 10;
-/// Memory that an entry takes beside its bytes: its slots, and what the allocator rounds up.
+/// Memory overhead per entry: hash table slots and allocator padding.
 const ENTRY_BYTES: u64 = 160;
-/// A full cache admits one of so many new records. One that is often used soon gets in, and a store
-/// that is used evenly does not pay for an eviction with each read.
+/// A full cache admits one in this many new records. Hot records still get in quickly, while a
+/// uniform workload does not pay for an eviction on every read.
 const ADMIT_ONE_IN: u32 = 17;
 
-/// Sealed records by their keys in the engine.
+/// Encoded, checksummed records, indexed by engine key.
 pub(super) struct RecordCache {
     entries: Cache<Box<[u8]>, Box<[u8]>, Size>,
-    /// Number of records that have come, modulo [`ADMIT_ONE_IN`].
+    /// Number of admission attempts, modulo [`ADMIT_ONE_IN`].
     turn: u32,
 }
 
@@ -33,8 +33,8 @@ impl Weighter<Box<[u8]>, Box<[u8]>> for Size {
 }
 
 impl RecordCache {
-    /// A cache that takes about so many bytes at most.
-    pub(super) fn within(bytes: u64) -> Self {
+    /// Creates a cache that uses at most about `bytes` of memory.
+    pub(super) fn with_capacity(bytes: u64) -> Self {
         Self {
             entries: Cache::with_weighter((bytes / MAX_BYTES as u64) as usize, bytes, Size),
             turn: 0,
@@ -45,7 +45,7 @@ impl RecordCache {
         self.entries.get(key).map(AsRef::as_ref)
     }
 
-    /// Notes what is stored under a key now.
+    /// Updates the cache with the current value of `key`; `None` means that it was deleted.
     pub(super) fn set(&mut self, key: &[u8], sealed: Option<&[u8]>) {
         match sealed.filter(|sealed| sealed.len() <= MAX_BYTES) {
             Some(sealed) if self.admits() || self.entries.contains_key(key) => {
@@ -71,7 +71,7 @@ mod tests {
     #[test]
     fn cache_is_never_stale_and_stays_within_its_size() {
         for bytes in [0, 1_000, 20_000] {
-            let mut cache = RecordCache::within(bytes);
+            let mut cache = RecordCache::with_capacity(bytes);
             let mut stored = BTreeMap::new();
             for turn in 0..3_000_usize {
                 let key = [(turn * turn % 41) as u8];
@@ -88,7 +88,7 @@ mod tests {
 
     #[test]
     fn full_cache_admits_hot_records_and_few_cold_ones() {
-        let mut cache = RecordCache::within(100_000);
+        let mut cache = RecordCache::with_capacity(100_000);
         let mut is_admitted = |key: u32| {
             cache.set(&key.to_be_bytes(), Some(&[7; 100]));
             cache.get(&key.to_be_bytes()).is_some()

@@ -1,4 +1,5 @@
-//! Outcomes of a shard's exchanges of trees, with their times: the core has no clock.
+//! Anti-entropy status: the outcomes and times of a shard's Merkle tree exchanges. They are tracked
+//! here because the core has no clock.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,29 +12,27 @@ use std::{
 
 use cartwheel_protocol::{Compared, TreeId, id::NodeId, key::Partition};
 
-/// A tree, and the owner with which it is compared.
+/// A Merkle tree and the replica that it is compared with.
 type Pair = (TreeId, NodeId);
 
-/// State of a shard's exchanges that other threads may read.
+/// A shard's anti-entropy status, readable from other threads.
 #[derive(Debug, Default)]
 pub(crate) struct Exchanges {
-    /// Number of exchanges in a rotation: one for each tree and partner.
+    /// Number of exchanges in a full anti-entropy cycle: one per tree and peer.
     rotation: AtomicU64,
-    /// Number of partitions whose trees are not complete yet.
+    /// Number of partitions whose Merkle trees are still being built.
     left: AtomicU64,
     outcomes: Mutex<Outcomes>,
 }
 
-/// Outcomes of the exchanges.
 #[derive(Debug, Default)]
 struct Outcomes {
-    /// Pairs whose last exchange found equal trees, unless the shard has written to the partition
-    /// since.
+    /// Pairs whose last exchange found equal trees. A write to the partition removes its pairs.
     equal: BTreeSet<Pair>,
     trees: BTreeMap<TreeId, TreeExchanges>,
 }
 
-/// Exchanges of one tree since the node started.
+/// Exchange statistics of one Merkle tree since the node started.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TreeExchanges {
     /// End of the last exchange that compared the whole tree.
@@ -47,16 +46,16 @@ impl Exchanges {
         self.outcomes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes that the shard has a new view, perhaps with other owners. `left` partitions are to be
-    /// scanned. It is stored first, so that whoever sees the new rotation does not take trees for
-    /// complete that have not been begun.
+    /// Resets the status for a new view, which may have different owners. `left`, the number of
+    /// partitions to scan, is stored first so that a thread that sees the new `rotation` cannot
+    /// mistake unbuilt trees for complete ones.
     pub(crate) fn adopted(&self, rotation: usize, left: usize) {
         self.building(left);
         self.rotation.store(rotation as u64, Ordering::Release);
         self.outcomes().equal.clear();
     }
 
-    /// Notes that the shard has written to these partitions, so that their trees may differ again.
+    /// Records writes to these partitions, whose trees are then no longer known to be equal.
     pub(crate) fn wrote(&self, partitions: impl Iterator<Item = Partition>) {
         let mut outcomes = self.outcomes();
         for partition in partitions {
@@ -68,12 +67,12 @@ impl Exchanges {
         }
     }
 
-    /// Notes how many partitions' trees are not complete.
+    /// Sets the number of partitions whose trees are still being built.
     pub(crate) fn building(&self, left: usize) {
         self.left.store(left as u64, Ordering::Relaxed);
     }
 
-    /// Notes the end of an exchange. One that was given up says nothing.
+    /// Records the outcome of an exchange. Abandoned exchanges are ignored.
     pub(crate) fn ended(&self, (tree, with): Pair, outcome: Compared, now: Instant) {
         let mut outcomes = self.outcomes();
         let repaired = match outcome {
@@ -92,18 +91,20 @@ impl Exchanges {
         seen.repaired += repaired;
     }
 
-    /// Number of exchanges in a rotation, and number of those whose trees are known to be equal.
+    /// Returns the number of exchanges in a full cycle, and how many of their tree pairs are known
+    /// to be equal.
     pub(crate) fn equal(&self) -> (u64, u64) {
         let rotation = self.rotation.load(Ordering::Acquire);
         (rotation, rotation.min(self.outcomes().equal.len() as u64))
     }
 
-    /// Number of partitions whose trees are not complete.
+    /// Returns the number of partitions whose trees are still being built.
     pub(crate) fn left(&self) -> u64 {
         self.left.load(Ordering::Relaxed)
     }
 
-    /// Time since the last exchange of a tree, and number of its keys that were found to differ.
+    /// Returns the time since the tree's last exchange and the total number of differing keys
+    /// found.
     pub(crate) fn of(&self, tree: TreeId) -> Option<(Duration, u64)> {
         let outcomes = self.outcomes();
         outcomes.trees.get(&tree).map(|seen| (seen.last.elapsed(), seen.repaired))
@@ -123,7 +124,7 @@ mod tests {
         let exchanges = Exchanges::default();
         let now = Instant::now();
         exchanges.adopted(3, 5);
-        assert_eq!(exchanges.left(), 5, "its trees are not whole yet");
+        assert_eq!(exchanges.left(), 5, "the trees are still being built");
         let other = TreeId { partition: Partition(4), n: 3 };
         for pair in [(TREE, WITH), (TREE, WITH), (TREE, NodeId(8)), (other, WITH)] {
             exchanges.ended(pair, Compared::Equal, now);
@@ -132,7 +133,7 @@ mod tests {
         exchanges.wrote([Partition(3)].into_iter());
         assert_eq!(exchanges.equal(), (3, 1));
         exchanges.ended((other, WITH), Compared::Missed, now);
-        assert_eq!(exchanges.equal(), (3, 1), "a missed exchange says nothing");
+        assert_eq!(exchanges.equal(), (3, 1), "a missed exchange is ignored");
         exchanges.ended((other, WITH), Compared::Differed(2), now);
         assert_eq!(exchanges.equal(), (3, 0));
         exchanges.ended((other, WITH), Compared::Equal, now);

@@ -1,4 +1,4 @@
-//! Hint count: how many hints a shard owes, for `status` and the metrics.
+//! Hint count: the number of a shard's hints that await handoff, for `status` and the metrics.
 //!
 //! The core keeps no counters, so the shard's storage counts. Every handoff pass scans all hints
 //! and yields a new total, and every write of a hint adjusts it. After a start or a layout change
@@ -14,21 +14,21 @@ use cartwheel_protocol::{
     view::{View, ViewId},
 };
 
-/// The number of hints that a shard owes: one per record and owner that lacks it.
+/// The number of a shard's pending hints: one per record and target owner.
 pub(super) struct HintCount {
     me: NodeId,
     view: Option<Arc<View>>,
     /// The total of the last complete pass, adjusted for the writes since.
     total: u64,
-    /// The hints that the present pass has scanned, adjusted for the writes since.
+    /// The hints that the current pass has scanned, adjusted for the writes since.
     scanned: u64,
-    /// How far the present pass has scanned.
+    /// How far the current pass has scanned.
     cursor: Option<Cursor>,
-    /// Whether the present step belongs to a handoff pass.
+    /// Whether the current step belongs to a handoff pass.
     is_handing_off: bool,
 }
 
-/// The end of the keys that a pass has scanned.
+/// The upper bound of the key range that a handoff pass has scanned.
 enum Cursor {
     Through(RecordKey),
     Before(Partition),
@@ -49,7 +49,7 @@ impl HintCount {
         self.view.as_deref().map(View::id)
     }
 
-    /// Begins a step with this input.
+    /// Detects whether `input` is a handoff step, and restarts the pass count on a newer view.
     pub(super) fn begin_step(&mut self, input: &Input) {
         self.is_handing_off = matches!(input, Input::Timeout(Timer::Handoff));
         // The replica ignores a view that is not newer than its own.
@@ -75,7 +75,7 @@ impl HintCount {
             self.begin_pass();
         }
         for (key, stored) in found {
-            self.scanned += self.owed(key, record_of(stored));
+            self.scanned += self.target_count(key, record_of(stored));
         }
         let last = found.last().map(|(key, _)| Cursor::Through(key.clone()));
         self.cursor = last.or(until.map(Cursor::Before));
@@ -94,8 +94,8 @@ impl HintCount {
 
     /// Adjusts the count for a write.
     pub(super) fn wrote(&mut self, key: &RecordKey, before: &Stored, after: Option<&Record>) {
-        let before = self.owed(key, record_of(before));
-        let after = self.owed(key, after);
+        let before = self.target_count(key, record_of(before));
+        let after = self.target_count(key, after);
         self.total = (self.total + after).saturating_sub(before);
         if self.has_scanned(key) {
             self.scanned = (self.scanned + after).saturating_sub(before);
@@ -122,12 +122,12 @@ impl HintCount {
         (!view.owns(self.me, key.partition, n)).then_some((view, n))
     }
 
-    /// Returns the number of owners to which a record is owed. A record from another view is owed
+    /// Returns the number of a record's hint targets. A record from another view must be handed off
     /// to all owners (rule H1).
-    fn owed(&self, key: &RecordKey, record: Option<&Record>) -> u64 {
+    fn target_count(&self, key: &RecordKey, record: Option<&Record>) -> u64 {
         let (Some((view, n)), Some(record)) = (self.foreign(key), record) else { return 0 };
-        match record.owed.as_ref().filter(|owed| owed.view == view.id()) {
-            Some(owed) => owed.owners.len() as u64,
+        match record.hint_targets.as_ref().filter(|targets| targets.view == view.id()) {
+            Some(targets) => targets.owners.len() as u64,
             None => view.all_owners(key.partition, n).count() as u64,
         }
     }
@@ -144,7 +144,7 @@ mod tests {
         id::Zone,
         key::{Key, Partitions},
         layout::{Layout, Member},
-        record::Owed,
+        record::HintTargets,
     };
 
     use super::*;
@@ -172,7 +172,8 @@ mod tests {
         let partitions = Partitions::new(8).expect("a power of two");
         let layout = Layout::form((1..=3).map(member), partitions, Bucket::built_in());
         let view = Arc::new(View::new(Arc::new(layout.expect("a layout"))));
-        let hint = Record { owed: Owed::new(view.id(), [NodeId(2)]), ..Record::default() };
+        let hint =
+            Record { hint_targets: HintTargets::new(view.id(), [NodeId(2)]), ..Record::default() };
         let mut count = HintCount::new(NodeId(9));
         count.begin_step(&Input::View(view.clone()));
 
@@ -187,10 +188,10 @@ mod tests {
         count.wrote(&key(1), &Stored::Found(hint.clone()), None);
         assert_eq!(count.get(), 2, "a delivery counts at once");
 
-        count.begin_step(&Input::View(Arc::new(view.raised(NodeId(1)))));
+        count.begin_step(&Input::View(Arc::new(view.bumped(NodeId(1)))));
         scan(&mut count, 2, &hint);
         scan(&mut count, 3, &hint);
         count.end_pass();
-        assert_eq!(count.get(), 6, "hints of an earlier view are owed to all three owners");
+        assert_eq!(count.get(), 6, "hints of an earlier view target all three owners");
     }
 }

@@ -1,9 +1,8 @@
-//! Inbox of a shard: one channel that keeps the order, with limits for each kind of load from
-//! outside.
+//! Shard inbox: a FIFO channel with separate limits for client requests and peer messages.
 //!
-//! The limits are numbers and bytes: while the disk stalls shards wait, and what arrives meanwhile
-//! must not fill the memory. All shards share the limits in bytes. An item that is larger than the
-//! limit by itself is taken when nothing else is queued.
+//! Both item counts and bytes are limited, because shards block while the disk stalls and the
+//! backlog must not exhaust memory. The byte limits are shared by all shards. An item that alone
+//! exceeds the limit is accepted if nothing else is queued.
 
 use std::{
     sync::{
@@ -29,34 +28,34 @@ use crate::{
     sync::{Gate, Wakeup},
 };
 
-/// Longest wait without a timer. The last sender does not notify when it is dropped.
+/// Maximum wait when no timer is set. Dropping the last sender does not wake the receiver, so the
+/// receiver has to poll.
 const MAX_WAIT: Duration = Duration::from_secs(1);
 
 /// Event for a shard.
 pub(crate) enum ShardEvent {
-    /// A client's request, which is answered through `reply`.
+    /// A client request. The response is sent to `reply`.
     Request { request: Request, reply: oneshot::Sender<Reply>, bytes: usize },
-    /// Nobody waits for the reply to some read any more.
+    /// A client has stopped waiting for one of the shard's reads.
     Abandoned,
-    /// Messages of a peer, and the time at which they arrived.
+    /// A batch of messages from a peer, with its arrival time.
     Messages { from: NodeId, messages: Vec<Message>, at: Instant, bytes: usize },
     /// A new view.
     View(Arc<View>),
-    /// An input of the node itself: a suspicion, a lack of disk space, a run of reap rounds.
+    /// A locally generated input: a suspicion, a change in free disk space, or a reap command.
     Input(Input),
-    /// A question of a backup, which is answered through `reply`; with `None` before the first
-    /// view.
+    /// A backup's request for a page of records. The reply is `None` before the first view.
     Copies { query: CopyQuery, reply: oneshot::Sender<Option<CopyPage>> },
-    /// A request for a page of keys, which is answered with the shard's view; with `None` before
+    /// A request for a page of keys. The reply includes the shard's view id, and is `None` before
     /// the first view.
     List { query: Arc<ListQuery>, reply: oneshot::Sender<Option<(ViewId, ShardPage)>> },
-    /// The shard's watermark has advanced.
+    /// The committer has made more of the shard's steps durable.
     Durable,
-    /// The order to end; what is queued by then is lost, as in a crash.
+    /// Stops the shard. Events that are still queued are discarded, as in a crash.
     Stop,
 }
 
-/// Reason why an event was refused; nothing was started.
+/// Why an event was not queued. A refused event has had no effect.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Refused {
     /// The queue is full.
@@ -65,16 +64,16 @@ pub(crate) enum Refused {
     Stopped,
 }
 
-/// Gates of the two kinds of load, shared by both ends.
+/// Admission limits and wakeup state, shared by the senders and the receiver.
 struct Gates {
     requests: QueueLimits,
     messages: QueueLimits,
-    /// Whether the shard was told to end.
+    /// Whether [`ShardEvent::Stop`] has been sent.
     has_stopped: AtomicBool,
     wakeup: Arc<Wakeup>,
 }
 
-/// Limits of one kind of load: a number for this shard, and bytes for all shards.
+/// Queue limits for one kind of event: an item count per shard and a node-wide byte count.
 struct QueueLimits {
     number: Gate,
     bytes: Arc<Gate>,
@@ -85,7 +84,7 @@ impl QueueLimits {
         Self { number: Gate::new(limit), bytes: bytes.clone() }
     }
 
-    /// Admits all of it, or nothing.
+    /// Reserves both `count` items and `bytes`, or neither. Returns whether it succeeded.
     fn enter(&self, count: usize, bytes: usize) -> bool {
         if !self.number.enter(count) {
             return false;
@@ -116,12 +115,12 @@ pub(crate) struct InboxReceiver {
     gates: Arc<Gates>,
 }
 
-/// Error of an inbox without senders.
+/// The error returned when all senders of an inbox have been dropped.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Closed;
 
-/// Makes an inbox in which this many requests and this many messages may be queued, as long as the
-/// node has memory for them.
+/// Creates an inbox with the given capacities for requests and messages. Queued bytes count against
+/// the node's `memory` budget.
 pub(crate) fn inbox(requests: usize, messages: usize, memory: &Memory) -> (Inbox, InboxReceiver) {
     let (sender, receiver) = mpsc::channel();
     let gates = Arc::new(Gates {
@@ -156,8 +155,7 @@ impl Inbox {
         self.send(ShardEvent::Messages { from, messages, at: Instant::now(), bytes })
     }
 
-    /// Queues an event that is never refused while the shard runs, because there are few of its
-    /// kind.
+    /// Queues a low-volume event, bypassing the limits. Fails only if the shard has stopped.
     pub(crate) fn notify(&self, event: ShardEvent) -> Result<(), Refused> {
         if matches!(event, ShardEvent::Stop) {
             self.gates.has_stopped.store(true, Ordering::Relaxed);
@@ -169,7 +167,7 @@ impl Inbox {
 
     /// Number of queued requests and of queued messages.
     pub(crate) fn waiting(&self) -> (usize, usize) {
-        (self.gates.requests.number.within(), self.gates.messages.number.within())
+        (self.gates.requests.number.in_use(), self.gates.messages.number.in_use())
     }
 
     fn send(&self, event: ShardEvent) -> Result<(), Refused> {
@@ -180,12 +178,12 @@ impl Inbox {
 }
 
 impl InboxReceiver {
-    /// Whether the shard was told to end: the order itself may still be queued behind much work.
+    /// Returns whether a stop was requested, even if the event is still queued behind other work.
     pub(crate) fn has_stopped(&self) -> bool {
         self.gates.has_stopped.load(Ordering::Relaxed)
     }
 
-    /// Takes the next event, or waits for it until `until`; `None` if none comes.
+    /// Returns the next event, blocking until the deadline `until`. Returns `None` on timeout.
     pub(crate) fn receive(
         &self,
         mut now: Instant,
@@ -205,7 +203,7 @@ impl InboxReceiver {
         }
     }
 
-    /// Takes the next event, if there is one.
+    /// Returns the next event without blocking.
     pub(crate) fn receive_more(&self) -> Option<ShardEvent> {
         self.receiver.try_recv().ok().map(|event| self.release(event))
     }
@@ -250,15 +248,15 @@ mod tests {
     #[test]
     fn full_inbox_refuses_requests_but_accepts_notifications() {
         let (inbox, receiver) = inbox(1, 1, &memory());
-        let (reply, _hears) = oneshot::channel();
+        let (reply, _reply_rx) = oneshot::channel();
         assert_eq!(inbox.request(get(), reply), Ok(()));
-        let (reply, _hears) = oneshot::channel();
+        let (reply, _reply_rx) = oneshot::channel();
         assert_eq!(inbox.request(get(), reply), Err(Refused::Full));
         assert_eq!(inbox.notify(ShardEvent::Durable), Ok(()));
         assert_eq!(inbox.waiting(), (1, 0));
         assert!(matches!(receiver.receive_more(), Some(ShardEvent::Request { .. })));
         assert!(matches!(receiver.receive_more(), Some(ShardEvent::Durable)));
-        let (reply, _hears) = oneshot::channel();
+        let (reply, _reply_rx) = oneshot::channel();
         assert_eq!(inbox.request(get(), reply), Ok(()), "there is room again");
     }
 
@@ -270,10 +268,10 @@ mod tests {
             let operation = Operation::Put { context: None, put_id: PutId(1), time_us: 0, value };
             inbox.request(Request { operation, ..get() }, oneshot::channel().0)
         };
-        assert_eq!(ask(2 * BYTES), Ok(()), "where nothing waits");
+        assert_eq!(ask(2 * BYTES), Ok(()), "the inbox is empty");
         assert_eq!(ask(1), Err(Refused::Full));
-        assert_eq!(inbox.waiting(), (1, 0), "what was refused does not wait");
-        receiver.receive_more().expect("it waits");
+        assert_eq!(inbox.waiting(), (1, 0), "a refused request is not queued");
+        receiver.receive_more().expect("pending");
         let taken = (0..100).take_while(|_| ask(1 << 20).is_ok()).count();
         assert!((60..64).contains(&taken), "{taken} of a MiB");
     }
@@ -282,7 +280,7 @@ mod tests {
     fn stopped_shard_refuses_events() {
         let (inbox, receiver) = inbox(1, 1, &memory());
         drop(receiver);
-        let (reply, _hears) = oneshot::channel();
+        let (reply, _reply_rx) = oneshot::channel();
         assert_eq!(inbox.request(get(), reply), Err(Refused::Stopped));
         assert_eq!(inbox.notify(ShardEvent::Durable), Err(Refused::Stopped));
     }

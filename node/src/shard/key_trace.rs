@@ -29,11 +29,11 @@ use cartwheel_protocol::{
 
 use crate::committer::ShardId;
 
-/// Size of a full file.
+/// File size at which the trace is rotated.
 const MAX_BYTES: u64 = 16 << 20;
-/// Bytes of an input's text that are kept.
+/// Maximum logged length of an input, in bytes.
 const MAX_CAUSE: usize = 160;
-/// Bytes of a value's text that are kept.
+/// Maximum logged length of a value, in bytes.
 const MAX_VALUE: usize = 4 << 10;
 
 /// The key trace of one shard.
@@ -41,11 +41,11 @@ pub(crate) struct KeyTrace {
     path: PathBuf,
     file: File,
     bytes: u64,
-    /// The input of the present step, in words.
+    /// The formatted input of the current step.
     cause: String,
 }
 
-/// Text that takes no more than so many bytes: what follows is not even formatted.
+/// A writer that fails at a byte limit, so that the remaining text is never formatted.
 struct Truncated<'a>(&'a mut String, usize);
 
 impl fmt::Write for Truncated<'_> {
@@ -62,7 +62,7 @@ impl fmt::Write for Truncated<'_> {
 }
 
 impl KeyTrace {
-    /// Opens the key trace of a shard in a directory, which is made if it is not there.
+    /// Opens a shard's trace file in `dir`, creating the directory if necessary.
     pub(crate) fn open(dir: &Path, shard: ShardId) -> io::Result<Self> {
         fs::create_dir_all(dir)?;
         let path = dir.join(format!("shard-{}", shard.0));
@@ -71,18 +71,18 @@ impl KeyTrace {
         Ok(Self { path, file, bytes, cause: String::new() })
     }
 
-    /// Begins a step with this input.
+    /// Records `input` as the cause of the writes that follow.
     pub(crate) fn begin(&mut self, input: &Input) {
         self.cause.clear();
-        // It ends early where the text is long.
+        // An error only means that the text was truncated.
         let _ = write!(Truncated(&mut self.cause, MAX_CAUSE), "{input}");
     }
 
-    /// Notes what a write has changed. Notes that cannot be written are missing, and nothing else.
+    /// Logs the entries that a write added or removed. An I/O error only causes a warning.
     pub(crate) fn wrote(&mut self, key: &RecordKey, before: &Stored, after: Option<&Record>) {
         let before = match before {
             Stored::Found(record) => record.object.entries(),
-            Stored::Absent | Stored::Damaged => &[],
+            Stored::Absent | Stored::Corrupt => &[],
         };
         let after = after.map_or(&[][..], |record| record.object.entries());
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
@@ -124,7 +124,7 @@ impl KeyTrace {
 
 fn text_of(value: &[u8]) -> String {
     let mut text = String::new();
-    // It ends early where the value is long.
+    // An error only means that the value was truncated.
     let _ = Truncated(&mut text, MAX_VALUE).write_str(str::from_utf8(value).unwrap_or_default());
     text
 }

@@ -20,8 +20,8 @@ use super::ShardStorage;
 const MAX_INDEXES: usize = 16;
 /// The maximum size of an index in bytes.
 const MAX_INDEX_BYTES: usize = 256 << 10;
-/// The work after which a walk or a page ends, so that requests get their turn. Reading a record
-/// costs one unit, and one more for every [`BYTES_PER_UNIT`].
+/// The work budget of one scan or page, so that listing does not starve requests. Reading a record
+/// costs one unit, plus one for every [`BYTES_PER_UNIT`].
 const MAX_WORK: usize = 4_096;
 const BYTES_PER_UNIT: usize = 1_024;
 /// The number of records that a walk reads after a seek. It doubles up to [`MAX_BATCH`].
@@ -85,7 +85,8 @@ impl PrefixIndex {
         }
     }
 
-    /// Walks on from the end of the index, unless it is half full. The other half is for writes.
+    /// Extends the index by scanning from its end, unless it is half full. The other half is
+    /// reserved for later writes.
     fn maybe_extend(&mut self, storage: &ShardStorage) {
         if self.bytes >= MAX_INDEX_BYTES / 2 {
             return;
@@ -101,7 +102,7 @@ impl PrefixIndex {
         positions.into_iter().for_each(|position| self.set(position, true));
     }
 
-    /// Adds or removes a key. An index that becomes too large gives up the end of its range.
+    /// Adds or removes a key. If the index exceeds its size limit, its range is truncated.
     fn set(&mut self, position: Position, is_stored: bool) {
         let size = |position: &Position| 2 * size_of::<Position>() + position.name.len();
         let bytes = size(&position);
@@ -192,11 +193,11 @@ fn read_versions(
         if work >= MAX_WORK {
             return ShardPage { keys, next: position };
         }
-        // A key that does not match its hash names no record. Background scans report it.
+        // Skip a corrupt key, which does not match its hash. Background scans report it.
         let Ok(key) = format::parse_record_key(&position.encode(bucket)) else { continue };
         match storage.read(&key) {
             Stored::Absent => {}
-            Stored::Damaged | Stored::Found(Record { damaged: Some(_), .. }) => {
+            Stored::Corrupt | Stored::Found(Record { corrupt: Some(_), .. }) => {
                 keys.push((position, None));
             }
             Stored::Found(Record { object, .. }) => {
@@ -323,8 +324,8 @@ mod tests {
     #[test]
     fn record_marked_corrupt_is_listed_without_versions() {
         let mut shard = Fixture::new();
-        let damaged = Record { damaged: Some(ViewId::of_layout(1)), ..Record::default() };
-        shard.write("b", "k", 10, Some(&damaged));
+        let corrupt = Record { corrupt: Some(ViewId::of_layout(1)), ..Record::default() };
+        shard.write("b", "k", 10, Some(&corrupt));
         let keys = shard.storage.list(&query("", 0, 16)).keys;
         assert!(!keys.is_empty() && keys.iter().all(|(_, versions)| versions.is_none()));
     }

@@ -34,7 +34,7 @@ use std::{
 };
 
 use cartwheel_protocol::{
-    Effect, Fact, Input, KeptTrees, Message, Priority, Replica, Ticket, Timer,
+    Effect, Input, KeptTrees, Message, Priority, Replica, Report, SyncToken, Timer,
     id::NodeId,
     request::{Refusal, Request, Response},
 };
@@ -58,31 +58,31 @@ use crate::{
     metrics::{RequestKind, ShardMetrics},
 };
 
-/// Limit of inputs in a turn, so that their messages and writes leave soon.
+/// Maximum inputs per turn, which bounds how long messages and writes stay buffered.
 const TURN_INPUTS: usize = 128;
-/// Bytes of messages, or of writes, that leave at once and not at the end of the turn: each input
-/// may bring forth a whole object.
+/// Buffered write bytes that trigger a flush before the end of the turn. The input limit alone is
+/// not enough, because each input may write a whole object.
 const TURN_BYTES: usize = 1 << 20;
 
 /// Destination of a shard's messages and reports. It must not block.
 pub(crate) trait Outbound: Send {
-    /// Queues a message for a peer until [`Outbound::flush`], or sends it at once if it is large.
+    /// Buffers a message for a peer until [`Outbound::flush`], or until the buffer is full.
     fn send(&mut self, to: NodeId, message: Message);
 
-    /// Replies to a client, at the latest with [`Outbound::flush`].
+    /// Replies to a client. The reply may be buffered until [`Outbound::flush`].
     fn reply(&mut self, to: oneshot::Sender<Reply>, reply: Reply) {
-        // The client may have gone away.
+        // The client may have disconnected.
         let _ = to.send(reply);
     }
 
-    /// Sends what this turn has queued.
+    /// Sends all buffered messages and replies.
     fn flush(&mut self);
 
-    /// Reports a fact to membership.
-    fn report(&mut self, fact: Fact);
+    /// Forwards a report from the replica to the membership state machine.
+    fn report(&mut self, report: Report);
 }
 
-/// Parts that a shard is made of.
+/// The dependencies of a [`Shard`].
 pub(crate) struct Parts<O> {
     pub(crate) id: ShardId,
     /// Number of shards of the node.
@@ -103,42 +103,43 @@ pub(crate) struct Parts<O> {
 pub(crate) struct Shard<O> {
     parts: Parts<O>,
     timers: Timers,
-    /// Clients' requests in flight, by number.
-    replies: BTreeMap<u64, Waiting>,
-    /// Number of the next request. Numbers are unique among all shards, for the run of the node.
+    /// Client requests in flight, by request number.
+    replies: BTreeMap<u64, PendingRequest>,
+    /// The next request number. Numbers are unique across all shards of this incarnation.
     next_number: u64,
-    /// Barriers that are not durable yet, in the order of their steps.
-    barriers: VecDeque<Barrier>,
-    /// Peers' requests for pages that are queued.
+    /// Requested fsyncs that have not completed, in step order.
+    pending_syncs: VecDeque<PendingSync>,
+    /// Queued page requests from peers.
     page_queue: PageQueue,
-    /// Steps of this turn, for the committer.
+    /// Write batches of this turn that have not been sent to the committer yet.
     commits: Vec<Commit>,
-    /// Bytes of these steps.
+    /// Total size of `commits`.
     commit_bytes: usize,
-    /// Whether the committer has stopped the node: no later step will ever be acknowledged.
+    /// Whether the committer has failed. No later write will be acknowledged.
     has_failed: bool,
-    /// Bytes of the objects of requests in flight, as they were last counted.
+    /// Bytes currently charged to the memory budget for the objects of in-flight requests.
     in_flight_bytes: usize,
     effects: Vec<Effect>,
-    /// Number of hints handed off in the present pass.
+    /// Number of hints sent in the current handoff pass.
     handed_over: u64,
-    /// Start of the turn.
+    /// Start time of the current turn.
     now: Instant,
 }
 
 /// A client's request in flight.
-struct Waiting {
+struct PendingRequest {
     reply: oneshot::Sender<Reply>,
     kind: RequestKind,
     began: Instant,
 }
 
-/// A barrier that the core has asked for.
-struct Barrier {
+/// An fsync that the core is waiting for.
+struct PendingSync {
     /// Step that must be durable.
     step: u64,
-    ticket: Ticket,
-    /// Arrival of the message that is acknowledged after the barrier, if a client waits for that.
+    token: SyncToken,
+    /// Arrival time of the peer message to acknowledge after the fsync, if it is part of a client
+    /// request.
     since: Option<Instant>,
 }
 
@@ -149,7 +150,7 @@ impl<O: Outbound> Shard<O> {
             parts,
             timers: Timers::default(),
             replies: BTreeMap::new(),
-            barriers: VecDeque::new(),
+            pending_syncs: VecDeque::new(),
             page_queue: PageQueue::default(),
             commits: Vec::new(),
             commit_bytes: 0,
@@ -161,7 +162,7 @@ impl<O: Outbound> Shard<O> {
         }
     }
 
-    /// Runs until the shard is told to stop, and returns its trees.
+    /// Runs the event loop until the shard is stopped, and returns its Merkle trees.
     pub(crate) fn run(mut self) -> KeptTrees {
         loop {
             self.now = Instant::now();
@@ -175,7 +176,7 @@ impl<O: Outbound> Shard<O> {
         self.parts.replica.into_trees()
     }
 
-    /// Processes queued events and due timers, then sends what follows from them.
+    /// Processes queued events and due timers, then flushes the resulting messages and writes.
     fn run_turn(&mut self, first: Option<ShardEvent>) -> ControlFlow<()> {
         let mut inputs = 0;
         let flow = self.handle_queued(first, &mut inputs);
@@ -185,7 +186,7 @@ impl<O: Outbound> Shard<O> {
         if self.end_turn(inputs) == ControlFlow::Break(()) { ControlFlow::Break(()) } else { flow }
     }
 
-    /// Processes the queued events of a turn, and counts their steps.
+    /// Processes queued events up to the turn's limit, adding the number of steps to `inputs`.
     fn handle_queued(
         &mut self,
         mut first: Option<ShardEvent>,
@@ -200,8 +201,8 @@ impl<O: Outbound> Shard<O> {
         ControlFlow::Continue(())
     }
 
-    /// Fires the timers that are due, unless an earlier one of them has cancelled or reset them. A
-    /// timer that one of them sets to "now" fires in the next turn.
+    /// Fires the due timers and returns how many fired. A timer is skipped if an earlier one has
+    /// cancelled or reset it. A timer set with zero delay fires in the next turn.
     fn fire_due(&mut self) -> usize {
         let mut steps = 0;
         for due in self.timers.due(self.now) {
@@ -215,7 +216,7 @@ impl<O: Outbound> Shard<O> {
 
     /// Processes an event. Returns its number of steps, or `None` if the shard must stop.
     fn handle(&mut self, event: ShardEvent) -> Option<usize> {
-        if self.has_ended() {
+        if self.must_stop() {
             return None;
         }
         match event {
@@ -227,7 +228,7 @@ impl<O: Outbound> Shard<O> {
             ShardEvent::Messages { from, messages, at, .. } => {
                 let count = messages.len();
                 for message in messages {
-                    if self.has_ended() {
+                    if self.must_stop() {
                         return None;
                     }
                     self.message(from, message, at);
@@ -244,26 +245,26 @@ impl<O: Outbound> Shard<O> {
             }
             ShardEvent::Copies { query, reply } => {
                 let page = self.parts.replica.copies(&self.parts.storage, &query);
-                // Whoever asked may have gone away.
+                // The requester may have disconnected.
                 let _ = reply.send(page);
                 Some(1)
             }
-            // The client has had its quorum from other nodes, or has given up.
+            // The client already has a quorum from other nodes, or has timed out.
             ShardEvent::List { reply, .. } if reply.is_closed() => Some(1),
             ShardEvent::List { query, reply } => {
                 let storage = &mut self.parts.storage;
                 let page = storage.view().map(|view| (view, storage.list(&query)));
-                // The client may have gone away meanwhile.
+                // The client may have disconnected meanwhile.
                 let _ = reply.send(page);
                 Some(1)
             }
-            ShardEvent::Durable => Some(self.return_tickets()),
+            ShardEvent::Durable => Some(self.complete_syncs()),
             ShardEvent::Stop => None,
         }
     }
 
-    /// Whether nothing is to be processed any more, however much is queued.
-    fn has_ended(&self) -> bool {
+    /// Returns whether the shard must stop without processing the rest of its inbox.
+    fn must_stop(&self) -> bool {
         self.has_failed || self.parts.receiver.has_stopped()
     }
 
@@ -272,22 +273,23 @@ impl<O: Outbound> Shard<O> {
             return;
         }
         if !self.parts.memory.has_room() {
-            // The requests before it have taken what was free when it was queued.
+            // Earlier requests have used up the memory that was free when this one was queued.
             let refused = Response::Refused(Refusal::Overloaded);
             let kind = RequestKind::of(&request.operation);
-            self.parts.metrics.answered(kind, &refused, Duration::ZERO);
+            self.parts.metrics.record_response(kind, &refused, Duration::ZERO);
             return self.parts.outbound.reply(reply, refused.into());
         }
         let number = self.next_number;
         self.next_number += u64::from(self.parts.shards);
         let kind = RequestKind::of(&request.operation);
-        self.replies.insert(number, Waiting { reply, kind, began: self.now });
+        self.replies.insert(number, PendingRequest { reply, kind, began: self.now });
         self.step(Input::Request { number, request });
     }
 
-    /// Ends the reads for whose replies nobody waits any more. A write goes on.
+    /// Cancels the reads whose clients have stopped waiting, and returns their number. Writes are
+    /// never cancelled.
     fn abandon_reads(&mut self) -> usize {
-        let is_abandoned = |(number, waiting): (&u64, &Waiting)| {
+        let is_abandoned = |(number, waiting): (&u64, &PendingRequest)| {
             (waiting.kind.is_read() && waiting.reply.is_closed()).then_some(*number)
         };
         let abandoned: Vec<u64> = self.replies.iter().filter_map(is_abandoned).collect();
@@ -298,7 +300,7 @@ impl<O: Outbound> Shard<O> {
         abandoned.len()
     }
 
-    /// Processes a peer's message that arrived `at` this time. A request for a page is queued.
+    /// Processes a peer message that arrived at time `at`. Page requests are queued instead.
     fn message(&mut self, from: NodeId, message: Message, at: Instant) {
         match message.priority() {
             Priority::Page => {
@@ -311,8 +313,8 @@ impl<O: Outbound> Shard<O> {
         }
     }
 
-    /// Answers one queued request for a page, if it is due. There is one a turn, so that clients'
-    /// requests come in between.
+    /// Serves one queued page request, unless throttled. Serving only one per turn keeps background
+    /// work from starving client requests.
     fn serve_page(&mut self) -> usize {
         let Some((from, message)) = self.page_queue.take(self.now) else { return 0 };
         self.step(Input::Message { from, message });
@@ -320,17 +322,19 @@ impl<O: Outbound> Shard<O> {
         1
     }
 
-    /// Returns to the core the tickets of all steps that are durable now.
-    fn return_tickets(&mut self) -> usize {
+    /// Reports all completed fsyncs to the core, and returns their number.
+    fn complete_syncs(&mut self) -> usize {
         let durable = self.parts.watermarks.take(self.parts.id);
         self.parts.storage.trim(durable);
         let mut steps = 0;
-        while self.barriers.front().is_some_and(|barrier| barrier.step <= durable) {
-            let Some(Barrier { ticket, since, .. }) = self.barriers.pop_front() else { break };
+        while self.pending_syncs.front().is_some_and(|sync| sync.step <= durable) {
+            let Some(PendingSync { token, since, .. }) = self.pending_syncs.pop_front() else {
+                break;
+            };
             if let Some(since) = since {
                 self.parts.throttle.observe(Foreground::Copy, self.now.duration_since(since));
             }
-            self.step(Input::Synced(ticket));
+            self.step(Input::Synced(token));
             steps += 1;
         }
         steps
@@ -340,8 +344,8 @@ impl<O: Outbound> Shard<O> {
         self.step_since(input, None);
     }
 
-    /// One input: one step of the core, and one batch. `since` is the arrival of a message that a
-    /// client's request waits for.
+    /// Runs one step of the core, applies its effects and buffers its writes as one batch. `since`
+    /// is the input's arrival time if it is a peer message for a client request.
     fn step_since(&mut self, input: Input, since: Option<Instant>) {
         let hands_off = matches!(input, Input::Timeout(Timer::Handoff));
         let mut effects = std::mem::take(&mut self.effects);
@@ -350,16 +354,16 @@ impl<O: Outbound> Shard<O> {
         if hands_off {
             self.count_hints(&effects);
         }
-        let mut barrier = false;
+        let mut needs_sync = false;
         for effect in effects.drain(..) {
             match effect {
                 Effect::Reply { number, response } => self.reply(number, response),
                 Effect::Send { to, message } => self.parts.outbound.send(to, message),
-                Effect::Sync(ticket) => {
-                    barrier = true;
-                    self.barriers.push_back(Barrier {
+                Effect::Sync(token) => {
+                    needs_sync = true;
+                    self.pending_syncs.push_back(PendingSync {
                         step: self.parts.storage.step(),
-                        ticket,
+                        token,
                         since,
                     });
                 }
@@ -372,7 +376,7 @@ impl<O: Outbound> Shard<O> {
                     self.timers.set(self.now, timer, after_ms);
                 }
                 Effect::CancelTimer(timer) => self.timers.cancel(timer),
-                Effect::Report(fact) => self.report(fact),
+                Effect::Report(report) => self.report(report),
             }
         }
         self.effects = effects;
@@ -380,7 +384,7 @@ impl<O: Outbound> Shard<O> {
         if !wrote.is_empty() {
             self.parts.status.exchanges.wrote(wrote.iter().copied());
         }
-        if barrier || !wrote.is_empty() {
+        if needs_sync || !wrote.is_empty() {
             let commit = self.parts.storage.end_step();
             self.commit_bytes += commit.bytes();
             self.commits.push(commit);
@@ -391,12 +395,12 @@ impl<O: Outbound> Shard<O> {
         self.count_in_flight();
     }
 
-    /// Counts the objects of requests in flight, unless little has changed.
+    /// Updates the memory charged for in-flight objects. Small changes are skipped.
     fn count_in_flight(&mut self) {
-        const LITTLE: usize = 64 << 10;
+        const MIN_CHANGE_BYTES: usize = 64 << 10;
         let before = self.in_flight_bytes;
         let now = self.parts.replica.object_bytes();
-        if now.abs_diff(before) >= LITTLE {
+        if now.abs_diff(before) >= MIN_CHANGE_BYTES {
             let part = self.parts.memory.part(Part::InFlight);
             part.add(now);
             part.leave(before);
@@ -404,7 +408,8 @@ impl<O: Outbound> Shard<O> {
         }
     }
 
-    /// Sends messages first, so that peers work while the disk does.
+    /// Flushes messages, then sends writes to the committer, so that replication overlaps with the
+    /// local fsync.
     fn send_commits(&mut self) {
         self.parts.outbound.flush();
         self.commit_bytes = 0;
@@ -416,44 +421,44 @@ impl<O: Outbound> Shard<O> {
         }
     }
 
-    fn report(&mut self, fact: Fact) {
-        match fact {
-            Fact::Compared { tree, with, outcome } => {
+    fn report(&mut self, report: Report) {
+        match report {
+            Report::Compared { tree, with, outcome } => {
                 self.parts.metrics.compared(outcome);
                 self.parts.status.exchanges.ended((tree, with), outcome, self.now);
             }
-            Fact::Adopted(_) => {
+            Report::Adopted(_) => {
                 let replica = &self.parts.replica;
                 self.parts.status.exchanges.adopted(replica.exchanges(), replica.trees_left());
-                self.parts.outbound.report(fact);
+                self.parts.outbound.report(report);
             }
-            Fact::Answered(_)
-            | Fact::Silent(_)
-            | Fact::Newer(_)
-            | Fact::CaughtUp(_)
-            | Fact::Drained(_)
-            | Fact::ComparedAll(_)
-            | Fact::Damaged(_)
-            | Fact::Reap { .. } => self.parts.outbound.report(fact),
-            Fact::Reaped(freed) => {
+            Report::Responded(_)
+            | Report::Silent(_)
+            | Report::Newer(_)
+            | Report::CaughtUp(_)
+            | Report::Drained(_)
+            | Report::ComparedAll(_)
+            | Report::Corrupt(_)
+            | Report::Reap { .. } => self.parts.outbound.report(report),
+            Report::Reaped(freed) => {
                 self.parts.metrics.reaped(&freed);
                 self.parts.status.freed.add(&freed);
             }
-            Fact::ReapEnded { .. } => {
-                self.parts.status.reaps_at.store(0, Ordering::Relaxed);
-                self.parts.outbound.report(fact);
+            Report::ReapEnded { .. } => {
+                self.parts.status.reap_permille.store(0, Ordering::Relaxed);
+                self.parts.outbound.report(report);
             }
-            // Verdicts are counted by the shard that began the round.
-            Fact::Judged { .. } => {}
+            // Reap verdicts are counted by the shard that started the round.
+            Report::Judged { .. } => {}
         }
     }
 
-    /// Counts the hints that a handoff step has sent, and the pass if it ends. Such a step sends
-    /// nothing but hints.
+    /// Counts the hints that a handoff step sent, and publishes the totals at the end of a pass.
+    /// Every message of a handoff step is a hint.
     fn count_hints(&mut self, effects: &[Effect]) {
         let is_hint = |effect: &&Effect| matches!(effect, Effect::Send { .. });
         self.handed_over += effects.iter().filter(is_hint).count() as u64;
-        // Within a pass the timer yields to requests, and after it not.
+        // The handoff timer is throttled (`yields`) within a pass, but not between passes.
         let ends_pass = |effect: &Effect| {
             matches!(effect, Effect::SetTimer { timer: Timer::Handoff, yields: false, .. })
         };
@@ -462,22 +467,20 @@ impl<O: Outbound> Shard<O> {
             let status = &self.parts.status;
             status.handed_over.store(std::mem::take(&mut self.handed_over), Ordering::Relaxed);
             status.hints.store(self.parts.storage.hints(), Ordering::Relaxed);
-            // Released after the count, so that whoever sees the new pass sees its hints too.
+            // Release ordering: a thread that sees the new pass count also sees its hint counts.
             status.passes.fetch_add(1, Ordering::Release);
         }
     }
 
     fn reply(&mut self, number: u64, response: Response) {
-        let Some(Waiting { reply, kind, began }) = self.replies.remove(&number) else {
-            unreachable!(
-                "the core replies once to each request, and request {number} has its reply"
-            );
+        let Some(PendingRequest { reply, kind, began }) = self.replies.remove(&number) else {
+            unreachable!("the core replied to request {number}, which is not in flight");
         };
-        self.parts.metrics.answered(kind, &response, began.elapsed());
+        self.parts.metrics.record_response(kind, &response, began.elapsed());
         self.parts.outbound.reply(reply, Reply::counted(response, &self.parts.memory));
     }
 
-    /// Ends the turn: sends what it has brought forth.
+    /// Flushes the turn's messages and writes, and publishes the shard's status.
     fn end_turn(&mut self, inputs: usize) -> ControlFlow<()> {
         self.send_commits();
         if self.has_failed {
@@ -489,13 +492,13 @@ impl<O: Outbound> Shard<O> {
         status.catching_up.store(self.parts.replica.catching_up(), Ordering::Relaxed);
         status.exchanges.building(self.parts.replica.trees_left());
         if let Some(permille) = self.parts.replica.reaped_permille() {
-            status.reaps_at.store(permille, Ordering::Relaxed);
+            status.reap_permille.store(permille, Ordering::Relaxed);
         }
         status.hints.store(self.parts.storage.hints(), Ordering::Relaxed);
         status.unrepaired.store(self.parts.replica.unrepaired(), Ordering::Relaxed);
-        let looks = self.parts.replica.is_looking_for_damage();
-        status.looks_for_damage.store(looks, Ordering::Relaxed);
-        status.unsynced.store(self.barriers.len(), Ordering::Relaxed);
+        let is_scanning = self.parts.replica.is_scanning_for_corruption();
+        status.is_scanning_for_corruption.store(is_scanning, Ordering::Relaxed);
+        status.unsynced.store(self.pending_syncs.len(), Ordering::Relaxed);
         status.clock_entries.store(self.parts.storage.clock_entries(), Ordering::Relaxed);
         status.step.store(self.parts.storage.step() - 1, Ordering::Relaxed);
         ControlFlow::Continue(())

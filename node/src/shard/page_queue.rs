@@ -1,26 +1,25 @@
 //! Page queue: peers' requests for pages of background work, answered one at a time after clients'
 //! requests.
 //!
-//! To the peer that asks, a long queue looks like a slow network: it asks again, or asks another
-//! node.
+//! To the requesting peer, a long queue looks like a slow network: it retries or uses another node.
 
 use std::{collections::VecDeque, time::Instant};
 
 use cartwheel_protocol::{Message, id::NodeId};
 
-/// Limit of queued requests. A peer has few in flight at a time.
+/// Maximum number of queued requests. Each peer has only a few in flight.
 const LIMIT: usize = 256;
 
-/// Queue of one shard.
+/// The pending page requests of one shard.
 #[derive(Debug, Default)]
 pub(super) struct PageQueue {
     queue: VecDeque<(NodeId, Message)>,
-    /// End of the pause after the last page.
+    /// End of the throttling delay that follows the last page served.
     paused_until: Option<Instant>,
 }
 
 impl PageQueue {
-    /// Queues a request, only once however often it is sent. Returns false if there is no room.
+    /// Queues a request, ignoring duplicates. Returns false if the queue is full.
     pub(super) fn push(&mut self, from: NodeId, message: Message) -> bool {
         let request = (from, message);
         if self.queue.contains(&request) {
@@ -33,18 +32,18 @@ impl PageQueue {
         has_room
     }
 
-    /// Time at which the next request is due, if there is one and a pause before it.
+    /// Returns the end of the throttling delay, if a request is queued.
     pub(super) fn next(&self) -> Option<Instant> {
         self.queue.front().and(self.paused_until)
     }
 
-    /// Takes the next request, if it is due.
+    /// Dequeues the next request, unless the queue is paused.
     pub(super) fn take(&mut self, now: Instant) -> Option<(NodeId, Message)> {
         let is_paused = self.paused_until.is_some_and(|until| now < until);
         if is_paused { None } else { self.queue.pop_front() }
     }
 
-    /// Pauses until this time.
+    /// Delays the next request until `until`.
     pub(super) fn pause(&mut self, until: Instant) {
         self.paused_until = Some(until);
     }

@@ -2,24 +2,25 @@
 
 use cartwheel_protocol::{format, request::Response};
 
-use crate::load::memory::{Held, Memory, Part};
+use crate::load::memory::{Memory, Part, Reservation};
 
-/// Size in bytes from which a response is counted. Smaller ones are bounded by their number.
+/// Minimum size of a response that counts against the memory budget, in bytes. Smaller responses
+/// are bounded by the limit on requests in flight.
 const COUNTED_FROM: usize = 16 << 10;
 
-/// A response, and its bytes in the node's budget until the client has it.
+/// A response with its memory reservation, which is held until the response has been sent.
 #[derive(Debug)]
 pub(crate) struct Reply {
     pub(crate) response: Response,
-    pub(crate) memory: Option<Held>,
+    pub(crate) memory: Option<Reservation>,
 }
 
 impl Reply {
-    /// Counts a response twice if it is large: it is there once more while it is encoded, and while
-    /// it is written.
+    /// Wraps a response. A large one reserves twice its size, because encoding and sending each
+    /// need a second copy.
     pub(crate) fn counted(response: Response, memory: &Memory) -> Self {
         let bytes = format::response_size_hint(&response);
-        let memory = (bytes >= COUNTED_FROM).then(|| memory.hold(Part::Answers, 2 * bytes));
+        let memory = (bytes >= COUNTED_FROM).then(|| memory.hold(Part::Responses, 2 * bytes));
         Self { response, memory }
     }
 }

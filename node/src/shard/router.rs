@@ -1,7 +1,7 @@
 //! Router: sends clients' requests and peers' messages to the shard of their partition.
 //!
-//! The router waits for no shard. With a full inbox a client is refused ("overloaded", nothing was
-//! started) and a peer's messages are dropped, which the protocol takes for loss on the network.
+//! The router never blocks on a full inbox. Client requests are then refused as overloaded, without
+//! effect, and peer messages are dropped, which the protocol treats as message loss.
 
 use std::{
     sync::{Arc, OnceLock},
@@ -35,23 +35,22 @@ use crate::{
     system::clock::WallClock,
 };
 
-/// A read that waits for its reply. Dropped without one, it tells the shard that nobody waits any
-/// more.
-struct Waiting<'a>(Option<&'a Inbox>);
+/// A guard that tells the shard to cancel a read if it is dropped before the reply arrives.
+struct CancelOnDrop<'a>(Option<&'a Inbox>);
 
-impl Drop for Waiting<'_> {
+impl Drop for CancelOnDrop<'_> {
     fn drop(&mut self) {
         if let Some(inbox) = self.0 {
-            // A shard that has ended has no reads.
+            // A stopped shard has no reads to cancel.
             let _: Result<(), Refused> = inbox.notify(ShardEvent::Abandoned);
         }
     }
 }
 
-/// Inboxes of all shards of a node.
+/// Dispatches events to the inboxes of the node's shards.
 pub(crate) struct Router {
     inboxes: Vec<Inbox>,
-    /// Fixed for the cluster's life, and unknown before the first view.
+    /// The partition count. It is set by the first view and never changes.
     partitions: OnceLock<Partitions>,
     throttle: Arc<Throttle>,
     memory: Arc<Memory>,
@@ -83,19 +82,19 @@ impl Router {
         }
     }
 
-    /// Memory of the node, with all that waits in it.
+    /// Returns the node's memory budget.
     pub(crate) fn memory(&self) -> &Memory {
         &self.memory
     }
 
-    /// Has a client's request carried out.
+    /// Sends a client request to its shard and waits for the reply.
     pub(crate) async fn request(&self, mut request: Request) -> Reply {
         let refused = |refusal| Reply::from(Response::Refused(refusal));
         let Some(_request) = self.drain.enter() else {
             return refused(Refusal::NotReady);
         };
         stamp(&mut request, self.now_us());
-        // Without a view there are no owners.
+        // Requests cannot be routed before the first view.
         let Some(partitions) = self.partitions.get() else {
             return refused(Refusal::NotReady);
         };
@@ -106,7 +105,7 @@ impl Router {
         let partition = partitions.of(&request.key);
         let began = Instant::now();
         let is_read = request.operation.is_read();
-        let (reply, answer) = oneshot::channel();
+        let (reply, receiver) = oneshot::channel();
         match self.inbox(partition).request(request, reply) {
             Ok(()) => {}
             Err(Refused::Full) => {
@@ -115,12 +114,12 @@ impl Router {
             }
             Err(Refused::Stopped) => return refused(Refusal::NotReady),
         }
-        // The outcome is unknown if the shard ends before it answers.
-        let mut waiting = Waiting(is_read.then(|| self.inbox(partition)));
+        // The outcome is unknown if the shard stops before it replies.
+        let mut waiting = CancelOnDrop(is_read.then(|| self.inbox(partition)));
         let unknown = || refused(Refusal::Unavailable { have: 0, need: 1 });
-        let reply = answer.await.unwrap_or_else(|_| unknown());
+        let reply = receiver.await.unwrap_or_else(|_| unknown());
         waiting.0 = None;
-        // A definite refusal is quick whatever the load, and says nothing about latency.
+        // Definite refusals are fast under any load, so they would skew the latency samples.
         if !matches!(&reply.response, Response::Refused(refusal) if refusal.is_definite()) {
             let kind = if is_read { Foreground::Read } else { Foreground::Write };
             self.throttle.observe(kind, began.elapsed());
@@ -128,18 +127,18 @@ impl Router {
         reply
     }
 
-    /// Reads a page of what the partition's shard holds.
+    /// Reads a page of a partition's local records, for a backup.
     pub(crate) async fn copies(&self, query: CopyQuery) -> Result<CopyPage, CopyError> {
         let partitions = self.partitions.get().ok_or(CopyError::NoView)?;
         if query.partition.0 >= partitions.count() {
-            let most = partitions.count() - 1;
-            let why = format!("there is no partition {}; the last is q{most}", query.partition);
+            let last = partitions.count() - 1;
+            let why = format!("there is no partition {}; the last is q{last}", query.partition);
             return Err(CopyError::Invalid(why));
         }
-        let (reply, answer) = oneshot::channel();
-        let asked = self.inbox(query.partition).notify(ShardEvent::Copies { query, reply });
-        asked.map_err(|_: Refused| CopyError::Busy)?;
-        answer.await.map_err(|_| CopyError::Busy)?.ok_or(CopyError::NoView)
+        let (reply, receiver) = oneshot::channel();
+        let queued = self.inbox(query.partition).notify(ShardEvent::Copies { query, reply });
+        queued.map_err(|_: Refused| CopyError::Busy)?;
+        receiver.await.map_err(|_| CopyError::Busy)?.ok_or(CopyError::NoView)
     }
 
     /// Reads a page of keys from every shard that the query concerns, and merges them into the page
@@ -159,26 +158,26 @@ impl Router {
             return Err(CopyError::Invalid(format!("a key has at most {MAX_KEY} bytes")));
         }
         let query = Arc::new(query);
-        let mut answers = Vec::new();
+        let mut receivers = Vec::new();
         // Consecutive partitions belong to different shards.
         for partition in partitions.take(self.inboxes.len()) {
-            let (reply, answer) = oneshot::channel();
+            let (reply, receiver) = oneshot::channel();
             let event = ShardEvent::List { query: query.clone(), reply };
             self.inbox(Partition(partition)).notify(event).map_err(|_| CopyError::Busy)?;
-            answers.push(answer);
+            receivers.push(receiver);
         }
         let mut views = Vec::new();
         let mut keys = Vec::new();
         let mut next = Position::start_of(query.end);
-        for answer in answers {
+        for receiver in receivers {
             let (view, page) =
-                answer.await.map_err(|_| CopyError::Busy)?.ok_or(CopyError::NoView)?;
+                receiver.await.map_err(|_| CopyError::Busy)?.ok_or(CopyError::NoView)?;
             views.push(view);
             keys.extend(page.keys);
             next = next.min(page.next);
         }
         let view = views[0];
-        if views.iter().any(|other| other.era() != view.era()) {
+        if views.iter().any(|other| other.epoch() != view.epoch()) {
             return Err(CopyError::Busy);
         }
         keys.retain(|(position, _)| *position < next);
@@ -190,8 +189,8 @@ impl Router {
         Ok(ListPage { node: node.0, view, keys, next })
     }
 
-    /// Delivers a peer's messages. Returns whether the shards took all of them. The messages of one
-    /// batch for one shard stay in order.
+    /// Routes a peer's messages to their shards, preserving the order within each shard. Returns
+    /// false if any were dropped.
     pub(crate) fn deliver(&self, from: NodeId, messages: Vec<Message>) -> bool {
         self.received.increment(messages.len() as u64);
         if self.inboxes.len() == 1 {
@@ -201,16 +200,16 @@ impl Router {
         for message in messages {
             by_shard[self.shard(message.partition())].push(message);
         }
-        let mut took_all = true;
+        let mut accepted_all = true;
         for (shard, messages) in by_shard.into_iter().enumerate() {
             if !messages.is_empty() {
-                took_all &= self.deliver_to(shard, from, messages);
+                accepted_all &= self.deliver_to(shard, from, messages);
             }
         }
-        took_all
+        accepted_all
     }
 
-    /// Sends an input to every shard: a suspicion, or a lack of disk space.
+    /// Sends an input, such as a suspicion or a change in free disk space, to every shard.
     pub(crate) fn broadcast(&self, input: &Input) {
         self.notify_all(|| ShardEvent::Input(input.clone()));
     }
@@ -218,7 +217,7 @@ impl Router {
     /// Sends an input to one shard.
     pub(crate) fn send(&self, shard: u16, input: Input) {
         if let Some(inbox) = self.inboxes.get(usize::from(shard)) {
-            // A shard that has ended needs no input.
+            // The shard may have stopped already.
             let _: Result<(), Refused> = inbox.notify(ShardEvent::Input(input));
         }
     }
@@ -229,17 +228,17 @@ impl Router {
         self.notify_all(|| ShardEvent::View(view.clone()));
     }
 
-    /// Tells every shard to end after what is queued.
+    /// Stops every shard. Queued events are discarded.
     pub(crate) fn stop(&self) {
         self.notify_all(|| ShardEvent::Stop);
     }
 
-    /// Refuses clients from now on, but not peers.
+    /// Starts refusing client requests. Peer messages are still accepted.
     pub(crate) fn drain(&self) {
         self.drain.begin();
     }
 
-    /// Whether clients are refused.
+    /// Returns whether client requests are being refused because of a shutdown.
     pub(crate) fn is_draining(&self) -> bool {
         self.drain.has_begun()
     }
@@ -257,16 +256,16 @@ impl Router {
 
     fn deliver_to(&self, shard: usize, from: NodeId, messages: Vec<Message>) -> bool {
         let count = messages.len() as u64;
-        let took = self.inboxes[shard].messages(from, messages).is_ok();
-        if !took {
+        let accepted = self.inboxes[shard].messages(from, messages).is_ok();
+        if !accepted {
             self.dropped_messages.increment(count);
         }
-        took
+        accepted
     }
 
     fn notify_all(&self, event: impl Fn() -> ShardEvent) {
         for inbox in &self.inboxes {
-            // A shard that has ended needs no input.
+            // The shard may have stopped already.
             let _: Result<(), Refused> = inbox.notify(event());
         }
     }
@@ -284,13 +283,13 @@ impl Router {
         self.clock
     }
 
-    /// The wall clock in microseconds since 1970.
+    /// Returns the wall-clock time in microseconds since the Unix epoch.
     fn now_us(&self) -> u64 {
         u64::try_from(self.clock.since_1970().as_micros()).unwrap_or(u64::MAX)
     }
 }
 
-/// Puts the wall clock into a put: the one place where a clock meets the data.
+/// Timestamps a put. This is the only place where the node's wall clock enters stored values.
 fn stamp(request: &mut Request, now_us: u64) {
     match &mut request.operation {
         Operation::Put { time_us, .. } => *time_us = now_us,

@@ -1,4 +1,4 @@
-//! Status of a shard, for the threads that answer status and metrics.
+//! Shard status: counters that other threads read to serve `status` and the metrics.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 
@@ -12,29 +12,29 @@ use super::Exchanges;
 pub(crate) struct ShardStatus {
     /// Number of requests in flight.
     pub(crate) pending: AtomicUsize,
-    /// Number of steps whose barrier is not durable yet.
+    /// Number of requested fsyncs that have not completed.
     pub(crate) unsynced: AtomicUsize,
-    /// Number of the newest step.
+    /// Sequence number of the last step sent to the committer.
     pub(crate) step: AtomicU64,
     /// Number of partitions that are still catching up.
     pub(crate) catching_up: AtomicUsize,
-    /// Number of known damaged records that are not repaired yet.
+    /// Number of known corrupt records that have not been repaired yet.
     pub(crate) unrepaired: AtomicUsize,
-    /// Whether the scan for damage that follows each start is still running.
-    pub(crate) looks_for_damage: AtomicBool,
+    /// Whether the startup scan for corrupt records is still running.
+    pub(crate) is_scanning_for_corruption: AtomicBool,
     /// Number of completed handoff passes over the hints.
     pub(crate) passes: AtomicU64,
-    /// Number of hints that the last of these passes sent.
+    /// Number of hints sent in the last handoff pass.
     pub(crate) handed_over: AtomicU64,
-    /// Number of hints that the shard owes.
+    /// Number of hints that await handoff.
     pub(crate) hints: AtomicU64,
-    /// Outcomes of the exchanges of trees.
+    /// Outcomes of anti-entropy exchanges.
     pub(crate) exchanges: Exchanges,
-    /// Progress of the run of reap rounds, in thousandths of the partitions; 0 without a run.
-    pub(crate) reaps_at: AtomicU32,
+    /// Progress of the current reap run, in thousandths of the partitions; 0 when idle.
+    pub(crate) reap_permille: AtomicU32,
     /// Data that reap rounds have freed.
     pub(crate) freed: FreedCounts,
-    /// Most entries of a version vector written since the start.
+    /// Length of the largest version vector written since startup.
     pub(crate) clock_entries: AtomicUsize,
 }
 
@@ -56,7 +56,7 @@ impl FreedCounts {
         self.bytes.fetch_add(freed.bytes, Ordering::Relaxed);
     }
 
-    /// The sums, as clients see them.
+    /// Returns the totals in their RPC representation.
     pub(crate) fn sums(&self) -> Seen {
         Seen {
             records: self.records.load(Ordering::Relaxed),

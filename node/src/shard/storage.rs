@@ -1,11 +1,11 @@
 //! Shard storage: a shard's records, over the overlay of its uncommitted writes.
 //!
-//! A record is encoded in the newest format and sealed with a checksum. A record that does not open
-//! is damaged, never absent. A shard sees the records of its own partitions only; those of others
-//! may be changing in another thread.
+//! Records are written in the newest format with a checksum. A record that fails verification or
+//! decoding is reported as corrupt, never as absent. A shard sees only its own partitions, because
+//! other threads may be modifying the rest.
 //!
-//! The core's [`Storage`] has no errors: an engine that cannot read, or cannot list its keys, stops
-//! the node (fail-stop).
+//! The core's [`Storage`] trait is infallible, so the node halts (fail-stop) if the engine cannot
+//! read or cannot list its keys.
 
 use std::{cell::RefCell, collections::BTreeSet};
 
@@ -32,9 +32,9 @@ use crate::{
     store::{RECORDS, engine_key},
 };
 
-/// First key after all records.
+/// Exclusive upper bound of the engine keys that hold records.
 const RECORDS_END: &[u8] = &[RECORDS + 1];
-/// Number of damaged records that are remembered, so that each is logged once.
+/// Maximum number of corrupt keys remembered to suppress duplicate log messages.
 const MAX_LOGGED: usize = 1_024;
 
 /// Records of one shard's partitions.
@@ -45,18 +45,18 @@ pub(crate) struct ShardStorage {
     shard: ShardId,
     /// Number of shards of the node.
     shards: u16,
-    /// Partitions to which the present step has written.
+    /// Partitions written in the current step.
     wrote: Vec<Partition>,
-    /// Most entries of a version vector written so far. Rule V6 asks for this count: only reap
-    /// rounds remove entries.
+    /// Length of the largest version vector written so far. It is monitored because only reap
+    /// rounds prune entries (rule V6).
     clock_entries: usize,
     hints: RefCell<HintCount>,
-    damaged: Counter,
+    corrupt: Counter,
     logged: RefCell<BTreeSet<Bytes>>,
     key_trace: Option<KeyTrace>,
 }
 
-/// Shard of a partition, where a node has this many shards.
+/// Returns the shard responsible for `partition` on a node with `shards` shards.
 pub(crate) fn shard_of(partition: Partition, shards: u16) -> ShardId {
     ShardId((partition.0 % u32::from(shards)) as u16)
 }
@@ -67,11 +67,11 @@ impl ShardStorage {
         overlay: Overlay,
         shard: ShardId,
         shards: u16,
-        damaged: Counter,
+        corrupt: Counter,
     ) -> Self {
         let wrote = Vec::new();
         let logged = RefCell::default();
-        let cache = RecordCache::within(0).into();
+        let cache = RecordCache::with_capacity(0).into();
         Self {
             overlay,
             cache,
@@ -81,60 +81,60 @@ impl ShardStorage {
             wrote,
             clock_entries: 0,
             hints: HintCount::new(me).into(),
-            damaged,
+            corrupt,
             logged,
             key_trace: None,
         }
     }
 
-    /// Has records kept in so many bytes of memory.
+    /// Enables a record cache of the given size.
     pub(crate) fn with_cache(self, bytes: u64) -> Self {
-        Self { cache: RecordCache::within(bytes).into(), ..self }
+        Self { cache: RecordCache::with_capacity(bytes).into(), ..self }
     }
 
-    /// Has a key trace kept.
+    /// Sets the key trace, which logs the changes made by every write.
     pub(crate) fn with_key_trace(self, key_trace: Option<KeyTrace>) -> Self {
         Self { key_trace, ..self }
     }
 
-    /// Begins a step with this input.
+    /// Passes the input of a new step to the hint counter and the key trace.
     pub(crate) fn begin_step(&mut self, input: &Input) {
         self.hints.get_mut().begin_step(input);
         self.key_trace.iter_mut().for_each(|key_trace| key_trace.begin(input));
     }
 
-    /// Number of the present step.
+    /// Returns the sequence number of the current step.
     pub(crate) fn step(&self) -> u64 {
         self.overlay.step()
     }
 
-    /// Partitions to which the present step has written, none twice in a row.
+    /// Returns the partitions written in the current step, without consecutive duplicates.
     pub(crate) fn wrote(&self) -> &[Partition] {
         &self.wrote
     }
 
-    /// Returns the number of hints that the shard owes.
+    /// Returns the number of hints that await handoff.
     pub(crate) fn hints(&self) -> u64 {
         self.hints.borrow().get()
     }
 
-    /// Notes that the present step has ended a handoff pass.
+    /// Records that the current step completed a handoff pass.
     pub(crate) fn end_handoff_pass(&mut self) {
         self.hints.get_mut().end_pass();
     }
 
-    /// Most entries of a version vector written so far.
+    /// Returns the length of the largest version vector written so far.
     pub(crate) fn clock_entries(&self) -> usize {
         self.clock_entries
     }
 
-    /// Ends the present step and returns its writes for the committer.
+    /// Ends the current step and returns its writes for the committer.
     pub(crate) fn end_step(&mut self) -> Commit {
         self.wrote.clear();
         self.overlay.end_step()
     }
 
-    /// Removes the writes of the steps up to `durable` from memory: the engine has them.
+    /// Drops the writes of steps up to `durable` from the overlay, since the engine now has them.
     pub(crate) fn trim(&mut self, durable: u64) {
         self.overlay.trim(durable);
     }
@@ -180,38 +180,38 @@ impl ShardStorage {
             },
             Err(error) => error.to_string(),
         };
-        self.note_damage(key, &reason);
-        Stored::Damaged
+        self.note_corruption(key, &reason);
+        Stored::Corrupt
     }
 
-    fn note_damage(&self, key: &[u8], reason: &str) {
+    fn note_corruption(&self, key: &[u8], reason: &str) {
         let mut logged = self.logged.borrow_mut();
         if logged.contains(key) {
             return;
         }
-        self.damaged.increment(1);
+        self.corrupt.increment(1);
         let key = Bytes::copy_from_slice(key);
-        tracing::error!(shard = self.shard.0, key = %key.escape_ascii(), reason, "damaged record");
+        tracing::error!(shard = self.shard.0, key = %key.escape_ascii(), reason, "corrupt record");
         if logged.len() < MAX_LOGGED {
             logged.insert(key);
         }
     }
 
-    /// Opens the entries of a page up to the first of another shard. Returns the key from which the
-    /// scan goes on, or `None` at the end of the store.
-    fn take_own(
+    /// Decodes `page` into `found`, stopping at the first entry of another shard. Returns the key
+    /// at which to resume the scan, or `None` at the end of the range.
+    fn decode_own(
         &self,
         page: Vec<Entry>,
-        asked: usize,
+        page_limit: usize,
         found: &mut Vec<(RecordKey, Stored)>,
     ) -> Option<Bytes> {
-        let last = page.last().filter(|_| page.len() >= asked);
+        let last = page.last().filter(|_| page.len() >= page_limit);
         let after = last.map(|(last, _)| Bytes::from([last.as_ref(), &[0]].concat()));
         for (bytes, value) in page {
             let key = match format::parse_record_key(&bytes[1..]) {
                 Ok(key) => key,
                 Err(error) => {
-                    self.note_damage(&bytes, &error.to_string());
+                    self.note_corruption(&bytes, &error.to_string());
                     continue;
                 }
             };
@@ -221,8 +221,8 @@ impl ShardStorage {
             let stored = match value {
                 Ok(sealed) => self.open(&bytes, &sealed),
                 Err(Unreadable(reason)) => {
-                    self.note_damage(&bytes, &reason);
-                    Stored::Damaged
+                    self.note_corruption(&bytes, &reason);
+                    Stored::Corrupt
                 }
             };
             found.push((key, stored));
@@ -242,14 +242,14 @@ impl Storage for ShardStorage {
             Ok(None) => Stored::Absent,
             Ok(Some(sealed)) => {
                 let stored = self.open(&bytes, &sealed);
-                if stored != Stored::Damaged {
+                if stored != Stored::Corrupt {
                     self.cache.borrow_mut().set(&bytes, Some(&sealed));
                 }
                 stored
             }
-            Err(EngineError::Damaged(reason)) => {
-                self.note_damage(&bytes, &reason);
-                Stored::Damaged
+            Err(EngineError::Corrupt(reason)) => {
+                self.note_corruption(&bytes, &reason);
+                Stored::Corrupt
             }
             Err(error) => fail_stop(&error),
         }
@@ -293,18 +293,18 @@ impl Storage for ShardStorage {
         let mut found = Vec::new();
         let mut next = Some(start);
         while let Some(from) = next.filter(|_| found.len() < limit) {
-            let asked = limit - found.len();
-            // If the engine cannot list its keys, an empty page would show records as absent.
-            let page = self.overlay.scan(&from, Some(end), asked);
+            let page_limit = limit - found.len();
+            // Treating an engine error as an empty page would make records appear absent.
+            let page = self.overlay.scan(&from, Some(end), page_limit);
             let page = page.unwrap_or_else(|error| fail_stop(&error));
-            next = self.take_own(page, asked, &mut found);
+            next = self.decode_own(page, page_limit, &mut found);
         }
         self.hints.borrow_mut().scanned(from, until, &found);
         found
     }
 }
 
-/// Ends the thread, and with it the node: whoever started the thread sees to that.
+/// Panics. The shard pool catches the panic and halts the node.
 fn fail_stop(error: &EngineError) -> ! {
     panic!("the store cannot be read: {error}")
 }
@@ -317,7 +317,7 @@ mod tests {
         bucket::BucketName,
         id::Incarnation,
         key::Key,
-        record::Owed,
+        record::HintTargets,
         version::{Actor, Dot},
     };
 
@@ -333,8 +333,8 @@ mod tests {
 
     fn record(counter: u64) -> Record {
         let own = Dot { actor: Actor { incarnation: Incarnation(1), n: 1 }, counter };
-        let owed = Owed::new(ViewId::of_layout(1), [NodeId(2)]);
-        Record { own: Some(own), owed, ..Record::default() }
+        let hint_targets = HintTargets::new(ViewId::of_layout(1), [NodeId(2)]);
+        Record { own: Some(own), hint_targets, ..Record::default() }
     }
 
     fn storage<E: Engine>(engine: &Arc<E>, shard: u16) -> ShardStorage {
@@ -347,7 +347,7 @@ mod tests {
         let commit = storage.end_step();
         let mut batch = Batch::new();
         commit.writes.into_iter().for_each(|(key, value)| batch.write(key, value));
-        engine.commit(batch).expect("memory takes it");
+        engine.commit(batch).expect("commit succeeds");
         storage.trim(commit.step);
     }
 
@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cached_record_follows_every_write_and_a_scan_still_finds_its_damage() {
+    fn cache_is_write_through_and_scans_still_detect_corruption() {
         let engine = Arc::new(MemoryEngine::new());
         let mut storage = storage(&engine, 1).with_cache(1 << 20);
         for written in [Some(record(5)), None, Some(record(6)), Some(record(7))] {
@@ -379,11 +379,11 @@ mod tests {
         batch.write(engine_key(&key(1, "k")), Some(Bytes::from_static(b"damage")));
         engine.commit(batch).expect("memory");
         assert_eq!(storage.read(&key(1, "k")), Stored::Found(record(7)));
-        assert_eq!(storage.scan(&key(1, "k"), None, 1), [(key(1, "k"), Stored::Damaged)]);
+        assert_eq!(storage.scan(&key(1, "k"), None, 1), [(key(1, "k"), Stored::Corrupt)]);
     }
 
     #[test]
-    fn a_changed_byte_reads_as_damaged_and_never_as_absent() {
+    fn flipped_bit_reads_as_corrupt_not_absent() {
         let engine = Arc::new(MemoryEngine::new());
         let mut storage = storage(&engine, 1);
         storage.write(key(1, "k"), Some(record(5)));
@@ -396,24 +396,24 @@ mod tests {
             let mut batch = Batch::new();
             batch.write(at.clone(), Some(bytes.into()));
             engine.commit(batch).expect("memory");
-            assert_eq!(storage.read(&key(1, "k")), Stored::Damaged, "byte {byte}");
+            assert_eq!(storage.read(&key(1, "k")), Stored::Corrupt, "byte {byte}");
             let scanned = storage.scan(&RecordKey::start_of(Partition(1)), None, 9);
-            assert_eq!(scanned, [(key(1, "k"), Stored::Damaged)], "byte {byte}");
+            assert_eq!(scanned, [(key(1, "k"), Stored::Corrupt)], "byte {byte}");
         }
     }
 
     #[test]
-    fn a_record_sealed_in_an_unknown_format_is_damaged() {
+    fn record_in_unknown_format_is_corrupt() {
         let engine = Arc::new(MemoryEngine::new());
         let at = engine_key(&key(1, "k"));
         let mut batch = Batch::new();
         batch.write(at.clone(), Some(checksum::seal(&at, &[250, 1, 2])));
         engine.commit(batch).expect("memory");
-        assert_eq!(storage(&engine, 1).read(&key(1, "k")), Stored::Damaged);
+        assert_eq!(storage(&engine, 1).read(&key(1, "k")), Stored::Corrupt);
     }
 
     #[test]
-    fn a_scan_shows_the_own_partitions_in_order_and_nothing_of_others() {
+    fn scan_returns_only_own_partitions_in_order() {
         let engine = Arc::new(MemoryEngine::new());
         let mut shards: Vec<ShardStorage> = (0..SHARDS).map(|s| storage(&engine, s)).collect();
         for partition in 0..12 {
@@ -443,7 +443,7 @@ mod tests {
         assert!(!below.is_empty());
     }
 
-    /// A memory engine with one unreadable value, or a key from which it cannot list.
+    /// An in-memory engine that injects an unreadable value, or a scan failure at a given key.
     struct Broken {
         memory: MemoryEngine,
         value_of: Option<Bytes>,
@@ -463,7 +463,7 @@ mod tests {
         ) -> Result<Vec<Entry>, EngineError> {
             let mut page = self.memory.scan(from, until, limit)?;
             if page.iter().any(|(key, _)| Some(key) == self.keys_at.as_ref()) {
-                return Err(EngineError::Damaged("a page".to_owned()));
+                return Err(EngineError::Corrupt("a page".to_owned()));
             }
             for (key, value) in &mut page {
                 if Some(&*key) == self.value_of.as_ref() {
@@ -474,8 +474,7 @@ mod tests {
         }
     }
 
-    /// Partitions 1 and 4 of shard 1 with keys a, b and c each, in an engine that is broken like
-    /// this.
+    /// Returns an engine with the given faults and keys a, b and c in partitions 1 and 4 (shard 1).
     fn broken(value_of: Option<&RecordKey>, keys_at: Option<&RecordKey>) -> Arc<Broken> {
         let memory = Arc::new(MemoryEngine::new());
         let mut shard = storage(&memory, 1);
@@ -494,11 +493,11 @@ mod tests {
 
     fn found(engine: &Arc<Broken>, limit: usize) -> Vec<(RecordKey, bool)> {
         let page = storage(engine, 1).scan(&RecordKey::start_of(Partition(1)), None, limit);
-        page.into_iter().map(|(key, stored)| (key, stored != Stored::Damaged)).collect()
+        page.into_iter().map(|(key, stored)| (key, stored != Stored::Corrupt)).collect()
     }
 
     #[test]
-    fn a_scan_shows_a_value_that_cannot_be_read_as_damaged_and_goes_on() {
+    fn scan_reports_unreadable_value_as_corrupt_and_continues() {
         for broken_name in ["a", "b", "c"] {
             let engine = broken(Some(&key(1, broken_name)), None);
             let mut all = [(1, "a"), (1, "b"), (1, "c"), (4, "a"), (4, "b"), (4, "c")].map(
@@ -512,8 +511,8 @@ mod tests {
     }
 
     #[test]
-    #[should_panic(expected = "the store cannot be read: the store is damaged: a page")]
-    fn a_scan_that_cannot_tell_which_records_there_are_stops_the_node() {
+    #[should_panic(expected = "the store cannot be read: the store is corrupt: a page")]
+    fn scan_failure_stops_the_node() {
         found(&broken(None, Some(&key(1, "b"))), 5);
     }
 

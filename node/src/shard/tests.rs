@@ -1,4 +1,4 @@
-//! Shards that a test drives turn by turn, at times of its choosing.
+//! Tests that drive shards one turn at a time with a simulated clock.
 
 use std::{sync::Mutex, time::Duration};
 
@@ -21,35 +21,35 @@ use crate::{
     engine::MemoryEngine,
 };
 
-/// Time after which every timer of a request is due.
+/// A delay long enough for all of a request's timers to expire.
 const STALL: Duration = Duration::from_secs(60);
-/// Time that a thread may take before a test fails.
+/// How long a test waits for the committer thread.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Messages and reports that left a shard.
+/// Records the messages and reports that a shard emits.
 #[derive(Clone, Default)]
-struct Left {
+struct RecordedOutput {
     messages: Arc<Mutex<Vec<(NodeId, Message)>>>,
-    facts: Arc<Mutex<Vec<Fact>>>,
+    reports: Arc<Mutex<Vec<Report>>>,
 }
 
-impl Outbound for Left {
+impl Outbound for RecordedOutput {
     fn send(&mut self, to: NodeId, message: Message) {
-        self.messages.lock().expect("nobody panicked").push((to, message));
+        self.messages.lock().expect("lock not poisoned").push((to, message));
     }
 
     fn flush(&mut self) {}
 
-    fn report(&mut self, fact: Fact) {
-        self.facts.lock().expect("nobody panicked").push(fact);
+    fn report(&mut self, report: Report) {
+        self.reports.lock().expect("lock not poisoned").push(report);
     }
 }
 
 /// A node with one shard.
-struct One {
-    shard: Shard<Left>,
+struct TestNode {
+    shard: Shard<RecordedOutput>,
     inbox: Inbox,
-    left: Left,
+    output: RecordedOutput,
     _committer: Committer,
 }
 
@@ -69,7 +69,7 @@ fn view(nodes: u64) -> Arc<View> {
     Arc::new(View::new(Arc::new(layout.expect("a layout"))))
 }
 
-impl One {
+impl TestNode {
     fn new(id: u64, view: &Arc<View>) -> Self {
         let engine = Arc::new(MemoryEngine::new());
         let memory = Arc::new(Memory::from_config(&NodeConfig::default()));
@@ -80,7 +80,7 @@ impl One {
         let committer = Committer::spawn(engine.clone(), watermarks.clone(), limits, failed);
         let committer = committer.expect("a thread");
         let core = Arc::new(CoreConfig::new(ClusterId(1)));
-        let left = Left::default();
+        let output = RecordedOutput::default();
         let overlay = Overlay::new(engine, ShardId(0), 0);
         let shard = Shard::new(Parts {
             id: ShardId(0),
@@ -90,20 +90,20 @@ impl One {
             receiver,
             watermarks,
             commits: committer.sender(),
-            outbound: left.clone(),
+            outbound: output.clone(),
             throttle: Arc::new(Throttle::from_config(&NodeConfig::default())),
             memory,
             status: Arc::default(),
             metrics: ShardMetrics::new(),
         });
-        let mut this = Self { shard, inbox, left, _committer: committer };
-        this.give(ShardEvent::View(view.clone()));
+        let mut this = Self { shard, inbox, output, _committer: committer };
+        this.inject(ShardEvent::View(view.clone()));
         this
     }
 
-    /// Runs a turn with this event, which no gate counts.
-    fn give(&mut self, event: ShardEvent) {
-        self.inbox.notify(event).expect("it takes everything");
+    /// Queues `event`, bypassing the inbox limits, and runs one turn.
+    fn inject(&mut self, event: ShardEvent) {
+        self.inbox.notify(event).expect("the shard is running");
         self.turn();
     }
 
@@ -112,29 +112,29 @@ impl One {
     }
 
     fn request(&mut self, request: Request) -> oneshot::Receiver<Reply> {
-        let (reply, hears) = oneshot::channel();
+        let (reply, reply_rx) = oneshot::channel();
         self.inbox.request(request, reply).expect("there is room");
         self.turn();
-        hears
+        reply_rx
     }
 
     /// Waits until all writes are durable, and tells the shard.
     fn sync(&mut self) {
         let began = Instant::now();
-        while let Some(Barrier { step, .. }) = self.shard.barriers.front() {
+        while let Some(PendingSync { step, .. }) = self.shard.pending_syncs.front() {
             let step = *step;
             assert!(began.elapsed() < TIMEOUT, "step {step} is not durable");
             std::thread::yield_now();
-            self.give(ShardEvent::Durable);
+            self.inject(ShardEvent::Durable);
         }
     }
 
     fn sent(&self) -> Vec<(NodeId, Message)> {
-        std::mem::take(&mut *self.left.messages.lock().expect("nobody panicked"))
+        std::mem::take(&mut *self.output.messages.lock().expect("lock not poisoned"))
     }
 
-    fn reported(&self) -> Vec<Fact> {
-        std::mem::take(&mut *self.left.facts.lock().expect("nobody panicked"))
+    fn reported(&self) -> Vec<Report> {
+        std::mem::take(&mut *self.output.reports.lock().expect("lock not poisoned"))
     }
 }
 
@@ -147,11 +147,11 @@ fn request(bucket: &str, name: &str, operation: Operation) -> Request {
 #[test]
 fn queued_responses_are_handled_before_overdue_timers() {
     let view = view(3);
-    let mut nodes: Vec<One> = (1..=3).map(|id| One::new(id, &view)).collect();
+    let mut nodes: Vec<TestNode> = (1..=3).map(|id| TestNode::new(id, &view)).collect();
     let put_id = PutId(7);
     let operation =
         Operation::Put { context: None, put_id, time_us: 0, value: b"v".as_slice().into() };
-    let mut hears = nodes[0].request(request("default", "k", operation));
+    let mut reply_rx = nodes[0].request(request("default", "k", operation));
     nodes[0].sync();
     let copies = nodes[0].sent();
     assert_eq!(copies.len(), 2, "one to each of the other owners");
@@ -160,23 +160,23 @@ fn queued_responses_are_handled_before_overdue_timers() {
         owner.inbox.messages(NodeId(1), vec![copy]).expect("there is room");
         owner.turn();
         owner.sync();
-        for (back, answer) in owner.sent() {
+        for (back, response) in owner.sent() {
             assert_eq!(back, NodeId(1));
-            nodes[0].inbox.messages(to, vec![answer]).expect("there is room");
+            nodes[0].inbox.messages(to, vec![response]).expect("there is room");
         }
     }
     nodes[0].reported();
-    assert!(hears.try_recv().is_err(), "the answers wait in the inbox");
+    assert!(reply_rx.try_recv().is_err(), "the responses are still queued");
     nodes[0].shard.now += STALL;
     nodes[0].turn();
-    let response = hears.try_recv().expect("an answer").response;
+    let response = reply_rx.try_recv().expect("an answer").response;
     assert!(matches!(response, Response::Written { slots: 2.., .. }), "{response}");
-    let silent = |fact: &Fact| matches!(fact, Fact::Silent(_));
-    assert!(!nodes[0].reported().iter().any(silent), "nobody was silent");
+    let silent = |report: &Report| matches!(report, Report::Silent(_));
+    assert!(!nodes[0].reported().iter().any(silent), "no peer timed out");
 }
 
 #[test]
-fn a_timer_that_another_of_the_same_turn_set_again_does_not_fire() {
+fn timer_reset_earlier_in_the_turn_does_not_fire() {
     let view = view(5);
     let layout = view.layout();
     let bucket = BucketName::new("carts").expect("a name");
@@ -185,19 +185,19 @@ fn a_timer_that_another_of_the_same_turn_set_again_does_not_fire() {
         !layout.owns(NodeId(1), key.partition, 3)
     };
     let name = (0..).map(|number| format!("k{number}")).find(is_foreign).expect("a foreign key");
-    let mut node = One::new(1, &view);
+    let mut node = TestNode::new(1, &view);
     let add = [Addition { add_id: AddId(1), sku: "milk".into(), quantity: 1 }].into();
     let operation = Operation::Change { cancel: [].into(), add, context: None };
-    let mut hears = node.request(request("carts", &name, operation));
+    let mut reply_rx = node.request(request("carts", &name, operation));
     assert_eq!(node.sent().len(), 1, "it is forwarded");
-    // Both its timers are due: the first takes the request back and resets the second.
+    // Both timers expire. The first switches to local coordination and resets the second.
     node.shard.now += STALL;
     node.turn();
     assert!(node.sent().len() > 1, "it is coordinated here");
-    assert!(hears.try_recv().is_err(), "it has its full time");
+    assert!(reply_rx.try_recv().is_err(), "the deadline was reset");
     node.shard.now += STALL;
     node.turn();
-    let response = hears.try_recv().expect("its time is over").response;
+    let response = reply_rx.try_recv().expect("the deadline has passed").response;
     assert!(matches!(response, Response::Refused(_)), "{response}");
 }
 
@@ -209,13 +209,15 @@ fn page_requests_are_throttled_and_client_requests_are_not() {
     let next = Arc::new(next.expect("it may join"));
     let joint = Arc::new(before.joint(1, next, Change::default(), before.reaped()));
     for id in 1..=2 {
-        nodes.push(One::new(id, &joint));
+        nodes.push(TestNode::new(id, &joint));
     }
-    let asked: Vec<Message> = nodes[1].sent().into_iter().map(|(_, message)| message).collect();
-    assert!(asked.len() > 2 && asked.iter().all(|message| message.priority() == Priority::Page));
+    let requests: Vec<Message> = nodes[1].sent().into_iter().map(|(_, message)| message).collect();
+    assert!(
+        requests.len() > 2 && requests.iter().all(|message| message.priority() == Priority::Page)
+    );
     let source = &mut nodes[0];
     source.sent();
-    for message in asked.iter().chain(&asked) {
+    for message in requests.iter().chain(&requests) {
         source.inbox.messages(NodeId(2), vec![message.clone()]).expect("there is room");
     }
     source.shard.parts.throttle.slow_down();
@@ -223,13 +225,16 @@ fn page_requests_are_throttled_and_client_requests_are_not() {
     assert_eq!(source.sent().len(), 1, "one a turn");
     source.turn();
     assert_eq!(source.sent().len(), 0, "the next must wait");
-    let hears = source.request(request("default", "k", Operation::GetLocal));
-    assert_eq!(hears.blocking_recv().map(|reply| reply.response.to_string().is_empty()), Ok(false));
-    let mut given = 1;
+    let reply_rx = source.request(request("default", "k", Operation::GetLocal));
+    assert_eq!(
+        reply_rx.blocking_recv().map(|reply| reply.response.to_string().is_empty()),
+        Ok(false)
+    );
+    let mut served = 1;
     while let Some(next) = source.shard.page_queue.next() {
         source.shard.now = next;
         source.turn();
-        given += source.sent().len();
+        served += source.sent().len();
     }
-    assert_eq!(given, asked.len(), "each is given once");
+    assert_eq!(served, requests.len(), "each page is served once");
 }

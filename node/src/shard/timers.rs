@@ -1,4 +1,4 @@
-//! Timers of one shard, by name.
+//! Timer queue: the named timers of one shard.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -7,7 +7,7 @@ use std::{
 
 use cartwheel_protocol::Timer;
 
-/// Timers that are set, by name and in the order of their times.
+/// Pending timers, indexed by name and by deadline.
 #[derive(Debug, Default)]
 pub(crate) struct Timers {
     at: HashMap<Timer, Instant>,
@@ -36,12 +36,13 @@ impl Timers {
         self.queue.first().map(|(at, _)| *at)
     }
 
-    /// Timers that are due at `until`, earliest first. They stay set: see [`Timers::take`].
+    /// Returns the timers due by `until`, earliest first, without removing them; see
+    /// [`Timers::take`].
     pub(crate) fn due(&self, until: Instant) -> Vec<(Instant, Timer)> {
         self.queue.iter().take_while(|(at, _)| *at <= until).copied().collect()
     }
 
-    /// Removes a timer, if it is still set to this time: neither cancelled nor reset since.
+    /// Removes and returns a due timer, unless it has since been cancelled or reset.
     pub(crate) fn take(&mut self, (at, timer): (Instant, Timer)) -> Option<Timer> {
         self.queue.remove(&(at, timer)).then(|| {
             self.at.remove(&timer);

@@ -1,9 +1,9 @@
 //! Identity claim: before an existing store serves again, the node asks its peers whether another
 //! process runs with the same node id, and whether the store was rolled back (rule I3).
 //!
-//! Meanwhile the node answers the same inquiry from others, so that nodes which start together can
-//! check each other, and refuses all other connections. Peers that do not respond in time are
-//! ignored, so an isolated node still starts.
+//! Meanwhile the node responds to identity queries, so that nodes which start together can check
+//! each other, and refuses all other connections. Peers that do not respond in time are ignored, so
+//! an isolated node still starts.
 
 use std::{
     collections::BTreeSet,
@@ -13,12 +13,14 @@ use std::{
 
 use cartwheel_protocol::{
     id::Incarnation,
-    membership::{Claim, Past, Run, Saved, Sighting, Testimony},
+    membership::{
+        Claim, IdentityResponse, IncarnationHistory, LastSeenIncarnation, PersistentState, Run,
+    },
     rules::Rules,
 };
 use cartwheel_rpc::{
-    connect::inquire,
-    handshake::{Answer, Hello, Kind, Refused},
+    connect::query_identity,
+    handshake::{Hello, HelloResponse, Kind, Refused},
 };
 use futures::{
     FutureExt,
@@ -35,66 +37,67 @@ use crate::{
     server::http::Pages,
     store::{
         Store,
-        metadata::{read_known_runs, read_own_runs, write_own_runs},
+        metadata::{read_own_incarnations, read_peer_incarnations, write_own_incarnations},
     },
-    transport::{Identity, Runs},
+    transport::{Identity, Incarnations},
 };
 
-/// Time within which the others must answer.
+/// Timeout of an identity query.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Pause before a waiting node asks again.
-const ASK_EVERY: Duration = Duration::from_millis(250);
-/// Interval at which a waiting node logs again that it waits.
+/// Retry delay while another process is using this node's id.
+const RETRY_DELAY: Duration = Duration::from_millis(250);
+/// Interval at which the warning about a duplicate node id is repeated.
 const LOG_EVERY: Duration = Duration::from_secs(30);
 
-/// Runs that a store lists of its own and remembers of other nodes, before its next run begins.
-pub(crate) struct StoredRuns {
-    /// Own runs, each with the address on which it listened.
-    own: Vec<Sighting>,
-    known: Vec<Sighting>,
+/// The incarnations of this node and its peers, as read from the store at startup.
+pub(crate) struct StoredIncarnations {
+    /// This node's earlier incarnations. The last entry has the previous listen address.
+    own: Vec<LastSeenIncarnation>,
+    known: Vec<LastSeenIncarnation>,
     commits: u64,
 }
 
-impl StoredRuns {
+impl StoredIncarnations {
     pub(crate) fn read(engine: &dyn Engine) -> Result<Self, EngineError> {
-        let own = read_own_runs(engine)?;
-        let known = read_known_runs(engine)?;
+        let own = read_own_incarnations(engine)?;
+        let known = read_peer_incarnations(engine)?;
         Ok(Self { own, known, commits: durable_commits(engine)? })
     }
 
-    /// Address on which the last run listened.
-    pub(crate) fn listened(&self) -> Option<&str> {
+    /// Returns the listen address of the previous incarnation.
+    pub(crate) fn last_listen_address(&self) -> Option<&str> {
         self.own.last().map(|run| &*run.address)
     }
 
-    /// Runs as they are once this one begins.
-    pub(crate) fn runs(&self, incarnation: Incarnation, rules: Rules) -> Runs {
-        let past = Past::new(self.own.iter().map(|own| own.run).collect()).unwrap_or_default();
+    /// Returns the stored incarnations with the new `incarnation` appended to this node's history.
+    pub(crate) fn incarnations(&self, incarnation: Incarnation, rules: Rules) -> Incarnations {
+        let past = IncarnationHistory::new(self.own.iter().map(|own| own.run).collect())
+            .unwrap_or_default();
         let known = self.known.iter().cloned().collect();
-        Runs::new(past.begin(incarnation, self.commits), known, rules)
+        Incarnations::new(past.begin(incarnation, self.commits), known, rules)
     }
 
-    /// Addresses at which somebody may know the node, or be it: those of all members, and those
-    /// that are remembered.
-    pub(crate) fn addresses(&self, saved: Option<&Saved>) -> BTreeSet<Arc<str>> {
+    /// Returns the addresses to send identity queries to: those of all members and all previously
+    /// seen peers.
+    pub(crate) fn addresses(&self, saved: Option<&PersistentState>) -> BTreeSet<Arc<str>> {
         let listed = saved.iter().flat_map(|saved| saved.view.layouts());
         let members = listed.flat_map(|layout| layout.members()).map(|member| &member.address);
         members.chain(self.known.iter().map(|known| &known.address)).cloned().collect()
     }
 }
 
-/// Node that wants to run.
+/// A starting node that must verify its identity before it serves.
 pub(crate) struct Claimant {
-    /// Identity that it will have; its runs include the one that is to begin.
+    /// The identity to claim, which already includes the new incarnation.
     identity: Identity,
-    /// Addresses at which others may answer: seeds, members, and where the node itself was.
+    /// Addresses to query: seeds, members, and this node's previous addresses.
     addresses: BTreeSet<Arc<str>>,
-    /// Whether an operator accepts that the store lacks what others remember.
+    /// Whether to serve a rolled-back store (`--accept-rollback`).
     accepts_loss: bool,
 }
 
 impl Claimant {
-    /// Others may answer at `addresses`, and at the seeds.
+    /// Creates a claimant that queries `addresses` and the configured seeds.
     pub(crate) fn new(
         identity: Identity,
         config: &NodeConfig,
@@ -104,11 +107,11 @@ impl Claimant {
         Self { identity, addresses, accepts_loss: config.accept_rollback }
     }
 
-    /// Waits until the node may run, and has its store list the new run. Nobody knows a store that
-    /// has never served.
+    /// Waits until the node may serve, then persists the new incarnation. A store that has never
+    /// served is unknown to peers and skips the queries.
     ///
     /// # Errors
-    /// [`NodeError::Behind`], and the engine's.
+    /// Returns [`NodeError::Behind`] if the store was rolled back, or a storage engine error.
     pub(crate) async fn claim(
         mut self,
         store: &Store,
@@ -117,27 +120,32 @@ impl Claimant {
         let mut identity = self.identity.clone();
         if store.has_served {
             let asked = identity.clone();
-            let decide = Arc::new(move |hello: Hello| ready(answer(&asked, &hello)).boxed());
+            let decide = Arc::new(move |hello: Hello| ready(respond(&asked, &hello)).boxed());
             let past = tokio::select! {
-                free = self.ask_until_free(&listeners.pages) => free?,
+                free = self.wait_until_free(&listeners.pages) => free?,
                 never = answer_handshakes(listeners, decide) => match never {},
             };
-            identity.runs = Arc::new(identity.runs.with_past(past));
+            identity.incarnations = Arc::new(identity.incarnations.with_history(past));
         }
         let address: Arc<str> = listeners.address.to_string().into();
-        let own = |run: &Run| Sighting { node: identity.node, run: *run, address: address.clone() };
-        let runs: Vec<Sighting> = identity.runs.past().runs().iter().map(own).collect();
-        write_own_runs(store.engine.as_ref(), &runs)?;
+        let own = |run: &Run| LastSeenIncarnation {
+            node: identity.node,
+            run: *run,
+            address: address.clone(),
+        };
+        let incarnations: Vec<LastSeenIncarnation> =
+            identity.incarnations.history().runs().iter().map(own).collect();
+        write_own_incarnations(store.engine.as_ref(), &incarnations)?;
         Ok(identity)
     }
 
-    async fn ask_until_free(&mut self, pages: &Pages) -> Result<Past, NodeError> {
+    async fn wait_until_free(&mut self, pages: &Pages) -> Result<IncarnationHistory, NodeError> {
         let node = self.identity.node;
-        let mut past = self.identity.runs.past();
+        let mut past = self.identity.incarnations.history();
         let mut logged: Option<Instant> = None;
         loop {
-            let heard = self.ask_all().await;
-            match self.identity.runs.judge(node, &past, &heard) {
+            let responses = self.query_all().await;
+            match self.identity.incarnations.judge(node, &past, &responses) {
                 Claim::Free => return Ok(past),
                 Claim::Held(other) => {
                     if logged.is_none_or(|at| at.elapsed() >= LOG_EVERY) {
@@ -146,38 +154,39 @@ impl Claimant {
                         pages.wait_for(why);
                         logged = Some(Instant::now());
                     }
-                    sleep(ASK_EVERY).await;
+                    sleep(RETRY_DELAY).await;
                 }
                 Claim::Behind(known) if self.accepts_loss => {
-                    tracing::warn!(%known, "the store lacks this run, and its loss is accepted");
+                    tracing::warn!(%known, "accepting rollback: the store lacks this incarnation");
                     let mine = past.last();
-                    past = Past::begin_after(&known.run, mine.incarnation, mine.commits);
+                    past =
+                        IncarnationHistory::begin_after(&known.run, mine.incarnation, mine.commits);
                 }
                 Claim::Behind(known) => return Err(NodeError::Behind { node, known }),
             }
         }
     }
 
-    /// Asks at all places, and where those who answer have last seen this node.
-    async fn ask_all(&mut self) -> Vec<Testimony> {
-        let mut heard: Vec<Testimony> = Vec::new();
+    /// Queries all known addresses, and then any address at which a responder last saw this node.
+    async fn query_all(&mut self) -> Vec<IdentityResponse> {
+        let mut responses: Vec<IdentityResponse> = Vec::new();
         let mut asked = BTreeSet::new();
         loop {
             let known =
-                heard.iter().filter_map(|other| Some(other.knows.as_ref()?.address.clone()));
+                responses.iter().filter_map(|other| Some(other.knows.as_ref()?.address.clone()));
             self.addresses.extend(known);
             let new: Vec<Arc<str>> = self.addresses.difference(&asked).cloned().collect();
             if new.is_empty() {
-                return heard;
+                return responses;
             }
-            let inquiry = self.identity.inquiry();
+            let identity_query = self.identity.identity_query();
             let tls = self.identity.tls.as_ref();
-            let ask = |target| inquire(target, &inquiry, tls, RESPONSE_TIMEOUT);
-            let answers = join_all(new.iter().map(|target| ask(target))).await;
-            for (target, answer) in new.iter().zip(answers) {
-                match answer {
-                    Ok(testimony) => heard.push(testimony),
-                    Err(why) => tracing::debug!(%target, %why, "nobody to ask"),
+            let ask = |target| query_identity(target, &identity_query, tls, RESPONSE_TIMEOUT);
+            let results = join_all(new.iter().map(|target| ask(target))).await;
+            for (target, reply) in new.iter().zip(results) {
+                match reply {
+                    Ok(response) => responses.push(response),
+                    Err(why) => tracing::debug!(%target, %why, "identity query failed"),
                 }
             }
             asked.extend(new);
@@ -185,7 +194,7 @@ impl Claimant {
     }
 }
 
-fn wait_reason(identity: &Identity, other: &Sighting) -> String {
+fn wait_reason(identity: &Identity, other: &LastSeenIncarnation) -> String {
     let Identity { node, address, .. } = identity;
     format!(
         "{other} is also running as node {node}; this process, at {address}, will not serve until \
@@ -194,18 +203,18 @@ fn wait_reason(identity: &Identity, other: &Sighting) -> String {
     )
 }
 
-/// Answers inquiries, and refuses everybody else.
-fn answer(identity: &Identity, hello: &Hello) -> Answer {
+/// Responds to identity queries and refuses all other handshakes.
+fn respond(identity: &Identity, hello: &Hello) -> HelloResponse {
     match &hello.kind {
-        Kind::Inquiry { node, .. } if hello.cluster == Some(identity.cluster) => {
-            identity.testify(*node, true)
+        Kind::IdentityQuery { node, .. } if hello.cluster == Some(identity.cluster) => {
+            identity.identity_response(*node, true)
         }
         Kind::Bootstrap { .. } => {
             let Identity { cluster, node, .. } = *identity;
-            Answer::Refused(Refused::HasCluster { cluster, node })
+            HelloResponse::Refused(Refused::HasCluster { cluster, node })
         }
-        Kind::Inquiry { .. } | Kind::Peer { .. } | Kind::Client => {
-            Answer::Refused(Refused::NotServing(identity.node))
+        Kind::IdentityQuery { .. } | Kind::Peer { .. } | Kind::Client => {
+            HelloResponse::Refused(Refused::NotServing(identity.node))
         }
     }
 }

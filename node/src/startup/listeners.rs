@@ -11,7 +11,7 @@ use std::{
 
 use cartwheel_rpc::{
     catalogue::CatalogueCopy,
-    handshake::{self, Answer, HandshakeError, Hello},
+    handshake::{self, HandshakeError, Hello, HelloResponse},
     tls::{self, Role, Tls},
 };
 use futures::{FutureExt, future::BoxFuture};
@@ -35,25 +35,25 @@ use crate::{
     transport::Limits,
 };
 
-/// Limit of open connections while the node does not serve; one more is closed at once.
-const CONNECTIONS: usize = 256;
-/// Pause after a connection could not be accepted.
-const PAUSE: Duration = Duration::from_millis(50);
+/// Maximum open connections during startup. Excess connections are closed immediately.
+const MAX_CONNECTIONS: usize = 256;
+/// Delay before retrying a failed `accept` or `bind`.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Decides how to answer a handshake while the node is not serving.
-pub(crate) type Decide = Arc<dyn Fn(Hello) -> BoxFuture<'static, Answer> + Send + Sync>;
+pub(crate) type Decide = Arc<dyn Fn(Hello) -> BoxFuture<'static, HelloResponse> + Send + Sync>;
 
 /// The node's bound ports. Dropping this closes them.
 pub(crate) struct Listeners {
     pub(crate) listener: TcpListener,
-    /// Address of the listener.
+    /// Local address of the RPC listener.
     pub(crate) address: SocketAddr,
-    /// Address of the HTTP pages, if there are any.
+    /// Local address of the HTTP listener, if enabled.
     pub(crate) http_address: Option<SocketAddr>,
     pub(crate) pages: Arc<Pages>,
-    /// Certificate that callers are shown.
+    /// The node's TLS certificate.
     pub(crate) tls: Option<Tls>,
-    /// Whether callers of the pages must show an access key.
+    /// Whether HTTP requests must authenticate with an access key.
     needs_keys: bool,
     /// The name prefixes of the new DynamoDB tables that are atomic by default.
     atomic_prefixes: Vec<String>,
@@ -61,7 +61,7 @@ pub(crate) struct Listeners {
     body_budget_bytes: usize,
     /// The gateway's copy of tables and access keys, once a gateway is added.
     pub(crate) catalogue: Option<Arc<dyn CatalogueCopy>>,
-    /// Serves the pages and watches the certificate.
+    /// The HTTP server and certificate monitoring tasks.
     pub(crate) tasks: JoinSet<()>,
 }
 
@@ -100,8 +100,8 @@ impl Listeners {
         })
     }
 
-    /// Has further routes answer at the HTTP port. Without them nobody asks for access keys, and
-    /// what is not for everybody is shown only where none are needed.
+    /// Installs the gateway's routes on the HTTP port. Only the gateway checks access keys, so
+    /// without it the protected endpoints are served only if no keys are required.
     pub(crate) fn add(
         &mut self,
         routes: Option<Routes>,
@@ -137,8 +137,8 @@ impl Listeners {
         if !needs_keys {
             self.pages.add(site.pages);
         }
-        // Without a gateway the node confirms every deletion at once, so a gateway of a later run
-        // must not find the file of an earlier one (rule G4).
+        // Without a gateway the node confirms every deletion immediately, so a gateway that is
+        // enabled later must not find a stale catalogue file (rule G4).
         let what = "cannot remove the file `catalogue` from the data directory";
         durable::remove(&site.catalogue_file).map_err(|source| NodeError::System { what, source })
     }
@@ -157,7 +157,7 @@ pub(crate) async fn answer_probes(config: &NodeConfig, tls: Option<Tls>, why: &s
                 Ok(socket) => break socket,
                 Err(error) => tracing::debug!(%address, %error, "cannot bind the HTTP port yet"),
             }
-            sleep(PAUSE).await;
+            sleep(RETRY_DELAY).await;
         };
         http::serve(socket, tls, pages).await;
     }
@@ -186,7 +186,7 @@ async fn listen(
 /// Answers each handshake and closes the connection, while the node is not serving yet.
 /// Runs until dropped; calls of `decide` that are in progress then still complete.
 pub(crate) async fn answer_handshakes(listeners: &Listeners, decide: Decide) -> Infallible {
-    let room = Arc::new(Semaphore::new(CONNECTIONS));
+    let room = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     loop {
         match listeners.listener.accept().await {
             Ok((stream, from)) => {
@@ -194,35 +194,35 @@ pub(crate) async fn answer_handshakes(listeners: &Listeners, decide: Decide) -> 
                 let tls = listeners.tls.clone();
                 let decide = decide.clone();
                 let task = async move {
-                    answer(stream, from, tls, decide).await;
+                    respond(stream, from, tls, decide).await;
                     drop(permit);
                 };
                 tokio::spawn(task.boxed());
             }
             Err(error) => {
                 tracing::warn!(%error, "a connection could not be accepted");
-                sleep(PAUSE).await;
+                sleep(RETRY_DELAY).await;
             }
         }
     }
 }
 
-async fn answer(stream: TcpStream, from: SocketAddr, tls: Option<Tls>, decide: Decide) {
+async fn respond(stream: TcpStream, from: SocketAddr, tls: Option<Tls>, decide: Decide) {
     let deadline = Limits::default().handshake;
     let mut stream = match tls::accept(tls.as_ref(), stream, deadline).await {
         Ok(stream) => stream,
         Err(error) => return tracing::debug!(%from, %error, "a connection without TLS"),
     };
     let greeted = timeout(deadline, handshake::read_hello(&mut stream)).await;
-    let answer = match greeted.unwrap_or(Err(HandshakeError::Timeout(deadline))) {
+    let response = match greeted.unwrap_or(Err(HandshakeError::Timeout(deadline))) {
         Ok(hello) => match Role::check(tls::role(&stream), &hello) {
             Ok(()) => decide(hello).await,
-            Err(refused) => Answer::Refused(refused),
+            Err(refused) => HelloResponse::Refused(refused),
         },
         Err(error) => return tracing::debug!(%from, %error, "a connection without handshake"),
     };
-    let answered = timeout(deadline, handshake::answer(&mut stream, &answer)).await;
+    let answered = timeout(deadline, handshake::respond(&mut stream, &response)).await;
     if !matches!(answered, Ok(Ok(()))) {
-        tracing::debug!(%from, "the connection broke before its answer");
+        tracing::debug!(%from, "cannot send the handshake response");
     }
 }

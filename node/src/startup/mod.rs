@@ -19,7 +19,7 @@ use std::{
 use cartwheel_protocol::{
     id::{ClusterId, Zone},
     layout::{Command, LayoutHash, Member},
-    membership::{MemberConfig, Saved},
+    membership::{MemberConfig, PersistentState},
     view::View,
 };
 
@@ -37,33 +37,33 @@ use crate::{
         Binding, Store, StoreError, StoreId, engine_on_disk, format_store,
         identity::{IDENTITY, read_identity},
         lock,
-        metadata::read_saved,
+        metadata::read_membership,
         quarantine::{finish_move, open_checked},
     },
     system::clock::WallClock,
 };
 
-/// Everything that is known before the node's threads start.
+/// The configuration, open store and cluster id that the node's threads need to start.
 pub(crate) struct Prepared {
     pub(crate) config: NodeConfig,
     pub(crate) cluster: ClusterId,
-    /// First layout, if a cluster file describes it.
+    /// Hash of the initial layout, if there is a cluster file.
     pub(crate) first: Option<LayoutHash>,
     pub(crate) store: Store,
     pub(crate) origin: ViewOrigin,
-    /// Listeners that were opened to wait for a cluster, and what came of that.
+    /// The listeners opened for cluster discovery, and its result, if discovery was needed.
     pub(crate) waited: Option<(Listeners, Discovery)>,
 }
 
 /// Source of the node's first view.
 pub(crate) enum ViewOrigin {
-    /// An earlier run saved it.
-    Saved(Arc<Saved>),
-    /// The cluster file describes it.
+    /// The view persisted by an earlier incarnation.
+    Saved(Arc<PersistentState>),
+    /// The initial view from the cluster file.
     File(Arc<View>),
-    /// None: the node bootstraps a new cluster, of itself alone.
+    /// The node bootstraps a new single-node cluster.
     Bootstrap,
-    /// Seeds, or members that dial the node, will tell it.
+    /// The node will learn the view from a seed or a connecting member.
     Others,
 }
 
@@ -147,7 +147,7 @@ async fn open_store(
     on_disk_thread(open).await
 }
 
-/// Runs a function that accesses the disk in a thread of its own.
+/// Runs blocking disk I/O on tokio's blocking thread pool.
 async fn on_disk_thread<T: Send + 'static>(
     read: impl FnOnce() -> Result<T, NodeError> + Send + 'static,
 ) -> Result<T, NodeError> {
@@ -158,9 +158,9 @@ async fn on_disk_thread<T: Send + 'static>(
     })?
 }
 
-/// Reads the identity of the store, and to what it is bound. If there is no store and the
-/// configuration names the node, formats one: after the loss of its disk a node comes back as a new
-/// one. Records without a readable identity are [`StoreError::Unusable`].
+/// Reads the store's identity and cluster binding. Formats a new store if there is none and a node
+/// name is configured, so a node that lost its disk returns with a new id. A store with data but no
+/// readable identity is [`StoreError::Unusable`].
 fn find_store(config: &NodeConfig) -> Result<(StoreId, Option<Binding>), StoreError> {
     let data = &config.data;
     finish_move(data)?;
@@ -193,9 +193,9 @@ fn origin(
     file: Option<&ClusterFile>,
     store: &Store,
 ) -> Result<ViewOrigin, NodeError> {
-    // A view that was saved by a start that failed before the node served does not count.
+    // Ignore a view persisted by a startup that failed before the node ever served.
     if store.has_served
-        && let Some(saved) = read_saved(store.engine.as_ref())?
+        && let Some(saved) = read_membership(store.engine.as_ref())?
     {
         return Ok(ViewOrigin::Saved(Arc::new(saved)));
     }
@@ -232,7 +232,7 @@ fn check_own_member(
     }
 }
 
-/// Address under which others reach a node that is in no layout and listens on `listens`.
+/// Returns the address to advertise: `--advertise` if set, and otherwise the listen address.
 fn own_address(config: &NodeConfig, listens: SocketAddr) -> Result<Arc<str>, NodeError> {
     if let Some(address) = &config.advertise {
         return Ok(address.as_str().into());
@@ -244,7 +244,7 @@ fn own_address(config: &NodeConfig, listens: SocketAddr) -> Result<Arc<str>, Nod
     Ok(listens.to_string().into())
 }
 
-/// This node as a member to be.
+/// Builds this node's layout entry from its configuration.
 fn own_member(config: &NodeConfig, store: &StoreId, address: Arc<str>) -> Member {
     Member {
         id: store.id,
@@ -271,9 +271,9 @@ impl Prepared {
         Ok((listeners, bootstrap))
     }
 
-    /// Address under which others reach this node, which listens on `listens`, and did on `before`
-    /// in its last run. New evidence beats memory (rule I2): what is remembered counts as long as
-    /// the node listens where it did.
+    /// Returns the address to advertise, given the current (`listens`) and previous (`before`)
+    /// listen addresses. `--advertise` takes precedence. Otherwise the layout's address is kept,
+    /// unless the node has moved to a different, non-wildcard listen address (rule I2).
     pub(crate) fn address(
         &self,
         listens: SocketAddr,
@@ -302,25 +302,25 @@ impl Prepared {
         own_address(&self.config, listens)
     }
 
-    /// State with which membership begins, and whether it is on disk already.
+    /// Returns the initial membership state, and whether it is already persisted.
     pub(crate) fn saved(
         &self,
         address: &Arc<str>,
-    ) -> Result<(Option<Arc<Saved>>, bool), NodeError> {
+    ) -> Result<(Option<Arc<PersistentState>>, bool), NodeError> {
         Ok(match &self.origin {
             ViewOrigin::Saved(saved) => (Some(saved.clone()), true),
-            ViewOrigin::File(view) => (Some(Arc::new(Saved::new(view.clone()))), false),
+            ViewOrigin::File(view) => (Some(Arc::new(PersistentState::new(view.clone()))), false),
             ViewOrigin::Bootstrap => {
                 let me = own_member(&self.config, &self.store.id, address.clone());
                 let layout = ClusterFile::new(self.cluster, vec![me]).layout()?;
                 let view = Arc::new(View::new(Arc::new(layout)));
-                (Some(Arc::new(Saved::new(view))), false)
+                (Some(Arc::new(PersistentState::new(view))), false)
             }
             ViewOrigin::Others => (None, true),
         })
     }
 
-    /// Configuration of membership.
+    /// Builds the configuration of the membership state machine.
     pub(crate) fn member_config(&self, address: &Arc<str>) -> Result<MemberConfig, NodeError> {
         let config = &self.config;
         let me = own_member(config, &self.store.id, address.clone());

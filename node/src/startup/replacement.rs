@@ -15,14 +15,14 @@ use std::{
 use cartwheel_protocol::{
     format::Formats,
     id::{ClusterId, NodeId},
-    membership::Saved,
+    membership::PersistentState,
 };
 use cartwheel_rpc::{
     codec::Frames,
     connect::dial,
     handshake::{Hello, Kind},
     members::{Members, NewChange, StagedChange},
-    service::{ClientApiClient, Seat},
+    service::{ClientApiClient, MemberEntry},
 };
 use tarpc::{client, context};
 use tokio::time::sleep;
@@ -34,16 +34,17 @@ use crate::{
     error::NodeError,
     store::{
         SALVAGE_ADVICE, Store, StoreError, StoreId, has_records,
-        metadata::read_saved,
+        metadata::read_membership,
         quarantine::{Disposal, allocated_bytes, replace_store, successor_of},
     },
     transport::Limits,
 };
 
-/// Time for which a node asks before it stops. The others must come to suspect it first.
+/// How long the node waits for its replacement before it exits. This includes the time that its
+/// peers need to suspect it.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// Pause between two rounds of questions.
-const ASK_EVERY: Duration = Duration::from_millis(500);
+/// Interval at which the seeds are polled.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Whether the node can be replaced without an operator. That needs a name for the new node, and a
 /// seed.
@@ -55,12 +56,13 @@ pub(crate) fn can_auto_replace(config: &NodeConfig) -> bool {
 #[derive(Clone, Debug)]
 pub(crate) struct Predecessor {
     pub(crate) name: String,
-    /// Its cluster and id. If its identity file is unreadable, the seeds look them up by name.
+    /// The cluster and node id. `None` if the identity file is unreadable; they are then looked up
+    /// by name at a seed.
     pub(crate) known: Option<(ClusterId, NodeId)>,
 }
 
 impl Predecessor {
-    /// Returns the node of a store that has served `cluster`.
+    /// Identifies the node that used `store` in `cluster`.
     pub(crate) fn of(store: StoreId, cluster: ClusterId) -> Self {
         Self { name: store.name, known: Some((cluster, store.id)) }
     }
@@ -124,15 +126,15 @@ pub(crate) async fn renew_if_drained(
     let engine = store.engine.clone();
     let me = store.id.id;
     let left_in = on_disk_thread(move || {
-        let saved = read_saved(engine.as_ref())?;
-        let has_left = |saved: &Saved| saved.was_member && !saved.view.is_member(me);
+        let saved = read_membership(engine.as_ref())?;
+        let has_left = |saved: &PersistentState| saved.was_member && !saved.view.is_member(me);
         let Some(saved) = saved.filter(has_left) else { return Ok(None) };
         Ok((!has_records(engine.as_ref())?).then(|| saved.view.layout().number()))
     });
     let Some(layout) = left_in.await? else { return Ok(Some(store)) };
     for seed in &config.seed {
-        let answer = ask_for_members(config, seed, Some(store.binding.cluster)).await;
-        match answer.and_then(|answer| may_rejoin(&answer.members, &store.id, layout)) {
+        let response = fetch_members(config, seed, Some(store.binding.cluster)).await;
+        match response.and_then(|response| may_rejoin(&response.members, &store.id, layout)) {
             Ok(()) => {
                 tracing::info!(old = %me, "this node has left the cluster; joining as a new node");
                 let data = config.data.clone();
@@ -151,8 +153,8 @@ pub(crate) async fn renew_if_drained(
     Ok(Some(store))
 }
 
-/// Checks that the cluster has forgotten `old`, whose last layout has the number `layout`, and that
-/// its name is free: a new node would evict a namesake as soon as that is suspected.
+/// Checks that the cluster has forgotten `old`, whose last layout number is `layout`, and that its
+/// name is free. A new node would replace a same-named member once that member is suspected.
 fn may_rejoin(members: &Members, old: &StoreId, layout: u64) -> Result<(), String> {
     if members.view.as_ref().is_none_or(|view| view.layout < layout) {
         return Err(format!("the seed does not have layout {layout} yet"));
@@ -167,27 +169,27 @@ fn may_rejoin(members: &Members, old: &StoreId, layout: u64) -> Result<(), Strin
 }
 
 /// A seed's view of its cluster.
-struct SeedAnswer {
+struct SeedResponse {
     client: ClientApiClient,
     cluster: ClusterId,
     members: Members,
 }
 
 /// Requests the members from `seed`, which must belong to `cluster` if that is known.
-async fn ask_for_members(
+async fn fetch_members(
     config: &NodeConfig,
     seed: &str,
     cluster: Option<ClusterId>,
-) -> Result<SeedAnswer, String> {
+) -> Result<SeedResponse, String> {
     let tls = config.certificate().map_err(|error| error.to_string())?;
-    let hello = Hello { kind: Kind::Client, cluster, formats: Formats::SPOKEN, layout: None };
+    let hello = Hello { kind: Kind::Client, cluster, formats: Formats::SUPPORTED, layout: None };
     let Limits { connect, handshake, .. } = Limits::default();
     let dialled = dial(seed, &hello, tls.as_ref(), connect, handshake).await;
     let (stream, welcome) = dialled.map_err(|closed| closed.to_string())?;
     let transport = Frames::of_dialler(welcome.format).over(stream);
     let client = ClientApiClient::new(client::Config::default(), transport).spawn();
     let members = client.members(context::current()).await.map_err(|error| error.to_string())?;
-    Ok(SeedAnswer { client, cluster: welcome.cluster, members })
+    Ok(SeedResponse { client, cluster: welcome.cluster, members })
 }
 
 /// Looks up the node that a store without a readable identity belonged to.
@@ -200,25 +202,25 @@ struct Replacement<'a> {
     config: &'a NodeConfig,
     old: Predecessor,
     new: NodeId,
-    /// Replacement, once a member has staged it. The same one is staged again and again: the
-    /// members that know it may end.
+    /// The changes, once a seed has staged them. They are resubmitted with the same ids on every
+    /// poll, because the members that know them may crash.
     changes: Vec<NewChange>,
 }
 
 impl Replacement<'_> {
-    /// Asks the seeds until the replacement is decreed, for at most `timeout`.
+    /// Polls the seeds until the replacement is decided, for at most `timeout`.
     async fn await_decree(mut self, timeout: Duration) -> Result<(), NodeError> {
         let began = Instant::now();
         let mut logged = BTreeSet::new();
         loop {
-            let mut answers = Vec::new();
+            let mut errors = Vec::new();
             for seed in &self.config.seed {
                 match self.ask(seed).await {
                     Ok(()) => return Ok(()),
-                    Err(reason) => answers.push(format!("{seed}: {reason}")),
+                    Err(reason) => errors.push(format!("{seed}: {reason}")),
                 }
             }
-            let why = answers.join("; ");
+            let why = errors.join("; ");
             if began.elapsed() >= timeout {
                 self.withdraw().await;
                 return Err(NodeError::NoReplacement { path: self.config.data.clone(), why });
@@ -228,18 +230,18 @@ impl Replacement<'_> {
                     "waiting for the cluster to replace this node ({why}). {SALVAGE_ADVICE}"
                 );
             }
-            sleep(ASK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
-    async fn members_at(&self, seed: &str) -> Result<SeedAnswer, String> {
-        ask_for_members(self.config, seed, self.old.known.map(|(cluster, _)| cluster)).await
+    async fn members_at(&self, seed: &str) -> Result<SeedResponse, String> {
+        fetch_members(self.config, seed, self.old.known.map(|(cluster, _)| cluster)).await
     }
 
-    /// Asks one member whether the replacement is decreed, and stages it if not. The error is what
-    /// is waited for, or why the member does not answer.
+    /// Succeeds if `seed` reports the replacement as decided, and otherwise tries to stage it. The
+    /// error describes the pending condition or the RPC failure.
     async fn ask(&mut self, seed: &str) -> Result<(), String> {
-        let SeedAnswer { client: member, cluster, members } = self.members_at(seed).await?;
+        let SeedResponse { client: member, cluster, members } = self.members_at(seed).await?;
         if members.view.is_none() {
             return Err("it has no view yet".to_owned());
         }
@@ -252,7 +254,7 @@ impl Replacement<'_> {
             return Ok(());
         }
         let changes = if self.changes.is_empty() {
-            Self::replacement(old, self.seat(old, &members)?)
+            Self::replacement(old, self.new_member(old, &members)?)
         } else {
             self.changes.clone()
         };
@@ -263,25 +265,26 @@ impl Replacement<'_> {
         Err("the replacement is staged but not decided yet".to_owned())
     }
 
-    /// The changes that give the new node the place of the old one, which is where this process is:
-    /// the layout may still have the store where it was before.
-    fn replacement(NodeId(old): NodeId, seat: Seat) -> Vec<NewChange> {
-        let place = StagedChange::Address(old, seat.address.clone());
-        let changes = [place, StagedChange::Replace { old, new: seat }];
+    /// Builds the changes that replace the old node. They update its address first, because the
+    /// layout may still list a previous one.
+    fn replacement(NodeId(old): NodeId, new_member: MemberEntry) -> Vec<NewChange> {
+        let place = StagedChange::Address(old, new_member.address.clone());
+        let changes = [place, StagedChange::Replace { old, new: new_member }];
         changes.map(|change| NewChange::new(change, false)).into()
     }
 
-    /// The new node's place, if a majority that lives can decide on it.
-    fn seat(&self, old: NodeId, members: &Members) -> Result<Seat, String> {
+    /// Builds the new node's member entry. Fails unless a majority of the members is up and the old
+    /// node is suspected.
+    fn new_member(&self, old: NodeId, members: &Members) -> Result<MemberEntry, String> {
         let listed = || members.rows.iter().filter(|row| members.lists(row.node));
         let all = listed().count();
-        let living = listed().filter(|row| !row.is_suspected).count();
-        if 2 * living <= all {
-            return Err(format!("{living} of {all} members are up, and a majority is required"));
+        let live = listed().filter(|row| !row.is_suspected).count();
+        if 2 * live <= all {
+            return Err(format!("{live} of {all} members are up, and a majority is required"));
         }
         let row = listed().find(|row| row.node == old.0 && row.is_suspected);
         let row = row.ok_or("the node is not suspected yet")?;
-        Ok(Seat {
+        Ok(MemberEntry {
             node: self.new.0,
             name: row.name.clone(),
             address: self.config.advertise.clone().unwrap_or_else(|| row.address.clone()),
@@ -290,12 +293,12 @@ impl Replacement<'_> {
         })
     }
 
-    /// Takes the staged replacement back: the store stays, and may yet serve again.
+    /// Withdraws the staged replacement, since the old store is kept and may serve again.
     async fn withdraw(&self) {
         let Some(replacement) = self.changes.last() else { return };
         let withdrawal = NewChange::new(StagedChange::Withdraw(replacement.id), false);
         for seed in &self.config.seed {
-            if let Ok(SeedAnswer { client: member, .. }) = self.members_at(seed).await
+            if let Ok(SeedResponse { client: member, .. }) = self.members_at(seed).await
                 && let Ok(Ok(_)) =
                     member.stage(context::current(), vec![withdrawal.clone()], false).await
             {
@@ -329,10 +332,10 @@ mod tests {
         let old = Predecessor { name: "node-1".to_owned(), known: None };
         let replacement = Replacement { config, old, new: NodeId(9), changes: Vec::new() };
         let asked = |suspected: &[u64]| {
-            replacement.seat(NodeId(1), &members(suspected)).map(|seat| seat.zone)
+            replacement.new_member(NodeId(1), &members(suspected)).map(|new_member| new_member.zone)
         };
         assert_eq!(asked(&[1, 2]), Ok("z1".to_owned()));
-        assert!(asked(&[2]).expect_err("it seems to live").contains("not suspected yet"));
+        assert!(asked(&[2]).expect_err("not suspected").contains("not suspected yet"));
         assert!(asked(&[1, 2, 3]).expect_err("no majority").contains("2 of 5 members are up"));
     }
 

@@ -47,7 +47,7 @@ fn verified(text: &str) -> Result<&str, String> {
     if line == checksum_line(fields) { Ok(fields) } else { Err(corrupt("checksum mismatch")) }
 }
 
-/// Reads the identity of the store in `data`, and to what it is bound.
+/// Reads the identity of the store in `data`, and its cluster binding if it has one.
 pub(crate) fn read_identity(data: &Path) -> Result<(StoreId, Option<Binding>), StoreError> {
     let path = data.join(IDENTITY);
     let text = match fs::read(&path) {
@@ -71,7 +71,7 @@ pub(crate) fn read_identity(data: &Path) -> Result<(StoreId, Option<Binding>), S
     let id = parse_node_id(&identity.id).ok_or_else(|| {
         bad(format!("invalid id {}: expected n and 1 to 16 hexadecimal digits", identity.id))
     })?;
-    let served = match (&identity.cluster, &identity.layout, identity.engine) {
+    let binding = match (&identity.cluster, &identity.layout, identity.engine) {
         (None, None, None) => None,
         (Some(cluster), layout, Some(engine)) => {
             let cluster = u64::from_str_radix(cluster, 16).map_err(|_| {
@@ -89,23 +89,23 @@ pub(crate) fn read_identity(data: &Path) -> Result<(StoreId, Option<Binding>), S
             return Err(bad("cluster and engine must both be present or both absent".to_owned()));
         }
     };
-    Ok((StoreId { id, name: identity.name }, served))
+    Ok((StoreId { id, name: identity.name }, binding))
 }
 
-/// Writes the identity durably, in place of the old one.
+/// Atomically and durably replaces the identity file.
 pub(crate) fn write_identity(
     data: &Path,
     store: &StoreId,
-    served: Option<Binding>,
+    binding: Option<Binding>,
 ) -> Result<(), StoreError> {
     let path = data.join(IDENTITY);
     let identity = Identity {
         format: FORMAT,
         id: store.id.to_string(),
         name: store.name.clone(),
-        cluster: served.map(|served| served.cluster.to_string()),
-        layout: served.and_then(|served| served.layout).map(|layout| layout.to_string()),
-        engine: served.map(|served| served.engine),
+        cluster: binding.map(|binding| binding.cluster.to_string()),
+        layout: binding.and_then(|binding| binding.layout).map(|layout| layout.to_string()),
+        engine: binding.map(|binding| binding.engine),
     };
     let fields = toml::to_string(&identity)
         .map_err(|error| StoreError::Identity { path: path.clone(), reason: error.to_string() })?;
@@ -122,9 +122,9 @@ mod tests {
     fn written(dir: &Path) -> (StoreId, Binding) {
         let store = StoreId { id: NodeId(0x1f2e), name: "n1".to_owned() };
         let layout = Some(LayoutHash(0x1a));
-        let served = Binding { cluster: ClusterId(7), layout, engine: EngineKind::Sled };
-        write_identity(dir, &store, Some(served)).expect("it is written");
-        (store, served)
+        let binding = Binding { cluster: ClusterId(7), layout, engine: EngineKind::Sled };
+        write_identity(dir, &store, Some(binding)).expect("it is written");
+        (store, binding)
     }
 
     fn refused(dir: &Path) -> String {
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_identity_names_the_file() {
+    fn corrupt_identity_error_names_the_file() {
         let dir = tempfile::tempdir().expect("a directory");
         for text in
             ["format = 9\nid = \"n1\"\nname = \"n1\"", "format = 1\nid = \"x\"\nname = \"\"", "?"]
@@ -160,8 +160,8 @@ mod tests {
     #[test]
     fn an_edited_identity_is_refused() {
         let dir = tempfile::tempdir().expect("a directory");
-        let (store, served) = written(dir.path());
-        assert_eq!(read_identity(dir.path()).expect("its own"), (store, Some(served)));
+        let (store, binding) = written(dir.path());
+        assert_eq!(read_identity(dir.path()).expect("it is valid"), (store, Some(binding)));
         let path = dir.path().join(IDENTITY);
         let text = fs::read_to_string(&path).expect("text");
         fs::write(&path, text.replace("n1f2e", "n1f2f")).expect("a file");

@@ -1,12 +1,12 @@
-//! Node metadata in the engine: membership's persistent state, the runs of this store, the last
-//! known runs of other nodes (rule I3), and the time of the next scheduled reap.
+//! Node metadata in the engine: the persistent membership state, this store's incarnations, the
+//! last seen incarnations of other nodes (rule I3), and the time of the next scheduled reap.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use cartwheel_protocol::{
     format::{self, DecodeError},
-    membership::{Saved, Sighting},
+    membership::{LastSeenIncarnation, PersistentState},
 };
 
 use crate::{
@@ -14,90 +14,101 @@ use crate::{
     engine::{Batch, Engine, EngineError, checksum},
 };
 
-/// Key in the engine. Records have a greater first byte, the committer's keys a lesser one.
+/// Key of the membership state. It sorts after the committer's keys and before the records.
 const KEY: &[u8] = &[1];
-/// Key of the runs of this store.
-const OWN_RUNS: &[u8] = &[2];
-/// Key of the last known runs of other nodes.
-const KNOWN_RUNS: &[u8] = &[3];
+/// Key of this store's incarnations.
+const OWN_INCARNATIONS: &[u8] = &[2];
+/// Key of the last seen incarnations of other nodes.
+const PEER_INCARNATIONS: &[u8] = &[3];
 /// Key of the time at which the next scheduled reap is due.
 const REAP_DUE: &[u8] = &[3, 0];
 
-const _: () = assert!(KEY[0] > STEP_PREFIX, "the committer's keys are apart");
+const _: () = assert!(KEY[0] > STEP_PREFIX, "metadata must sort after the committer's keys");
 
-/// Reads the saved state; `None` in a store that never had a view.
+/// Reads the persistent membership state; `None` if the store never had a view.
 ///
 /// # Errors
-/// The engine's, [`EngineError::Damaged`], and [`EngineError::Newer`].
-pub(crate) fn read_saved(engine: &dyn Engine) -> Result<Option<Saved>, EngineError> {
+/// Fails if the read fails, or if the value is corrupt or has a newer format.
+pub(crate) fn read_membership(engine: &dyn Engine) -> Result<Option<PersistentState>, EngineError> {
     let Some(sealed) = engine.read(KEY)? else { return Ok(None) };
-    let damaged = |why: String| EngineError::Damaged(format!("the node's view: {why}"));
-    let bytes = checksum::open(KEY, &sealed).map_err(|error| damaged(error.to_string()))?;
-    match format::decode_saved(&bytes) {
+    let corrupt = |why: String| EngineError::Corrupt(format!("the node's view: {why}"));
+    let bytes = checksum::open(KEY, &sealed).map_err(|error| corrupt(error.to_string()))?;
+    match format::decode_persistent_state(&bytes) {
         Ok(saved) => Ok(Some(saved)),
         Err(DecodeError::Format(format)) => {
             Err(EngineError::Newer(format!("the node's view has format {format}")))
         }
-        Err(error) => Err(damaged(error.to_string())),
+        Err(error) => Err(corrupt(error.to_string())),
     }
 }
 
-/// Saves the state durably, before there is a committer.
+/// Commits the membership state directly to the engine, for use before the committer starts.
 ///
 /// # Errors
-/// The engine's.
-pub(crate) fn write_saved(engine: &dyn Engine, saved: &Saved) -> Result<(), EngineError> {
+/// Fails if the commit fails.
+pub(crate) fn write_membership(
+    engine: &dyn Engine,
+    saved: &PersistentState,
+) -> Result<(), EngineError> {
     let mut batch = Batch::new();
     let (key, value) = write(saved);
     batch.write(key, value);
     engine.commit(batch)
 }
 
-/// The write that saves the state.
-pub(crate) fn write(saved: &Saved) -> (Bytes, Option<Bytes>) {
-    let sealed = checksum::seal(KEY, &format::encode_saved(saved));
+/// Returns the engine write that persists the membership state.
+pub(crate) fn write(saved: &PersistentState) -> (Bytes, Option<Bytes>) {
+    let sealed = checksum::seal(KEY, &format::encode_persistent_state(saved));
     (Bytes::from_static(KEY), Some(sealed))
 }
 
-/// Reads the runs that the store lists of its own, with the address on which each listened; none in
-/// a new store.
+/// Reads this store's incarnations, each with its listen address. A new store has none.
 ///
 /// # Errors
-/// As [`read_saved`].
-pub(crate) fn read_own_runs(engine: &dyn Engine) -> Result<Vec<Sighting>, EngineError> {
-    read_runs(engine, OWN_RUNS)
+/// Fails if the read fails, or if the value is corrupt or has a newer format.
+pub(crate) fn read_own_incarnations(
+    engine: &dyn Engine,
+) -> Result<Vec<LastSeenIncarnation>, EngineError> {
+    read_incarnations(engine, OWN_INCARNATIONS)
 }
 
-/// Reads the last known runs of other nodes.
+/// Reads the last seen incarnations of other nodes.
 ///
 /// # Errors
-/// As [`read_saved`].
-pub(crate) fn read_known_runs(engine: &dyn Engine) -> Result<Vec<Sighting>, EngineError> {
-    read_runs(engine, KNOWN_RUNS)
+/// Fails if the read fails, or if the value is corrupt or has a newer format.
+pub(crate) fn read_peer_incarnations(
+    engine: &dyn Engine,
+) -> Result<Vec<LastSeenIncarnation>, EngineError> {
+    read_incarnations(engine, PEER_INCARNATIONS)
 }
 
-/// Saves the runs of this store durably, before the newest one begins.
+/// Durably writes this store's incarnations. Call it before the newest one starts serving.
 ///
 /// # Errors
-/// The engine's.
-pub(crate) fn write_own_runs(engine: &dyn Engine, runs: &[Sighting]) -> Result<(), EngineError> {
+/// Fails if the commit fails.
+pub(crate) fn write_own_incarnations(
+    engine: &dyn Engine,
+    incarnations: &[LastSeenIncarnation],
+) -> Result<(), EngineError> {
     let mut batch = Batch::new();
-    let sealed = checksum::seal(OWN_RUNS, &format::encode_sightings(runs));
-    batch.write(Bytes::from_static(OWN_RUNS), Some(sealed));
+    let sealed = checksum::seal(OWN_INCARNATIONS, &format::encode_incarnations(incarnations));
+    batch.write(Bytes::from_static(OWN_INCARNATIONS), Some(sealed));
     engine.commit(batch)
 }
 
-/// The write that saves the last known runs of other nodes.
-pub(crate) fn write_known_runs(runs: &[Sighting]) -> (Bytes, Option<Bytes>) {
-    let sealed = checksum::seal(KNOWN_RUNS, &format::encode_sightings(runs));
-    (Bytes::from_static(KNOWN_RUNS), Some(sealed))
+/// Returns the engine write that persists the last seen incarnations of other nodes.
+pub(crate) fn write_peer_incarnations(
+    incarnations: &[LastSeenIncarnation],
+) -> (Bytes, Option<Bytes>) {
+    let sealed = checksum::seal(PEER_INCARNATIONS, &format::encode_incarnations(incarnations));
+    (Bytes::from_static(PEER_INCARNATIONS), Some(sealed))
 }
 
-/// Reads when the next scheduled reap is due, as a time since 1970; `None` if none was planned. If
-/// the value is corrupt, the reap is due at once.
+/// Reads the Unix time of the next scheduled reap; `None` if none is scheduled. If the value is
+/// corrupt, the reap is due immediately.
 ///
 /// # Errors
-/// The engine's.
+/// Fails if the read fails.
 pub(crate) fn read_reap_due(engine: &dyn Engine) -> Result<Option<Duration>, EngineError> {
     let Some(sealed) = engine.read(REAP_DUE)? else { return Ok(None) };
     let bytes = checksum::open(REAP_DUE, &sealed).ok();
@@ -108,21 +119,24 @@ pub(crate) fn read_reap_due(engine: &dyn Engine) -> Result<Option<Duration>, Eng
     Ok(Some(Duration::from_secs(u64::from_be_bytes(bytes))))
 }
 
-/// The write that saves when the next scheduled reap is due, as a time since 1970.
+/// Returns the engine write that persists the Unix time of the next scheduled reap.
 pub(crate) fn write_reap_due(due: Duration) -> (Bytes, Option<Bytes>) {
     (Bytes::from_static(REAP_DUE), Some(checksum::seal(REAP_DUE, &due.as_secs().to_be_bytes())))
 }
 
-fn read_runs(engine: &dyn Engine, key: &[u8]) -> Result<Vec<Sighting>, EngineError> {
+fn read_incarnations(
+    engine: &dyn Engine,
+    key: &[u8],
+) -> Result<Vec<LastSeenIncarnation>, EngineError> {
     let Some(sealed) = engine.read(key)? else { return Ok(Vec::new()) };
-    let damaged = |why: String| EngineError::Damaged(format!("the list of runs: {why}"));
-    let bytes = checksum::open(key, &sealed).map_err(|error| damaged(error.to_string()))?;
-    match format::decode_sightings(&bytes) {
-        Ok(runs) => Ok(runs),
+    let corrupt = |why: String| EngineError::Corrupt(format!("the incarnation list: {why}"));
+    let bytes = checksum::open(key, &sealed).map_err(|error| corrupt(error.to_string()))?;
+    match format::decode_incarnations(&bytes) {
+        Ok(incarnations) => Ok(incarnations),
         Err(DecodeError::Format(format)) => {
-            Err(EngineError::Newer(format!("the list of runs has format {format}")))
+            Err(EngineError::Newer(format!("the incarnation list has format {format}")))
         }
-        Err(error) => Err(damaged(error.to_string())),
+        Err(error) => Err(corrupt(error.to_string())),
     }
 }
 
@@ -144,7 +158,7 @@ mod tests {
     #[test]
     fn saved_state_round_trips_and_corruption_is_reported() {
         let engine = MemoryEngine::new();
-        assert_eq!(read_saved(&engine).expect("the engine reads"), None);
+        assert_eq!(read_membership(&engine).expect("the engine reads"), None);
         let member = Member {
             id: NodeId(1),
             name: "n1".into(),
@@ -154,15 +168,15 @@ mod tests {
         };
         let layout = Layout::form([member], Partitions::DEFAULT, Bucket::built_in());
         let view = Arc::new(View::new(Arc::new(layout.expect("a layout"))));
-        let saved = Saved::new(view);
-        write_saved(&engine, &saved).expect("it is written");
-        assert_eq!(read_saved(&engine).expect("the engine reads"), Some(saved));
+        let saved = PersistentState::new(view);
+        write_membership(&engine, &saved).expect("it is written");
+        assert_eq!(read_membership(&engine).expect("the engine reads"), Some(saved));
         let mut bytes = engine.read(KEY).expect("it reads").expect("it is there").to_vec();
         bytes[20] ^= 1;
         let mut batch = Batch::new();
         batch.write(Bytes::from_static(KEY), Some(bytes.into()));
         engine.commit(batch).expect("it is written");
-        let error = read_saved(&engine).expect_err("it is damaged").to_string();
+        let error = read_membership(&engine).expect_err("it is corrupt").to_string();
         assert!(error.contains("the node's view"), "{error}");
     }
 }

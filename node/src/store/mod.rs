@@ -3,7 +3,7 @@
 //! ```text
 //! node.toml        format, id, name; after the first start also cluster, first layout, engine
 //! lock             held by the process that serves the store
-//! clean-shutdown   present if the last run drained; removed at startup
+//! clean-shutdown   present if the last process drained; removed at startup
 //! trees            Merkle trees saved by a clean shutdown; removed at startup
 //! catalogue        the gateway's copy of tables and access keys, if there is an HTTP port
 //! sled/ or fjall/  the storage engine's files
@@ -14,7 +14,7 @@
 //! The records and the catalogue contain access-key secrets, so only their owner may read them.
 //!
 //! The node id is chosen at random when the directory is formatted and never changes, so a wiped
-//! disk is a new node (rule W1). In the engine, the first byte of a key tells its kind: the
+//! disk is a new node (rule W1). In the engine, the first byte of a key gives its kind: the
 //! committer's step numbers, the node's [`metadata`], or [`RECORDS`].
 
 pub(crate) mod identity;
@@ -57,9 +57,9 @@ pub(crate) const LOCK: &str = "lock";
 pub(crate) const CATALOGUE: &str = "catalogue";
 const CLEAN: &str = "clean-shutdown";
 const TREES: &str = "trees";
-/// Longest wait for the lock of a process that is just ending.
+/// How long to wait for an exiting process to release the lock.
 const LOCK_WAIT: Duration = Duration::from_secs(1);
-/// Interval between attempts to lock.
+/// Interval between attempts to acquire the store's lock.
 const LOCK_RETRY: Duration = Duration::from_millis(10);
 
 /// Advice for an operator whose cluster cannot replace a store.
@@ -67,14 +67,14 @@ pub(crate) const SALVAGE_ADVICE: &str = "If a majority of the stores is unusable
     directories and salvage them with `cartwheel backup --from-stores`; see \"A majority of the \
     disks is lost\" in docs/how-to/recovery.md";
 
-const _: () = assert!(RECORDS > STEP_PREFIX, "the committer's keys are apart");
+const _: () = assert!(RECORDS > STEP_PREFIX, "records must sort after the committer's keys");
 
 /// Identity of a formatted store.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct StoreId {
     /// Id of the node, which never changes.
     pub id: NodeId,
-    /// Name of the node, for people.
+    /// Human-readable name of the node.
     pub name: String,
 }
 
@@ -95,7 +95,7 @@ pub enum StoreError {
     NotEmpty {
         /// Directory of the store.
         path: PathBuf,
-        /// Its content.
+        /// A description of the directory's content.
         found: String,
     },
     /// The name for a new store is not allowed.
@@ -111,7 +111,7 @@ pub enum StoreError {
         /// Cluster in the configuration.
         asked: ClusterId,
     },
-    /// The cluster file describes another first layout than the store's.
+    /// The cluster file's initial layout differs from the one that the store was created with.
     #[error(
         "the store in {} was created with layout {stored}, but the cluster file describes layout \
          {asked}: the file was edited. Restore or omit the file, and change a running cluster \
@@ -121,7 +121,7 @@ pub enum StoreError {
     OtherLayout {
         /// Directory of the store.
         path: PathBuf,
-        /// First layout when the store first served.
+        /// The initial layout recorded in the store.
         stored: LayoutHash,
         /// Layout in the configuration.
         asked: LayoutHash,
@@ -148,10 +148,10 @@ pub enum StoreError {
     OtherFormat {
         /// Directory of the store.
         path: PathBuf,
-        /// What shows that the format differs.
+        /// A description of the mismatch.
         found: String,
     },
-    /// The store has served, and its records are gone.
+    /// The store has been used before, but its engine directory is missing or empty.
     #[error(
         "the store in {} has been used, but its directory {} is missing",
         path.display(), records.display()
@@ -159,10 +159,10 @@ pub enum StoreError {
     Lost {
         /// Directory of the store.
         path: PathBuf,
-        /// Directory in which the records were.
+        /// The missing engine directory.
         records: PathBuf,
     },
-    /// The store has served, and cannot serve any more.
+    /// The store has been used before, but is now corrupt or incomplete and must be replaced.
     #[error(
         "the store in {} is unusable: {why}. To set it aside and rejoin as a new node, start with \
          --name, --seed and --join. {SALVAGE_ADVICE}",
@@ -171,10 +171,10 @@ pub enum StoreError {
     Unusable {
         /// Directory of the store.
         path: PathBuf,
-        /// Reason.
+        /// The underlying error.
         why: Box<Self>,
     },
-    /// The store has served with the memory engine.
+    /// The store was used with the memory engine, so its data is gone.
     #[error(
         "the store in {} used the memory engine, so its data is gone and keeping its old id would \
          lose acknowledged writes (rule W1); remove the directory and format it again, which \
@@ -185,26 +185,26 @@ pub enum StoreError {
         /// Directory of the store.
         path: PathBuf,
     },
-    /// The identity file is damaged or invalid.
+    /// The identity file is corrupt or invalid.
     #[error("{}: {reason}", path.display())]
     Identity {
         /// Path of the file.
         path: PathBuf,
-        /// Reason.
+        /// Why the file was rejected.
         reason: String,
     },
-    /// Another process serves the store.
+    /// Another process has locked the store.
     #[error("the store in {} is in use by another process", path.display())]
     InUse {
         /// Directory of the store.
         path: PathBuf,
     },
-    /// Error of the file system.
+    /// A file system operation failed.
     #[error("{}: {source}", path.display())]
     Io {
         /// Path of the file or directory.
         path: PathBuf,
-        /// Error of the operating system.
+        /// The underlying I/O error.
         source: io::Error,
     },
     /// Error of the storage engine.
@@ -218,7 +218,7 @@ impl StoreError {
         |source| Self::Io { path: path.to_owned(), source }
     }
 
-    /// Whether the store is sound, and the configuration does not fit it.
+    /// Returns whether the error lies in the configuration rather than in the store.
     pub(crate) fn is_configuration(&self) -> bool {
         match self {
             Self::Name(_)
@@ -239,11 +239,11 @@ impl StoreError {
     }
 }
 
-/// Cluster, first layout and engine to which a store is bound from its first run on.
+/// The cluster, initial layout and engine to which a store is bound at its first start.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Binding {
     pub(crate) cluster: ClusterId,
-    /// First layout, if a cluster file described it.
+    /// The initial layout, if it came from a cluster file.
     pub(crate) layout: Option<LayoutHash>,
     pub(crate) engine: EngineKind,
 }
@@ -252,7 +252,7 @@ pub(crate) struct Binding {
 /// `lost+found` and stores that were set aside.
 ///
 /// # Errors
-/// [`StoreError::NotEmpty`], [`StoreError::Name`], [`StoreError::Io`].
+/// Fails if `name` is invalid, the directory is not empty, or an I/O error occurs.
 pub fn format_store(data: &Path, name: &str) -> Result<StoreId, StoreError> {
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
     if name.is_empty() || name.len() > 64 || !name.bytes().all(allowed) {
@@ -267,14 +267,14 @@ pub fn format_store(data: &Path, name: &str) -> Result<StoreId, StoreError> {
         Err(StoreError::NotFormatted { .. } | StoreError::Identity { .. }) => {}
         Err(error) => return Err(error),
     }
-    // What a crash or a full disk left of an earlier attempt is overwritten. An identity file with
-    // any content is not: it may be a configuration file of the same name.
-    let half = durable::temporary(Path::new(IDENTITY));
+    // Overwrite the leftovers of an attempt that a crash or a full disk interrupted. Keep a
+    // non-blank identity file, which may be a configuration file of the same name.
+    let temporary = durable::temporary(Path::new(IDENTITY));
     for entry in quarantine::conflicting_entries(data).map_err(&failed)? {
         let name = entry.file_name();
         let is_blank = || fs::read(entry.path()).map(|bytes| bytes.iter().all(|byte| *byte == 0));
-        if !(name == half || name == IDENTITY && is_blank().map_err(&failed)?) {
-            return Err(not_empty(format!("no store, but there is {}", name.to_string_lossy())));
+        if !(name == temporary || name == IDENTITY && is_blank().map_err(&failed)?) {
+            return Err(not_empty(format!("not a store, but contains {}", name.to_string_lossy())));
         }
     }
     let id = quarantine::chosen_successor(data)?.unwrap_or_else(|| NodeId(rand::random()));
@@ -291,21 +291,21 @@ pub(crate) fn engine_on_disk(data: &Path) -> Option<EngineKind> {
 /// Reads the identity of the store in `data`.
 ///
 /// # Errors
-/// [`StoreError::NotFormatted`], [`StoreError::Identity`], [`StoreError::Io`].
+/// Fails if the identity file is missing, unreadable, corrupt or in another format.
 pub fn store_id(data: &Path) -> Result<StoreId, StoreError> {
     Ok(read_identity(data)?.0)
 }
 
-/// Reads which cluster a store has served; `None` if it never served.
+/// Reads the id of the cluster that the store is bound to; `None` if it is not bound yet.
 pub(crate) fn served_cluster(data: &Path) -> Result<Option<ClusterId>, StoreError> {
     Ok(read_identity(data)?.1.map(|served| served.cluster))
 }
 
-/// A store that this process serves. No other process can until it is dropped.
+/// An open store. It is locked against other processes until it is dropped.
 pub(crate) struct Store {
     pub(crate) id: StoreId,
     pub(crate) engine: Arc<dyn Engine>,
-    /// Whether the last run ended with a clean shutdown, or this is the first one.
+    /// Whether the previous incarnation shut down cleanly. True at the first start.
     pub(crate) was_clean: bool,
     /// Whether the store has served before.
     pub(crate) has_served: bool,
@@ -332,9 +332,8 @@ impl Store {
         Ok(Self { id, engine, was_clean, binding: asked, has_served, data, _lock: lock })
     }
 
-    /// Binds the store to its cluster, layout and engine. Call it before the first record is
-    /// written, and only when nothing else can keep the node from starting: every later run must
-    /// ask for the same.
+    /// Binds the store to its cluster, layout and engine. The binding is permanent, so call this
+    /// after every other startup check has passed, but before the first record is written.
     pub(crate) fn begin(&self) -> Result<(), StoreError> {
         quarantine::forget_successor(&self.data)?;
         if !self.has_served {
@@ -349,7 +348,7 @@ impl Store {
         }
     }
 
-    /// Marks a clean shutdown. Nothing relies on the mark: it is for people.
+    /// Writes the clean-shutdown marker. It is informational; recovery does not depend on it.
     pub(crate) fn mark_clean(&self, run: Incarnation) -> Result<(), StoreError> {
         let path = self.data.join(CLEAN);
         durable::write(&path, &format!("{run}\n")).map_err(|source| StoreError::Io { path, source })
@@ -370,7 +369,7 @@ fn restrict_to_owner(path: &Path) {
     }
 }
 
-/// Checks that a store that has served can serve again as asked.
+/// Checks that the configuration matches the store's binding, and that its records still exist.
 fn check_binding(data: &Path, bound: Binding, asked: Binding) -> Result<(), StoreError> {
     let path = data.to_owned();
     if bound.cluster != asked.cluster {
@@ -420,13 +419,13 @@ pub(crate) fn has_records(engine: &dyn Engine) -> Result<bool, EngineError> {
     Ok(!engine.scan(&[RECORDS], Some(&[RECORDS + 1]), 1)?.is_empty())
 }
 
-/// Key of a record in the engine.
+/// Returns the engine key of a record.
 pub(crate) fn engine_key(key: &RecordKey) -> Bytes {
     let bytes = format::record_key_bytes(key);
     Bytes::from([&[RECORDS], bytes.as_slice()].concat())
 }
 
-/// Locks the directory against other processes while the file is held.
+/// Locks the data directory against other processes until the returned file is dropped.
 pub(crate) fn lock(data: &Path) -> Result<File, StoreError> {
     let path = data.join(LOCK);
     let failed = |source| StoreError::Io { path: path.clone(), source };

@@ -1,7 +1,7 @@
 //! Quarantine: sets an unusable store aside and formats a new one in its place (rule W1).
 //!
 //! A node whose records are missing or unreadable must not return under its old id, because it
-//! would deny writes that it acknowledged. Once the cluster agrees (`startup/replacement.rs`), a
+//! would report acknowledged writes as absent. If the cluster agrees (`startup/replacement.rs`), a
 //! new node with an empty store takes over its name and address.
 //!
 //! The data directory may be a mount point, so it is never renamed. The store's files move into a
@@ -22,7 +22,7 @@ use super::{
     Binding, CATALOGUE, CLEAN, LOCK, Store, StoreError, StoreId, TREES,
     identity::{IDENTITY, read_identity, write_identity},
     lock,
-    metadata::read_saved,
+    metadata::read_membership,
     store_id,
 };
 use crate::{
@@ -31,7 +31,7 @@ use crate::{
     system::durable,
 };
 
-/// File in the data directory with the id that its next store gets.
+/// File in the data directory that holds the node id for the replacement store.
 const SUCCESSOR: &str = "successor";
 /// Prefix of the directories that hold former stores, staging directories included.
 const SET_ASIDE: &str = "set-aside-";
@@ -43,9 +43,9 @@ const BLOCK_BYTES: u64 = 512;
 /// What happens to the files of a store that is replaced.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Disposal {
-    /// They are kept in `set-aside-N`.
+    /// The files are kept in `set-aside-N`.
     SetAside,
-    /// They are deleted.
+    /// The files are deleted.
     Delete,
 }
 
@@ -58,10 +58,11 @@ impl Disposal {
     }
 }
 
-/// Opens a store as [`Store::open`] does, and refuses one whose records are gone or unreadable as
-/// [`StoreError::Unusable`]: another node can take its place (rule W1).
+/// Like [`Store::open`], but reports missing or unreadable records as [`StoreError::Unusable`], so
+/// that a new node can replace this one (rule W1).
 ///
-/// A store that never served has nothing to deny, and a new one would fare no better.
+/// A store that has never served keeps its original error: it has acknowledged no writes, and a
+/// replacement would fail in the same way.
 pub(crate) fn open_checked(
     data: &Path,
     asked: Binding,
@@ -79,8 +80,8 @@ pub(crate) fn open_checked(
     }
 }
 
-/// Returns the id of the node that is to replace that of a store. It is chosen once, because the
-/// members may decree the replacement while no process waits for it.
+/// Returns the id of the replacement node, generating it on the first call. The id is persisted,
+/// because the cluster may decide on the replacement while this node is down.
 pub(crate) fn successor_of(data: &Path) -> Result<NodeId, StoreError> {
     if let Some(chosen) = chosen_successor(data)? {
         return Ok(chosen);
@@ -114,7 +115,7 @@ pub(crate) fn replace_store(
     disposal: Disposal,
 ) -> Result<(), StoreError> {
     let _lock = lock(data)?;
-    // Another process may have waited for the same replacement, and carried it out.
+    // Another process may already have completed the same replacement.
     if store_id(data).is_ok_and(|store| store.id == successor.id) {
         return Ok(());
     }
@@ -135,13 +136,13 @@ pub(crate) fn finish_move(data: &Path) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Moves the store's files into the staging directory, and then renames or deletes that.
+/// Moves the store's files into the staging directory, then renames or deletes the directory.
 fn move_files(data: &Path, disposal: Disposal) -> io::Result<()> {
     let staging = disposal.staging(data);
     for entry in store_entries(data)? {
         fs::rename(entry.path(), staging.join(entry.file_name()))?;
     }
-    // The staging directory must outlast every file that a power loss could move back.
+    // Fsync the moves first: if a power loss undoes one, the staging directory must still exist.
     durable::sync_dir(&staging)?;
     durable::sync_dir(data)?;
     match disposal {
@@ -175,8 +176,8 @@ fn store_entries(data: &Path) -> io::Result<Vec<DirEntry>> {
     Ok(entries)
 }
 
-/// Lists the entries of `data` that prevent a new store from being formatted there. The operator's
-/// files do not if the directory has held a store that is being replaced.
+/// Lists the entries of `data` that prevent formatting a new store there. During a replacement, the
+/// operator's files are not conflicts.
 pub(super) fn conflicting_entries(data: &Path) -> io::Result<Vec<DirEntry>> {
     if data.join(SUCCESSOR).exists() {
         return store_entries(data);
@@ -221,11 +222,11 @@ pub(crate) fn allocated_bytes(data: &Path) -> io::Result<u64> {
     store_entries(data)?.iter().map(of).sum()
 }
 
-/// Checks that the node's own notes beside the records can be read. Without its view, or its
-/// shards' step numbers, it cannot go on even if all records are there.
+/// Checks that the node's metadata is readable. Without its view or its shards' step numbers, the
+/// node cannot start even if all records are intact.
 fn check_metadata(engine: &dyn Engine) -> Result<(), EngineError> {
     check_steps(engine)?;
-    read_saved(engine).map(drop)
+    read_membership(engine).map(drop)
 }
 
 /// Whether the records of a store are gone or unreadable, so that it can never serve again.
@@ -233,10 +234,10 @@ fn is_unusable(error: &StoreError) -> bool {
     match error {
         StoreError::Lost { .. } => true,
         StoreError::Engine(error) => match error {
-            EngineError::CannotOpen { .. } | EngineError::Damaged(_) | EngineError::Failed(_) => {
+            EngineError::CannotOpen { .. } | EngineError::Corrupt(_) | EngineError::Failed(_) => {
                 true
             }
-            // A store that a later build wrote is sound.
+            // None of these implies corruption, not even a newer format.
             EngineError::InUse { .. } | EngineError::Newer(_) | EngineError::Io(_) => false,
         },
         StoreError::NotFormatted { .. }
@@ -277,7 +278,7 @@ mod tests {
         names
     }
 
-    /// Opens a store. One that cannot serve again is set aside for a new node.
+    /// Opens a store, first replacing it with a new one if it is unusable.
     fn reopen(data: &Path, asked: Binding) -> Result<Store, StoreError> {
         match open_checked(data, asked, &Options::default()) {
             Err(StoreError::Unusable { .. }) => {
@@ -289,10 +290,10 @@ mod tests {
     }
 
     #[test]
-    fn a_store_that_cannot_serve_again_is_set_aside_whole_and_a_new_one_has_its_name() {
+    fn unusable_store_is_set_aside_and_replaced_under_the_same_name() {
         let dir = tempfile::tempdir().expect("a directory");
         let data = dir.path().join("data");
-        let damage = || fs::remove_file(data.join("sled").join("db")).expect("its log");
+        let corrupt = || fs::remove_file(data.join("sled").join("db")).expect("its log");
         let open = |may_replace| {
             let store = if may_replace {
                 reopen(&data, HOME)
@@ -304,8 +305,8 @@ mod tests {
         };
         let mut ids = vec![format_store(&data, "n1").expect("a store").id];
         for number in 1..=2 {
-            assert_eq!(open(true).expect("a sound store").id, ids[number - 1]);
-            damage();
+            assert_eq!(open(true).expect("an intact store").id, ids[number - 1]);
+            corrupt();
             let message = open(false).expect_err("it may not be quarantined").to_string();
             for part in ["--name, --seed and --join", "--from-stores", "data"] {
                 assert!(message.contains(part), "{part} is missing in: {message}");
@@ -329,11 +330,11 @@ mod tests {
         assert_ne!(chosen, first);
         assert_eq!(successor_of(&data).expect("the same id"), chosen);
         forget_successor(&data).expect("it is forgotten");
-        let chosen_anew = successor_of(&data).expect("an id");
-        assert_ne!(chosen_anew, chosen);
+        let chosen_again = successor_of(&data).expect("an id");
+        assert_ne!(chosen_again, chosen);
         for _process in 0..2 {
             set_aside(&data).expect("it is moved");
-            assert_eq!(store_id(&data).expect("a new store").id, chosen_anew);
+            assert_eq!(store_id(&data).expect("a new store").id, chosen_again);
             assert_eq!(set_aside_stores(&data).expect("a list"), [data.join("set-aside-1")]);
         }
     }
@@ -402,11 +403,11 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let data = dir.path().join("data");
         let mut last = format_store(&data, "n1").expect("a store").id;
-        for note in [vec![STEP_PREFIX, 0, 0], vec![STEP_PREFIX + 1]] {
+        for key in [vec![STEP_PREFIX, 0, 0], vec![STEP_PREFIX + 1]] {
             let store = Store::open(&data, HOME, &Options::default()).expect("it opens");
             store.begin().expect("it serves");
             let mut batch = Batch::new();
-            batch.write(note.into(), Some(vec![1, 2, 3].into()));
+            batch.write(key.into(), Some(vec![1, 2, 3].into()));
             store.engine.commit(batch).expect("it is written");
             drop(store);
             let message =
@@ -432,7 +433,7 @@ mod tests {
         };
         let (first, store) = begun();
         drop(store);
-        fs::write(data.join("sled").join("damaged"), "page 7\n").expect("a note");
+        fs::write(data.join("sled").join("damaged"), "page 7\n").expect("a marker");
         let message = open_checked(&data, HOME, &Options::default())
             .err()
             .expect("it is refused")
@@ -454,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn a_store_that_never_served_or_is_asked_for_something_else_is_not_set_aside() {
+    fn unbound_locked_or_misconfigured_store_is_not_set_aside() {
         let dir = tempfile::tempdir().expect("a directory");
         let data = dir.path().join("data");
         let refused = |asked| {
@@ -468,7 +469,7 @@ mod tests {
         assert!(matches!(error, StoreError::Engine(EngineError::CannotOpen { .. })), "{error}");
         fs::remove_dir_all(data.join("sled")).expect("it was never served");
         let serves = Store::open(&data, HOME, &Options::default()).expect("its first run");
-        serves.begin().expect("it is noted");
+        serves.begin().expect("it is bound");
         assert!(matches!(refused(HOME), StoreError::InUse { .. }));
         drop(serves);
         let elsewhere = Binding { cluster: ClusterId(8), ..HOME };

@@ -1,4 +1,4 @@
-//! Stores that open, and those that are refused with a reason.
+//! Tests of formatting, opening and refusing stores.
 
 use super::*;
 
@@ -10,7 +10,7 @@ fn dir() -> tempfile::TempDir {
     tempfile::tempdir().expect("a directory")
 }
 
-/// Opens a store and begins to serve it.
+/// Opens a store and binds it, as a starting node does.
 fn open(data: &Path, asked: Binding) -> Result<Store, StoreError> {
     let store = Store::open(data, asked, &Options::default())?;
     store.begin()?;
@@ -57,7 +57,7 @@ fn non_empty_directory_is_not_formatted() {
 }
 
 #[test]
-fn a_name_is_checked_before_anything_is_made() {
+fn invalid_name_creates_no_directory() {
     let dir = dir();
     for name in ["", "two words", &"x".repeat(65)] {
         let error = format_store(&dir.path().join("data"), name).expect_err("a bad name");
@@ -102,12 +102,12 @@ fn a_store_of_another_layout_is_refused_and_both_are_named() {
 }
 
 #[test]
-fn a_store_that_was_opened_and_never_served_takes_another_layout() {
+fn unbound_store_accepts_another_layout() {
     let dir = dir();
     format_store(dir.path(), "n1").expect("a store");
     drop(Store::open(dir.path(), HOME, &Options::default()).expect("a start that fails later"));
     let corrected = Binding { layout: EDITED, ..HOME };
-    drop(open(dir.path(), corrected).expect("nothing was noted"));
+    drop(open(dir.path(), corrected).expect("the store is not bound yet"));
     assert!(refused(open(dir.path(), HOME)).contains("the file was edited"));
 }
 
@@ -120,22 +120,22 @@ fn a_store_that_has_served_and_lost_its_records_is_refused() {
     drop(on_disk().expect("a second run"));
     let message = refused(open(dir.path(), Binding { engine: EngineKind::Memory, ..HOME }));
     assert!(message.contains("engine sled, not memory"), "{message}");
-    fs::remove_dir_all(dir.path().join("sled")).expect("its records go");
+    fs::remove_dir_all(dir.path().join("sled")).expect("the records are deleted");
     let error = on_disk().err().expect("it is refused");
     assert!(matches!(error, StoreError::Lost { .. }), "{error}");
-    fs::create_dir(dir.path().join("sled")).expect("an empty folder");
+    fs::create_dir(dir.path().join("sled")).expect("an empty directory");
     let error = on_disk().err().expect("it is refused");
     assert!(matches!(error, StoreError::Lost { .. }), "{error}");
 }
 
 #[test]
-fn a_store_whose_records_cannot_be_listed_is_not_taken_for_lost() {
+fn unlistable_engine_directory_is_an_io_error_not_data_loss() {
     let dir = dir();
     format_store(dir.path(), "n1").expect("a store");
     drop(open(dir.path(), HOME).expect("its only run"));
     let records = dir.path().join("sled");
     fs::rename(&records, dir.path().join("elsewhere")).expect("it is moved");
-    fs::write(&records, "no folder").expect("something else is there");
+    fs::write(&records, "not a directory").expect("something else is there");
     let error = open(dir.path(), HOME).err().expect("it is refused");
     assert!(matches!(error, StoreError::Io { .. }), "{error}");
 }
@@ -144,9 +144,9 @@ fn a_store_whose_records_cannot_be_listed_is_not_taken_for_lost() {
 fn interrupted_format_can_be_repeated() {
     let dir = dir();
     let half = durable::temporary(&dir.path().join(IDENTITY));
-    fs::write(&half, "half").expect("a crash came here");
+    fs::write(&half, "half").expect("a leftover of a crash");
     format_store(dir.path(), "n1").expect("a store");
-    assert_eq!(store_id(dir.path()).expect("whole").name, "n1");
+    assert_eq!(store_id(dir.path()).expect("a valid identity").name, "n1");
     assert!(!half.exists());
 }
 
@@ -155,7 +155,7 @@ fn blank_identity_without_records_is_overwritten_but_other_content_is_not() {
     let dir = dir();
     let path = dir.path().join(IDENTITY);
     for blank in ["", "\0\0\0"] {
-        fs::write(&path, blank).expect("a crash came here");
+        fs::write(&path, blank).expect("a leftover of a crash");
         format_store(dir.path(), "n1").expect("a store");
     }
     fs::write(&path, "memory = \"1GiB\"").expect("a configuration file");
@@ -189,7 +189,7 @@ fn memory_engine_store_cannot_serve_twice() {
     drop(open(&data, in_memory).expect("its only run"));
     let message = refused(open(&data, in_memory));
     assert!(message.contains("rule W1") && message.contains("format it again"), "{message}");
-    fs::remove_dir_all(&data).expect("as it says");
+    fs::remove_dir_all(&data).expect("the directory is removed");
     format_store(&data, "n1").expect("a new store");
     open(&data, in_memory).expect("a new node");
 }
@@ -205,7 +205,7 @@ fn a_store_serves_one_process_at_a_time() {
 }
 
 #[test]
-fn a_store_knows_whether_the_last_run_ended_cleanly() {
+fn clean_shutdown_is_detected_at_the_next_start() {
     let dir = dir();
     format_store(dir.path(), "n1").expect("a store");
     let first = open(dir.path(), HOME).expect("a first run");

@@ -15,7 +15,7 @@ use crate::{
     engine::{EngineError, checksum},
 };
 
-/// The file in a node's directory.
+/// The Merkle tree file in a node's data directory.
 pub(crate) struct TreeFile {
     path: PathBuf,
     depth: u8,
@@ -26,18 +26,18 @@ impl TreeFile {
         Self { path: config.data.join(TREES), depth: config.tree_depth }
     }
 
-    /// Writes the trees of shards that have ended, and whose steps are all durable.
+    /// Saves the Merkle trees. The shards must have stopped, and all their steps must be durable.
     pub(crate) fn write(&self, store: &Store, trees: &KeptTrees) {
         let write = || -> Result<(), Box<dyn Error>> {
             let sealed = checksum::seal_owned(&self.seal(store)?, format::encode_trees(trees));
             Ok(fs::write(&self.path, sealed)?)
         };
         if let Err(error) = write() {
-            tracing::warn!(%error, "the trees are not kept; the next start builds them");
+            tracing::warn!(%error, "cannot save the Merkle trees; the next start rebuilds them");
         }
     }
 
-    /// Removes the file, and returns its trees if they are those of the store as it is.
+    /// Removes the file, and returns its trees if they match the store's current state.
     pub(crate) fn take(&self, store: &Store) -> KeptTrees {
         let take = || -> Result<KeptTrees, Box<dyn Error>> {
             let sealed = match fs::read(&self.path) {
@@ -48,10 +48,10 @@ impl TreeFile {
             };
             fs::remove_file(&self.path)?;
             let opened = checksum::open(&self.seal(store)?, &sealed);
-            Ok(format::decode_trees(&opened.map_err(|_| "they do not fit the store")?)?)
+            Ok(format::decode_trees(&opened.map_err(|_| "stale or corrupt file")?)?)
         };
         take().unwrap_or_else(|why| {
-            tracing::info!(%why, "the trees of the last run are not used");
+            tracing::info!(%why, "ignoring the saved Merkle trees");
             KeptTrees::default()
         })
     }

@@ -1,14 +1,14 @@
 //! Draining: counts requests in flight, and admits no more once a clean shutdown has begun.
 //!
-//! **Invariant:** once a drain has begun and no request was found in flight, none ever is again.
-//! That is why flag and count are one number: of a request and a drain one comes first, and the
-//! other sees it. `tests/loom/drain.rs` explores this.
+//! **Invariant:** once a drain has begun and the count has reached zero, no request runs again. The
+//! flag and the count share one atomic, so a racing request and drain are ordered and the later one
+//! sees the earlier. `tests/loom/drain.rs` checks this.
 
 use super::atomic::{AtomicUsize, Ordering};
 
 /// Lowest bit: a drain has begun. The other bits are the count.
 const BEGUN: usize = 1;
-/// One request in the count.
+/// The counter increment for one request.
 const REQUEST: usize = 2;
 
 /// Requests in flight, and whether a drain has begun.
@@ -16,9 +16,9 @@ const REQUEST: usize = 2;
 pub struct Drain(AtomicUsize);
 
 impl Drain {
-    /// No request in flight, and no drain.
+    /// Creates a tracker that admits requests and has none in flight.
     #[must_use]
-    #[expect(clippy::new_without_default, reason = "nothing about it goes without saying")]
+    #[expect(clippy::new_without_default, reason = "no caller needs a default")]
     pub fn new() -> Self {
         Self(AtomicUsize::new(0))
     }
@@ -43,14 +43,14 @@ impl Drain {
         self.0.load(Ordering::Acquire) & BEGUN != 0
     }
 
-    /// Number of requests in flight. Requests that are being refused count for a moment.
+    /// Returns the number of requests in flight, which may briefly include refused ones.
     #[must_use]
     pub fn in_flight(&self) -> usize {
         self.0.load(Ordering::Acquire) / REQUEST
     }
 }
 
-/// A request in flight. Dropped with its task, it also counts a client that goes away as ended.
+/// A guard for one request in flight. Dropping it decrements the count, even on cancellation.
 #[derive(Debug)]
 pub struct InFlight<'a>(&'a AtomicUsize);
 

@@ -1,52 +1,52 @@
-//! Admission gate: a limit on what is queued in an inbox whose channel has none.
+//! Admission gate: bounds the number of items in an otherwise unbounded channel.
 //!
-//! An inbox also takes messages that must never be refused (a notification of the committer, a
-//! suspicion, the order to stop), so its channel is unbounded. Each kind of load from outside
-//! passes a gate of its own: clients cannot crowd out peers.
+//! Inbox channels are unbounded because some events must never be refused, such as commit
+//! notifications, suspicions and stop commands. Each kind of external load has its own gate, so
+//! clients cannot starve peers.
 
 use super::atomic::{AtomicUsize, Ordering};
 
-/// Counts what has been admitted and has not left, up to a limit.
+/// A non-blocking counter of admitted items, with a limit.
 #[derive(Debug)]
 pub struct Gate {
-    within: AtomicUsize,
+    in_use: AtomicUsize,
     limit: usize,
 }
 
 impl Gate {
-    /// An empty gate.
+    /// Creates an empty gate with capacity `limit`.
     #[must_use]
     pub fn new(limit: usize) -> Self {
-        Self { within: AtomicUsize::new(0), limit }
+        Self { in_use: AtomicUsize::new(0), limit }
     }
 
     /// Admits `count` items at once, or none of them. An empty gate admits any number, since a
     /// larger batch than the limit would never be admitted otherwise.
     #[must_use]
     pub fn enter(&self, count: usize) -> bool {
-        // The count orders no other memory: what is admitted travels through a channel of its own.
-        let before = self.within.fetch_add(count, Ordering::Relaxed);
+        // Relaxed ordering suffices: the items themselves are synchronized by their channel.
+        let before = self.in_use.fetch_add(count, Ordering::Relaxed);
         let admitted = before == 0 || before + count <= self.limit;
         if !admitted {
-            self.within.fetch_sub(count, Ordering::Relaxed);
+            self.in_use.fetch_sub(count, Ordering::Relaxed);
         }
         admitted
     }
 
-    /// Counts items that are there in any case, whatever the limit.
+    /// Adds `count` items unconditionally, even above the limit.
     pub fn add(&self, count: usize) {
-        self.within.fetch_add(count, Ordering::Relaxed);
+        self.in_use.fetch_add(count, Ordering::Relaxed);
     }
 
-    /// Notes that `count` admitted items have left.
+    /// Releases `count` admitted items.
     pub fn leave(&self, count: usize) {
-        let before = self.within.fetch_sub(count, Ordering::Relaxed);
-        debug_assert!(before >= count, "{count} left and {before} were in");
+        let before = self.in_use.fetch_sub(count, Ordering::Relaxed);
+        debug_assert!(before >= count, "released {count} items with only {before} admitted");
     }
 
-    /// Number of admitted items. Items that are being refused count for a moment.
+    /// Returns the number of admitted items, which may briefly include refused ones.
     #[must_use]
-    pub fn within(&self) -> usize {
-        self.within.load(Ordering::Relaxed)
+    pub fn in_use(&self) -> usize {
+        self.in_use.load(Ordering::Relaxed)
     }
 }

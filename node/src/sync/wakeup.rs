@@ -12,7 +12,7 @@ use tokio::runtime::Handle;
 
 use super::{Condvar, Mutex, MutexGuard};
 
-/// Any thread notifies it after queueing an event; one thread waits on it.
+/// A wakeup signal for one consumer thread. Producers notify it after queueing an event.
 #[derive(Default)]
 pub struct Wakeup {
     state: Mutex<State>,
@@ -21,17 +21,17 @@ pub struct Wakeup {
 
 #[derive(Default)]
 struct State {
-    /// Whether it was notified since the last wait ended.
+    /// Whether a notification has arrived since the last wait returned.
     is_notified: bool,
     /// Whether the thread is waiting and no notifier is about to wake it.
     is_awaited: bool,
 }
 
-/// Wakes the thread when it is dropped: also with a task that never ran.
+/// Wakes the thread on drop, so the wakeup is not lost if its task is cancelled before it runs.
 struct Wake(Arc<Wakeup>);
 
 impl Wakeup {
-    /// Ends the current wait, or the next one.
+    /// Wakes the waiting thread, or makes its next wait return immediately.
     pub fn notify(self: &Arc<Self>) {
         drop(self.take_waiter());
     }

@@ -1,29 +1,29 @@
-//! Wall clock of a node: the system's, with the offset that a campaign gives it. It stamps
-//! last-write-wins puts, dates scheduled reap runs and answers peers that ask for it (T1). The
-//! gateways derive the cluster's time from it (G5).
+//! A node's wall clock: the system clock plus an offset, with which campaigns inject clock skew. It
+//! timestamps last-write-wins puts, schedules reaps, and is reported to peers on request (T1). The
+//! gateways derive the cluster time from it (G5).
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// The clock. Timers and timeouts go by monotonic clocks, never by this one.
+/// The wall clock. Timers and timeouts use monotonic clocks instead.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WallClock {
     offset_ms: i64,
 }
 
 impl WallClock {
-    /// The system's clock, wrong by this much.
+    /// Creates a clock that is `offset_ms` ahead of the system clock.
     pub(crate) fn with_offset(offset_ms: i64) -> Self {
         Self { offset_ms }
     }
 
-    /// Time since 1970; zero before that.
+    /// Returns the time since the Unix epoch, saturating at zero.
     pub(crate) fn since_1970(self) -> Duration {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let offset = Duration::from_millis(self.offset_ms.unsigned_abs());
         if self.offset_ms < 0 { since.saturating_sub(offset) } else { since.saturating_add(offset) }
     }
 
-    /// Present time.
+    /// Returns the current time.
     pub(crate) fn now(self) -> SystemTime {
         UNIX_EPOCH.checked_add(self.since_1970()).unwrap_or_else(SystemTime::now)
     }

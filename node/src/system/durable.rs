@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Writes `text` to `path`. A crash leaves the old file or the new one, whole.
+/// Writes `text` to `path` atomically: a crash leaves either the old file or the new one.
 pub(crate) fn write(path: &Path, text: &str) -> io::Result<()> {
     let temporary = temporary(path);
     let mut file = File::create(&temporary)?;
@@ -31,8 +31,8 @@ pub(crate) fn temporary(path: &Path) -> PathBuf {
     path.with_extension("new")
 }
 
-/// Creates a directory and its parents, each durable in the one above: otherwise a power loss could
-/// take the directory with all durable files in it. Only the owner has access to them.
+/// Creates a directory and its missing parents, accessible only to the owner. Each parent is
+/// fsynced, or a power loss could remove the new directory along with the fsynced files in it.
 pub(crate) fn create_dir(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
@@ -48,13 +48,13 @@ pub(crate) fn create_dir(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Makes the entries of a directory durable.
+/// Fsyncs a directory, which makes its entries durable.
 pub(crate) fn sync_dir(path: &Path) -> io::Result<()> {
     let here = path.as_os_str().is_empty();
     File::open(if here { Path::new(".") } else { path })?.sync_all()
 }
 
-/// Directory that contains a path.
+/// Returns the parent directory of `path`, or `.` if it has none.
 pub(crate) fn parent(path: &Path) -> &Path {
     path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }

@@ -1,5 +1,5 @@
-//! The node's identity in handshakes, with the runs of its store and the last known runs of its
-//! peers, which detect rolled-back and duplicated stores (rule I3).
+//! Node identity for handshakes. The store's incarnation history and the peers' last seen
+//! incarnations detect rolled-back and duplicated stores (rule I3).
 
 use std::sync::{
     Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard,
@@ -10,49 +10,52 @@ use cartwheel_protocol::{
     format::Formats,
     id::{ClusterId, NodeId},
     layout::LayoutHash,
-    membership::{Claim, Past, Run, Sighting, Sightings, Testimony, judge},
+    membership::{
+        Claim, IdentityResponse, IncarnationHistory, LastSeenIncarnation, LastSeenIncarnations,
+        Run, judge,
+    },
     rules::Rules,
 };
 use cartwheel_rpc::{
-    handshake::{Answer, Hello, Kind},
+    handshake::{Hello, HelloResponse, Kind},
     tls::Tls,
 };
 
-/// A node's identity, as every handshake tells it.
+/// The identity that a node presents in handshakes.
 #[derive(Clone, Debug)]
 pub(crate) struct Identity {
-    /// The cluster; others are refused.
+    /// The cluster id. Nodes of other clusters are refused.
     pub(crate) cluster: ClusterId,
     /// The node's id.
     pub(crate) node: NodeId,
-    /// The node's address, as layouts list it.
+    /// The node's advertised address.
     pub(crate) address: Arc<str>,
-    /// The formats that the node speaks.
+    /// The wire format versions that the node supports.
     pub(crate) formats: Formats,
-    /// The first layout, if a cluster file describes it: peers whose file describes another are
-    /// refused. A node that joined by a seed has none.
+    /// Hash of the initial layout from the cluster file. Peers with a different hash are refused.
+    /// `None` if the node has no cluster file.
     pub(crate) layout: Option<LayoutHash>,
-    /// The runs of the node's store, and those that are known of others.
-    pub(crate) runs: Arc<Runs>,
-    /// The node's certificate; without one everybody may do everything.
+    /// The store's incarnation history and the peers' last seen incarnations.
+    pub(crate) incarnations: Arc<Incarnations>,
+    /// The node's TLS certificate. Without one, all connections have full access.
     pub(crate) tls: Option<Tls>,
 }
 
 impl Identity {
-    /// The hello with which the node dials peers now.
+    /// Builds the handshake message for an outgoing peer connection.
     pub(crate) fn hello(&self) -> Hello {
         let Self { node, address, .. } = self;
         let address = address.to_string();
-        let past = self.runs.past();
+        let past = self.incarnations.history();
         self.hello_as(Kind::Peer { node: *node, address, past })
     }
 
-    /// The question that the node sends before it runs.
-    pub(crate) fn inquiry(&self) -> Hello {
+    /// Builds the identity query that the node sends before it starts serving.
+    pub(crate) fn identity_query(&self) -> Hello {
         let Self { node, address, .. } = self;
         let address = address.to_string();
-        let past = self.runs.past();
-        self.hello_as(Kind::Inquiry { node: *node, address, past })
+        let past = self.incarnations.history();
+        self.hello_as(Kind::IdentityQuery { node: *node, address, past })
     }
 
     fn hello_as(&self, kind: Kind) -> Hello {
@@ -60,87 +63,102 @@ impl Identity {
         Hello { kind, cluster: Some(*cluster), formats: *formats, layout: *layout }
     }
 
-    /// The answer to the inquiry of a node.
-    pub(crate) fn testify(&self, of: NodeId, waits: bool) -> Answer {
-        let run = self.runs.past().last();
-        let from = Sighting { node: self.node, run, address: self.address.clone() };
-        Answer::Testimony(self.cluster, Testimony { from, waits, knows: self.runs.last(of) })
+    /// Builds the response to an identity query from node `of`. `waits` is true while this node is
+    /// not serving yet.
+    pub(crate) fn identity_response(&self, of: NodeId, waits: bool) -> HelloResponse {
+        let run = self.incarnations.history().last();
+        let from = LastSeenIncarnation { node: self.node, run, address: self.address.clone() };
+        HelloResponse::IdentityResponse(
+            self.cluster,
+            IdentityResponse { from, waits, knows: self.incarnations.last(of) },
+        )
     }
 }
 
-/// Runs that this node lists of its own, and remembers of others.
+/// This node's incarnation history, and the last seen incarnation of each peer.
 #[derive(Debug, Default)]
-pub(crate) struct Runs {
-    /// Runs of this node's store, this one included.
-    past: Past,
-    /// Durable commits of the store, as far as others have been told.
+pub(crate) struct Incarnations {
+    /// The incarnations of this node's store, including the current one.
+    past: IncarnationHistory,
+    /// The durable commit count that is announced to peers.
     commits: AtomicU64,
-    known: RwLock<Sightings>,
+    known: RwLock<LastSeenIncarnations>,
     rules: Rules,
 }
 
-impl Runs {
-    pub(crate) fn new(past: Past, known: Sightings, rules: Rules) -> Self {
+impl Incarnations {
+    pub(crate) fn new(past: IncarnationHistory, known: LastSeenIncarnations, rules: Rules) -> Self {
         let commits = AtomicU64::new(past.last().commits);
         Self { past, commits, known: RwLock::new(known), rules }
     }
 
-    /// Runs of this node's store, with the present number of commits.
-    pub(crate) fn past(&self) -> Past {
-        self.past.as_far_as(self.commits.load(Ordering::Relaxed))
+    /// Returns the store's incarnation history with the current commit count.
+    pub(crate) fn history(&self) -> IncarnationHistory {
+        self.past.with_commits(self.commits.load(Ordering::Relaxed))
     }
 
-    /// Whether this node's store has, by now, all that is known of one of its runs.
+    /// Returns whether the store's history now includes `known` and all of its commits.
     pub(crate) fn holds(&self, known: &Run) -> bool {
-        self.past().holds(known, self.rules)
+        self.history().holds(known, self.rules)
     }
 
-    /// Notes how many commits are durable. Call it before anybody is told.
+    /// Updates the durable commit count. Must be called before the count is gossiped.
     pub(crate) fn set_commits(&self, commits: u64) {
         self.commits.fetch_max(commits, Ordering::Relaxed);
     }
 
-    /// Decides whether `node`, of which these are the runs, may serve.
-    pub(crate) fn judge(&self, node: NodeId, past: &Past, heard: &[Testimony]) -> Claim {
-        judge(node, past, heard, self.rules)
+    /// Decides from the peers' identity responses whether `node`, with history `past`, may serve.
+    pub(crate) fn judge(
+        &self,
+        node: NodeId,
+        past: &IncarnationHistory,
+        responses: &[IdentityResponse],
+    ) -> Claim {
+        judge(node, past, responses, self.rules)
     }
 
-    /// These runs with another past of this node's store.
-    pub(crate) fn with_past(&self, past: Past) -> Self {
+    /// Returns a copy with the store's incarnation history replaced by `past`.
+    pub(crate) fn with_history(&self, past: IncarnationHistory) -> Self {
         Self::new(past, self.read().clone(), self.rules)
     }
 
-    /// Last known run of another node.
-    pub(crate) fn last(&self, node: NodeId) -> Option<Sighting> {
+    /// Returns the last seen incarnation of a peer.
+    pub(crate) fn last(&self, node: NodeId) -> Option<LastSeenIncarnation> {
         self.read().last(node).cloned()
     }
 
-    /// All last known runs of other nodes.
-    pub(crate) fn known(&self) -> Vec<Sighting> {
+    /// Returns the last seen incarnations of all peers.
+    pub(crate) fn known(&self) -> Vec<LastSeenIncarnation> {
         self.read().iter().cloned().collect()
     }
 
-    /// Notes runs that gossip tells of.
-    pub(crate) fn learn(&self, sightings: impl Iterator<Item = Sighting>) {
+    /// Records incarnations learned from gossip.
+    pub(crate) fn learn(&self, gossiped: impl Iterator<Item = LastSeenIncarnation>) {
         let mut known = self.write();
-        sightings.for_each(|sighting| known.learn(sighting));
+        gossiped.for_each(|last_seen| known.learn(last_seen));
     }
 
-    /// Takes the run in which a peer dials, unless its store lacks the last one that is known.
-    pub(crate) fn take(&self, node: NodeId, address: &str, past: &Past) -> Result<(), Sighting> {
+    /// Records the incarnation of a connecting peer. Fails with the last seen incarnation if the
+    /// peer's history lacks it.
+    pub(crate) fn admit(
+        &self,
+        node: NodeId,
+        address: &str,
+        past: &IncarnationHistory,
+    ) -> Result<(), LastSeenIncarnation> {
         self.write().take(node, address, past, self.rules)
     }
 
-    /// Whether a newer run of the node is known than this one.
+    /// Returns whether a newer incarnation of `node` has been seen.
     pub(crate) fn is_outdated(&self, node: NodeId, run: &Run) -> bool {
         self.read().is_outdated(node, run)
     }
 
-    fn read(&self) -> RwLockReadGuard<'_, Sightings> {
+    fn read(&self) -> RwLockReadGuard<'_, LastSeenIncarnations> {
         self.known.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn write(&self) -> RwLockWriteGuard<'_, Sightings> {
+    fn write(&self) -> RwLockWriteGuard<'_, LastSeenIncarnations> {
         self.known.write().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -2,41 +2,40 @@
 
 use std::time::Duration;
 
-/// Limits in time and space. [`Limits::default`] gives numbers to start from.
+/// Timeouts and size limits for the transport and the RPC server.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Limits {
-    /// The time limit of connecting.
+    /// The TCP connect timeout.
     pub(crate) connect: Duration,
-    /// The time limit of the handshake, on either side.
+    /// The handshake timeout, on either side.
     pub(crate) handshake: Duration,
-    /// The time limit of a peer's acknowledgement of a batch, beside the time that the batch takes
-    /// on the slowest link; after it the connection is given up.
+    /// The acknowledgement timeout of a batch, in addition to its transfer time at
+    /// `min_bytes_per_s`. On expiry the connection is closed.
     pub(crate) deliver: Duration,
-    /// The bytes per second that a link carries at least.
+    /// The minimum supported link bandwidth.
     pub(crate) min_bytes_per_s: u32,
-    /// The first pause before a peer is dialled again; it doubles.
+    /// The initial reconnect delay, which doubles after each failure.
     pub(crate) min_backoff: Duration,
-    /// The longest pause before a peer is dialled again.
+    /// The maximum reconnect delay.
     pub(crate) max_backoff: Duration,
-    /// The limit of queued messages for one peer.
+    /// Maximum queued messages per peer.
     pub(crate) queued_messages: usize,
-    /// The limit of queued bytes for one peer: of messages up to the length of a batch, and of
-    /// longer ones as much again. A single message is queued however long it is, if no other of its
-    /// kind is queued.
+    /// Maximum queued bytes per peer, applied separately to messages up to `batch_bytes` and to
+    /// longer ones. A message may exceed the limit if no other message of its class is queued.
     pub(crate) queued_bytes: usize,
-    /// The bytes of messages in one batch, if it holds more than one message.
+    /// Maximum size of a batch with more than one message.
     pub(crate) batch_bytes: usize,
-    /// The limit of batches in flight to one peer.
+    /// Maximum batches in flight per peer.
     pub(crate) batches_in_flight: usize,
-    /// The bytes in flight to one peer above which no more are sent.
+    /// Sending to a peer pauses when this many bytes are in flight.
     pub(crate) bytes_in_flight: usize,
-    /// The bytes of a piece of a split message. Well below the limit of a frame.
-    pub(crate) piece_bytes: usize,
-    /// The limit of a server's connections; some more are kept for peers.
+    /// The chunk size for long messages, well below the maximum frame size.
+    pub(crate) chunk_bytes: usize,
+    /// Maximum incoming connections, excluding an additional reserve for peers.
     pub(crate) connections: usize,
-    /// The limit of client requests in flight; more are refused as *overloaded*.
+    /// Maximum client requests in flight; more are refused as *overloaded*.
     pub(crate) requests_in_flight: usize,
-    /// The longest that a client's call may take, whatever its own deadline.
+    /// Upper bound on the timeout of a client request.
     pub(crate) request: Duration,
 }
 
@@ -54,7 +53,7 @@ impl Default for Limits {
             batch_bytes: 256 << 10,
             batches_in_flight: 24,
             bytes_in_flight: 4 << 20,
-            piece_bytes: 1 << 20,
+            chunk_bytes: 1 << 20,
             connections: 4_096,
             requests_in_flight: 8_192,
             request: Duration::from_secs(30),

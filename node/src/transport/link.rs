@@ -1,8 +1,8 @@
 //! The queue of messages for one peer, and its counters.
 //!
-//! Messages that are longer than a batch are *long*: they have a limit of their own, so that short
-//! ones, acknowledgements above all, are never dropped for them. What waits for all peers counts in
-//! the node's memory, and a long message that finds it taken is dropped.
+//! Messages that exceed the batch size are *long*. They have a separate byte limit, so that they
+//! never crowd out short messages such as acknowledgements. All queued bytes count against the
+//! node's memory budget, and long messages are dropped when it is exhausted.
 
 use std::{
     collections::VecDeque,
@@ -12,20 +12,21 @@ use std::{
     },
 };
 
-use cartwheel_rpc::service::Piece;
+use cartwheel_rpc::service::Chunk;
 use tokio::sync::{Notify, watch};
 
 use super::{
-    Dropped, Limits, PeerCounts, lock,
-    pieces::{Cut, split},
+    Dropped, Limits, PeerCounts,
+    chunks::{Chunker, split},
+    lock,
 };
 use crate::sync::Gate;
 
-/// One peer: its queue and its counters.
+/// The send queue and counters for one peer.
 pub(super) struct Link {
     pub(super) address: Arc<str>,
     queue: Mutex<Queue>,
-    /// The bytes that wait for any peer.
+    /// Total bytes queued for all peers.
     memory: Arc<Gate>,
     filled: Notify,
     gossip_filled: Notify,
@@ -43,33 +44,33 @@ pub(super) struct Link {
 struct Queue {
     is_open: bool,
     messages: VecDeque<Vec<u8>>,
-    /// The bytes of the short messages, and those of the long ones.
+    /// Queued bytes of short and of long messages, in that order.
     bytes: [usize; 2],
-    /// The long message that is being sent: no other long one is begun before it is through.
-    cut: Option<Cut>,
-    /// Messages between memberships, in pieces: they overtake the rest.
-    gossip: VecDeque<Piece>,
+    /// The message being sent in chunks. Only one is in progress at a time.
+    chunker: Option<Chunker>,
+    /// Chunks of membership messages, which bypass the main queue.
+    gossip: VecDeque<Chunk>,
 }
 
-/// The limit of queued pieces of gossip for one peer.
+/// Maximum queued gossip chunks per peer.
 const QUEUED_GOSSIP: usize = 256;
 
 impl Queue {
-    /// Whether this message waits already, or is being sent.
+    /// Returns whether an identical message is queued or being sent.
     fn contains(&self, message: &[u8]) -> bool {
-        self.cut.as_ref().is_some_and(|cut| cut.message() == message)
+        self.chunker.as_ref().is_some_and(|chunker| chunker.message() == message)
             || self.messages.iter().any(|queued| queued == message)
     }
 
-    /// Takes the next part of the long message that is being sent. Returns the message's length
-    /// when that was the last one.
-    fn next_part(&mut self, batch: &mut Vec<Piece>) -> usize {
-        let Some(cut) = &mut self.cut else { return 0 };
-        batch.push(cut.next_part());
-        if !cut.is_over() {
+    /// Appends the next chunk of the message in progress to `batch`. Returns the message's length
+    /// after its last chunk, and 0 otherwise.
+    fn next_chunk(&mut self, batch: &mut Vec<Chunk>) -> usize {
+        let Some(chunker) = &mut self.chunker else { return 0 };
+        batch.push(chunker.next_chunk());
+        if !chunker.is_done() {
             return 0;
         }
-        self.cut.take().map_or(0, |cut| cut.message().len())
+        self.chunker.take().map_or(0, |chunker| chunker.message().len())
     }
 }
 
@@ -91,8 +92,8 @@ impl Link {
         }
     }
 
-    /// Queues a message. A long one that waits already is not queued again: who repeats it would
-    /// only make the link slower.
+    /// Queues a message. Duplicates of a queued long message are skipped, because retransmissions
+    /// would only congest the link further.
     pub(super) fn push(&self, message: Vec<u8>, limits: &Limits) -> Result<(), Dropped> {
         let mut queue = lock(&self.queue);
         if !queue.is_open {
@@ -119,7 +120,7 @@ impl Link {
         Ok(())
     }
 
-    /// Wakes whoever waits for a batch.
+    /// Wakes the sending task.
     pub(super) fn flush(&self) {
         self.filled.notify_one();
     }
@@ -130,23 +131,23 @@ impl Link {
             self.unconnected.fetch_add(1, Ordering::Relaxed);
             return Err(Dropped::NotConnected);
         }
-        let pieces = split(message, limits.piece_bytes);
-        if queue.gossip.len() + pieces.len() > QUEUED_GOSSIP && !queue.gossip.is_empty() {
+        let chunks = split(message, limits.chunk_bytes);
+        if queue.gossip.len() + chunks.len() > QUEUED_GOSSIP && !queue.gossip.is_empty() {
             self.full.fetch_add(1, Ordering::Relaxed);
             return Err(Dropped::Full);
         }
-        queue.gossip.extend(pieces);
+        queue.gossip.extend(chunks);
         drop(queue);
         self.gossip_filled.notify_one();
         Ok(())
     }
 
-    /// Waits for the next piece of gossip.
-    pub(super) async fn next_gossip(&self) -> Piece {
+    /// Waits for the next gossip chunk.
+    pub(super) async fn next_gossip(&self) -> Chunk {
         loop {
             let next = lock(&self.queue).gossip.pop_front();
-            if let Some(piece) = next {
-                return piece;
+            if let Some(chunk) = next {
+                return chunk;
             }
             self.gossip_filled.notified().await;
         }
@@ -164,20 +165,20 @@ impl Link {
 
     pub(super) fn close(&self) {
         let lost = std::mem::take(&mut *lock(&self.queue));
-        let cut = lost.cut.as_ref().map_or(0, |cut| cut.message().len());
-        self.memory.leave(lost.bytes.iter().sum::<usize>() + cut);
+        let chunked_bytes = lost.chunker.as_ref().map_or(0, |chunker| chunker.message().len());
+        self.memory.leave(lost.bytes.iter().sum::<usize>() + chunked_bytes);
         let lost = lost.messages.len() + lost.gossip.len();
         self.unconnected.fetch_add(lost as u64, Ordering::Relaxed);
     }
 
-    /// Counts a batch or gossip that the peer had no room for.
+    /// Counts a batch or gossip message that the peer rejected as overloaded.
     pub(super) fn note_overloaded(&self) {
         self.overloaded.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Waits for messages and returns as many as go into a batch: a part of the long message that
-    /// is being sent goes first.
-    pub(super) async fn batch(&self, limits: &Limits) -> Vec<Piece> {
+    /// Waits for the next non-empty batch. It starts with the next chunk of the message in
+    /// progress, if any.
+    pub(super) async fn batch(&self, limits: &Limits) -> Vec<Chunk> {
         loop {
             let batch = self.take_batch(limits);
             if !batch.is_empty() {
@@ -187,31 +188,33 @@ impl Link {
         }
     }
 
-    fn take_batch(&self, limits: &Limits) -> Vec<Piece> {
+    fn take_batch(&self, limits: &Limits) -> Vec<Chunk> {
         let mut batch = Vec::new();
         let mut bytes = 0;
         let mut queue = lock(&self.queue);
-        let mut gone = queue.next_part(&mut batch);
+        let mut freed_bytes = queue.next_chunk(&mut batch);
         while let Some(next) = queue.messages.front() {
             let len = next.len();
-            let is_cut = len > limits.piece_bytes;
-            if bytes > 0 && bytes + len > limits.batch_bytes || is_cut && queue.cut.is_some() {
+            let is_chunked = len > limits.chunk_bytes;
+            if bytes > 0 && bytes + len > limits.batch_bytes
+                || is_chunked && queue.chunker.is_some()
+            {
                 break;
             }
             let Some(message) = queue.messages.pop_front() else { break };
             queue.bytes[usize::from(len > limits.batch_bytes)] -= len;
-            bytes += len.min(limits.piece_bytes);
+            bytes += len.min(limits.chunk_bytes);
             self.sent.fetch_add(1, Ordering::Relaxed);
-            if is_cut {
-                queue.cut = Some(Cut::new(message, limits.piece_bytes));
-                gone += queue.next_part(&mut batch);
+            if is_chunked {
+                queue.chunker = Some(Chunker::new(message, limits.chunk_bytes));
+                freed_bytes += queue.next_chunk(&mut batch);
                 break;
             }
-            gone += len;
-            batch.push(Piece::Whole(message.into()));
+            freed_bytes += len;
+            batch.push(Chunk::Whole(message.into()));
         }
         drop(queue);
-        self.memory.leave(gone);
+        self.memory.leave(freed_bytes);
         batch
     }
 
@@ -231,7 +234,7 @@ mod tests {
     use super::*;
 
     const LIMITS: fn() -> Limits =
-        || Limits { queued_bytes: 300, batch_bytes: 20, piece_bytes: 50, ..Limits::default() };
+        || Limits { queued_bytes: 300, batch_bytes: 20, chunk_bytes: 50, ..Limits::default() };
 
     fn link(memory: &Arc<Gate>) -> Link {
         let link = Link::new("nowhere:1".into(), memory.clone());
@@ -240,22 +243,22 @@ mod tests {
     }
 
     #[test]
-    fn a_long_message_that_waits_or_is_being_sent_is_not_queued_again() {
+    fn duplicate_long_message_is_not_queued() {
         let memory = Arc::new(Gate::new(1_000));
         let link = link(&memory);
         let long = vec![7; 120];
         for _ in 0..3 {
-            link.push(long.clone(), &LIMITS()).expect("it waits");
+            link.push(long.clone(), &LIMITS()).expect("pending");
         }
-        assert_eq!(memory.within(), 120);
+        assert_eq!(memory.in_use(), 120);
         assert_eq!(link.take_batch(&LIMITS()).len(), 1);
         link.push(long.clone(), &LIMITS()).expect("it is being sent");
-        assert_eq!(memory.within(), 120, "until its last part is gone");
+        assert_eq!(memory.in_use(), 120, "until its last part is gone");
         assert_eq!(link.take_batch(&LIMITS()).len() + link.take_batch(&LIMITS()).len(), 2);
-        assert_eq!((memory.within(), link.take_batch(&LIMITS()).len()), (0, 0));
+        assert_eq!((memory.in_use(), link.take_batch(&LIMITS()).len()), (0, 0));
         link.push(long, &LIMITS()).expect("it may have been lost since");
         link.close();
-        assert_eq!(memory.within(), 0);
+        assert_eq!(memory.in_use(), 0);
     }
 
     #[test]
@@ -269,6 +272,6 @@ mod tests {
         for link in [&slow, &quick] {
             link.push(vec![4; 20], &LIMITS()).expect("it is short");
         }
-        assert_eq!(memory.within(), 240);
+        assert_eq!(memory.in_use(), 240);
     }
 }

@@ -5,10 +5,10 @@
 //! message loss. A lost connection is reported immediately, so a killed peer is detected without
 //! waiting for a timeout.
 
+mod chunks;
 mod identity;
 mod limits;
 mod link;
-mod pieces;
 #[cfg(test)]
 pub(crate) mod tests;
 mod window;
@@ -25,7 +25,7 @@ use cartwheel_rpc::{
     codec::Frames,
     connect::{Closed, dial},
     handshake::{HandshakeError, Refused, Welcome},
-    service::{DeliverError, PeerClient, Piece},
+    service::{Chunk, DeliverError, PeerClient},
     stream::Stream,
 };
 use futures::{
@@ -42,22 +42,22 @@ use tokio::{
 };
 
 pub(crate) use self::{
-    identity::{Identity, Runs},
+    chunks::Assembler,
+    identity::{Identity, Incarnations},
     limits::Limits,
-    pieces::Assembler,
 };
 use self::{link::Link, window::SendWindow};
 use crate::sync::Gate;
 
-/// A shard's way to the peers.
+/// The interface through which shards send messages to peers.
 ///
-/// Messages are sent in order and delivered at most once. A mode that holds, releases or drops
-/// single messages of a live cluster is another implementation of this trait.
+/// Messages are sent in order and delivered at most once. Tests can implement this trait to delay
+/// or drop individual messages.
 pub(crate) trait PeerTransport: Send + Sync + 'static {
-    /// Queues a message and returns at once. It may wait for [`PeerTransport::flush`].
+    /// Queues a message without blocking. Sending may be deferred until [`PeerTransport::flush`].
     fn queue(&self, to: NodeId, message: &Message) -> Result<(), Dropped>;
 
-    /// Sends what is queued for a peer.
+    /// Sends the messages queued for a peer.
     fn flush(&self, to: NodeId);
 
     /// Sends one message.
@@ -67,7 +67,7 @@ pub(crate) trait PeerTransport: Send + Sync + 'static {
     }
 }
 
-/// Why a message was dropped at once.
+/// Why a message was dropped instead of queued.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub(crate) enum Dropped {
     /// The peer's queue is full.
@@ -81,13 +81,13 @@ pub(crate) enum Dropped {
     UnknownPeer,
 }
 
-/// Told when connections open and close. Called on a task of the transport; must return at once.
+/// Callbacks for connection events. They run on a transport task and must not block.
 pub(crate) trait PeerEvents: Send + Sync + 'static {
-    /// The peer has answered the handshake: messages to it are sent from now on.
+    /// Called when the handshake has completed and messages can be sent to the peer.
     fn on_opened(&self, node: NodeId);
 
-    /// The connection is lost, or could not be made for the first time since it was last open. That
-    /// the peer knows this node's store to be behind is told whenever it says so (rule I3).
+    /// Called once per outage, when the connection is lost or the first attempt fails. Also called
+    /// whenever the peer refuses this node because of a stale store (rule I3).
     fn on_closed(&self, node: NodeId, why: &Closed);
 }
 
@@ -98,8 +98,7 @@ pub(crate) struct PeerCounts {
     pub(crate) sent: u64,
     /// Messages dropped because the queue was full.
     pub(crate) full: u64,
-    /// Messages dropped because there was no connection, including those that waited when it was
-    /// lost.
+    /// Messages dropped while disconnected, including those queued when the connection was lost.
     pub(crate) unconnected: u64,
     /// Batches and gossip that the peer dropped because its own queue was full.
     pub(crate) overloaded: u64,
@@ -112,7 +111,7 @@ pub(crate) struct TcpPeers {
     identity: Identity,
     limits: Limits,
     events: Arc<dyn PeerEvents>,
-    /// The bytes that wait for any peer.
+    /// Total bytes queued for all peers.
     memory: Arc<Gate>,
     /// The peers to dial; replaced as a whole when the members change.
     routes: watch::Sender<BTreeMap<NodeId, Arc<Link>>>,
@@ -120,7 +119,8 @@ pub(crate) struct TcpPeers {
 }
 
 impl TcpPeers {
-    /// A transport without peers; see [`TcpPeers::set_peers`]. `memory` counts what waits for them.
+    /// Creates a transport without peers; see [`TcpPeers::set_peers`]. Queued bytes count against
+    /// `memory`.
     pub(crate) fn new(
         identity: Identity,
         limits: Limits,
@@ -132,7 +132,7 @@ impl TcpPeers {
         Self { identity, limits, events, memory, routes, tasks }
     }
 
-    /// Dials these nodes, except this one, and keeps dialling; drops all others. Must be called
+    /// Maintains connections to exactly these peers, skipping this node itself. Must be called
     /// within a tokio runtime.
     pub(crate) fn set_peers(&self, peers: impl IntoIterator<Item = (NodeId, Arc<str>)>) {
         let peers = peers.into_iter().filter(|(node, _)| *node != self.identity.node);
@@ -153,10 +153,10 @@ impl TcpPeers {
         });
     }
 
-    /// Queues a message of this node's membership to another's and returns at once.
+    /// Queues a membership message for a peer, without blocking.
     ///
     /// # Errors
-    /// The message was dropped.
+    /// Fails if the peer is unknown or disconnected, or its queue is full.
     pub(crate) fn gossip(&self, to: NodeId, message: &MemberMessage) -> Result<(), Dropped> {
         let link = self.routes.borrow().get(&to).cloned().ok_or(Dropped::UnknownPeer)?;
         link.push_gossip(format::encode_member_message(message), &self.limits)
@@ -169,7 +169,7 @@ impl TcpPeers {
         open.map(|(node, _)| *node).collect()
     }
 
-    /// The peers' addresses to which the last attempt to connect failed, each with the reason.
+    /// Returns the address and last connection error of each unreachable peer.
     pub(crate) fn connect_errors(&self) -> Vec<(Arc<str>, String)> {
         let routes = self.routes.borrow();
         let connect_error =
@@ -182,7 +182,7 @@ impl TcpPeers {
         self.routes.borrow().iter().map(|(node, link)| (*node, link.counts())).collect()
     }
 
-    /// Closes all connections and drops what is queued.
+    /// Closes all connections and discards queued messages.
     pub(crate) async fn shutdown(&self) {
         self.set_peers([]);
         let mut tasks = std::mem::take(&mut *lock(&self.tasks));
@@ -290,10 +290,10 @@ impl Dialer {
         let address = &self.link.address;
         let tls = self.identity.tls.as_ref();
         let (stream, welcome) = match dial(address, &hello, tls, connect, handshake).await {
-            // Gossip has overtaken the hello with a later count of this very run: the next one has
-            // it.
+            // Not a rollback: gossip overtook the hello with a newer commit count of this
+            // incarnation. The next hello will carry that count.
             Err(Closed::Handshake(HandshakeError::Refused(Refused::Behind(known))))
-                if self.identity.runs.holds(&known.run) =>
+                if self.identity.incarnations.holds(&known.run) =>
             {
                 return Err(Closed::Ended);
             }
@@ -305,20 +305,20 @@ impl Dialer {
             let found = welcome.node;
             return Err(HandshakeError::WrongNode { expected, found }.into());
         }
-        if self.identity.runs.is_outdated(self.node, &welcome.run) {
+        if self.identity.incarnations.is_outdated(self.node, &welcome.run) {
             counter!("cartwheel_mistaken_peers_total").increment(1);
             return Err(HandshakeError::OlderRun(self.node).into());
         }
         Ok((stream, welcome))
     }
 
-    /// Sends until the connection ends, and returns why it did.
+    /// Sends queued messages until the connection closes, and returns the cause.
     async fn feed(&self, stream: Stream, welcome: Welcome) -> Closed {
         let transport = Frames::of_dialler(welcome.format).over(stream);
         let client::NewClient { client, dispatch } =
             PeerClient::new(client::Config::default(), transport);
         tokio::pin!(dispatch);
-        let mut under_way = FuturesOrdered::new();
+        let mut in_flight = FuturesOrdered::new();
         let mut window = SendWindow::new(&self.limits, time::Instant::now());
         loop {
             let may_send = window.may_send();
@@ -329,43 +329,43 @@ impl Dialer {
                     }
                     return Closed::Ended;
                 }
-                () = sleep_until(window.due()), if window.waits() => {
-                    return Closed::Silent(window.allowed());
+                () = sleep_until(window.deadline()), if window.has_unacknowledged() => {
+                    return Closed::Silent(window.timeout());
                 }
-                Some(answer) = under_way.next() => match answer {
-                    Ok(Ok(())) => window.answered(time::Instant::now()),
+                Some(response) = in_flight.next() => match response {
+                    Ok(Ok(())) => window.acknowledged(time::Instant::now()),
                     Ok(Err(DeliverError::Overloaded)) => {
-                        window.answered(time::Instant::now());
+                        window.acknowledged(time::Instant::now());
                         self.link.note_overloaded();
                     }
                     Ok(Err(DeliverError::Undecodable(why))) => return Closed::Undecodable(why),
                     Err(_) => return Closed::Ended,
                 },
-                piece = self.link.next_gossip(), if may_send => {
-                    window.sent(piece.bytes(), time::Instant::now());
+                chunk = self.link.next_gossip(), if may_send => {
+                    window.sent(chunk.bytes(), time::Instant::now());
                     let client = client.clone();
                     let context = distant_deadline();
-                    let call = async move { client.gossip(context, piece).await };
-                    under_way.push_back(Either::Left(call));
+                    let call = async move { client.gossip(context, chunk).await };
+                    in_flight.push_back(Either::Left(call));
                 }
                 batch = self.link.batch(&self.limits), if may_send => {
-                    window.sent(batch.iter().map(Piece::bytes).sum(), time::Instant::now());
+                    window.sent(batch.iter().map(Chunk::bytes).sum(), time::Instant::now());
                     let client = client.clone();
                     let context = distant_deadline();
                     let call = async move { client.deliver(context, batch).await };
-                    under_way.push_back(Either::Right(call));
+                    in_flight.push_back(Either::Right(call));
                 }
             }
         }
     }
 }
 
-/// Whether the peer refused this node because its store is behind.
+/// Returns whether the peer refused this node because this node's store is stale.
 fn is_behind(closed: &Closed) -> bool {
     matches!(closed, Closed::Handshake(HandshakeError::Refused(Refused::Behind(_))))
 }
 
-/// The context of a call that is given up by other means than its own deadline.
+/// Returns a tarpc context with a distant deadline, since the send window enforces the timeout.
 fn distant_deadline() -> context::Context {
     let mut context = context::current();
     context.deadline = Instant::now() + Duration::from_secs(3_600);

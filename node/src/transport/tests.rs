@@ -13,13 +13,16 @@ use cartwheel_protocol::{
     format::{self, Formats},
     id::{Incarnation, NodeId},
     key::Key,
-    membership::{GossipDigest, MemberMessage, Past, Run, Sighting, Sightings},
+    membership::{
+        GossipDigest, IncarnationHistory, LastSeenIncarnation, LastSeenIncarnations, MemberMessage,
+        Run,
+    },
     request::{Operation, Request},
     rules::Rules,
 };
 use cartwheel_rpc::{
     connect::Closed,
-    handshake::{self, Answer, Hello, Kind, Refused},
+    handshake::{self, Hello, HelloResponse, Kind, Refused},
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -27,7 +30,8 @@ use tokio::{
 };
 
 use super::{
-    Dialer, Dropped, Identity, Limits, Link, PeerEvents, PeerTransport, Runs, TcpPeers, is_behind,
+    Dialer, Dropped, Identity, Incarnations, Limits, Link, PeerEvents, PeerTransport, TcpPeers,
+    is_behind,
 };
 use crate::{
     server::{
@@ -39,7 +43,7 @@ use crate::{
 
 pub(crate) const DIALER: NodeId = NodeId(0xd1);
 
-/// The messages among the golden bytes of format 1.
+/// Decodes the sample messages from the golden file of format 1.
 fn messages() -> Vec<Message> {
     let golden = include_str!("../../../protocol/tests/golden_bytes/data.txt");
     let lines = golden.lines().filter(|line| !line.starts_with(['#', 'r']));
@@ -85,23 +89,23 @@ pub(crate) fn get(timeout_ms: u32) -> Request {
 pub(crate) async fn greet(address: &str, kind: Kind) -> TcpStream {
     let mut stream = TcpStream::connect(address).await.unwrap();
     let cluster = Some(CLUSTER);
-    let formats = Formats::SPOKEN;
+    let formats = Formats::SUPPORTED;
     let hello = Hello { kind, cluster, formats, layout: Some(LAYOUT) };
     handshake::greet(&mut stream, &hello, Duration::from_secs(5)).await.unwrap();
     stream
 }
 
 pub(crate) fn peer() -> Kind {
-    Kind::Peer { node: DIALER, address: "127.0.0.1:1".into(), past: Past::default() }
+    Kind::Peer { node: DIALER, address: "127.0.0.1:1".into(), past: IncarnationHistory::default() }
 }
 
 #[tokio::test]
 async fn messages_arrive_in_order_whole_or_in_parts() {
     assert!(messages().len() > 8);
-    for piece_bytes in [1 << 20, 50] {
+    for chunk_bytes in [1 << 20, 50] {
         let cluster = Cluster::start(&Limits::default()).await;
         let events = Arc::new(Events::default());
-        let peers = transport(Limits { piece_bytes, ..quick() }, &events);
+        let peers = transport(Limits { chunk_bytes, ..quick() }, &events);
         peers.set_peers([(node_id(0), cluster.addresses[0].as_str().into())]);
         until("the peer is connected", || peers.connected() == [node_id(0)]).await;
         let sent: Vec<Message> = (0..20).flat_map(|_| messages()).collect();
@@ -114,8 +118,8 @@ async fn messages_arrive_in_order_whole_or_in_parts() {
         assert!(delivered.iter().all(|(from, _)| *from == DIALER));
         let mut arrived: Vec<Message> = delivered.into_iter().map(|(_, message)| message).collect();
         let mut expected = sent;
-        if piece_bytes == 50 {
-            // Short ones overtake the parts of long ones, and nothing else changes.
+        if chunk_bytes == 50 {
+            // Short messages may overtake the chunks of long ones, so ignore the order.
             arrived.sort();
             expected.sort();
         }
@@ -127,14 +131,14 @@ async fn messages_arrive_in_order_whole_or_in_parts() {
 }
 
 #[tokio::test]
-async fn gossip_arrives_in_order_whole_or_in_parts_beside_data_and_full_nodes_drop_it() {
+async fn gossip_arrives_in_order_and_is_dropped_under_overload() {
     let gossip = |count: u128| MemberMessage::Gossip {
         digest: GossipDigest { row_digests: [].into(), staged: (0..count).collect() },
         view: None,
     };
-    for piece_bytes in [1 << 20, 50] {
+    for chunk_bytes in [1 << 20, 50] {
         let cluster = Cluster::start(&Limits::default()).await;
-        let peers = transport(Limits { piece_bytes, ..quick() }, &Arc::default());
+        let peers = transport(Limits { chunk_bytes, ..quick() }, &Arc::default());
         assert_eq!(peers.gossip(node_id(0), &gossip(1)), Err(Dropped::UnknownPeer));
         peers.set_peers([(node_id(0), cluster.addresses[0].as_str().into())]);
         until("the peer is connected", || peers.connected() == [node_id(0)]).await;
@@ -148,7 +152,7 @@ async fn gossip_arrives_in_order_whole_or_in_parts_beside_data_and_full_nodes_dr
         until("so is the data", || node.delivered.lock().unwrap().len() == sent.len()).await;
         let expected: Vec<_> = sent.into_iter().map(|message| (DIALER, message)).collect();
         assert_eq!(*node.gossip.lock().unwrap(), expected);
-        *node.refuses_batches.lock().unwrap() = true;
+        *node.rejects_batches.lock().unwrap() = true;
         peers.gossip(node_id(0), &gossip(1)).unwrap();
         until("the drop is counted", || peers.counts()[0].1.overloaded == 1).await;
         let full = std::iter::repeat_with(|| peers.gossip(node_id(0), &gossip(500)));
@@ -181,7 +185,7 @@ async fn killed_peer_is_reported_immediately_and_redialed() {
     assert_eq!(peers.counts()[0].1.unconnected, 1);
 }
 
-/// A node whose store was put back while nobody could be reached serves until it is told.
+/// A node that starts in isolation with a rolled-back store serves until a peer refuses it.
 #[tokio::test]
 async fn stale_node_is_notified_without_a_prior_connection() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -189,41 +193,47 @@ async fn stale_node_is_notified_without_a_prior_connection() {
     let refuses = tokio::spawn(async move {
         drop(listener.accept().await.unwrap());
         let run = Run { start: 1, ..Run::UNKNOWN };
-        let known = Sighting { node: DIALER, run, address: "elsewhere:1".into() };
+        let known = LastSeenIncarnation { node: DIALER, run, address: "elsewhere:1".into() };
         loop {
             let (mut stream, _) = listener.accept().await.unwrap();
-            let refused = |_: &Hello| Answer::Refused(Refused::Behind(known.clone()));
+            let refused = |_: &Hello| HelloResponse::Refused(Refused::Behind(known.clone()));
             handshake::receive(&mut stream, Duration::from_secs(5), refused).await.unwrap_err();
         }
     });
     let events = Arc::new(Events::default());
     let peers = transport(quick(), &events);
     peers.set_peers([(node_id(0), address.as_str().into())]);
-    until("it is told", || events.heard().starts_with(&["n1 closed", "n1 closed"].map(Into::into)))
-        .await;
+    until("the refusal is reported", || {
+        events.heard().starts_with(&["n1 closed", "n1 closed"].map(Into::into))
+    })
+    .await;
     peers.shutdown().await;
     refuses.abort();
 }
 
-/// A sound node took itself for a store that was put back, and ended.
+/// Regression test: a healthy node concluded that its store was rolled back, and stopped.
 #[tokio::test]
-async fn a_node_is_not_behind_where_gossip_has_overtaken_its_hello() {
+async fn gossip_overtaking_the_hello_is_not_a_rollback() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address: Arc<str> = listener.local_addr().unwrap().to_string().into();
-    let past = Past::default().begin(Incarnation(1), 70);
-    let runs = Arc::new(Runs::new(past, Sightings::default(), Rules::sound()));
+    let past = IncarnationHistory::default().begin(Incarnation(1), 70);
+    let incarnations =
+        Arc::new(Incarnations::new(past, LastSeenIncarnations::default(), Rules::sound()));
     let dialer = Dialer {
         node: node_id(0),
-        identity: Identity { runs: runs.clone(), ..identity(DIALER, "127.0.0.1:1") },
+        identity: Identity {
+            incarnations: incarnations.clone(),
+            ..identity(DIALER, "127.0.0.1:1")
+        },
         limits: Limits { handshake: Duration::from_secs(30), ..quick() },
         events: Arc::new(Events::default()),
         link: Arc::new(Link::new(address.clone(), Arc::new(Gate::new(0)))),
     };
     for (commits, expected) in [(78, false), (79, true)] {
         let refuse = |_: &Hello| {
-            runs.set_commits(78);
-            let run = Run { commits, ..runs.past().last() };
-            Answer::Refused(Refused::Behind(Sighting {
+            incarnations.set_commits(78);
+            let run = Run { commits, ..incarnations.history().last() };
+            HelloResponse::Refused(Refused::Behind(LastSeenIncarnation {
                 node: DIALER,
                 run,
                 address: address.clone(),
@@ -239,8 +249,8 @@ async fn a_node_is_not_behind_where_gossip_has_overtaken_its_hello() {
 }
 
 #[tokio::test]
-async fn a_full_queue_drops_and_counts_and_a_silent_peer_is_given_up() {
-    // A peer that says welcome and then reads nothing.
+async fn full_queue_drops_messages_and_unresponsive_peer_times_out() {
+    // A peer that completes the handshake and then stops reading.
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let silent = tokio::spawn(async move {
@@ -253,9 +263,11 @@ async fn a_full_queue_drops_and_counts_and_a_silent_peer_is_given_up() {
                 format: 1,
                 run: Run::UNKNOWN,
             };
-            handshake::receive(&mut stream, Duration::from_secs(5), |_| Answer::Welcome(welcome))
-                .await
-                .unwrap();
+            handshake::receive(&mut stream, Duration::from_secs(5), |_| {
+                HelloResponse::Welcome(welcome)
+            })
+            .await
+            .unwrap();
             held.push(stream);
         }
     });
@@ -274,31 +286,31 @@ async fn a_full_queue_drops_and_counts_and_a_silent_peer_is_given_up() {
     let refused = (0..100).filter(|_| peers.send(node_id(0), &messages()[0]).is_err()).count();
     assert!(refused >= 80, "{refused} were refused");
     assert_eq!(peers.counts()[0].1.full, refused as u64);
-    until("it is given up", || events.heard().len() >= 2).await;
+    until("the peer times out", || events.heard().len() >= 2).await;
     assert_eq!(events.heard()[1], "n1 closed");
-    assert!(peers.counts()[0].1.unconnected > 0, "what waited is counted");
+    assert!(peers.counts()[0].1.unconnected > 0, "queued messages count as dropped");
     silent.abort();
 }
 
 #[tokio::test]
-async fn a_link_that_carries_a_batch_slowly_is_not_given_up() {
+async fn slow_link_does_not_time_out() {
     let cluster = Cluster::start(&Limits::default()).await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let to = cluster.addresses[0].clone();
     let deliver = Duration::from_millis(50);
-    // A quarter of a batch takes as long as a silent peer may be.
+    // A slow proxy: forwarding a quarter of a batch takes the whole acknowledgement timeout.
     let slow = tokio::spawn(async move {
         let (near, _) = listener.accept().await.unwrap();
         let far = TcpStream::connect(to).await.unwrap();
         let (mut asks, mut hears) = near.into_split();
         let (mut answers, mut takes) = far.into_split();
         let back = tokio::spawn(async move { tokio::io::copy(&mut answers, &mut hears).await });
-        let mut piece = vec![0; 16 << 10];
+        let mut chunk = vec![0; 16 << 10];
         loop {
-            // At the end either side may be gone first.
-            let read = asks.read(&mut piece).await.unwrap_or(0);
-            if read == 0 || takes.write_all(&piece[..read]).await.is_err() {
+            // Either side may close first during shutdown.
+            let read = asks.read(&mut chunk).await.unwrap_or(0);
+            if read == 0 || takes.write_all(&chunk[..read]).await.is_err() {
                 return back.abort();
             }
             if read > 1_024 {
@@ -327,7 +339,7 @@ async fn a_link_that_carries_a_batch_slowly_is_not_given_up() {
 #[tokio::test]
 async fn full_peer_queue_is_reported_as_overloaded() {
     let cluster = Cluster::start(&Limits::default()).await;
-    *cluster.nodes[0].refuses_batches.lock().unwrap() = true;
+    *cluster.nodes[0].rejects_batches.lock().unwrap() = true;
     let events = Arc::new(Events::default());
     let peers = transport(quick(), &events);
     peers.set_peers([(node_id(0), cluster.addresses[0].as_str().into())]);

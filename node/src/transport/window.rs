@@ -13,9 +13,10 @@ use super::Limits;
 /// The batches in flight to a peer, in order.
 pub(crate) struct SendWindow<'a> {
     limits: &'a Limits,
-    /// The bytes of each batch.
+    /// The size of each batch, in bytes.
     sizes: VecDeque<usize>,
-    /// The time when the batch before the oldest was answered, or the oldest was sent.
+    /// Start of the oldest batch's timeout: its send time or the last acknowledgement, whichever is
+    /// later.
     since: Instant,
 }
 
@@ -30,8 +31,8 @@ impl<'a> SendWindow<'a> {
             && self.sizes.iter().sum::<usize>() < self.limits.bytes_in_flight
     }
 
-    /// Whether a batch is unanswered.
-    pub(crate) fn waits(&self) -> bool {
+    /// Returns whether any batch is unacknowledged.
+    pub(crate) fn has_unacknowledged(&self) -> bool {
         !self.sizes.is_empty()
     }
 
@@ -42,22 +43,22 @@ impl<'a> SendWindow<'a> {
         self.sizes.push_back(bytes);
     }
 
-    /// Records the answer to the oldest batch.
-    pub(crate) fn answered(&mut self, now: Instant) {
+    /// Records the acknowledgement of the oldest batch.
+    pub(crate) fn acknowledged(&mut self, now: Instant) {
         self.sizes.pop_front();
         self.since = now;
     }
 
-    /// The time limit of the oldest batch.
-    pub(crate) fn allowed(&self) -> Duration {
+    /// Returns the acknowledgement timeout of the oldest batch.
+    pub(crate) fn timeout(&self) -> Duration {
         let oldest = self.sizes.front().copied().unwrap_or(0);
         let carried = oldest as f64 / f64::from(self.limits.min_bytes_per_s.max(1));
         self.limits.deliver + Duration::from_secs_f64(carried)
     }
 
-    /// The time at which the peer is given up if nothing is answered until then.
-    pub(crate) fn due(&self) -> Instant {
-        self.since + self.allowed()
+    /// Returns the acknowledgement deadline, after which the connection is closed.
+    pub(crate) fn deadline(&self) -> Instant {
+        self.since + self.timeout()
     }
 }
 
@@ -74,10 +75,10 @@ mod tests {
         let begun = opened + second * 50;
         window.sent(200, begun);
         window.sent(400, begun + second);
-        assert_eq!(window.due(), begun + second * 3);
-        window.answered(begun + second * 2);
-        assert_eq!(window.due(), begun + second * 2 + second * 5);
-        window.answered(begun + second * 4);
-        assert!(!window.waits());
+        assert_eq!(window.deadline(), begun + second * 3);
+        window.acknowledged(begun + second * 2);
+        assert_eq!(window.deadline(), begun + second * 2 + second * 5);
+        window.acknowledged(begun + second * 4);
+        assert!(!window.has_unacknowledged());
     }
 }

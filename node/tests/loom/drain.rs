@@ -1,7 +1,7 @@
-//! A drain and requests in all interleavings.
+//! Loom model of a drain racing with requests.
 //!
-//! Checked: once a drain has begun and no request was found in flight, none ever is again. A drain
-//! whose requests check first and count afterwards must fail.
+//! Once a drain has begun and has observed no request in flight, no request may run. A variant that
+//! checks the flag before it increments the counter must fail.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use loom::{
     thread,
 };
 
-/// A drain as the exploration uses it: the real one, or a broken one.
+/// The interface shared by the real drain and the broken variant.
 trait Drains: Send + Sync + 'static {
     fn new() -> Self;
     /// Runs the work of a request, unless a drain has begun.
@@ -40,7 +40,7 @@ impl Drains for Drain {
     }
 }
 
-/// Checks first and counts afterwards: in between, a drain may find no request.
+/// A broken drain that checks the flag before incrementing, so it can overlook a request.
 struct ChecksFirst {
     begun: AtomicBool,
     in_flight: AtomicUsize,
@@ -68,7 +68,7 @@ impl Drains for ChecksFirst {
     }
 }
 
-/// Two requests and a drain, which notes when it has found none in flight.
+/// Races two requests with a drain, which sets a flag when it observes none in flight.
 fn explore<D: Drains>() {
     loom::model(|| {
         let drain = Arc::new(D::new());
@@ -78,7 +78,7 @@ fn explore<D: Drains>() {
             let is_over = is_over.clone();
             thread::spawn(move || {
                 drain.work(|| {
-                    assert!(!is_over.load(Ordering::SeqCst), "one is at work after the drain");
+                    assert!(!is_over.load(Ordering::SeqCst), "a request ran after the drain");
                 });
             })
         });
@@ -89,8 +89,8 @@ fn explore<D: Drains>() {
         for request in requests {
             request.join().expect("a request does not fail");
         }
-        assert_eq!(drain.in_flight(), 0, "a request left a trace");
-        drain.work(|| panic!("one was let in after the drain"));
+        assert_eq!(drain.in_flight(), 0, "the in-flight count leaked");
+        drain.work(|| panic!("a request was admitted after the drain"));
     });
 }
 
@@ -100,7 +100,7 @@ fn no_request_is_in_flight_after_a_drain() {
 }
 
 #[test]
-#[should_panic(expected = "one is at work after the drain")]
+#[should_panic(expected = "a request ran after the drain")]
 fn check_then_count_admits_a_request_after_a_drain() {
     explore::<ChecksFirst>();
 }

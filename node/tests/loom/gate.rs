@@ -1,7 +1,7 @@
-//! A gate between senders and a shard in all interleavings.
+//! Loom model of the admission gate between senders and a shard.
 //!
-//! Checked: the limit holds, a refused sender leaves no trace, and an item that has left makes
-//! room. A gate that checks first and counts afterwards must fail.
+//! The limit must hold, a refusal must not change the count, and leaving must free capacity. A
+//! variant that checks the limit before it increments the counter must fail.
 
 use std::sync::Arc;
 
@@ -11,12 +11,12 @@ use loom::{
     thread,
 };
 
-/// A gate as the exploration uses it: the real one, or a broken one.
+/// The interface shared by the real gate and the broken variant.
 trait Admits: Send + Sync + 'static {
     fn new(limit: usize) -> Self;
     fn enter(&self) -> bool;
     fn leave(&self);
-    fn within(&self) -> usize;
+    fn in_use(&self) -> usize;
 }
 
 impl Admits for Gate {
@@ -32,40 +32,40 @@ impl Admits for Gate {
         self.leave(1);
     }
 
-    fn within(&self) -> usize {
-        self.within()
+    fn in_use(&self) -> usize {
+        self.in_use()
     }
 }
 
-/// Checks first and counts afterwards: two senders may see the same last place.
+/// A broken gate that checks before incrementing, so two senders can both take the last permit.
 struct ChecksFirst {
-    within: AtomicUsize,
+    in_use: AtomicUsize,
     limit: usize,
 }
 
 impl Admits for ChecksFirst {
     fn new(limit: usize) -> Self {
-        Self { within: AtomicUsize::new(0), limit }
+        Self { in_use: AtomicUsize::new(0), limit }
     }
 
     fn enter(&self) -> bool {
-        let admitted = self.within.load(Ordering::Relaxed) < self.limit;
+        let admitted = self.in_use.load(Ordering::Relaxed) < self.limit;
         if admitted {
-            self.within.fetch_add(1, Ordering::Relaxed);
+            self.in_use.fetch_add(1, Ordering::Relaxed);
         }
         admitted
     }
 
     fn leave(&self) {
-        self.within.fetch_sub(1, Ordering::Relaxed);
+        self.in_use.fetch_sub(1, Ordering::Relaxed);
     }
 
-    fn within(&self) -> usize {
-        self.within.load(Ordering::Relaxed)
+    fn in_use(&self) -> usize {
+        self.in_use.load(Ordering::Relaxed)
     }
 }
 
-/// Two senders and one place. Whoever is admitted also counts itself in a counter of the test.
+/// Races two senders for one permit. A separate counter tracks how many are admitted at once.
 fn explore<G: Admits>() {
     loom::model(|| {
         let gate = Arc::new(G::new(1));
@@ -74,7 +74,7 @@ fn explore<G: Admits>() {
             let admitted = gate.enter();
             if admitted {
                 let before = inside.fetch_add(1, Ordering::Relaxed);
-                assert_eq!(before, 0, "two are in where one may be");
+                assert_eq!(before, 0, "the limit was exceeded");
                 inside.fetch_sub(1, Ordering::Relaxed);
                 gate.leave();
             }
@@ -86,7 +86,7 @@ fn explore<G: Admits>() {
         };
         pass(gate.clone(), inside.clone());
         other.join().expect("the other sender does not fail");
-        assert_eq!(gate.within(), 0, "a refused sender left a trace");
+        assert_eq!(gate.in_use(), 0, "a refused sender leaked a permit");
         assert!(gate.enter(), "an empty gate refuses");
     });
 }
@@ -97,7 +97,7 @@ fn gate_never_exceeds_its_limit() {
 }
 
 #[test]
-#[should_panic(expected = "two are in where one may be")]
+#[should_panic(expected = "the limit was exceeded")]
 fn check_then_count_exceeds_the_limit() {
     explore::<ChecksFirst>();
 }

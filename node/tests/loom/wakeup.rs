@@ -1,7 +1,7 @@
-//! A shard's wakeup in all interleavings.
+//! Loom model of a shard's wakeup.
 //!
-//! Checked: the shard does not sleep on while an event is queued. In loom no wait times out, so
-//! that would be a deadlock. A sender that notifies before it queues must fail.
+//! The shard must not stay asleep while an event is queued. Waits never time out in loom, so a lost
+//! wakeup shows as a deadlock. A sender that notifies before it queues must fail.
 
 use std::{sync::Arc, time::Duration};
 

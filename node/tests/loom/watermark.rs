@@ -1,8 +1,8 @@
-//! The committer and the shards over the watermarks in all interleavings.
+//! Loom model of the watermarks between the committer and the shards.
 //!
-//! Checked: a shard reads no mark above what is on the disk (with all that the commit wrote visible
-//! to it), marks only advance, no wake-up is lost, and no second notification is sent while one is
-//! in the inbox. Three broken watermarks, each wrong in one line, must fail.
+//! A watermark must never be ahead of the disk as the shard sees it, and must only advance. No
+//! wakeup may be lost, and an inbox may hold at most one notification. Three variants, each with a
+//! one-line bug, must fail.
 
 #![allow(clippy::unwrap_used, reason = "a test stops at the first error")]
 
@@ -18,8 +18,8 @@ use loom::{
     thread,
 };
 
-/// A disk that holds a number for each shard: its last committed step. It orders no memory by
-/// itself, so that only the watermark can make the number visible.
+/// A disk that stores each shard's last committed step. It uses relaxed atomics, so only the
+/// watermark's ordering can make that number visible.
 struct Disk(Vec<AtomicU64>);
 
 impl Engine for Disk {
@@ -46,7 +46,7 @@ impl Engine for Disk {
     }
 
     fn space(&self) -> Result<DiskSpace, EngineError> {
-        Ok(DiskSpace::BOUNDLESS)
+        Ok(DiskSpace::UNLIMITED)
     }
 }
 
@@ -56,7 +56,7 @@ fn step(shard: u16, step: u8) -> Commit {
     Commit { shard: ShardId(shard), step: u64::from(step), writes }
 }
 
-/// Watermarks as the exploration uses them: the real ones, or broken ones of one shard.
+/// The interface shared by the real watermarks and the broken single-shard variants.
 trait Marks: Send + Sync + 'static {
     fn new(shards: usize, wake: Wake) -> Self;
     fn round(&self, disk: &Disk, commits: Vec<Commit>);
@@ -77,8 +77,8 @@ impl Marks for Watermarks {
     }
 }
 
-/// Number of notifies in each shard's inbox. Like a channel, it orders everything before a
-/// notification was sent before everything after it was received.
+/// The number of notifications in each shard's inbox. As with a channel, sending a notification
+/// happens before receiving it.
 type Inboxes = Arc<Vec<AtomicUsize>>;
 
 fn inboxes(shards: usize) -> (Wake, Inboxes) {
@@ -86,14 +86,13 @@ fn inboxes(shards: usize) -> (Wake, Inboxes) {
     let pokes = inboxes.clone();
     let wake = move |shard: ShardId, _| {
         let before = pokes[usize::from(shard.0)].fetch_add(1, Ordering::Release);
-        assert_eq!(before, 0, "a second poke in the inbox");
+        assert_eq!(before, 0, "a second notification in the inbox");
     };
     (Box::new(wake), inboxes)
 }
 
-/// Explores the committer committing `rounds` while each shard looks into its inbox twice. In the
-/// end a shard has seen its last step as durable, or there is a notification that will make it look
-/// again.
+/// Commits `rounds` while each shard polls its inbox twice. At the end, each shard must either have
+/// seen its last step as durable or have a pending notification.
 fn explore<M: Marks>(shards: usize, rounds: fn() -> Vec<Vec<Commit>>) {
     loom::model(move || {
         let (wake, inboxes) = inboxes(shards);

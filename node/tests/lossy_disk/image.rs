@@ -1,4 +1,4 @@
-//! Bytes of one file: those that a process reads, and those that a power loss leaves.
+//! File contents: the data that reads return, and the data that survives a power loss.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -8,7 +8,7 @@ use crate::random::Random;
 const SECTOR: usize = 512;
 const PAGE: usize = 4096;
 
-/// Bytes of a file in pages; a page that is absent is zero.
+/// A sparse file image. Absent pages read as zeros.
 #[derive(Clone, Default)]
 struct Image {
     pages: BTreeMap<u64, Arc<[u8; PAGE]>>,
@@ -50,7 +50,7 @@ impl Image {
     }
 }
 
-/// Pages that `size` bytes at `offset` touch: number of the page, offset in it, range of the bytes.
+/// Splits a byte range by page. Yields the page number, the offset in it, and the buffer range.
 fn parts(offset: u64, size: usize) -> impl Iterator<Item = (u64, usize, std::ops::Range<usize>)> {
     let mut done = 0;
     std::iter::from_fn(move || {
@@ -109,8 +109,8 @@ impl FileBytes {
         }
     }
 
-    /// The file after a power loss. Of the changes that were not synced, one of these stays by
-    /// chance: none; the oldest, the last of them torn; or any sectors of any of them.
+    /// Returns the file after a power loss. The unsynced changes that survive are chosen at random:
+    /// none, a prefix whose last write is torn, or an arbitrary subset of sectors.
     pub(crate) fn after_power_loss(&self, random: &mut Random) -> Self {
         let mut image = self.durable.clone();
         match random.below(3) {

@@ -1,10 +1,9 @@
-//! Power losses: every acknowledged write survives them, because of the barrier.
+//! Power-loss tests: every acknowledged write survives, because it was fsynced.
 //!
-//! The store runs on a [lossy disk](disk), which forgets what was not fsynced. Two shards write
-//! through overlays and the committer, and at a random moment the power fails. Then the store is
-//! opened on what is left, and must hold for each shard exactly the steps up to some number that is
-//! not below the acknowledged one. This needs root and /dev/fuse; elsewhere the tests say so and
-//! pass.
+//! The store runs on a [lossy disk](disk), which loses unsynced data. Two shards write through
+//! overlays and the committer until the power fails at a random moment. The recovered store must
+//! hold a prefix of each shard's steps that includes all acknowledged ones. The tests need root and
+//! /dev/fuse; without them they print a notice and pass.
 
 #![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used, reason = "a test stops at the first error")]
@@ -30,11 +29,11 @@ use cartwheel_node::{
 use self::{disk::LossyDisks, shards::Lives};
 
 const POWER_LOSSES: u64 = 50;
-/// More changes than the creation of a store makes on the disk.
+/// An upper bound on the file system changes that creating a store makes.
 const MAX_CHANGES: u64 = 300;
 
-/// Mounts a lossy disk, or writes why it cannot: to standard error directly, since libtest hides
-/// the output of a passing test.
+/// Mounts a lossy disk, or prints why the test is skipped. It writes directly to stderr, because
+/// libtest hides the output of a passing test.
 fn mount_or_skip() -> Option<LossyDisks> {
     match LossyDisks::mount() {
         Ok(disks) => Some(disks),
@@ -59,7 +58,7 @@ fn open(kind: EngineKind, path: &Path) -> Result<Arc<dyn Engine>, EngineError> {
 }
 
 #[test]
-fn the_disk_keeps_what_was_synced_and_forgets_the_rest() {
+fn lossy_disk_keeps_synced_data_and_may_lose_the_rest() {
     let Some(disks) = mount_or_skip() else { return };
     let mut kept_unsynced = 0;
     for seed in 0..40 {
@@ -102,7 +101,7 @@ fn fifty_power_losses_keep_everything_acknowledged() {
 }
 
 #[test]
-fn without_the_barrier_something_is_lost() {
+fn data_is_lost_without_fsync() {
     on_each_engine(|disks, kind| {
         let options = Options { cache_bytes: 2 << 20, fdatasync: false };
         let mut lives = Lives::begin(disks, kind, options);
@@ -136,10 +135,10 @@ fn unsynced_data_of_a_killed_process_is_durable_once_read() {
     });
 }
 
-/// fjall refused a journal whose last commit had its beginning and its end, but not its middle.
+/// Regression test: fjall rejects a journal whose last commit is torn in the middle.
 #[test]
 fn torn_commit_is_discarded_and_the_store_opens() {
-    /// The journal is written, and then synced.
+    /// A commit's first change is the journal write, and its second is the fsync.
     const BEFORE_THE_SYNC: u64 = 2;
     let Some(disks) = mount_or_skip() else { return };
     let engine = open(EngineKind::Fjall, &disks.format("before").join("store")).unwrap();
@@ -157,7 +156,7 @@ fn torn_commit_is_discarded_and_the_store_opens() {
 }
 
 #[test]
-fn a_creation_that_loses_power_leaves_no_store_or_a_good_one() {
+fn store_creation_is_atomic_under_power_loss() {
     on_each_engine(|disks, kind| {
         for number in 1..MAX_CHANGES {
             let dir = disks.format("before");

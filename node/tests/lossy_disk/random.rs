@@ -1,4 +1,4 @@
-//! Seeded random numbers: a seed repeats the run of the disk, though not the threads' timing.
+//! Seeded random numbers. A seed reproduces the disk's behaviour, but not thread timing.
 
 /// xorshift64*, by Marsaglia and Vigna.
 pub(crate) struct Random(u64);

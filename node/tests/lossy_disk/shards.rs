@@ -1,4 +1,4 @@
-//! Two shards that write to one store through several lives, each ended by a power loss.
+//! Two shards that write to one store across repeated power losses.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -23,9 +23,9 @@ use crate::{disk::LossyDisks, random::Random};
 const SHARDS: u16 = 2;
 /// Number of keys of each shard.
 const KEYS: u64 = 300;
-/// Number of steps of a shard that the committer may not have committed yet.
+/// The maximum number of uncommitted steps per shard.
 const IN_FLIGHT: u64 = 8;
-/// Longest wait for the steps of one life.
+/// Timeout for the committer to make progress.
 const LIFE_TIMEOUT: Duration = Duration::from_secs(60);
 
 type Contents = BTreeMap<Bytes, Bytes>;
@@ -38,11 +38,11 @@ struct Known {
     /// Content of the store after step `durable`.
     contents: Contents,
     durable: u64,
-    /// Steps sent since.
+    /// The steps sent after step `durable`.
     sent: Mutex<VecDeque<Step>>,
 }
 
-/// Lives of a store, each on a new disk.
+/// A store across power losses. Each *life* runs from one recovery to the next power loss.
 pub(crate) struct Lives<'a> {
     disks: &'a LossyDisks,
     kind: EngineKind,
@@ -58,7 +58,7 @@ impl<'a> Lives<'a> {
         Self { disks, kind, options, life: 0, dir: disks.format("life 0"), shards }
     }
 
-    /// Opens the store, writes until the power fails, and checks what is left for the next life.
+    /// Opens the store, writes until the power fails, and verifies the recovered data.
     pub(crate) fn live_until_power_loss(&mut self, seed: u64) -> Result<(), String> {
         let engine = self.open()?;
         let (woken, watermarks) = watermarks(&self.durable());
@@ -91,7 +91,7 @@ impl<'a> Lives<'a> {
             woken.wait_until(|| {
                 so_far().iter().zip(&since).map(|(a, b)| a - b).sum::<u64>() >= goal
             });
-            // The acknowledged steps are read before the power loss; the shards go on meanwhile.
+            // Sample the watermarks before the power loss, while the shards keep writing.
             let acknowledged = so_far();
             self.dir = self.disks.power_loss(
                 &format!("life {}", self.life),
@@ -130,7 +130,7 @@ impl<'a> Lives<'a> {
             }
             let steps = std::mem::take(&mut known.sent).into_inner().unwrap();
             for (step, writes) in steps {
-                // A step without writes leaves no trace on the disk, and needs none.
+                // An empty step is never written to disk, so it cannot be lost.
                 if step > found && step <= acknowledged[number] && !writes.is_empty() {
                     return Err(format!("{shard} lost step {step}, found {found}"));
                 }
@@ -177,7 +177,7 @@ impl Woken {
     fn wait_until(&self, mut done: impl FnMut() -> bool) {
         let guard = self.lock.lock().unwrap();
         let waited = self.moved.wait_timeout_while(guard, LIFE_TIMEOUT, |()| !done()).unwrap();
-        assert!(!waited.1.timed_out(), "the store did not get on in {LIFE_TIMEOUT:?}");
+        assert!(!waited.1.timed_out(), "the store made no progress in {LIFE_TIMEOUT:?}");
     }
 }
 

@@ -1,5 +1,5 @@
-//! Anti-entropy between whole nodes: an owner gets what it missed without a read, a hint or a
-//! fallback, and then nothing more is repaired.
+//! Anti-entropy between real nodes: an owner receives missed writes without read repair or hinted
+//! handoff, and repair stops once the replicas have converged.
 
 use std::time::{Duration, Instant};
 
@@ -15,19 +15,19 @@ use crate::cluster::{Cluster, TIMEOUT, get_local, page, put};
 const NODES: usize = 3;
 const KEYS: usize = 40;
 
-/// Each node's report on its trees.
+/// Fetches each node's report on its Merkle trees.
 async fn reports(cluster: &Cluster) -> Vec<Members> {
     let mut all = Vec::new();
     for number in 0..NODES {
         let address = cluster.node(number).address().to_string();
         let connection = Connection::open(&address, &Connecting::default()).await;
-        let connection = connection.expect("the node takes a client");
-        all.push(connection.members(TIMEOUT).await.expect("the node answers"));
+        let connection = connection.expect("the node accepts a client");
+        all.push(connection.members(TIMEOUT).await.expect("a response"));
     }
     all
 }
 
-/// Waits until the report of every node is as wanted, and returns the reports.
+/// Waits until every node's report satisfies the predicate, and returns the reports.
 async fn wait_for(cluster: &Cluster, what: &str, is_so: impl Fn(&Members) -> bool) -> Vec<Members> {
     let began = Instant::now();
     loop {
@@ -52,7 +52,7 @@ fn repaired(nodes: &[Members]) -> u64 {
 }
 
 #[tokio::test]
-async fn an_owner_that_missed_writes_becomes_equal_without_a_read_and_then_nothing_is_repaired() {
+async fn anti_entropy_repairs_missed_writes_and_then_stops() {
     let mut cluster = Cluster::start_with(NODES, EngineKind::Sled, |number, config| {
         config.fallbacks = false;
         config.anti_entropy_rest_ms = 20;
@@ -67,7 +67,7 @@ async fn an_owner_that_missed_writes_becomes_equal_without_a_read_and_then_nothi
     for number in 0..KEYS {
         client.write(&put(&format!("k{number}"), &value(number))).await;
     }
-    cluster.restart(2).await.expect("the store is sound");
+    cluster.restart(2).await.expect("the store is intact");
     let equal = wait_for(&cluster, "all trees are equal again", is_equal).await;
     let back = cluster.client(2).await;
     for number in 0..KEYS {
@@ -79,7 +79,7 @@ async fn an_owner_that_missed_writes_becomes_equal_without_a_read_and_then_nothi
     for range in equal.iter().flat_map(|node| &node.trees) {
         assert_eq!(range.compared, range.trees, "each tree had a full exchange: {range:?}");
     }
-    let http = cluster.node(0).http_address().expect("it was asked for");
+    let http = cluster.node(0).http_address().expect("HTTP is enabled");
     let metrics = page(http, "/metrics").await;
     let line = metrics.lines().find_map(|line| line.strip_prefix("cartwheel_repaired_keys_total "));
     let counted = line.and_then(|count| count.parse::<u64>().ok());
@@ -95,10 +95,10 @@ async fn an_owner_that_missed_writes_becomes_equal_without_a_read_and_then_nothi
     assert_eq!(repaired(&again), count, "nothing is repaired while nothing is written");
 }
 
-/// A record that is removed behind the node's back tells which trees it has: built ones lack it and
-/// have it repaired, kept ones do not until their partition is scanned again.
+/// Deleting a record directly from the engine shows which Merkle trees the node uses. Rebuilt trees
+/// lack the record and trigger a repair; saved trees do not, until the partition is rescanned.
 #[tokio::test]
-async fn trees_are_kept_over_a_clean_stop_and_those_of_an_earlier_stop_are_not_used() {
+async fn trees_survive_a_clean_stop_and_stale_trees_are_ignored() {
     let mut cluster = Cluster::start_with(NODES, EngineKind::Fjall, |_, config| {
         (config.anti_entropy_rest_ms, config.tree_rescan_every_ms) = (20, 0);
     })
@@ -118,14 +118,14 @@ async fn trees_are_kept_over_a_clean_stop_and_those_of_an_earlier_stop_are_not_u
         engine.commit(batch).expect("it commits");
     }
     cluster.configs[2].shards += 1;
-    cluster.restart(2).await.expect("the store is sound");
+    cluster.restart(2).await.expect("the store is intact");
     wait_for(&cluster, "kept trees are equal", is_equal).await;
     assert!(!is_there(&cluster).await, "the trees were built from the records");
 
     cluster.client(2).await.write(&Request { quorum: Some(3), ..put("later", b"v") }).await;
     cluster.kill(2).await;
     std::fs::write(data.join("trees"), kept).expect("old trees are put back");
-    cluster.restart(2).await.expect("the store is sound");
+    cluster.restart(2).await.expect("the store is intact");
     wait_for(&cluster, "built trees are equal", is_equal).await;
     assert!(is_there(&cluster).await, "trees of an earlier stop were used");
 }

@@ -15,14 +15,14 @@ use crate::{
     cluster::{TIMEOUT, page, reserve},
 };
 
-/// Nodes that are started by the same configuration, but for their names, directories and ports.
+/// Node configurations that differ only in name, directory and ports.
 struct Template {
-    _folder: tempfile::TempDir,
+    _dir: tempfile::TempDir,
     configs: Vec<NodeConfig>,
     _reserved: Vec<Reservation>,
 }
 
-/// Node that starts, maybe for long.
+/// A node that is starting, and may wait indefinitely for a cluster.
 type Starting = JoinHandle<Result<Node, NodeError>>;
 
 impl Template {
@@ -50,7 +50,7 @@ impl Template {
                 ..NodeConfig::default()
             });
         }
-        Self { _folder: dir, configs, _reserved: reserved }
+        Self { _dir: dir, configs, _reserved: reserved }
     }
 
     fn start(&self, number: usize) -> Starting {
@@ -63,7 +63,7 @@ impl Template {
 
     /// Waits until the node is alive but not ready, for a reason that contains `word`.
     async fn waits(&self, number: usize, word: &str) {
-        let http = self.configs[number].http.expect("it has pages");
+        let http = self.configs[number].http.expect("an HTTP port");
         within(&format!("n{} waits: {word}", number + 1), async || {
             let listens = tokio::net::TcpStream::connect(http).await.is_ok();
             let ready = if listens { page(http, "/ready").await } else { return None };
@@ -84,14 +84,14 @@ async fn started(starting: Starting) -> Node {
     started.expect("no panic").expect("it starts")
 }
 
-/// Reason of a refusal.
+/// Asserts that a bootstrap was refused, and returns the reason.
 fn refused(bootstrapped: Result<(), Closed>) -> String {
-    let closed = bootstrapped.expect_err("nothing is founded");
+    let closed = bootstrapped.expect_err("the bootstrap is refused");
     assert!(matches!(closed, Closed::Handshake(HandshakeError::Refused(_))), "{closed}");
     closed.to_string()
 }
 
-/// Waits until all nodes go by one layout of this many members.
+/// Waits until all nodes use the same layout, with `members` members.
 async fn are_members(nodes: &[Node], members: usize) {
     within("all are members", async || {
         let client = Client::connect([nodes[0].address().to_string()]).await.ok()?;
@@ -144,7 +144,7 @@ async fn the_only_seed_joins_its_old_cluster_again_when_it_has_lost_its_disk() {
     are_members(&nodes, 3).await;
     let cluster = nodes[0].status().cluster;
     let old = nodes[0].status().node;
-    let client = Client::connect([template.address(1)]).await.expect("it answers");
+    let client = Client::connect([template.address(1)]).await.expect("a response");
     client.cart("ann").add("milk", 1).await.expect("all owners are there");
 
     nodes.remove(0).kill().await;
@@ -153,14 +153,14 @@ async fn the_only_seed_joins_its_old_cluster_again_when_it_has_lost_its_disk() {
     assert_eq!(nodes[0].status().cluster, cluster);
     assert_ne!(nodes[0].status().node, old);
     are_members(&nodes, 3).await;
-    let client = Client::connect([template.address(0)]).await.expect("it answers");
+    let client = Client::connect([template.address(0)]).await.expect("a response");
     let options = RequestOptions::bucket("carts").strict();
     let shown = client.cart_with("ann", options).show().await.expect("two owners are there");
     assert_eq!(shown.items.len(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_whose_seeds_belong_to_two_clusters_names_both_and_goes_on_waiting() {
+async fn node_with_seeds_in_two_clusters_reports_both_and_keeps_waiting() {
     let one = Template::new(1, 0);
     let other = Template::new(1, 0);
     let mut nodes = Vec::new();
@@ -191,7 +191,7 @@ async fn bootstrapped_node_restarts_and_a_new_store_waits() {
     assert!(asked.to_string().contains("cartwheel init"), "clients are told: {asked}");
     template.bootstrap(0).await.expect("it waits");
     let node = started(starting).await;
-    let client = Client::connect([template.address(0)]).await.expect("it answers");
+    let client = Client::connect([template.address(0)]).await.expect("a response");
     let one = RequestOptions::default().with_quorums(Some(1), Some(1));
     client.put(b"k", None, b"v", &one).await.expect("it serves");
     let cluster = node.status().cluster;
@@ -205,6 +205,6 @@ async fn bootstrapped_node_restarts_and_a_new_store_waits() {
     std::fs::remove_dir_all(&template.configs[0].data).expect("its disk is lost");
     let starting = template.start(0);
     template.waits(0, "cartwheel init").await;
-    assert!(!starting.is_finished(), "it founds nothing by itself");
+    assert!(!starting.is_finished(), "a node must not bootstrap by itself");
     starting.abort();
 }

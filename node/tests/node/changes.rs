@@ -1,5 +1,4 @@
-//! Layout changes while carts are written to: nothing acknowledged is lost, and removed nodes stay
-//! away.
+//! Layout changes under cart writes: no acknowledged write is lost, and removed nodes stay removed.
 
 use std::{
     sync::{
@@ -20,7 +19,7 @@ use crate::cluster::{self, Cluster, TIMEOUT, put, reserve};
 
 const CARTS: usize = 40;
 
-/// Tasks that add to carts until they are stopped, and remember what was acknowledged.
+/// Tasks that add to carts until they are stopped, and record the acknowledged additions.
 ///
 /// Each pauses in proportion to its last latency. On a slow machine, writers that saturate the CPU
 /// would hold the throttle at its floor, and a layout change would take minutes.
@@ -95,7 +94,7 @@ pub(crate) async fn within<T>(what: &str, look: impl AsyncFn() -> Option<T>) -> 
 
 pub(crate) async fn client(cluster: &Cluster, nodes: &[usize]) -> Client {
     let addresses = nodes.iter().map(|node| cluster.configs[*node].listen.to_string());
-    Client::connect(addresses).await.expect("a node answers")
+    Client::connect(addresses).await.expect("a response")
 }
 
 pub(crate) fn id(cluster: &Cluster, node: usize) -> u64 {
@@ -119,7 +118,7 @@ pub(crate) async fn change(client: &Client, change: StagedChange) {
 
 async fn stage(client: &Client, change: StagedChange) -> Result<NewChange, StageError> {
     let change = NewChange::new(change, false);
-    let staged = client.stage(vec![change.clone()], false, TIMEOUT).await.expect("a node answers");
+    let staged = client.stage(vec![change.clone()], false, TIMEOUT).await.expect("a response");
     staged.map(|_| change)
 }
 
@@ -139,7 +138,7 @@ pub(crate) async fn quiet(client: &Client) {
     ended.expect("the cluster becomes quiet");
 }
 
-/// Checks that strict reads through each of these nodes show all these additions.
+/// Asserts that strict reads through each of `nodes` return every acknowledged addition.
 async fn all_are_there(
     client: &Client,
     cluster: &Cluster,
@@ -148,7 +147,7 @@ async fn all_are_there(
 ) {
     for node in nodes {
         let target = Target::Only(NodeId(id(cluster, *node)));
-        client.refresh().await.expect("a node tells the layout");
+        client.refresh().await.expect("a node returns the layout");
         for number in 0..CARTS {
             let options = Options::bucket("carts").strict().at(target);
             let shown = client.cart_with(format!("cart{number}"), options).show().await;
@@ -176,17 +175,17 @@ async fn a_fourth_node_joins_by_a_seed_while_carts_are_written() {
     quiet(&client).await;
     assert_eq!(client.refresh().await.expect("a layout").members.len(), 4);
     all_are_there(&client, &cluster, &[0, 1, 2, 3], &acknowledged).await;
-    // The view is on its disk: it comes back without seeds, and with no other node running.
+    // The view is persisted, so the node restarts without seeds and with all other nodes down.
     cluster.kill(fourth).await;
     for node in 0..3 {
         cluster.kill(node).await;
     }
     cluster.configs[fourth] =
         NodeConfig { seed: Vec::new(), join: false, ..cluster.configs[fourth].clone() };
-    cluster.restart(fourth).await.expect("the store is sound");
+    cluster.restart(fourth).await.expect("the store is intact");
     assert_eq!(cluster.node(fourth).status().view, "v2");
     for node in 0..3 {
-        cluster.restart(node).await.expect("the store is sound");
+        cluster.restart(node).await.expect("the store is intact");
         assert_eq!(cluster.node(node).status().view, "v2", "not the cluster file's");
     }
 }
@@ -206,13 +205,13 @@ async fn a_node_leaves_while_carts_are_written_and_is_done_when_it_has_drained()
     let directory = client.refresh().await.expect("a layout");
     assert!(directory.members.len() == 3 && directory.member(NodeId(leaver)).is_none());
     all_are_there(&client, &cluster, &[0, 1, 2], &acknowledged).await;
-    // The node says that it was removed, and takes no requests.
+    // The node reports its removal and refuses requests.
     within("the node knows", async || {
         let members = client.members_at(&cluster.configs[3].listen.to_string(), TIMEOUT).await;
         (members.ok()?.standing == Standing::Removed).then_some(())
     })
     .await;
-    let refused = cluster.client(3).await.send(&put("k", b"v")).await.expect("it answers");
+    let refused = cluster.client(3).await.send(&put("k", b"v")).await.expect("a response");
     assert_eq!(refused, Err(RequestError::Removed));
     assert!(cluster.node(3).status().view.contains("removed"), "{:?}", cluster.node(3).status());
 }
@@ -225,12 +224,12 @@ async fn replaced_node_drains_when_it_returns() {
     writers.go_on_for(50).await;
     let dead = id(&cluster, 3);
     cluster.kill(3).await;
-    // A new node of the dead one's name takes its place by itself, once the dead one is suspected.
+    // A new node with the same name automatically replaces the dead one once that is suspected.
     let fresh = cluster.join("n4", &[0, 2]).await;
     let new = id(&cluster, fresh);
     is_member(&client, new).await;
     writers.go_on_for(50).await;
-    cluster.restart(3).await.expect("the store is sound");
+    cluster.restart(3).await.expect("the store is intact");
     within("the old node has drained", async || {
         let members = client.members(TIMEOUT).await.ok()?;
         let view = members.view.filter(|view| view.next.is_none() && view.draining.is_empty())?;
@@ -242,7 +241,7 @@ async fn replaced_node_drains_when_it_returns() {
     let directory = client.refresh().await.expect("a layout");
     assert!(directory.member(NodeId(dead)).is_none() && directory.member(NodeId(new)).is_some());
     all_are_there(&client, &cluster, &[0, 1, 2, fresh], &acknowledged).await;
-    within("the old node says so", async || {
+    within("the old node reports its removal", async || {
         cluster.node(3).status().view.contains("removed").then_some(())
     })
     .await;
@@ -250,15 +249,15 @@ async fn replaced_node_drains_when_it_returns() {
     cluster.kill(3).await;
     cluster.configs[3].seed = vec![cluster.configs[0].listen.to_string()];
     cluster.configs[3].join = true;
-    cluster.restart(3).await.expect("the store is sound");
+    cluster.restart(3).await.expect("the store is intact");
     let back = cluster.client(3).await;
-    let refused = back.send(&put("k", b"v")).await.expect("it answers");
+    let refused = back.send(&put("k", b"v")).await.expect("a response");
     assert_eq!(refused, Err(RequestError::Removed));
     assert_eq!(client.refresh().await.expect("a layout").members.len(), 4);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_whose_store_cannot_be_opened_takes_its_old_place_as_a_new_node() {
+async fn node_with_an_unusable_store_is_replaced_by_a_new_node() {
     let mut cluster = Cluster::start(3, EngineKind::Sled).await;
     let client = client(&cluster, &[0, 1]).await;
     let writers = Writers::start(&client);
@@ -267,7 +266,7 @@ async fn a_node_whose_store_cannot_be_opened_takes_its_old_place_as_a_new_node()
     cluster.kill(2).await;
     let data = cluster.configs[2].data.clone();
     std::fs::write(data.join("sled/db"), "no log").expect("the log of a node that has ended");
-    let refused = cluster.restart(2).await.expect_err("it has no seed to come back as another");
+    let refused = cluster.restart(2).await.expect_err("it has no seed to rejoin through");
     assert!(refused.to_string().contains("--name, --seed and --join"), "{refused}");
 
     cluster.configs[2].name = Some("n3".into());
@@ -291,7 +290,7 @@ async fn a_node_whose_store_cannot_be_opened_takes_its_old_place_as_a_new_node()
 }
 
 #[tokio::test]
-async fn a_node_that_is_no_member_answers_questions() {
+async fn non_member_reports_its_status() {
     let mut cluster = Cluster::start(1, EngineKind::Memory).await;
     let outsider = cluster.join("n2", &[0]).await;
     assert_eq!(cluster.node(outsider).status().cluster, cluster.node(0).status().cluster);
@@ -307,10 +306,10 @@ async fn refused_change_is_not_staged_and_valid_change_can_be_previewed() {
     let refused = stage(&client, StagedChange::Zone(id(&cluster, 0), String::new())).await;
     assert!(matches!(refused, Err(StageError::Invalid(_))), "{refused:?}");
     let plan = NewChange::new(StagedChange::Weight(id(&cluster, 0), 3), false);
-    let plan = client.stage(vec![plan], true, TIMEOUT).await.expect("a node answers");
-    let plan = plan.expect("the layout takes it");
+    let plan = client.stage(vec![plan], true, TIMEOUT).await.expect("a response");
+    let plan = plan.expect("the change is valid");
     assert_eq!((plan.from, plan.to, plan.changes.len()), (1, 2, 1));
-    let members = client.members(TIMEOUT).await.expect("a node answers");
+    let members = client.members(TIMEOUT).await.expect("a response");
     assert!(members.staged.is_empty() && members.view.is_some_and(|view| view.layout == 1));
     let bucket = BucketEntry {
         name: "lists".into(),
@@ -325,9 +324,9 @@ async fn refused_change_is_not_staged_and_valid_change_can_be_previewed() {
         w: 1,
     };
     change(&client, StagedChange::BucketCreate(bucket)).await;
-    // A change is done when one node has the new layout; the others do not know the bucket before
-    // they have it too.
-    cluster.wait_for("all go by the new layout", |status| status.view.starts_with("v2")).await;
+    // A change counts as done once one node has the new layout. Wait for the others, which do not
+    // know the bucket until then.
+    cluster.wait_for("all use the new layout", |status| status.view.starts_with("v2")).await;
     client.refresh().await.expect("a layout");
     let added = client.cart_with("ann", Options::bucket("lists")).add("milk", 1).await;
     assert!(!matches!(added, Err(Error::Refused(_))), "{added:?}");
@@ -336,7 +335,7 @@ async fn refused_change_is_not_staged_and_valid_change_can_be_previewed() {
 }
 
 #[tokio::test]
-async fn a_member_that_comes_back_elsewhere_is_found_there_and_listed_there() {
+async fn member_that_restarts_at_a_new_address_is_updated_in_the_layout() {
     let mut cluster = Cluster::start(3, EngineKind::Sled).await;
     let client = client(&cluster, &[0]).await;
     let moved = id(&cluster, 2);
@@ -344,11 +343,11 @@ async fn a_member_that_comes_back_elsewhere_is_found_there_and_listed_there() {
     let (elsewhere, _reserved) = reserve();
     cluster.configs[2].listen = elsewhere;
     cluster.configs[2].advertise = Some(elsewhere.to_string());
-    cluster.restart(2).await.expect("the store is sound");
+    cluster.restart(2).await.expect("the store is intact");
     within("the layout lists it there", async || {
         let directory = client.refresh().await.ok()?;
-        let seat = directory.member(NodeId(moved))?;
-        (seat.address == elsewhere.to_string()).then_some(())
+        let member = directory.member(NodeId(moved))?;
+        (member.address == elsewhere.to_string()).then_some(())
     })
     .await;
     cluster.wait_for("all are connected", |status| status.connected.len() == 2).await;

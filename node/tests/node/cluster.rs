@@ -1,5 +1,4 @@
-//! Cluster of nodes in this process, on ports that the system chooses, with a client that asks one
-//! node.
+//! Test fixture: an in-process cluster on ephemeral ports, and a single-node client.
 
 use std::{
     io::Write as _,
@@ -36,10 +35,10 @@ use tokio::{
     net::TcpStream,
 };
 
-/// Longest wait of a test.
+/// Timeout for every wait in a test.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A cluster whose nodes can be started and ended one by one.
+/// A cluster whose nodes can be started and stopped individually.
 pub(crate) struct Cluster {
     dir: tempfile::TempDir,
     pub(crate) configs: Vec<NodeConfig>,
@@ -49,7 +48,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Formats and starts `count` nodes.
+    /// Formats and starts `nodes` nodes.
     pub(crate) async fn start(nodes: usize, engine: EngineKind) -> Self {
         Self::start_with(nodes, engine, |_, _| {}).await
     }
@@ -117,7 +116,7 @@ impl Cluster {
         number
     }
 
-    /// Starts a node that was ended.
+    /// Restarts a stopped node.
     pub(crate) async fn restart(&mut self, number: usize) -> Result<(), NodeError> {
         self.restart_with(number, Options::default()).await
     }
@@ -129,21 +128,21 @@ impl Cluster {
         options: Options,
     ) -> Result<(), NodeError> {
         let node = started(&self.configs[number], options).await?;
-        assert!(self.nodes[number].replace(node).is_none(), "it ran already");
+        assert!(self.nodes[number].replace(node).is_none(), "the node is already running");
         Ok(())
     }
 
-    /// Puts a node in the place of one that was ended.
+    /// Installs a running node in place of the stopped node `number`.
     pub(crate) fn put(&mut self, number: usize, node: Node) {
-        assert!(self.nodes[number].replace(node).is_none(), "it ran already");
+        assert!(self.nodes[number].replace(node).is_none(), "the node is already running");
     }
 
-    /// Ends a node as if killed.
+    /// Stops a node without a clean shutdown.
     pub(crate) async fn kill(&mut self, number: usize) {
         self.take(number).kill().await;
     }
 
-    /// Takes a running node out of the cluster, for the test to end.
+    /// Removes a running node from the fixture, so that the test can stop it.
     pub(crate) fn take(&mut self, number: usize) -> Node {
         self.nodes[number].take().expect("it runs")
     }
@@ -154,10 +153,10 @@ impl Cluster {
 
     /// Connects to a node as a client.
     pub(crate) async fn client(&self, number: usize) -> Client {
-        Client::connect(self.node(number).address()).await.expect("the node takes a client")
+        Client::connect(self.node(number).address()).await.expect("the node accepts a client")
     }
 
-    /// Waits until the status of every running node is as wanted.
+    /// Waits until the status of every running node satisfies the predicate.
     pub(crate) async fn wait_for(&self, what: &str, is_so: impl Fn(&Status) -> bool) {
         let began = Instant::now();
         while !self.nodes.iter().flatten().all(|node| is_so(&node.status())) {
@@ -172,15 +171,15 @@ pub(crate) fn reserve() -> (SocketAddr, Reservation) {
     ports::reserve().expect("a port")
 }
 
-/// Starts a node within a deadline: with a new store it waits for its seeds.
+/// Starts a node with a timeout, because a node with a new store waits for its seeds.
 async fn started(config: &NodeConfig, options: Options) -> Result<Node, NodeError> {
     let starting = Node::start(config.clone(), with_failure_output(options));
     let started = tokio::time::timeout(TIMEOUT, starting).await;
     started.unwrap_or_else(|_| panic!("{:?} does not start within {TIMEOUT:?}", config.data))
 }
 
-/// Ends this process if a node fails, as the node's own process would. The reason goes to standard
-/// error directly, since libtest shows no output of a process that ends like this.
+/// Makes a node failure exit the test process, as in production. The reason is written directly to
+/// stderr, because libtest's captured output is lost on exit.
 fn with_failure_output(mut options: Options) -> Options {
     options.on_failure.get_or_insert_with(|| {
         Box::new(|reason| {
@@ -251,7 +250,7 @@ impl Client {
     pub(crate) async fn connect(to: SocketAddr) -> Result<Self, handshake::HandshakeError> {
         let mut stream = TcpStream::connect(to).await?;
         let kind = Kind::Client;
-        let formats = Formats::SPOKEN;
+        let formats = Formats::SUPPORTED;
         let hello = Hello { kind, cluster: None, formats, layout: None };
         let welcome = handshake::greet(&mut stream, &hello, TIMEOUT).await?;
         let transport = Frames::of_dialler(welcome.format).over(stream);
@@ -268,20 +267,20 @@ impl Client {
             .map(|answer| format::decode_response(&answer.bytes).expect("the node's own encoding")))
     }
 
-    /// Begins a run of reap rounds at the node.
+    /// Starts a reap on the node.
     pub(crate) async fn reap(&self, up_to: Option<AddId>) -> Result<(), ReapError> {
         let began = self.0.reap(in_time(), up_to.map(|up_to| up_to.0)).await;
         began.expect("the connection holds")
     }
 
-    /// State of the node's run of reap rounds.
+    /// Returns the status of the node's reap.
     pub(crate) async fn reaping(&self) -> ReapSeen {
         self.0.reaping(in_time()).await.expect("the connection holds")
     }
 
-    /// Answer to a request that the node must accept.
+    /// Sends a request that the node must accept, and returns the response.
     pub(crate) async fn answer(&self, request: &Request) -> Response {
-        self.send(request).await.expect("the connection holds").expect("the node takes it")
+        self.send(request).await.expect("the connection holds").expect("the node accepts it")
     }
 
     /// Sends a write that must succeed.
@@ -290,7 +289,7 @@ impl Client {
         assert!(matches!(response, Response::Written { .. }), "{request}: {response}");
     }
 
-    /// Values of a register, sorted.
+    /// Reads the values of a register, sorted.
     pub(crate) async fn values(&self, request: &Request) -> Vec<Vec<u8>> {
         match self.answer(request).await {
             Response::Found { object, .. } | Response::Held { object, .. } => {
@@ -305,7 +304,7 @@ impl Client {
         }
     }
 
-    /// Items of a cart: article and quantity of each addition.
+    /// Reads a cart, and returns the SKU and quantity of each addition.
     pub(crate) async fn cart(&self, name: &str) -> Vec<(String, u32)> {
         match self.answer(&request("carts", name, Operation::Get)).await {
             Response::Found { object, .. } => {
@@ -319,7 +318,7 @@ impl Client {
     }
 }
 
-/// Response at `path`, with its headers.
+/// Sends an HTTP GET for `path`, and returns the response with its headers.
 pub(crate) async fn page(address: SocketAddr, path: &str) -> String {
     let mut stream = TcpStream::connect(address).await.expect("HTTP is served");
     let ask = format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");

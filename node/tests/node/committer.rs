@@ -1,4 +1,4 @@
-//! Committer on an engine whose commits the test holds back, fails and counts.
+//! Committer tests, on an engine whose commits the test can block, fail and count.
 
 #![allow(clippy::unwrap_used, reason = "a test stops at the first error")]
 
@@ -19,14 +19,14 @@ use cartwheel_node::{
 
 const DEADLINE: Duration = Duration::from_secs(10);
 
-/// Order of the test to a commit that has begun.
+/// The test's instruction to a blocked commit.
 enum Order {
     Go,
     Fail,
     Panic,
 }
 
-/// Engine that reports the beginning of each commit, and then waits for an order.
+/// An engine that reports the start of each commit and then blocks until it gets an [`Order`].
 struct Held {
     memory: MemoryEngine,
     began: Mutex<Sender<usize>>,
@@ -43,12 +43,12 @@ impl Layer for Held {
         match self.orders.lock().unwrap().recv_timeout(DEADLINE).unwrap() {
             Order::Go => self.memory.commit(batch),
             Order::Fail => Err(io::Error::from(io::ErrorKind::StorageFull).into()),
-            Order::Panic => panic!("the engine's bug, wanted by this test"),
+            Order::Panic => panic!("injected engine panic"),
         }
     }
 }
 
-/// Committer on such an engine, with its events.
+/// A committer on a [`Held`] engine, with channels for observing it.
 struct Stage {
     committer: Committer,
     engine: Arc<Held>,
@@ -93,7 +93,7 @@ impl Stage {
         (shard.0, step)
     }
 
-    /// Takes the marks of the woken shards until they have reached these steps.
+    /// Consumes wakeups until the shards' watermarks reach `durable`.
     fn woken_until(&self, durable: [u64; 2]) {
         while [self.durable(0), self.durable(1)] != durable {
             let (shard, _) = self.woken.recv_timeout(DEADLINE).unwrap();
@@ -115,7 +115,7 @@ fn commit(shard: u16, step: u64, keys: &[&'static str]) -> Commit {
 fn queued_steps_are_merged_and_acknowledged_after_the_commit() {
     let stage = Stage::new(Config::default());
     stage.send(0, 1, &["a"]);
-    assert_eq!(stage.begun(), 3, "the key, the step's number and the commit's");
+    assert_eq!(stage.begun(), 3, "the key, the step number and the commit count");
     for step in 2..10 {
         stage.send(0, step, &["a", "b"]);
     }
@@ -123,7 +123,7 @@ fn queued_steps_are_merged_and_acknowledged_after_the_commit() {
     assert_eq!((stage.durable(0), stage.durable(1)), (0, 0));
     stage.orders.send(Order::Go).unwrap();
     assert_eq!(stage.woken(), (0, 1));
-    assert_eq!(stage.begun(), 6, "three keys, two numbers of steps and the commit's");
+    assert_eq!(stage.begun(), 6, "three keys, two step numbers and the commit count");
     assert_eq!((stage.durable(0), stage.durable(1)), (1, 0));
     stage.orders.send(Order::Go).unwrap();
     assert_eq!([stage.woken(), stage.woken()], [(0, 9), (1, 1)]);
@@ -139,7 +139,7 @@ fn queued_steps_are_merged_and_acknowledged_after_the_commit() {
 }
 
 #[test]
-fn a_step_without_writes_waits_for_those_before_and_costs_no_commit() {
+fn empty_step_waits_for_earlier_steps_and_needs_no_commit() {
     let stage = Stage::new(Config::default());
     stage.send(0, 1, &[]);
     assert_eq!(stage.woken(), (0, 1));
@@ -199,5 +199,5 @@ fn corrupt_step_number_is_an_error() {
     let mut batch = Batch::new();
     batch.write(Bytes::from_static(&[0, 0, 7]), Some(Bytes::from_static(&[9; 16])));
     engine.commit(batch).unwrap();
-    assert!(matches!(durable_step(&engine, ShardId(7)), Err(EngineError::Damaged(_))));
+    assert!(matches!(durable_step(&engine, ShardId(7)), Err(EngineError::Corrupt(_))));
 }

@@ -1,4 +1,4 @@
-//! Damaged records: a read never shows them as absent, and the other owners repair them.
+//! Corrupt records: a read never reports them as absent, and the other owners repair them.
 
 use bytes::Bytes;
 use cartwheel_node::{
@@ -11,7 +11,7 @@ use crate::cluster::{Cluster, TIMEOUT, accept_loss, get, get_local, put};
 
 const KEYS: usize = 100;
 
-/// Damages every record of a stopped node, and returns their number.
+/// Corrupts every record of a stopped node, and returns how many there are.
 fn corrupt_all(cluster: &Cluster, number: usize) -> usize {
     let path = cluster.configs[number].data.join("sled");
     let engine = SledEngine::open(&path).expect("the store of a node that has ended");
@@ -49,7 +49,7 @@ async fn corrupt_records_are_repaired_from_other_replicas() {
         let name = format!("k{number}");
         assert_eq!(damaged.values(&strictly(get(&name))).await, [value(number)], "{name}");
         match damaged.answer(&get_local(&name)).await {
-            Response::Refused(Refusal::Damaged) => {}
+            Response::Refused(Refusal::Corrupt) => {}
             Response::Held { object, .. } => assert_eq!(object.values().len(), 1, "{name}"),
             other @ (Response::Found { .. } | Response::Written { .. } | Response::Refused(_)) => {
                 panic!("{name}: {other}")
@@ -62,14 +62,14 @@ async fn corrupt_records_are_repaired_from_other_replicas() {
     let began = std::time::Instant::now();
     for number in 0..KEYS {
         let name = format!("k{number}");
-        while damaged.answer(&get_local(&name)).await == Response::Refused(Refusal::Damaged) {
+        while damaged.answer(&get_local(&name)).await == Response::Refused(Refusal::Corrupt) {
             assert!(began.elapsed() < TIMEOUT, "{name} is not recovered within {TIMEOUT:?}");
             tokio::time::sleep(std::time::Duration::from_millis(5)).await;
         }
         assert_eq!(damaged.values(&get_local(&name)).await, [value(number)], "{name}");
     }
     cluster.wait_for("nothing is left to recover", |status| is_whole(&status.counts)).await;
-    assert_ne!(cluster.node(0).status().view, view, "the view was raised");
+    assert_ne!(cluster.node(0).status().view, view, "the view was bumped");
 }
 
 #[tokio::test]
@@ -77,9 +77,9 @@ async fn record_lost_on_most_replicas_recovers_after_accept_loss() {
     let mut cluster = Cluster::start(3, EngineKind::Sled).await;
     let client = cluster.client(0).await;
     client.write(&Request { quorum: Some(3), ..put("k", b"v") }).await;
-    let sound = Response::Refused(Refusal::NotDamaged);
+    let sound = Response::Refused(Refusal::NotCorrupt);
     assert_eq!(client.answer(&accept_loss("k")).await, sound);
-    // The sound owner is down before the damage is found, or a repair could ask it first.
+    // Stop the intact owner too, or repair could fetch its copy as soon as the corruption is found.
     for number in 0..3 {
         cluster.kill(number).await;
     }
@@ -88,7 +88,7 @@ async fn record_lost_on_most_replicas_recovers_after_accept_loss() {
         cluster.restart(number).await.expect("it starts");
     }
     let damaged = cluster.client(2).await;
-    let marked = Response::Refused(Refusal::Damaged);
+    let marked = Response::Refused(Refusal::Corrupt);
     assert_eq!(damaged.answer(&get_local("k")).await, marked);
 
     let impatient = Request { timeout_ms: 1_500, ..accept_loss("k") };
@@ -100,7 +100,7 @@ async fn record_lost_on_most_replicas_recovers_after_accept_loss() {
     cluster.restart(0).await.expect("it starts");
     let accepted = damaged.answer(&accept_loss("k")).await;
     let Response::Held { object, .. } = accepted else { panic!("{accepted}") };
-    assert_eq!(object.values().len(), 1, "what the third owner holds is kept");
+    assert_eq!(object.values().len(), 1, "the third owner's value is kept");
     assert_eq!(damaged.values(&get_local("k")).await, [b"v"]);
     let is_whole = |counts: &[(String, u64)]| {
         counts.iter().all(|(name, count)| name != "unrepaired" || *count == 0)

@@ -1,5 +1,4 @@
-//! Storage engines: tests that each of them must pass, and the damage that sled's directory must
-//! withstand.
+//! Storage engines: conformance tests for every engine, and corruption tests for sled.
 
 #![allow(clippy::unwrap_used, reason = "a test stops at the first error")]
 
@@ -82,7 +81,7 @@ fn a_scan_is_ordered_and_bounded() {
 }
 
 #[test]
-fn values_of_every_size_come_back_whole_and_leave_nothing_behind() {
+fn values_of_every_size_round_trip_and_can_be_removed() {
     let piece = 64 * 1024;
     let sizes = [0, 1, piece - 1, piece, piece + 1, 2 * piece, 10 * piece + 7, 3, 1 << 20, piece];
     on_each_engine(|engine| {
@@ -100,12 +99,12 @@ fn values_of_every_size_come_back_whole_and_leave_nothing_behind() {
 }
 
 #[test]
-fn no_piece_of_a_removed_value_stays_in_sled() {
+fn no_chunk_of_a_removed_value_stays_in_sled() {
     let dir = tempfile::tempdir().unwrap();
     let engine = open(dir.path());
     put(&engine, &[("k", Some(&[1; 300_000])), ("l", Some(&[2; 200_000]))]);
     drop(engine);
-    // An earlier process has cut the value into pieces; this one shortens and removes it.
+    // Shrink and remove values that were chunked before the restart.
     let engine = open(dir.path());
     put(&engine, &[("k", Some(&[3; 70_000])), ("l", None)]);
     put(&engine, &[("k", None)]);
@@ -117,14 +116,14 @@ fn no_piece_of_a_removed_value_stays_in_sled() {
 }
 
 #[test]
-fn pieces_that_a_crash_has_left_without_a_head_are_removed_at_the_next_start() {
+fn orphaned_chunks_are_removed_on_open() {
     let dir = tempfile::tempdir().unwrap();
     let value = vec![7; 200_000];
     put(&open(dir.path()), &[("k", Some(&value))]);
     let path = dir.path().join("store");
     let db = open_raw(&path);
     let before: Vec<_> = db.iter().keys().map(Result::unwrap).collect();
-    // Pieces of a value that was to replace it, or was replaced by it, and of one that was removed.
+    // Inject orphaned chunks: two of another version of `k`, and one of the removed key `l`.
     for stray in
         [b"\x01\0\x01k\0\0\0\x02\x01", b"\x01\0\x01k\0\0\x01\0\0", b"\x01\0\x01l\0\0\0\0\0"]
     {
@@ -140,7 +139,7 @@ fn pieces_that_a_crash_has_left_without_a_head_are_removed_at_the_next_start() {
 }
 
 #[test]
-fn unchanged_pieces_of_a_large_value_are_not_rewritten() {
+fn unchanged_chunks_of_a_large_value_are_not_rewritten() {
     on_each_engine(|engine| {
         let mut value: Vec<u8> = (0..8_000_000_u32).map(|at| (at / 1_000) as u8).collect();
         put(engine, &[("k", Some(&value))]);
@@ -156,10 +155,10 @@ fn unchanged_pieces_of_a_large_value_are_not_rewritten() {
     });
 }
 
-/// Longest wait for a lock.
+/// Timeout for acquiring sled's lock.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Opens the store as sled sees it. A sled that was dropped releases its lock a little later.
+/// Opens the store directly with sled. It retries, because sled releases its lock asynchronously.
 fn open_raw(path: &Path) -> sled::Db {
     let began = Instant::now();
     loop {
@@ -182,7 +181,7 @@ fn scan_continues_after_unreadable_values() {
     drop(engine);
     let path = dir.path().join("store");
     let db = open_raw(&path);
-    // A head of no known kind, and a value without its second piece.
+    // Give one head an unknown tag, and remove the second chunk of another value.
     db.insert(b"\0b", &[9]).unwrap();
     assert!(db.remove(b"\x01\0\x01c\0\0\0\x01\0").unwrap().is_some());
     db.flush().unwrap();
@@ -198,8 +197,8 @@ fn scan_continues_after_unreadable_values() {
             all[..limit.min(4)].iter().map(|(k, ok)| (bytes(k), *ok)).collect::<Vec<_>>()
         );
     }
-    assert!(matches!(engine.read(b"b"), Err(EngineError::Damaged(_))));
-    assert!(matches!(engine.read(b"c"), Err(EngineError::Damaged(_))));
+    assert!(matches!(engine.read(b"b"), Err(EngineError::Corrupt(_))));
+    assert!(matches!(engine.read(b"c"), Err(EngineError::Corrupt(_))));
 }
 
 #[test]
@@ -254,7 +253,7 @@ impl Drop for SetAtTheEnd<'_> {
 }
 
 #[test]
-fn readers_never_see_half_of_a_value_in_pieces() {
+fn readers_never_see_a_torn_chunked_value() {
     on_each_engine(|engine| {
         let done = AtomicBool::new(false);
         std::thread::scope(|scope| {
@@ -318,7 +317,7 @@ fn interrupted_creation_is_cleaned_up() {
 }
 
 #[test]
-fn a_store_whose_log_is_gone_is_not_taken_for_a_new_one() {
+fn store_with_a_missing_file_is_not_treated_as_new() {
     for missing in ["db", "conf"] {
         let dir = tempfile::tempdir().unwrap();
         put(&open(dir.path()), &[("k", Some(b"v"))]);
@@ -348,7 +347,7 @@ fn unfinished_or_corrupt_snapshot_is_ignored() {
 }
 
 #[test]
-fn a_store_that_cannot_be_read_is_an_error_and_stays_as_it_is() {
+fn unreadable_store_is_refused_and_left_unmodified() {
     let dir = tempfile::tempdir().unwrap();
     put(&open(dir.path()), &[("k", Some(b"v"))]);
     let conf = dir.path().join("store/conf");

@@ -1,10 +1,10 @@
-//! Bits flipped in the directory of a stopped node. A flip has no effect, or the node says that it
-//! cannot start or go on, or records are damaged and repaired. No strict read misses an
-//! acknowledged write.
+//! Bit flips in a stopped node's data directory. A flip is either harmless, makes the node fail
+//! with an error, or corrupts records that are then repaired. No strict read misses an acknowledged
+//! write.
 //!
-//! Two of three owners have all keys, and the third has none. The node with the flipped bit runs
-//! with that third owner only: a strict read can find acknowledged writes nowhere else, so whatever
-//! the node does not report as damaged it must still have.
+//! Two of three owners have all keys, and the third has none. The corrupted node runs with only
+//! that third owner, so a strict read can find acknowledged writes nowhere else. The node must
+//! therefore return every record that it does not report as corrupt.
 
 use std::{
     fs,
@@ -47,7 +47,7 @@ fn name(number: usize) -> String {
 }
 
 fn value(number: usize) -> Vec<u8> {
-    // One value is stored in pieces.
+    // One value is large enough to be chunked.
     let length = if number == 7 { 150_000 } else { 20 + number % 200 };
     format!("value {number} ").into_bytes().into_iter().cycle().take(length).collect()
 }
@@ -62,19 +62,19 @@ struct World {
 /// Counts of the flips' effects.
 #[derive(Debug, Default)]
 struct Effects {
-    /// The node does not start, and says why.
+    /// Flips after which the node refused to start.
     refused: usize,
-    /// The node stops when it finds the damage, and says why.
+    /// Flips after which the node detected corruption at runtime and stopped.
     stopped: usize,
-    /// Number of records that are damaged and repaired.
+    /// Records that were corrupted and then repaired.
     recovered: usize,
-    /// Nothing is damaged.
+    /// Flips without an effect.
     nothing: usize,
 }
 
 impl World {
-    /// Writes every key while one owner is away. Only the strict writes' own messages reach the
-    /// other owners.
+    /// Writes every key while one owner is down. Fallbacks and anti-entropy are off, so that owner
+    /// stays empty.
     async fn new() -> Self {
         let mut cluster = Cluster::start_with(3, EngineKind::Sled, |_, config| {
             config.fallbacks = false;
@@ -98,14 +98,14 @@ impl World {
     /// Restores the directory of a stopped node.
     fn restore(&self, number: usize) {
         let data = &self.cluster.configs[number].data;
-        fs::remove_dir_all(data).expect("the folder of a node that has ended");
+        fs::remove_dir_all(data).expect("a stopped node's directory");
         copy(&self.saved.path().join(number.to_string()), data);
     }
 
-    /// Flips a bit in each of `count` stored values, below their own checksums and unnoticed by
-    /// sled's.
+    /// Flips a bit in each of `count` stored values. It writes through sled, so only our own
+    /// checksums can detect the flips.
     fn flip_in_values(&mut self, dir: PathBuf, count: usize) -> String {
-        let engine = SledEngine::open(&dir.join("sled")).expect("a sound store");
+        let engine = SledEngine::open(&dir.join("sled")).expect("an intact store");
         let mut records = engine.scan(&[0x11], Some(&[0x12]), 2 * KEYS).expect("it can be listed");
         assert_eq!(records.len(), KEYS);
         let mut batch = Batch::new();
@@ -145,7 +145,7 @@ impl World {
             return;
         }
         self.restore(EMPTY);
-        self.cluster.restart(EMPTY).await.expect("its store is sound");
+        self.cluster.restart(EMPTY).await.expect("its store is intact");
         let damaged = self.damaged(&what, &failed).await;
         if number >= ANYWHERE {
             assert_eq!(damaged.len(), VALUES, "{what}: each is found, and nothing else");
@@ -162,7 +162,7 @@ impl World {
         self.cluster.kill(FLIPPED).await;
     }
 
-    /// Reads every key strictly, and returns the numbers of those that are damaged.
+    /// Reads every key strictly, and returns the numbers of the corrupt ones.
     async fn damaged(&self, what: &str, failed: &AtomicBool) -> Vec<usize> {
         let began = Instant::now();
         let both = |number: usize| self.cluster.node(number).status().connected.len() == 1;
@@ -180,7 +180,7 @@ impl World {
             match read {
                 Some(values) => assert_eq!(values, [value(number)], "{what}: {}", name(number)),
                 None if failed.load(Ordering::Relaxed) => {}
-                // Otherwise the machine was too slow for the read.
+                // If the record is not corrupt, the read merely timed out.
                 None if self.is_damaged(number).await => damaged.push(number),
                 None => {
                     let local = clients[1].values(&get_local(&name(number))).await;
@@ -193,19 +193,19 @@ impl World {
 
     async fn is_damaged(&self, number: usize) -> bool {
         let client = self.cluster.client(FLIPPED).await;
-        client.answer(&get_local(&name(number))).await == Response::Refused(Refusal::Damaged)
+        client.answer(&get_local(&name(number))).await == Response::Refused(Refusal::Corrupt)
     }
 
-    /// Starts the owner with all keys, and waits until the damaged records are repaired.
+    /// Starts the owner with all keys, and waits until the corrupt records are repaired.
     async fn repairs(&mut self, what: &str, damaged: &[usize]) {
-        // Otherwise it would remember the others' later runs, and refuse them as rolled back.
+        // Restore this node too, or it would refuse its restored peers as rolled back.
         self.restore(COMPLETE);
-        self.cluster.restart(COMPLETE).await.expect("its store is sound");
+        self.cluster.restart(COMPLETE).await.expect("its store is intact");
         let client = self.cluster.client(FLIPPED).await;
         let began = Instant::now();
         for number in damaged {
             let local = get_local(&name(*number));
-            while client.answer(&local).await == Response::Refused(Refusal::Damaged) {
+            while client.answer(&local).await == Response::Refused(Refusal::Corrupt) {
                 assert!(began.elapsed() < TIMEOUT, "{what}: {} is not recovered", name(*number));
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
@@ -215,7 +215,7 @@ impl World {
     }
 }
 
-/// Values of a key, read strictly; `None` if too few owners could answer.
+/// Reads a key's values strictly; `None` if too few owners responded.
 async fn strict_read(client: &Client, number: usize) -> Option<Vec<Vec<u8>>> {
     let request = Request { timeout_ms: 400, ..strictly(get(&name(number))) };
     let asked = tokio::time::timeout(Duration::from_secs(2), client.send(&request)).await;
@@ -224,12 +224,12 @@ async fn strict_read(client: &Client, number: usize) -> Option<Vec<Vec<u8>>> {
             Some(object.values().iter().map(|value| value.bytes.to_vec()).collect())
         }
         Ok(Ok(Ok(Response::Refused(
-            Refusal::Unavailable { .. } | Refusal::Damaged | Refusal::NotReady,
+            Refusal::Unavailable { .. } | Refusal::Corrupt | Refusal::NotReady,
         )))) => None,
         Ok(Ok(Ok(
             other @ (Response::Held { .. } | Response::Written { .. } | Response::Refused(_)),
         ))) => panic!("{request}: {other}"),
-        // A node that has stopped does not answer.
+        // The node may have stopped on the corruption.
         Ok(Ok(Err(_)) | Err(_)) | Err(_) => None,
     }
 }
@@ -247,6 +247,6 @@ async fn flipped_bit_in_a_data_directory_hides_no_acknowledged_write() {
     }
     // Written directly, since libtest hides the output of a passing test.
     let message = writeln!(std::io::stderr(), "seed {SEED:#x}: {effects:?}");
-    message.expect("standard error takes it");
-    assert!(effects.refused > 0 && effects.nothing > 0, "the flips show little: {effects:?}");
+    message.expect("stderr is writable");
+    assert!(effects.refused > 0 && effects.nothing > 0, "too few outcomes seen: {effects:?}");
 }

@@ -1,5 +1,5 @@
-//! Corrupt files in the directory of a stopped store: a committed value is there or reads as
-//! damaged, or the store does not open. A value is never absent, and never an older one.
+//! File corruption in a stopped store: either the store does not open, or every committed value is
+//! intact or reported as corrupt. A value is never silently missing or stale.
 
 use std::{
     fs::{self, File},
@@ -36,7 +36,7 @@ fn open(kind: EngineKind, dir: &Path) -> Result<Arc<dyn Engine>, EngineError> {
     engine::open(kind, &kind.dir(dir), &Options { cache_bytes: 6 << 20, ..Options::default() })
 }
 
-/// A directory with a store in which every key was written in each round.
+/// Creates a store in which every key has been written `ROUNDS` times.
 fn store(kind: EngineKind) -> tempfile::TempDir {
     let dir = tempfile::tempdir().expect("a directory");
     let engine = open(kind, dir.path()).expect("a new store");
@@ -51,8 +51,8 @@ fn store(kind: EngineKind) -> tempfile::TempDir {
     }
     drop(engine);
     if kind == EngineKind::Fjall {
-        // A start cuts the 64 MiB of zeros off its journal.
-        drop(open(kind, dir.path()).expect("a sound store"));
+        // Reopening truncates the journal's 64 MiB of preallocated space.
+        drop(open(kind, dir.path()).expect("an intact store"));
     }
     dir
 }
@@ -60,11 +60,11 @@ fn store(kind: EngineKind) -> tempfile::TempDir {
 /// Counts of the flips' effects.
 #[derive(Debug, Default)]
 struct Effects {
-    /// The store does not open.
+    /// Cases in which the store did not open.
     refused: usize,
-    /// A value is damaged, or the keys cannot be listed.
+    /// Cases in which a value was reported as corrupt.
     damaged: usize,
-    /// Nothing is damaged.
+    /// Cases in which every value was intact.
     nothing: usize,
 }
 
@@ -73,29 +73,29 @@ impl Effects {
     fn check(&mut self, kind: EngineKind, dir: &Path, what: &str) {
         let engine = match open(kind, dir) {
             Ok(engine) => engine,
-            Err(EngineError::CannotOpen { .. } | EngineError::Damaged(_)) => {
+            Err(EngineError::CannotOpen { .. } | EngineError::Corrupt(_)) => {
                 self.refused += 1;
                 return;
             }
             Err(error) => panic!("{what}: not reported as corruption: {error}"),
         };
         let reads: Vec<Option<bool>> = (0..KEYS).map(|at| is_whole(&*engine, at, what)).collect();
-        assert!(!reads.contains(&Some(false)), "{what}: something is gone or old");
+        assert!(!reads.contains(&Some(false)), "{what}: a value is missing or stale");
         match engine.scan(&[], None, 2 * KEYS) {
             Ok(page) => {
-                assert_eq!(page.len(), KEYS, "{what}: a scan shows other keys than there are")
+                assert_eq!(page.len(), KEYS, "{what}: a scan returned the wrong key count")
             }
-            Err(EngineError::Damaged(_)) => {}
+            Err(EngineError::Corrupt(_)) => {}
             Err(error) => panic!("{what}: {error}"),
         }
         if reads.contains(&None) { self.damaged += 1 } else { self.nothing += 1 }
     }
 }
 
-/// Whether a key has its last value; `None` if it is damaged.
+/// Returns whether a key has its latest value; `None` if the value is reported as corrupt.
 fn is_whole(engine: &dyn Engine, number: usize, what: &str) -> Option<bool> {
     match engine.read(&key(number)) {
-        Err(EngineError::Damaged(_)) => None,
+        Err(EngineError::Corrupt(_)) => None,
         Err(error) => panic!("{what}: {error}"),
         Ok(Some(sealed)) if checksum::open(&key(number), &sealed).is_err() => None,
         Ok(found) => Some(found == Some(value(number, ROUNDS - 1))),
@@ -124,7 +124,7 @@ fn flips_hide_nothing(kind: EngineKind) {
     }
     assert!(
         effects.refused > FLIPS / 2 && effects.nothing > 0,
-        "the flips show little: {effects:?}"
+        "too few outcomes seen: {effects:?}"
     );
 }
 
@@ -142,7 +142,7 @@ fn no_fault_in_any_file_hides_a_loss_in_fjall() {
 fn faults_hide_nothing(kind: EngineKind, expected: &[&str]) {
     let whole = store(kind);
     // sled writes a snapshot when it opens a store.
-    drop(open(kind, whole.path()).expect("a sound store"));
+    drop(open(kind, whole.path()).expect("an intact store"));
     let files = files(whole.path());
     for part in expected {
         assert!(files.iter().any(|file| file.to_string_lossy().contains(part)), "no {part}");
@@ -157,7 +157,7 @@ fn faults_hide_nothing(kind: EngineKind, expected: &[&str]) {
             effects.check(kind, dir.path(), &format!("{}: {fault:?}", name.display()));
         }
     }
-    assert!(effects.refused > 0 && effects.nothing > 0, "the faults show little: {effects:?}");
+    assert!(effects.refused > 0 && effects.nothing > 0, "too few outcomes seen: {effects:?}");
 }
 
 /// A flipped sequence number in the list of tables lets old values hide newer ones, but only after
@@ -178,9 +178,9 @@ fn any_flip_in_fjalls_version_file_is_refused() {
     open(EngineKind::Fjall, dir.path()).expect("it is sound again");
 }
 
-/// At a start sled reads only the log after its last snapshot. Damage before that is found in use.
+/// At startup sled reads only the log after its last snapshot. Earlier corruption shows at runtime.
 #[test]
-fn a_store_that_was_found_damaged_while_it_was_in_use_is_not_opened_again() {
+fn store_found_corrupt_at_runtime_is_not_reopened() {
     const VALUES: usize = 400;
     const FIRST_SEGMENT: u64 = 16 << 20;
 
@@ -194,7 +194,7 @@ fn a_store_that_was_found_damaged_while_it_was_in_use_is_not_opened_again() {
         engine.commit(batch).expect("it commits");
     }
     drop(engine);
-    drop(SledEngine::open(&path).expect("a sound store, and a snapshot of it"));
+    drop(SledEngine::open(&path).expect("an intact store, and a snapshot of it"));
     let mut random = Random(0x0dd_b175);
     let log = File::options().read(true).write(true).open(path.join("db")).expect("its log");
     // A flip in a part of the log that is no longer used may go unnoticed.
@@ -203,8 +203,8 @@ fn a_store_that_was_found_damaged_while_it_was_in_use_is_not_opened_again() {
         let at = random.below(FIRST_SEGMENT);
         log.read_exact_at(&mut byte, at).expect("it can be read");
         log.write_all_at(&[byte[0] ^ 1], at).expect("it can be written");
-        let engine = SledEngine::open(&path).expect("a start reads nothing of it");
-        let Err(EngineError::Damaged(reason)) = engine.scan(&[], None, 2 * VALUES) else {
+        let engine = SledEngine::open(&path).expect("startup skips this segment");
+        let Err(EngineError::Corrupt(reason)) = engine.scan(&[], None, 2 * VALUES) else {
             continue;
         };
         drop(engine);

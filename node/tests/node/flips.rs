@@ -40,7 +40,7 @@ fn used(path: &Path) -> u64 {
     bytes.iter().rposition(|byte| *byte != 0).map_or(0, |at| at as u64 + 1)
 }
 
-/// Flips a random bit, three of four times in the log. Returns its place.
+/// Flips a random bit, in the log at least three times out of four. Returns the file and offset.
 pub(crate) fn flip(dir: &Path, number: usize, random: &mut Random) -> String {
     let mut all = files(dir);
     all.retain(|path| used(path) > 0);

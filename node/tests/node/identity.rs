@@ -1,5 +1,5 @@
-//! Nodes that come back: at other addresses, from copies of their stores, and from earlier states
-//! of them (rules I2 and I3).
+//! Node restarts at a new address, from a cloned store, and from a rolled-back store (rules I2 and
+//! I3).
 
 use std::{
     fs,
@@ -7,19 +7,19 @@ use std::{
     time::{Duration, Instant},
 };
 
-use cartwheel_client::handshake::{HandshakeError, Hello, Kind, Refused, inquire};
+use cartwheel_client::handshake::{HandshakeError, Hello, Kind, Refused, query_identity};
 use cartwheel_node::{EngineKind, Node, NodeConfig, NodeError, Options};
 use cartwheel_protocol::{
     format::Formats,
     id::{ClusterId, Incarnation, NodeId},
-    membership::Past,
+    membership::IncarnationHistory,
     request::{Request, Response},
 };
 use tokio::{net::TcpStream, task::JoinHandle};
 
 use crate::cluster::{Client, Cluster, TIMEOUT, add, get, put, reserve};
 
-/// Copies a directory with all that is in it.
+/// Copies a directory recursively.
 fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("a directory");
     for entry in fs::read_dir(from).expect("a directory").flatten() {
@@ -36,7 +36,7 @@ fn strict(request: Request) -> Request {
     Request { strict: true, ..request }
 }
 
-/// Starts a node in a task: it may wait for long.
+/// Starts a node in a background task, because startup may wait indefinitely.
 fn begin(config: &NodeConfig) -> JoinHandle<Result<Node, NodeError>> {
     let config = config.clone();
     tokio::spawn(async move { Node::start(config, Options::default()).await })
@@ -66,7 +66,7 @@ async fn is_whole(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_whole_cluster_that_moves_finds_itself_by_its_seeds() {
+async fn cluster_reconnects_through_seeds_after_all_addresses_change() {
     let mut cluster = Cluster::start(3, EngineKind::Sled).await;
     writes(&cluster, 0, 0..3).await;
     for number in 0..3 {
@@ -79,7 +79,7 @@ async fn a_whole_cluster_that_moves_finds_itself_by_its_seeds() {
         config.seed = places.iter().map(|(seed, _)| seed.to_string()).collect();
     }
     for number in 0..3 {
-        cluster.restart(number).await.expect("nobody objects");
+        cluster.restart(number).await.expect("the node starts");
     }
     is_whole(&cluster).await;
     writes(&cluster, 2, 3..6).await;
@@ -87,26 +87,26 @@ async fn a_whole_cluster_that_moves_finds_itself_by_its_seeds() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_listens_elsewhere_is_found_there_though_nothing_is_advertised() {
+async fn new_listen_address_is_discovered_without_advertise() {
     let mut cluster = Cluster::start(3, EngineKind::Sled).await;
     cluster.kill(1).await;
     let (listen, _reserved) = reserve();
     cluster.configs[1].listen = listen;
-    cluster.restart(1).await.expect("nobody objects");
+    cluster.restart(1).await.expect("the node starts");
     is_whole(&cluster).await;
 }
 
-/// Stopped nodes' directories were copied, and the copies started beside production: they took over
-/// its members' places, and what production acknowledged from then on went when they were gone.
+/// Regression test: clones of data directories, started next to a live cluster, displaced the
+/// original members. Writes acknowledged after that were lost when the clones were deleted.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_waits_while_its_original_runs_and_is_refused_after_it() {
+async fn clone_waits_while_the_original_runs_and_is_then_refused() {
     let mut cluster = Cluster::start(3, EngineKind::Sled).await;
     writes(&cluster, 0, 0..3).await;
     cluster.kill(0).await;
     let dir = tempfile::tempdir().expect("a directory");
     let data = dir.path().join("copy");
     copy(&cluster.configs[0].data, &data);
-    cluster.restart(0).await.expect("nobody objects to the original");
+    cluster.restart(0).await.expect("the original starts");
     is_whole(&cluster).await;
     let (listen, _reserved) = reserve();
     let copied = NodeConfig { data, listen, ..cluster.configs[0].clone() };
@@ -115,7 +115,7 @@ async fn a_copy_waits_while_its_original_runs_and_is_refused_after_it() {
         match Client::connect(listen).await.err() {
             Some(HandshakeError::Refused(Refused::NotServing(_))) => break,
             Some(HandshakeError::Io(_)) => tokio::task::yield_now().await,
-            other => panic!("it serves, or says why not: {other:?}"),
+            other => panic!("unexpected handshake result: {other:?}"),
         }
     }
     writes(&cluster, 0, 3..6).await;
@@ -124,10 +124,10 @@ async fn a_copy_waits_while_its_original_runs_and_is_refused_after_it() {
     cluster.kill(0).await;
     let message = refusal(start).await;
     assert!(message.contains("the store is behind"), "{message}");
-    cluster.restart(0).await.expect("nobody objects to the original");
+    cluster.restart(0).await.expect("the original starts");
 }
 
-/// One node was put back to last night's directory: strict reads missed what it had acknowledged.
+/// Regression test: after a node's directory was rolled back, strict reads missed its writes.
 #[tokio::test(flavor = "multi_thread")]
 async fn rolled_back_store_is_refused_unless_the_rollback_is_accepted() {
     let mut cluster = Cluster::start(3, EngineKind::Sled).await;
@@ -136,7 +136,7 @@ async fn rolled_back_store_is_refused_unless_the_rollback_is_accepted() {
     let dir = tempfile::tempdir().expect("a directory");
     let old = dir.path().join("old");
     copy(&cluster.configs[0].data, &old);
-    cluster.restart(0).await.expect("nobody objects");
+    cluster.restart(0).await.expect("the node starts");
     is_whole(&cluster).await;
     writes(&cluster, 0, 3..6).await;
     cluster.kill(0).await;
@@ -155,33 +155,33 @@ async fn rolled_back_store_is_refused_unless_the_rollback_is_accepted() {
     cluster.restart(0).await.expect("it was accepted once and for all");
 }
 
-/// Nodes saved a peer's run only every ten seconds. If they all ended sooner after the peer's
-/// restart, they forgot that run, and accepted a store from before it.
+/// Regression test: a peer's incarnation was persisted only every ten seconds. Nodes that crashed
+/// sooner after the peer's restart forgot the incarnation and accepted an older store.
 #[tokio::test(flavor = "multi_thread")]
-async fn new_run_of_a_peer_is_remembered_after_a_crash() {
+async fn new_incarnation_of_a_peer_is_remembered_after_a_crash() {
     let mut cluster = Cluster::start(2, EngineKind::Sled).await;
     cluster.kill(0).await;
     let dir = tempfile::tempdir().expect("a directory");
     let old = dir.path().join("old");
     copy(&cluster.configs[0].data, &old);
-    cluster.restart(0).await.expect("nobody objects");
+    cluster.restart(0).await.expect("the node starts");
     is_whole(&cluster).await;
     writes(&cluster, 0, 0..3).await;
     cluster.kill(0).await;
     cluster.kill(1).await;
-    cluster.restart(1).await.expect("nobody objects");
+    cluster.restart(1).await.expect("the node starts");
     refusal(begin(&NodeConfig { data: old, ..cluster.configs[0].clone() })).await;
 }
 
-/// The number of commits that the node `asked` knows of the node `about`.
+/// Returns the commit count that the node `asked` last saw for the node `about`.
 async fn known_commits(asked: &Node, about: NodeId) -> u64 {
-    let past = Past::default().begin(Incarnation(1), 0);
-    let kind = Kind::Inquiry { node: about, address: "127.0.0.1:1".to_owned(), past };
+    let past = IncarnationHistory::default().begin(Incarnation(1), 0);
+    let kind = Kind::IdentityQuery { node: about, address: "127.0.0.1:1".to_owned(), past };
     let cluster = Some(ClusterId(asked.status().cluster));
-    let hello = Hello { kind, cluster, formats: Formats::SPOKEN, layout: None };
+    let hello = Hello { kind, cluster, formats: Formats::SUPPORTED, layout: None };
     let mut stream = TcpStream::connect(asked.address()).await.expect("the node listens");
-    let testimony = inquire(&mut stream, &hello, TIMEOUT).await.expect("the node answers");
-    testimony.knows.map_or(0, |known| known.run.commits)
+    let identity_response = query_identity(&mut stream, &hello, TIMEOUT).await.expect("a response");
+    identity_response.knows.map_or(0, |known| known.run.commits)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -196,13 +196,13 @@ async fn commits_of_a_peer_are_remembered_after_a_clean_stop() {
     }
     cluster.kill(0).await;
     cluster.take(1).shutdown().await.expect("a clean stop");
-    cluster.restart(1).await.expect("nobody objects");
+    cluster.restart(1).await.expect("the node starts");
     assert!(known_commits(cluster.node(1), peer).await >= 20);
 }
 
-/// After a loss of power all nodes start at once, and each asks others that do not serve yet.
+/// After a power loss all nodes start at once, so identity queries reach peers that are starting.
 #[tokio::test(flavor = "multi_thread")]
-async fn nodes_that_start_all_at_once_refuse_nobody() {
+async fn simultaneous_startup_refuses_no_node() {
     let mut cluster = Cluster::start(3, EngineKind::Sled).await;
     for round in 0..3 {
         writes(&cluster, round, 0..3).await;
@@ -212,7 +212,7 @@ async fn nodes_that_start_all_at_once_refuse_nobody() {
         let starts: Vec<_> = cluster.configs.iter().map(begin).collect();
         for (number, start) in starts.into_iter().enumerate() {
             let started = tokio::time::timeout(TIMEOUT, start).await.expect("in time");
-            cluster.put(number, started.expect("it does not panic").expect("nobody objects"));
+            cluster.put(number, started.expect("it does not panic").expect("the node starts"));
         }
         is_whole(&cluster).await;
     }

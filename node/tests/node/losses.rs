@@ -1,10 +1,9 @@
-//! Accepted losses: changes that give up data of dead owners, their previews, and which owners they
-//! may name.
+//! Accepted data loss: validation and previews of changes that give up the data of dead owners.
 
 use cartwheel_client::{
     Client, NodeId,
     members::{ChangePreview, NewChange, SizeChange, StageError, StagedChange},
-    service::Seat,
+    service::MemberEntry,
 };
 use cartwheel_node::EngineKind;
 
@@ -16,24 +15,24 @@ async fn plan(
     accept_loss: bool,
 ) -> Result<ChangePreview, StageError> {
     let change = NewChange::new(change, accept_loss);
-    client.stage(vec![change], true, TIMEOUT).await.expect("a node answers")
+    client.stage(vec![change], true, TIMEOUT).await.expect("a response")
 }
 
-/// Numbers of orphaned and thin partitions, for the only n in use.
+/// Returns the numbers of orphaned and thin partitions, for the only replication factor in use.
 fn figures(preview: &ChangePreview) -> (u32, u32) {
     let [SizeChange { orphaned, thin, .. }] = preview.sizes[..] else { panic!("{preview:?}") };
     (orphaned, thin)
 }
 
 #[tokio::test]
-async fn only_the_loss_of_a_suspected_owner_is_accepted_and_the_plan_counts_what_is_lost() {
+async fn accept_loss_requires_a_suspected_owner_and_the_preview_counts_losses() {
     let mut cluster = Cluster::start(3, EngineKind::Memory).await;
     let client =
-        Client::connect([cluster.configs[0].listen.to_string()]).await.expect("it answers");
+        Client::connect([cluster.configs[0].listen.to_string()]).await.expect("a response");
     let id = |cluster: &Cluster, node: usize| cluster.node(node).status().node;
     let ids = [0, 1, 2].map(|node| id(&cluster, node));
     let removes = StagedChange::Remove(ids[2]);
-    let refused = plan(&client, removes.clone(), true).await.expect_err("it lives");
+    let refused = plan(&client, removes.clone(), true).await.expect_err("it is alive");
     let living = format!("{} is not suspected", NodeId(ids[2]));
     assert!(refused.to_string().contains(&living), "{refused}");
     let preview = plan(&client, removes.clone(), false).await.expect("nobody is named as lost");
@@ -48,7 +47,7 @@ async fn only_the_loss_of_a_suspected_owner_is_accepted_and_the_plan_counts_what
     let StageError::Refused { why, preview } = blocked else { panic!("{blocked}") };
     assert!(why.contains(&format!("too few living owners of {all} partitions")), "{why}");
     assert_eq!(figures(&preview), (0, all));
-    assert_eq!((preview.from, preview.to), (1, 2), "it is shown what it would do");
+    assert_eq!((preview.from, preview.to), (1, 2), "a refusal includes the preview");
     let preview = plan(&client, removes, true).await.expect("its loss is accepted");
     assert_eq!(figures(&preview), (0, all), "the living owner stays");
     let preview = plan(&client, StagedChange::Leave(ids[0]), false).await.expect("it is not dead");
@@ -59,14 +58,14 @@ async fn only_the_loss_of_a_suspected_owner_is_accepted_and_the_plan_counts_what
 async fn a_blocked_removal_of_a_dead_joiner_names_the_join_to_withdraw() {
     let cluster = Cluster::start(3, EngineKind::Memory).await;
     let client =
-        Client::connect([cluster.configs[0].listen.to_string()]).await.expect("it answers");
+        Client::connect([cluster.configs[0].listen.to_string()]).await.expect("a response");
     let joins = [8, 9].map(|node| {
         let name = format!("dead{node}");
         let address = format!("127.0.0.1:{node}");
-        let seat = Seat { node, name, address, zone: "z1".to_owned(), weight: 1 };
-        NewChange::new(StagedChange::Join(seat), false)
+        let member = MemberEntry { node, name, address, zone: "z1".to_owned(), weight: 1 };
+        NewChange::new(StagedChange::Join(member), false)
     });
-    client.stage(joins.to_vec(), false, TIMEOUT).await.expect("it answers").expect("both may join");
+    client.stage(joins.to_vec(), false, TIMEOUT).await.expect("a response").expect("both may join");
     cluster.wait_for("both are suspected", |status| status.suspected.len() == 2).await;
 
     let blocked = plan(&client, StagedChange::Remove(9), false).await.expect_err("two are dead");

@@ -1,4 +1,4 @@
-//! What a node reports about itself: `/ready`, `/health` and the number of hints that it owes.
+//! A node's self-reporting: `/ready`, `/health` and the number of hints pending handoff.
 
 use std::net::SocketAddr;
 
@@ -15,7 +15,7 @@ use crate::{
     cluster::{Cluster, TIMEOUT, page, put, reserve},
 };
 
-/// Waits until `/ready` answers with this status and text, and checks that the node is alive.
+/// Waits until `/ready` returns this status and text, and checks that the node is alive.
 async fn probe(http: SocketAddr, status: u16, text: &str) {
     within(&format!("/ready answers {status} {text}"), async || {
         TcpStream::connect(http).await.ok()?;
@@ -53,7 +53,7 @@ async fn node_is_ready_from_the_end_of_its_join_until_it_has_left() {
 
     let client = Client::connect([cluster.configs[0].listen.to_string()]).await.expect("a client");
     let leave = NewChange::new(StagedChange::Leave(cluster.node(joiner).status().node), false);
-    client.stage(vec![leave], false, TIMEOUT).await.expect("an answer").expect("it is staged");
+    client.stage(vec![leave], false, TIMEOUT).await.expect("a response").expect("it is staged");
     probe(joiner_http, 503, "was removed").await;
 }
 

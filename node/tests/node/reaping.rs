@@ -1,5 +1,5 @@
-//! Reap rounds on whole nodes: deleted data is freed everywhere, live data stays, and no round runs
-//! while a node is away.
+//! Reaping on real nodes: tombstones are removed on every replica, live data stays, and no round
+//! runs while a node is down.
 
 use std::time::{Instant, SystemTime};
 
@@ -18,7 +18,7 @@ fn by_all(request: Request) -> Request {
     Request { quorum: Some(3), ..request }
 }
 
-/// Deletes the values that a read of the key shows.
+/// Reads a key, and deletes it with the returned context.
 async fn delete(client: &Client, name: &str) {
     let Response::Found { context, .. } = client.answer(&by_all(get(name))).await else {
         panic!("{name} is not found");
@@ -27,7 +27,7 @@ async fn delete(client: &Client, name: &str) {
     client.write(&by_all(Request { operation, ..get(name) })).await;
 }
 
-/// Waits until a node's run has ended.
+/// Waits until the node's reap has ended.
 async fn ended(client: &Client) -> ReapSeen {
     let began = Instant::now();
     loop {
@@ -45,14 +45,14 @@ async fn reaps(client: &Client, up_to: Option<AddId>) -> ReapSeen {
     ended(client).await
 }
 
-/// Whether a run was completed. One that ended because a node was away is repeated: on a busy
-/// machine a node may be suspected for a moment.
+/// Returns whether a reap completed. Callers retry one that an unreachable node aborted, because a
+/// node may be suspected briefly on a busy machine.
 fn is_complete(seen: &ReapSeen) -> bool {
     assert!(matches!(seen.end, Some(ReapEnd::Done | ReapEnd::Away(_))), "{seen:?}");
     seen.end == Some(ReapEnd::Done)
 }
 
-/// Has a node reap until a run is completed, while all nodes are there.
+/// Repeats a reap until it completes. All nodes must be up.
 async fn reap_completely(client: &Client, up_to: Option<AddId>) {
     let began = Instant::now();
     loop {
@@ -86,7 +86,7 @@ async fn reap_removes_tombstones_on_all_replicas_and_keeps_live_data() {
     for number in 0..KEYS {
         delete(&clients[number % 3], &format!("k{number}")).await;
     }
-    // Two runs at once end each other's rounds. Neither may free live data, and both must end.
+    // Concurrent reaps abort each other's rounds. Neither may free live data, and both must end.
     let began = Instant::now();
     loop {
         assert_eq!(clients[0].reap(None).await, Ok(()));
@@ -118,11 +118,11 @@ async fn reap_removes_tombstones_on_all_replicas_and_keeps_live_data() {
     }
     let counts = cluster.node(0).status().counts;
     let count = counts.iter().find(|(name, _)| name == "reaped-records");
-    assert_eq!(count.map(|(_, count)| *count), Some(KEYS as u64), "status tells of it");
+    assert_eq!(count.map(|(_, count)| *count), Some(KEYS as u64), "status reports it");
 }
 
 #[tokio::test]
-async fn a_run_ends_where_a_node_is_away_and_frees_nothing() {
+async fn reap_aborts_and_frees_nothing_while_a_node_is_down() {
     let mut cluster = Cluster::start(3, EngineKind::Sled).await;
     let client = cluster.client(0).await;
     for number in 0..KEYS {
@@ -131,15 +131,15 @@ async fn a_run_ends_where_a_node_is_away_and_frees_nothing() {
     }
     let away = cluster.node(2).status().node;
     cluster.kill(2).await;
-    cluster.wait_for("its silence is noticed", |status| status.suspected == [away]).await;
+    cluster.wait_for("the node is suspected", |status| status.suspected == [away]).await;
     let seen = reaps(&client, None).await;
     assert_eq!((seen.end, seen.rounds), (Some(ReapEnd::Away(away)), 0));
     assert_eq!(seen.freed, Freed::default());
     cluster.restart(2).await.expect("it starts");
-    cluster.wait_for("all trust each other", |status| status.suspected.is_empty()).await;
+    cluster.wait_for("no node is suspected", |status| status.suspected.is_empty()).await;
     let began = Instant::now();
     while reaps(&client, None).await.freed.records == 0 {
-        assert!(began.elapsed() < TIMEOUT, "nothing is reaped though all are here");
+        assert!(began.elapsed() < TIMEOUT, "nothing is reaped although all nodes are up");
     }
 }
 

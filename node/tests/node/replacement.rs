@@ -51,7 +51,7 @@ async fn store_with_an_unreadable_identity_is_set_aside_inside_its_directory() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn store_without_room_beside_it_stays_unless_it_may_be_discarded() {
+async fn replacement_on_a_full_disk_requires_discarding_the_old_store() {
     let mut cluster = with_last_node_down(3).await;
     let data = cluster.configs[2].data.clone();
     let old = store_id(&data).expect("a store");
@@ -81,7 +81,7 @@ async fn node_that_left_rejoins_on_its_old_directory() {
     let old = id(&cluster, 3);
     change(&client, StagedChange::Leave(old)).await;
     cluster.kill(3).await;
-    cluster.restart(3).await.expect("the store is sound");
+    cluster.restart(3).await.expect("the store is intact");
     assert_eq!(id(&cluster, 3), old, "it was not asked to join");
     cluster.kill(3).await;
 
@@ -107,7 +107,7 @@ async fn forgotten_node_keeps_its_store_while_it_holds_records() {
     cluster.kill(2).await;
     allow_joining(&mut cluster, 3);
     for _ in 0..2 {
-        cluster.restart(3).await.expect("the store is sound");
+        cluster.restart(3).await.expect("the store is intact");
         assert_eq!(id(&cluster, 3), old);
         within("the node knows of its removal", async || {
             cluster.node(3).status().view.contains("removed").then_some(())

@@ -1,4 +1,4 @@
-//! Clients of whole nodes, while nodes start, stop and are killed.
+//! Client requests against real nodes, while nodes start, stop and are killed.
 
 use std::{
     net::TcpListener,
@@ -18,14 +18,14 @@ use cartwheel_protocol::{
     format::Formats,
     id::NodeId,
     key::Partitions,
-    membership::Past,
+    membership::IncarnationHistory,
     request::{Refusal, Request, Response},
 };
 use tokio::net::TcpStream;
 
 use crate::cluster::{Client, Cluster, TIMEOUT, add, cancel, get, get_local, page, put};
 
-/// Puts, gets and changes carts, each through every node.
+/// Runs puts, gets and cart operations through every node.
 async fn serves(engine: EngineKind) {
     let cluster = Cluster::start(3, engine).await;
     let clients = [cluster.client(0).await, cluster.client(1).await, cluster.client(2).await];
@@ -61,7 +61,7 @@ async fn three_nodes_on_disk_serve_puts_gets_and_carts() {
 }
 
 #[tokio::test]
-async fn writes_go_on_without_one_node_and_it_finds_its_data_when_it_is_back() {
+async fn writes_continue_with_one_node_down_and_its_data_survives_the_restart() {
     let mut cluster = Cluster::start(3, EngineKind::Sled).await;
     let client = cluster.client(0).await;
     let all = put("before", b"1");
@@ -73,15 +73,15 @@ async fn writes_go_on_without_one_node_and_it_finds_its_data_when_it_is_back() {
         client.write(&put(&format!("k{number}"), b"v")).await;
     }
     cluster.wait_for("both suspect it", |status| status.suspected == [lost]).await;
-    cluster.restart(2).await.expect("the store is sound");
+    cluster.restart(2).await.expect("the store is intact");
     cluster.wait_for("all are connected", |status| status.connected.len() == 2).await;
     let back = cluster.client(2).await;
     assert_eq!(back.values(&get_local("before")).await, [b"1"]);
     for number in 0..30 {
         assert_eq!(back.values(&get(&format!("k{number}"))).await, [b"v"]);
     }
-    // Requests in flight when the node came back may have made it suspected again; answers undo
-    // that.
+    // Requests that were in flight during the restart may have made the node suspected again. Its
+    // responses to new writes clear the suspicion.
     let trusts = |status: &Status| !status.suspected.contains(&lost);
     let began = std::time::Instant::now();
     while !(trusts(&cluster.node(0).status()) && trusts(&cluster.node(1).status())) {
@@ -133,7 +133,7 @@ async fn nothing_acknowledged_is_lost_when_all_nodes_are_killed_under_load() {
     }
     assert!(acknowledged.len() > 20, "only {} writes", acknowledged.len());
     for number in 0..3 {
-        cluster.restart(number).await.expect("the store is sound");
+        cluster.restart(number).await.expect("the store is intact");
     }
     cluster.wait_for("all are connected", |status| status.connected.len() == 2).await;
     let client = cluster.client(0).await;
@@ -143,7 +143,7 @@ async fn nothing_acknowledged_is_lost_when_all_nodes_are_killed_under_load() {
 }
 
 #[tokio::test]
-async fn a_clean_shutdown_answers_what_is_under_way_and_refuses_the_rest() {
+async fn clean_shutdown_drains_pending_requests_and_refuses_new_ones() {
     let mut cluster = Cluster::start(3, EngineKind::Memory).await;
     let client = Arc::new(cluster.client(0).await);
     // With both other owners dead a put waits for its deadline.
@@ -157,19 +157,19 @@ async fn a_clean_shutdown_answers_what_is_under_way_and_refuses_the_rest() {
             tokio::spawn(async move { client.send(&asked).await })
         })
         .collect();
-    let under_way = |status: &Status| status.count("pending") == Some(20);
-    cluster.wait_for("all puts are under way", under_way).await;
+    let in_progress = |status: &Status| status.count("pending") == Some(20);
+    cluster.wait_for("all puts are in flight", in_progress).await;
     let node = cluster.take(0);
     let data = &cluster.configs[0].data;
     assert!(!data.join("clean-shutdown").exists());
     let late = put("late", b"v");
     let (ended, refused) = tokio::join!(node.shutdown(), client.send(&late));
-    assert!(ended.expect("the store can be marked"), "all had ended");
+    assert!(ended.expect("the store can be marked"), "the node drained");
     assert!(data.join("clean-shutdown").exists());
     for answer in asking {
-        let answer = answer.await.expect("asking does not fail").expect("the connection holds");
+        let answer = answer.await.expect("the task succeeds").expect("the connection holds");
         let unknown = Response::Refused(Refusal::Unavailable { have: 1, need: 2 });
-        assert_eq!(answer, Ok(unknown), "it is told what became of it");
+        assert_eq!(answer, Ok(unknown), "the client gets a response");
     }
     let refused = refused.expect("the connection holds");
     assert!(
@@ -193,7 +193,7 @@ async fn a_taken_port_names_the_port_and_the_flag() {
 }
 
 #[tokio::test]
-async fn a_store_that_is_in_use_or_of_no_member_is_refused() {
+async fn locked_or_non_member_store_is_refused() {
     let cluster = Cluster::start(2, EngineKind::Memory).await;
     let again = Node::start(cluster.configs[0].clone(), Options::default()).await;
     let error = again.err().expect("it is in use").to_string();
@@ -210,7 +210,7 @@ async fn a_store_that_is_in_use_or_of_no_member_is_refused() {
 }
 
 #[tokio::test]
-async fn an_edited_cluster_file_is_refused_until_it_is_as_it_was() {
+async fn edited_cluster_file_is_refused_until_it_is_restored() {
     let mut cluster = Cluster::start(1, EngineKind::Sled).await;
     cluster.kill(0).await;
     let file = cluster.configs[0].cluster.clone();
@@ -228,11 +228,11 @@ async fn an_edited_cluster_file_is_refused_until_it_is_as_it_was() {
         assert!(error.is_configuration() && error.to_string().contains("was edited"), "{error}");
     }
     std::fs::write(&file, &text).expect("the file is ours");
-    cluster.restart(0).await.expect("it is as it was");
+    cluster.restart(0).await.expect("the file is restored");
 }
 
 #[tokio::test]
-async fn a_start_that_fails_before_the_node_serves_pins_nothing() {
+async fn failed_startup_does_not_bind_the_store() {
     let cluster = Cluster::start(1, EngineKind::Sled).await;
     let dir = tempfile::tempdir().expect("a directory");
     let data = dir.path().join("data");
@@ -244,7 +244,7 @@ async fn a_start_that_fails_before_the_node_serves_pins_nothing() {
     std::fs::write(&file, &text).expect("a file");
     let error = Node::start(config.clone(), Options::default()).await.err().expect("no member");
     let NodeError::NotMember { line, .. } = &error else { panic!("{error}") };
-    // The line is added as the message says, and then the port is taken.
+    // Add the line that the error suggests. The next start then fails because the port is in use.
     let added = text.replace("\n]", &format!("\n  {line},\n]"));
     std::fs::write(&file, &added).expect("a file");
     let error = Node::start(config.clone(), Options::default()).await.err().expect("a taken port");
@@ -262,10 +262,13 @@ async fn peer_with_another_cluster_file_is_refused() {
     let edited = ClusterFile { partitions: Partitions::new(2).expect("a power of two"), ..file };
     let theirs = Some(edited.layout().expect("a layout").hash());
     let mut stream = TcpStream::connect(cluster.node(0).address()).await.expect("it listens");
-    let kind =
-        Kind::Peer { node: NodeId(9), address: "127.0.0.1:9".to_owned(), past: Past::default() };
+    let kind = Kind::Peer {
+        node: NodeId(9),
+        address: "127.0.0.1:9".to_owned(),
+        past: IncarnationHistory::default(),
+    };
     let cluster = Some(edited.cluster);
-    let formats = Formats::SPOKEN;
+    let formats = Formats::SUPPORTED;
     let hello = Hello { kind, cluster, formats, layout: theirs };
     match handshake::greet(&mut stream, &hello, TIMEOUT).await {
         Err(HandshakeError::Refused(refused)) => {
@@ -290,12 +293,12 @@ async fn status_reports_identity_and_state() {
 }
 
 #[tokio::test]
-async fn metrics_and_health_are_answered_over_http() {
+async fn metrics_and_health_are_served_over_http() {
     let mut cluster = Cluster::start(1, EngineKind::Sled).await;
     cluster.kill(0).await;
     cluster.configs[0].http = Some(([127, 0, 0, 1], 0).into());
     cluster.restart(0).await.expect("the node starts");
-    let http = cluster.node(0).http_address().expect("it was asked for");
+    let http = cluster.node(0).http_address().expect("HTTP is enabled");
     let client = cluster.client(0).await;
     let one = |request| Request { quorum: Some(1), ..request };
     client.write(&one(put("k", b"v"))).await;
@@ -335,7 +338,7 @@ async fn requests_that_break_a_limit_are_refused_and_store_nothing() {
 }
 
 #[tokio::test]
-async fn a_request_without_a_quorum_is_answered_at_its_deadline() {
+async fn request_without_a_quorum_fails_at_its_deadline() {
     let mut cluster = Cluster::start(3, EngineKind::Memory).await;
     let client = cluster.client(0).await;
     cluster.kill(1).await;

@@ -23,12 +23,12 @@ const FREE_MIB: u64 = 40;
 /// The number of values in a MiB.
 const PER_MIB: u64 = 64;
 
-/// A file system in memory, mounted while this lives.
+/// A small tmpfs, which is unmounted on drop.
 struct SmallDisk(tempfile::TempDir);
 
 impl SmallDisk {
-    /// Mounts a small disk, or writes why it cannot: to standard error directly, since libtest
-    /// hides the output of a passing test.
+    /// Mounts a small disk, or prints why the test is skipped. It writes directly to stderr,
+    /// because libtest hides the output of a passing test.
     fn mount_or_skip() -> Option<Self> {
         let dir = tempfile::tempdir().expect("a directory");
         let size = format!("size={DISK_MIB}m");
@@ -41,7 +41,7 @@ impl SmallDisk {
             Err(why) => {
                 let message =
                     format!("skipped: a small file system cannot be mounted here: {why}\n");
-                std::io::stderr().write_all(message.as_bytes()).expect("standard error takes it");
+                std::io::stderr().write_all(message.as_bytes()).expect("stderr is writable");
                 None
             }
         }
@@ -88,7 +88,7 @@ fn all_three(request: Request) -> Request {
 }
 
 #[tokio::test]
-async fn a_full_disk_refuses_writes_takes_copies_and_recovers() {
+async fn full_disk_refuses_client_writes_accepts_replication_and_recovers() {
     let Some(disk) = SmallDisk::mount_or_skip() else { return };
     let mut cluster = Cluster::start_with(3, EngineKind::Sled, |number, config| {
         if number == 0 {
@@ -125,7 +125,7 @@ async fn a_full_disk_refuses_writes_takes_copies_and_recovers() {
     assert_eq!(other.values(&get("refused")).await, Vec::<Vec<u8>>::new());
     assert_eq!(short.cart("cart").await, [("milk".into(), 1)]);
 
-    // The node's data can be read, and its peers' copies are accepted and acknowledged.
+    // The node still serves reads and acknowledges replica writes.
     assert_eq!(short.values(&get(&format!("k{}", taken - 1))).await, [&value[..]]);
     other.write(&all_three(put("copied", b"1"))).await;
     assert_eq!(short.values(&get_local("copied")).await, [b"1"]);
@@ -134,7 +134,7 @@ async fn a_full_disk_refuses_writes_takes_copies_and_recovers() {
 
     // After a restart writes are refused from the first request on.
     cluster.kill(0).await;
-    cluster.restart(0).await.expect("the store is sound");
+    cluster.restart(0).await.expect("the store is intact");
     let short = cluster.client(0).await;
     assert_eq!(short.answer(&put("refused", b"v")).await, full);
     assert_eq!(short.values(&get_local("copied")).await, [b"1"]);
@@ -181,16 +181,16 @@ async fn node_low_on_space_accepts_and_hands_off_a_hint() {
     let hint = short.values(&get_local(&key)).await;
     assert!(hint.contains(&b"2".to_vec()), "n1 holds the slot of n4: {hint:?}");
 
-    cluster.restart(3).await.expect("the store is sound");
+    cluster.restart(3).await.expect("the store is intact");
     let back = cluster.client(3).await;
     let began = Instant::now();
     while !short.values(&get_local(&key)).await.is_empty() {
-        assert!(began.elapsed() < TIMEOUT, "n1 does not hand over");
+        assert!(began.elapsed() < TIMEOUT, "n1 does not hand off its hint");
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;
     }
     let owned = back.values(&get_local(&key)).await;
     assert!(owned.contains(&b"2".to_vec()), "n4 has it: {owned:?}");
-    assert!(is_short(&cluster.node(0).status()), "all the time");
+    assert!(is_short(&cluster.node(0).status()), "n1 is still short of space");
     for number in 0..4 {
         cluster.kill(number).await;
     }
@@ -251,12 +251,12 @@ fn a_compaction_without_space_is_postponed_and_the_store_reopens() {
 }
 
 #[test]
-fn removed_keys_free_space_although_the_rest_could_not_be_copied() {
+fn removed_keys_are_reclaimed_without_space_for_a_full_copy() {
     let Some(disk) = SmallDisk::mount_or_skip() else { return };
     let engine = open_fjall(&disk);
     let count = 48 * PER_MIB;
     write(&engine, 0..count, false);
-    // Closing the store ends the running compaction, so that the ballast leaves what it should.
+    // Close the store to stop compaction, so that the free space is stable while the disk fills.
     drop(engine);
     disk.fill(32);
     let engine = open_fjall(&disk);

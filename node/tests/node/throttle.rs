@@ -48,8 +48,8 @@ async fn throttling_shows_in_status_while_requests_stall() {
         count(status, "background-allowance-percent") == 10
             && count(status, "background-pages-held") > held_before
     };
-    cluster.wait_for("background work yields to what stalls", yields).await;
-    let http = cluster.node(0).http_address().expect("it was asked for");
+    cluster.wait_for("background work is throttled", yields).await;
+    let http = cluster.node(0).http_address().expect("HTTP is enabled");
     let began = Instant::now();
     loop {
         let metrics = page(http, "/metrics").await;
@@ -66,8 +66,8 @@ async fn throttling_shows_in_status_while_requests_stall() {
         assert!(began.elapsed() < TIMEOUT, "the metrics do not show that: {metrics}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    let answer = asking.await.expect("asking does not fail");
+    let answer = asking.await.expect("the task succeeds");
     assert_eq!(answer, Response::Refused(Refusal::Unavailable { have: 1, need: 2 }));
     let recovers = |status: &Status| count(status, "background-allowance-percent") == 100;
-    cluster.wait_for("background work is at full speed when nobody asks", recovers).await;
+    cluster.wait_for("background work is at full speed on an idle node", recovers).await;
 }

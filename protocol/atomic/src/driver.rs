@@ -26,9 +26,15 @@ pub trait Store {
     type Error;
 
     /// Reads the key with a strict quorum, merges its siblings and remembers its causal context.
+    ///
+    /// # Errors
+    /// Fails if the read is refused or times out, or if a sibling is not a [`Record`].
     fn get(&mut self, timeout: Duration) -> impl Future<Output = Result<Record, Self::Error>>;
 
     /// Writes `record` with a strict quorum and the context of the latest successful get.
+    ///
+    /// # Errors
+    /// Fails if the write is not acknowledged. It may still have been stored.
     fn put(
         &mut self,
         record: Record,
@@ -67,7 +73,8 @@ pub enum Failure<E> {
 /// wrote. `change` is passed to [`Proposer::on_found`].
 ///
 /// # Errors
-/// Only after [`Failure::Unknown`] may the register have changed.
+/// Fails if the update aborts, no round finishes in time, a request fails permanently or the
+/// outcome cannot be determined. The update may have taken effect only after [`Failure::Unknown`].
 pub async fn drive<S: Store>(
     mut store: S,
     mut proposer: Proposer,

@@ -9,7 +9,7 @@ use crate::{
 };
 
 /// Identifies a proposer in its ballots. No two proposers of a key may share an id, so a driver
-/// draws a random one for every operation.
+/// generates a random one for every operation.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct ProposerId(pub u64);
 
@@ -150,7 +150,7 @@ impl Proposer {
     /// A put is never sent again: the next round begins with a fresh context and ballot.
     pub fn on_failed(&mut self) -> Step {
         match self.phase {
-            // The mark only saves later reads a round.
+            // Marking the value as decided is only an optimization for later reads.
             Phase::Mark(_) => self.on_acknowledged(),
             Phase::Promise | Phase::Accept(_) if self.config.has(Mutant::SeenPutCounts) => {
                 self.on_acknowledged()

@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 /// The number of latest writes that a record lists, so that a retry can recognize its own.
 pub const KEPT_WRITES: usize = 256;
 
-/// The most bytes by which an encoded [`Record`] is longer than its value.
+/// The maximum number of bytes that an encoded [`Record`] adds to its value.
 pub const MAX_OVERHEAD: usize = 8 * 1024;
 
-/// The first bytes of an encoded record. They tell it from a plain value, and name the format.
+/// The prefix of an encoded record, which distinguishes it from a plain value and names the format.
 const MAGIC: &[u8] = b"\xffCAS1";
 
 /// A register's value and version.
@@ -32,7 +32,7 @@ pub(crate) struct Ballot {
     pub(crate) proposer: u64,
 }
 
-/// What the proposers agree on.
+/// The register state on which proposers reach consensus.
 #[derive(Clone, Debug, Default, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub(crate) struct State {
     pub(crate) current: Versioned,
@@ -41,7 +41,7 @@ pub(crate) struct State {
     pub(crate) writes: Vec<Ballot>,
 }
 
-/// What the key of an atomic register stores. The default stands for a missing key.
+/// The value stored under an atomic register's key. The default represents a missing key.
 #[derive(Clone, Debug, Default, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Record {
     pub(crate) promised: Ballot,

@@ -1,4 +1,4 @@
-//! Encoding and decoding of records in format 1: carts by entries, registers by siblings and bytes.
+//! Record encoding and decoding, by cart size, number of siblings and value size.
 
 use std::hint::black_box;
 
@@ -11,31 +11,31 @@ fn record(object: Object) -> Record {
     Record { object, own: Some(dot(0, 1)), ..Record::default() }
 }
 
-fn both_ways(group: &mut BenchmarkGroup<'_, WallTime>, parameter: u64, record: &Record) {
+fn bench_codec(group: &mut BenchmarkGroup<'_, WallTime>, parameter: u64, record: &Record) {
     let bytes = format::encode_record(record);
     group.throughput(Throughput::Bytes(bytes.len() as u64));
     group.bench_function(BenchmarkId::new("encode", parameter), |b| {
         b.iter(|| format::encode_record(black_box(record)));
     });
     group.bench_function(BenchmarkId::new("decode", parameter), |b| {
-        b.iter(|| format::decode_record(black_box(&bytes)).expect("it was encoded just now"));
+        b.iter(|| format::decode_record(black_box(&bytes)).expect("a valid encoding"));
     });
 }
 
 pub(crate) fn benches(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("format/cart_entries");
     for entries in [1, 10, 100, 1_000] {
-        both_ways(&mut group, entries, &record(cart(entries, 1)));
+        bench_codec(&mut group, entries, &record(cart(entries, 1)));
     }
     group.finish();
     let mut group = criterion.benchmark_group("format/siblings");
     for siblings in [1, 8, 64] {
-        both_ways(&mut group, siblings, &record(register(siblings, 100, 1)));
+        bench_codec(&mut group, siblings, &record(register(siblings, 100, 1)));
     }
     group.finish();
     let mut group = criterion.benchmark_group("format/value_bytes");
     for bytes in VALUES {
-        both_ways(&mut group, bytes as u64, &record(register(1, bytes, 1)));
+        bench_codec(&mut group, bytes as u64, &record(register(1, bytes, 1)));
     }
     group.finish();
 }

@@ -47,27 +47,27 @@ impl Seeded {
     }
 }
 
-/// The dot with this number in one run of a cluster.
-/// Its incarnation is 64 random bits, as in a real cluster, so that it is encoded in as many bytes.
-pub(crate) fn dot(number: u64, run: u64) -> Dot {
-    let incarnation = Incarnation(Rng::new(run ^ ((number % ACTORS) << 32)).bits());
+/// Returns the `number`th dot of the actors generated from `actor_seed`. Incarnations are 64 random
+/// bits, as in a real cluster, so that encoded sizes are realistic.
+pub(crate) fn dot(number: u64, actor_seed: u64) -> Dot {
+    let incarnation = Incarnation(Rng::new(actor_seed ^ ((number % ACTORS) << 32)).bits());
     Dot { actor: Actor { incarnation, n: 1 }, counter: number / ACTORS + 1 }
 }
 
-/// A cart with this number of live additions, made by the actors of one run.
-pub(crate) fn cart(additions: u64, run: u64) -> Object {
-    let mut seeded = Seeded::new(additions ^ run << 32);
-    object(additions, run, || Entry::Addition(seeded.addition()))
+/// Returns a cart with `additions` live additions by the actors generated from `actor_seed`.
+pub(crate) fn cart(additions: u64, actor_seed: u64) -> Object {
+    let mut seeded = Seeded::new(additions ^ actor_seed << 32);
+    object(additions, actor_seed, || Entry::Addition(seeded.addition()))
 }
 
-/// A register with this number of siblings, each of this size.
-pub(crate) fn register(siblings: u64, bytes: usize, run: u64) -> Object {
-    let mut seeded = Seeded::new(siblings ^ run << 32 ^ (bytes as u64) << 40);
-    object(siblings, run, || Entry::Value(seeded.value(bytes)))
+/// Returns a register with `siblings` siblings of `bytes` bytes each.
+pub(crate) fn register(siblings: u64, bytes: usize, actor_seed: u64) -> Object {
+    let mut seeded = Seeded::new(siblings ^ actor_seed << 32 ^ (bytes as u64) << 40);
+    object(siblings, actor_seed, || Entry::Value(seeded.value(bytes)))
 }
 
-fn object(entries: u64, run: u64, mut entry: impl FnMut() -> Entry) -> Object {
-    let entries: Vec<_> = (0..entries).map(|number| (dot(number, run), entry())).collect();
+fn object(entries: u64, actor_seed: u64, mut entry: impl FnMut() -> Entry) -> Object {
+    let entries: Vec<_> = (0..entries).map(|number| (dot(number, actor_seed), entry())).collect();
     let seen = VersionVector::from_dots(entries.iter().map(|(dot, _)| *dot));
     Object::from_parts(seen, entries, Vec::new())
 }

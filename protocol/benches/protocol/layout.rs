@@ -1,4 +1,4 @@
-//! Layouts: one step, a preference list, and the lookup of a key's owner.
+//! Layouts: computing a join or leave, a preference list, and a key's owner.
 
 use std::hint::black_box;
 
@@ -73,7 +73,7 @@ fn key_lookup(c: &mut Criterion) {
         let key = Key::new(bucket.name, vec![b'k'; bytes]);
         group.bench_function(BenchmarkId::from_parameter(format!("{bytes} B")), |b| {
             b.iter(|| {
-                // A key is hashed when it is made.
+                // `Key::new` computes the hash, so it is part of the lookup.
                 let key = Key::new(key.bucket.clone(), black_box(&key).name.clone());
                 let partition = layout.partitions().of(&key);
                 layout.owner_indexes(partition)[0]

@@ -1,4 +1,4 @@
-//! One step of a replica: what a node does for one message, without network and disk.
+//! Single replica steps: the cost of handling one input, without network or disk.
 
 use std::{collections::BTreeMap, hint::black_box, sync::Arc};
 
@@ -17,9 +17,9 @@ use criterion::{BatchSize, BenchmarkId, Criterion, Throughput};
 
 use crate::inputs::{Seeded, VALUES};
 
-/// Additions that the cart already holds. One more than the last number fills it.
+/// The cart sizes to measure. The largest leaves room for exactly one more addition.
 const ENTRIES: [u64; 4] = [1, 10, 100, 999];
-/// Records that the trees are built from: more than one page of the scan reads.
+/// The number of records from which Merkle trees are built. It exceeds one page of the scan.
 const RECORDS: u64 = 1_000;
 
 /// One of the three owners of every key, with its storage.
@@ -37,7 +37,7 @@ impl Node {
         node
     }
 
-    /// A node whose trees are whole.
+    /// Returns a node whose Merkle trees are fully built.
     fn with_trees(id: u64, view: &Arc<View>) -> Self {
         let mut node = Self::new(id, view);
         while node.replica.trees_left() > 0 {
@@ -84,7 +84,7 @@ fn put(number: u64, bytes: usize) -> Input {
     request(number, key("default"), put_of(number, bytes))
 }
 
-/// A put of a value that follows from a seed.
+/// Returns a put of a value generated from `seed`.
 fn put_of(seed: u64, bytes: usize) -> Operation {
     let Value { put_id, time_us, bytes: value } = Seeded::new(seed).value(bytes);
     Operation::Put { context: None, put_id, time_us, value }
@@ -136,7 +136,7 @@ fn carts(c: &mut Criterion) {
         for message in sent {
             n2.step(Input::Message { from: NodeId(1), message });
         }
-        // A fresh process: the requests that made the cart leave nothing in memory.
+        // Restart the replica to discard the pending requests that built the cart.
         let n1 = Node { memory: n1.memory, ..Node::new(1, &view) };
         let next = add(entries + 1);
         bench_step(&mut group, BenchmarkId::new("coordinate-add", entries), &n1, &next);
@@ -145,9 +145,9 @@ fn carts(c: &mut Criterion) {
         bench_step(&mut group, BenchmarkId::new("receive-put", entries), &n2, &receive);
         let get = request(1, key("carts"), Operation::Get);
         bench_step(&mut group, BenchmarkId::new("coordinate-get", entries), &n1, &get);
-        let asked = messages(NodeId(2), n1.clone().step(get)).remove(0);
-        let answer = Input::Message { from: NodeId(1), message: asked };
-        bench_step(&mut group, BenchmarkId::new("answer-get", entries), &n2, &answer);
+        let query = messages(NodeId(2), n1.clone().step(get)).remove(0);
+        let input = Input::Message { from: NodeId(1), message: query };
+        bench_step(&mut group, BenchmarkId::new("answer-get", entries), &n2, &input);
     }
     group.finish();
 }
@@ -168,7 +168,7 @@ fn registers(c: &mut Criterion) {
     group.finish();
 }
 
-/// The cost of trees for a write, for one page of building them, and for comparing their roots.
+/// Measures Merkle trees: the overhead per write, building one page, and comparing roots.
 fn trees(c: &mut Criterion) {
     let view = view();
     let mut group = c.benchmark_group("step/trees");
@@ -184,7 +184,7 @@ fn trees(c: &mut Criterion) {
         let key = Key::new(BucketName::new("default").expect("a valid name"), name);
         full.step(request(number, key, put_of(number, VALUES[0])));
     }
-    // A fresh process: the requests that made the records leave nothing in memory.
+    // Restart the replica to discard the pending requests that wrote the records.
     let full = Node { memory: full.memory, ..Node::new(2, &view) };
     let page = Input::Timeout(Timer::Trees);
     bench_step(&mut group, BenchmarkId::new("build", "page"), &full, &page);
@@ -192,9 +192,9 @@ fn trees(c: &mut Criterion) {
     let n2 = Node::with_trees(2, &view);
     let next = Input::Timeout(Timer::AntiEntropy);
     bench_step(&mut group, BenchmarkId::new("compare", "batch"), &n1, &next);
-    let asked = messages(NodeId(2), n1.step(next)).remove(0);
-    let answer = Input::Message { from: NodeId(1), message: asked };
-    bench_step(&mut group, BenchmarkId::new("compare", "answer"), &n2, &answer);
+    let query = messages(NodeId(2), n1.step(next)).remove(0);
+    let input = Input::Message { from: NodeId(1), message: query };
+    bench_step(&mut group, BenchmarkId::new("compare", "answer"), &n2, &input);
     group.finish();
 }
 

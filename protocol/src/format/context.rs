@@ -8,7 +8,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
     format::postcard_io,
-    versions::context::{Binding, Context, DamagedContext},
+    versions::context::{Binding, Context, CorruptContext},
 };
 
 /// The first byte of an encoded context.
@@ -28,18 +28,21 @@ impl Context {
         bytes
     }
 
-    /// Reads what [`Context::encode`] wrote.
-    pub fn decode(bytes: &[u8]) -> Result<Self, DamagedContext> {
-        let (body, checksum) = bytes.split_last_chunk().ok_or(DamagedContext)?;
+    /// Decodes the output of [`Context::encode`].
+    ///
+    /// # Errors
+    /// Fails on a checksum mismatch, an unknown format, or truncated or malformed bytes.
+    pub fn decode(bytes: &[u8]) -> Result<Self, CorruptContext> {
+        let (body, checksum) = bytes.split_last_chunk().ok_or(CorruptContext)?;
         if xxh3_64(body) != u64::from_le_bytes(*checksum) {
-            return Err(DamagedContext);
+            return Err(CorruptContext);
         }
-        let ([format], rest) = body.split_first_chunk().ok_or(DamagedContext)?;
-        let (binding, clock) = rest.split_first_chunk().ok_or(DamagedContext)?;
+        let ([format], rest) = body.split_first_chunk().ok_or(CorruptContext)?;
+        let (binding, clock) = rest.split_first_chunk().ok_or(CorruptContext)?;
         if *format != FORMAT {
-            return Err(DamagedContext);
+            return Err(CorruptContext);
         }
-        let seen = postcard_io::parse("version vector", clock).map_err(|_| DamagedContext)?;
+        let seen = postcard_io::parse("version vector", clock).map_err(|_| CorruptContext)?;
         Ok(Self::new(Binding(u64::from_le_bytes(*binding)), seen))
     }
 }

@@ -39,41 +39,41 @@ pub use self::{
 };
 use crate::{
     layout::view::View,
-    membership::{MemberMessage, Saved, Sighting},
+    membership::{LastSeenIncarnation, MemberMessage, PersistentState},
     merkle::KeptTrees,
     message::Message,
     record::Record,
     requests::request::{Request, Response},
-    versions::context::DamagedContext,
+    versions::context::CorruptContext,
 };
 
 /// The format version: the first byte of every encoded value.
 pub const VERSION: u8 = 1;
 
-/// The reason for which bytes could not be decoded.
+/// An error from decoding a value.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum DecodeError {
-    /// There are no bytes, not even the format's number.
+    /// The input is empty.
     Empty,
-    /// The first byte names a format that this build does not read.
+    /// The version byte names a format that this build does not support.
     Format(u8),
-    /// The bytes end early, or no value has this encoding.
+    /// The input is truncated or is not a valid encoding.
     Malformed {
-        /// The type that was read.
+        /// The name of the type being decoded.
         what: &'static str,
         /// The codec's error.
         why: postcard::Error,
     },
     /// Bytes are left over after the value.
     Trailing {
-        /// The type that was read.
+        /// The name of the type being decoded.
         what: &'static str,
         /// The number of bytes left.
         bytes: usize,
     },
-    /// A context in the value is cut short or changed.
-    DamagedContext,
-    /// A value was read that breaks this invariant.
+    /// A causal context in the value is truncated or corrupt.
+    CorruptContext,
+    /// The decoded value violates an invariant, which the message describes.
     Invalid(String),
 }
 
@@ -83,6 +83,9 @@ pub fn encode_record(record: &Record) -> Vec<u8> {
 }
 
 /// Decodes the output of [`encode_record`].
+///
+/// # Errors
+/// Fails if the format version is unsupported, or the bytes are not exactly one valid value.
 pub fn decode_record(bytes: &[u8]) -> Result<Record, DecodeError> {
     decode("record", bytes)
 }
@@ -93,6 +96,9 @@ pub fn encode_message(message: &Message) -> Vec<u8> {
 }
 
 /// Decodes the output of [`encode_message`].
+///
+/// # Errors
+/// Fails if the format version is unsupported, or the bytes are not exactly one valid value.
 pub fn decode_message(bytes: &[u8]) -> Result<Message, DecodeError> {
     decode("message", bytes)
 }
@@ -103,6 +109,9 @@ pub fn encode_request(request: &Request) -> Vec<u8> {
 }
 
 /// Decodes the output of [`encode_request`].
+///
+/// # Errors
+/// Fails if the format version is unsupported, or the bytes are not exactly one valid value.
 pub fn decode_request(bytes: &[u8]) -> Result<Request, DecodeError> {
     decode("request", bytes)
 }
@@ -113,6 +122,9 @@ pub fn encode_response(response: &Response) -> Vec<u8> {
 }
 
 /// Decodes the output of [`encode_response`].
+///
+/// # Errors
+/// Fails if the format version is unsupported, or the bytes are not exactly one valid value.
 pub fn decode_response(bytes: &[u8]) -> Result<Response, DecodeError> {
     decode("response", bytes)
 }
@@ -123,6 +135,9 @@ pub fn encode_member_message(message: &MemberMessage) -> Vec<u8> {
 }
 
 /// Decodes the output of [`encode_member_message`].
+///
+/// # Errors
+/// Fails if the format version is unsupported, or the bytes are not exactly one valid value.
 pub fn decode_member_message(bytes: &[u8]) -> Result<MemberMessage, DecodeError> {
     decode("member message", bytes)
 }
@@ -133,28 +148,37 @@ pub fn encode_view(view: &View) -> Vec<u8> {
 }
 
 /// Decodes the output of [`encode_view`].
+///
+/// # Errors
+/// Fails if the format version is unsupported, or the bytes are not exactly one valid value.
 pub fn decode_view(bytes: &[u8]) -> Result<View, DecodeError> {
     decode("view", bytes)
 }
 
 /// Encodes the durable state of membership.
-pub fn encode_saved(saved: &Saved) -> Vec<u8> {
+pub fn encode_persistent_state(saved: &PersistentState) -> Vec<u8> {
     encode(0, saved)
 }
 
-/// Decodes the output of [`encode_saved`].
-pub fn decode_saved(bytes: &[u8]) -> Result<Saved, DecodeError> {
+/// Decodes the output of [`encode_persistent_state`].
+///
+/// # Errors
+/// Fails if the format version is unsupported, or the bytes are not exactly one valid value.
+pub fn decode_persistent_state(bytes: &[u8]) -> Result<PersistentState, DecodeError> {
     decode("saved membership", bytes)
 }
 
-/// Encodes a list of process runs: a store's own, or those it remembers of peers.
-pub fn encode_sightings(sightings: &[Sighting]) -> Vec<u8> {
-    encode(0, sightings)
+/// Encodes a list of incarnations: a store's own, or the last seen ones of its peers.
+pub fn encode_incarnations(incarnations: &[LastSeenIncarnation]) -> Vec<u8> {
+    encode(0, incarnations)
 }
 
-/// Decodes the output of [`encode_sightings`].
-pub fn decode_sightings(bytes: &[u8]) -> Result<Vec<Sighting>, DecodeError> {
-    decode("runs", bytes)
+/// Decodes the output of [`encode_incarnations`].
+///
+/// # Errors
+/// Fails if the format version is unsupported, or the bytes are not exactly one valid value.
+pub fn decode_incarnations(bytes: &[u8]) -> Result<Vec<LastSeenIncarnation>, DecodeError> {
+    decode("list of incarnations", bytes)
 }
 
 /// Encodes the Merkle trees that a node saves at a clean shutdown.
@@ -163,6 +187,9 @@ pub fn encode_trees(trees: &KeptTrees) -> Vec<u8> {
 }
 
 /// Decodes the output of [`encode_trees`].
+///
+/// # Errors
+/// Fails if the format version is unsupported, or the bytes are not exactly one valid value.
 pub fn decode_trees(bytes: &[u8]) -> Result<KeptTrees, DecodeError> {
     decode("trees", bytes)
 }
@@ -187,13 +214,13 @@ fn decode<'de, T: Deserialize<'de>>(
 impl fmt::Display for DecodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Empty => f.write_str("no bytes, not even the format's number"),
+            Self::Empty => f.write_str("empty input: missing format version"),
             Self::Format(format) => {
                 write!(f, "format {format}; this build reads {VERSION}")
             }
             Self::Malformed { what, why } => write!(f, "not a {what}: {why}"),
             Self::Trailing { what, bytes } => write!(f, "{bytes} bytes left over after a {what}"),
-            Self::DamagedContext => DamagedContext.fmt(f),
+            Self::CorruptContext => CorruptContext.fmt(f),
             Self::Invalid(why) => f.write_str(why),
         }
     }

@@ -4,29 +4,32 @@ use core::fmt;
 
 use crate::format::VERSION;
 
-/// A range of formats, both ends included.
+/// An inclusive range of format versions.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Formats {
-    /// The number of the oldest format.
+    /// The oldest version in the range.
     pub oldest: u8,
-    /// The number of the newest format.
+    /// The newest version in the range.
     pub newest: u8,
 }
 
-/// The error of two sides that know no common format.
+/// The error returned when two peers support no common format.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct DisjointFormats {
-    /// The formats that this side speaks.
+    /// The formats that this side supports.
     pub ours: Formats,
-    /// The formats that the other side speaks.
+    /// The formats that the peer supports.
     pub theirs: Formats,
 }
 
 impl Formats {
-    /// The formats that this build speaks.
-    pub const SPOKEN: Self = Self { oldest: VERSION, newest: VERSION };
+    /// The formats that this build supports.
+    pub const SUPPORTED: Self = Self { oldest: VERSION, newest: VERSION };
 
-    /// The highest format in both ranges, or an error that names both.
+    /// Returns the highest format in both ranges.
+    ///
+    /// # Errors
+    /// Fails if the ranges do not overlap.
     pub fn highest_common(self, theirs: Self) -> Result<u8, DisjointFormats> {
         let newest = self.newest.min(theirs.newest);
         let oldest = self.oldest.max(theirs.oldest);
@@ -59,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn two_ranges_speak_the_highest_common_format() {
+    fn highest_common_format_is_chosen() {
         let range = |oldest, newest| Formats { oldest, newest };
         assert_eq!(range(1, 3).highest_common(range(2, 7)), Ok(3));
         assert_eq!(range(2, 7).highest_common(range(1, 3)), Ok(3));

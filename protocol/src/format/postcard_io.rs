@@ -17,7 +17,7 @@ use serde::{
     de::{self, DeserializeSeed, EnumAccess, IntoDeserializer, SeqAccess, VariantAccess, Visitor},
 };
 
-use crate::{format::DecodeError, versions::context::DamagedContext};
+use crate::{format::DecodeError, versions::context::CorruptContext};
 
 /// Appends the encoding of `value` to `bytes`.
 pub(super) fn append(bytes: Vec<u8>, value: &(impl Serialize + ?Sized)) -> Vec<u8> {
@@ -196,7 +196,8 @@ impl<'de> SeqAccess<'de> for Elements<'_, 'de> {
         seed.deserialize(&mut *self.reader).map(Some)
     }
 
-    /// A length that the input cannot contain reserves nothing. Serde caps the rest at 1 MiB.
+    /// Gives no hint for a length that exceeds the input, so that corrupt data cannot force a large
+    /// allocation. Serde caps other preallocations at 1 MiB.
     fn size_hint(&self) -> Option<usize> {
         (self.left <= self.reader.len).then_some(self.left)
     }
@@ -241,7 +242,7 @@ impl Error {
         match *self.0 {
             Cause::Postcard(why) => DecodeError::Malformed { what, why },
             // Serde passes a custom error as text only.
-            Cause::Invalid(why) if why == DamagedContext.to_string() => DecodeError::DamagedContext,
+            Cause::Invalid(why) if why == CorruptContext.to_string() => DecodeError::CorruptContext,
             Cause::Invalid(why) => DecodeError::Invalid(why),
         }
     }

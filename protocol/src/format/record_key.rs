@@ -20,10 +20,14 @@ pub fn record_key_bytes(RecordKey { partition, key }: &RecordKey) -> Vec<u8> {
     [&partition[..], key.bucket.as_str().as_bytes(), &[END_OF_BUCKET], &bits, &key.name].concat()
 }
 
-/// Decodes the output of [`record_key_bytes`]. Scan bounds, which are never stored, are rejected.
+/// Decodes the output of [`record_key_bytes`].
+///
+/// # Errors
+/// Returns [`DecodeError::Invalid`] if the bytes are truncated, the bucket name is invalid, or the
+/// leaf bits do not match the key's hash. This rejects scan bounds, which are never stored.
 pub fn parse_record_key(bytes: &[u8]) -> Result<RecordKey, DecodeError> {
     let invalid = |why: &str| DecodeError::Invalid(why.into());
-    let truncated = || invalid("a record's key is cut short");
+    let truncated = || invalid("record key is truncated");
     let (partition, rest) = bytes.split_first_chunk().ok_or_else(truncated)?;
     let end = rest.iter().position(|byte| *byte == END_OF_BUCKET).ok_or_else(truncated)?;
     let bucket = core::str::from_utf8(&rest[..end]).ok().and_then(BucketName::new);
@@ -33,7 +37,7 @@ pub fn parse_record_key(bytes: &[u8]) -> Result<RecordKey, DecodeError> {
     let key = Key::new(bucket, name);
     // A scan that resumed from such a key would skip records, or never end.
     if key.leaf_bits() != u16::from_be_bytes(*bits) {
-        return Err(invalid("a record's key does not fit its hash"));
+        return Err(invalid("record key does not match its hash"));
     }
     Ok(RecordKey { partition: Partition(u32::from_be_bytes(*partition)), key })
 }

@@ -2,7 +2,7 @@
 
 use crate::{
     layout::reap_page::{ReapScope, Reapable},
-    message::{Answer, Body, DeltaBody, Message},
+    message::{Body, DeltaBody, Message, ReadResult},
     requests::request::{Operation, Request, Response},
     versions::delta::Delta,
 };
@@ -14,7 +14,7 @@ pub fn message_size_hint(message: &Message) -> usize {
         Body::Put { key, object, .. }
         | Body::Repair { key, object }
         | Body::Handoff { key, object, .. } => key.name.len() + object.size_hint(),
-        Body::GetOk { answer: Answer::Found(object), .. } => object.size_hint(),
+        Body::GetOk { result: ReadResult::Found(object), .. } => object.size_hint(),
         Body::Delta(body) => delta_size_hint(body),
         Body::RecoverOk { key, object, .. } => key.name.len() + object.size_hint(),
         Body::Get { key, .. } | Body::HandoffOk { key, .. } | Body::Recover { key } => {
@@ -43,7 +43,7 @@ pub fn message_size_hint(message: &Message) -> usize {
         | Body::JudgeOk { .. }
         | Body::Outdated
         | Body::Sync { .. }
-        | Body::GetOk { answer: Answer::Absent | Answer::Damaged, .. } => 0,
+        | Body::GetOk { result: ReadResult::Absent | ReadResult::Corrupt, .. } => 0,
     };
     FIXED + content
 }

@@ -10,75 +10,75 @@ use crate::{
     id::{NodeId, Zone},
 };
 
-/// A node as a layout lists it.
+/// A node's entry in a layout.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Member {
     /// The node.
     pub id: NodeId,
-    /// Its name for people (`n1`). Nothing depends on it.
+    /// The human-readable name, such as `n1`. It does not affect placement.
     pub name: Arc<str>,
-    /// Its address as `host:port`. No ownership depends on it.
+    /// The address, as `host:port`. It does not affect placement.
     pub address: Arc<str>,
-    /// Its failure domain.
+    /// The node's failure domain.
     pub zone: Zone,
-    /// Its capacity in units of the operator's choice, 1 to [`Member::MAX_WEIGHT`]: its share of
-    /// the slots is in proportion. There is no zero: a node that is to own nothing leaves.
+    /// The node's relative capacity, from 1 to [`Member::MAX_WEIGHT`]. Its share of the replicas is
+    /// proportional to it. Zero is not allowed: a node that should own nothing must leave.
     pub weight: u32,
 }
 
-/// One change of a layout.
+/// A command that changes a layout.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub enum Command {
-    /// A new member; it takes slots from the relatively most loaded.
+    /// Adds a member, which takes replicas from the nodes with the highest relative load.
     Join(Member),
-    /// A living member leaves: its slots go to the relatively least loaded, and it drains.
+    /// Decommissions a live member. Its replicas go to the least loaded nodes, and it drains.
     Leave(NodeId),
-    /// A dead member is removed: the layout is the same as after `Leave`. If it comes back, it
-    /// drains.
+    /// Removes a dead member, with the same resulting layout as `Leave`. The node drains if it
+    /// comes back.
     Remove(NodeId),
-    /// A new node of the same zone takes a member's seats.
+    /// Reassigns all of a member's replicas to a new node in the same zone.
     Replace {
         /// The member that is replaced.
         old: NodeId,
-        /// The node that takes its seats.
+        /// The replacement node.
         new: Member,
     },
-    /// A former member is drained, or its disk is lost for good: nobody waits for it any more, and
-    /// its objects are refused from now on.
+    /// Drops a former member that has drained or permanently lost its disk. The cluster stops
+    /// waiting for it and refuses any objects that it sends.
     Forget(NodeId),
-    /// A member gets another weight.
+    /// Changes a member's weight.
     Weight(NodeId, u32),
-    /// A member is listed in another zone.
+    /// Moves a member to another zone.
     Zone(NodeId, Zone),
-    /// A member gets another address.
+    /// Changes a member's address.
     Address(NodeId, Arc<str>),
-    /// A bucket is created.
+    /// Creates a bucket.
     BucketCreate(Bucket),
-    /// A bucket gets other default quorums.
+    /// Changes a bucket's default quorums.
     BucketSet {
         /// The bucket.
         name: BucketName,
-        /// The read quorum of requests that name none.
+        /// The default read quorum.
         r: u8,
-        /// The write quorum of requests that name none.
+        /// The default write quorum.
         w: u8,
     },
-    /// A bucket is closed and filled by a restore, or opened again (I5).
+    /// Closes a bucket for a restore, or reopens it (I5).
     BucketRestore {
         /// The bucket.
         name: BucketName,
-        /// The restore; `None` opens the bucket.
+        /// The id of the restore; `None` reopens the bucket.
         restore: Option<RestoreId>,
     },
 }
 
 impl Member {
-    /// The greatest weight.
+    /// The maximum weight.
     pub const MAX_WEIGHT: u32 = 1_000_000;
 }
 
 impl Command {
-    /// The dead node that the command takes out of the layout, if it does that.
+    /// The node that a `Remove` or `Replace` command removes.
     pub(crate) fn dead_node(&self) -> Option<NodeId> {
         match self {
             Self::Remove(old) | Self::Replace { old, .. } => Some(*old),
@@ -94,7 +94,7 @@ impl Command {
         }
     }
 
-    /// The nodes that the command is about, at most two.
+    /// The nodes that the command refers to, at most two.
     pub(crate) fn nodes(&self) -> impl Iterator<Item = NodeId> + use<> {
         let nodes = match self {
             Self::Join(member) => [Some(member.id), None],

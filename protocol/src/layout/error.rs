@@ -8,52 +8,51 @@ use crate::{
     layout::{command::Member, layout::Layout},
 };
 
-/// The reason for which a layout was refused. Nothing has changed: a layout is a value.
+/// The reason why a layout change was rejected. The original layout is unchanged.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum LayoutError {
     /// No member would be left.
     NoMembers,
     /// There would be this many members, more than [`Layout::MAX_MEMBERS`].
     TooManyMembers(usize),
-    /// There would be no bucket, so that nobody owns anything.
+    /// The layout would have no buckets.
     NoBuckets,
-    /// The node that is to join is a member already.
+    /// The joining node is already a member.
     AlreadyMember(NodeId),
-    /// A command names a node that is no member.
+    /// A command refers to a node that is not a member.
     NotMember(NodeId),
-    /// The node that is to join was a member before: an id never returns.
+    /// The joining node is a former member, and node ids cannot be reused.
     WasMember(NodeId),
     /// `forget` names a node that is not draining.
     NotDraining(NodeId),
     /// A member's weight is zero or above [`Member::MAX_WEIGHT`].
     Weight(NodeId, u32),
-    /// The replacement lies in another zone: with it, the owners would span fewer zones than
-    /// before.
+    /// The replacement is in a different zone, so the owners could span fewer zones than before.
     ReplaceAcrossZones {
-        /// The member that goes.
+        /// The member to replace.
         old: NodeId,
-        /// Its zone, the only one that is allowed.
+        /// The old member's zone, which the replacement must be in.
         old_zone: Zone,
-        /// The node that is to take its seats.
+        /// The replacement node.
         new: NodeId,
         /// The new node's zone.
         new_zone: Zone,
     },
-    /// A bucket's numbers do not fit together.
+    /// A bucket's settings are invalid.
     Bucket(BucketName, BucketError),
-    /// A bucket of this name exists already.
+    /// A bucket with this name exists or was deleted.
     BucketExists(BucketName),
     /// A command names a bucket that does not exist.
     NoSuchBucket(BucketName),
     /// Partitions would span fewer zones than before. Allowed with `accept_loss`.
     ZonesLost {
-        /// The buckets' `n` for which they fall short.
+        /// The affected replication factor.
         n: u8,
-        /// The number of partitions that fall short.
+        /// The number of partitions that span too few zones.
         partitions: usize,
-        /// The fewest zones that their first `n` owners span.
+        /// The minimum number of zones that any partition's owners would span.
         zones: usize,
-        /// The number of zones that they have to span.
+        /// The required number of zones.
         needed: usize,
     },
     /// Partitions would span fewer zones than a bucket with spread `zone` has to write to. Allowed
@@ -61,9 +60,9 @@ pub enum LayoutError {
     ZoneQuorum {
         /// The bucket.
         bucket: BucketName,
-        /// The larger one of its `w` and `strict_w`.
+        /// The larger of the bucket's `w` and `strict_w`.
         w: u8,
-        /// The fewest zones that the owners of one of its keys span.
+        /// The minimum number of zones that any partition's owners would span.
         zones: usize,
     },
     /// A bucket would have fewer members than one of its quorums needs. Allowed with `force`.
@@ -82,29 +81,26 @@ impl fmt::Display for LayoutError {
         match self {
             Self::NoMembers => f.write_str("no member would be left; a layout needs one"),
             Self::TooManyMembers(count) => {
-                write!(f, "{count} members; allowed are 1 to {}", Layout::MAX_MEMBERS)
+                write!(f, "{count} members; expected 1 to {}", Layout::MAX_MEMBERS)
             }
             Self::NoBuckets => f.write_str("no bucket; a layout needs one"),
-            Self::AlreadyMember(id) => write!(f, "{id} is a member already"),
+            Self::AlreadyMember(id) => write!(f, "{id} is already a member"),
             Self::NotMember(id) => write!(f, "{id} is not a member"),
             Self::WasMember(id) => {
-                write!(
-                    f,
-                    "{id} was a member before; format its store again, so that it is a new node"
-                )
+                write!(f, "{id} is a former member; reformat its store to join as a new node")
             }
-            Self::NotDraining(id) => write!(f, "{id} is not a former member that drains"),
+            Self::NotDraining(id) => write!(f, "{id} is not a draining former member"),
             Self::Weight(id, weight) => {
-                write!(f, "weight of {id} is {weight}; allowed is 1 to {}", Member::MAX_WEIGHT)
+                write!(f, "weight of {id} is {weight}; expected 1 to {}", Member::MAX_WEIGHT)
             }
             Self::ReplaceAcrossZones { old, old_zone, new, new_zone } => write!(
                 f,
                 "{new} of zone {new_zone} cannot replace {old}; \
-                 allowed is a node of zone {old_zone}"
+                 the replacement must be in zone {old_zone}"
             ),
             Self::Bucket(name, error) => write!(f, "bucket {name}: {error}"),
             Self::BucketExists(name) => {
-                write!(f, "bucket {name} exists already, or was deleted: take another name")
+                write!(f, "bucket {name} already exists or was deleted; choose another name")
             }
             Self::NoSuchBucket(name) => write!(f, "there is no bucket {name}"),
             Self::ZonesLost { n, partitions, zones, needed } => write!(

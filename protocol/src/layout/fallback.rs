@@ -2,10 +2,10 @@
 //! hashing.
 //!
 //! A node's score for a partition is `-log2(h) / weight`, where `h` in (0, 1] is a hash of both,
-//! and the lowest score comes first. So each partition draws its order anew, fairly in proportion
-//! to the weights, and a member that comes or goes leaves the order of the others as it is. The
-//! logarithm is an integer (8 bits before the point, 24 behind it), squared out bit by bit, and
-//! scores are compared crosswise, so that every platform finds the same order.
+//! and the lowest score comes first. Each partition thus gets an independent weighted order, and
+//! adding or removing a member does not reorder the others. To get the same order on every
+//! platform, the logarithm is computed in 8.24 fixed point by repeated squaring, and scores are
+//! compared by cross-multiplication.
 
 use alloc::vec::Vec;
 
@@ -13,12 +13,12 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{id::NodeId, key::Partition, layout::layout::Layout};
 
-/// Bits of the logarithm behind the point.
+/// The number of fractional bits in the fixed-point logarithm.
 const FRACTION_BITS: u32 = 24;
 
 impl Layout {
     /// The members that are not among the first `n` owners of a partition, in rendezvous order. The
-    /// first one that is not suspected holds a silent owner's slot.
+    /// first unsuspected one stands in for an unresponsive owner.
     pub fn fallbacks(&self, partition: Partition, n: u8) -> impl Iterator<Item = NodeId> {
         let mut list = self.preference_list(partition, n);
         list.drain(..self.owner_indexes(partition).len().min(usize::from(n)));
@@ -30,33 +30,33 @@ impl Layout {
     pub fn preference_list(&self, partition: Partition, n: u8) -> Vec<NodeId> {
         let owners = self.owner_indexes(partition);
         let owners = &owners[..owners.len().min(usize::from(n))];
-        let mut draws: Vec<Draw> = (0..self.members.len() as u16)
+        let mut scores: Vec<Score> = (0..self.members.len() as u16)
             .filter(|index| !owners.contains(index))
-            .map(|index| self.draw(partition, index))
+            .map(|index| self.score(partition, index))
             .collect();
-        draws.sort_unstable_by(Draw::order);
-        let rest = draws.iter().map(|draw| draw.index);
+        scores.sort_unstable_by(Score::order);
+        let rest = scores.iter().map(|score| score.index);
         owners.iter().copied().chain(rest).map(|i| self.members[usize::from(i)].id).collect()
     }
 
-    fn draw(&self, partition: Partition, index: u16) -> Draw {
+    fn score(&self, partition: Partition, index: u16) -> Score {
         let member = &self.members[usize::from(index)];
         let hash = tie(member.id, partition.0);
-        Draw { distance: negative_log2(hash), weight: u64::from(member.weight), hash, index }
+        Score { distance: negative_log2(hash), weight: u64::from(member.weight), hash, index }
     }
 }
 
-/// One node's draw for a partition.
-struct Draw {
-    /// `-log2` of the hash as a fraction of 1.
+/// A node's rendezvous score for a partition.
+struct Score {
+    /// `-log2` of the hash, after scaling the hash to (0, 1].
     distance: u64,
     weight: u64,
     hash: u64,
     index: u16,
 }
 
-impl Draw {
-    /// By `distance / weight`, then by hash, then by id.
+impl Score {
+    /// Compares by `distance / weight`, then by hash, then by node id.
     fn order(&self, other: &Self) -> core::cmp::Ordering {
         let ours = self.distance * other.weight;
         let theirs = other.distance * self.weight;
@@ -64,7 +64,7 @@ impl Draw {
     }
 }
 
-/// The hash of a node and a partition, which decides draws and ties.
+/// Hashes a node and a partition, for rendezvous scores and tie-breaking.
 pub(super) fn tie(node: NodeId, partition: u32) -> u64 {
     let mut bytes = [0; 12];
     bytes[..8].copy_from_slice(&node.0.to_le_bytes());
@@ -72,7 +72,7 @@ pub(super) fn tie(node: NodeId, partition: u32) -> u64 {
     xxh3_64(&bytes)
 }
 
-/// `-log2((hash + 1) / 2^64)`, rounded up to [`FRACTION_BITS`] bits behind the point.
+/// `-log2((hash + 1) / 2^64)`, rounded up to [`FRACTION_BITS`] fractional bits.
 fn negative_log2(hash: u64) -> u64 {
     let Some(value) = hash.checked_add(1) else { return 0 };
     let zeros = value.leading_zeros();

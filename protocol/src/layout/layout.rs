@@ -24,13 +24,13 @@ pub struct Layout {
     pub(super) partitions: Partitions,
     /// Sorted by id.
     pub(super) members: Arc<[Member]>,
-    /// Former members that may still hold the only copy of something, sorted by id.
+    /// Former members that may still store the only copy of an object, sorted by id.
     pub(super) draining: Arc<[Member]>,
     /// Sorted by name.
     pub(super) buckets: Arc<[Bucket]>,
-    /// Owners of each partition: the largest `n` in use, or all members when they are fewer.
+    /// The number of owners per partition: the largest `n` in use, capped at the member count.
     pub(super) width: u8,
-    /// Indexes into `members`: `width` for each partition, partition by partition.
+    /// The concatenated owner lists, as `width` indexes into `members` per partition.
     pub(super) owners: Arc<[u16]>,
 }
 
@@ -40,10 +40,10 @@ pub struct Layout {
 pub struct LayoutHash(#[serde(with = "fixed")] pub u128);
 
 impl Layout {
-    /// The most members of a layout.
+    /// The maximum number of members.
     pub const MAX_MEMBERS: usize = 1_024;
 
-    /// The layout's number: 1 for the first, one more with every step.
+    /// The layout's number, which starts at 1 and increments with every change.
     pub fn number(&self) -> u64 {
         self.number
     }
@@ -53,7 +53,7 @@ impl Layout {
         self.hash
     }
 
-    /// The cluster's partitions, whose number is fixed for life.
+    /// The cluster's partitions, whose count is fixed at bootstrap.
     pub fn partitions(&self) -> Partitions {
         self.partitions
     }
@@ -68,19 +68,19 @@ impl Layout {
         self.index_of(id).map(|index| &self.members[index])
     }
 
-    /// Former members that are not yet known to have handed everything off, sorted by id (rule H3).
-    /// They own nothing, take no requests and count nowhere; each is listed until it is drained or
-    /// given up.
+    /// Former members that have not yet completed handoff, sorted by id (rule H3). They own no
+    /// partitions, serve no requests and count towards no quorum. Each stays listed until it has
+    /// drained or is forgotten.
     pub fn draining(&self) -> &[Member] {
         &self.draining
     }
 
-    /// Whether the node is a member, or a former one that drains. All others are strangers.
+    /// Whether the node is a member or a draining former member.
     pub fn lists(&self, id: NodeId) -> bool {
         self.member(id).is_some() || self.draining.binary_search_by(|m| m.id.cmp(&id)).is_ok()
     }
 
-    /// The same layout, in which these nodes drain too.
+    /// Returns a copy with these nodes added to the draining list.
     pub(crate) fn with_draining(&self, more: Vec<Member>) -> Self {
         let mut draining = self.draining.to_vec();
         draining.extend(more);
@@ -88,7 +88,7 @@ impl Layout {
         Self { draining: draining.into(), ..self.clone() }.with_hash()
     }
 
-    /// The same layout under the hash of what it says now.
+    /// Returns the layout with its hash recomputed.
     pub(super) fn with_hash(self) -> Self {
         Self { hash: fingerprint(&self), ..self }
     }
@@ -104,7 +104,7 @@ impl Layout {
         Some(&self.buckets[index])
     }
 
-    /// Every `n` that some bucket has, ascending.
+    /// The distinct replication factors in use, ascending.
     pub fn sizes(&self) -> Vec<u8> {
         sizes_of(&self.buckets)
     }
@@ -123,9 +123,8 @@ impl Layout {
         zones
     }
 
-    /// The owners of a partition in order: as many as the largest `n` in use, or all members when
-    /// they are fewer. A bucket takes the first `n` of them. Empty if the cluster has no such
-    /// partition.
+    /// The owners of a partition in preference order: as many as the largest `n` in use, capped at
+    /// the member count. A bucket uses the first `n`. Empty if the partition does not exist.
     pub fn owners(&self, partition: Partition) -> impl ExactSizeIterator<Item = NodeId> + Clone {
         self.owner_indexes(partition).iter().map(|&index| self.members[usize::from(index)].id)
     }
@@ -142,7 +141,7 @@ impl Layout {
         self.owners(partition).take(usize::from(n)).any(|owner| owner == node)
     }
 
-    /// The number of distinct zones in which the first `n` owners of a partition lie.
+    /// The number of distinct zones that the first `n` owners of a partition span.
     pub fn zones_spanned(&self, partition: Partition, n: u8) -> usize {
         let owners = self.owner_indexes(partition);
         let owners = &owners[..owners.len().min(usize::from(n))];
@@ -156,7 +155,7 @@ impl Layout {
     }
 }
 
-/// Every `n` that some bucket has, ascending.
+/// The distinct replication factors of `buckets`, ascending.
 pub(super) fn sizes_of(buckets: &[Bucket]) -> Vec<u8> {
     let mut sizes: Vec<u8> = buckets.iter().map(|bucket| bucket.n).collect();
     sizes.sort_unstable();
@@ -164,8 +163,8 @@ pub(super) fn sizes_of(buckets: &[Bucket]) -> Vec<u8> {
     sizes
 }
 
-/// xxh3-128 over all fields in order: integers little-endian, texts and lists preceded by their
-/// length in eight bytes.
+/// Hashes all fields in order with xxh3-128. Integers are little-endian; strings and lists have an
+/// eight-byte length prefix.
 fn fingerprint(layout: &Layout) -> LayoutHash {
     let Layout { number, hash: _, partitions, members, draining, buckets, width, owners } = layout;
     let mut hasher = Xxh3::new();
@@ -200,7 +199,7 @@ fn fingerprint(layout: &Layout) -> LayoutHash {
         hasher.update(&[bucket.n, kind, conflict, spread]);
         hasher.update(&quorums);
         hasher.update(&bucket.cancelled_bound.to_le_bytes());
-        // Builds that know no closed buckets give the layouts of open ones the same hash.
+        // Hash the id only if it is set, to stay compatible with builds that predate this field.
         if let Some(RestoreId(restore)) = bucket.restore {
             hasher.update(&restore.get().to_le_bytes());
         }
@@ -237,7 +236,7 @@ impl fmt::Display for LayoutHash {
 struct LayoutParts {
     /// The layout's number, from 1.
     number: u64,
-    /// The layout's fingerprint, which must fit the rest.
+    /// The layout's fingerprint, which must match the other fields.
     hash: LayoutHash,
     /// The cluster's partitions.
     partitions: Partitions,
@@ -247,8 +246,8 @@ struct LayoutParts {
     draining: Vec<Member>,
     /// Sorted by name.
     buckets: Vec<Bucket>,
-    /// Indexes into `members`, partition by partition. Each partition has as many distinct ones as
-    /// the largest `n` in use, or as there are members if they are fewer.
+    /// The concatenated owner lists, as indexes into `members`. Each partition has as many distinct
+    /// owners as the largest `n` in use, capped at the member count.
     owners: Vec<u16>,
 }
 
@@ -274,7 +273,7 @@ impl TryFrom<LayoutParts> for Layout {
     fn try_from(parts: LayoutParts) -> Result<Self, Self::Error> {
         let LayoutParts { number, hash, partitions, members, draining, buckets, owners } = parts;
         if !(1..u64::MAX).contains(&number) {
-            return Err("a layout's number is zero or leaves no room for the next");
+            return Err("layout number is out of range");
         }
         check_members(&members, &draining)?;
         check_buckets(&buckets)?;
@@ -303,11 +302,7 @@ impl TryFrom<LayoutParts> for Layout {
             owners: owners.into(),
         };
         let layout = layout.with_hash();
-        if layout.hash == hash {
-            Ok(layout)
-        } else {
-            Err("a layout's hash does not fit what it says")
-        }
+        if layout.hash == hash { Ok(layout) } else { Err("layout hash mismatch") }
     }
 }
 
@@ -320,7 +315,7 @@ fn check_members(members: &[Member], draining: &[Member]) -> Result<(), &'static
     }
     let is_member = |id| members.binary_search_by(|member| member.id.cmp(&id)).is_ok();
     if draining.iter().any(|member| is_member(member.id)) {
-        return Err("a member of a layout drains");
+        return Err("a node is both a member and draining");
     }
     let allowed = 1..=Member::MAX_WEIGHT;
     if members.iter().chain(draining).any(|member| !allowed.contains(&member.weight)) {
@@ -335,7 +330,7 @@ fn check_buckets(buckets: &[Bucket]) -> Result<(), &'static str> {
     }
     let fits =
         |bucket: &Bucket| matches!(bucket.check(), Ok(()) | Err(BucketError::CancelledBound(_)));
-    if buckets.iter().all(fits) { Ok(()) } else { Err("a bucket's numbers do not fit together") }
+    if buckets.iter().all(fits) { Ok(()) } else { Err("invalid bucket settings") }
 }
 
 #[cfg(test)]
@@ -355,20 +350,20 @@ mod tests {
             weight: 1,
         };
         let partitions = Partitions::new(8).expect("a power of two");
-        Layout::form((1..=4).map(member), partitions, Bucket::built_in()).expect("it forms")
+        Layout::form((1..=4).map(member), partitions, Bucket::built_in()).expect("a valid layout")
     }
 
     #[test]
-    fn a_layout_is_put_together_from_its_parts() {
+    fn layout_round_trips_through_its_parts() {
         assert_eq!(Layout::try_from(LayoutParts::from(layout())), Ok(layout()));
     }
 
     #[test]
-    fn parts_that_are_no_layout_are_refused_and_named() {
-        let refused = |spoil: fn(&mut LayoutParts)| {
+    fn invalid_layout_parts_are_rejected_with_a_reason() {
+        let refused = |corrupt: fn(&mut LayoutParts)| {
             let mut parts = LayoutParts::from(layout());
-            spoil(&mut parts);
-            Layout::try_from(parts).expect_err("the parts are spoilt")
+            corrupt(&mut parts);
+            Layout::try_from(parts).expect_err("the parts are invalid")
         };
         assert!(refused(|parts| parts.number = 0).contains("number"));
         assert!(refused(|parts| parts.number = 9).contains("hash"));
@@ -376,11 +371,11 @@ mod tests {
         assert!(refused(|parts| parts.members.clear()).contains("no member"));
         assert!(refused(|parts| parts.members.swap(0, 1)).contains("ascending"));
         assert!(refused(|parts| parts.members[0].weight = 0).contains("weight"));
-        assert!(refused(|parts| parts.draining = parts.members.clone()).contains("drains"));
+        assert!(refused(|parts| parts.draining = parts.members.clone()).contains("draining"));
         assert!(refused(|parts| parts.buckets.clear()).contains("no bucket"));
         assert!(refused(|parts| parts.buckets.swap(0, 1)).contains("ascending"));
         assert!(refused(|parts| parts.buckets[0].kind = Kind::Register).contains("hash"));
-        assert!(refused(|parts| parts.buckets[0].w = 0).contains("do not fit"));
+        assert!(refused(|parts| parts.buckets[0].w = 0).contains("invalid bucket"));
         assert!(refused(|parts| parts.owners.truncate(23)).contains("too few"));
         assert!(refused(|parts| parts.owners[0] = 4).contains("not a member"));
         assert!(refused(|parts| parts.owners[0] = parts.owners[1]).contains("twice"));

@@ -17,33 +17,34 @@
 //! bootstraps layout 1. The computation is deterministic, so members agree on the commands and each
 //! derives the same layout.
 //!
-//! The algorithm assigns *seats* (a position in a partition's owner list) in *levels*, one for each
-//! `n` in use, smallest first. A node's load at a level is the number of partitions that have it
-//! among their first `n` owners. Its *share* is its target load: proportional to its weight, with
-//! at most one replica of a partition per node, at most one per zone if there are at least `n`
-//! zones, and at least one per zone otherwise. For each level:
+//! The algorithm assigns nodes to *positions* in each partition's owner list. It works in *levels*,
+//! one for each `n` in use, smallest first. A node's load at a level is the number of partitions
+//! that have it among their first `n` owners. Its *share* is its target load: proportional to its
+//! weight, with at most one replica of a partition per node, at most one per zone if there are at
+//! least `n` zones, and at least one per zone otherwise. For each level:
 //!
-//! 1. partitions that span too few zones get an owner of a missing zone;
-//! 2. empty seats go to the relatively least loaded nodes;
-//! 3. a node below its share takes seats from the relatively most loaded; a node that lost one is
-//!    reseated at a higher level if somebody else there can better spare a seat;
-//! 4. a node above its share gives seats to the relatively least loaded;
-//! 5. what is still uneven is settled by chains of moves (`a` gives to `b`, which gives to `c`).
+//! 1. partitions that span too few zones get an owner from a missing zone;
+//! 2. vacant positions go to the nodes with the lowest relative load;
+//! 3. a node below its share takes positions from the most loaded nodes; a displaced node stays an
+//!    owner at a higher level if that improves the balance there;
+//! 4. a node above its share gives positions to the least loaded nodes;
+//! 5. chains of moves (`a` gives to `b`, which gives to `c`) fix the remaining imbalance.
 //!
-//! Two owners of a partition that belong to different levels can swap seats, which moves no data
-//! for the larger size; such swaps are tried before a new owner is. Finally the order within each
-//! level is settled, which moves no data at all: first owners (they coordinate) become even too,
-//! and stay so when a node dies. Ties are broken by hash.
+//! Two owners at different levels can swap positions, which moves no data for the larger `n`, so
+//! swaps are preferred to new owners. Finally the owners within each level are ordered, which moves
+//! no data at all. This balances the first owners (the coordinators), also when one node is down.
+//! Ties are broken by hash.
 //!
 //! # Measured balance
 //!
-//! Measured with Q = 1024, n = 3 and equal nodes, through joins from 3 to 100 and leaves back: no
-//! node has more than its share rounded up, a join moves the joiner's share and nothing else, and
-//! with one node dead no survivor coordinates more than 1.06 or holds more than 1.17 of its share.
-//! Several sizes in one zone do as well. Unequal weights over zones cost up to 1.2 of a share in
-//! load where there are hardly more nodes than owners, and joins then move up to 1.5 (with several
-//! sizes at once: more, when many nodes have few slots). With `n = 1` there is nobody to share a
-//! dead node's work: one fallback may get three or four of its ten partitions.
+//! Measured with Q = 1024, n = 3 and equal weights, growing from 3 to 100 nodes and back: no node
+//! exceeds its share rounded up, and a join moves only the new node's share. With one node down, no
+//! survivor coordinates more than 1.06 times or stores more than 1.17 times its share. Mixed
+//! replication factors in one zone perform equally well. With unequal weights across zones and
+//! barely more nodes than replicas, load reaches 1.2 times the share and a join moves up to 1.5
+//! times (more with mixed replication factors, if many nodes have few slots). With `n = 1` no
+//! co-owner shares a failed node's work, so one fallback may get three or four of its ten
+//! partitions.
 //!
 //! # Limits
 //!

@@ -12,32 +12,32 @@ use crate::{
 /// The difference between two layouts.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Plan {
-    /// Number of the layout before.
+    /// The number of the old layout.
     pub from: u64,
-    /// Number of the layout after.
+    /// The number of the new layout.
     pub to: u64,
     /// The cluster's partitions.
     pub partitions: Partitions,
-    /// The difference for each `n` in use afterwards, ascending.
+    /// The difference for each `n` in the new layout, ascending.
     pub sizes: Vec<SizePlan>,
 }
 
 /// The difference between two layouts for the buckets with one `n`.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct SizePlan {
-    /// The number of owners of a key.
+    /// The replication factor.
     pub n: u8,
-    /// Slots that get another owner, sorted by partition. An `n` that was not in use before is
-    /// compared with the first `n` of the owners that there were.
+    /// The slots that change owner, sorted by partition. A newly introduced `n` is compared with
+    /// the first `n` owners in the old layout.
     pub moves: Vec<Move>,
     /// The loads of the nodes of both layouts, sorted by id.
     pub loads: Vec<NodeLoad>,
-    /// Partitions whose owners afterwards span fewer zones than they could: fewer than `n`, and
-    /// fewer than the members lie in before or after.
+    /// Partitions whose new owners span fewer zones than both `n` and the larger of the two
+    /// layouts' zone counts.
     pub zones_short: Vec<ZoneSpan>,
 }
 
-/// A partition and the number of zones in which its owners lie.
+/// A partition and the number of zones that its owners span.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct ZoneSpan {
     /// The partition.
@@ -55,7 +55,7 @@ pub struct PartitionCount {
     pub partitions: usize,
 }
 
-/// A slot that gets another owner.
+/// A slot that changes owner.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Move {
     /// The partition.
@@ -66,16 +66,16 @@ pub struct Move {
     pub to: Option<NodeId>,
 }
 
-/// A node's slots before and after.
+/// A node's load in the old and the new layout.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct NodeLoad {
     /// The node.
     pub node: NodeId,
-    /// The number of its slots before.
+    /// The node's slot count in the old layout.
     pub before: u32,
-    /// The number of its slots after.
+    /// The node's slot count in the new layout.
     pub after: u32,
-    /// The number of partitions afterwards that have it as their first owner.
+    /// The number of partitions whose first owner is this node in the new layout.
     pub first: u32,
 }
 
@@ -88,10 +88,10 @@ impl Plan {
         Self { from, to, partitions: after.partitions(), sizes }
     }
 
-    /// Counts the partitions that are left with too few living owners when these nodes are dead:
-    /// fewer than `max(1, h - min(Rs, Ws) + 1)` of their h owners, where Rs and Ws are the smallest
-    /// of the buckets with that `n` (rule L3). To change the owners of such a partition needs
-    /// `accept_loss`. An `n` without such partitions is left out.
+    /// Counts, for each `n`, the partitions that have too few live owners if the `dead` nodes are
+    /// down. A partition with h owners needs `max(1, h - min(Rs, Ws) + 1)`, where Rs and Ws are the
+    /// smallest strict quorums of the buckets with that `n` (rule L3). Changing its owners with
+    /// fewer requires `accept_loss`. Zero counts are omitted.
     pub fn below_quorum(layout: &Layout, dead: &[NodeId]) -> Vec<PartitionCount> {
         let count_for = |n: u8| {
             let quorum = layout.least_quorum(n, |bucket| bucket.strict_r.min(bucket.strict_w));
@@ -188,7 +188,7 @@ impl fmt::Display for SizePlan {
 }
 
 impl fmt::Display for Move {
-    /// `q17 n1 -> n4`; `-` for nobody.
+    /// Formats as `q17 n1 -> n4`, with `-` for an absent node.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} ", self.partition)?;
         match self.from {

@@ -17,7 +17,7 @@ use crate::{
     },
 };
 
-/// One page of a reap round: keys of one partition, so that one shard of every node judges it.
+/// The keys of one reap round. They share a partition, so a single shard on each node checks them.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct ReapPage {
     /// The partition of all keys.
@@ -32,7 +32,7 @@ pub struct ReapPage {
 pub struct Reapable {
     /// The key.
     pub key: Key,
-    /// The digest of the object that its owners must hold.
+    /// The object digest that every owner's replica must match.
     pub digest: Digest,
     /// The part of the object that is dropped.
     pub scope: ReapScope,
@@ -43,17 +43,18 @@ pub struct Reapable {
 pub enum ReapScope {
     /// The whole object: nothing in it is live, or its bucket is deleted.
     Whole,
-    /// The cancelled add_ids at or below the floor whose operations have no live attempt, and these
-    /// actors' entries in `seen`, ascending, where nothing of theirs is live.
+    /// Obsolete metadata only: cancelled add ids at or below the floor whose operations have no
+    /// live attempt, and the version-vector entries of these actors (sorted) if they have no live
+    /// value.
     Spent(#[serde(deserialize_with = "sorted_actors")] Arc<[Actor]>),
 }
 
-/// The trace that reap rounds leave behind: every later view carries it.
+/// The fence and floor set by reap rounds, which every later view inherits.
 #[derive(
     Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd, Deserialize, Serialize,
 )]
 pub struct Reaped {
-    /// The view of the last round: objects that were sent in a lower view are refused from then on.
+    /// The view of the latest round. Objects sent in an older view are refused.
     pub fence: Option<ViewId>,
     /// Additions with this add_id or a lower one are refused: their cancellations may have been
     /// reaped.
@@ -61,9 +62,9 @@ pub struct Reaped {
 }
 
 impl ReapScope {
-    /// Finds what a round may drop of an object: cancelled add_ids up to `bound`, and the clock
-    /// entries of actors that `has_ended` names. Returns it with the newest add_id that is dropped,
-    /// or `None` if everything must stay.
+    /// Determines which parts of an object can be reaped: cancelled add ids up to `bound`, and
+    /// version-vector entries of actors that satisfy `has_ended`. Returns the scope and the newest
+    /// add id to drop, or `None` if nothing can be reaped.
     pub(crate) fn of(
         object: &Object,
         bound: Option<AddId>,
@@ -82,12 +83,12 @@ impl ReapScope {
         (newest.is_some() || !actors.is_empty()).then_some((Self::Spent(actors), newest))
     }
 
-    /// The rest of the object after the round; `None` if nothing is left.
+    /// Returns the object after reaping, or `None` if nothing remains.
     pub(crate) fn leaves(&self, object: &Object, floor: Option<AddId>) -> Option<Object> {
         match self {
             Self::Whole => None,
             Self::Spent(actors) => {
-                // The floor of the whole page may let more go than was spent of this object.
+                // The page's floor may exceed this object's own, and so leave the object empty.
                 Some(object.reaped(floor, actors)).filter(|left| !left.is_new())
             }
         }
@@ -105,7 +106,7 @@ fn sorted_actors<'de, D: Deserializer<'de>>(from: D) -> Result<Arc<[Actor]>, D::
 }
 
 impl fmt::Display for ReapPage {
-    /// `q0 b/k #12345678, b/l #12345678 but [i1.1]`
+    /// Formats as `q0 b/k #12345678, b/l #12345678 spent [i1.1]`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.partition)?;
         self.items
@@ -140,9 +141,9 @@ mod tests {
         },
     };
 
-    /// A record that held nothing any more stayed at one owner for ever, and the others had none.
+    /// Regression: an empty record stayed on one owner forever, while the other owners had none.
     #[test]
-    fn nothing_is_left_of_an_object_of_which_everything_went() {
+    fn fully_reaped_object_is_removed() {
         let actor = Actor { incarnation: Incarnation(1), n: 1 };
         let seen = VersionVector::from_dots([Dot { actor, counter: 1 }]);
         let object = Object::from_parts(seen, Vec::new(), Vec::from([AddId(5)]));
@@ -165,7 +166,7 @@ mod tests {
         };
         let bound = Some(attempt(10, 0));
         let before = cart(&[attempt(1, 7), attempt(2, 8)]);
-        let (scope, floor) = ReapScope::of(&before, bound, |_| false).expect("one id may go");
+        let (scope, floor) = ReapScope::of(&before, bound, |_| false).expect("one id is reapable");
         let after = cart(&[attempt(1, 7)]);
         assert_eq!(scope.leaves(&before, floor).as_ref(), Some(&after));
         assert_eq!(ReapScope::of(&after, bound, |_| false), None);

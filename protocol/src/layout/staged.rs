@@ -9,43 +9,43 @@ use crate::{layout::command::Command, serde_fields::fixed};
 /// A staged change. It spreads by gossip and waits until a decree settles it.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Staged {
-    /// Random, or derived from the command where a node stages for itself: the same change staged
-    /// twice is one.
+    /// Deduplicates the change. It is random, or derived from the command if a node stages the
+    /// change automatically.
     #[serde(with = "fixed")]
     pub id: u128,
-    /// The number of the layout that the stager went by. A change that is [`Staged::TOO_OLD`]
-    /// layouts old is dropped where its id may have been settled and forgotten.
+    /// The layout number at the time of staging. After [`Staged::TOO_OLD`] layouts the change is
+    /// dropped if its id may have been evicted from the list of settled ids.
     pub base: u64,
     /// The change itself.
     pub change: StagedChange,
 }
 
-/// A change that an operator asks for, or a node for itself.
+/// A change requested by an operator, or automatically by a node.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub enum StagedChange {
     /// A command for the next layout.
     Change {
         /// The command.
         command: Command,
-        /// Whether the operator gives up what only the dead node holds that the command takes out
-        /// (L3).
+        /// Whether the operator accepts losing zone coverage, or data stored only on the dead node
+        /// that the command removes (L3).
         accept_loss: bool,
         /// Whether the command may leave a bucket with fewer members than its quorums need.
         force: bool,
     },
-    /// The staged change with this id is withdrawn. If the layout change under way carries it out,
-    /// that one is amended.
+    /// Withdraws the staged change with this id. If it is part of the layout change in progress,
+    /// that change is amended.
     Withdraw(#[serde(with = "fixed")] u128),
 }
 
 impl Staged {
-    /// The number of staged changes that a node keeps; it takes no more.
+    /// The maximum number of staged changes on a node. Further ones are ignored.
     pub const MAX: usize = 256;
-    /// The age, in layouts, at which a staged change is dropped: settled ids are not remembered for
-    /// longer.
+    /// The age, in layouts, at which a staged change is dropped once the list of settled ids is
+    /// full.
     pub const TOO_OLD: u64 = 16;
 
-    /// The command that it stages, unless it withdraws one.
+    /// The staged command, or `None` for a withdrawal.
     pub(crate) fn command(&self) -> Option<&Command> {
         match &self.change {
             StagedChange::Change { command, .. } => Some(command),
@@ -53,7 +53,7 @@ impl Staged {
         }
     }
 
-    /// The id of the staged change that it withdraws, if it does that.
+    /// The id of the withdrawn change, if this is a withdrawal.
     pub(crate) fn withdrawn(&self) -> Option<u128> {
         match self.change {
             StagedChange::Withdraw(id) => Some(id),

@@ -3,7 +3,7 @@
 
 use alloc::{boxed::Box, sync::Arc, vec::Vec};
 
-pub use crate::layout::view_id::{Era, Raise, ViewId};
+pub use crate::layout::view_id::{Epoch, ViewBump, ViewId};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::{
@@ -19,13 +19,13 @@ use crate::{
     serde_fields::ascending,
 };
 
-/// The layout that a node goes by, or, while the cluster changes, the present and the next one
-/// together: a joint view (L1).
+/// The layout that a node uses. During a layout change it is a *joint* view, which has both the
+/// current and the next layout (L1).
 #[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(try_from = "ViewParts", into = "ViewParts")]
 pub struct View {
     id: ViewId,
-    /// The present layout: the older one of a joint view.
+    /// The current layout, which is the older one in a joint view.
     present: Ranked,
     /// The newer layout of a joint view.
     next: Option<Ranked>,
@@ -46,18 +46,17 @@ struct ViewParts {
     page: Option<Arc<ReapPage>>,
 }
 
-/// The change that a joint view is about, beside its layouts. In a single view only `settled` has
-/// anything in it.
+/// Metadata of the layout change in progress. In a single view, all fields but `settled` are empty.
 #[derive(Clone, Debug, Default, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Change {
-    /// Dead owners that the operator named as lost: objects that only they hold are given up
-    /// (`--accept-loss`, L3). Sorted.
+    /// Dead owners that the operator declared lost, sorted. Objects stored only on them are
+    /// abandoned (`--accept-loss`, L3).
     #[serde(deserialize_with = "sorted_losses")]
     pub accepted_losses: Arc<[NodeId]>,
-    /// The staged changes that the next layout carries out.
+    /// The staged changes that produce the next layout.
     pub commands: Arc<[Staged]>,
-    /// The ids of staged changes that this view or an earlier one has settled: carried out or given
-    /// up. The newest come last, at most [`Change::MAX_SETTLED`].
+    /// The ids of staged changes that were applied or discarded in this view or an earlier one.
+    /// Oldest first, at most [`Change::MAX_SETTLED`].
     pub settled: Arc<[u128]>,
 }
 
@@ -79,13 +78,13 @@ struct PreferenceLists {
 }
 
 impl Change {
-    /// The number of settled changes that a view remembers. One that is staged again after that is
-    /// refused as too old.
+    /// The maximum number of settled ids in a view. Once the list is full, old staged changes are
+    /// dropped: see [`Staged::TOO_OLD`].
     pub const MAX_SETTLED: usize = 256;
 }
 
 impl View {
-    /// The view that consists of one layout.
+    /// Creates a view of a single layout.
     pub fn new(layout: Arc<Layout>) -> Self {
         let id = ViewId::of_layout(layout.number());
         let change = Change::default();
@@ -93,20 +92,19 @@ impl View {
         Self { id, present: Ranked::new(layout), next: None, change, reaped, page: None }
     }
 
-    /// The joint view of this layout and `next`, a step from it: the outcome of the `decree`-th
-    /// decree of this layout's members.
+    /// Returns the joint view of the current layout and its successor `next`, as decided by decree
+    /// number `decree`.
     ///
-    /// A later decree amends an earlier one. Nodes that the earlier one would have made members,
-    /// and this one does not, may hold copies that were counted, as fallbacks or as owners to be:
-    /// so they drain like former members.
+    /// A later decree amends an earlier one. A node whose join it cancels may already store copies
+    /// that counted towards a quorum, so that node drains like a former member.
     ///
-    /// `reaped` comes from the decree: the nodes that carry it out may go by views of this era that
-    /// were raised differently.
+    /// `reaped` comes from the decree, because the nodes that apply it may have seen different view
+    /// bumps.
     pub fn joint(&self, decree: u64, next: Arc<Layout>, change: Change, reaped: Reaped) -> Self {
         let amended = self.next().into_iter();
-        let were_to_be =
+        let previously_listed =
             amended.flat_map(|layout| layout.members().iter().chain(layout.draining()));
-        let dropped = were_to_be.filter(|member| !self.layout().lists(member.id));
+        let dropped = previously_listed.filter(|member| !self.layout().lists(member.id));
         let dropped: Vec<Member> =
             dropped.filter(|member| !next.lists(member.id)).cloned().collect();
         let next = if dropped.is_empty() { next } else { Arc::new(next.with_draining(dropped)) };
@@ -116,9 +114,9 @@ impl View {
         Self { id, present, next, change, reaped, page: None }
     }
 
-    /// The single view of the next layout: the outcome of the decree `finish`. `None` if there is
-    /// no change to finish. A joint view has no reap rounds, so all views of its era carry the same
-    /// trace of earlier ones.
+    /// Returns the single view of the next layout, which results from the decree `finish`, or
+    /// `None` if no change is in progress. No reap round starts in a joint view, so all nodes
+    /// inherit the same fence and floor.
     pub fn finished(&self) -> Option<Self> {
         let present = self.next.clone()?;
         let id = ViewId::of_layout(present.layout.number());
@@ -127,40 +125,40 @@ impl View {
         Some(Self { id, present, next: None, change, reaped: self.reaped, page: None })
     }
 
-    /// The next view of the same era, which `raiser` makes without a decree. Nothing is new but the
-    /// number: a node that goes by it has heard of it after it was raised.
-    pub fn raised(&self, raiser: NodeId) -> Self {
-        let raise = Raise { number: self.id.raise.number + 1, by: raiser };
-        Self { id: ViewId { raise, ..self.id }, page: None, ..self.clone() }
+    /// Returns this view bumped by `initiator`: the same layouts with a higher id. Any message that
+    /// carries the new id was sent after the bump.
+    pub fn bumped(&self, initiator: NodeId) -> Self {
+        let bump = ViewBump { number: self.id.bump.number + 1, by: initiator };
+        Self { id: ViewId { bump, ..self.id }, page: None, ..self.clone() }
     }
 
-    /// The next view of the same era, with which `raiser` begins a reap round (T1). Additions up to
-    /// `floor`, or up to an earlier round's floor, are refused in it and in every later view.
-    pub fn reaping(&self, raiser: NodeId, page: Arc<ReapPage>, floor: Option<AddId>) -> Self {
-        let raised = self.raised(raiser);
+    /// Returns the bumped view with which `initiator` starts a reap round (T1). From this view on,
+    /// additions at or below `floor`, or an earlier round's floor, are refused.
+    pub fn reaping(&self, initiator: NodeId, page: Arc<ReapPage>, floor: Option<AddId>) -> Self {
+        let bumped = self.bumped(initiator);
         let floor = self.reaped.floor.max(floor);
-        let reaped = Reaped { fence: Some(raised.id), floor };
-        Self { reaped, page: Some(page), ..raised }
+        let reaped = Reaped { fence: Some(bumped.id), floor };
+        Self { reaped, page: Some(page), ..bumped }
     }
 
-    /// The same view for a node that takes no part in the reap round that it begins.
+    /// Returns a copy without the reap page, for a node that does not take part in the round.
     #[must_use]
     pub fn without_page(&self) -> Self {
         Self { page: None, ..self.clone() }
     }
 
-    /// The same view with the trace of other reap rounds.
+    /// Returns a copy with the given reap fence and floor.
     #[must_use]
     pub fn carrying(&self, reaped: Reaped) -> Self {
         Self { reaped, ..self.clone() }
     }
 
-    /// The view's number.
+    /// The view's id.
     pub fn id(&self) -> ViewId {
         self.id
     }
 
-    /// The present layout: the older one of a joint view.
+    /// The current layout, which is the older one in a joint view.
     pub fn layout(&self) -> &Arc<Layout> {
         &self.present.layout
     }
@@ -170,18 +168,18 @@ impl View {
         self.next.as_ref().map(|next| &next.layout)
     }
 
-    /// The change that the view is about, beside its layouts.
+    /// Metadata of the layout change in progress.
     pub fn change(&self) -> &Change {
         &self.change
     }
 
-    /// Whether the operator has named this owner as lost (L3): objects that only it holds are given
-    /// up, and nobody waits for it.
-    pub fn names_lost(&self, node: NodeId) -> bool {
+    /// Whether the operator has declared this owner lost (L3). The change does not wait for such a
+    /// node, and objects stored only on it are abandoned.
+    pub fn is_declared_lost(&self, node: NodeId) -> bool {
         self.change.accepted_losses.binary_search(&node).is_ok()
     }
 
-    /// The trace that reap rounds up to this view have left behind.
+    /// The fence and floor set by the reap rounds up to this view.
     pub fn reaped(&self) -> Reaped {
         self.reaped
     }
@@ -191,7 +189,8 @@ impl View {
         self.page.as_ref()
     }
 
-    /// Whether objects that were sent in that view are refused: a reap round has begun since (T1).
+    /// Whether objects sent in view `sent_in` must be refused, because a reap round has started
+    /// since (T1).
     pub fn is_fenced(&self, sent_in: ViewId) -> bool {
         self.reaped.fence.is_some_and(|fence| sent_in < fence)
     }
@@ -206,13 +205,13 @@ impl View {
         self.present.layout.partitions()
     }
 
-    /// The place of the key's record in a store.
+    /// Returns the storage key for `key`, which includes its partition.
     pub fn place(&self, key: Key) -> RecordKey {
         RecordKey { partition: self.partitions().of(&key), key }
     }
 
-    /// The bucket with this name. One that the next layout creates is there when the change is
-    /// done.
+    /// Looks up a bucket in the current layout. A new bucket appears only when the layout change
+    /// finishes.
     pub fn bucket(&self, name: &BucketName) -> Option<&Bucket> {
         self.present.layout.bucket(name)
     }
@@ -246,15 +245,14 @@ impl View {
         older.iter().chain(added).copied()
     }
 
-    /// The nodes that may stand in for a silent owner, in the order in which they are asked: the
-    /// members of the older layout that own no slot in it, then the members that the newer layout
-    /// adds (L4).
+    /// The fallbacks for an unresponsive owner, in preference order: the older layout's non-owners,
+    /// then the members that the newer layout adds (L4).
     pub fn fallbacks(&self, partition: Partition, n: u8) -> impl Iterator<Item = NodeId> + '_ {
         let older = self.preference_list(partition, n);
         let newer = self.next.as_ref().map_or(&[][..], |next| next.preference_list(partition, n));
-        let own_none = &older[older.len().min(usize::from(n))..];
+        let non_owners = &older[older.len().min(usize::from(n))..];
         let added = newer.iter().filter(|node| self.present.layout.member(**node).is_none());
-        own_none.iter().chain(added).copied()
+        non_owners.iter().chain(added).copied()
     }
 
     /// Whether the node owns the partition in some layout, for buckets with this `n`.
@@ -267,8 +265,7 @@ impl View {
         self.layouts().any(|layout| layout.member(node).is_some())
     }
 
-    /// All nodes that the view lists, ascending: the members of all its layouts, and the nodes that
-    /// drain in one.
+    /// The members and draining nodes of all layouts, sorted by id.
     pub fn listed(&self) -> Vec<NodeId> {
         let all =
             self.layouts().flat_map(|layout| layout.members().iter().chain(layout.draining()));
@@ -278,7 +275,8 @@ impl View {
         listed
     }
 
-    /// Whether the node is a member of some layout or drains in it. Messages of others are ignored.
+    /// Whether the node is a member or is draining in any layout. Messages from unlisted nodes are
+    /// ignored.
     pub fn lists(&self, node: NodeId) -> bool {
         self.layouts().any(|layout| layout.lists(node))
     }
@@ -289,16 +287,16 @@ impl View {
         newest_first.filter_map(|ranked| ranked.layout.member(node)).next()
     }
 
-    /// Whether the node has to catch up with a partition, for buckets with this `n`, before the
-    /// change may finish (L3): an owner that was none must, and all owners must where a partition
-    /// gets fewer of them.
+    /// Whether the node must catch up on a partition, for buckets with this `n`, before the change
+    /// may finish (L3). This applies to new owners, and to all remaining owners if the replica set
+    /// shrinks.
     pub fn must_catch_up(&self, node: NodeId, partition: Partition, n: u8) -> bool {
         let Some(newer) = self.next_owners(partition, n) else { return false };
         let older = self.owners(partition, n);
         newer.contains(&node) && (!older.contains(&node) || newer.len() < older.len())
     }
 
-    /// The number of distinct zones in which the nodes lie.
+    /// The number of distinct zones that the nodes span.
     pub fn zones(&self, nodes: impl Iterator<Item = NodeId>) -> usize {
         let mut zones: Vec<&Zone> = nodes.filter_map(|node| self.zone(node)).collect();
         zones.sort_unstable();
@@ -329,7 +327,7 @@ impl Ranked {
 
     fn preference_list(&self, partition: Partition, n: u8) -> &[NodeId] {
         let lists = self.preference.iter().find(|lists| lists.n == n);
-        let lists = lists.expect("n is of a bucket of this view");
+        let lists = lists.expect("some bucket of this view has this n");
         let members = self.layout.members().len();
         let start = partition.0 as usize * members;
         &lists.nodes[start..start + members]
@@ -361,10 +359,10 @@ impl TryFrom<ViewParts> for View {
                 return Err("the layouts of a view differ in their partitions");
             }
             if !present.sizes().iter().all(|n| next.sizes().contains(n)) {
-                return Err("the next layout of a view lacks a size that is in use");
+                return Err("a view's next layout lacks a replication factor that is in use");
             }
         } else if !change.accepted_losses.is_empty() || !change.commands.is_empty() {
-            return Err("a view carries out commands and has no next layout");
+            return Err("a view has commands but no next layout");
         }
         let fits = id.layout == present.number()
             && next.as_ref().is_none_or(|next| next.number() == id.layout + 1)
@@ -372,7 +370,7 @@ impl TryFrom<ViewParts> for View {
             && reaped.fence.is_none_or(|fence| fence <= id)
             && (page.is_none() || reaped.fence == Some(id));
         if !fits {
-            return Err("a view's number does not fit its layouts");
+            return Err("a view's id does not match its layouts");
         }
         let next = next.map(Ranked::new);
         Ok(Self { id, present: Ranked::new(present), next, change, reaped, page })

@@ -1,4 +1,4 @@
-//! View numbers: totally ordered, so that a node can tell whether a peer's view is newer or older.
+//! View ids: totally ordered, so that a node can tell whether a peer's view is newer or older.
 
 use core::fmt;
 
@@ -6,64 +6,64 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::NodeId;
 
-/// The number of a view: the layout, the decree within it, and the raise within that, compared in
-/// this order. Every message carries the view of the shard that sent it.
+/// Identifies a view. Ordered by layout number, then decree number, then view bump. Every message
+/// carries the view id of the shard that sent it.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct ViewId {
     /// The layout's number.
     pub layout: u64,
-    /// The number of the decree that made the view, within the layout; zero if none did.
+    /// The number of the decree that created this joint view; zero in a single view.
     pub decree: u64,
-    /// The last raise of the view, by a reap round or because of a damaged record.
-    pub raise: Raise,
+    /// The latest view bump, caused by a reap round or a corrupt record.
+    pub bump: ViewBump,
 }
 
-/// One raise of a view: it goes on under a higher number, with the same layouts.
+/// A view bump: an increment of the view id that needs no decree and leaves the layouts unchanged.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
-pub struct Raise {
-    /// Counts the raises of one era; zero is before the first.
+pub struct ViewBump {
+    /// The number of bumps in this epoch so far.
     pub number: u64,
-    /// The node that raised the view: two that do so at once make two views.
+    /// The node that bumped the view, which distinguishes concurrent bumps.
     pub by: NodeId,
 }
 
-/// The views that one decree has made, however often they were raised since. They have the same
-/// layouts. Decrees, catching up and draining are matters of eras.
+/// An epoch: the view created by a decree, and all of its bumps. These views have the same layouts.
+/// Paxos, catch-up and draining are tracked per epoch.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
-pub struct Era {
+pub struct Epoch {
     /// The layout's number.
     pub layout: u64,
-    /// The number of the decree that made the era, within the layout; zero if none did.
+    /// The number of the decree that created this joint view; zero in a single view.
     pub decree: u64,
 }
 
-impl Raise {
-    /// No raise.
+impl ViewBump {
+    /// The value for a view that has not been bumped.
     pub const NONE: Self = Self { number: 0, by: NodeId(0) };
 }
 
 impl ViewId {
-    /// The first view of a layout, which no decree and no raise has changed.
+    /// The id of a layout's first view, before any decree or bump.
     pub const fn of_layout(layout: u64) -> Self {
-        Self { layout, decree: 0, raise: Raise::NONE }
+        Self { layout, decree: 0, bump: ViewBump::NONE }
     }
 
-    /// The view's era: its number without the raise.
-    pub const fn era(self) -> Era {
-        Era { layout: self.layout, decree: self.decree }
+    /// The view's epoch: its id without the bump.
+    pub const fn epoch(self) -> Epoch {
+        Epoch { layout: self.layout, decree: self.decree }
     }
 }
 
 impl fmt::Display for ViewId {
-    /// `v3`, `v3.1` with a decree, `v3.1.2n4` with the second raise, by `n4`.
+    /// Formats as `v3`, as `v3.1` after a decree, or as `v3.1.2n4` after a second bump, by `n4`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { layout, decree, raise } = self;
+        let Self { layout, decree, bump } = self;
         write!(f, "v{layout}")?;
-        if *decree > 0 || raise.number > 0 {
+        if *decree > 0 || bump.number > 0 {
             write!(f, ".{decree}")?;
         }
-        if raise.number > 0 {
-            write!(f, ".{}{}", raise.number, raise.by)?;
+        if bump.number > 0 {
+            write!(f, ".{}{}", bump.number, bump.by)?;
         }
         Ok(())
     }

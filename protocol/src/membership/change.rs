@@ -13,17 +13,17 @@ use crate::{
     rules::{Mutant, Rules},
 };
 
-/// A node's progress by its own account: claims that stay true whatever becomes of it.
+/// A node's self-reported progress. It remains valid even if the node later fails.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Progress {
-    /// The least view of its shards.
+    /// The oldest view in use by any of the node's shards.
     pub view: Option<ViewId>,
-    /// The newest joint view in which it had caught up with all that it must.
+    /// The newest joint view in which all of the node's shards have caught up.
     pub caught_up: Option<ViewId>,
 }
 
-/// The view that a decree makes of the one that it follows; `None` if it makes none, which is a
-/// peer's fault.
+/// Applies `decree` to `view`. Returns `None` if the decree is invalid in that view, which
+/// indicates a faulty peer.
 pub fn outcome(view: &View, decree: &Decree) -> Option<View> {
     match decree {
         Decree::Finish => view.finished(),
@@ -42,16 +42,15 @@ pub fn outcome(view: &View, decree: &Decree) -> Option<View> {
     }
 }
 
-/// The layout that these staged changes make of the present one. A change that only names a loss
-/// makes none. Every other one must keep the zones that the layout had with those before it, unless
-/// it accepts their loss itself: an operator who accepts what one command costs has said nothing
-/// about the others.
+/// Applies staged changes to a layout, skipping those that only declare a node lost. Zone coverage
+/// is checked after each command, because `accept_loss` on one command does not extend to the
+/// others.
 pub(crate) fn next_layout(present: &Layout, changes: &[Staged]) -> Result<Layout, LayoutError> {
     let mut commands = Vec::new();
     let mut last: Option<Layout> = None;
     for (at, staged) in changes.iter().enumerate() {
         let StagedChange::Change { command, accept_loss, force } = &staged.change else { continue };
-        if names_loss_only(&changes[..at], staged).is_some() {
+        if declares_loss_only(&changes[..at], staged).is_some() {
             continue;
         }
         commands.push(command.clone());
@@ -61,8 +60,8 @@ pub(crate) fn next_layout(present: &Layout, changes: &[Staged]) -> Result<Layout
     last.map_or_else(|| present.step(&[], true), Ok)
 }
 
-/// The layout that these commands make of the present one. Unless `accept_loss`, it must keep the
-/// zones of `before`, the layout without the last command; unless `force`, its quorums.
+/// Applies `commands` and validates the result against `before`, the layout without the last
+/// command. `accept_loss` skips the zone check, and `force` the quorum check.
 pub(crate) fn layout_with_last(
     present: &Layout,
     commands: &[Command],
@@ -80,21 +79,21 @@ pub(crate) fn layout_with_last(
     Ok(next)
 }
 
-/// The node that a staged change only names as lost (L3), because changes before it in the same
-/// decree take the node out already.
-pub(crate) fn names_loss_only(before: &[Staged], staged: &Staged) -> Option<NodeId> {
+/// Returns the node that `staged` declares lost (L3), if that is its only effect because an earlier
+/// command of the same decree already removes the node.
+pub(crate) fn declares_loss_only(before: &[Staged], staged: &Staged) -> Option<NodeId> {
     let StagedChange::Change { command, accept_loss: true, .. } = &staged.change else {
         return None;
     };
     let node = command.dead_node()?;
     let is_removal = *command == Command::Remove(node);
-    let takes_it_out =
+    let removes_node =
         |other: &Command| *other == Command::Leave(node) || other.dead_node() == Some(node);
     let mut before = before.iter().filter_map(Staged::command);
-    before.any(|other| other == command || is_removal && takes_it_out(other)).then_some(node)
+    before.any(|other| other == command || is_removal && removes_node(other)).then_some(node)
 }
 
-/// The owners that the operator named as lost.
+/// The owners that the operator declared lost, sorted.
 fn accepted_losses(changes: &[Staged]) -> Arc<[NodeId]> {
     let lost = changes.iter().filter_map(|staged| match &staged.change {
         StagedChange::Change { command, accept_loss: true, .. } => command.dead_node(),
@@ -106,8 +105,8 @@ fn accepted_losses(changes: &[Staged]) -> Arc<[NodeId]> {
     lost.into()
 }
 
-/// The nodes that must have caught up before the change of a joint view may finish.
-pub fn who_must_catch_up(view: &View) -> Vec<NodeId> {
+/// Returns the nodes that must catch up before the layout change in `view` may finish.
+pub fn nodes_to_catch_up(view: &View) -> Vec<NodeId> {
     let Some(next) = view.next() else { return Vec::new() };
     let must = |node: &NodeId| {
         let sizes = view.layout().sizes();
@@ -117,27 +116,27 @@ pub fn who_must_catch_up(view: &View) -> Vec<NodeId> {
     next.members().iter().map(|member| member.id).filter(must).collect()
 }
 
-/// Whether the change of a joint view may finish (L3).
+/// Whether the layout change in a joint view may finish (L3).
 ///
-/// All nodes that must have caught up. And of every partition enough owners in the older layout go
-/// by the joint view, so that no strict read can be answered any more that counts by the older
-/// layout alone. Whether the view was raised meanwhile does not matter: strict writes count in both
-/// layouts in every view of the era.
+/// All nodes in `must` have to be caught up. In addition, enough old owners of every partition must
+/// have adopted the joint view that no strict read can reach a quorum in the old layout alone. View
+/// bumps are irrelevant: strict writes need a quorum in both layouts throughout the epoch.
 ///
-/// `must` is the result of [`who_must_catch_up`]; `progress` gives what is known of a node.
+/// `must` is the result of [`nodes_to_catch_up`], and `progress` returns a node's last reported
+/// progress.
 pub fn may_finish(
     view: &View,
     must: &[NodeId],
     progress: impl Fn(NodeId) -> Progress,
     rules: Rules,
 ) -> bool {
-    let era = view.id().era();
+    let epoch = view.id().epoch();
     let has_caught_up = |node: &NodeId| {
         let caught_up = progress(*node).caught_up;
         if rules.mutant(Mutant::AmendKeepsProgress) {
-            return caught_up.is_some_and(|seen| seen.layout >= era.layout);
+            return caught_up.is_some_and(|seen| seen.layout >= epoch.layout);
         }
-        caught_up.is_some_and(|seen| seen.era() >= era)
+        caught_up.is_some_and(|seen| seen.epoch() >= epoch)
     };
     if view.next().is_none() || !must.iter().all(has_caught_up) {
         return false;
@@ -145,15 +144,16 @@ pub fn may_finish(
     if rules.mutant(Mutant::FinishUnseen) {
         return true;
     }
-    let goes_by_era = |node: &NodeId| {
-        view.names_lost(*node) || progress(*node).view.is_some_and(|seen| seen.era() >= era)
+    let has_adopted_epoch = |node: &NodeId| {
+        view.is_declared_lost(*node)
+            || progress(*node).view.is_some_and(|seen| seen.epoch() >= epoch)
     };
     view.layout().sizes().into_iter().all(|n| {
         let strict_r = view.layout().least_quorum(n, |bucket| bucket.strict_r);
         view.partitions().iter().all(|partition| {
             let owners = view.owners(partition, n);
             let needed = (owners.len() + 1).saturating_sub(strict_r).max(1);
-            owners.iter().filter(|owner| goes_by_era(owner)).count() >= needed
+            owners.iter().filter(|owner| has_adopted_epoch(owner)).count() >= needed
         })
     })
 }

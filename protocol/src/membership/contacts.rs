@@ -1,14 +1,14 @@
 //! Contacts: the peers that a node connects to, and their addresses.
 //!
-//! Membership knows where its nodes are (rule I2). A node that is no member yet, or none any more,
-//! is found in no layout and in no gossip. It tells its address when it dials, and is dialled back
-//! there: otherwise it could not be answered.
+//! Most addresses come from membership (rule I2), but a joining or removed node may appear in
+//! neither the layout nor gossip. Such a node announces its address when it connects, and is
+//! dialled back at that address so that it can receive responses.
 
 use alloc::{collections::BTreeMap, sync::Arc};
 
 use crate::id::NodeId;
 
-/// The addresses that a node knows beside those of its membership, and those that it dials.
+/// A node's address book: seeds, announced addresses, and the peers that it currently dials.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Contacts {
     me: NodeId,
@@ -21,18 +21,18 @@ pub struct Contacts {
 }
 
 impl Contacts {
-    /// Limit of remembered addresses that nodes have announced.
+    /// The maximum number of announced addresses to remember.
     pub const MAX_ANNOUNCED: usize = 1_024;
-    /// Limit of nodes that are dialled only because they have dialled this one.
+    /// The maximum number of peers that are dialled only because they dialled this node.
     pub const MAX_DIALLED_BACK: usize = 256;
 
-    /// The contacts of a node that has just started.
+    /// Creates an empty address book.
     pub fn new(me: NodeId) -> Self {
         let none = BTreeMap::new;
         Self { me, seeds: none(), announced: none(), dialled_back: none(), dialled: none() }
     }
 
-    /// Notes that a node has dialled this one. Returns whether it must be dialled back.
+    /// Records an inbound connection. Returns whether the peer must be dialled back.
     pub fn greeted(&mut self, node: NodeId, address: Arc<str>) -> bool {
         if self.announced.len() < Self::MAX_ANNOUNCED || self.announced.contains_key(&node) {
             self.announced.insert(node, address.clone());
@@ -40,8 +40,8 @@ impl Contacts {
         self.dial_back(node, address)
     }
 
-    /// Notes a message of a node. Returns whether the node must be dialled back at the address that
-    /// it announced last, to be answered: one that was removed must learn it.
+    /// Records a message from `node`. Returns whether the node must be dialled back at its last
+    /// announced address, for example so that a removed node learns of its removal.
     pub fn heard_from(&mut self, node: NodeId) -> bool {
         let announced = self.announced.get(&node).cloned();
         announced.is_some_and(|address| self.dial_back(node, address))
@@ -58,21 +58,21 @@ impl Contacts {
         true
     }
 
-    /// Notes which node answers at a seed's address. Returns whether that is new.
+    /// Records the node found at a seed address. Returns whether the entry is new or changed.
     pub fn seed(&mut self, node: NodeId, address: Arc<str>) -> bool {
-        // Another node that answered there before is no longer there.
+        // Forget any other node that was previously at this address.
         self.seeds.retain(|known, at| known == &node || *at != address);
         node != self.me && self.seeds.insert(node, address.clone()) != Some(address)
     }
 
-    /// Forgets the address that a node has announced, when its connection is lost. Returns whether
-    /// that changes where the node is dialled.
+    /// Stops dialling back a node whose connection has closed. Returns whether it was being dialled
+    /// back.
     pub fn closed(&mut self, node: NodeId) -> bool {
         self.dialled_back.remove(&node).is_some()
     }
 
-    /// Takes the addresses that membership has, which come before all others. Returns the nodes to
-    /// dial, with their addresses, if they are others than before.
+    /// Recomputes the peers to dial, giving precedence to the `known` addresses from membership.
+    /// Returns the peers and their addresses if they have changed.
     pub fn dial(
         &mut self,
         known: BTreeMap<NodeId, Arc<str>>,
@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_that_is_listed_nowhere_is_dialled_where_it_says_while_it_speaks() {
+    fn unlisted_node_is_dialled_back_while_connected() {
         let me = NodeId(1);
         let other = NodeId(2);
         let mut contacts = Contacts::new(me);
@@ -112,7 +112,7 @@ mod tests {
         assert_eq!(dialled(&contacts), None);
         assert!(contacts.heard_from(other));
         contacts.dial(listed.clone());
-        assert_eq!(dialled(&contacts).as_deref(), Some("host:2"), "membership knows better");
+        assert_eq!(dialled(&contacts).as_deref(), Some("host:2"), "membership takes precedence");
         assert!(contacts.dial(listed).is_none(), "nothing has changed");
     }
 }

@@ -10,52 +10,51 @@ use crate::{
     serde_fields::fixed,
 };
 
-/// The number of a ballot on one decree: rounds are compared first, then proposers.
+/// A Paxos ballot number, ordered by round and then by proposer.
 #[derive(
     Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd, Deserialize, Serialize,
 )]
 pub struct Ballot {
-    /// Counts attempts; zero is before the first.
+    /// The attempt counter; zero before the first attempt.
     pub round: u64,
     /// The proposer's id.
     #[serde(with = "fixed")]
     pub proposer: u64,
 }
 
-/// A decision of the present layout's members.
+/// A Paxos decision by the members of the current layout.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub enum Decree {
-    /// Go by the present layout and by the one that these commands make of it. A later decree of
-    /// this kind amends the change under way; without commands it aborts it.
+    /// Installs a joint view of the current layout and the result of applying `commands` to it.
+    /// During a change, this decree amends the change, or aborts it if it has no commands.
     Joint {
         /// The staged commands, in the order in which they apply.
         commands: Arc<[Staged]>,
-        /// The ids of staged changes that are settled without being carried out.
+        /// The ids of staged changes that are settled without being applied.
         withdrawn: Arc<[u128]>,
-        /// The trace of the reap rounds up to the proposer's view. The nodes that carry the decree
-        /// out may go by views that were raised differently, and all must make the same view of it.
+        /// The reap fence and floor of the proposer's view. They are part of the decree so that all
+        /// nodes derive the same view, even if they have seen different view bumps.
         reaped: Reaped,
     },
-    /// Go by the next layout alone.
+    /// Completes the change: the next layout becomes the only one.
     Finish,
 }
 
-/// A vote that a member has given.
+/// A proposal that an acceptor has accepted.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Vote {
-    /// The ballot in which it was given.
+    /// The ballot of the proposal.
     pub ballot: Ballot,
-    /// The decree that it was given to.
+    /// The accepted decree.
     pub decree: Decree,
 }
 
-/// A decree that is put to the vote.
+/// A decree proposed in Paxos phase 2.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Proposal {
     /// The decree.
     pub decree: Decree,
-    /// Whether the proposer is bound to it: the promises told of a vote for it. If not, it is the
-    /// proposer's own.
+    /// Whether Paxos forced this decree on the proposer, because a promise reported a vote for it.
     pub is_bound: bool,
 }
 

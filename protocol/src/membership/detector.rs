@@ -1,80 +1,83 @@
-//! Failure detection: a node's opinion about which peers are down (paper §4.8.3).
+//! Failure detection: tracks which peers this node suspects to be down (paper §4.8.3).
 //!
-//! The opinion chooses fallbacks and nothing else: it is never sent, and safety never depends on
-//! it. A suspected peer is still written to, and gossiped with. A node's own requests and
-//! connections outweigh the heartbeats that gossip brings: a peer that others hear and this node
-//! does not is down for this node.
+//! Suspicion is local and never gossiped. It guides the choice of fallbacks and of the layout
+//! changes to propose, but safety never depends on it. A suspected peer still receives writes and
+//! gossip. Direct observations override gossiped heartbeats: a peer that this node cannot reach is
+//! suspected even if other nodes can reach it.
 
 use alloc::{collections::BTreeMap, vec::Vec};
 use core::fmt;
 
 use crate::id::NodeId;
 
-/// An observation that a node's own requests and connections have made of a peer.
+/// A direct observation of a peer, from this node's own requests and connections.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum Evidence {
-    /// The peer answered a request while it was suspected, or gossip at any time.
-    Answered(NodeId),
-    /// The peer did not answer a request in time.
+    /// The peer responded to gossip, or to a request while it was suspected.
+    Responded(NodeId),
+    /// A request to the peer timed out.
     Silent(NodeId),
-    /// The connection to the peer was closed or refused: a silence that needs no waiting.
+    /// The connection to the peer was closed or refused, which counts as an immediate timeout.
     Closed(NodeId),
-    /// A connection to the peer was opened and it answered the handshake.
+    /// A connection to the peer completed its handshake.
     Opened(NodeId),
 }
 
-/// The cause of a suspicion. Only the same kind of observation that brought it, or a stronger one,
-/// ends it.
+/// The cause of a suspicion. A direct response clears either cause; a gossiped heartbeat clears
+/// only `Heartbeat`.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 enum Cause {
     /// The peer's heartbeat did not advance.
     Heartbeat,
-    /// The peer did not answer this node, or its connection was closed.
+    /// A request to the peer timed out, or its connection was closed.
     Silence,
 }
 
-/// An opinion about a peer.
+/// A change in whether a peer is suspected.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) struct Opinion {
+pub(crate) struct SuspicionChange {
     pub(crate) node: NodeId,
     pub(crate) suspected: bool,
 }
 
-/// The suspicions of one node, shared by its shards.
+/// A node's failure detector, shared by its shards.
 #[derive(Clone, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub(crate) struct Detector(BTreeMap<NodeId, Cause>);
 
 impl Detector {
-    /// Weighs an observation of this node. Returns the new opinion about the peer, if it changed.
-    pub(crate) fn weigh(&mut self, evidence: Evidence) -> Option<Opinion> {
+    /// Records a direct observation. Returns the peer's suspicion state if it changed.
+    pub(crate) fn observe(&mut self, evidence: Evidence) -> Option<SuspicionChange> {
         match evidence {
             Evidence::Silent(node) | Evidence::Closed(node) => {
                 let before = self.0.insert(node, Cause::Silence);
-                before.is_none().then_some(Opinion { node, suspected: true })
+                before.is_none().then_some(SuspicionChange { node, suspected: true })
             }
-            Evidence::Answered(node) | Evidence::Opened(node) => {
-                self.0.remove(&node).map(|_| Opinion { node, suspected: false })
+            Evidence::Responded(node) | Evidence::Opened(node) => {
+                self.0.remove(&node).map(|_| SuspicionChange { node, suspected: false })
             }
         }
     }
 
-    /// Weighs a peer's heartbeat, which has advanced, or has not for too long. Returns the new
-    /// opinion about the peer, if it changed.
-    pub(crate) fn weigh_heartbeat(&mut self, node: NodeId, advances: bool) -> Option<Opinion> {
+    /// Records that a peer's heartbeat has advanced or has timed out. Returns the peer's suspicion
+    /// state if it changed.
+    pub(crate) fn observe_heartbeat(
+        &mut self,
+        node: NodeId,
+        advances: bool,
+    ) -> Option<SuspicionChange> {
         match self.0.get(&node) {
             None if !advances => {
                 self.0.insert(node, Cause::Heartbeat);
-                Some(Opinion { node, suspected: true })
+                Some(SuspicionChange { node, suspected: true })
             }
             Some(Cause::Heartbeat) if advances => {
                 self.0.remove(&node);
-                Some(Opinion { node, suspected: false })
+                Some(SuspicionChange { node, suspected: false })
             }
             None | Some(_) => None,
         }
     }
 
-    /// Whether the peer is suspected.
     pub(crate) fn suspects(&self, node: NodeId) -> bool {
         self.0.contains_key(&node)
     }
@@ -88,7 +91,7 @@ impl Detector {
 impl fmt::Display for Evidence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Answered(node) => write!(f, "{node} answered"),
+            Self::Responded(node) => write!(f, "{node} answered"),
             Self::Silent(node) => write!(f, "{node} silent"),
             Self::Closed(node) => write!(f, "{node} closed"),
             Self::Opened(node) => write!(f, "{node} opened"),
@@ -102,27 +105,27 @@ mod tests {
 
     const PEER: NodeId = NodeId(2);
 
-    fn opinion(suspected: bool) -> Option<Opinion> {
-        Some(Opinion { node: PEER, suspected })
+    fn changed_to(suspected: bool) -> Option<SuspicionChange> {
+        Some(SuspicionChange { node: PEER, suspected })
     }
 
     #[test]
-    fn a_silence_of_its_own_is_not_outweighed_by_a_heartbeat_that_others_pass_on() {
+    fn gossiped_heartbeat_does_not_clear_a_direct_suspicion() {
         let mut detector = Detector::default();
-        assert_eq!(detector.weigh(Evidence::Closed(PEER)), opinion(true));
-        assert_eq!(detector.weigh_heartbeat(PEER, true), None);
+        assert_eq!(detector.observe(Evidence::Closed(PEER)), changed_to(true));
+        assert_eq!(detector.observe_heartbeat(PEER, true), None);
         assert!(detector.suspects(PEER));
-        assert_eq!(detector.weigh(Evidence::Opened(PEER)), opinion(false));
+        assert_eq!(detector.observe(Evidence::Opened(PEER)), changed_to(false));
     }
 
     #[test]
-    fn a_heartbeat_that_stopped_is_taken_back_by_one_that_advances_or_by_an_answer() {
+    fn heartbeat_suspicion_is_cleared_by_a_heartbeat_or_response() {
         let mut detector = Detector::default();
-        assert_eq!(detector.weigh_heartbeat(PEER, false), opinion(true));
-        assert_eq!(detector.weigh_heartbeat(PEER, false), None);
-        assert_eq!(detector.weigh_heartbeat(PEER, true), opinion(false));
-        detector.weigh_heartbeat(PEER, false);
-        assert_eq!(detector.weigh(Evidence::Opened(PEER)), opinion(false));
+        assert_eq!(detector.observe_heartbeat(PEER, false), changed_to(true));
+        assert_eq!(detector.observe_heartbeat(PEER, false), None);
+        assert_eq!(detector.observe_heartbeat(PEER, true), changed_to(false));
+        detector.observe_heartbeat(PEER, false);
+        assert_eq!(detector.observe(Evidence::Opened(PEER)), changed_to(false));
         assert_eq!(detector.suspected(), []);
     }
 }

@@ -1,4 +1,4 @@
-//! Messages between the memberships of nodes: gossip, views, and the ballots on decrees.
+//! Membership messages: gossip, view exchange, Paxos and clock queries.
 
 use alloc::sync::Arc;
 use core::fmt;
@@ -17,57 +17,56 @@ use crate::{
     serde_fields::{ascending, ascending_by},
 };
 
-/// A node's knowledge in digest: the receiver finds out what either of them lacks.
+/// A summary of a node's gossip state, from which the receiver computes the updates to send.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct GossipDigest {
     /// A digest of each row that the node has, ascending by node.
     #[serde(deserialize_with = "sorted_rows")]
     pub row_digests: Arc<[RowDigest]>,
-    /// The ids of the staged changes that it knows, ascending.
+    /// The ids of the node's staged changes, ascending.
     #[serde(deserialize_with = "sorted_ids")]
     pub staged: Arc<[u128]>,
 }
 
-/// A message from one node's membership to another's. Any may be lost, delayed or duplicated.
+/// A membership message between two nodes. It may be lost, delayed or duplicated.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub enum MemberMessage {
-    /// The sender's knowledge, in digest.
+    /// Starts a gossip exchange.
     Gossip {
-        /// The digest.
+        /// A summary of the sender's gossip state.
         digest: GossipDigest,
-        /// The view that the sender goes by and the hash of its newest layout; `None` if it has no
-        /// view.
+        /// The sender's view id and the hash of its newest layout; `None` if it has no view.
         view: Option<(ViewId, LayoutHash)>,
     },
-    /// News that the receiver lacks, as its digest shows.
+    /// Updates that the receiver is missing, according to its digest.
     GossipOk {
-        /// The numbers of nodes of which nothing else is new.
+        /// Heartbeats for rows that are otherwise unchanged.
         beats: Arc<[Beat]>,
-        /// Rows of which more than the heartbeat is new.
+        /// Rows that differ in more than the heartbeat.
         rows: Arc<[Row]>,
-        /// Staged changes that the digest did not name.
+        /// Staged changes that are missing from the digest.
         staged: Arc<[Staged]>,
-        /// The sender's own digest, in the first answer: the receiver answers with what the sender
-        /// lacks, and without a digest.
+        /// The sender's own digest, set only in the first response of an exchange. The receiver
+        /// replies with the updates that the sender is missing.
         wants: Option<GossipDigest>,
     },
-    /// Asks for the view that the receiver goes by.
+    /// Requests the receiver's current view.
     AskView,
-    /// The view that the sender goes by.
+    /// The sender's current view.
     View(Arc<View>),
-    /// Asks for a promise to vote in no lower ballot on the decree that follows this view.
+    /// Paxos phase 1a: requests a promise to reject lower ballots in this view's epoch.
     Prepare(ViewId, Ballot),
-    /// Gives the promise, and tells the sender's last vote on that decree.
+    /// Paxos phase 1b: promises the ballot and reports the sender's last vote.
     Promise(ViewId, Ballot, Option<Vote>),
-    /// Asks for a vote.
+    /// Paxos phase 2a: requests a vote for the proposal.
     Accept(ViewId, Ballot, Proposal),
-    /// Gives the vote.
+    /// Paxos phase 2b: votes for the ballot's proposal.
     Accepted(ViewId, Ballot),
-    /// Refuses a promise or a vote: the sender has promised this higher ballot.
+    /// Rejects a `Prepare` or `Accept` because the sender has promised this higher ballot.
     Rejected(ViewId, Ballot),
-    /// Asks for the receiver's wall clock.
+    /// Requests the receiver's wall-clock time.
     AskClock,
-    /// The sender's wall clock, in milliseconds since 1970.
+    /// The sender's wall clock, in milliseconds since the Unix epoch.
     Clock(u64),
 }
 

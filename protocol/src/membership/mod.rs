@@ -3,12 +3,12 @@
 //! Each node runs one [`Membership`] state machine (`machine/`) beside its shards. *Gossip* spreads
 //! a row of status for every node (`roster.rs`) and the changes that operators have staged. A
 //! *decree* is one Paxos decision (`paxos.rs`). A layout change takes two: the first installs a
-//! joint view of the present and the next layout, and the second, once the new owners have caught
+//! joint view of the current and the next layout, and the second, once the new owners have caught
 //! up, the next layout alone (`change.rs`). A view is durable before any shard uses it.
 //!
 //! *Failure detection* is local to each node and does not affect safety (`detector.rs`). A node
-//! compares its store's history of process runs with what its peers remember, to detect a cloned or
-//! rolled-back disk (`runs.rs`).
+//! compares its store's incarnation history with the incarnations that its peers have seen, to
+//! detect a cloned or rolled-back disk (`runs.rs`).
 //!
 //! A node without a view is not yet a member: it fetches one from its seeds, and stages its own
 //! join if it is configured to. A node that is no longer a member hands off its data, and is then
@@ -33,15 +33,21 @@ mod machine;
 mod mutants;
 
 pub use self::{
-    change::{Progress, may_finish, outcome, who_must_catch_up},
+    change::{Progress, may_finish, nodes_to_catch_up, outcome},
     contacts::Contacts,
     decree::{Ballot, Decree, Proposal, Vote},
     detector::Evidence,
     machine::{CLOCK_MARGIN_MS, MemberConfig, Membership},
     message::{GossipDigest, MemberMessage},
     roster::{Beat, Label, Row, RowDigest, Status},
-    runs::{Claim, Past, Run, Sighting, Sightings, Testimony, judge},
+    runs::{
+        Claim, IdentityResponse, IncarnationHistory, LastSeenIncarnation, LastSeenIncarnations,
+        Run, judge,
+    },
     selection::{ChangePreview, Disposition},
-    step::{Choice, MemberEffect, MemberEffects, MemberInput, MemberTicket, MemberTimer, Saved},
+    step::{
+        Choice, MemberEffect, MemberEffects, MemberInput, MemberSyncToken, MemberTimer,
+        PersistentState,
+    },
 };
 pub use crate::layout::{Staged, StagedChange};

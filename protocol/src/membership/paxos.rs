@@ -1,11 +1,10 @@
-//! Single-decree Paxos among the members of the present layout: it decides which change comes next.
+//! Single-decree Paxos: the members of the current layout decide the next layout change.
 //!
-//! There is one decree at a time: the one that follows the view that a node goes by, however often
-//! that was raised. A node votes on that decree only. It answers a message about an earlier decree
-//! with its view, which is that decree's outcome or a later one, and only then has it forgotten its
-//! votes on it: so nobody can be brought to vote twice on one decree. Promises and votes are on
-//! disk before they are sent. Only layout changes need a majority: the side of a partition that
-//! lacks one goes on taking every read and write.
+//! There is one Paxos instance per epoch, and a node votes only in that of its current epoch. It
+//! discards its votes only when it adopts the outcome or a later view. From then on it responds to
+//! messages for the old instance with its view, so it can never vote there again. Promises and
+//! votes are fsynced before they are sent. Only layout changes need this majority: the minority
+//! side of a network partition keeps accepting reads and writes.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +14,7 @@ use crate::{
     rules::{Mutant, Rules},
 };
 
-/// An acceptor of the decree that follows a node's view: its promise and its last vote.
+/// The Paxos acceptor state for the current epoch: the promised ballot and the last vote.
 #[derive(Clone, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub(crate) struct Acceptor {
     pub(crate) promised: Ballot,
@@ -23,55 +22,54 @@ pub(crate) struct Acceptor {
 }
 
 impl Acceptor {
-    /// Answers a request for a promise, and returns whether it is given. It must be on disk before
-    /// it is sent.
+    /// Handles a prepare request (phase 1) and returns whether `ballot` is promised. The caller
+    /// must persist the promise before sending it.
     pub(crate) fn prepare(&mut self, ballot: Ballot, rules: Rules) -> bool {
         if rules.mutant(Mutant::TwoDecrees) {
             *self = Self::default();
         }
-        let gives = ballot >= self.promised;
-        if gives {
+        let is_granted = ballot >= self.promised;
+        if is_granted {
             self.promised = ballot;
         }
-        gives
+        is_granted
     }
 
-    /// Answers a request for a vote, and returns whether it is given. It must be on disk before it
-    /// is sent.
+    /// Handles an accept request (phase 2) and returns whether `decree` is accepted. The caller
+    /// must persist the vote before sending it.
     pub(crate) fn accept(&mut self, ballot: Ballot, decree: Decree) -> bool {
-        let gives = ballot >= self.promised;
-        if gives {
+        let is_granted = ballot >= self.promised;
+        if is_granted {
             self.promised = ballot;
             self.accepted = Some(Vote { ballot, decree });
         }
-        gives
+        is_granted
     }
 }
 
-/// One attempt of a proposer to have a decree decided.
+/// The Paxos proposer state for one ballot.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub(crate) struct Proposer {
     pub(crate) ballot: Ballot,
-    /// The decree that the proposer itself wants.
+    /// The decree to propose if no promise reports an earlier vote.
     wanted: Decree,
-    /// The members that have promised, each with the last vote that it told of.
+    /// The members that have promised, each with its last vote.
     promises: BTreeMap<NodeId, Option<Vote>>,
-    /// The decree that is put to the vote, once a majority has promised.
+    /// The decree proposed in phase 2, once a majority has promised.
     pub(crate) proposed: Option<Decree>,
     votes: BTreeSet<NodeId>,
 }
 
 impl Proposer {
-    /// An attempt to have `wanted` decided. It may end with what another proposer wanted.
+    /// Starts a ballot for `wanted`. The ballot may end up deciding another proposer's decree.
     pub(crate) fn new(ballot: Ballot, wanted: Decree) -> Self {
         let promises = BTreeMap::new();
         let votes = BTreeSet::new();
         Self { ballot, wanted, promises, proposed: None, votes }
     }
 
-    /// Counts a promise. The one that makes the majority returns the decree to put to the vote: of
-    /// the votes that the promises tell of the one in the highest ballot, to which the attempt is
-    /// bound, or else the decree that the proposer wants.
+    /// Records a promise, and returns the proposal when a majority is first reached. The proposal
+    /// is the reported vote with the highest ballot, or the proposer's own decree if there is none.
     pub(crate) fn count_promise(
         &mut self,
         from: NodeId,
@@ -90,12 +88,11 @@ impl Proposer {
         Some(Proposal { decree, is_bound })
     }
 
-    /// The number of votes.
     pub(crate) fn votes(&self) -> usize {
         self.votes.len()
     }
 
-    /// Counts a vote. The one that makes the majority returns the decree that is decided.
+    /// Records a vote, and returns the decided decree when the count reaches `majority`.
     pub(crate) fn count_vote(&mut self, from: NodeId, majority: usize) -> Option<Decree> {
         self.votes.insert(from);
         if self.votes.len() == majority { self.proposed.clone() } else { None }
@@ -112,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn an_acceptor_votes_in_no_ballot_below_its_promise() {
+    fn acceptor_rejects_ballots_below_its_promise() {
         let mut acceptor = Acceptor::default();
         let sound = Rules::sound();
         assert!(acceptor.prepare(ballot(2, 1), sound));
@@ -124,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proposer_takes_up_the_newest_vote_that_it_hears_of() {
+    fn proposer_adopts_the_highest_reported_vote() {
         let abort =
             Decree::Joint { commands: [].into(), withdrawn: [].into(), reaped: Reaped::default() };
         let mut proposer = Proposer::new(ballot(3, 1), Decree::Finish);
@@ -132,7 +129,7 @@ mod tests {
         let vote = Some(Vote { ballot: ballot(1, 2), decree: abort.clone() });
         let bound = Proposal { decree: abort.clone(), is_bound: true };
         assert_eq!(proposer.count_promise(NodeId(2), vote, 2), Some(bound));
-        assert_eq!(proposer.count_promise(NodeId(3), None, 2), None, "it is put to the vote once");
+        assert_eq!(proposer.count_promise(NodeId(3), None, 2), None, "proposed only once");
         assert_eq!(proposer.count_vote(NodeId(1), 2), None);
         assert_eq!(proposer.count_vote(NodeId(1), 2), None, "a vote counts once");
         assert_eq!(proposer.votes(), 1);

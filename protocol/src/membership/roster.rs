@@ -1,9 +1,8 @@
-//! The roster: a row for every node that this one knows of, and how two rosters become one (paper
-//! §4.8.1).
+//! The roster: the gossiped state of every known node, one row each (paper §4.8.1).
 //!
-//! Every field of a row is merged by a rule that does not depend on the order of arrival, so gossip
-//! may be lost, late or repeated: of numbers the greater one wins, of statuses the higher rank, and
-//! of labels that of the newest run, where ties go by the value.
+//! Merging rows is commutative and idempotent, so gossip may be lost, delayed or duplicated.
+//! Counters and statuses merge to their maximum. The label comes from the newest incarnation, with
+//! ties broken by value.
 
 use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
 use core::fmt;
@@ -19,86 +18,86 @@ use crate::{
     serde_fields::fixed,
 };
 
-/// A node's place in the cluster. Ranks only rise: *removed* is the end, and its id never returns.
+/// A node's membership status. It only advances, and the id of a removed node is never reused.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub enum Status {
-    /// Known, and no member yet.
+    /// Known through gossip, but not yet a member.
     Joining,
     /// A member.
     Up,
-    /// A member of the older layout only, or a former one that drains.
+    /// A member of the old layout only, or a former member that is draining.
     Leaving,
-    /// No member any more, and drained or given up.
+    /// A former member that has drained or has been forgotten.
     Removed,
 }
 
-/// Everything that is known of one node.
+/// The gossiped state of one node.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Row {
     /// The node.
     pub node: NodeId,
-    /// Advances with each gossip period of the node. It is not persisted: a node that hears of a
-    /// heartbeat of its own beyond what it has sent goes on from there.
+    /// Incremented by the node in every gossip period. It is not persisted: a restarted node
+    /// resumes from the highest value that its peers report.
     pub heartbeat: u64,
-    /// The node's newest run, as far as it is known.
+    /// The node's newest known incarnation.
     pub run: Run,
-    /// The node's name and address in that run.
+    /// The node's name and address in that incarnation.
     pub label: Label,
-    /// The node's place in the cluster.
+    /// The node's membership status.
     pub status: Status,
-    /// The least view of its shards.
+    /// The oldest view in use by any of the node's shards.
     pub view: Option<ViewId>,
-    /// The newest joint view in which it had caught up with all that it must.
+    /// The newest joint view in which all of the node's shards have caught up.
     pub caught_up: Option<ViewId>,
 }
 
-/// A node's name and address. They do not change while it runs.
+/// A node's name and address, which are fixed for an incarnation.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Label {
-    /// The node's name for people.
+    /// The node's human-readable name.
     pub name: Arc<str>,
-    /// The address under which it can be reached; empty if unknown.
+    /// The node's advertised address; empty if unknown.
     pub address: Arc<str>,
 }
 
-/// The numbers of a row that advance all the time.
+/// A heartbeat update: the frequently changing counters of a [`Row`].
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Beat {
     /// The node.
     pub node: NodeId,
-    /// Its heartbeat.
+    /// The node's heartbeat counter.
     pub heartbeat: u64,
-    /// The number of its run.
+    /// The start counter of the node's incarnation.
     pub start: u64,
-    /// The durable commits of its store in that run.
+    /// The store's durable commit count in that incarnation.
     pub commits: u64,
 }
 
-/// A row in digest: enough to see which of two nodes knows more.
+/// A summary of a [`Row`], from which a peer decides whether to send an update.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct RowDigest {
     /// The node.
     pub node: NodeId,
-    /// Its heartbeat.
+    /// The node's heartbeat counter.
     pub heartbeat: u64,
-    /// A hash of the other fields.
+    /// A hash of the row's other fields, except the commit count.
     #[serde(with = "fixed")]
     pub rest: u64,
 }
 
-/// The rows that a node holds, by node.
+/// The rows of all known nodes, by node id.
 #[derive(Clone, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub(crate) struct Roster(BTreeMap<NodeId, Row>);
 
-/// The fields that merging a row has changed.
+/// The fields of a row that a merge changed.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub(crate) struct News {
+pub(crate) struct RowChanges {
     pub(crate) heartbeat: bool,
     pub(crate) label: bool,
 }
 
 impl Row {
-    /// The row of a node of which nothing but name and address is known.
+    /// Creates the initial row for a node from its name and address.
     pub fn new(node: NodeId, name: Arc<str>, address: Arc<str>) -> Self {
         Self {
             node,
@@ -111,7 +110,7 @@ impl Row {
         }
     }
 
-    /// The row in digest.
+    /// Computes the row's digest.
     pub fn digest(&self) -> RowDigest {
         let mut hasher = Xxh3::new();
         let Label { name, address } = &self.label;
@@ -124,16 +123,16 @@ impl Row {
         }
         hasher.update(&[self.status as u8]);
         for view in [self.view, self.caught_up] {
-            let ViewId { layout, decree, raise } = view.unwrap_or(ViewId::of_layout(0));
-            for number in [layout, decree, raise.number, raise.by.0] {
+            let ViewId { layout, decree, bump } = view.unwrap_or(ViewId::of_layout(0));
+            for number in [layout, decree, bump.number, bump.by.0] {
                 hasher.update(&number.to_le_bytes());
             }
         }
         RowDigest { node: self.node, heartbeat: self.heartbeat, rest: hasher.digest() }
     }
 
-    /// Takes over every field of the other row that is newer.
-    fn merge(&mut self, other: &Self, rules: Rules) -> News {
+    /// Merges `other` into this row, keeping the newer value of each field.
+    fn merge(&mut self, other: &Self, rules: Rules) -> RowChanges {
         if rules.mutant(Mutant::GossipOverwritesNewer) {
             #[cfg(feature = "mutants")]
             return self.overwrite(other);
@@ -149,7 +148,10 @@ impl Row {
             self.label = other.label.clone();
         }
         self.run = self.run.max(other.run);
-        News { heartbeat: self.heartbeat > before.heartbeat, label: self.label != before.label }
+        RowChanges {
+            heartbeat: self.heartbeat > before.heartbeat,
+            label: self.label != before.label,
+        }
     }
 }
 
@@ -166,17 +168,17 @@ impl Roster {
         self.0.values()
     }
 
-    /// Adds the row of a node that is not known yet; a row that is there stays.
+    /// Inserts a row unless its node already has one.
     pub(crate) fn add(&mut self, row: Row) {
         self.0.entry(row.node).or_insert(row);
     }
 
-    pub(crate) fn merge(&mut self, row: &Row, rules: Rules) -> News {
+    pub(crate) fn merge(&mut self, row: &Row, rules: Rules) -> RowChanges {
         match self.0.get_mut(&row.node) {
             Some(known) => known.merge(row, rules),
             None => {
                 self.0.insert(row.node, row.clone());
-                News { heartbeat: true, label: true }
+                RowChanges { heartbeat: true, label: true }
             }
         }
     }
@@ -186,9 +188,9 @@ impl Roster {
         self.0.values().map(Row::digest).collect()
     }
 
-    /// The news for a node with these digests: heartbeats where nothing else is new, else whole
-    /// rows.
-    pub(crate) fn lacked_by(&self, digests: &[RowDigest]) -> (Vec<Beat>, Vec<Row>) {
+    /// Returns the updates for a peer that sent `digests`: a [`Beat`] if only the heartbeat is
+    /// newer, and the full row if other fields differ.
+    pub(crate) fn updates_for(&self, digests: &[RowDigest]) -> (Vec<Beat>, Vec<Row>) {
         let mut beats = Vec::new();
         let mut rows = Vec::new();
         for row in self.0.values() {

@@ -1,11 +1,11 @@
-//! Process runs: detects a cloned or rolled-back store by comparing its history with what peers
-//! remember (rule I3).
+//! Incarnation history: detects a cloned or rolled-back store by comparing its history with the
+//! incarnations that peers have seen (rule I3).
 //!
-//! A node is its disk, and a disk can be copied, or put back to an earlier state. So a store lists
-//! its runs with the number of durable commits at the end of each, and peers remember the last run
-//! of every node. A run whose store does not list what a peer remembers has another past: the store
-//! is *behind*. While another run of the same node answers, a newcomer waits: one of the two is a
-//! copy, or the older process is still ending.
+//! A node's identity lives on its disk, and a disk can be cloned or restored from a snapshot. Each
+//! store therefore records its incarnations with their final commit counts, and peers remember the
+//! latest incarnation of every node. A store that lacks an incarnation or commits that a peer has
+//! seen is *behind*. A starting process also waits while another incarnation of its node responds:
+//! either one of them is a clone, or the old process is still shutting down.
 
 use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
 use core::fmt;
@@ -17,91 +17,93 @@ use crate::{
     rules::{Mutant, Rules},
 };
 
-/// One run of a node's process. A greater one is newer, or is known further.
+/// One incarnation of a node's process and its commit count. Ordered from oldest to newest, then by
+/// commit count.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Run {
-    /// The number of the store's starts up to this one; zero where no run is known.
+    /// The store's start counter for this incarnation; zero if the incarnation is unknown.
     pub start: u64,
-    /// The incarnation of the run.
+    /// The incarnation's id.
     pub incarnation: Incarnation,
-    /// The store's durable commits, of all runs, by the end of this one or so far.
+    /// The store's cumulative count of durable commits, as last observed in this incarnation.
     pub commits: u64,
 }
 
-/// A run of a node, and where it was reached.
+/// The latest observed incarnation of a node, and its address.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
-pub struct Sighting {
+pub struct LastSeenIncarnation {
     /// The node.
     pub node: NodeId,
-    /// Its run.
+    /// The incarnation and its commit count.
     pub run: Run,
-    /// The address that it told.
+    /// The address that the node advertised.
     pub address: Arc<str>,
 }
 
-/// The last run that is known of each node.
+/// The latest observed incarnation of each node.
 #[derive(Clone, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
-pub struct Sightings(BTreeMap<NodeId, Sighting>);
+pub struct LastSeenIncarnations(BTreeMap<NodeId, LastSeenIncarnation>);
 
-/// The runs that a store lists, oldest first: the newest [`Past::MAX`].
+/// A store's most recent incarnations, oldest first, at most [`Self::MAX`].
 #[derive(Clone, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
-pub struct Past(Vec<Run>);
+pub struct IncarnationHistory(Vec<Run>);
 
-/// The answer of whoever was asked about a node that is about to run.
+/// A peer's response to the identity query of a starting node.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Testimony {
-    /// The node that answers, its run, and the address where it was asked.
-    pub from: Sighting,
-    /// Whether it waits itself, and serves nothing yet.
+pub struct IdentityResponse {
+    /// The responder's id, incarnation and address.
+    pub from: LastSeenIncarnation,
+    /// Whether the responder is itself still waiting to start serving.
     pub waits: bool,
-    /// The last run that it knows of the node in question.
-    pub knows: Option<Sighting>,
+    /// The latest incarnation of the starting node that the responder has seen.
+    pub knows: Option<LastSeenIncarnation>,
 }
 
-/// What a node that is about to run may do.
+/// The result of a starting node's identity check.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Claim {
-    /// Nobody objects: it may serve.
+    /// No conflict was found, so the node may serve.
     Free,
-    /// Another run of the same node answers: it waits.
-    Held(Sighting),
-    /// Its store lacks this run, or what this run had committed: it serves nothing.
-    Behind(Sighting),
+    /// Another incarnation of the same node is running, so this one must wait.
+    Held(LastSeenIncarnation),
+    /// The store lacks this incarnation or some of its commits, so the node must not serve.
+    Behind(LastSeenIncarnation),
 }
 
 impl Run {
-    /// The run of a node of which none is known.
+    /// The placeholder for a node whose incarnation is unknown.
     pub const UNKNOWN: Self = Self { start: 0, incarnation: Incarnation(0), commits: 0 };
 
-    /// Whether this run began after the other, or beside it where this one takes precedence.
+    /// Whether this incarnation is newer than `other`. Ties are broken by incarnation id.
     pub fn follows(&self, other: &Self) -> bool {
         (self.start, self.incarnation) > (other.start, other.incarnation)
     }
 }
 
-impl Past {
-    /// The number of runs that a store remembers.
+impl IncarnationHistory {
+    /// The maximum number of incarnations that a store records.
     pub const MAX: usize = 16;
 
-    /// The past with these runs; `None` if their numbers do not ascend, or they are too many.
+    /// Creates a history. Returns `None` if the start counters are not strictly ascending or there
+    /// are more than [`Self::MAX`] entries.
     pub fn new(runs: Vec<Run>) -> Option<Self> {
         let ascends = runs.is_sorted_by(|a, b| a.start < b.start);
         (ascends && runs.len() <= Self::MAX).then_some(Self(runs))
     }
 
-    /// The runs, oldest first.
+    /// The incarnations, oldest first.
     pub fn runs(&self) -> &[Run] {
         &self.0
     }
 
-    /// The newest run.
+    /// The newest incarnation, or [`Run::UNKNOWN`] if the history is empty.
     pub fn last(&self) -> Run {
         self.0.last().copied().unwrap_or(Run::UNKNOWN)
     }
 
-    /// This past with the newest run as far as `commits`.
+    /// Returns a copy with the newest incarnation's commit count advanced to `commits`.
     #[must_use]
-    pub fn as_far_as(&self, commits: u64) -> Self {
+    pub fn with_commits(&self, commits: u64) -> Self {
         let mut runs = self.0.clone();
         if let Some(last) = runs.last_mut() {
             last.commits = last.commits.max(commits);
@@ -109,12 +111,13 @@ impl Past {
         Self(runs)
     }
 
-    /// This past with one more run, which finds so many `commits` in the store.
+    /// Returns a copy with a new incarnation appended. `commits` is the store's commit count at
+    /// startup.
     #[must_use]
     pub fn begin(&self, incarnation: Incarnation, commits: u64) -> Self {
         let mut runs = self.0.clone();
         if let Some(last) = runs.last_mut() {
-            // What a crash did not leave was never told either.
+            // Peers learn only of durable commits, so none has seen a count lost in a crash.
             last.commits = last.commits.max(commits);
         }
         runs.push(Run { start: self.last().start + 1, incarnation, commits });
@@ -122,8 +125,8 @@ impl Past {
         Self(runs.split_off(oldest))
     }
 
-    /// Whether a store with this past has all that the run had made durable when it was last heard
-    /// of. A run that is older than all that are listed is believed.
+    /// Whether this history includes the incarnation `known` and all of its commits. An incarnation
+    /// that predates the recorded history is assumed to be included.
     pub fn holds(&self, known: &Run, rules: Rules) -> bool {
         if rules.mutant(Mutant::RolledBackKeepsIdentity) {
             return true;
@@ -134,86 +137,91 @@ impl Past {
         }
     }
 
-    /// The past of a store whose operator accepts that it lacks this run: a new one begins after
-    /// it, and nobody can ask for an older one.
+    /// Starts a new history after the operator has accepted that the store lacks `lost`. That
+    /// incarnation and all earlier ones predate the new history, so they pass the check.
     #[must_use]
     pub fn begin_after(lost: &Run, incarnation: Incarnation, commits: u64) -> Self {
         Self(Vec::from([Run { start: lost.start + 1, incarnation, commits }]))
     }
 }
 
-impl Sightings {
-    /// The last run that is known of a node.
-    pub fn last(&self, node: NodeId) -> Option<&Sighting> {
+impl LastSeenIncarnations {
+    /// The latest observed incarnation of `node`.
+    pub fn last(&self, node: NodeId) -> Option<&LastSeenIncarnation> {
         self.0.get(&node)
     }
 
-    /// All runs, by node.
-    pub fn iter(&self) -> impl Iterator<Item = &Sighting> {
+    /// Iterates over all entries in order of node id.
+    pub fn iter(&self) -> impl Iterator<Item = &LastSeenIncarnation> {
         self.0.values()
     }
 
-    /// Takes note of a run that others have taken, or of how far one is.
-    pub fn learn(&mut self, sighting: Sighting) {
-        match self.0.get_mut(&sighting.node) {
-            Some(known) if known.run >= sighting.run => {}
-            Some(known) => *known = sighting,
-            None => drop(self.0.insert(sighting.node, sighting)),
+    /// Records an incarnation or commit count without validating it, unless a newer one is known.
+    pub fn learn(&mut self, last_seen: LastSeenIncarnation) {
+        match self.0.get_mut(&last_seen.node) {
+            Some(known) if known.run >= last_seen.run => {}
+            Some(known) => *known = last_seen,
+            None => drop(self.0.insert(last_seen.node, last_seen)),
         }
     }
 
-    /// Takes the newest run of a node with this past.
+    /// Validates a node's history and records its newest incarnation.
     ///
     /// # Errors
-    /// The last known run, which that past lacks: its store is behind (rule I3).
+    /// Returns the last seen incarnation if the history does not include it, which means that the
+    /// node's store is behind (rule I3).
     pub fn take(
         &mut self,
         node: NodeId,
         address: &str,
-        past: &Past,
+        history: &IncarnationHistory,
         rules: Rules,
-    ) -> Result<(), Sighting> {
-        if let Some(known) = self.0.get(&node).filter(|known| !past.holds(&known.run, rules)) {
+    ) -> Result<(), LastSeenIncarnation> {
+        if let Some(known) = self.0.get(&node).filter(|known| !history.holds(&known.run, rules)) {
             return Err(known.clone());
         }
-        self.learn(Sighting { node, run: past.last(), address: address.into() });
+        self.learn(LastSeenIncarnation { node, run: history.last(), address: address.into() });
         Ok(())
     }
 
-    /// Whether a newer run of the node is known than this one.
+    /// Whether an incarnation of `node` newer than `run` has been seen.
     pub fn is_outdated(&self, node: NodeId, run: &Run) -> bool {
         self.0.get(&node).is_some_and(|known| known.run.follows(run))
     }
 }
 
-impl FromIterator<Sighting> for Sightings {
-    fn from_iter<I: IntoIterator<Item = Sighting>>(sightings: I) -> Self {
+impl FromIterator<LastSeenIncarnation> for LastSeenIncarnations {
+    fn from_iter<I: IntoIterator<Item = LastSeenIncarnation>>(entries: I) -> Self {
         let mut all = Self::default();
-        sightings.into_iter().for_each(|sighting| all.learn(sighting));
+        entries.into_iter().for_each(|last_seen| all.learn(last_seen));
         all
     }
 }
 
-/// Decides whether a node may serve in the newest run of its `past`, by what those say who
-/// answered.
+/// Decides from the peers' responses whether a starting node may serve.
 ///
-/// Whoever serves goes first. Of two that wait for each other the one whose store has been further
-/// does.
-pub fn judge(node: NodeId, past: &Past, heard: &[Testimony], rules: Rules) -> Claim {
-    let mine = past.last();
+/// An incarnation that is already serving takes precedence. If two are waiting for each other, the
+/// one with the more advanced store wins.
+pub fn judge(
+    node: NodeId,
+    history: &IncarnationHistory,
+    responses: &[IdentityResponse],
+    rules: Rules,
+) -> Claim {
+    let mine = history.last();
     let rank = |run: &Run| (run.start, run.commits, run.incarnation);
-    let holds = |other: &&Testimony| {
-        let Sighting { node: who, run, .. } = &other.from;
+    let holds = |other: &&IdentityResponse| {
+        let LastSeenIncarnation { node: who, run, .. } = &other.from;
         *who == node
             && run.incarnation != mine.incarnation
             && (!other.waits || rank(run) > rank(&mine))
     };
-    if let Some(other) = heard.iter().find(holds) {
+    if let Some(other) = responses.iter().find(holds) {
         return Claim::Held(other.from.clone());
     }
-    let known = heard.iter().filter_map(|other| other.knows.as_ref());
+    let known = responses.iter().filter_map(|other| other.knows.as_ref());
     let lacking =
-        known.filter(|known| !past.holds(&known.run, rules)).max_by_key(|known| known.run);
+        known.filter(|known| !history.holds(&known.run, rules)).max_by_key(|known| known.run);
     lacking.map_or(Claim::Free, |known| Claim::Behind(known.clone()))
 }
 
@@ -224,7 +232,7 @@ impl fmt::Display for Run {
     }
 }
 
-impl fmt::Display for Sighting {
+impl fmt::Display for LastSeenIncarnation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} at {}, {}", self.node, self.address, self.run)
     }
@@ -241,25 +249,28 @@ mod tests {
         Run { start, incarnation: Incarnation(incarnation), commits }
     }
 
-    /// A store that was started twice, with 10 and 20 commits by the end.
-    fn twice() -> Past {
-        Past::default().begin(Incarnation(1), 0).begin(Incarnation(2), 10).as_far_as(20)
+    /// The history of a store with two incarnations, which ended at 10 and 20 commits.
+    fn twice() -> IncarnationHistory {
+        IncarnationHistory::default()
+            .begin(Incarnation(1), 0)
+            .begin(Incarnation(2), 10)
+            .with_commits(20)
     }
 
-    fn sighting(node: u64, run: Run) -> Sighting {
-        Sighting { node: NodeId(node), run, address: "host:1".into() }
+    fn last_seen(node: u64, run: Run) -> LastSeenIncarnation {
+        LastSeenIncarnation { node: NodeId(node), run, address: "host:1".into() }
     }
 
-    fn peer(knows: Run) -> Testimony {
-        Testimony {
-            from: sighting(2, run(1, 99, 0)),
+    fn peer(knows: Run) -> IdentityResponse {
+        IdentityResponse {
+            from: last_seen(2, run(1, 99, 0)),
             waits: false,
-            knows: Some(sighting(1, knows)),
+            knows: Some(last_seen(1, knows)),
         }
     }
 
     #[test]
-    fn a_restart_holds_all_that_was_told_before_and_an_earlier_state_does_not() {
+    fn history_includes_only_recorded_incarnations_and_commits() {
         let next = twice().begin(Incarnation(3), 25);
         for known in [run(1, 1, 10), run(2, 2, 20), run(2, 2, 25), Run::UNKNOWN] {
             assert!(next.holds(&known, SOUND), "{known}");
@@ -270,42 +281,46 @@ mod tests {
     }
 
     #[test]
-    fn who_is_behind_stays_so_however_often_it_starts() {
+    fn rolled_back_store_stays_behind_across_restarts() {
         let mut old = twice();
         let known = run(9, 9, 500);
-        for start in 3..9 + Past::MAX as u64 {
+        for start in 3..9 + IncarnationHistory::MAX as u64 {
             old = old.begin(Incarnation(100 + start), 20);
-            assert_eq!(judge(ME, &old, &[peer(known)], SOUND), Claim::Behind(sighting(1, known)));
+            assert_eq!(judge(ME, &old, &[peer(known)], SOUND), Claim::Behind(last_seen(1, known)));
         }
-        let accepted = Past::begin_after(&known, Incarnation(7), 20);
+        let accepted = IncarnationHistory::begin_after(&known, Incarnation(7), 20);
         assert_eq!(judge(ME, &accepted, &[peer(known)], SOUND), Claim::Free);
     }
 
     #[test]
-    fn a_run_older_than_all_that_are_listed_is_believed() {
-        let many = (0..40).fold(Past::default(), |past, at| past.begin(Incarnation(at), at));
-        assert_eq!(many.runs().len(), Past::MAX);
+    fn incarnation_older_than_the_history_is_accepted() {
+        let many = (0..40)
+            .fold(IncarnationHistory::default(), |history, at| history.begin(Incarnation(at), at));
+        assert_eq!(many.runs().len(), IncarnationHistory::MAX);
         assert!(many.holds(&run(3, 77, 1_000), SOUND));
         assert!(!many.holds(&run(40, 77, 0), SOUND));
     }
 
     #[test]
-    fn a_copy_waits_for_the_run_that_answers_and_a_node_does_not_wait_for_itself() {
+    fn clone_waits_for_a_running_incarnation_but_not_for_itself() {
         let copy = twice().begin(Incarnation(5), 20);
-        let other = |waits, run| Testimony { from: sighting(1, run), waits, knows: None };
+        let other = |waits, run| IdentityResponse { from: last_seen(1, run), waits, knows: None };
         let serving = other(false, run(3, 4, 90));
         let held = judge(ME, &copy, &[peer(run(3, 4, 90)), serving], SOUND);
-        assert_eq!(held, Claim::Held(sighting(1, run(3, 4, 90))));
+        assert_eq!(held, Claim::Held(last_seen(1, run(3, 4, 90))));
         let itself = other(true, copy.last());
         assert_eq!(judge(ME, &copy, &[itself], SOUND), Claim::Free);
     }
 
     #[test]
-    fn of_two_that_wait_for_each_other_one_goes_first() {
+    fn exactly_one_of_two_waiting_incarnations_starts() {
         let one = twice().begin(Incarnation(5), 20);
         let two = twice().begin(Incarnation(6), 20);
-        let waits =
-            |past: &Past| Testimony { from: sighting(1, past.last()), waits: true, knows: None };
+        let waits = |history: &IncarnationHistory| IdentityResponse {
+            from: last_seen(1, history.last()),
+            waits: true,
+            knows: None,
+        };
         let free = |me, other| judge(ME, me, &[waits(other)], SOUND) == Claim::Free;
         assert_eq!([free(&one, &two), free(&two, &one)], [false, true]);
     }

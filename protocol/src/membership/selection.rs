@@ -1,9 +1,7 @@
-//! The selection of staged changes for the next decree, and the disposition of the others (rule
-//! L0).
+//! Selection of staged changes for the next decree (rule L0).
 //!
-//! A change that the layout refuses for now, or that a dead owner blocks, is not settled: it stays
-//! staged, is shown with the reason, and is tried again in every layout until somebody withdraws
-//! it.
+//! A change that is invalid in the current layout, or blocked by a dead owner, is not settled. It
+//! stays staged, is shown with the reason, and is retried in every layout until it is withdrawn.
 
 use alloc::{sync::Arc, vec::Vec};
 use core::fmt;
@@ -14,31 +12,31 @@ use crate::{
         Command, Layout, LayoutError, PartitionCount, Plan, Staged, StagedChange, view::View,
     },
     membership::{
-        change::{layout_with_last, names_loss_only, next_layout},
+        change::{declares_loss_only, layout_with_last, next_layout},
         decree::Decree,
-        settled::{is_moot, is_settled, replaced_by_itself},
+        settled::{auto_replaced_node, is_moot, is_settled},
     },
 };
 
-/// The number of commands that one layout change carries out at most.
+/// The maximum number of commands in one layout change.
 const MAX_COMMANDS: usize = 8;
 
-/// The prospects of a staged change.
+/// Whether and when a staged change will be applied.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Disposition {
-    /// The next layout carries it out.
+    /// The change will be applied in the next layout.
     Next,
-    /// The next layout is full: the one after that carries it out.
+    /// The change is deferred, because the next layout already has the maximum number of commands.
     Later,
-    /// It takes out a dead owner, and these partitions have too few living owners to change (L3).
-    /// It waits for them, or for an operator who accepts the loss.
+    /// The change removes a dead owner, and these partitions have too few live owners to transfer
+    /// ownership (L3). It waits until they recover or an operator accepts the loss.
     Blocked(Vec<PartitionCount>),
-    /// A node asks by itself for the place of this one, which is not suspected any more: that
-    /// evicts nobody.
+    /// The change is an automatic replacement of this node, which is no longer suspected and must
+    /// not be evicted.
     Lives(NodeId),
-    /// The layout refuses it for now.
+    /// The change is invalid in the current layout.
     Refused(LayoutError),
-    /// It is settled, moot or withdrawn.
+    /// The change is settled, moot or withdrawn.
     Done,
 }
 
@@ -47,18 +45,17 @@ pub enum Disposition {
 pub struct ChangePreview {
     /// The changes in the order in which they are tried, each with its disposition.
     pub dispositions: Vec<(Staged, Disposition)>,
-    /// The resulting layout; the present one, if no change applies.
+    /// The resulting layout, which is unchanged if no change applies.
     pub next: Arc<Layout>,
-    /// The moves of data, and the partitions that span too few zones.
+    /// The data movement, and the partitions that span too few zones.
     pub plan: Plan,
-    /// The partitions that would keep no owner that is alive now: nobody could bring the new owners
-    /// up to date.
+    /// The partitions that would keep none of their live owners.
     pub orphaned: Vec<PartitionCount>,
-    /// The partitions that have too few living owners for their owners to change (L3).
+    /// The partitions that have too few live owners to transfer ownership (L3).
     pub below_quorum: Vec<PartitionCount>,
 }
 
-/// The commands that are carried out next, and the disposition of every staged change.
+/// The commands to apply next, and the disposition of every staged change.
 struct Selection {
     commands: Vec<Staged>,
     /// The ids of withdrawals and of the changes that they withdraw.
@@ -68,22 +65,22 @@ struct Selection {
 }
 
 /// The state of the cluster that decides the disposition of staged changes.
-struct Circumstances<'a> {
+struct Selector<'a> {
     view: &'a View,
     /// The layout on which commands are tried.
     layout: &'a Layout,
-    /// The nodes that are thought to be dead.
+    /// The nodes that the failure detector considers down.
     suspected: &'a [NodeId],
-    /// The partitions with too few living owners for their owners to change (L3).
+    /// The partitions that have too few live owners to transfer ownership (L3).
     below_quorum: Vec<PartitionCount>,
 }
 
 impl ChangePreview {
-    /// Computes what these changes would do to the layout that follows the change under way.
+    /// Computes the effect of `staged` on the newest layout of `view`.
     pub(crate) fn new(view: &View, staged: &[Staged], suspected: &[NodeId]) -> Self {
         let present = view.next().unwrap_or(view.layout());
         let Selection { dispositions, next, .. } =
-            Circumstances::new(view, present, suspected).select(staged);
+            Selector::new(view, present, suspected).select(staged);
         let next = next.map_or_else(|| present.clone(), Arc::new);
         Self {
             dispositions,
@@ -95,46 +92,46 @@ impl ChangePreview {
     }
 }
 
-/// Counts the partitions that keep none of their living owners.
+/// Counts the partitions that keep none of their live owners.
 fn orphaned(before: &Layout, after: &Layout, dead: &[NodeId]) -> Vec<PartitionCount> {
     let count = |n: u8| {
         let is_orphan = |partition: &_| {
             let owners = before.owners(*partition).take(usize::from(n));
-            let mut living = owners.filter(|owner| !dead.contains(owner));
-            !living.any(|owner| after.owns(owner, *partition, n))
+            let mut live = owners.filter(|owner| !dead.contains(owner));
+            !live.any(|owner| after.owns(owner, *partition, n))
         };
         PartitionCount { n, partitions: before.partitions().iter().filter(is_orphan).count() }
     };
     before.sizes().into_iter().map(count).filter(|count| count.partitions > 0).collect()
 }
 
-/// The decree that the staged changes call for in a single view: all commands that apply, one after
-/// the other. `None` if nothing is to be done now.
+/// Returns the decree that starts a layout change with the applicable staged commands, or `None` if
+/// there is nothing to decide. `view` must not be joint.
 ///
-/// A command that takes out a dead owner waits while too few owners of some partition live, unless
-/// its loss is accepted. A change that is withdrawn before it was carried out is settled by a
-/// decree too, so that nobody carries it out later.
+/// A command that removes a dead owner waits while any partition has too few live owners, unless it
+/// accepts the loss. A change that is withdrawn before it was applied is also settled by a decree,
+/// so that no node applies it later.
 pub(crate) fn next_change(view: &View, staged: &[Staged], suspected: &[NodeId]) -> Option<Decree> {
     if staged.is_empty() {
         return None;
     }
     let Selection { commands, withdrawn, .. } =
-        Circumstances::new(view, view.layout(), suspected).select(staged);
+        Selector::new(view, view.layout(), suspected).select(staged);
     let is_due = !commands.is_empty() || !withdrawn.is_empty();
     let reaped = view.reaped();
     is_due.then(|| Decree::Joint { commands: commands.into(), withdrawn: withdrawn.into(), reaped })
 }
 
-impl<'a> Circumstances<'a> {
+impl<'a> Selector<'a> {
     fn new(view: &'a View, layout: &'a Layout, suspected: &'a [NodeId]) -> Self {
         Self { view, layout, suspected, below_quorum: Plan::below_quorum(layout, suspected) }
     }
 
-    /// Tries the changes one after the other: those that amend the change under way, then the
-    /// others, the older first.
+    /// Tries each staged change in turn: amendments of the change in progress first, then the rest,
+    /// oldest first.
     fn select(&self, staged: &[Staged]) -> Selection {
         let mut staged = staged.to_vec();
-        let waits = |staged: &Staged| !takes_out_needed_node(self.view, staged, self.suspected);
+        let waits = |staged: &Staged| !removes_needed_node(self.view, staged, self.suspected);
         staged.sort_unstable_by_key(|staged| (waits(staged), staged.base, staged.id));
         let mut selection = Selection {
             commands: Vec::new(),
@@ -143,7 +140,7 @@ impl<'a> Circumstances<'a> {
             next: None,
         };
         for staged in staged {
-            let amends = names_leaver(self.view, &staged, self.suspected);
+            let amends = declares_leaver_lost(self.view, &staged, self.suspected);
             let disposition = if amends && !selection.withdrawn.contains(&staged.id) {
                 Disposition::Next
             } else {
@@ -154,15 +151,15 @@ impl<'a> Circumstances<'a> {
         selection
     }
 
-    /// The ids of all withdrawals that count, and of the changes that they withdraw. Such a
-    /// change need not be staged here: it may have become moot, or gossip may still bring it.
+    /// Returns the ids of all unsettled withdrawals and of their targets. A target need not be
+    /// staged on this node: it may have become moot, or may still arrive by gossip.
     fn withdrawn(&self, staged: &[Staged]) -> Vec<u128> {
         let counting = staged.iter().filter(|staged| !is_settled(self.view, staged));
         let pairs = counting.filter_map(|staged| staged.withdrawn().map(|id| [staged.id, id]));
         pairs.flatten().collect()
     }
 
-    /// Adds a change to the selection if it can be carried out after those that are in it.
+    /// Adds a change to the selection if it is valid after the commands selected so far.
     fn try_change(&self, staged: &Staged, selection: &mut Selection) -> Disposition {
         let StagedChange::Change { command, accept_loss, force } = &staged.change else {
             return Disposition::Done;
@@ -171,7 +168,7 @@ impl<'a> Circumstances<'a> {
         if is_settled(self.view, staged) || is_moot(self.layout, command) || is_withdrawn {
             return Disposition::Done;
         }
-        let evicted = replaced_by_itself(staged).filter(|old| !self.suspected.contains(old));
+        let evicted = auto_replaced_node(staged).filter(|old| !self.suspected.contains(old));
         if let Some(old) = evicted {
             return Disposition::Lives(old);
         }
@@ -195,54 +192,53 @@ impl<'a> Circumstances<'a> {
     }
 }
 
-/// Whether a staged change removes or replaces a node that the change under way counts on, and
+/// Whether a staged change removes or replaces a node that the change in progress depends on, and
 /// therefore amends that change instead of waiting for it.
 ///
-/// An operator's command needs no suspicion: a node whose disk hangs keeps gossiping, and never
-/// catches up. A node that asks for another's place by itself must not evict a living one.
-fn takes_out_needed_node(view: &View, staged: &Staged, suspected: &[NodeId]) -> bool {
+/// An operator's command applies even if the node is not suspected: a node with a hung disk keeps
+/// gossiping but never catches up. An automatic replacement must not evict a live node.
+fn removes_needed_node(view: &View, staged: &Staged, suspected: &[NodeId]) -> bool {
     let Some(node) = staged.command().and_then(Command::dead_node) else { return false };
     view.next().is_some_and(|next| next.member(node).is_some())
-        && (suspected.contains(&node) || replaced_by_itself(staged).is_none())
+        && (suspected.contains(&node) || auto_replaced_node(staged).is_none())
 }
 
-/// Whether a staged change names as lost a node that the change under way takes out already (L3):
-/// it died as an owner of the older layout, and the change may be unable to finish without it.
-fn names_leaver(view: &View, staged: &Staged, suspected: &[NodeId]) -> bool {
-    let named = names_loss_only(&view.change().commands, staged);
-    named.is_some_and(|node| suspected.contains(&node) && !view.names_lost(node))
+/// Whether a staged change declares lost a node that the change in progress already removes (L3).
+/// The node died while still an owner in the old layout, so it may be blocking the change.
+fn declares_leaver_lost(view: &View, staged: &Staged, suspected: &[NodeId]) -> bool {
+    let named = declares_loss_only(&view.change().commands, staged);
+    named.is_some_and(|node| suspected.contains(&node) && !view.is_declared_lost(node))
         && !is_settled(view, staged)
 }
 
-/// The decree that amends the change under way (L3), if one is due: one of its commands is
-/// withdrawn, a node that it counts on is to be taken out, or a node that it takes out is named as
-/// lost.
+/// Returns a decree that amends the change in progress (L3), if one of its commands is withdrawn, a
+/// node that it depends on is to be removed, or a leaving node is declared lost.
 ///
-/// A node that the change would have made a member drains: see [`View::joint`].
+/// A node whose join is cancelled must drain: see [`View::joint`].
 pub(crate) fn amendment(view: &View, staged: &[Staged], suspected: &[NodeId]) -> Option<Decree> {
     view.next()?;
     let unsettled = || staged.iter().filter(|staged| !is_settled(view, staged));
-    let carried_out = &view.change().commands;
-    let is_under_way = |id| carried_out.iter().any(|staged| staged.id == id);
-    // A change that is withdrawn before it was carried out is settled in the next single view.
+    let applied = &view.change().commands;
+    let is_in_progress = |id| applied.iter().any(|staged| staged.id == id);
+    // A withdrawal of a change that has not started is settled later, in the next single view.
     let is_withdrawn = |id| unsettled().any(|staged| staged.withdrawn() == Some(id));
     let withdrawals = unsettled()
         .filter_map(|staged| Some((staged.id, staged.withdrawn()?)))
-        .filter(|(_, id)| is_under_way(*id));
+        .filter(|(_, id)| is_in_progress(*id));
     let (withdrawals, withdrawn): (Vec<u128>, Vec<u128>) = withdrawals.unzip();
     let below_quorum = Plan::below_quorum(view.layout(), suspected);
     let additions = unsettled().filter(|staged| {
         let StagedChange::Change { accept_loss, .. } = &staged.change else { return false };
-        let removes = takes_out_needed_node(view, staged, suspected)
+        let removes = removes_needed_node(view, staged, suspected)
             && (*accept_loss || below_quorum.is_empty());
-        (removes || names_leaver(view, staged, suspected)) && !is_withdrawn(staged.id)
+        (removes || declares_leaver_lost(view, staged, suspected)) && !is_withdrawn(staged.id)
     });
     let additions: Vec<&Staged> = additions.collect();
     if withdrawn.is_empty() && additions.is_empty() {
         return None;
     }
     let mut commands: Vec<Staged> = Vec::new();
-    for staged in carried_out.iter().filter(|staged| !withdrawn.contains(&staged.id)) {
+    for staged in applied.iter().filter(|staged| !withdrawn.contains(&staged.id)) {
         push_if_it_applies(view.layout(), &mut commands, staged);
     }
     let kept = commands.len();
@@ -257,7 +253,7 @@ pub(crate) fn amendment(view: &View, staged: &[Staged], suspected: &[NodeId]) ->
     })
 }
 
-/// Appends a command if the layout takes it after those before it.
+/// Appends `staged` to `commands` if the result is still a valid layout change.
 fn push_if_it_applies(layout: &Layout, commands: &mut Vec<Staged>, staged: &Staged) {
     commands.push(staged.clone());
     if next_layout(layout, commands).is_err() {

@@ -1,10 +1,10 @@
 //! Settled changes: decides when a staged change needs no further action.
 //!
-//! A staged change ends in one of three ways. A decree *settles* it: it is carried out or given up,
-//! and the view remembers its id. The layout makes it *moot*: what it asks for is so already, or
-//! can never be. Or it grows [too old](Staged::TOO_OLD) while so much was settled that its own id
-//! may have been forgotten. All nodes that go by a view agree on this, so gossip does not bring
-//! back a change that one of them has dropped.
+//! A staged change ends in one of three ways. A decree *settles* it by applying or discarding it,
+//! and the view records its id. The layout makes it *moot*: it is already satisfied or can never
+//! apply. Or it becomes [too old](Staged::TOO_OLD) after the list of settled ids has filled up, so
+//! that its id may have been evicted. All nodes with the same view agree on this, so gossip does
+//! not resurrect a change that one of them has dropped.
 
 use alloc::string::ToString;
 
@@ -18,30 +18,29 @@ use crate::{
     },
 };
 
-/// Whether nothing is to be done for a staged change any more: a decree settled it in this view or
-/// before, it is moot, or it is too old to know.
+/// Whether a staged change needs no further action, because it is settled, moot or too old.
 ///
-/// In a joint view a command must be moot in both layouts: it may undo the change under way, or
-/// concern a node that only the next layout lists.
+/// In a joint view a command must be moot in both layouts: it may undo the change in progress, or
+/// refer to a node that only the next layout lists.
 pub(crate) fn is_settled(view: &View, staged: &Staged) -> bool {
     let settled = &view.change().settled;
     let is_old = staged.base.saturating_add(Staged::TOO_OLD) <= view.layout().number();
-    // As long as every settled id is remembered, it is known that this one was not settled.
+    // Until the list is full no id has been evicted, so a missing id was never settled.
     let is_too_old = is_old && settled.len() >= Change::MAX_SETTLED;
-    let is_over = match &staged.change {
+    let is_obsolete = match &staged.change {
         StagedChange::Change { command, .. } => {
             view.layouts().all(|layout| is_moot(layout, command))
         }
         StagedChange::Withdraw(id) => {
-            let mut under_way = view.change().commands.iter();
-            settled.contains(id) && !under_way.any(|staged| staged.id == *id)
+            let mut in_progress = view.change().commands.iter();
+            settled.contains(id) && !in_progress.any(|staged| staged.id == *id)
         }
     };
-    is_too_old || is_over || settled.contains(&staged.id)
+    is_too_old || is_obsolete || settled.contains(&staged.id)
 }
 
-/// Whether the layout makes a command pointless: what it asks for is so, or can never be, since a
-/// node that left does not return.
+/// Whether a command is already satisfied by the layout, or can never apply because its node has
+/// left permanently.
 pub(crate) fn is_moot(layout: &Layout, command: &Command) -> bool {
     let has_left = |id: NodeId| layout.lists(id) && layout.member(id).is_none();
     let is = |id: NodeId, has: &dyn Fn(&Member) -> bool| {
@@ -65,13 +64,14 @@ pub(crate) fn is_moot(layout: &Layout, command: &Command) -> bool {
     }
 }
 
-/// The id of a command that a node stages for itself: always the same for the same command.
+/// Derives a deterministic id for a command that a node stages automatically.
 pub(crate) fn own_id(command: &Command) -> u128 {
     xxh3_128(command.to_string().as_bytes())
 }
 
-/// The member that a node asks to replace by itself, as nodes do that found it suspected.
-pub(crate) fn replaced_by_itself(staged: &Staged) -> Option<NodeId> {
+/// Returns the member to be replaced, if this is a `Replace` that a joining node staged
+/// automatically because it suspected that member.
+pub(crate) fn auto_replaced_node(staged: &Staged) -> Option<NodeId> {
     let Some(command @ Command::Replace { old, .. }) = staged.command() else { return None };
     (own_id(command) == staged.id).then_some(*old)
 }

@@ -1,5 +1,4 @@
-//! Inputs and effects of [`Membership`]: everything that can happen to it, and everything that it
-//! can ask of its driver.
+//! Inputs and effects of the [`Membership`] state machine.
 //!
 //! [`Membership`]: crate::membership::Membership
 
@@ -12,63 +11,63 @@ use crate::{
     id::NodeId,
     layout::{
         Staged,
-        view::{Era, View},
+        view::{Epoch, View},
     },
     membership::{
         decree::{Ballot, Vote},
         detector::Evidence,
         message::MemberMessage,
-        runs::Sighting,
+        runs::LastSeenIncarnation,
     },
-    step::Fact,
+    step::Report,
 };
 
-/// An event that a node's membership has to deal with.
+/// An input to the membership state machine.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum MemberInput {
-    /// The node has started: this is what it saved before, nothing on a store that never had a
-    /// view. It is the first input.
-    Start(Option<Arc<Saved>>),
-    /// A message has come in.
+    /// The first input after startup. Carries the state read from disk, or `None` if the store has
+    /// never had a view.
+    Start(Option<Arc<PersistentState>>),
+    /// A message has arrived from a peer.
     Message {
-        /// The sender, as the transport knows it.
+        /// The sender, as identified by the transport.
         from: NodeId,
         /// The message.
         message: MemberMessage,
     },
-    /// A timer that was set and not replaced has run out.
+    /// A timer has fired.
     Timeout(MemberTimer),
-    /// The data that was to be saved with this ticket is on disk.
-    Synced(MemberTicket),
-    /// A connection has come or gone.
+    /// The [`MemberEffect::Save`] with this token is durable.
+    Synced(MemberSyncToken),
+    /// An observation for the failure detector, such as an opened or closed connection.
     Evidence(Evidence),
-    /// A shard reports.
+    /// A report from one of this node's shards.
     Report {
-        /// The shard, counted from zero.
+        /// The shard's index.
         shard: u16,
-        /// The fact that it reports.
-        fact: Fact,
+        /// The report.
+        report: Report,
     },
-    /// A change is staged; gossip spreads it.
+    /// Stages a change, which then spreads by gossip.
     Stage(Staged),
-    /// A node answers under a seed's address.
+    /// This node id was found at a seed address.
     Seed(NodeId),
-    /// A node has told its run and its address in a handshake: by dialling, or by answering there.
-    Met(Sighting),
+    /// A peer announced its incarnation and address in an inbound or outbound handshake.
+    Met(LastSeenIncarnation),
     /// The number of durable commits of this node's store.
     Commits(u64),
-    /// The outcome of [`MemberEffect::Choose`], below its `among`.
+    /// The random number requested by [`MemberEffect::Choose`], in `0..among`.
     Chosen(Choice, u64),
-    /// The outcome of [`MemberEffect::ReadClock`].
+    /// The time requested by [`MemberEffect::ReadClock`].
     Clock {
-        /// The node that asks for it.
+        /// The node that requested the time.
         asker: NodeId,
-        /// This machine's wall clock, in milliseconds since 1970.
+        /// This machine's wall clock, in milliseconds since the Unix epoch.
         now_ms: u64,
     },
 }
 
-/// An order to the driver. Orders are carried out in sequence.
+/// An action for the driver to perform. Effects must be performed in order.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum MemberEffect {
     /// Send a message, at most once.
@@ -78,55 +77,55 @@ pub enum MemberEffect {
         /// The message.
         message: MemberMessage,
     },
-    /// Make this durable in place of what was saved before, then hand the ticket back.
+    /// Overwrite the persistent state, fsync it, then return the token in [`MemberInput::Synced`].
     Save {
         /// The data that must survive a crash.
-        saved: Arc<Saved>,
-        /// The continuation.
-        ticket: MemberTicket,
+        saved: Arc<PersistentState>,
+        /// The action to resume after the fsync.
+        token: MemberSyncToken,
     },
-    /// Give this view to every shard.
+    /// Install this view in every shard.
     View(Arc<View>),
-    /// Tell every shard of this node's opinion about a peer.
+    /// Notify every shard that a peer has become suspected, or is no longer suspected.
     Suspect {
         /// The peer.
         node: NodeId,
-        /// Whether it is suspected.
+        /// Whether the peer is now suspected.
         suspected: bool,
     },
-    /// Ask for the peers' addresses again, since some have changed: see [`addresses`].
+    /// Reload the peers' [`addresses`], which may have changed.
     ///
     /// [`addresses`]: crate::membership::Membership::addresses
     Addresses,
-    /// Stop: others know a newer run of this very node. Either its process was thought to be gone,
-    /// or somebody started a copy of its store.
-    Displaced(Sighting),
-    /// Tell operators that a peer goes by another layout under the number of this node's. Both
-    /// carried out one decree, so their programs differ in how a layout follows from the one
-    /// before: nothing that counts on owners holds between them.
+    /// Stop the process: a peer has seen a newer incarnation of this node. Either the node was
+    /// restarted while this process was presumed dead, or a clone of its store was started.
+    Displaced(LastSeenIncarnation),
+    /// Warn the operator that a peer has a different layout in the same epoch. Both nodes applied
+    /// the same decree, so their binaries compute layouts differently, and guarantees that depend
+    /// on ownership do not hold between them.
     Disagrees {
         /// The peer.
         node: NodeId,
-        /// The number that both layouts have.
-        era: Era,
+        /// The epoch in which the layouts differ.
+        epoch: Epoch,
     },
-    /// Set a timer; it replaces the same timer if that is set.
+    /// Set a timer, or reset it if it is already pending.
     SetTimer {
         /// The timer.
         timer: MemberTimer,
-        /// The time until it runs out, in milliseconds.
+        /// The delay until the timer fires, in milliseconds.
         after_ms: u32,
     },
-    /// Choose a number below `among` at random and hand it back.
+    /// Generate a random number in `0..among` and return it in [`MemberInput::Chosen`].
     Choose {
         /// The purpose of the number.
         choice: Choice,
         /// The number of choices, at least one.
         among: u64,
     },
-    /// Read the wall clock and hand it back.
+    /// Read the wall clock and return the time in [`MemberInput::Clock`].
     ReadClock {
-        /// The node that asks for it.
+        /// The node that requested the time.
         asker: NodeId,
     },
 }
@@ -136,40 +135,38 @@ pub enum MemberEffect {
 pub enum Choice {
     /// The node to gossip with.
     Partner,
-    /// The length of the pause before a proposal, so that two proposers do not outbid each other
-    /// for ever.
+    /// The backoff before a proposal, which keeps duelling proposers from livelocking.
     Backoff,
 }
 
 /// The named timers of membership.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum MemberTimer {
-    /// Time to gossip.
+    /// Starts the next gossip period.
     Gossip,
-    /// Time to propose the decree that is due, or to propose it again.
+    /// Proposes the pending decree, or retries the proposal.
     Propose,
 }
 
-/// The state that must survive a crash: the view, and the promise and the vote on the decree that
-/// follows it.
+/// The state that must survive a crash: the view, and the Paxos acceptor state for the next decree.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
-pub struct Saved {
-    /// The view that the node goes by.
+pub struct PersistentState {
+    /// The node's current view.
     pub view: Arc<View>,
-    /// The promise: no vote is given in a lower ballot.
+    /// The highest promised ballot. Lower ballots are rejected.
     pub promised: Ballot,
-    /// The vote given last.
+    /// The most recent vote.
     pub accepted: Option<Vote>,
-    /// Whether a layout that the node went by listed it: its id does not join again.
+    /// Whether any view that the node adopted has listed it. If so, its id must not join again.
     pub was_member: bool,
 }
 
-/// The continuation of a step, for when the state that it saved is durable.
+/// The action to resume once a [`MemberEffect::Save`] is durable.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
-pub enum MemberTicket {
-    /// Go by the view that was saved.
+pub enum MemberSyncToken {
+    /// Install the persisted view.
     Adopt(Arc<View>),
-    /// Send a promise or a vote that was saved.
+    /// Send the persisted promise or vote.
     Send {
         /// The proposer, which may be this node itself.
         to: NodeId,
@@ -181,8 +178,8 @@ pub enum MemberTicket {
 /// The effects of one step of membership, in order.
 pub type MemberEffects = Vec<MemberEffect>;
 
-impl Saved {
-    /// The state that the first member of a new cluster saves.
+impl PersistentState {
+    /// Creates the initial state of a member that bootstraps a cluster.
     pub fn new(view: Arc<View>) -> Self {
         Self { view, promised: Ballot::default(), accepted: None, was_member: true }
     }

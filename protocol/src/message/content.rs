@@ -1,7 +1,7 @@
 //! A read-only description of what a message requests or claims. The model and the simulator
 //! compare these claims with the sender's storage; drivers have no use for them.
 
-use super::{Answer, Body, DeltaBody, Message};
+use super::{Body, DeltaBody, Message, ReadResult};
 use crate::{
     id::{NodeId, RequestId},
     key::Key,
@@ -100,12 +100,12 @@ impl Message {
             Body::Get { key, .. }
             | Body::Recover { key, .. }
             | Body::Delta(DeltaBody::Get { key, .. }) => Content::Read(key),
-            Body::RecoverOk { damaged: true, .. } => return None,
+            Body::RecoverOk { corrupt: true, .. } => return None,
             Body::RecoverOk { object, .. } => Content::Copy(Some(object.into())),
-            Body::GetOk { answer, .. } => match answer {
-                Answer::Absent => Content::Copy(None),
-                Answer::Found(object) => Content::Copy(Some(object.into())),
-                Answer::Damaged => return None,
+            Body::GetOk { result, .. } => match result {
+                ReadResult::Absent => Content::Copy(None),
+                ReadResult::Found(object) => Content::Copy(Some(object.into())),
+                ReadResult::Corrupt => return None,
             },
             Body::Delta(DeltaBody::GetOk { delta, .. }) => Content::Copy(Some(delta.into())),
             Body::SyncPage { n, after, objects, next, .. } => {

@@ -16,16 +16,15 @@ use crate::{
 /// whole object.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub(crate) enum DeltaBody {
-    /// Send of your copy of this key what this does not cover.
+    /// Requests the entries of `key` that `seen` does not cover.
     Get { request: RequestId, key: Key, seen: VersionVector },
-    /// The sender's copy, for who has seen what the question named.
+    /// The replica's object, as a delta against the request's version vector.
     GetOk { request: RequestId, delta: Delta },
-    /// Hold this in the slot of this owner, with the rest, which you have seen.
+    /// Replicates a write as a delta, to fill the slot of the owner `slot`.
     Put { request: RequestId, slot: NodeId, key: Key, delta: Delta },
-    /// The sender lacks more than the delta adds: send all of it.
+    /// Requests the whole object, because the sender lacks the delta's base.
     PutLacks { request: RequestId, slot: NodeId },
-    /// Merge this: your copy, which has seen the rest, was seen to lack some of it. There is no
-    /// answer.
+    /// Read repair with a delta against the stale replica's version vector. There is no response.
     Repair { key: Key, delta: Delta },
 }
 
@@ -37,14 +36,14 @@ impl DeltaBody {
         }
     }
 
-    pub(super) fn is_answer(&self) -> bool {
+    pub(super) fn is_response(&self) -> bool {
         match self {
             Self::GetOk { .. } | Self::PutLacks { .. } => true,
             Self::Get { .. } | Self::Put { .. } | Self::Repair { .. } => false,
         }
     }
 
-    pub(super) fn brings_object(&self) -> bool {
+    pub(super) fn carries_object(&self) -> bool {
         match self {
             Self::GetOk { .. } | Self::Put { .. } | Self::Repair { .. } => true,
             Self::Get { .. } | Self::PutLacks { .. } => false,

@@ -2,7 +2,7 @@
 
 use super::{Body, DeltaBody, Message};
 
-/// The names of all kinds, as messages are written.
+/// The names of all message kinds, as printed in traces.
 pub const MESSAGE_KINDS: [&str; 26] = [
     "Put",
     "PutOk",
@@ -33,7 +33,7 @@ pub const MESSAGE_KINDS: [&str; 26] = [
 ];
 
 impl Message {
-    /// The place of the message's kind in [`MESSAGE_KINDS`].
+    /// Returns the index of the message's kind in [`MESSAGE_KINDS`].
     pub fn kind(&self) -> usize {
         match &self.body {
             Body::Put { .. } => 0,
@@ -78,9 +78,9 @@ mod tests {
     };
 
     #[test]
-    fn a_kind_is_the_first_word_of_its_message() {
-        let run = Incarnation(1);
-        let request = RequestId { coordinator: run, caller: run, number: 1 };
+    fn kind_name_matches_display_prefix() {
+        let incarnation = Incarnation(1);
+        let request = RequestId { coordinator: incarnation, caller: incarnation, number: 1 };
         let last = MESSAGE_KINDS.len() - 1;
         for body in [
             Body::PutOk { request, slot: NodeId(1) },

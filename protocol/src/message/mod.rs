@@ -31,47 +31,50 @@ pub use self::{
     kinds::MESSAGE_KINDS,
 };
 
-/// One message from one replica to another. Any may be lost, delayed or duplicated, but a forwarded
-/// register put, which the transport never duplicates (F1).
+/// A message between replicas. Any message may be lost, delayed or duplicated, except that the
+/// transport must never duplicate a forwarded register put (F1).
 #[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Message {
-    /// The view of the shard that sent it, when it decided to.
+    /// The sender's view when it created the message.
     pub(crate) view: ViewId,
-    /// The partition, which chooses the receiving shard.
+    /// The partition, which determines the receiving shard.
     pub(crate) partition: Partition,
-    /// The body. Drivers carry it and do not look.
+    /// The payload, which is opaque to drivers.
     pub(crate) body: Body,
 }
 
-/// The bodies of messages, in pairs of question and answer.
+/// The payload of a message. Most variants form request and response pairs.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub(crate) enum Body {
-    /// Hold this object in the slot of this owner.
+    /// Replicates a write, to fill the slot of the owner `slot`.
     Put { request: RequestId, slot: NodeId, key: Key, object: Object },
-    /// The object is durable here, in that slot.
+    /// Acknowledges that a write is durable at the sender, for the slot of the owner `slot`.
     PutOk { request: RequestId, slot: NodeId },
-    /// Send your copy of this key.
+    /// Requests the receiver's replica of `key`.
     Get { request: RequestId, key: Key },
-    /// The sender's copy.
-    GetOk { request: RequestId, answer: Answer },
-    /// Merge this: your copy was seen to lack some of it. There is no answer.
+    /// The result of reading the sender's replica.
+    GetOk { request: RequestId, result: ReadResult },
+    /// Read repair: delivers the merged object to a stale owner. There is no response.
     Repair { key: Key, object: Object },
-    /// A hint: merge what the sender holds for you.
+    /// Hinted handoff: delivers a hint to one of its targets.
     Handoff { key: Key, object: Object, digest: Digest },
-    /// The hint with this digest is durable here; `owner` says whether the sender owns the key.
+    /// Acknowledges that the hint with `digest` is durable. `owner` is true if the sender owns the
+    /// key.
     HandoffOk { key: Key, digest: Digest, owner: bool },
-    /// Send a page of the partition's objects, in buckets with this `n`, after this key or from the
-    /// start.
+    /// Catch-up: requests a page of the partition's objects in buckets with replication factor `n`,
+    /// starting after the key `after`.
     Sync { n: u8, after: Option<Key> },
-    /// The page, in the order of the keys. The next one begins after `next`; `None` if this was the
-    /// last.
+    /// A catch-up page, in key order. The next page starts after `next`, which is `None` on the
+    /// last page.
     SyncPage { n: u8, after: Option<Key>, objects: Arc<[(Key, Object)]>, next: Option<Key> },
-    /// Compare your tree for buckets with this `n` with the sender's sums.
+    /// Anti-entropy: requests a comparison of `sums` with the receiver's Merkle tree for
+    /// replication factor `n`.
     Compare { n: u8, sums: Arc<[(Branch, Sum)]> },
-    /// The branches that differ, of those whose sums add up to `of`; `None` if the tree is not
-    /// complete.
+    /// The branches that differ, or `None` if the sender's tree is incomplete. `of` identifies the
+    /// request by the total of its sums.
     CompareOk { n: u8, of: Sum, differing: Option<Arc<[Differing]>> },
-    /// Compare your records under these leaves, between two keys, with the sender's digests.
+    /// Anti-entropy: requests a comparison of the sender's per-key digests for a key range within
+    /// `leaves`.
     Keys {
         n: u8,
         leaves: Arc<[Branch]>,
@@ -79,8 +82,8 @@ pub(crate) enum Body {
         until: Option<Key>,
         keys: Arc<[(Key, Digest)]>,
     },
-    /// The objects that the asker lacks, and the keys whose objects the sender wants. The next page
-    /// begins after `next`; `None` if this was the last.
+    /// The objects that the requester lacks, and the keys that it should send in return. The next
+    /// page starts after `next`, which is `None` on the last page.
     KeysOk {
         n: u8,
         after: Option<Key>,
@@ -88,83 +91,85 @@ pub(crate) enum Body {
         objects: Arc<[(Key, Object)]>,
         wanted: Arc<[Key]>,
     },
-    /// Coordinate this request: the sender owns no copy.
+    /// Forwards a client request from a non-owner to the owner that should coordinate it.
     Forward { request: RequestId, asked: Request },
     /// The response to a forwarded request.
     ForwardOk { request: RequestId, response: Response },
-    /// Send your copy of this key: the sender's was damaged.
+    /// Requests the receiver's replica of `key`, to repair the sender's corrupt record.
     Recover { key: Key },
-    /// The sender's copy, which is empty if it has none. A `damaged` copy holds only what was
-    /// written since its corruption.
-    RecoverOk { key: Key, object: Object, damaged: bool },
-    /// Repeat your verdict on the reap round that began with this view.
+    /// The sender's object, empty if it has none. If `corrupt` is set, it contains only the writes
+    /// since the corruption.
+    RecoverOk { key: Key, object: Object, corrupt: bool },
+    /// Requests a retransmission of the receiver's verdict for the reap round of the message's
+    /// view.
     Judge,
     /// The sender's verdict on the reap round, and its incarnation.
     JudgeOk { fit: bool, incarnation: Incarnation },
-    /// Drop this if it is still what you hold: all nodes are fit. There is no answer.
+    /// Commits a reap round to which all nodes agreed: the receiver reaps each item that is still
+    /// unchanged. There is no response.
     Reap {
         floor: Option<AddId>,
         #[serde(deserialize_with = "sorted_items")]
         items: Arc<[Reapable]>,
     },
-    /// The sender is in a reap round's view, above the one in which you sent an object: adopt it,
-    /// and send again.
+    /// Rejects an object that was sent in a view from before a reap round. The receiver must adopt
+    /// the newer view and retransmit.
     Outdated,
     /// A message about a large object, which carries only the entries that the receiver lacks.
     Delta(DeltaBody),
 }
 
-/// The sender of a message, and the view that its shard had then.
+/// The sender of a message, and its view at the time of sending.
 #[derive(Clone, Copy)]
 pub(crate) struct Sender {
     pub(crate) node: NodeId,
     pub(crate) view: ViewId,
 }
 
-/// The way in which copies of objects reach a node, apart from answers to reads.
+/// The mechanism by which an object is replicated to a node.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
-pub enum Way {
-    /// A coordinator's write comes to an owner.
+pub enum ReplicationPath {
+    /// A coordinator replicates a write to an owner.
     Replicated,
-    /// A fallback holds it for a silent owner.
+    /// A coordinator sends a write to a fallback, which stores a hint.
     Hinted,
-    /// The holder of a hint hands it over.
+    /// Hinted handoff delivers a hint to an owner.
     HandedOff,
-    /// A read has found a stale owner.
+    /// Read repair updates a stale owner.
     Repaired,
-    /// Owners have compared their trees.
+    /// Anti-entropy transfers an object that differs between owners.
     Exchanged,
     /// A new owner catches up.
     CaughtUp,
-    /// An owner's damaged record is repaired.
+    /// An owner's corrupt record is repaired.
     Recovered,
 }
 
-/// What waits for a message. A driver that must choose handles messages by priority, and may delay
-/// those that ask for a page.
+/// A message's scheduling class. Under load, a driver handles messages by priority and may delay
+/// page requests.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum Priority {
     /// A client's request.
     Request,
-    /// Background work, which is handled as it comes.
+    /// Background work that is not throttled.
     Background,
-    /// A page of background work: the receiver decides when it answers, as a slow network would.
+    /// A request for a page of background work, which the receiver may delay.
     Page,
 }
 
-/// One node's answer to a read.
+/// The result of reading one replica.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
-pub(crate) enum Answer {
-    /// Nothing here.
+pub(crate) enum ReadResult {
+    /// The replica has no record of the key.
     Absent,
-    /// The copy.
+    /// The replica's object.
     Found(Object),
-    /// There is a record and it is damaged: never evidence of absence (W1).
-    Damaged,
+    /// The record is corrupt. This must never be treated as "not found" (W1).
+    Corrupt,
 }
 
 impl Body {
-    /// The key that the message names, if any.
+    /// Returns the key, if the message concerns exactly one.
     pub(crate) fn key(&self) -> Option<&Key> {
         match self {
             Self::Put { key, .. }
@@ -194,8 +199,8 @@ impl Body {
 }
 
 impl Body {
-    /// Whether the message is an answer, so that a node handles it that is no member any more.
-    pub(crate) fn is_answer(&self) -> bool {
+    /// Returns whether the message is a response. Non-members handle only responses.
+    pub(crate) fn is_response(&self) -> bool {
         match self {
             Self::PutOk { .. }
             | Self::GetOk { .. }
@@ -217,14 +222,14 @@ impl Body {
             | Self::Recover { .. }
             | Self::Reap { .. }
             | Self::Forward { .. } => false,
-            // A question to former members too.
+            // This is a request, but former members must handle it too.
             Self::Judge => true,
-            Self::Delta(body) => body.is_answer(),
+            Self::Delta(body) => body.is_response(),
         }
     }
 
-    /// Whether the message brings an object that the receiver may merge.
-    pub(crate) fn brings_object(&self) -> bool {
+    /// Returns whether the message carries an object that the receiver may merge.
+    pub(crate) fn carries_object(&self) -> bool {
         match self {
             Self::Put { .. }
             | Self::GetOk { .. }
@@ -233,7 +238,7 @@ impl Body {
             | Self::SyncPage { .. }
             | Self::KeysOk { .. }
             | Self::RecoverOk { .. } => true,
-            Self::Delta(body) => body.brings_object(),
+            Self::Delta(body) => body.carries_object(),
             Self::PutOk { .. }
             | Self::Get { .. }
             | Self::HandoffOk { .. }
@@ -253,17 +258,18 @@ impl Body {
 }
 
 impl Message {
-    /// The partition, by which a driver chooses the shard.
+    /// Returns the partition, which a driver uses to route the message to a shard.
     pub fn partition(&self) -> Partition {
         self.partition
     }
 
-    /// The key, if the message names exactly one.
+    /// Returns the key, if the message concerns exactly one.
     pub fn key(&self) -> Option<&Key> {
         self.body.key()
     }
 
-    /// The request that the message belongs to, unless it is about a large object.
+    /// Returns the client request that the message belongs to, or `None` for background and delta
+    /// messages.
     pub fn request(&self) -> Option<RequestId> {
         let (Body::Put { request, .. }
         | Body::PutOk { request, .. }
@@ -277,18 +283,20 @@ impl Message {
         Some(request)
     }
 
-    /// The copies of objects that the message brings to the node `to`, and the way they take.
-    /// Deltas of large objects are no copies.
-    pub fn copies(&self, to: NodeId) -> Option<(Way, Vec<&Object>)> {
+    /// Returns the whole objects that the message replicates to the node `to`, and the mechanism.
+    /// Deltas and read responses are excluded.
+    pub fn copies(&self, to: NodeId) -> Option<(ReplicationPath, Vec<&Object>)> {
         match &self.body {
-            Body::Put { slot, object, .. } if *slot == to => Some((Way::Replicated, vec![object])),
-            Body::Put { object, .. } => Some((Way::Hinted, vec![object])),
-            Body::Handoff { object, .. } => Some((Way::HandedOff, vec![object])),
-            Body::Repair { object, .. } => Some((Way::Repaired, vec![object])),
-            Body::KeysOk { objects, .. } => Some((Way::Exchanged, all_of(objects))),
-            Body::SyncPage { objects, .. } => Some((Way::CaughtUp, all_of(objects))),
+            Body::Put { slot, object, .. } if *slot == to => {
+                Some((ReplicationPath::Replicated, vec![object]))
+            }
+            Body::Put { object, .. } => Some((ReplicationPath::Hinted, vec![object])),
+            Body::Handoff { object, .. } => Some((ReplicationPath::HandedOff, vec![object])),
+            Body::Repair { object, .. } => Some((ReplicationPath::Repaired, vec![object])),
+            Body::KeysOk { objects, .. } => Some((ReplicationPath::Exchanged, all_of(objects))),
+            Body::SyncPage { objects, .. } => Some((ReplicationPath::CaughtUp, all_of(objects))),
             Body::RecoverOk { object, .. } if !object.is_new() => {
-                Some((Way::Recovered, vec![object]))
+                Some((ReplicationPath::Recovered, vec![object]))
             }
             Body::PutOk { .. }
             | Body::Get { .. }
@@ -310,12 +318,14 @@ impl Message {
         }
     }
 
-    /// Whether it is about keys, and not only about sums of trees: for whoever tells what happened.
+    /// Returns `false` for Merkle tree comparisons and catch-up requests, which traces of
+    /// individual keys can omit.
     pub fn names_keys(&self) -> bool {
         !matches!(self.body, Body::Compare { .. } | Body::CompareOk { .. } | Body::Sync { .. })
     }
 
-    /// Whether the sender says that it is fit in the reap round of its view (T1).
+    /// Returns whether the message is a positive verdict for the reap round of the sender's view
+    /// (T1).
     pub fn claims_fitness(&self) -> bool {
         matches!(self.body, Body::JudgeOk { fit: true, .. })
     }
@@ -325,7 +335,7 @@ impl Message {
         self.view
     }
 
-    /// The priority for a driver that must choose.
+    /// Returns the message's scheduling class.
     pub fn priority(&self) -> Priority {
         match &self.body {
             Body::Put { .. }
@@ -352,7 +362,8 @@ impl Message {
         }
     }
 
-    /// Whether the transport may deliver the message twice: any but a forwarded register put (F1).
+    /// Returns whether the transport may deliver the message twice. Only forwarded register puts
+    /// and deletes must not be duplicated (F1).
     pub fn may_be_duplicated(&self) -> bool {
         match &self.body {
             Body::Forward { asked, .. } => asked.operation.is_repeatable(),
@@ -394,7 +405,7 @@ impl fmt::Display for Message {
             }
             Body::PutOk { request, slot } => write!(f, "PutOk {request} for {slot}"),
             Body::Get { request, key } => write!(f, "Get {key} {request}"),
-            Body::GetOk { request, answer } => write!(f, "GetOk {request} {answer}"),
+            Body::GetOk { request, result } => write!(f, "GetOk {request} {result}"),
             Body::Repair { key, object } => write!(f, "Repair {key} {object}"),
             Body::Handoff { key, object, digest } => {
                 write!(f, "Handoff {key} {object} {digest}")
@@ -441,7 +452,7 @@ impl fmt::Display for Message {
             Body::Forward { request, asked } => write!(f, "Forward {request} {asked}"),
             Body::ForwardOk { request, response } => write!(f, "ForwardOk {request} {response}"),
             Body::Recover { key } => write!(f, "Recover {key}"),
-            Body::RecoverOk { key, object, damaged } => match (damaged, object.is_new()) {
+            Body::RecoverOk { key, object, corrupt } => match (corrupt, object.is_new()) {
                 (false, true) => write!(f, "RecoverOk {key} absent"),
                 (false, false) => write!(f, "RecoverOk {key} {object}"),
                 (true, true) => write!(f, "RecoverOk {key} damaged"),
@@ -478,12 +489,12 @@ fn write_items(
     floor.iter().try_for_each(|floor| write!(f, " up to {floor}"))
 }
 
-impl fmt::Display for Answer {
+impl fmt::Display for ReadResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Absent => f.write_str("absent"),
             Self::Found(object) => object.fmt(f),
-            Self::Damaged => f.write_str("damaged"),
+            Self::Corrupt => f.write_str("damaged"),
         }
     }
 }

@@ -14,7 +14,7 @@ use crate::{
 };
 
 impl Body {
-    /// The message, without what the mutants leave out.
+    /// Strips the cancelled add_ids from the message if one of these mutants is enabled.
     pub(crate) fn leave_out(mut self, rules: Rules) -> Self {
         if !HAS_MUTANTS {
             return self;

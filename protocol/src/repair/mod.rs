@@ -1,10 +1,10 @@
 //! Replica synchronisation and garbage collection: the background work that makes the store
 //! eventually consistent (paper §4.6 and §4.7).
 //!
-//! * `hints.rs` and `owed.rs`: hinted handoff from fallbacks and former owners.
+//! * `hints.rs` and `hint_targets.rs`: hinted handoff from fallbacks and former owners.
 //! * `anti_entropy/`: Merkle-tree exchange between owners.
 //! * `catch_up.rs`: data transfer to new owners during a layout change.
-//! * `damage/`: repair of corrupt records from other owners.
+//! * `corruption/`: repair of corrupt records from other owners.
 //! * `reaping.rs`: garbage collection of tombstones and old version-vector entries.
 //! * `copies.rs`: scans for backups.
 //! * `pages.rs`: paging and rate limiting for all of these.
@@ -14,8 +14,8 @@
 pub(crate) mod anti_entropy;
 pub(crate) mod catch_up;
 pub(crate) mod copies;
-pub(crate) mod damage;
+pub(crate) mod corruption;
+pub(crate) mod hint_targets;
 pub(crate) mod hints;
-pub(crate) mod owed;
 pub(crate) mod pages;
 pub(crate) mod reaping;

@@ -1,9 +1,9 @@
 //! Paging of background work: bounds the data read per step and sets the pause between steps (paper
 //! §6.5).
 //!
-//! A page is bounded in records, and in bytes because an object may be large. Between two pages
-//! foreground requests come in; the more a page moved the longer the pause, which bounds the rate.
-//! A driver may make each of these pauses longer while foreground requests suffer: see
+//! A page is limited in records, and also in bytes because objects may be large. Foreground
+//! requests run between pages. The pause grows with the size of the page, which limits the transfer
+//! rate. A driver may lengthen the pauses while foreground latency is high: see
 //! [`crate::Effect::SetTimer`].
 
 use alloc::{sync::Arc, vec::Vec};
@@ -18,28 +18,29 @@ use crate::{
     versions::object::{Digest, Object},
 };
 
-/// Records that are read at a time, at first and at most: should they be large, not much more than
-/// fits is read. A single one may take as much memory as a node can spare.
+/// The initial and maximum number of records per storage scan. Scans start small so that large
+/// records do not overshoot the page's byte limit by much: a single record may take all of a node's
+/// spare memory.
 pub(super) const MIN_READ: usize = 1;
 pub(super) const MAX_READ: usize = 16;
 
 /// The limits of a page, which ends at the first one that it reaches.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PageLimit {
-    /// The number of records that are read.
+    /// The maximum number of records to read.
     pub(crate) records: usize,
-    /// The approximate size of their objects.
+    /// The approximate maximum size of the objects read.
     pub(crate) bytes: usize,
 }
 
 impl PageLimit {
-    /// At most `records` records, within the configured size of all pages.
+    /// Returns a limit of `records` records and the configured page size in bytes.
     pub(crate) fn new(config: &Config, records: usize) -> Self {
         Self { records, bytes: config.page_bytes }
     }
 }
 
-/// A page of what is stored.
+/// A page of stored records.
 pub(crate) struct Page {
     pub(crate) records: Vec<(RecordKey, Stored)>,
     /// The key with which the page ends; `None` at the end of the scanned range.
@@ -53,60 +54,60 @@ pub(crate) struct PartitionPage {
     pub(crate) last: Option<Key>,
 }
 
-/// A page of what the asker holds of a partition under some leaves, in the order of the keys.
+/// A page of the anti-entropy initiator's keys and digests under some Merkle leaves, in key order.
 pub(crate) struct KeyPage {
     pub(crate) id: TreeId,
     pub(crate) leaves: Arc<[Branch]>,
     /// The key after which the page begins.
     pub(crate) after: Option<Key>,
-    /// The key with which the page ends; `None` if it goes to the end.
+    /// The last key that the page covers; `None` if it extends to the end of the partition.
     pub(crate) until: Option<Key>,
     pub(crate) keys: Arc<[(Key, Digest)]>,
 }
 
-/// The partner's answer to a page of keys.
+/// The anti-entropy partner's response to a [`KeyPage`].
 pub(crate) struct KeyPageReply {
     pub(crate) id: TreeId,
     pub(crate) after: Option<Key>,
     /// The key after which the next page begins; `None` if this was the last one.
     pub(crate) next: Option<Key>,
-    /// The partner's objects that the page does not have, or not so.
+    /// The partner's objects that the initiator lacks or stores with a different digest.
     pub(crate) objects: Arc<[(Key, Object)]>,
-    /// The page's keys that the partner does not hold, or not so.
+    /// The initiator's keys that the partner lacks or stores with a different digest.
     pub(crate) wanted: Arc<[Key]>,
 }
 
 /// Reads a page, beginning with the key `from`.
 pub(crate) fn read<S: Storage>(storage: &S, from: RecordKey, limit: PageLimit) -> Page {
-    gather(storage, from, None, limit, |_| true)
+    read_filtered(storage, from, None, limit, |_| true)
 }
 
-/// Reads a page of a partition, beginning after a key or with the first one, and keeps the records
-/// that fit.
+/// Reads a page of a partition, starting after the key `after` if given, and returns the records
+/// that `keep` accepts.
 pub(crate) fn read_partition<S: Storage>(
     storage: &S,
     partition: Partition,
     after: Option<&Key>,
     limit: PageLimit,
-    fits: impl Fn(&Key) -> bool,
+    keep: impl Fn(&Key) -> bool,
 ) -> PartitionPage {
     let from = match after {
         Some(key) => RecordKey { partition, key: key.clone() }.successor(),
         None => RecordKey::start_of(partition),
     };
     let until = Some(Partition(partition.0 + 1));
-    let page = gather(storage, from, until, limit, |place| fits(&place.key));
+    let page = read_filtered(storage, from, until, limit, |place| keep(&place.key));
     let records = page.records.into_iter().map(|(place, stored)| (place.key, stored));
     PartitionPage { records: records.collect(), last: page.last.map(|place| place.key) }
 }
 
-/// Reads records up to the limit, and keeps those that fit.
-fn gather<S: Storage>(
+/// Reads records up to the limit, and returns those that `keep` accepts.
+fn read_filtered<S: Storage>(
     storage: &S,
     from: RecordKey,
     until: Option<Partition>,
     limit: PageLimit,
-    fits: impl Fn(&RecordKey) -> bool,
+    keep: impl Fn(&RecordKey) -> bool,
 ) -> Page {
     let mut records = Vec::new();
     let mut bytes = 0;
@@ -121,7 +122,7 @@ fn gather<S: Storage>(
         for (place, stored) in read {
             bytes += size_of(&stored);
             last = Some(place.clone());
-            if fits(&place) {
+            if keep(&place) {
                 records.push((place, stored));
             }
             if bytes >= limit.bytes {
@@ -135,19 +136,20 @@ fn gather<S: Storage>(
     }
 }
 
-/// About how many bytes the object of a record takes.
+/// Returns the approximate size of a record's object in bytes.
 pub(crate) fn size_of(stored: &Stored) -> usize {
     match stored {
         Stored::Found(record) => record.object.size_hint(),
-        Stored::Absent | Stored::Damaged => 0,
+        Stored::Absent | Stored::Corrupt => 0,
     }
 }
 
-/// Sets the timer of the next page, after one that moved `bytes`: in `least_ms` or later.
-pub(crate) fn pause<S>(env: &mut Env<'_, S>, timer: Timer, least_ms: u32, bytes: usize) {
+/// Schedules the next page after transferring `bytes`. The pause enforces the rate limit and lasts
+/// at least `min_ms`.
+pub(crate) fn pause<S>(env: &mut Env<'_, S>, timer: Timer, min_ms: u32, bytes: usize) {
     let rate = u64::from(env.config.move_bytes_per_s.max(1));
     let took_ms = bytes as u64 * 1_000 / rate;
-    env.pause(timer, least_ms.max(u32::try_from(took_ms).unwrap_or(u32::MAX)));
+    env.pause(timer, min_ms.max(u32::try_from(took_ms).unwrap_or(u32::MAX)));
 }
 
 #[cfg(test)]
@@ -161,7 +163,7 @@ mod tests {
         record::Record,
         rules::Rules,
         versions::{
-            object::{Merging, Object, Value},
+            object::{MergePolicy, Object, Value},
             version::{Actor, Dot, VersionVector},
         },
     };
@@ -169,16 +171,16 @@ mod tests {
     const KEYS: usize = 40;
     const PAGE_BYTES: usize = 256 << 10;
 
-    /// Keys of two partitions, all but one in the first, each with a value of `bytes` bytes.
+    /// Returns records with `bytes`-byte values: the last in partition 1, the rest in partition 0.
     fn stored(bytes: usize) -> BTreeMap<RecordKey, Record> {
         let built_in = Bucket::built_in();
         let bucket = built_in.iter().find(|bucket| bucket.kind == Kind::Register);
-        let bucket = bucket.expect("there is one");
+        let bucket = bucket.expect("a built-in register bucket exists");
         let record = |number: usize| {
             let dot = Dot { actor: Actor { incarnation: Incarnation(1), n: 1 }, counter: 1 };
             let value = Value { put_id: PutId(1), time_us: 0, bytes: vec![7; bytes].into() };
-            let merging = Merging::of(bucket, Rules::sound());
-            let object = Object::new().put(merging, &VersionVector::default(), dot, value);
+            let policy = MergePolicy::of(bucket, Rules::sound());
+            let object = Object::new().put(policy, &VersionVector::default(), dot, value);
             let key = Key::new(bucket.name.clone(), format!("k{number:02}").as_bytes());
             let partition = Partition(u32::from(number + 1 == KEYS));
             (RecordKey { partition, key }, Record { object, ..Record::default() })
@@ -186,23 +188,23 @@ mod tests {
         (0..KEYS).map(record).collect()
     }
 
-    /// The sizes of the pages of the first partition, and all keys that they had.
+    /// Pages through partition 0, and returns the page lengths and all keys.
     fn pages(
         storage: &BTreeMap<RecordKey, Record>,
         limit: usize,
-        fits: impl Fn(&Key) -> bool,
+        keep: impl Fn(&Key) -> bool,
     ) -> (Vec<usize>, Vec<Key>) {
         let limit = PageLimit { records: limit, bytes: PAGE_BYTES };
         let mut sizes = Vec::new();
         let mut keys = Vec::new();
         let mut after = None;
         loop {
-            let page = read_partition(storage, Partition(0), after.as_ref(), limit, &fits);
+            let page = read_partition(storage, Partition(0), after.as_ref(), limit, &keep);
             let PartitionPage { records: found, last } = page;
             sizes.push(found.len());
             keys.extend(found.into_iter().map(|(key, _)| key));
             match &last {
-                Some(last) => assert!(Some(last) > after.as_ref(), "it goes on"),
+                Some(last) => assert!(Some(last) > after.as_ref(), "the cursor advances"),
                 None => return (sizes, keys),
             }
             after = last;
@@ -217,7 +219,7 @@ mod tests {
                 storage.keys().take(KEYS - 1).map(|place| place.key.clone()).collect();
             for limit in [1, 3, 4, 5, 16, KEYS - 2, KEYS - 1, KEYS, KEYS + 1, 256] {
                 let (sizes, keys) = pages(&storage, limit, |_| true);
-                assert_eq!(keys, all, "{bytes} bytes, {limit} a page");
+                assert_eq!(keys, all, "{bytes} bytes, {limit} per page");
                 let fit = PAGE_BYTES.div_ceil(bytes).min(limit);
                 assert!(sizes.iter().all(|size| *size <= fit), "{bytes} bytes: {sizes:?}");
             }
@@ -225,10 +227,10 @@ mod tests {
     }
 
     #[test]
-    fn what_is_passed_over_counts_too() {
+    fn filtered_records_count_towards_the_limit() {
         let storage = stored(100 << 10);
         let (sizes, keys) = pages(&storage, 256, |_| false);
         assert!(keys.is_empty());
-        assert_eq!(sizes.len(), (KEYS - 1) / 3 + 1, "three records take a page");
+        assert_eq!(sizes.len(), (KEYS - 1) / 3 + 1, "three records fill a page");
     }
 }

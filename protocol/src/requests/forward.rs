@@ -1,11 +1,12 @@
-//! Forwarding: a node that owns no copy of a key passes the request on to an owner, once (rule F1).
+//! Forwarding: a non-owner forwards a request to an owner, once (rule F1).
 //!
-//! A register put that was forwarded is neither resent nor coordinated again by the forwarder: it
-//! may have been carried out, and a second dot of the same put could bring back what a later put
-//! has replaced (riak_kv #1754). After a silence its outcome is unknown. A refusal before anything
-//! was started is definite: the put is delivered once. Reads and cart operations may be carried out
-//! anywhere any number of times; they may also be delivered twice, so a refusal of one says nothing
-//! of the outcome of the other.
+//! The forwarder never retransmits a register put, or coordinates it after a timeout: the put may
+//! have been applied, and a second dot could resurrect a value that a later put has replaced
+//! (riak_kv #1754). A timeout is therefore an unknown outcome. A refusal is definite, because the
+//! put is delivered at most once.
+//!
+//! Reads and cart operations are idempotent and may be retried anywhere. They may also be delivered
+//! twice, so the refusal of one delivery says nothing about the other.
 
 use alloc::collections::BTreeMap;
 
@@ -38,22 +39,22 @@ struct Forwarded {
     to: NodeId,
     key: RecordKey,
     request: Request,
-    need: u8,
+    quorum: u8,
 }
 
-/// A request that this node is to coordinate itself after all.
+/// A forwarded request that this node must now coordinate itself.
 pub(crate) struct TakenBack {
     pub(crate) caller: Caller,
     pub(crate) request: Request,
 }
 
 impl Forwards {
-    /// The number of requests that wait for another node.
+    /// Returns the number of forwarded requests that await a response.
     pub(crate) fn waiting(&self) -> usize {
         self.table.len()
     }
 
-    /// About how many bytes they take.
+    /// Returns the approximate size of the forwarded values, in bytes.
     pub(crate) fn object_bytes(&self) -> usize {
         self.sizes.total()
     }
@@ -62,20 +63,20 @@ impl Forwards {
         self.table.contains_key(&id)
     }
 
-    /// Passes a request on to an owner.
+    /// Forwards a request to the owner `to`.
     pub(crate) fn start<S: Storage>(
         &mut self,
         env: &mut Env<'_, S>,
         Caller { id, reply_to }: Caller,
         to: NodeId,
-        Placement { key, need, .. }: Placement<'_>,
+        Placement { key, quorum, .. }: Placement<'_>,
         request: Request,
     ) {
         env.set_timer(Timer::Deadline(id), request.timeout_ms.min(env.config.max_timeout_ms));
         env.set_timer(Timer::Fallback(id), env.config.fallback_after_ms);
         env.send(to, key.partition, Body::Forward { request: id, asked: request.clone() });
         self.sizes.set(id, request.operation.value_bytes(), env.config);
-        self.table.insert(id, Forwarded { reply_to, to, key, request, need });
+        self.table.insert(id, Forwarded { reply_to, to, key, request, quorum });
     }
 
     fn remove(&mut self, id: RequestId) -> Option<Forwarded> {
@@ -83,7 +84,8 @@ impl Forwards {
         self.table.remove(&id)
     }
 
-    /// Passes the response on to the client, unless the other node has definitely started nothing.
+    /// Relays the owner's response to the client. After a node-specific refusal, may instead return
+    /// the request for local coordination.
     pub(crate) fn respond<S: Storage>(
         &mut self,
         env: &mut Env<'_, S>,
@@ -94,27 +96,25 @@ impl Forwards {
         if self.table.get(&id).is_none_or(|forwarded| forwarded.to != from) {
             return None;
         }
-        let Forwarded { reply_to, key, request, need, .. } = self.remove(id)?;
+        let Forwarded { reply_to, key, request, quorum, .. } = self.remove(id)?;
         env.cancel_timer(Timer::Fallback(id));
         env.cancel_timer(Timer::Deadline(id));
         match response {
             Response::Refused(refusal) if refusal.is_node_specific() => {
-                // The network may have delivered the request twice, and this be the answer to the
-                // later one.
+                // The request may have been delivered twice, and only the second delivery refused.
                 let operation = &request.operation;
                 let twice = operation.is_repeatable() && !operation.is_read();
-                let reply_to = if twice { reply_to.maybe_started(need) } else { reply_to };
+                let reply_to = if twice { reply_to.maybe_started(quorum) } else { reply_to };
                 if !env.config.fallbacks && !operation.is_read() {
-                    // Only an owner may carry it out: the client finds another.
+                    // Only an owner may coordinate the write, so the client must try another node.
                     env.reply(reply_to, &key, response);
                     return None;
                 }
                 Some(TakenBack { caller: Caller { id, reply_to }, request })
             }
-            // Here too it may be the answer to the later one: before the floor rose the request was
-            // valid.
+            // An earlier delivery of the request may have succeeded before the reap floor advanced.
             Response::Refused(Refusal::TooOld(_)) => {
-                env.reply(reply_to.maybe_started(need), &key, response);
+                env.reply(reply_to.maybe_started(quorum), &key, response);
                 None
             }
             Response::Found { .. }
@@ -127,7 +127,8 @@ impl Forwards {
         }
     }
 
-    /// Takes a request back after a silence of the other node, if it may be carried out twice.
+    /// Handles a forwarding timeout: returns the request for local coordination if it is
+    /// idempotent.
     pub(crate) fn take_back<S: Storage>(
         &mut self,
         env: &mut Env<'_, S>,
@@ -140,17 +141,17 @@ impl Forwards {
             return None;
         }
         if !env.config.fallbacks && !operation.is_read() {
-            // This node would only refuse it: the owner may still answer.
+            // This node cannot coordinate the write, so keep waiting for the owner.
             return None;
         }
-        let Forwarded { reply_to, request, need, .. } = self.remove(id)?;
+        let Forwarded { reply_to, request, quorum, .. } = self.remove(id)?;
         env.cancel_timer(Timer::Deadline(id));
         let is_as_new = env.mutant(Mutant::TakenBackIsAsNew);
-        let reply_to = if is_as_new { reply_to } else { reply_to.maybe_started(need) };
+        let reply_to = if is_as_new { reply_to } else { reply_to.maybe_started(quorum) };
         Some(TakenBack { caller: Caller { id, reply_to }, request })
     }
 
-    /// Ends a read without a reply: nobody waits for it any more.
+    /// Cancels a forwarded read without replying.
     pub(crate) fn abandon_read<S: Storage>(&mut self, env: &mut Env<'_, S>, id: RequestId) {
         if self.table.get(&id).is_some_and(|forwarded| forwarded.request.operation.is_read()) {
             self.remove(id);
@@ -159,11 +160,11 @@ impl Forwards {
         }
     }
 
-    /// Ends a request whose client waits no longer.
+    /// Fails a forwarded request as unavailable when its deadline expires.
     pub(crate) fn deadline<S: Storage>(&mut self, env: &mut Env<'_, S>, id: RequestId) {
-        if let Some(Forwarded { reply_to, key, need, .. }) = self.remove(id) {
+        if let Some(Forwarded { reply_to, key, quorum, .. }) = self.remove(id) {
             env.cancel_timer(Timer::Fallback(id));
-            let response = Response::Refused(Refusal::Unavailable { have: 0, need });
+            let response = Response::Refused(Refusal::Unavailable { have: 0, need: quorum });
             env.reply(reply_to, &key, response);
         }
     }

@@ -1,15 +1,16 @@
-//! Limits on what clients may ask (`validate.rs` checks them). A merge checks none of them: two
-//! halves of a cluster, each within its limits, must still merge.
+//! Limits on client requests, enforced in `validate.rs`. Merges ignore them, because replicas that
+//! diverged within the limits must still converge.
 
-/// The longest key, in bytes.
+/// The maximum length of a key, in bytes.
 pub const MAX_KEY: usize = 1_024;
-/// The longest value of a register, in bytes.
+/// The maximum length of a register's value, in bytes.
 pub const MAX_VALUE: usize = 1 << 20;
-/// The longest text of an addition, in bytes: the article's name, and what travels with it.
+/// The maximum length of an addition's SKU, including any data encoded in it, in bytes.
 pub const MAX_SKU: usize = 8_192;
-/// The most additions in one change of a cart. With the longest texts they fill half a frame.
+/// The maximum number of additions in one cart change. At [`MAX_SKU`] bytes each, they fill half an
+/// RPC frame.
 pub const MAX_ADDITIONS: usize = 1_000;
 /// The largest quantity of one addition.
 pub const MAX_QUANTITY: u32 = 1_000_000;
-/// Siblings that a register may have and still take a put that resolves none of them.
+/// The number of siblings at which a register refuses puts that resolve none of them.
 pub const MAX_SIBLINGS: usize = 64;

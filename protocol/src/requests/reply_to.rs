@@ -9,21 +9,21 @@ use crate::{
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub(crate) struct ReplyTo {
     pub(crate) receiver: Receiver,
-    /// The quorum of the request, if another node may have carried it out already: then no refusal
-    /// is definite any more.
+    /// The request's quorum, set if another node may already have executed it. No refusal is
+    /// definite in that case.
     started_elsewhere: Option<u8>,
 }
 
-/// Where a response goes.
+/// The destination of a response.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub(crate) enum Receiver {
-    /// A client of this node, by the caller's number of the request.
+    /// A local client, identified by its request number.
     Client(u64),
-    /// The node that forwarded the request, by its request id.
+    /// The node that forwarded the request, and the request's id there.
     Peer(NodeId, RequestId),
 }
 
-/// A request's identity: its id, and who waits for the response.
+/// A request's id and reply address.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub(crate) struct Caller {
     pub(crate) id: RequestId,
@@ -31,12 +31,12 @@ pub(crate) struct Caller {
 }
 
 impl ReplyTo {
-    /// A client of this node, by the caller's number of the request.
+    /// Creates the reply address of a local client.
     pub(crate) fn client(number: u64) -> Self {
         Self { receiver: Receiver::Client(number), started_elsewhere: None }
     }
 
-    /// The node that forwarded the request, by its request id.
+    /// Creates the reply address of a forwarding node.
     pub(crate) fn peer(node: NodeId, request: RequestId) -> Self {
         Self { receiver: Receiver::Peer(node, request), started_elsewhere: None }
     }
@@ -46,17 +46,17 @@ impl ReplyTo {
         matches!(self.receiver, Receiver::Peer(..))
     }
 
-    /// The same receiver, for a request of quorum `need` that a silent node may have carried out.
-    pub(crate) fn maybe_started(self, need: u8) -> Self {
-        Self { started_elsewhere: Some(need), ..self }
+    /// Records that another node may already have executed the request.
+    pub(crate) fn maybe_started(self, quorum: u8) -> Self {
+        Self { started_elsewhere: Some(quorum), ..self }
     }
 
-    /// The response as the receiver may be told it: a refusal is no definite answer where another
-    /// node may have started.
+    /// Turns a definite refusal into an unknown outcome if another node may have executed the
+    /// request.
     pub(crate) fn weaken(self, response: Response) -> Response {
         match (response, self.started_elsewhere) {
-            (Response::Refused(refusal), Some(need)) if refusal.is_definite() => {
-                Response::Refused(Refusal::Unavailable { have: 0, need })
+            (Response::Refused(refusal), Some(quorum)) if refusal.is_definite() => {
+                Response::Refused(Refusal::Unavailable { have: 0, need: quorum })
             }
             (response, _) => response,
         }

@@ -21,54 +21,55 @@ use crate::{
 pub struct Request {
     /// The key.
     pub key: Key,
-    /// What to do with it.
+    /// The operation to perform.
     pub operation: Operation,
-    /// How many must answer (a read) or hold it (a write); `None` is the bucket's default.
+    /// R for a read or W for a write; `None` uses the bucket's default.
     pub quorum: Option<u8>,
-    /// Whether only owners count. Otherwise *sloppy*: fallbacks of suspected or silent owners count
-    /// too.
+    /// Whether only owners count towards the quorum. Otherwise the quorum is *sloppy*, and
+    /// fallbacks count too.
     pub strict: bool,
     /// How long the client waits, in milliseconds.
     pub timeout_ms: u32,
 }
 
-/// What to do with a key.
+/// An operation on a key.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub enum Operation {
     /// Read from a quorum.
     Get,
-    /// Read what this node itself stores, merged with nothing: for operators and for checks of
-    /// convergence.
+    /// Read only this node's replica. Used by operators and convergence checks.
     GetLocal,
-    /// Replace what `context` covers by one value. Without a context nothing is replaced.
+    /// Write a value that replaces the siblings covered by `context`. Without a context, nothing is
+    /// replaced.
     Put {
-        /// What the client has seen.
+        /// The causal context from the client's last read.
         context: Option<Context>,
-        /// The client's id of this put, the same in every retry.
+        /// The client-assigned id of the put, reused in retries.
         put_id: PutId,
-        /// The driver's wall clock in microseconds; only last-write-wins buckets look at it.
+        /// The driver's wall-clock time in microseconds, used only by last-write-wins buckets.
         time_us: u64,
-        /// At most 1 MiB.
+        /// The value, at most 1 MiB.
         #[serde(with = "bytes")]
         value: Arc<[u8]>,
     },
-    /// Remove what `context` covers.
+    /// Remove the siblings covered by `context`.
     Delete {
-        /// What the client has seen.
+        /// The causal context from the client's last read.
         context: Option<Context>,
     },
-    /// Cancel additions of a cart and make others, in one atomic step. Either list may be empty.
+    /// Atomically cancel and add cart items. Either list may be empty.
     Change {
-        /// The add_ids to cancel, whether this copy knows them or not.
+        /// The add_ids to cancel. The coordinator need not have seen them.
         cancel: Arc<[AddId]>,
         /// The additions to make, at most 1,000. Each add_id counts once (C1).
         add: Arc<[Addition]>,
-        /// Checked like any context and otherwise unused: a cart operation removes only what it
-        /// names (V4).
+        /// A context, which is validated but not used: a cart operation removes only the add_ids
+        /// that it lists (V4).
         context: Option<Context>,
     },
-    /// Give up what only damaged copies of the record held, at the asked node, which owns one: its
-    /// mark goes when all other owners have told what they hold (W1). For operators.
+    /// Accept the loss of writes that only corrupt replicas stored. An operator sends this to an
+    /// owner with a corrupt record, which merges all other owners' replicas and then clears the
+    /// corruption mark (W1).
     AcceptLoss,
     /// Merge an object from a backup into the key (I5). Its dots must be of actors that only this
     /// restore uses, and its version vector must cover its entries.
@@ -81,124 +82,126 @@ pub enum Operation {
     },
 }
 
-/// What a client is told.
+/// The response to a client request.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub enum Response {
-    /// What a read found.
+    /// The result of a read.
     Found {
-        /// The merge of all answers; a key never written gives a new object.
+        /// The merge of all replicas that responded; empty if the key was never written.
         object: Object,
-        /// What the client has now seen.
+        /// The causal context to pass to the next write.
         context: Context,
-        /// How many owners answered.
+        /// The number of owners that responded.
         owners: u8,
-        /// How many fallbacks answered.
+        /// The number of fallbacks that responded.
         fallbacks: u8,
     },
-    /// What the asked node itself stores; after [`Operation::AcceptLoss`] what is left of the
-    /// record.
+    /// The node's local replica, in response to [`Operation::GetLocal`] or
+    /// [`Operation::AcceptLoss`].
     Held {
-        /// The stored object; where nothing is stored, a new one.
+        /// The stored object; empty if there is no record.
         object: Object,
-        /// How many owners lack it as far as this node knows: it keeps a hint for each of them.
+        /// The number of owners to which this node must still hand off the record.
         owes: u8,
     },
     /// The write is durable on a quorum of slots.
     Written {
-        /// How many of the key's slots hold it.
+        /// The number of filled slots.
         slots: u8,
-        /// How many distinct nodes hold it, a coordinator that is no owner included.
+        /// The number of distinct nodes that stored the write, including a coordinator that is not
+        /// an owner.
         nodes: u8,
-        /// How many distinct zones they lie in.
+        /// The number of distinct zones of those nodes.
         zones: u8,
     },
-    /// The request was not carried out, or its outcome is not known.
+    /// The request failed, or its outcome is unknown.
     Refused(Refusal),
 }
 
-/// Why a request was refused, or what became of it.
+/// The reason why a request did not succeed.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub enum Refusal {
-    /// The key has no bytes.
+    /// The key is empty.
     KeyEmpty,
     /// The key has this many bytes; 1,024 are allowed.
     KeyTooLong(usize),
     /// The value has this many bytes; 1 MiB is allowed.
     ValueTooLong(usize),
-    /// The article's name has this many bytes; 1 to 8,192 are allowed.
+    /// The SKU has this many bytes; 1 to 8,192 are allowed.
     SkuLength(usize),
     /// The layout has no such bucket.
     UnknownBucket,
-    /// The bucket holds this kind of key, to which the operation does not apply.
+    /// The operation does not apply to the bucket's data type.
     WrongKind(Kind),
-    /// The quantity; 1 to 1,000,000 is allowed.
+    /// The quantity is outside the range 1 to 1,000,000.
     Quantity(u32),
     /// The change would grow the cart beyond this many live entries.
     CartFull(usize),
-    /// The change names more add_ids than the bucket's bound of `cancelled`.
+    /// The change cancels more add_ids than the bucket's `cancelled_bound`.
     TooManyCancels {
-        /// How many it names.
+        /// The number of add_ids in the request.
         named: usize,
-        /// How many are allowed.
+        /// The maximum allowed.
         bound: usize,
     },
     /// The register has this many siblings and the put resolves none of them: read first.
     TooManySiblings(usize),
-    /// The context is of another cluster, bucket or key.
+    /// The context belongs to another cluster, bucket or key.
     ForeignContext,
-    /// The quorum asked for is zero or above the bucket's `n`.
+    /// The requested quorum is zero or above the bucket's `n`.
     Quorum {
-        /// What was asked for.
+        /// The requested quorum.
         asked: u8,
         /// The bucket's `n`.
         n: u8,
     },
-    /// A write asks for copies in more zones than the key's owners lie in (Q3).
+    /// The write quorum needs more zones than the key's owners span (Q3).
     TooFewZones {
-        /// In how many zones it is to be held.
+        /// The number of zones required.
         asked: u8,
-        /// In how many zones the owners lie.
+        /// The number of zones that the owners span.
         zones: u8,
     },
-    /// A strict request with less than the bucket's strict quorum.
+    /// A strict request's quorum is below the bucket's minimum.
     StrictQuorum {
-        /// What was asked for.
+        /// The requested quorum.
         asked: u8,
-        /// The least that is allowed.
+        /// The bucket's minimum strict quorum.
         least: u8,
     },
-    /// The node has as many requests under way as it takes; nothing was started.
+    /// The node has reached its limit of in-flight requests. The request had no effect.
     Overloaded,
-    /// The node has no view yet, is no member any more, may not coordinate this, or is going down;
-    /// nothing was started.
+    /// The node has no view yet, is not a member, cannot coordinate the request, or is shutting
+    /// down. The request had no effect.
     NotReady,
-    /// This node's own copy is damaged; nothing was started.
-    Damaged,
-    /// This node's disk is short of space, and what is left is for what was acknowledged already;
-    /// nothing was started.
+    /// The node's replica is corrupt. The request had no effect.
+    Corrupt,
+    /// The node is low on disk space, and reserves the rest for writes that are already
+    /// acknowledged. The request had no effect.
     DiskFull,
-    /// This node's copy is not damaged, or it owns none: there is no loss to accept.
-    NotDamaged,
-    /// Not every other owner has told what it holds, so no loss was accepted: it may hold what this
-    /// node has lost.
+    /// There is no loss to accept: the node's replica is not corrupt, or the node is not an owner.
+    NotCorrupt,
+    /// The loss was not accepted, because an owner that did not respond may still have the data.
     OwnersSilent {
-        /// How many have told.
+        /// The number of other owners that responded.
         answered: u8,
-        /// How many other owners there are.
+        /// The total number of other owners.
         owners: u8,
     },
     /// An addition's id is this one or older. Cancellations that old may have been reaped, so the
     /// addition could be a late copy of a cancelled one (T1). Retry it under a new id.
     TooOld(AddId),
-    /// The bucket is closed: a restore fills it.
+    /// The bucket is closed while it is being restored.
     Closed,
-    /// The bucket is open, or another restore fills it.
+    /// The restore does not match the bucket, which is open or is being restored from another
+    /// backup.
     OtherRestore,
-    /// Too few answered in time. A write may still take effect: its outcome is not known.
+    /// The quorum was not reached in time. The outcome of a write is unknown: it may still take
+    /// effect.
     Unavailable {
-        /// How many answered or hold it.
+        /// The number of responses that counted towards the quorum.
         have: u8,
-        /// How many are needed.
+        /// The required quorum.
         need: u8,
     },
     /// The change carries this many additions; 1,000 are allowed.
@@ -208,8 +211,8 @@ pub enum Refusal {
 }
 
 impl Operation {
-    /// Whether it can be carried out twice without harm, wherever it is coordinated: reads change
-    /// nothing, and cart operations carry their ids (C1). A register put or delete cannot (F1).
+    /// Returns whether the operation is idempotent, even across coordinators. Reads and cart
+    /// operations are (C1); register puts and deletes are not (F1).
     pub fn is_repeatable(&self) -> bool {
         match self {
             Self::Get
@@ -221,7 +224,7 @@ impl Operation {
         }
     }
 
-    /// Whether it only reads.
+    /// Returns whether the operation is read-only.
     pub fn is_read(&self) -> bool {
         match self {
             Self::Get | Self::GetLocal => true,
@@ -233,7 +236,8 @@ impl Operation {
         }
     }
 
-    /// Whether it is about what the asked node itself stores, owner or not, and is never passed on.
+    /// Returns whether the operation concerns only the receiving node's replica, and so is never
+    /// forwarded.
     pub fn is_local(&self) -> bool {
         match self {
             Self::GetLocal | Self::AcceptLoss => true,
@@ -245,7 +249,7 @@ impl Operation {
         }
     }
 
-    /// The size of the values that it writes, in bytes.
+    /// Returns the size of the written values, in bytes.
     pub(crate) fn value_bytes(&self) -> usize {
         match self {
             Self::Put { value, .. } => value.len(),
@@ -272,7 +276,7 @@ impl Operation {
         }
     }
 
-    /// The context that came with it.
+    /// Returns the operation's causal context, if any.
     pub fn context(&self) -> Option<&Context> {
         match self {
             Self::Get | Self::GetLocal | Self::AcceptLoss | Self::Restore { .. } => None,
@@ -289,12 +293,13 @@ impl Refusal {
         !matches!(self, Self::Unavailable { .. })
     }
 
-    /// Whether another node may well do what this one refused, before anything was started.
+    /// Returns whether the refusal is specific to this node, so that a retry at another node may
+    /// succeed.
     pub fn is_node_specific(self) -> bool {
-        // Another node may have heard already that the bucket was opened, or closed.
+        // Another node may have a newer view, in which the bucket was opened or closed.
         let of_view = matches!(self, Self::Closed | Self::OtherRestore);
         of_view
-            || matches!(self, Self::Overloaded | Self::NotReady | Self::Damaged | Self::DiskFull)
+            || matches!(self, Self::Overloaded | Self::NotReady | Self::Corrupt | Self::DiskFull)
     }
 }
 
@@ -349,7 +354,7 @@ impl fmt::Display for Response {
 
 const CLOSED: &str = "the bucket is closed until a restore has filled it: nothing was started";
 const OTHER_RESTORE: &str =
-    "the bucket is open, or the restore of another backup fills it: nothing was started";
+    "the bucket is open, or is being restored from another backup: nothing was started";
 
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -382,43 +387,43 @@ impl fmt::Display for Refusal {
             Self::TooManySiblings(siblings) => write!(
                 f,
                 "the key has {siblings} siblings (at most {MAX_SIBLINGS} are allowed) and this put \
-                 resolves none of them: read first and hand back the context"
+                 resolves none of them: read first and pass back the context"
             ),
             Self::ForeignContext => f.write_str(
                 "the context belongs to another cluster, bucket or key; read this key and use that \
                  context",
             ),
             Self::Quorum { asked, n } => {
-                write!(f, "the quorum asked for is {asked}; 1 to the bucket's n = {n} is allowed")
+                write!(f, "the requested quorum is {asked}; 1 to the bucket's n = {n} is allowed")
             }
             Self::TooFewZones { asked, zones } => write!(
                 f,
-                "the write asks for copies in {asked} zones; the key's owners lie in {zones}"
+                "the write requires replicas in {asked} zones; the key's owners span {zones}"
             ),
             Self::StrictQuorum { asked, least } => write!(
                 f,
-                "the quorum asked for is {asked}; a strict request needs at least {least} in this \
+                "the requested quorum is {asked}; a strict request needs at least {least} in this \
                  bucket"
             ),
             Self::Overloaded => f.write_str("overloaded: nothing was started; try again later"),
             Self::NotReady => f.write_str("the node is not ready: nothing was started"),
-            Self::Damaged => f.write_str("this node's copy of the record is damaged"),
-            Self::NotDamaged => f.write_str(
-                "this node's copy of the record is not damaged: there is no loss to accept",
+            Self::Corrupt => f.write_str("this node's copy of the record is corrupt"),
+            Self::NotCorrupt => f.write_str(
+                "this node's copy of the record is not corrupt: there is no loss to accept",
             ),
             Self::OwnersSilent { answered, owners } => write!(
                 f,
-                "{answered} of {owners} other owners have told what they hold: nothing was given \
-                 up; ask again when they are up, or replace those that are lost first"
+                "{answered} of {owners} other owners responded, so the loss was not accepted; \
+                 retry when they are up, or replace the lost ones first"
             ),
             Self::DiskFull => f.write_str(
-                "this node's disk is short of space: nothing was started; make room, or ask \
+                "this node's disk is short of space: nothing was started; free space, or use \
                  another node",
             ),
             Self::TooOld(floor) => write!(
                 f,
-                "the add_id is too old: {floor} and all before it may have been reaped; make the \
-                 addition anew"
+                "the add_id is too old: {floor} and all before it may have been reaped; retry \
+                 with a new add_id"
             ),
             Self::Closed => f.write_str(CLOSED),
             Self::OtherRestore => f.write_str(OTHER_RESTORE),

@@ -9,12 +9,14 @@ use core::{fmt, time::Duration};
 
 use crate::request::{Refusal, Request, Response};
 
-/// Default time that a client waits for a silent node before it also asks the next one.
+/// Default time that a client waits for a response before it sends a hedged request to the next
+/// node.
 pub const HEDGE_DELAY: Duration = Duration::from_millis(100);
-/// Default time that a client waits beyond the timeout, at which a node answers *unavailable*.
+/// Default time that a client waits beyond the request timeout, so that the node's *unavailable*
+/// response can arrive.
 pub const GRACE: Duration = Duration::from_millis(250);
 
-/// What is known about one operation while the client tries one node after another.
+/// The state of one operation across its attempts at different nodes.
 ///
 /// The `record_` methods return the operation's result if the attempt ends the operation.
 #[derive(Debug)]
@@ -32,16 +34,16 @@ pub struct Outcome {
 pub enum Failure {
     /// A node refused the operation, which has no effect.
     Refused(Refusal),
-    /// Too few replicas answered a read in time.
+    /// Too few replicas responded to a read in time.
     Unavailable {
-        /// The number of answers.
+        /// The number of responses.
         have: u8,
         /// The quorum.
         need: u8,
     },
     /// The write may or may not take effect.
     Unknown(Ambiguity),
-    /// No node could be reached, or none answered a read. The operation has no effect.
+    /// No node could be reached, or none responded to a read. The operation has no effect.
     Unreachable(String),
 }
 
@@ -89,17 +91,18 @@ impl Outcome {
         None
     }
 
-    /// Records that the request was sent and not answered. A write may still take effect.
+    /// Records that the request was sent but got no response. A write may still take effect.
     pub fn record_silence(&mut self, why: String) -> Option<Result<Response, Failure>> {
         self.record_ambiguity(Ambiguity::Silence(why.clone()), Failure::Unreachable(why))
     }
 
-    /// Whether the operation only reads.
+    /// Returns whether the operation is read-only.
     pub fn is_read(&self) -> bool {
         self.is_read
     }
 
-    /// Whether another node may be asked while one is silent.
+    /// Returns whether the request may be sent to another node while an attempt's outcome is
+    /// unknown.
     pub fn may_repeat(&self) -> bool {
         self.may_repeat
     }
@@ -148,7 +151,7 @@ impl fmt::Display for Failure {
 impl fmt::Display for Ambiguity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Unavailable { have, need } => write!(f, "{have} of {need} slots held it in time"),
+            Self::Unavailable { have, need } => write!(f, "{have} of {need} acknowledged in time"),
             Self::Silence(why) => write!(f, "no answer: {why}"),
         }
     }

@@ -4,7 +4,7 @@ use alloc::collections::BTreeMap;
 
 use crate::{config::Config, id::RequestId};
 
-/// The requests with counted objects, and the sum of their sizes.
+/// The tracked object size of each request, and their total.
 #[derive(Clone, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub(crate) struct Sizes {
     each: BTreeMap<RequestId, usize>,
@@ -12,13 +12,13 @@ pub(crate) struct Sizes {
 }
 
 impl Sizes {
-    /// All counted bytes.
+    /// Returns the total tracked size, in bytes.
     pub(crate) fn total(&self) -> usize {
         self.total
     }
 
-    /// Notes that the objects of a request take so many bytes now. Those far below a large object
-    /// are bounded by the number of requests, and are not counted.
+    /// Records the current size of a request's objects. Small objects are not tracked, because the
+    /// limit on requests already bounds their memory.
     pub(crate) fn set(&mut self, id: RequestId, bytes: usize, config: &Config) {
         self.remove(id);
         if bytes >= config.large_object_bytes / 16 {
@@ -27,7 +27,7 @@ impl Sizes {
         }
     }
 
-    /// Notes that a request has ended.
+    /// Stops tracking a finished request.
     pub(crate) fn remove(&mut self, id: RequestId) {
         self.total -= self.each.remove(&id).unwrap_or(0);
     }

@@ -38,8 +38,8 @@ pub(crate) fn quorum_of(
     check_quorum(request, bucket)
 }
 
-/// Refuses clients in a closed bucket, and a restore unless the bucket is in the state that it
-/// expects. Operators may look at what a node holds.
+/// Refuses client requests to a closed bucket, and restores that do not match the bucket's state.
+/// Node-local operations are always allowed.
 fn check_open(operation: &Operation, bucket: &Bucket) -> Result<(), Refusal> {
     match operation {
         _ if bucket.is_deleted() && !operation.is_local() => Err(Refusal::UnknownBucket),
@@ -125,7 +125,7 @@ fn check_quorum(request: &Request, bucket: &Bucket) -> Result<u8, Refusal> {
     Ok(asked)
 }
 
-/// Checks that the coordinator's copy has room for the value of a put with this context.
+/// Checks the sibling limit. A put whose context resolves a sibling is always accepted.
 pub(crate) fn check_siblings(
     object: &Object,
     context: &VersionVector,
@@ -160,10 +160,10 @@ pub(crate) fn check_cart(
     Ok(())
 }
 
-/// What a valid request is about.
+/// The record key, bucket and quorum of a validated request.
 pub(crate) struct Placement<'a> {
     pub(crate) key: RecordKey,
     pub(crate) bucket: &'a Bucket,
-    /// Nodes that must answer a read, or slots that must hold a write.
-    pub(crate) need: u8,
+    /// R for a read, or W for a write.
+    pub(crate) quorum: u8,
 }

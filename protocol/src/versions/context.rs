@@ -1,8 +1,8 @@
 //! Contexts: the version vector that a read returns and the next write passes back (paper §4.4).
 //!
-//! A forged or foreign context would silently discard later writes: it covers dots that nobody
-//! showed the client. So a context is bound to its cluster, bucket and key and is checksummed (rule
-//! V7).
+//! A forged or foreign context would silently discard writes, because it covers dots that the
+//! client never read. A context is therefore checksummed and bound to its cluster, bucket and key
+//! (rule V7).
 
 use core::fmt;
 
@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{id::ClusterId, key::Key, versions::version::VersionVector};
 
-/// What a client has seen of one key.
+/// A causal context: the version vector that a client has read for one key.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Context {
     binding: Binding,
@@ -21,12 +21,12 @@ pub struct Context {
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Binding(pub(crate) u64);
 
-/// The bytes are no context: cut short, changed, or of a format that this build does not read.
+/// The bytes are not a valid context: they are truncated, modified or in an unsupported format.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct DamagedContext;
+pub struct CorruptContext;
 
 impl Binding {
-    /// The binding of a key in a cluster.
+    /// Computes the binding for a key in a cluster.
     pub fn new(cluster: ClusterId, key: &Key) -> Self {
         let cluster = cluster.0.to_le_bytes();
         let hash = key.hash128().to_le_bytes();
@@ -35,12 +35,12 @@ impl Binding {
 }
 
 impl Context {
-    /// What `seen` covers of the key that `binding` names.
+    /// Creates a context from a version vector and the binding of its key.
     pub fn new(binding: Binding, seen: VersionVector) -> Self {
         Self { binding, seen }
     }
 
-    /// The writes that it covers.
+    /// Returns the context's version vector.
     pub fn seen(&self) -> &VersionVector {
         &self.seen
     }
@@ -49,7 +49,7 @@ impl Context {
         self.binding
     }
 
-    /// Whether it belongs to that key of that cluster.
+    /// Returns whether the context belongs to the cluster and key of `binding`.
     pub fn is_bound_to(&self, binding: Binding) -> bool {
         self.binding == binding
     }
@@ -61,10 +61,10 @@ impl fmt::Display for Context {
     }
 }
 
-impl fmt::Display for DamagedContext {
+impl fmt::Display for CorruptContext {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the context is damaged; read the key again and use the context of that read")
+        f.write_str("the context is corrupt; read the key again and use the context of that read")
     }
 }
 
-impl core::error::Error for DamagedContext {}
+impl core::error::Error for CorruptContext {}

@@ -1,9 +1,9 @@
 //! Deltas: an object without the entries that its receiver has seen.
 //!
-//! A large object is not moved again for one new entry. Whoever asks for it names what it has seen;
-//! the answer has the entries that this does not cover, and of the others that are live the dots
-//! alone. That is all that a merge needs: a live dot that the receiver has seen and holds is an
-//! entry that it can copy, and one that it has seen and does not hold was replaced or removed.
+//! Deltas avoid resending a large object for one new entry. Given the receiver's version vector, a
+//! delta carries the uncovered entries in full, and only the dots of the other live entries. This
+//! suffices for a merge: for each such dot, the receiver either still has the entry or knows that
+//! it was overwritten or removed.
 
 use alloc::{sync::Arc, vec::Vec};
 use core::fmt;
@@ -18,26 +18,26 @@ use crate::{
     },
 };
 
-/// An object whose entries are partly dots alone.
+/// An object in which the entries known to the receiver are reduced to their dots.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub(crate) struct Delta {
     /// The object without the entries that the receiver has seen.
     pub(crate) object: Object,
-    /// The dots of those entries, sorted.
+    /// The dots of the omitted entries, sorted.
     #[serde(deserialize_with = "sorted_dots")]
     pub(crate) known: Arc<[Dot]>,
 }
 
-/// A whole object again, as far as a merge with the objects that it was restored from needs it.
+/// An object reconstructed from a delta, for merging with the base objects.
 pub(crate) struct Restored {
     pub(crate) object: Object,
-    /// Whether the sender holds an entry that one of those objects has replaced or removed, and
-    /// that is left out.
+    /// Whether the sender is stale: it has an entry that a base object has overwritten or removed.
+    /// Such entries are omitted from `object`.
     pub(crate) is_behind: bool,
 }
 
 impl Delta {
-    /// The object for a receiver that has seen this.
+    /// Computes the delta of `object` against the receiver's version vector.
     pub(crate) fn new(object: &Object, seen: &VersionVector) -> Self {
         let (known, new): (Vec<_>, Vec<_>) =
             object.entries().iter().partition(|(dot, _)| seen.covers(*dot));
@@ -45,8 +45,8 @@ impl Delta {
         Self { object: object.with_entries(new.into_iter().cloned().collect()), known }
     }
 
-    /// The whole object, with the entries that `held` has; `None` if a known dot is neither held
-    /// nor covered there, because something was forgotten since.
+    /// Reconstructs the object, taking the omitted entries from the base objects in `held`. Returns
+    /// `None` if no base object has seen one of the omitted dots.
     pub(crate) fn restore(&self, held: &[&Object]) -> Option<Restored> {
         let mut entries = self.object.entries().to_vec();
         let mut is_behind = false;

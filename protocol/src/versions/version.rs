@@ -7,36 +7,35 @@ use serde::{Deserialize, Deserializer, Serialize, de::Error};
 
 use crate::{id::Incarnation, serde_fields::ascending_by};
 
-/// Who numbers writes to one key: the `n`-th actor that one shard of one run of a process opened.
+/// A writer in a version vector: the `n`-th actor that a shard created in one incarnation.
 ///
-/// Vector clocks of the paper name a node. A node forgets (a hand-off, a reap, a lost tail), so
-/// here an actor is never taken up again once its counter may have been forgotten (rule V1).
+/// The paper uses node ids as actors. But a node can lose its counter through handoff, reaping or a
+/// crash, so here an actor is never reused once its counter may have been lost (rule V1).
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Actor {
-    /// The run of the process.
+    /// The incarnation that created the actor.
     pub incarnation: Incarnation,
-    /// Counts the actors that the shard opened in this run, from one.
+    /// The actor's sequence number within its shard and incarnation, starting at one.
     pub n: u64,
 }
 
-/// One write: the `counter`-th that `actor` coordinated for the key, from one. Never reused (V1).
+/// Identifies one write to a key by its actor and counter. A dot is never reused (V1).
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Dot {
-    /// Who coordinated the write.
+    /// The actor that coordinated the write.
     pub actor: Actor,
-    /// Its number among the actor's writes to the key.
+    /// The sequence number among the actor's writes to the key, starting at one.
     #[serde(deserialize_with = "nonzero_counter")]
     pub counter: u64,
 }
 
-/// For each actor the number of its writes that were seen. It has no gaps: `counter` covers all
-/// dots of the actor up to it (V2). 24 bytes an actor, sorted, immutable and shared.
+/// The highest counter seen from each actor. There are no gaps: a counter covers all of the actor's
+/// lower dots (V2). Stored as a sorted, immutable, shared slice with 24 bytes per actor.
 #[derive(Clone, Debug, Default, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct VersionVector(#[serde(deserialize_with = "sorted_by_actor")] Arc<[Dot]>);
 
 impl VersionVector {
-    /// Builds one from pairs of actor and counter, in any order; the highest counter of an actor
-    /// counts.
+    /// Builds a version vector from dots in any order, keeping the highest counter of each actor.
     pub fn from_dots(dots: impl IntoIterator<Item = Dot>) -> Self {
         let mut dots: Vec<Dot> = dots.into_iter().filter(|dot| dot.counter > 0).collect();
         dots.sort_unstable_by(|a, b| a.actor.cmp(&b.actor).then(b.counter.cmp(&a.counter)));
@@ -49,32 +48,32 @@ impl VersionVector {
         &self.0
     }
 
-    /// How many actors it names.
+    /// Returns the number of actors.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether it covers nothing.
+    /// Returns whether the vector has no actors.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The number of the actor's writes that are covered; zero if none.
+    /// Returns the actor's counter, or zero if the actor is absent.
     pub fn counter(&self, actor: Actor) -> u64 {
         self.0.binary_search_by_key(&actor, |dot| dot.actor).map_or(0, |at| self.0[at].counter)
     }
 
-    /// Whether the write is covered.
+    /// Returns whether the vector covers `dot`.
     pub fn covers(&self, dot: Dot) -> bool {
         dot.counter <= self.counter(dot.actor)
     }
 
-    /// Whether every write that `other` covers is covered here: all counters are at least as high.
+    /// Returns whether this vector dominates or equals `other`.
     pub fn includes(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0) || other.0.iter().all(|dot| self.covers(*dot))
     }
 
-    /// The least vector that includes both.
+    /// Returns the least upper bound of both vectors: their pointwise maximum.
     #[must_use]
     pub fn join(&self, other: &Self) -> Self {
         if self.includes(other) {
@@ -101,7 +100,7 @@ impl VersionVector {
         Self(joined.into())
     }
 
-    /// The vector that also covers `dot`.
+    /// Returns a copy that also covers `dot`.
     #[must_use]
     pub fn with(&self, dot: Dot) -> Self {
         match self.0.binary_search_by_key(&dot.actor, |covered| covered.actor) {

@@ -1,4 +1,4 @@
-//! Members and buckets to make layouts of.
+//! Fixtures: members, buckets and layouts.
 
 use cartwheel_protocol::{
     bucket::{Bucket, BucketName, Kind},
@@ -7,7 +7,7 @@ use cartwheel_protocol::{
     layout::{Layout, Member},
 };
 
-/// A member; ids are scattered as random ones are.
+/// Creates a member with a pseudo-random id.
 pub(crate) fn member(number: u64, zone: u64, weight: u32) -> Member {
     let id = NodeId(number.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15));
     let zone = Zone(format!("z{zone}").into());
@@ -15,13 +15,13 @@ pub(crate) fn member(number: u64, zone: u64, weight: u32) -> Member {
     Member { id, name: format!("n{number}").into(), address, zone, weight }
 }
 
-/// A register bucket with majorities for each size.
+/// Creates one register bucket with majority quorums for each replication factor.
 pub(crate) fn buckets(sizes: &[u8]) -> Vec<Bucket> {
     let name = |n: &u8| BucketName::new(&format!("size-{n}")).expect("a valid name");
     sizes.iter().map(|n| Bucket::new(name(n), Kind::Register, *n)).collect()
 }
 
-/// Layout 1 of these members.
+/// Bootstraps a layout with these members.
 pub(crate) fn form(
     members: impl IntoIterator<Item = Member>,
     partitions: u32,

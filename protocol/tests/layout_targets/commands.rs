@@ -1,4 +1,4 @@
-//! Commands: the effect of each one, and the refusals with their words.
+//! Layout commands: their effects and their error messages.
 
 use cartwheel_protocol::{
     bucket::{Bucket, BucketName, Kind, Spread},
@@ -32,7 +32,7 @@ fn refusal(layout: &Layout, command: Command) -> String {
     layout.step(&[command], false).expect_err("a refusal").to_string()
 }
 
-/// The number of slots that get another owner, for each size in use afterwards.
+/// Counts the slots that change owner, for each replication factor in the new layout.
 fn moves(before: &Layout, after: &Layout) -> Vec<usize> {
     Plan::new(before, after).sizes.iter().map(|size| size.moves.len()).collect()
 }
@@ -42,7 +42,7 @@ fn name(text: &str) -> BucketName {
 }
 
 #[test]
-fn a_step_counts_on_and_without_commands_moves_nothing() {
+fn empty_step_increments_the_number_and_moves_nothing() {
     let first = form((0..40).map(|n| member(n, n % 4, 1 + (n % 3) as u32)), 1024, &[1, 3]);
     assert_eq!(first.number(), 1);
     let second = first.step(&[], false).expect("a layout");
@@ -51,10 +51,10 @@ fn a_step_counts_on_and_without_commands_moves_nothing() {
     assert_ne!(first.hash(), second.hash());
 }
 
-/// Several commands at once, with more zones than before. Which nodes a lower level of seats may
-/// take then depends on the zones that higher levels span, and no seat may stay vacant.
+/// When a step adds a zone, the zone constraints of higher levels restrict the candidates for lower
+/// levels. Every replica must still be assigned.
 #[test]
-fn a_step_of_several_commands_fills_every_seat() {
+fn step_with_several_commands_assigns_every_replica() {
     let sizes: [&[u8]; 5] = [&[2, 3], &[2, 5], &[3, 5], &[1, 3], &[1, 2, 3, 5]];
     let mut steps = 0;
     for (sizes, nodes, zones) in sizes
@@ -97,8 +97,8 @@ fn a_step_of_several_commands_fills_every_seat() {
     assert!(steps > 300, "{steps} steps were made");
 }
 
-/// A join leaves loads uneven on purpose, to move little. A step that changes no shares must not
-/// even them out: an abort would move data, and so would a new address.
+/// A join tolerates some imbalance to limit data movement. A later step that changes no shares must
+/// not rebalance, or an abort or an address change would move data.
 #[test]
 fn a_step_that_changes_no_shares_moves_nothing() {
     for seed in 0..30 {
@@ -118,7 +118,7 @@ fn a_step_that_changes_no_shares_moves_nothing() {
 }
 
 #[test]
-fn owners_are_distinct_members_and_lists_name_everybody_once() {
+fn preference_list_contains_every_member_once() {
     let layout = form((0..20).map(|n| member(n, n % 4, 1)), 64, &[2, 5]);
     let all: Vec<NodeId> = layout.members().iter().map(|member| member.id).collect();
     for partition in layout.partitions().iter() {
@@ -154,7 +154,7 @@ fn with_fewer_members_than_copies_all_are_owners() {
 }
 
 #[test]
-fn replace_inherits_every_seat() {
+fn replacement_inherits_every_assignment() {
     let before = five();
     let after = step(&before, Command::Replace { old: NodeId(2), new: plain(8) });
     let heir = |id: NodeId| if id == NodeId(2) { NodeId(8) } else { id };
@@ -165,7 +165,7 @@ fn replace_inherits_every_seat() {
 }
 
 #[test]
-fn commands_of_one_step_follow_each_other() {
+fn commands_of_one_step_apply_in_order() {
     let layout = five();
     let commands = [
         Command::Replace { old: NodeId(2), new: plain(8) },
@@ -176,22 +176,22 @@ fn commands_of_one_step_follow_each_other() {
     let after = layout.step(&commands, false).expect("a layout");
     let only = step(&layout, Command::Replace { old: NodeId(2), new: plain(10) });
     assert_eq!(after, only);
-    assert_eq!(after.draining(), [plain(2)], "who joined and went in one step never was a member");
+    assert_eq!(after.draining(), [plain(2)], "transient members do not drain");
 }
 
 #[test]
-fn an_id_never_returns_and_former_members_drain_until_they_are_forgotten() {
+fn former_member_cannot_rejoin_and_drains_until_forgotten() {
     let left = step(&five(), Command::Leave(NodeId(1)));
     assert_eq!(left.draining(), [plain(1)]);
-    let words = refusal(&left, Command::Join(plain(1)));
-    let again = "n1 was a member before; format its store again, so that it is a new node";
-    assert_eq!(words, again);
+    let message = refusal(&left, Command::Join(plain(1)));
+    let again = "n1 is a former member; reformat its store to join as a new node";
+    assert_eq!(message, again);
     let forgotten = step(&left, Command::Forget(NodeId(1)));
     assert_eq!(forgotten.draining(), []);
     assert_ne!(forgotten.hash(), left.hash());
     assert!(left.lists(NodeId(1)) && !forgotten.lists(NodeId(1)));
-    let words = refusal(&forgotten, Command::Forget(NodeId(2)));
-    assert_eq!(words, "n2 is not a former member that drains");
+    let message = refusal(&forgotten, Command::Forget(NodeId(2)));
+    assert_eq!(message, "n2 is not a draining former member");
 }
 
 #[test]
@@ -231,7 +231,7 @@ fn zone_and_address_are_changed() {
 }
 
 #[test]
-fn buckets_of_a_new_size_move_nothing_of_the_others() {
+fn new_replication_factor_moves_no_existing_replicas() {
     let layout = form((0..12).map(|n| member(n, n % 3, 1)), 1024, &[3]);
     let larger = step(&layout, Command::BucketCreate(buckets(&[5]).remove(0)));
     assert_eq!(larger.sizes(), [3, 5]);
@@ -244,7 +244,7 @@ fn buckets_of_a_new_size_move_nothing_of_the_others() {
 }
 
 #[test]
-fn bucket_set_changes_the_defaults_alone() {
+fn bucket_set_changes_only_the_default_quorums() {
     let layout = five();
     let after = step(&layout, Command::BucketSet { name: name("size-3"), r: 1, w: 3 });
     let bucket = after.bucket(&name("size-3")).expect("the bucket");
@@ -253,7 +253,7 @@ fn bucket_set_changes_the_defaults_alone() {
 }
 
 #[test]
-fn what_does_not_fit_is_refused_by_name() {
+fn invalid_commands_are_rejected_with_a_reason() {
     let layout = five();
     let mut heavy = plain(7);
     heavy.weight = Member::MAX_WEIGHT + 1;
@@ -261,28 +261,28 @@ fn what_does_not_fit_is_refused_by_name() {
     bad.w = 4;
     let same = buckets(&[3]).remove(0);
     let unknown = Command::BucketSet { name: name("none"), r: 1, w: 1 };
-    for (command, words) in [
-        (Command::Join(plain(5)), "n5 is a member already"),
-        (Command::Join(heavy), "weight of n7 is 1000001; allowed is 1 to 1000000"),
-        (Command::Weight(NodeId(1), 0), "weight of n1 is 0; allowed is 1 to 1000000"),
+    for (command, message) in [
+        (Command::Join(plain(5)), "n5 is already a member"),
+        (Command::Join(heavy), "weight of n7 is 1000001; expected 1 to 1000000"),
+        (Command::Weight(NodeId(1), 0), "weight of n1 is 0; expected 1 to 1000000"),
         (Command::Weight(NodeId(9), 1), "n9 is not a member"),
         (Command::Leave(NodeId(9)), "n9 is not a member"),
         (Command::Remove(NodeId(9)), "n9 is not a member"),
         (Command::Zone(NodeId(9), Zone("a".into())), "n9 is not a member"),
         (Command::Replace { old: NodeId(9), new: plain(7) }, "n9 is not a member"),
-        (Command::Replace { old: NodeId(1), new: plain(3) }, "n3 is a member already"),
+        (Command::Replace { old: NodeId(1), new: plain(3) }, "n3 is already a member"),
         (
             Command::Replace { old: NodeId(1), new: plain(8) },
-            "n8 of zone b cannot replace n1; allowed is a node of zone a",
+            "n8 of zone b cannot replace n1; the replacement must be in zone a",
         ),
-        (Command::BucketCreate(bad), "bucket size-3: w is 4; allowed is 1 to n"),
+        (Command::BucketCreate(bad), "bucket size-3: w is 4; expected 1 to n"),
         (
             Command::BucketCreate(same),
-            "bucket size-3 exists already, or was deleted: take another name",
+            "bucket size-3 already exists or was deleted; choose another name",
         ),
         (unknown, "there is no bucket none"),
     ] {
-        assert_eq!(refusal(&layout, command), words);
+        assert_eq!(refusal(&layout, command), message);
     }
 }
 
@@ -297,13 +297,13 @@ fn layouts_without_members_or_buckets_or_with_too_many_are_refused() {
 }
 
 #[test]
-fn small_bounds_of_cancelled_are_for_models_alone() {
+fn small_cancelled_bound_is_allowed_only_at_bootstrap() {
     let mut cart = Bucket::new(name("carts"), Kind::Cart, 3);
     cart.cancelled_bound = 2;
     let partitions = Partitions::new(1).expect("a power of two");
     assert!(Layout::form((1..=3).map(plain), partitions, [cart.clone()]).is_ok());
-    let words = refusal(&five(), Command::BucketCreate(cart));
-    assert_eq!(words, "bucket carts: cancelled_bound is 2; at least 2000 is allowed");
+    let message = refusal(&five(), Command::BucketCreate(cart));
+    assert_eq!(message, "bucket carts: cancelled_bound is 2; expected at least 2000");
 }
 
 #[test]
@@ -344,7 +344,7 @@ fn a_bucket_that_writes_to_more_zones_than_there_are_is_refused_unless_accepted(
 }
 
 #[test]
-fn an_accepted_loss_of_zones_holds_up_no_later_command() {
+fn accepted_zone_loss_does_not_block_later_commands() {
     let mut bucket = Bucket::new(name("safe"), Kind::Register, 3);
     bucket.spread = Spread::Zone;
     let created =
@@ -360,19 +360,19 @@ fn an_accepted_loss_of_zones_holds_up_no_later_command() {
         assert!(short.step(std::slice::from_ref(&command), false).is_ok(), "{command}");
     }
     let raise = Command::BucketSet { name: name("safe"), r: 2, w: 3 };
-    assert!(short.step(&[raise], false).is_err(), "it would be shorter than before");
+    assert!(short.step(&[raise], false).is_err(), "the zone shortfall would grow");
 }
 
 #[test]
-fn fallbacks_follow_the_weights_and_nobody_else() {
+fn fallback_order_is_weighted_and_stable() {
     let weights = |n: u64| if n < 8 { 1 } else { 3 };
     let layout = form((0..16).map(|n| member(n, 0, weights(n))), 4_096, &[1]);
     let light: Vec<NodeId> = (0..8).map(|n| member(n, 0, 1).id).collect();
-    // Each partition has one owner; the next is a draw among 15 nodes with 32 units between them.
+    // Each partition has one owner. Its first fallback is a weighted choice among the other 15.
     let first = layout.partitions().iter().filter_map(|p| layout.fallbacks(p, 1).next());
     let part = first.filter(|node| light.contains(node)).count() as f64 / 4_096.0;
     assert!((0.23..0.29).contains(&part), "a quarter of the weight, but {part} of the fallbacks");
-    // A new node comes in between, the others stay in their order.
+    // Adding a node does not change the relative order of the others.
     let more = step(&layout, Command::Join(member(16, 0, 2)));
     for partition in layout.partitions().iter() {
         let both = |node: &NodeId| {
@@ -387,7 +387,7 @@ fn fallbacks_follow_the_weights_and_nobody_else() {
 }
 
 #[test]
-fn plan_says_what_moves_and_who_is_short() {
+fn plan_lists_moves_and_loads() {
     let layout = five();
     let joined = step(&layout, Command::Join(plain(6)));
     let plan = Plan::new(&layout, &joined);
@@ -404,7 +404,7 @@ fn plan_says_what_moves_and_who_is_short() {
     );
     assert!(plan.sizes[0].moves.iter().all(|m| m.to == Some(NodeId(6)) && m.from.is_some()));
     assert!(plan.sizes[0].zones_short.is_empty());
-    // Nodes that lost all seats are listed too, and slots that vanish have nobody to go to.
+    // The plan also lists nodes that lose all replicas, and dropped slots have no destination.
     let three = layout.step(&[Command::Leave(NodeId(1)), Command::Leave(NodeId(2))], false);
     let two = step(&three.clone().expect("a layout"), Command::Leave(NodeId(3)));
     let plan = Plan::new(&three.expect("a layout"), &two);

@@ -15,7 +15,7 @@ use crate::{
     measure::{Ring, whole},
 };
 
-/// A command before the members are known: nodes are drawn when it is carried out.
+/// A command template, whose node index is resolved against the members when it is applied.
 #[derive(Clone, Debug)]
 enum Draft {
     Join(u64, u32),
@@ -27,7 +27,7 @@ enum Draft {
     Bucket(u8),
 }
 
-/// Drafts with weights up to `heaviest` in `zones` zones.
+/// Generates drafts with weights up to `heaviest` in `zones` zones.
 fn drafts(heaviest: u32, zones: u64) -> impl Strategy<Value = Draft> {
     let weights = 1..=heaviest;
     let zone = 0..zones;
@@ -43,7 +43,7 @@ fn drafts(heaviest: u32, zones: u64) -> impl Strategy<Value = Draft> {
     ]
 }
 
-/// The command that a draft becomes, and the node that it adds, if it adds one.
+/// Resolves a draft to a command and, for a join, the new node's id.
 fn command(draft: &Draft, layout: &Layout, fresh: u64) -> Option<(Command, Option<NodeId>)> {
     let nth = |index: &Index| &layout.members()[index.index(layout.members().len())];
     let command = match draft {
@@ -67,8 +67,8 @@ fn command(draft: &Draft, layout: &Layout, fresh: u64) -> Option<(Command, Optio
     Some((command, None))
 }
 
-/// Carries out one draft a step, and hands each step to `check`.
-fn carry_out(
+/// Applies each draft as a separate step, and calls `check` after each.
+fn apply_all(
     mut layout: Layout,
     drafts: &[Draft],
     mut check: impl FnMut(&Layout, &Layout, Option<NodeId>) -> Result<(), String>,
@@ -110,7 +110,7 @@ proptest! {
         drafts in vec(drafts(1, 1), 1..12),
     ) {
         let layout = form((0..count).map(|number| member(number, 0, 1)), 1024, &sizes);
-        let last = carry_out(layout, &drafts, |before, after, joiner| {
+        let last = apply_all(layout, &drafts, |before, after, joiner| {
             let old = Ring::of_owners(before);
             let new = Ring::of_owners(after);
             for n in after.sizes() {
@@ -133,23 +133,22 @@ proptest! {
         drafts in vec(drafts(4, 4), 1..6),
     ) {
         let start: Vec<_> = (0..count).map(|number| member(number, number % 4, 1)).collect();
-        let forwards = carry_out(form(start.clone(), 64, &[3]), &drafts, |_, _, _| Ok(()))?;
+        let forwards = apply_all(form(start.clone(), 64, &[3]), &drafts, |_, _, _| Ok(()))?;
         let reversed = form(start.into_iter().rev(), 64, &[3]);
-        let backwards = carry_out(reversed, &drafts, |_, _, _| Ok(()))?;
+        let backwards = apply_all(reversed, &drafts, |_, _, _| Ok(()))?;
         prop_assert_eq!(forwards.hash(), backwards.hash());
         prop_assert_eq!(forwards, backwards);
     }
 }
 
-/// The number of slots that a join moves beyond one and a half times the joiner's share, or beyond
-/// the share rounded up. It is negative below that.
+/// The number of slots by which a join exceeds its movement target, negative if it stays below. The
+/// target is 1.5 times the joiner's share, and at least that share rounded up.
 fn excess(old: &Ring, new: &Ring, joiner: NodeId, n: u8) -> f64 {
     let share = new.shares(n)[&joiner.0];
     new.moved_since(old, n) as f64 - whole(share).max(1.5 * share)
 }
 
-/// The histories are the same in every run, because the counted moves have no bound that holds for
-/// all histories.
+/// Uses a fixed seed, because no bound on data movement holds for all histories.
 #[test]
 fn weights_and_zones_meet_the_wider_targets() {
     let histories = (
@@ -160,14 +159,14 @@ fn weights_and_zones_meet_the_wider_targets() {
         vec(drafts(4, 6), 1..12),
     );
     let mut runner = TestRunner::deterministic();
-    // For each number of partitions, and whether all buckets have one size.
+    // Keyed by the partition count and by whether all buckets have the same replication factor.
     let mut excesses: BTreeMap<(u32, bool), Vec<f64>> = BTreeMap::new();
     for number in 0..400 {
         let history = histories.new_tree(&mut runner).expect("a history").current();
         let ((zones, count), weights, partitions, sizes, drafts) = history;
         let start = (0..count).map(|n| member(n, n * 7 % 11 % zones, weights[n as usize]));
         let outcome =
-            carry_out(form(start, partitions, &sizes), &drafts, |before, after, joiner| {
+            apply_all(form(start, partitions, &sizes), &drafts, |before, after, joiner| {
                 let old = Ring::of_owners(before);
                 let new = Ring::of_owners(after);
                 for n in after.sizes() {
@@ -187,11 +186,11 @@ fn weights_and_zones_meet_the_wider_targets() {
         let worst = excesses.iter().copied().fold(f64::NEG_INFINITY, f64::max);
         let joins = excesses.len();
         let what = format!("{partitions} partitions, one size: {one_size}");
-        let said =
+        let summary =
             format!("{what}: {over} of {joins} joins move too much, the worst {worst} slots");
-        // With several sizes a seat of one is a seat of larger ones too: evening out one size moves
-        // slots of the others.
+        // Replication factors share a prefix of each owner list, so balancing one also moves slots
+        // of the others.
         let allowed = if partitions == 1024 && one_size { 0 } else { joins / 50 };
-        assert!(joins > 100 && over <= allowed && worst <= 32.0, "{said}");
+        assert!(joins > 100 && over <= allowed && worst <= 32.0, "{summary}");
     }
 }

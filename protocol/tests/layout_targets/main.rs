@@ -1,4 +1,4 @@
-//! Layouts against the targets that they were designed for.
+//! Tests layouts against their design targets for balance, data movement, zones and failover.
 
 mod clusters;
 mod commands;

@@ -1,6 +1,5 @@
-//! Measures of a ring: its balance, the data that a step moves, and the load that a dead node
-//! leaves to the others. Any ring can be measured, so that bad ones show that the targets can be
-//! missed.
+//! Ring metrics: balance, data movement and failover load. They work on any placement scheme, so
+//! that naive schemes can serve as negative controls.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,39 +9,38 @@ use cartwheel_protocol::{
     layout::{Layout, Member},
 };
 
-/// A missed target, in words.
+/// A message that describes a missed target.
 pub(crate) type Missed = String;
 
-/// The owners of all partitions, by any rule. Nodes are named by id.
+/// The preference lists that a placement scheme produces, as node ids.
 #[derive(Clone)]
 pub(crate) struct Ring {
-    /// The nodes.
     pub(crate) members: Vec<Member>,
-    /// For each size in use the preference list of every partition: owners, then fallbacks.
+    /// Every partition's preference list (owners, then fallbacks), by replication factor.
     pub(crate) lists: BTreeMap<u8, Vec<Vec<u64>>>,
 }
 
-/// The effect of a dead node on the survivors, at worst.
+/// The worst-case effect of one node's failure on the survivors.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Failover {
-    /// The greatest coordination load of a survivor in relation to its share, when the living
-    /// owners share the requests.
+    /// The highest coordination load of a survivor relative to its share, if the live owners split
+    /// the requests evenly.
     pub(crate) coordination: f64,
-    /// The same when the first living owner coordinates.
+    /// The highest relative coordination load if the first live owner always coordinates.
     pub(crate) first_living: f64,
-    /// The greatest number of slots of a survivor in relation to its share.
+    /// The highest slot count of a survivor relative to its share.
     pub(crate) replicas: f64,
-    /// The smallest part of the others that hold a slot of the dead node.
+    /// The smallest fraction of the survivors that take over a slot of the failed node.
     pub(crate) spread: f64,
 }
 
 impl Ring {
-    /// Owners and fallbacks of a layout.
+    /// Extracts a layout's owners and fallbacks.
     pub(crate) fn of(layout: &Layout) -> Self {
         Self::from_lists(layout, |n, p| layout.preference_list(p, n))
     }
 
-    /// Owners of a layout alone: much faster, for all but [`Ring::failover`].
+    /// Extracts only the owners, which is much faster but insufficient for [`Ring::failover`].
     pub(crate) fn of_owners(layout: &Layout) -> Self {
         Self::from_lists(layout, |n, p| layout.owners(p).take(usize::from(n)).collect())
     }
@@ -54,7 +52,7 @@ impl Ring {
         Self { members: layout.members().to_vec(), lists }
     }
 
-    /// Owners of each partition in buckets of size `n`.
+    /// The owners of each partition for replication factor `n`.
     pub(crate) fn owners(&self, n: u8) -> impl Iterator<Item = &[u64]> {
         let count = self.width(n);
         self.lists[&n].iter().map(move |list| &list[..count])
@@ -65,7 +63,7 @@ impl Ring {
         self.members.len().min(usize::from(n))
     }
 
-    /// Slots of each node.
+    /// Counts the slots of each node.
     pub(crate) fn loads(&self, n: u8) -> BTreeMap<u64, u32> {
         let mut loads: BTreeMap<u64, u32> = self.members.iter().map(|m| (m.id.0, 0)).collect();
         for owner in self.owners(n).flatten() {
@@ -74,14 +72,14 @@ impl Ring {
         loads
     }
 
-    /// The number of slots that have another owner than in the ring before.
+    /// Counts the slots whose owner differs from `before`.
     pub(crate) fn moved_since(&self, before: &Self, n: u8) -> usize {
         let gained = |(old, new): (&[u64], &[u64])| new.iter().filter(|o| !old.contains(o)).count();
         before.owners(n).zip(self.owners(n)).map(gained).sum()
     }
 
-    /// The feasible share of each node: worked out with floats by lowering and raising one level
-    /// for all zones and one for each zone at its bound.
+    /// Computes each node's feasible share by floating-point water-filling, with one global level
+    /// and a separate level for each zone that reaches its bound.
     pub(crate) fn shares(&self, n: u8) -> BTreeMap<u64, f64> {
         let partitions = self.lists[&n].len() as f64;
         let zones: BTreeSet<_> = self.members.iter().map(|m| &m.zone).collect();
@@ -113,7 +111,7 @@ impl Ring {
         self.members.iter().map(|m| (m.id.0, share(m, level_of(&m.zone)))).collect()
     }
 
-    /// Whether no node has more than `limit` times its share, or than its share rounded up.
+    /// Checks that each node's load is at most `limit` times its share, or its share rounded up.
     pub(crate) fn check_loads(&self, n: u8, limit: f64) -> Result<(), Missed> {
         let shares = self.shares(n);
         for (id, load) in self.loads(n) {
@@ -126,7 +124,8 @@ impl Ring {
         Ok(())
     }
 
-    /// Whether not more than `limit` times a node's share, or than that rounded up, has moved.
+    /// Checks that the moved slots are at most `limit` times the share of `node`, or that share
+    /// rounded up.
     pub(crate) fn check_moves(
         &self,
         before: &Self,
@@ -143,7 +142,7 @@ impl Ring {
         Ok(())
     }
 
-    /// Whether the owners of every partition span as many zones as there are.
+    /// Checks that the owners of every partition span as many zones as possible.
     pub(crate) fn check_zones(&self, n: u8) -> Result<(), Missed> {
         let zone_of: BTreeMap<u64, &Zone> =
             self.members.iter().map(|m| (m.id.0, &m.zone)).collect();
@@ -157,8 +156,8 @@ impl Ring {
         Ok(())
     }
 
-    /// Whether the death of any one node is borne by the others as it should be, all shares being
-    /// equal. Coordination is meant to be shared by the living owners.
+    /// Checks that any single node's failure spreads its load evenly over the survivors. Assumes
+    /// equal shares, and that the live owners split the coordination.
     pub(crate) fn check_failover(&self, n: u8) -> Result<(), Missed> {
         let count = self.members.len();
         let failover = self.failover(n);
@@ -168,17 +167,17 @@ impl Ring {
         if failover.replicas > 1.25 {
             return Err(format!("n={n}, {count} nodes: replicas {failover:?}"));
         }
-        // Half of the others; less when the dead node has hardly more slots than there are others.
+        // Require half of the survivors, or fewer if the failed node has too few slots for that.
         let slots = (self.lists[&n].len() * usize::from(n)) as f64 / count as f64;
-        let enough = (0.4 * slots / (count - 1) as f64).min(0.5);
-        if failover.spread < enough && usize::from(n) < count && count <= 50 {
+        let min_spread = (0.4 * slots / (count - 1) as f64).min(0.5);
+        if failover.spread < min_spread && usize::from(n) < count && count <= 50 {
             return Err(format!("n={n}, {count} nodes: spread {failover:?}"));
         }
         Ok(())
     }
 
-    /// The same for coordination when it is always the first living owner's: whoever is first owner
-    /// of its share rounded up may be second owner of one of the dead node's partitions.
+    /// Checks the failover load when the first live owner always coordinates. The bound allows a
+    /// node its share rounded up, plus one partition of the failed node.
     pub(crate) fn check_first_living(&self, n: u8) -> Result<(), Missed> {
         let count = self.members.len() as f64;
         let partitions = self.lists[&n].len() as f64;
@@ -190,14 +189,14 @@ impl Ring {
         Ok(())
     }
 
-    /// What the death of any one node does, all shares being equal.
+    /// Computes the worst case over all single-node failures, assuming equal shares.
     pub(crate) fn failover(&self, n: u8) -> Failover {
         let count = self.members.len();
         let width = self.width(n);
         let partitions = self.lists[&n].len() as f64;
         let index: BTreeMap<u64, usize> =
             self.members.iter().enumerate().map(|(index, m)| (m.id.0, index)).collect();
-        // What each node carries while all live, and what it gets when another one (the row) dies.
+        // `carried[node]` is the normal load; `inherited[dead][node]` is added when `dead` fails.
         let mut carried = vec![[0.0; 3]; count];
         let mut inherited = vec![vec![[0.0; 3]; count]; count];
         for list in &self.lists[&n] {
@@ -248,7 +247,7 @@ fn add(total: &mut [f64; 3], more: [f64; 3]) {
     }
 }
 
-/// A share rounded up to whole slots, but for the error of floats.
+/// Rounds a share up to whole slots, with a tolerance for floating-point error.
 pub(crate) fn whole(share: f64) -> f64 {
     (share - 1e-3).ceil().max(1.0)
 }

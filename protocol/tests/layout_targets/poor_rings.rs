@@ -1,4 +1,4 @@
-//! Rings computed from the members alone, to show that the targets can be missed.
+//! Negative controls: naive placement schemes that must fail the layout checks.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +29,7 @@ fn ring(members: Vec<Member>, list: impl Fn(u64, &[Member]) -> Vec<u64>) -> Ring
     Ring { lists: BTreeMap::from([(3, lists)]), members }
 }
 
-/// Highest random weight: nothing moves without need, and the loads are left to chance.
+/// Rendezvous hashing: minimal data movement, but only statistical balance.
 fn rendezvous(count: u64) -> Ring {
     ring(members(count), |partition, members| {
         let mut ids: Vec<u64> = members.iter().map(|member| member.id.0).collect();
@@ -38,7 +38,7 @@ fn rendezvous(count: u64) -> Ring {
     })
 }
 
-/// Round robin over the sorted ids: perfectly even, and everything moves.
+/// Round robin over the sorted ids: perfect balance, but a join moves almost all data.
 fn round_robin(count: u64) -> Ring {
     ring(members(count), |partition, members| {
         let mut ids: Vec<u64> = members.iter().map(|member| member.id.0).collect();
@@ -57,7 +57,7 @@ fn missed(result: Result<(), String>, what: &str) {
 fn rendezvous_alone_misses_balance_and_zones() {
     let before = rendezvous(30);
     let after = rendezvous(31);
-    after.check_moves(&before, members(31)[30].id.0, 3, 1.2).expect("its strength");
+    after.check_moves(&before, members(31)[30].id.0, 3, 1.2).expect("the scheme meets this target");
     missed(after.check_loads(3, 1.05), "load");
     missed(after.check_zones(3), "zones");
 }
@@ -66,7 +66,7 @@ fn rendezvous_alone_misses_balance_and_zones() {
 fn round_robin_misses_movement_and_failover() {
     let before = round_robin(30);
     let after = round_robin(31);
-    after.check_loads(3, 1.1).expect("its strength");
+    after.check_loads(3, 1.1).expect("the scheme meets this target");
     missed(after.check_moves(&before, members(31)[30].id.0, 3, 1.2), "moves");
     missed(after.check_failover(3), "coordination");
     missed(after.check_first_living(3), "first living");
@@ -74,8 +74,8 @@ fn round_robin_misses_movement_and_failover() {
 
 #[test]
 fn fallbacks_next_on_the_ring_miss_failover() {
-    // The right owners, with the next nodes on a ring as fallbacks: one node gets all slots of a
-    // dead one.
+    // Keep the owners, but use the next node on the ring as the fallback. This concentrates a
+    // failed node's load.
     let mut ring = Ring::of(&form(members(30), 1024, &[3]));
     ring.check_failover(3).expect("a good ring");
     let ids: Vec<u64> = ring.members.iter().map(|member| member.id.0).collect();
@@ -87,7 +87,7 @@ fn fallbacks_next_on_the_ring_miss_failover() {
     }
     let narrow = Ring { members: ring.members.clone(), lists: ring.lists.clone() };
     missed(narrow.check_failover(3), "replicas");
-    // And with one fallback for all.
+    // Using the same fallback for all partitions fails too.
     for list in ring.lists.get_mut(&3).expect("three copies") {
         list[3] = if list[..3].contains(&ids[0]) { ids[1] } else { ids[0] };
     }

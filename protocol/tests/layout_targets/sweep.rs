@@ -10,9 +10,9 @@ use crate::{
     measure::Ring,
 };
 
-/// Joins nodes until there are 100, then takes out one after the other until 3 are left, and hands
-/// each step to `check` with the layouts before and after and the node.
-fn there_and_back(
+/// Grows a cluster from 3 to 100 nodes and shrinks it back. Calls `check` after each step with the
+/// old layout, the new layout, and the node that joined or left.
+fn grow_and_shrink(
     partitions: u32,
     sizes: &[u8],
     zones: u64,
@@ -35,7 +35,7 @@ fn there_and_back(
 
 #[test]
 fn three_copies_in_one_zone() {
-    there_and_back(1024, &[3], 1, |before, after, node| {
+    grow_and_shrink(1024, &[3], 1, |before, after, node| {
         let old = Ring::of_owners(before);
         let new = Ring::of(after);
         new.check_loads(3, 1.05).expect("balance");
@@ -47,7 +47,7 @@ fn three_copies_in_one_zone() {
 
 #[test]
 fn three_copies_of_few_partitions() {
-    there_and_back(64, &[3], 1, |before, after, node| {
+    grow_and_shrink(64, &[3], 1, |before, after, node| {
         let old = Ring::of_owners(before);
         let new = Ring::of_owners(after);
         new.check_loads(3, 1.05).expect("balance");
@@ -56,8 +56,8 @@ fn three_copies_of_few_partitions() {
 }
 
 #[test]
-fn several_sizes_in_one_zone() {
-    there_and_back(1024, &[1, 2, 3, 5], 1, |before, after, node| {
+fn mixed_replication_factors_in_one_zone() {
+    grow_and_shrink(1024, &[1, 2, 3, 5], 1, |before, after, node| {
         let old = Ring::of_owners(before);
         let new = Ring::of_owners(after);
         for n in [1, 2, 3, 5] {
@@ -77,7 +77,7 @@ fn several_sizes_in_one_zone() {
 
 #[test]
 fn as_many_zones_as_copies() {
-    there_and_back(1024, &[1, 3], 3, |before, after, node| {
+    grow_and_shrink(1024, &[1, 3], 3, |before, after, node| {
         let old = Ring::of_owners(before);
         let new = Ring::of_owners(after);
         for n in [1, 3] {
@@ -92,7 +92,7 @@ fn as_many_zones_as_copies() {
 
 #[test]
 fn more_zones_than_copies() {
-    there_and_back(1024, &[3], 7, |before, after, node| {
+    grow_and_shrink(1024, &[3], 7, |before, after, node| {
         let old = Ring::of_owners(before);
         let new = Ring::of_owners(after);
         new.check_zones(3).expect("zones");

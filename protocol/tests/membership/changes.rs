@@ -7,7 +7,7 @@ use std::{
 };
 
 use cartwheel_protocol::{
-    Fact,
+    Report,
     id::NodeId,
     layout::{Command, Member, PartitionCount},
     membership::{Decree, Disposition, Evidence, Staged, StagedChange, Status, outcome},
@@ -18,8 +18,8 @@ use cartwheel_protocol::{
 use cartwheel_simulator::scripted::members::{Members, ROUGH, SOUND, bucket, change, with_seeds};
 
 const SEEDS: std::ops::Range<u64> = 0..40;
-/// A long time, in milliseconds: changes take tenths of seconds, and the gossip period is one
-/// tenth.
+/// A generous timeout, in milliseconds. The gossip period is 100 ms, and a change takes a few
+/// periods.
 const LONG: u64 = 60_000;
 
 fn cluster(seed: u64, rules: Rules, members: u64) -> Members {
@@ -52,7 +52,7 @@ fn a_joiner_that_knows_one_seed_becomes_a_member() {
 }
 
 #[test]
-fn two_joins_at_once_are_both_carried_out() {
+fn concurrent_joins_both_complete() {
     with_seeds(SEEDS, |seed, rules| {
         let mut cluster = cluster(seed, rules, 3);
         cluster.add_joiner(8, &[1]);
@@ -84,7 +84,7 @@ fn a_node_that_leaves_is_listed_until_it_has_drained() {
         cluster.stuck.insert(3);
         cluster.stage(2, change(1, 1, Command::Leave(NodeId(3))));
         let is_out = |c: &Members| c.is_settled() && !c.is_member(3);
-        cluster.wait(LONG, "n3 is no member", is_out)?;
+        cluster.wait(LONG, "n3 has left", is_out)?;
         cluster.run(5_000)?;
         assert!(cluster.view(1).expect("a view").lists(NodeId(3)), "n3 has not drained");
         assert_eq!(cluster.status(1, 3), Some(Status::Leaving));
@@ -96,32 +96,32 @@ fn a_node_that_leaves_is_listed_until_it_has_drained() {
 }
 
 #[test]
-fn a_node_with_an_empty_disk_replaces_its_dead_namesake_by_itself() {
+fn empty_node_replaces_a_dead_member_with_the_same_name() {
     with_seeds(SEEDS, |seed, rules| {
         let mut cluster = cluster(seed, rules, 3);
         cluster.crash(2);
-        let heir = Member { id: NodeId(22), ..cluster.member(2) };
-        cluster.add_as(heir, &[1]);
-        cluster.wait(LONG, "n22 has the place of n2", |c| c.is_member(22) && c.is_settled())?;
+        let replacement = Member { id: NodeId(22), ..cluster.member(2) };
+        cluster.add_as(replacement, &[1]);
+        cluster.wait(LONG, "n22 has replaced n2", |c| c.is_member(22) && c.is_settled())?;
         assert_eq!(cluster.members(1), set([1, 3, 22]));
         assert_eq!(cluster.status(1, 2), Some(Status::Leaving), "n2 may hold hints");
         Ok(())
     });
 }
 
-/// Three members, and n22, which would join under the name of the second.
-fn with_namesake_of_the_second(seed: u64, rules: Rules) -> Members {
+/// Creates three members and a joining node, n22, that has the same name as n2.
+fn with_duplicate_name(seed: u64, rules: Rules) -> Members {
     let mut cluster = cluster(seed, rules, 3);
     cluster.set_network(SOUND);
-    let heir = Member { id: NodeId(22), ..cluster.member(2) };
-    cluster.add_as(heir, &[1]);
+    let replacement = Member { id: NodeId(22), ..cluster.member(2) };
+    cluster.add_as(replacement, &[1]);
     cluster
 }
 
 #[test]
-fn a_mistyped_name_evicts_nobody_who_lives() {
+fn duplicate_name_does_not_evict_a_live_member() {
     with_seeds(0..10, |seed, rules| {
-        let mut cluster = with_namesake_of_the_second(seed, rules);
+        let mut cluster = with_duplicate_name(seed, rules);
         cluster.run(20_000)?;
         assert_eq!(cluster.members(1), set([1, 2, 3]));
         assert_eq!(cluster.status(1, 22), Some(Status::Joining), "it is shown as waiting");
@@ -129,14 +129,14 @@ fn a_mistyped_name_evicts_nobody_who_lives() {
     });
 }
 
-/// The namesake lives for all nodes but the one that would have its place.
+/// Every node can reach n2 except n22, which would replace it.
 #[test]
-fn a_namesake_whose_heart_beats_is_not_evicted_by_a_node_that_cannot_reach_it() {
+fn live_member_is_not_evicted_by_a_joiner_that_cannot_reach_it() {
     with_seeds(0..10, |seed, rules| {
-        let mut cluster = with_namesake_of_the_second(seed, rules);
+        let mut cluster = with_duplicate_name(seed, rules);
         cluster.wait(LONG, "n22 has a view", |c| c.view(22).is_some())?;
         for _ in 0..200 {
-            // Messages of n2 get through and end the suspicion, so that n22 has to find out again.
+            // Messages from n2 still arrive and clear the suspicion, so inject it repeatedly.
             cluster.notice(22, Evidence::Closed(NodeId(2)));
             assert!(cluster.membership(22).suspected().contains(&NodeId(2)), "n22 cannot reach it");
             cluster.run(100)?;
@@ -146,12 +146,12 @@ fn a_namesake_whose_heart_beats_is_not_evicted_by_a_node_that_cannot_reach_it() 
     });
 }
 
-/// A joiner that was cut off for a while found all nodes dead, its namesake too, and asked for that
-/// one's place. When the joiner is heard again, its staged change waits for ever.
+/// An isolated joiner suspects all nodes, and stages the replacement of the member with its name.
+/// After the partition heals, that change must wait for as long as the member is alive.
 #[test]
-fn a_namesake_that_only_a_cut_off_joiner_found_dead_is_not_evicted() {
+fn member_suspected_only_by_an_isolated_joiner_is_not_evicted() {
     with_seeds(0..10, |seed, rules| {
-        let mut cluster = with_namesake_of_the_second(seed, rules);
+        let mut cluster = with_duplicate_name(seed, rules);
         cluster.wait(LONG, "n22 has a view", |c| c.view(22).is_some())?;
         cluster.cut(&[22]);
         let has_staged = |c: &Members, node: u64| {
@@ -163,13 +163,13 @@ fn a_namesake_that_only_a_cut_off_joiner_found_dead_is_not_evicted() {
             };
             c.membership(node).staged().any(|staged| is_replacement(&staged))
         };
-        cluster.wait(LONG, "n22 asks for the place of n2", |c| has_staged(c, 22))?;
+        cluster.wait(LONG, "n22 stages the replacement of n2", |c| has_staged(c, 22))?;
         cluster.heal();
-        cluster.wait(LONG, "n1 knows of it", |c| has_staged(c, 1))?;
+        cluster.wait(LONG, "the staged change reaches n1", |c| has_staged(c, 1))?;
         cluster.run(30_000)?;
         assert_eq!(cluster.members(1), set([1, 2, 3]));
         cluster.crash(2);
-        cluster.wait(LONG, "n22 has the place of n2, which is dead", |c| c.is_member(22))
+        cluster.wait(LONG, "n22 has replaced the crashed n2", |c| c.is_member(22))
     });
 }
 
@@ -180,7 +180,7 @@ fn a_dead_owner_blocks_its_removal_until_the_loss_is_accepted() {
         let mut cluster = Members::new(seed, rules, 3, bucket(3, 1));
         cluster.set_network(ROUGH);
         cluster.crash(2);
-        // Messages that it sent before still arrive, and count as answers.
+        // Let n2's in-flight messages arrive, since they would clear the suspicion.
         cluster.run(2_000)?;
         cluster.wait(LONG, "n2 is suspected", |c| {
             [1, 3].iter().all(|n| c.membership(*n).suspected().contains(&NodeId(2)))
@@ -189,7 +189,7 @@ fn a_dead_owner_blocks_its_removal_until_the_loss_is_accepted() {
         cluster.stage(1, remove.clone());
         cluster.run(10_000)?;
         assert_eq!(cluster.members(1), set([1, 2, 3]), "the removal waits");
-        let preview = cluster.membership(1).preview(&[remove]).expect("it has a view");
+        let preview = cluster.membership(1).preview(&[remove]).expect("the node has a view");
         assert_eq!(preview.below_quorum, [PartitionCount { n: 3, partitions: 4 }]);
         assert!(
             preview.dispositions[0].1.to_string().starts_with("blocked"),
@@ -197,14 +197,14 @@ fn a_dead_owner_blocks_its_removal_until_the_loss_is_accepted() {
             preview.dispositions[0].1
         );
         cluster.stage(3, accepting(2, Command::Remove(NodeId(2))));
-        cluster.wait(LONG, "n2 is taken out", |c| c.is_settled() && !c.members(1).contains(&2))
+        cluster.wait(LONG, "n2 is removed", |c| c.is_settled() && !c.members(1).contains(&2))
     });
 }
 
-/// A leaver that dies while it leaves is still an owner of the older layout, and with Rs = 1 the
-/// change waits until it is in the joint view.
+/// A node that crashes while leaving is still an owner in the old layout. With Rs = 1, the change
+/// cannot finish until that node adopts the joint view or is declared lost.
 #[test]
-fn a_leaver_that_dies_while_it_leaves_is_named_as_lost_within_the_change() {
+fn node_that_crashes_while_leaving_can_be_declared_lost() {
     let named = AtomicU64::new(0);
     with_seeds(SEEDS, |seed, rules| {
         let mut cluster = Members::new(seed, rules, 4, bucket(1, 3));
@@ -218,10 +218,10 @@ fn a_leaver_that_dies_while_it_leaves_is_named_as_lost_within_the_change() {
         })?;
         cluster.run(10_000)?;
         let Some(view) = cluster.view(3).filter(|view| view.next().is_some()) else {
-            // With some seeds it was in the joint view before it died.
+            // With some seeds, n2 adopted the joint view before it crashed.
             return Ok(());
         };
-        assert!(view.layout().member(NodeId(2)).is_some(), "it is an owner still");
+        assert!(view.layout().member(NodeId(2)).is_some(), "n2 is still an owner");
         named.fetch_add(1, Ordering::Relaxed);
         let lost = accepting(2, Command::Remove(NodeId(2)));
         let preview = cluster.membership(3).preview(std::slice::from_ref(&lost)).expect("a view");
@@ -231,14 +231,13 @@ fn a_leaver_that_dies_while_it_leaves_is_named_as_lost_within_the_change() {
             c.is_settled() && !c.members(1).contains(&2)
         })
     });
-    assert!(named.into_inner() > 0, "no seed had it stuck");
+    assert!(named.into_inner() > 0, "no seed blocked the change");
 }
 
-/// A change that only names a loss alters nothing else: it does not take back the node that
-/// replaces the lost one, and when it is withdrawn itself, the command that takes the node out
-/// stays.
+/// Declaring a node lost does not cancel its replacement, and withdrawing the declaration does not
+/// cancel the command that removes the node.
 #[test]
-fn a_loss_that_is_named_within_a_change_changes_nothing_else_of_it() {
+fn declaring_a_loss_does_not_alter_the_next_layout() {
     let new = Members::new(0, Rules::sound(), 4, bucket(1, 3)).member(9);
     let replace = change(1, 1, Command::Replace { old: NodeId(2), new });
     let leave = change(1, 1, Command::Leave(NodeId(2)));
@@ -257,14 +256,14 @@ fn a_loss_that_is_named_within_a_change_changes_nothing_else_of_it() {
         assert_eq!(*named.change().accepted_losses, [NodeId(2)]);
         assert_eq!(named.next(), changing.next(), "the layout is the same: {first}");
         let without = joint(&named, std::slice::from_ref(&first));
-        assert!(without.change().accepted_losses.is_empty(), "it was taken back: {first}");
-        assert_eq!(without.next(), changing.next(), "and nothing else: {first}");
+        assert!(without.change().accepted_losses.is_empty(), "the loss is withdrawn: {first}");
+        assert_eq!(without.next(), changing.next(), "the layout is unchanged: {first}");
     }
 }
 
-/// A loss that is named, and withdrawn before a decree carried it out, is not accepted.
+/// A loss declaration has no effect if it is withdrawn before a decree applies it.
 #[test]
-fn a_loss_that_is_taken_back_in_time_is_not_named() {
+fn withdrawn_loss_declaration_is_not_applied() {
     with_seeds(0..10, |seed, rules| {
         let mut cluster = Members::new(seed, rules, 4, bucket(1, 3));
         cluster.stage(1, change(1, 1, Command::Leave(NodeId(2))));
@@ -296,7 +295,7 @@ fn a_dead_owner_that_comes_back_unblocks_its_removal() {
 }
 
 #[test]
-fn changes_of_both_sides_of_a_partition_are_carried_out_when_it_heals() {
+fn changes_from_both_sides_of_a_partition_apply_after_healing() {
     with_seeds(SEEDS, |seed, rules| {
         let mut cluster = cluster(seed, rules, 5);
         cluster.cut(&[4, 5]);
@@ -304,10 +303,10 @@ fn changes_of_both_sides_of_a_partition_are_carried_out_when_it_heals() {
         cluster.stage(4, change(2, 1, Command::Weight(NodeId(4), 5)));
         cluster.stage(5, change(3, 1, Command::Weight(NodeId(5), 7)));
         let begun = |view: ViewId| (view.layout, view.decree) > (1, 0);
-        cluster.wait(LONG, "the greater side decides", |c| c.view_id(1).is_some_and(begun))?;
-        assert_eq!(cluster.view_id(4), Some(ViewId::of_layout(1)), "the lesser side waits");
+        cluster.wait(LONG, "the majority decides", |c| c.view_id(1).is_some_and(begun))?;
+        assert_eq!(cluster.view_id(4), Some(ViewId::of_layout(1)), "the minority waits");
         cluster.heal();
-        cluster.wait(LONG, "all changes are carried out", |c| {
+        cluster.wait(LONG, "all changes are applied", |c| {
             let layout = c.view(1).expect("a view").layout();
             let weight = |id| layout.member(NodeId(id)).expect("a member").weight;
             c.is_settled() && [weight(1), weight(4), weight(5)] == [3, 5, 7]
@@ -316,7 +315,7 @@ fn changes_of_both_sides_of_a_partition_are_carried_out_when_it_heals() {
 }
 
 #[test]
-fn an_interrupted_change_goes_on_when_all_have_restarted() {
+fn interrupted_change_resumes_after_a_full_restart() {
     with_seeds(SEEDS, |seed, rules| {
         let mut cluster = cluster(seed, rules, 3);
         cluster.add_joiner(9, &[1]);
@@ -330,8 +329,8 @@ fn an_interrupted_change_goes_on_when_all_have_restarted() {
 }
 
 #[test]
-fn the_join_of_a_node_that_died_is_taken_back() {
-    let taken_back = AtomicU64::new(0);
+fn join_of_a_crashed_node_can_be_withdrawn() {
+    let withdrawn = AtomicU64::new(0);
     with_seeds(SEEDS, |seed, rules| {
         let mut cluster = cluster(seed, rules, 3);
         cluster.add_joiner(9, &[1]);
@@ -341,24 +340,24 @@ fn the_join_of_a_node_that_died_is_taken_back() {
         cluster.crash(9);
         cluster.run(2_000)?;
         let commands = cluster.view(1).expect("a view").change().commands.clone();
-        // With some seeds it was a member before it died.
+        // With some seeds, n9 finished joining before it crashed.
         let Some(join) = commands.first() else { return Ok(()) };
-        taken_back.fetch_add(1, Ordering::Relaxed);
+        withdrawn.fetch_add(1, Ordering::Relaxed);
         cluster.stage(2, withdraw(7, join.id));
         cluster.wait(LONG, "the change is amended", |c| c.is_settled())?;
         assert_eq!(cluster.members(1), set([1, 2, 3]));
         let lists = cluster.view(1).expect("a view").lists(NodeId(9));
-        assert!(lists, "n9 may hold what it took in while it was about to be a member");
+        assert!(lists, "n9 may store data that it received while joining");
         cluster.start(9);
         cluster.wait(LONG, "n9 has drained", |c| {
             c.is_settled() && c.status(1, 9) == Some(Status::Removed)
         })
     });
-    assert!(taken_back.into_inner() > 0, "no seed has a change to take back");
+    assert!(withdrawn.into_inner() > 0, "no seed had a join to withdraw");
 }
 
 #[test]
-fn a_dead_node_that_a_change_waits_for_is_removed_within_it() {
+fn removing_a_dead_node_amends_the_change_that_it_blocks() {
     with_seeds(SEEDS, |seed, rules| {
         let mut cluster = cluster(seed, rules, 4);
         cluster.stuck.insert(2);
@@ -378,14 +377,14 @@ fn a_dead_node_that_a_change_waits_for_is_removed_within_it() {
 }
 
 #[test]
-fn a_removed_node_that_comes_back_goes_by_the_newest_view_and_drains() {
+fn returning_removed_node_adopts_the_newest_view_and_drains() {
     with_seeds(SEEDS, |seed, rules| {
         let mut cluster = cluster(seed, rules, 4);
         cluster.crash(4);
         cluster.stage(1, change(1, 1, Command::Remove(NodeId(4))));
-        cluster.wait(LONG, "n4 is taken out", |c| c.is_settled() && !c.members(1).contains(&4))?;
+        cluster.wait(LONG, "n4 is removed", |c| c.is_settled() && !c.members(1).contains(&4))?;
         cluster.stage(2, change(2, 2, Command::Weight(NodeId(1), 7)));
-        cluster.wait(LONG, "the cluster went on", |c| {
+        cluster.wait(LONG, "the cluster reaches layout 3", |c| {
             c.is_settled() && c.view_id(1).is_some_and(|view| view.layout == 3)
         })?;
         cluster.start(4);
@@ -398,7 +397,7 @@ fn a_removed_node_that_comes_back_goes_by_the_newest_view_and_drains() {
 }
 
 #[test]
-fn a_forgotten_node_does_not_join_again_by_itself_after_any_restart() {
+fn forgotten_node_does_not_rejoin_after_a_restart() {
     with_seeds(0..10, |seed, rules| {
         let mut cluster = cluster(seed, rules, 3);
         cluster.add_joiner(9, &[1]);
@@ -416,7 +415,7 @@ fn a_forgotten_node_does_not_join_again_by_itself_after_any_restart() {
 }
 
 #[test]
-fn a_change_that_is_withdrawn_in_time_is_never_carried_out() {
+fn change_withdrawn_before_its_decree_is_never_applied() {
     with_seeds(SEEDS, |seed, rules| {
         let mut cluster = cluster(seed, rules, 3);
         cluster.cut(&[1]);
@@ -430,14 +429,15 @@ fn a_change_that_is_withdrawn_in_time_is_never_carried_out() {
     });
 }
 
-/// Node 2 has lost its disk, and node 9 starts under its name and at this address, and may move on.
-/// Returns whether the cluster forgets node 2, once node 9 has compared all trees or before.
+/// Returns whether the cluster forgets n2 after n9 replaces it, with the same name and at
+/// `address`. If `moves`, n9 then changes its address; if `has_compared`, it completes
+/// anti-entropy.
 fn is_forgotten(address: &str, moves: bool, has_compared: bool) -> Result<bool, String> {
     let mut cluster = Members::new(3, Rules::sound(), 4, bucket(2, 2));
     cluster.crash(2);
     let new = Member { id: NodeId(9), address: address.into(), ..cluster.member(2) };
     cluster.add_as(new, &[1]);
-    cluster.wait(60_000, "the new node takes the place", |cluster| cluster.is_member(9))?;
+    cluster.wait(60_000, "n9 has replaced n2", |cluster| cluster.is_member(9))?;
     cluster.run(20_000)?;
     if moves {
         let base = cluster.view(9).expect("it is a member").layout().number();
@@ -446,18 +446,18 @@ fn is_forgotten(address: &str, moves: bool, has_compared: bool) -> Result<bool, 
     }
     if has_compared {
         let view = cluster.view_id(9).expect("it is a member");
-        let fact = Fact::ComparedAll(view);
-        cluster.report(9, fact);
+        let report = Report::ComparedAll(view);
+        cluster.report(9, report);
     }
     cluster.run(20_000)?;
     Ok(!cluster.view(1).expect("a view").lists(NodeId(2)))
 }
 
 #[test]
-fn who_cannot_drain_is_forgotten_when_its_successor_has_compared_all() -> Result<(), String> {
+fn replaced_node_is_forgotten_after_anti_entropy_completes() -> Result<(), String> {
     assert!(is_forgotten("host2:7400", false, true)?);
-    assert!(is_forgotten("host2:7400", true, true)?, "its place moves with its successor");
-    assert!(!is_forgotten("host2:7400", false, false)?, "an owner may still lack what it held");
-    assert!(!is_forgotten("elsewhere:1", false, true)?, "its disk may be there and come back");
+    assert!(is_forgotten("host2:7400", true, true)?, "also after n9 changes its address");
+    assert!(!is_forgotten("host2:7400", false, false)?, "an owner may still lack n2's data");
+    assert!(!is_forgotten("elsewhere:1", false, true)?, "n2 may return with its disk");
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Speed and cost of gossip, measured in a loop over memberships that share a clock, without loss.
+//! Convergence time and bandwidth of gossip, measured with a shared clock and no message loss.
 //!
 //! | nodes | periods until all know (worst of some seeds) | bytes sent per node and period |
 //! | ----- | -------------------------------------------- | ------------------------------ |
@@ -14,8 +14,8 @@ use cartwheel_protocol::{
     key::Partitions,
     layout::{Command, Layout, Member},
     membership::{
-        Choice, MemberConfig, MemberEffect, MemberEffects, MemberInput, MemberMessage, MemberTimer,
-        Membership, Saved,
+        Choice, MemberConfig, MemberEffect, MemberEffects, MemberInput, MemberTimer, Membership,
+        PersistentState,
     },
     view::View,
 };
@@ -26,10 +26,9 @@ use cartwheel_simulator::{
 
 /// The result of one run.
 struct Spread {
-    /// The number of periods until all nodes knew of the change that was staged at one.
+    /// The number of periods until a change staged at one node reached all nodes.
     periods: u32,
-    /// The bytes that a node sends in a period, on average over periods in which nothing but
-    /// heartbeats is new.
+    /// The mean bytes sent per node and period in the steady state, when only heartbeats change.
     bytes: u64,
 }
 
@@ -37,7 +36,7 @@ struct Nodes {
     nodes: Vec<Membership>,
     random: Rng,
     bytes: u64,
-    on_the_way: VecDeque<(usize, MemberInput)>,
+    in_flight: VecDeque<(usize, MemberInput)>,
 }
 
 impl Nodes {
@@ -51,8 +50,8 @@ impl Nodes {
         };
         let partitions = Partitions::new(1).expect("a power of two");
         let layout = Layout::form((0..count).map(member), partitions, [bucket(2, 2)]);
-        let view = Arc::new(View::new(Arc::new(layout.expect("it forms"))));
-        let saved = Arc::new(Saved::new(view));
+        let view = Arc::new(View::new(Arc::new(layout.expect("a valid layout"))));
+        let saved = Arc::new(PersistentState::new(view));
         let start = |node: u64| {
             let config = MemberConfig::new(&member(node).name, &member(node).address);
             let mut membership = Membership::new(NodeId(node), config);
@@ -60,7 +59,7 @@ impl Nodes {
             membership
         };
         let nodes = (0..count).map(start).collect();
-        Self { nodes, random: Rng::new(seed), bytes: 0, on_the_way: VecDeque::new() }
+        Self { nodes, random: Rng::new(seed), bytes: 0, in_flight: VecDeque::new() }
     }
 
     fn step(&mut self, at: usize, input: MemberInput) {
@@ -72,14 +71,14 @@ impl Nodes {
                     self.bytes += format::encode_member_message(&message).len() as u64;
                     let from = NodeId(at as u64);
                     let input = MemberInput::Message { from, message };
-                    self.on_the_way.push_back((to.0 as usize, input));
+                    self.in_flight.push_back((to.0 as usize, input));
                 }
                 MemberEffect::Choose { choice: Choice::Partner, among } => {
                     let number = self.random.below(among);
                     let input = MemberInput::Chosen(Choice::Partner, number);
-                    self.on_the_way.push_back((at, input));
+                    self.in_flight.push_back((at, input));
                 }
-                // Nobody proposes anything: this is about gossip.
+                // Ignore proposals and all other effects: only gossip is measured.
                 MemberEffect::Choose { choice: Choice::Backoff, .. }
                 | MemberEffect::SetTimer { .. }
                 | MemberEffect::Save { .. }
@@ -98,7 +97,7 @@ impl Nodes {
         for at in 0..self.nodes.len() {
             let at = (first + at) % self.nodes.len();
             self.step(at, MemberInput::Timeout(MemberTimer::Gossip));
-            while let Some((to, input)) = self.on_the_way.pop_front() {
+            while let Some((to, input)) = self.in_flight.pop_front() {
                 self.step(to, input);
             }
         }
@@ -125,15 +124,15 @@ fn spread(count: u64, seed: u64) -> Spread {
     Spread { periods, bytes: nodes.bytes / u64::from(WARM) / count }
 }
 
-/// The most periods and the average of bytes over some seeds.
+/// Returns the maximum period count and the mean byte count over `seeds` runs.
 fn worst(count: u64, seeds: u64) -> Spread {
     let runs: Vec<Spread> = (0..seeds).map(|seed| spread(count, seed)).collect();
     let bytes = runs.iter().map(|run| run.bytes).sum::<u64>() / seeds;
     Spread { periods: runs.iter().map(|run| run.periods).max().expect("a run"), bytes }
 }
 
-/// With push and pull to one random partner, news needs about log2 n + ln ln n periods at most. It
-/// takes fewer here, because messages may travel on within a period.
+/// Push-pull gossip with one random peer converges within about log2 n + ln ln n periods. It is
+/// faster here, because an update can travel several hops in one period.
 #[test]
 fn gossip_reaches_ten_and_a_hundred_nodes_in_logarithmic_time() {
     let ten = worst(10, 20);
@@ -158,14 +157,17 @@ fn table_of_periods_and_bytes() {
 }
 
 #[test]
-fn news_does_not_spread_where_nobody_answers() {
+fn gossip_does_not_reach_a_node_whose_messages_are_dropped() {
     let mut nodes = Nodes::new(10, 1);
     nodes.step(0, MemberInput::Stage(change(1, 1, Command::Leave(NodeId(1)))));
-    for at in 0..10 {
+    for at in (0..10).cycle().take(200) {
         nodes.step(at, MemberInput::Timeout(MemberTimer::Gossip));
-        nodes.on_the_way.retain(|(_, input)| {
-            !matches!(input, MemberInput::Message { message: MemberMessage::GossipOk { .. }, .. })
-        });
+        while let Some((to, input)) = nodes.in_flight.pop_front() {
+            if to != 9 {
+                nodes.step(to, input);
+            }
+        }
     }
+    assert!(nodes.nodes[..9].iter().all(|node| node.staged().next().is_some()));
     assert!(!nodes.all_know());
 }

@@ -4,9 +4,9 @@
 //! model. Random walks are in `model/simulator/tests/walks`.
 
 mod addresses;
+mod bumps;
 mod changes;
 mod gossip;
-mod raises;
 mod reaps;
 mod regressions;
 mod staging;

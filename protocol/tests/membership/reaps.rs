@@ -1,40 +1,41 @@
-//! Views that begin reap rounds: their trace is in every later view, whatever decrees do meanwhile.
+//! Reap rounds: every later view inherits a round's fence and floor, even with concurrent decrees.
 
 use std::sync::Arc;
 
 use cartwheel_protocol::{
-    Fact,
+    Report,
     id::{AddId, NodeId},
     key::{Key, Partition},
     membership::{
-        Ballot, Decree, MemberEffect, MemberInput, MemberMessage, Membership, Proposal, Saved, Vote,
+        Ballot, Decree, MemberEffect, MemberInput, MemberMessage, Membership, PersistentState,
+        Proposal, Vote,
     },
     object::Digest,
     reap_page::{ReapPage, ReapScope, Reapable, Reaped},
-    view::{Raise, View, ViewId},
+    view::{View, ViewBump, ViewId},
 };
 use cartwheel_simulator::scripted::members::{Members, bucket, change, with_seeds};
 
-use crate::raises::{first_of_three, saves, step, told, weight};
+use crate::bumps::{first_of_three, saves, sent_views, step, weight};
 
 const FLOOR: Option<AddId> = Some(AddId(7));
 
-/// A page with any key: which one does not matter here.
+/// A reap page with one arbitrary key.
 fn page() -> Arc<ReapPage> {
     let key = Key::new(bucket(2, 2).name, &b"k"[..]);
     let item = Reapable { key, digest: Digest(1), scope: ReapScope::Whole };
     Arc::new(ReapPage { partition: Partition(0), items: [item].into() })
 }
 
-fn want_floor(cluster: &mut Members, node: u64, view: ViewId, floor: AddId) {
-    let fact = Fact::Reap { view, page: page(), floor: Some(floor) };
-    cluster.report(node, fact);
+fn request_floor(cluster: &mut Members, node: u64, view: ViewId, floor: AddId) {
+    let report = Report::Reap { view, page: page(), floor: Some(floor) };
+    cluster.report(node, report);
 }
 
-/// A machine ten years ahead used a cart and reaped: every addition in the cluster was refused as
-/// too old until then.
+/// Regression: a node whose clock was ten years ahead reaped a cart, after which the cluster
+/// refused every addition as too old.
 #[test]
-fn no_floor_lies_beyond_the_least_of_all_clocks() {
+fn floor_is_bounded_by_the_slowest_clock() {
     const HOUR_MS: u64 = 3_600_000;
     let floor = |hours: u64| AddId(u128::from(hours * HOUR_MS) << 80);
     let floor_at = |c: &Members, node| c.view(node).and_then(|view| view.reaped().floor);
@@ -44,25 +45,29 @@ fn no_floor_lies_beyond_the_least_of_all_clocks() {
             cluster.set_clock(node, hours * HOUR_MS);
         }
         cluster.run(2_000)?;
-        let view = cluster.view_id(1).expect("it has a view");
-        want_floor(&mut cluster, 1, view, floor(15));
+        let view = cluster.view_id(1).expect("the node has a view");
+        request_floor(&mut cluster, 1, view, floor(15));
         cluster.run(5_000)?;
         assert_eq!(floor_at(&cluster, 1), None, "n3's clock is five hours behind it");
-        want_floor(&mut cluster, 1, view, floor(10));
+        request_floor(&mut cluster, 1, view, floor(10));
         let begins = |c: &Members| floor_at(c, 2) == Some(floor(10));
-        cluster.wait(10_000, "a round begins whose floor is of the past", begins)
+        cluster.wait(10_000, "a round starts with a floor in the past", begins)
     });
 }
 
-/// Has a shard ask for a round above this view. Returns the state that is to be saved then.
-fn want(node: &mut Membership, view: ViewId) -> Option<(Arc<Saved>, MemberInput)> {
-    let fact = Fact::Reap { view, page: page(), floor: FLOOR };
-    let effects = step(node, MemberInput::Report { shard: 0, fact });
-    saves(&effects).pop().map(|(saved, ticket)| (saved, MemberInput::Synced(ticket)))
+/// Requests a reap round in `view`. If one starts, returns the state to persist and the input that
+/// completes the fsync.
+fn request_round(
+    node: &mut Membership,
+    view: ViewId,
+) -> Option<(Arc<PersistentState>, MemberInput)> {
+    let report = Report::Reap { view, page: page(), floor: FLOOR };
+    let effects = step(node, MemberInput::Report { shard: 0, report });
+    saves(&effects).pop().map(|(saved, token)| (saved, MemberInput::Synced(token)))
 }
 
-/// The view that the shards are given.
-fn given(effects: &[MemberEffect]) -> Option<Arc<View>> {
+/// Extracts the view that is installed in the shards.
+fn installed_view(effects: &[MemberEffect]) -> Option<Arc<View>> {
     effects.iter().find_map(|effect| match effect {
         MemberEffect::View(view) => Some(view.clone()),
         MemberEffect::Send { .. }
@@ -81,7 +86,7 @@ fn decree(reaped: Reaped) -> Decree {
     Decree::Joint { commands: [change(1, 1, weight(5))].into(), withdrawn: [].into(), reaped }
 }
 
-/// Has the second member ask for a vote. Returns whether it is given.
+/// Delivers an `Accept` from n2, and returns whether the node votes for it.
 fn votes(node: &mut Membership, after: ViewId, round: u64, decree: Decree, is_bound: bool) -> bool {
     let ballot = Ballot { round, proposer: 2 };
     let message =
@@ -93,58 +98,63 @@ fn votes(node: &mut Membership, after: ViewId, round: u64, decree: Decree, is_bo
 }
 
 #[test]
-fn a_round_begins_with_a_raised_view_that_names_its_page() {
+fn round_starts_with_a_bumped_view_that_carries_its_page() {
     let (mut node, view) = first_of_three();
-    let (saved, synced) = want(&mut node, view.id()).expect("the view is raised");
-    let id = ViewId { raise: Raise { number: 1, by: NodeId(1) }, ..view.id() };
+    let (saved, synced) = request_round(&mut node, view.id()).expect("the view is bumped");
+    let id = ViewId { bump: ViewBump { number: 1, by: NodeId(1) }, ..view.id() };
     assert_eq!(saved.view.id(), id);
     assert_eq!(saved.view.page(), Some(&page()));
     assert_eq!(saved.view.reaped(), Reaped { fence: Some(id), floor: FLOOR });
     let effects = step(&mut node, synced);
-    assert_eq!(told(&effects), [(2, id), (3, id)]);
-    assert_eq!(given(&effects).as_ref(), Some(&saved.view));
-    // A later raise has no page, and carries the trace of this round.
-    let fact = Fact::Damaged(id);
-    let effects = step(&mut node, MemberInput::Report { shard: 0, fact });
-    let (later, _) = saves(&effects).pop().expect("the view is raised");
+    assert_eq!(sent_views(&effects), [(2, id), (3, id)]);
+    assert_eq!(installed_view(&effects).as_ref(), Some(&saved.view));
+    // A later bump has no page, but inherits this round's fence and floor.
+    let report = Report::Corrupt(id);
+    let effects = step(&mut node, MemberInput::Report { shard: 0, report });
+    let (later, _) = saves(&effects).pop().expect("the view is bumped");
     assert_eq!((later.view.page(), later.view.reaped()), (None, saved.view.reaped()));
 }
 
 #[test]
-fn there_is_no_round_above_an_older_view_nor_while_the_layout_changes_nor_for_who_has_voted() {
+fn no_round_starts_in_a_stale_or_joint_view_or_after_a_vote() {
     let (mut node, view) = first_of_three();
-    let joint = Arc::new(View::clone(&view)).layout().step(&[weight(5)], false).expect("it fits");
+    let joint =
+        Arc::new(View::clone(&view)).layout().step(&[weight(5)], false).expect("a valid change");
     let joint = view.joint(1, Arc::new(joint), Default::default(), Reaped::default());
     let mut changing = first_of_three().0;
     let message = MemberMessage::View(Arc::new(joint.clone()));
     let effects = step(&mut changing, MemberInput::Message { from: NodeId(2), message });
-    let (_, ticket) = saves(&effects).pop().expect("the joint view is saved");
-    step(&mut changing, MemberInput::Synced(ticket));
-    assert!(want(&mut changing, joint.id()).is_none(), "the layout changes");
-    assert!(want(&mut changing, view.id()).is_none(), "the view is another");
+    let (_, token) = saves(&effects).pop().expect("the joint view is saved");
+    step(&mut changing, MemberInput::Synced(token));
+    assert!(request_round(&mut changing, joint.id()).is_none(), "the layout changes");
+    assert!(request_round(&mut changing, view.id()).is_none(), "the view is stale");
     assert!(votes(&mut node, view.id(), 1, decree(Reaped::default()), false));
-    assert!(want(&mut node, view.id()).is_none(), "it has voted");
+    assert!(request_round(&mut node, view.id()).is_none(), "it has voted");
 }
 
 #[test]
-fn who_has_voted_takes_no_part_in_a_round() {
+fn node_that_has_voted_is_excluded_from_a_round() {
     let (mut node, view) = first_of_three();
     assert!(votes(&mut node, view.id(), 1, decree(Reaped::default()), false));
     let round = Arc::new(view.reaping(NodeId(2), page(), FLOOR));
     let message = MemberMessage::View(round.clone());
     let effects = step(&mut node, MemberInput::Message { from: NodeId(2), message });
-    let (saved, ticket) = saves(&effects).pop().expect("the view is saved");
-    assert_eq!(saved.view, round, "others may yet hear of it from here");
-    let effects = step(&mut node, MemberInput::Synced(ticket));
-    assert_eq!(given(&effects), Some(Arc::new(round.without_page())), "its shards judge nothing");
+    let (saved, token) = saves(&effects).pop().expect("the view is saved");
+    assert_eq!(saved.view, round, "the page is kept for peers");
+    let effects = step(&mut node, MemberInput::Synced(token));
+    assert_eq!(
+        installed_view(&effects),
+        Some(Arc::new(round.without_page())),
+        "the shards get no page"
+    );
 }
 
 #[test]
-fn an_acceptor_votes_for_no_decree_that_forgets_a_round_unless_it_is_bound() {
+fn acceptor_ignores_unbound_proposals_that_lose_a_round() {
     let (mut node, view) = first_of_three();
-    let (saved, synced) = want(&mut node, view.id()).expect("the view is raised");
+    let (saved, synced) = request_round(&mut node, view.id()).expect("the view is bumped");
     let known = saved.view.reaped();
-    // First while the view is being saved, and again when the node goes by it.
+    // Check once while the view is being persisted, and once after it is installed.
     for round in [1, 2] {
         assert!(!votes(&mut node, view.id(), round, decree(Reaped::default()), false));
         let lower = Reaped { floor: Some(AddId(6)), ..known };
@@ -157,13 +167,13 @@ fn an_acceptor_votes_for_no_decree_that_forgets_a_round_unless_it_is_bound() {
 }
 
 #[test]
-fn what_a_decree_leads_to_carries_what_the_decree_names() {
+fn view_inherits_the_fence_and_floor_of_its_decree() {
     let (_, view) = first_of_three();
     let reaping = view.reaping(NodeId(2), page(), FLOOR);
     let reaped = reaping.reaped();
-    // Every node makes the same view of the decree, whether it has come to the round's view or not.
+    // The decree yields the same view whether or not a node has adopted the round's view.
     let outcomes = [&*view, &reaping].map(|before| {
-        cartwheel_protocol::membership::outcome(before, &decree(reaped)).expect("it fits")
+        cartwheel_protocol::membership::outcome(before, &decree(reaped)).expect("a valid change")
     });
     assert_eq!(outcomes[0], outcomes[1]);
     let finished = outcomes[0].finished().expect("there is a change to finish");

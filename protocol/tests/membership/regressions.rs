@@ -1,4 +1,4 @@
-//! Bugs that were found, each with the steps that showed it.
+//! Regression tests for membership. Each test's comment describes the original bug.
 
 use std::sync::Arc;
 
@@ -8,15 +8,15 @@ use cartwheel_protocol::{
     layout::{Command, Layout},
     membership::{
         Ballot, Beat, Choice, Decree, Disposition, Evidence, MemberConfig, MemberEffect,
-        MemberInput, MemberMessage, MemberTimer, Membership, Proposal, Row, Run, Saved, Staged,
-        StagedChange, Status, Vote,
+        MemberInput, MemberMessage, MemberTimer, Membership, PersistentState, Proposal, Row, Run,
+        Staged, StagedChange, Status, Vote,
     },
     rules::Rules,
     view::View,
 };
 use cartwheel_simulator::scripted::members::{Members, bucket, change, network, with_seeds};
 
-use crate::raises::{first_of_three, saves};
+use crate::bumps::{first_of_three, saves};
 
 const LONG: u64 = 60_000;
 
@@ -26,24 +26,25 @@ fn step(membership: &mut Membership, input: MemberInput) -> Vec<MemberEffect> {
     effects
 }
 
-/// The view of three nodes, and the joint view in which this change is carried out.
+/// Returns a three-node view and the joint view that applies `staged` to it.
 fn views(staged: &Staged) -> (Arc<View>, Arc<View>) {
     let cluster = Members::new(0, Rules::sound(), 3, bucket(2, 2));
     let view = cluster.view(1).expect("a view").clone();
-    let StagedChange::Change { command, .. } = &staged.change else { panic!("it changes nothing") };
-    let next: Layout = view.layout().step(std::slice::from_ref(command), false).expect("it fits");
+    let StagedChange::Change { command, .. } = &staged.change else { panic!("expected a command") };
+    let next: Layout =
+        view.layout().step(std::slice::from_ref(command), false).expect("a valid change");
     let joint = view.joint(1, Arc::new(next), Default::default(), Default::default());
     (view, Arc::new(joint))
 }
 
-/// A promise that came while a newer view was being saved brought about a vote, which was saved
-/// with the older view over the newer one: after a crash the node went back.
+/// A promise that arrived while a newer view was being persisted triggered a vote. Persisting the
+/// vote overwrote the newer view, so the node reverted to the older one after a crash.
 #[test]
-fn a_vote_is_not_saved_over_a_newer_view() {
+fn persisting_a_vote_does_not_overwrite_a_newer_view() {
     let staged = change(1, 1, Command::Weight(NodeId(1), 5));
     let (view, joint) = views(&staged);
     let mut node = Membership::new(NodeId(1), MemberConfig::new("n1", "host:1"));
-    step(&mut node, MemberInput::Start(Some(Arc::new(Saved::new(view.clone())))));
+    step(&mut node, MemberInput::Start(Some(Arc::new(PersistentState::new(view.clone())))));
     step(&mut node, MemberInput::Stage(staged));
     step(&mut node, MemberInput::Chosen(Choice::Backoff, 0));
     let effects = step(&mut node, MemberInput::Timeout(MemberTimer::Propose));
@@ -59,24 +60,23 @@ fn a_vote_is_not_saved_over_a_newer_view() {
     let effects = step(&mut undisturbed, promise.clone());
     assert_eq!(saves(&effects).len(), 1, "without a newer view it votes");
     let effects = step(&mut node, promise);
-    assert_eq!(saves(&effects), [], "the newer view was saved over");
+    assert_eq!(saves(&effects), [], "the newer view must not be overwritten");
     let finish = Proposal { decree: Decree::Finish, is_bound: false };
     let message = MemberMessage::Accept(view.id(), ballot, finish);
     let effects = step(&mut node, MemberInput::Message { from: NodeId(2), message });
     assert_eq!(effects, []);
 }
 
-/// The proposer of a change died after one member had voted for it, and nobody remembered the
-/// change: the vote stayed, no reap round completed any more, and the next change carried it out
-/// first.
+/// A proposer crashed after one member had voted, and the staged change was lost. The leftover vote
+/// blocked all reap rounds, and its decree was applied ahead of the next change.
 #[test]
-fn a_vote_is_finished_although_its_proposer_has_forgotten_the_change() {
+fn orphaned_vote_is_completed_after_its_proposer_crashes() {
     with_seeds(0..50, finish_forgotten_vote);
 }
 
 #[cfg(feature = "mutants")]
 #[test]
-fn a_vote_that_nobody_finishes_is_noticed() {
+fn mutant_that_ignores_orphaned_votes_is_caught() {
     let rules = Rules::without(cartwheel_protocol::rules::Mutant::VoteNotDue);
     let why = (0..1_000).find_map(|seed| finish_forgotten_vote(seed, rules).err());
     assert!(why.as_ref().is_some_and(|why| why.contains("no vote is left")), "{why:?}");
@@ -96,8 +96,8 @@ fn finish_forgotten_vote(seed: u64, rules: Rules) -> Result<(), String> {
     cluster.wait(LONG, "no vote is left", |c| c.nodes().all(|node| !has_voted(c, node)))
 }
 
-/// The pause before the next attempt did not grow: where four messages took longer, no attempt ever
-/// succeeded.
+/// The proposal backoff did not grow, so no ballot succeeded if two round trips took longer than
+/// the backoff.
 #[test]
 fn slow_links_do_not_keep_a_decree_from_being_decided() {
     with_seeds(0..10, |seed, rules| {
@@ -110,16 +110,16 @@ fn slow_links_do_not_keep_a_decree_from_being_decided() {
     });
 }
 
-/// Without the command that was withdrawn, the others made no layout any more, because one of them
-/// rested on it: nobody voted for the amendment, and it was proposed for ever.
+/// An amendment kept a command that depended on the withdrawn one. The decree was invalid, received
+/// no votes, and was proposed forever.
 #[test]
-fn what_rests_on_a_withdrawn_join_is_given_up_with_it() {
+fn commands_that_depend_on_a_withdrawn_join_are_dropped() {
     with_seeds(0..10, |seed, rules| {
         let mut cluster = Members::new(seed, rules, 3, bucket(2, 2));
         let member = cluster.member(9);
         cluster.stage(1, change(1, 1, Command::Join(member)));
         cluster.stage(1, change(2, 1, Command::Weight(NodeId(9), 5)));
-        cluster.wait(LONG, "both are under way", |c| {
+        cluster.wait(LONG, "both commands are in progress", |c| {
             c.view(1).is_some_and(|view| view.change().commands.len() == 2)
         })?;
         cluster.stage(2, Staged { id: 3, base: 1, change: StagedChange::Withdraw(1) });
@@ -129,10 +129,9 @@ fn what_rests_on_a_withdrawn_join_is_given_up_with_it() {
     });
 }
 
-/// A change that asks for what is so already was proposed only together with another one, and shown
-/// until then.
+/// A no-op change stayed staged, and visible to operators, until another change was proposed.
 #[test]
-fn a_change_to_what_is_so_already_is_not_kept() {
+fn no_op_change_is_not_staged() {
     let mut cluster = Members::new(0, Rules::sound(), 3, bucket(2, 2));
     let member = cluster.member(2);
     for (id, command) in [
@@ -150,12 +149,12 @@ fn a_change_to_what_is_so_already_is_not_kept() {
         assert_eq!(cluster.membership(1).staged().next(), None, "{text}");
     }
     cluster.stage(1, change(9, 1, Command::Weight(NodeId(1), 2)));
-    assert_eq!(cluster.membership(1).staged().count(), 1, "this one is of use");
+    assert_eq!(cluster.membership(1).staged().count(), 1, "an effective change is staged");
 }
 
-/// A change that the layout refused was settled together with others, and nobody was told.
+/// An invalid change was silently discarded when other changes were settled.
 #[test]
-fn a_refused_change_stays_and_says_why() {
+fn refused_change_stays_staged_with_its_reason() {
     let mut cluster = Members::with_zones(0, Rules::sound(), 3, bucket(2, 2), 3);
     let leave = change(1, 1, Command::Leave(NodeId(3)));
     cluster.stage(1, leave.clone());
@@ -167,7 +166,7 @@ fn a_refused_change_stays_and_says_why() {
     assert_eq!(done, Ok(()));
     let staged: Vec<Staged> = cluster.membership(2).staged().cloned().collect();
     assert_eq!(staged, [leave]);
-    let preview = cluster.membership(2).preview(&staged).expect("it has a view");
+    let preview = cluster.membership(2).preview(&staged).expect("the node has a view");
     let [(_, Disposition::Refused(why))] = preview.dispositions.as_slice() else {
         panic!("{preview:?}")
     };
@@ -175,10 +174,10 @@ fn a_refused_change_stays_and_says_why() {
     assert_eq!(preview.next.number(), 2, "nothing applies");
 }
 
-/// A node forgot with a restart what it had claimed: the others knew more of it than it did itself,
-/// and told it so in every exchange.
+/// A restarted node lost its own reported progress, so its peers resent its row in every gossip
+/// exchange.
 #[test]
-fn a_restarted_node_learns_its_own_claims_from_others() {
+fn restarted_node_recovers_its_progress_from_gossip() {
     with_seeds(0..10, |seed, rules| {
         let mut cluster = Members::new(seed, rules, 3, bucket(2, 2));
         cluster.add_joiner(9, &[1]);
@@ -186,7 +185,7 @@ fn a_restarted_node_learns_its_own_claims_from_others() {
         cluster.run(1_000)?;
         cluster.crash(9);
         cluster.start(9);
-        cluster.wait(5_000, "all know the same of n9", |c| {
+        cluster.wait(5_000, "n1 and n9 agree on n9's progress", |c| {
             let of_nine = |observer: u64| {
                 let mut rows = c.membership(observer).rows();
                 rows.find(|row| row.node == NodeId(9)).map(|row| (row.view, row.caught_up))
@@ -196,9 +195,10 @@ fn a_restarted_node_learns_its_own_claims_from_others() {
     });
 }
 
-/// A peer that opened a connection and then fell silent was never suspected again by its heartbeat.
+/// A peer that opened a connection and then stopped responding was never suspected again for missed
+/// heartbeats.
 #[test]
-fn a_peer_that_falls_silent_after_it_opened_is_suspected_again() {
+fn peer_that_stops_responding_after_connecting_is_suspected_again() {
     with_seeds(0..10, |seed, rules| {
         let mut cluster = Members::new(seed, rules, 3, bucket(2, 2));
         cluster.cut(&[3]);
@@ -211,15 +211,15 @@ fn a_peer_that_falls_silent_after_it_opened_is_suspected_again() {
     });
 }
 
-/// A joiner whose join was withdrawn was left out of every layout, with the copies that it had
-/// taken in as a fallback.
+/// A node whose join was withdrawn was dropped from the layout without handing off the copies that
+/// it had stored as a fallback.
 #[test]
-fn a_joiner_that_lives_hands_off_when_its_join_is_taken_back() {
+fn live_joiner_drains_when_its_join_is_withdrawn() {
     with_seeds(0..10, |seed, rules| {
         let mut cluster = Members::new(seed, rules, 3, bucket(2, 2));
         cluster.stuck.insert(9);
         cluster.add_joiner(9, &[1]);
-        cluster.wait(LONG, "its join is under way", |c| {
+        cluster.wait(LONG, "the join is in progress", |c| {
             c.view(9).is_some_and(|view| view.next().is_some())
         })?;
         let of_nine = cluster.view(9).expect("a view").change().commands[0].id;
@@ -232,10 +232,10 @@ fn a_joiner_that_lives_hands_off_when_its_join_is_taken_back() {
     });
 }
 
-/// Two nodes that each met a silence of the other suspected each other for as long as they had
-/// nothing else to say: their trees were not compared, and the cluster never became quiet.
+/// Two idle nodes that had timed out on each other stayed suspected. Anti-entropy between them
+/// never ran, so the cluster never converged.
 #[test]
-fn nodes_that_suspect_each_other_and_have_nothing_to_say_are_taken_back() {
+fn mutual_suspicion_between_idle_nodes_clears() {
     with_seeds(0..20, |seed, rules| {
         let mut cluster = Members::new(seed, rules, 7, bucket(2, 2));
         cluster.run(5_000)?;
@@ -244,26 +244,26 @@ fn nodes_that_suspect_each_other_and_have_nothing_to_say_are_taken_back() {
         cluster.notice(3, silent(1));
         let suspects = |cluster: &Members, node| !cluster.membership(node).suspected().is_empty();
         assert!(suspects(&cluster, 1) && suspects(&cluster, 3));
-        cluster.wait(1_000, "they are taken back", |cluster| {
+        cluster.wait(1_000, "the suspicions clear", |cluster| {
             !suspects(cluster, 1) && !suspects(cluster, 3)
         })
     });
 }
 
-/// Two programs that lay out a cluster differently make two layouts of one decree, under one
-/// number, and nobody noticed.
+/// Binaries with different placement algorithms derived different layouts from the same decree, and
+/// the mismatch went undetected.
 #[test]
-fn two_layouts_under_one_number_are_told_of() {
+fn different_layouts_in_one_epoch_are_reported() {
     let heavier = |weight| {
         let command = Command::Weight(NodeId(1), weight);
         views(&change(1, 1, command)).1
     };
     let mine = heavier(5);
     let other = heavier(6);
-    assert_eq!(mine.id(), other.id(), "one number");
+    assert_eq!(mine.id(), other.id(), "same view id");
     let node_in = |view: &Arc<View>, id: u64| {
         let mut node = Membership::new(NodeId(id), MemberConfig::new("n", "host:1"));
-        step(&mut node, MemberInput::Start(Some(Arc::new(Saved::new(view.clone())))));
+        step(&mut node, MemberInput::Start(Some(Arc::new(PersistentState::new(view.clone())))));
         node
     };
     for (theirs, disagrees) in [(&mine, false), (&other, true)] {
@@ -276,13 +276,13 @@ fn two_layouts_under_one_number_are_told_of() {
         });
         let message = gossip.expect("it gossips with the first of the others");
         let effects = step(&mut node, MemberInput::Message { from: NodeId(2), message });
-        let told = MemberEffect::Disagrees { node: NodeId(2), era: mine.id().era() };
+        let told = MemberEffect::Disagrees { node: NodeId(2), epoch: mine.id().epoch() };
         assert_eq!(effects.contains(&told), disagrees, "{effects:?}");
     }
 }
 
-/// A node adopted a view in which keys hash into fewer partitions, and went by it again at every
-/// later start: the stored records had no place in it.
+/// A node adopted and persisted a view with fewer partitions, which did not match the partitions of
+/// its stored records.
 #[test]
 fn a_view_with_another_number_of_partitions_is_ignored() {
     let staged = change(1, 1, Command::Weight(NodeId(1), 5));
@@ -294,10 +294,10 @@ fn a_view_with_another_number_of_partitions_is_ignored() {
         Layout::form(members, few, of.buckets().iter().cloned()).expect("a layout")
     };
     let other = View::new(Arc::new(layout(view.layout())));
-    let next = Arc::new(other.layout().step(&[], false).expect("it fits"));
+    let next = Arc::new(other.layout().step(&[], false).expect("a valid change"));
     let other = Arc::new(other.joint(1, next, Default::default(), Default::default()));
     let mut node = Membership::new(NodeId(1), MemberConfig::new("n1", "host:1"));
-    step(&mut node, MemberInput::Start(Some(Arc::new(Saved::new(view)))));
+    step(&mut node, MemberInput::Start(Some(Arc::new(PersistentState::new(view)))));
     for (sent, taken) in [(other, 0), (joint, 1)] {
         let message = MemberMessage::View(sent);
         let effects = step(&mut node, MemberInput::Message { from: NodeId(2), message });
@@ -305,11 +305,11 @@ fn a_view_with_another_number_of_partitions_is_ignored() {
     }
 }
 
-/// A member whose pause before a proposal ended while it saved the outcome of the decree promised
-/// itself another attempt, and saved its vote with the newer view. After a crash that was a vote on
-/// the next decree, which can have no such outcome: the members never agreed on anything again.
+/// A member's proposal timer fired while it was persisting the decree's outcome, so it persisted
+/// its old vote with the new view. After a crash this became an invalid vote on the next decree,
+/// which blocked consensus permanently.
 #[test]
-fn a_vote_is_not_saved_with_the_view_that_it_led_to() {
+fn vote_is_not_persisted_into_the_next_epoch() {
     let staged = change(1, 1, Command::Weight(NodeId(1), 5));
     let (view, joint) = views(&staged);
     let commands = [staged].into();
@@ -317,23 +317,23 @@ fn a_vote_is_not_saved_with_the_view_that_it_led_to() {
     let decree = Decree::Joint { commands, withdrawn, reaped: view.reaped() };
     let promised = Ballot { round: 1, proposer: 2 };
     let accepted = Some(Vote { ballot: promised, decree });
-    let saved = Saved { promised, accepted, ..Saved::new(view) };
+    let saved = PersistentState { promised, accepted, ..PersistentState::new(view) };
     let mut node = Membership::new(NodeId(1), MemberConfig::new("n1", "host:1"));
     step(&mut node, MemberInput::Start(Some(Arc::new(saved))));
     let mut undisturbed = node.clone();
     let effects = step(&mut undisturbed, MemberInput::Timeout(MemberTimer::Propose));
-    assert_eq!(saves(&effects).len(), 1, "a vote is due, and so is a promise for it");
+    assert_eq!(saves(&effects).len(), 1, "an undecided vote starts a new ballot");
     let message = MemberMessage::View(joint);
     step(&mut node, MemberInput::Message { from: NodeId(2), message });
     let effects = step(&mut node, MemberInput::Timeout(MemberTimer::Propose));
-    assert_eq!(saves(&effects), [], "it votes on a decree whose outcome it knows");
+    assert_eq!(saves(&effects), [], "no ballot starts for a decided decree");
 }
 
-/// A node restarted, and was told anew of an older run of another one. Then came an answer to what
-/// it had asked before: how far the other's newer run was. It took that for the older run, and told
-/// the other one that its store was behind: a healthy node ended.
+/// A restarted node learned of a peer's old incarnation, then received a delayed heartbeat with the
+/// commit count of the new one. It attributed the count to the old incarnation and reported the
+/// peer's store as rolled back, which stopped a healthy node.
 #[test]
-fn what_is_told_of_a_newer_run_is_not_taken_for_the_older_one() {
+fn commit_count_is_not_attributed_to_an_older_incarnation() {
     let (mut node, _) = first_of_three();
     let row = |heartbeat, start, commits| Row {
         heartbeat,
@@ -353,7 +353,7 @@ fn what_is_told_of_a_newer_run_is_not_taken_for_the_older_one() {
     step(&mut node, gossip(&[], &[row(5, 1, 9)]));
     let beat = |heartbeat, start, commits| Beat { node: NodeId(2), heartbeat, start, commits };
     step(&mut node, gossip(&[beat(8, 2, 37)], &[]));
-    assert_eq!(known(&node), Some((8, 9)), "its first run had 9 commits");
+    assert_eq!(known(&node), Some((8, 9)), "the first incarnation had 9 commits");
     step(&mut node, gossip(&[beat(9, 1, 10)], &[]));
     assert_eq!(known(&node), Some((9, 10)));
 }

@@ -1,4 +1,4 @@
-//! Staged changes: which losses are accepted, and which changes are too old to know.
+//! Staged changes: validation, accepted losses and expiry.
 
 use std::sync::Arc;
 
@@ -6,8 +6,8 @@ use cartwheel_protocol::{
     id::NodeId,
     layout::{Command, LayoutError},
     membership::{
-        Decree, Disposition, Evidence, MemberConfig, MemberInput, Membership, Saved, Staged,
-        StagedChange, outcome,
+        Decree, Disposition, Evidence, MemberConfig, MemberInput, Membership, PersistentState,
+        Staged, StagedChange, outcome,
     },
     rules::Rules,
     view::{Change, View},
@@ -27,7 +27,7 @@ fn unforced(id: u128, command: Command) -> Staged {
 fn two_leaves_that_are_each_allowed_do_not_shrink_the_cluster_below_its_quorums() {
     let cluster = Members::new(0, Rules::sound(), 3, bucket(2, 2));
     let dispositions = |changes: &[Staged]| -> Vec<Disposition> {
-        let preview = cluster.membership(1).preview(changes).expect("it has a view");
+        let preview = cluster.membership(1).preview(changes).expect("the node has a view");
         preview.dispositions.into_iter().map(|(_, disposition)| disposition).collect()
     };
     let first = unforced(1, Command::Leave(NodeId(2)));
@@ -46,7 +46,7 @@ fn two_leaves_that_are_each_allowed_do_not_shrink_the_cluster_below_its_quorums(
     assert_eq!(dispositions(&[first, forced, unrelated]), vec![Disposition::Next; 3]);
 }
 
-/// Five members of which 2 and 4 are alone in their zone.
+/// Creates five members: n2 and n4 in one zone, and the rest in another.
 fn in_two_zones() -> Members {
     Members::with_zones(0, Rules::sound(), 5, bucket(2, 2), 2)
 }
@@ -58,7 +58,7 @@ fn a_loss_that_is_accepted_for_one_command_is_not_accepted_for_another() {
     let leaves = [2, 4].map(|node| Command::Leave(NodeId(node)));
     let [one, other] = &leaves;
     let changes = [first.clone(), change(2, 1, one.clone()), change(3, 1, other.clone())];
-    let preview = cluster.membership(1).preview(&changes).expect("it has a view");
+    let preview = cluster.membership(1).preview(&changes).expect("the node has a view");
     let dispositions: Vec<&Disposition> =
         preview.dispositions.iter().map(|(_, disposition)| disposition).collect();
     let refused =
@@ -70,10 +70,10 @@ fn a_loss_that_is_accepted_for_one_command_is_not_accepted_for_another() {
         withdrawn: [].into(),
         reaped: view.reaped(),
     };
-    assert!(outcome(view, &decree(&changes)).is_none(), "nobody votes for it either");
+    assert!(outcome(view, &decree(&changes)).is_none(), "the decree is invalid too");
 
     let changes = [first, change(2, 1, one.clone()), accepting(3, other.clone())];
-    let preview = cluster.membership(1).preview(&changes).expect("it has a view");
+    let preview = cluster.membership(1).preview(&changes).expect("the node has a view");
     assert!(
         preview.dispositions.iter().all(|(_, disposition)| *disposition == Disposition::Next),
         "{:?}",
@@ -81,14 +81,14 @@ fn a_loss_that_is_accepted_for_one_command_is_not_accepted_for_another() {
     );
     let after = change(4, 1, Command::Weight(NodeId(3), 2));
     let all = [&changes[..], &[after]].concat();
-    assert!(outcome(view, &decree(&all)).is_some(), "what loses nothing more needs no word");
+    assert!(outcome(view, &decree(&all)).is_some(), "no further loss needs accepting");
 }
 
 #[test]
-fn an_owner_that_is_not_suspected_is_not_named_as_lost() {
+fn declaring_an_unsuspected_owner_lost_is_detected() {
     let mut cluster = in_two_zones();
     let named = |cluster: &Members, staged: &Staged| {
-        cluster.membership(1).names_a_living_owner(&staged.change)
+        cluster.membership(1).live_owner_declared_lost(&staged.change)
     };
     let removes = accepting(1, Command::Remove(NodeId(2)));
     assert_eq!(named(&cluster, &removes), Some(NodeId(2)));
@@ -98,7 +98,7 @@ fn an_owner_that_is_not_suspected_is_not_named_as_lost() {
     assert_eq!(named(&cluster, &removes), None);
 }
 
-/// A membership that goes by layout 20, after decrees that settled this number of changes.
+/// Creates a node at layout 20 whose view records `settled` settled ids.
 fn after_twenty_layouts(settled: usize) -> Membership {
     let cluster = in_two_zones();
     let mut view = View::clone(cluster.view(1).expect("a view"));
@@ -110,13 +110,13 @@ fn after_twenty_layouts(settled: usize) -> Membership {
         view = joint.finished().expect("it is joint");
     }
     let mut node = Membership::new(NodeId(1), MemberConfig::new("n1", "host1:7400"));
-    let saved = Arc::new(Saved::new(Arc::new(view)));
+    let saved = Arc::new(PersistentState::new(Arc::new(view)));
     node.step(MemberInput::Start(Some(saved)), &mut Vec::new());
     node
 }
 
 #[test]
-fn an_old_change_is_dropped_only_where_it_may_have_been_settled_and_forgotten() {
+fn old_change_is_dropped_only_if_the_settled_list_is_full() {
     for (settled, is_kept) in [(Change::MAX_SETTLED - 1, true), (Change::MAX_SETTLED, false)] {
         let mut node = after_twenty_layouts(settled);
         let old = change(1, 20 - Staged::TOO_OLD, Command::Weight(NodeId(1), 2));
@@ -128,7 +128,7 @@ fn an_old_change_is_dropped_only_where_it_may_have_been_settled_and_forgotten() 
     }
 }
 
-/// A membership whose view is the joint view of this command.
+/// Creates a node in the joint view that applies `command`.
 fn during(command: Command) -> Membership {
     let cluster = in_two_zones();
     let view = cluster.view(1).expect("a view");
@@ -136,20 +136,23 @@ fn during(command: Command) -> Membership {
     let decree = Decree::Joint { commands, withdrawn: [].into(), reaped: view.reaped() };
     let joint = outcome(view, &decree).expect("the command applies");
     let mut node = Membership::new(NodeId(1), MemberConfig::new("n1", "host1:7400"));
-    node.step(MemberInput::Start(Some(Arc::new(Saved::new(Arc::new(joint))))), &mut Vec::new());
+    node.step(
+        MemberInput::Start(Some(Arc::new(PersistentState::new(Arc::new(joint))))),
+        &mut Vec::new(),
+    );
     node
 }
 
 #[test]
 fn a_command_that_only_the_next_layout_needs_is_kept() {
-    for (under_way, command) in [
+    for (in_progress, command) in [
         (Command::Weight(NodeId(3), 2), Command::Weight(NodeId(3), 1)),
         (Command::Join(in_two_zones().member(9)), Command::Forget(NodeId(9))),
     ] {
-        let mut node = during(under_way.clone());
+        let mut node = during(in_progress.clone());
         let staged = change(7, 1, command);
         node.step(MemberInput::Stage(staged.clone()), &mut Vec::new());
-        assert!(node.staged().any(|kept| *kept == staged), "{staged} during {under_way}");
+        assert!(node.staged().any(|kept| *kept == staged), "{staged} during {in_progress}");
     }
 }
 
@@ -167,7 +170,7 @@ fn a_staged_leave_does_not_block_the_removal_of_a_dead_joiner() {
     node.step(MemberInput::Evidence(Evidence::Closed(NodeId(9))), &mut Vec::new());
     let leave = change(7, 1, Command::Leave(NodeId(9)));
     let remove = change(8, 1, Command::Remove(NodeId(9)));
-    let preview = node.preview(&[leave, remove.clone()]).expect("it has a view");
+    let preview = node.preview(&[leave, remove.clone()]).expect("the node has a view");
     let dispositions = preview.dispositions;
     assert!(dispositions.contains(&(remove, Disposition::Next)), "{dispositions:?}");
 }

@@ -1,4 +1,4 @@
-//! Retransmissions to owners that stay silent.
+//! Backoff of retransmissions to unresponsive owners.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use crate::support::{
     requests::{key, put, sloppy},
 };
 
-/// Returns the first pauses, in milliseconds, of a coordinator that never gets an answer.
+/// Returns the first eight retry delays, in milliseconds, of a coordinator that gets no response.
 fn pauses(nodes: &[u64], operation: Operation, strict: bool) -> Vec<u32> {
     let view = view(nodes.iter().copied(), 2);
     let key = key("default", "k");
@@ -54,7 +54,7 @@ fn retransmissions_back_off_up_to_a_limit() {
 #[test]
 fn backoff_begins_only_when_every_fallback_has_been_asked() {
     for operation in [put(1, *b"v"), Operation::Get] {
-        // Each timeout asks one of the six fallbacks for each of the two silent owners.
+        // Each timeout tries two of the six fallbacks, one per unresponsive owner.
         let pauses = pauses(&[1, 2, 3, 4, 5, 6, 7, 8, 9], operation, false);
         assert_eq!(pauses, [50, 50, 50, 50, 50, 100, 200, 400]);
     }

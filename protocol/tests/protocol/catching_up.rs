@@ -1,10 +1,10 @@
-//! Catching up in a cluster with a virtual clock: how long a joiner takes when a source is dead,
-//! which sources it asks, and how large and how frequent its pages are.
+//! Catch-up under a virtual clock: the delay caused by a dead source, the choice of sources, and
+//! the limits on page size and transfer rate.
 
 use std::collections::BTreeMap;
 
 use cartwheel_protocol::{
-    Config, Effect, Fact, Input,
+    Config, Effect, Input, Report,
     id::{ClusterId, NodeId},
     layout::Command,
     request::Request,
@@ -19,9 +19,9 @@ use crate::support::{
 /// Three nodes own every key, and a fourth joins.
 const JOINER: NodeId = NodeId(4);
 const PARTITIONS: u32 = 256;
-/// Delay of every message and of every write to a disk.
+/// The latency of every message and disk write.
 const LATENCY_MS: u64 = 1;
-/// No run takes longer.
+/// The time limit of a catch-up.
 const END_MS: u64 = 600_000;
 
 /// A page that a source sent to the joiner.
@@ -32,10 +32,10 @@ struct Page {
 
 struct Run {
     cluster: Replicas,
-    /// Number of pages that the joiner asked each source for.
-    asked: BTreeMap<NodeId, usize>,
+    /// The number of page requests sent to each source.
+    requested: BTreeMap<NodeId, usize>,
     pages: Vec<Page>,
-    /// When the joiner had caught up.
+    /// The time at which the joiner finished catching up.
     caught_up_ms: Option<u64>,
 }
 
@@ -51,28 +51,28 @@ impl Run {
             cluster.request(NodeId(1), Request { timeout_ms: 500, ..request });
         }
         while cluster.tick(1_000).is_some() {}
-        Self { cluster, asked: BTreeMap::new(), pages: Vec::new(), caught_up_ms: None }
+        Self { cluster, requested: BTreeMap::new(), pages: Vec::new(), caught_up_ms: None }
     }
 
-    /// Lets the joiner join, and returns how many milliseconds it takes to catch up.
+    /// Starts the join, and returns the duration of catch-up in milliseconds.
     fn join(&mut self) -> u64 {
         self.begin_join();
-        self.run_for(END_MS).expect("it catches up")
+        self.run_for(END_MS).expect("the joiner catches up")
     }
 
     /// Gives every node the joint view in which the joiner catches up.
     fn begin_join(&mut self) {
-        self.cluster.change(&[Command::Join(member(JOINER.0))], &[]).expect("it may join");
+        self.cluster.change(&[Command::Join(member(JOINER.0))], &[]).expect("a valid join");
         for id in self.cluster.ids() {
             self.step(id, Input::View(self.cluster.view.clone()));
         }
     }
 
-    /// Lets this time pass at most. Returns after how much of it the joiner had caught up.
-    fn run_for(&mut self, most_ms: u64) -> Option<u64> {
+    /// Runs for at most `max_ms`. Returns the elapsed time if the joiner has caught up.
+    fn run_for(&mut self, max_ms: u64) -> Option<u64> {
         let began_ms = self.cluster.now_ms();
         while self.caught_up_ms.is_none() {
-            self.cluster.tick(began_ms + most_ms)?.into_iter().for_each(|by| self.note(by));
+            self.cluster.tick(began_ms + max_ms)?.into_iter().for_each(|by| self.note(by));
         }
         Some(self.caught_up_ms? - began_ms)
     }
@@ -82,22 +82,22 @@ impl Run {
     }
 
     fn note(&mut self, NodeEffect { node, effect }: NodeEffect) {
-        if node == JOINER && matches!(effect, Effect::Report(Fact::CaughtUp(_))) {
+        if node == JOINER && matches!(effect, Effect::Report(Report::CaughtUp(_))) {
             self.caught_up_ms = Some(self.cluster.now_ms());
         }
         let Effect::Send { to, message } = effect else { return };
         let text = message.to_string();
         if node == JOINER && text.starts_with("Sync ") {
-            *self.asked.entry(to).or_default() += 1;
+            *self.requested.entry(to).or_default() += 1;
         }
         if to == JOINER && text.starts_with("SyncPage ") {
             self.pages.push(Page { sent_ms: self.cluster.now_ms(), bytes: text.len() });
         }
     }
 
-    /// Number of pages that the joiner asked this source for.
-    fn asked(&self, id: u64) -> usize {
-        self.asked.get(&NodeId(id)).copied().unwrap_or(0)
+    /// Returns the number of page requests sent to node `id`.
+    fn requested(&self, id: u64) -> usize {
+        self.requested.get(&NodeId(id)).copied().unwrap_or(0)
     }
 }
 
@@ -106,16 +106,16 @@ fn config() -> Config {
 }
 
 #[test]
-fn a_dead_source_costs_one_silence_and_not_one_for_each_batch_of_partitions() {
+fn dead_source_costs_only_one_timeout() {
     let all_alive_ms = Run::new(config(), 1_000, 10).join();
     let mut run = Run::new(config(), 1_000, 10);
     run.cluster.set_silent(NodeId(2), true);
     let took_ms = run.join();
     let retry_ms = u64::from(config().catch_up_retry_ms);
-    let most_ms = all_alive_ms + 3 * retry_ms / 2;
-    assert!(took_ms <= most_ms, "{took_ms} ms, and {all_alive_ms} ms with all sources");
+    let max_ms = all_alive_ms + 3 * retry_ms / 2;
+    assert!(took_ms <= max_ms, "{took_ms} ms, and {all_alive_ms} ms with all sources");
     let window = config().catch_up_parallel;
-    assert!(run.asked(2) <= window, "{:?}", run.asked);
+    assert!(run.requested(2) <= window, "{:?}", run.requested);
 }
 
 #[test]
@@ -126,9 +126,9 @@ fn a_source_that_becomes_suspected_is_replaced_at_once() {
     run.begin_join();
     assert_eq!(run.run_for(20), None);
     run.step(JOINER, Input::Suspect { node: NodeId(2), suspected: true });
-    let took_ms = 20 + run.run_for(END_MS).expect("it catches up");
-    let most_ms = all_alive_ms + 50;
-    assert!(took_ms <= most_ms, "{took_ms} ms, and {all_alive_ms} ms with all sources");
+    let took_ms = 20 + run.run_for(END_MS).expect("the joiner catches up");
+    let max_ms = all_alive_ms + 50;
+    assert!(took_ms <= max_ms, "{took_ms} ms, and {all_alive_ms} ms with all sources");
 }
 
 #[test]
@@ -136,18 +136,18 @@ fn a_suspected_source_is_not_asked_while_others_suffice() {
     let mut run = Run::new(config(), 1_000, 10);
     run.step(JOINER, Input::Suspect { node: NodeId(2), suspected: true });
     run.join();
-    assert_eq!(run.asked(2), 0, "{:?}", run.asked);
+    assert_eq!(run.requested(2), 0, "{:?}", run.requested);
 }
 
 #[test]
-fn sources_that_all_fell_silent_are_asked_again_and_believed_when_they_answer() {
+fn unresponsive_sources_are_retried_and_used_once_they_recover() {
     let mut run = Run::new(config(), 100, 10);
     (1..=2).for_each(|id| run.cluster.set_silent(NodeId(id), true));
     run.begin_join();
     assert_eq!(run.run_for(2_300), None);
     (1..=2).for_each(|id| run.cluster.set_silent(NodeId(id), false));
     run.step(NodeId(1), Input::View(run.cluster.view.clone()));
-    let took_ms = run.run_for(END_MS).expect("it catches up");
+    let took_ms = run.run_for(END_MS).expect("the joiner catches up");
     assert!(took_ms < 2 * u64::from(config().catch_up_retry_ms), "{took_ms} ms");
 }
 
@@ -161,17 +161,17 @@ fn pages_are_bounded_in_bytes() {
 }
 
 #[test]
-fn what_is_moved_is_bounded_in_rate() {
+fn transfer_is_rate_limited() {
     let bytes_per_s = 4_000_000_u64;
     let config = Config { move_bytes_per_s: bytes_per_s as u32, ..config() };
     let mut run = Run::new(config, 500, 40_000);
     let began_ms = run.cluster.now_ms();
     let took_ms = run.join();
     let bytes: usize = run.pages.iter().map(|page| page.bytes).sum();
-    // The pages that are asked for at the start are not held back.
+    // The initial window of requests is not throttled.
     let window_ms = 16 * (1_u64 << 18) * 1_000 / bytes_per_s;
-    let least_ms = bytes as u64 * 1_000 / bytes_per_s - window_ms;
-    assert!(took_ms >= least_ms, "{bytes} bytes in {took_ms} ms");
-    assert!(took_ms <= 2 * least_ms + 1_000, "{bytes} bytes in {took_ms} ms");
+    let min_ms = bytes as u64 * 1_000 / bytes_per_s - window_ms;
+    assert!(took_ms >= min_ms, "{bytes} bytes in {took_ms} ms");
+    assert!(took_ms <= 2 * min_ms + 1_000, "{bytes} bytes in {took_ms} ms");
     assert!(run.pages.iter().all(|page| page.sent_ms >= began_ms));
 }

@@ -1,9 +1,9 @@
-//! Records that an exchange reads: those under the leaves that differ, not the whole partition.
+//! Anti-entropy reads only the records under differing leaves, not the whole partition.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use cartwheel_protocol::{
-    Compared, Config, Effect, Effects, Fact, Input, Replica, Timer,
+    Compared, Config, Effect, Effects, Input, Replica, Report, Timer,
     id::{ClusterId, Incarnation, NodeId},
     key::RecordKey,
     record::{Record, Storage, Stored},
@@ -48,7 +48,7 @@ fn owner(id: u64, tree_depth: u8, records: Records) -> (Replica, Listing) {
     (replica, storage)
 }
 
-/// Carries out one exchange, which n1 begins. Returns its outcome and the records that both listed.
+/// Runs one exchange initiated by n1. Returns its outcome and the total number of records scanned.
 fn exchange(owners: &mut [(Replica, Listing); 2]) -> (Compared, usize) {
     let mut inputs = VecDeque::new();
     let mut ended = None;
@@ -66,7 +66,7 @@ fn exchange(owners: &mut [(Replica, Listing); 2]) -> (Compared, usize) {
         for effect in effects {
             if let Effect::Send { to, message } = effect {
                 inputs.push_back((to, Input::Message { from: node, message }));
-            } else if let Effect::Report(Fact::Compared { outcome, .. }) = effect {
+            } else if let Effect::Report(Report::Compared { outcome, .. }) = effect {
                 ended = Some(outcome);
             }
         }
@@ -75,7 +75,7 @@ fn exchange(owners: &mut [(Replica, Listing); 2]) -> (Compared, usize) {
 }
 
 #[test]
-fn one_key_that_differs_among_thousands_costs_the_reads_of_its_leaf() {
+fn one_differing_key_scans_only_its_leaf() {
     let all = records();
     let missing = view([1], 1).place(key("default", "k77"));
     let mut fewer = all.clone();
@@ -87,6 +87,6 @@ fn one_key_that_differs_among_thousands_costs_the_reads_of_its_leaf() {
         assert_ne!(owners[1].1.read(&missing), Stored::Absent);
         listed
     });
-    // By the depth of the trees. Without levels the only leaf is the whole partition.
+    // Indexed by tree depth. At depth 0 the only leaf is the whole partition.
     assert_eq!(listed, [10_000, 704, 66, 14]);
 }

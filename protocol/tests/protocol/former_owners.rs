@@ -1,7 +1,6 @@
-//! Former owners of a key: nodes that owned it in an earlier layout and still store it. Their
-//! record says that it owes nobody, since owners owe nobody. In a layout in which the node owns no
-//! copy, that must read as "owes all owners of the present view" (Hints 2): otherwise every former
-//! owner deletes its copy, and the key is gone.
+//! Handoff by former owners. A record stored by an owner has no hint targets. Once the node no
+//! longer owns the key, that must mean "hand off to all current owners" (H1). Otherwise every
+//! former owner would drop its copy, and the key would be lost.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +18,7 @@ use crate::support::{
 };
 
 #[test]
-fn a_former_owner_hands_its_copy_to_all_owners_and_keeps_it_until_they_have_it() {
+fn former_owner_hands_off_to_all_owners_and_keeps_its_unacknowledged_copy() {
     let me = NodeId(1);
     let before = view([1], 1);
     let after = view([2, 3, 4], 1);
@@ -32,14 +31,14 @@ fn a_former_owner_hands_its_copy_to_all_owners_and_keeps_it_until_they_have_it()
     replica.step(&mut storage, Input::View(before.clone()), &mut effects);
     replica.step(&mut storage, Input::Request { number: 1, request }, &mut effects);
     let record_key = before.place(key);
-    let held = storage.read(&record_key);
-    assert!(matches!(&held, Stored::Found(record) if record.owed.is_none()), "{held}");
+    let stored = storage.read(&record_key);
+    assert!(matches!(&stored, Stored::Found(record) if record.hint_targets.is_none()), "{stored}");
 
     let mut replica = Replica::new(me, Incarnation(2), config);
     replica.step(&mut storage, Input::View(after.clone()), &mut effects);
     effects.clear();
     replica.step(&mut storage, Input::Timeout(Timer::Handoff), &mut effects);
-    assert_eq!(storage.read(&record_key), held, "the copy stays");
+    assert_eq!(storage.read(&record_key), stored, "the copy stays");
     let receivers = effects.iter().filter_map(|effect| match effect {
         Effect::Send { to, .. } => Some(*to),
         Effect::Reply { .. }

@@ -20,10 +20,10 @@ use crate::support::{
 };
 
 const COORDINATOR: NodeId = NodeId(1);
-/// The bytes that an object with a single value is accounted for, in addition to the value.
+/// The accounted size of a single-value object, excluding the value, in bytes.
 const OBJECT_OVERHEAD: usize = 132;
 
-/// One row of the table.
+/// A limit under test, with the values on both sides of its boundary.
 struct Limit {
     name: &'static str,
     accepted: usize,
@@ -225,8 +225,8 @@ fn send_to(cluster: &mut Replicas, request: Request) -> Result<(), Refusal> {
     if let Response::Refused(refusal) = response { Err(*refusal) } else { Ok(()) }
 }
 
-/// Writes `count` keys, and returns whether the coordinator still waits for the silent owner of
-/// each.
+/// Writes `count` keys while one owner is unresponsive. Fails unless the coordinator still tracks
+/// all of these writes.
 fn write_with_silent_owner(
     mut cluster: Replicas,
     count: usize,

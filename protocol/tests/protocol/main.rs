@@ -1,13 +1,13 @@
-//! Tests of the core through its public interface: golden scripts, laws of its values, and clusters
-//! of replicas whose network, disks and timers are plain values.
+//! Tests of the core through its public interface: golden scripts, property tests of its data
+//! types, and clusters of replicas with a simulated network, disks and timers.
 
 mod backoff;
 mod catching_up;
 mod exchange_reads;
 mod former_owners;
-mod handing_over;
+mod handoff;
 mod limits;
-mod many_marks;
+mod mass_corruption;
 mod merge_laws;
 mod metadata;
 mod misplaced_messages;
@@ -18,5 +18,5 @@ mod script_runner;
 mod scripts;
 mod support;
 mod vectors_and_contexts;
-mod views_between;
+mod view_changes;
 mod writes_in_flight;

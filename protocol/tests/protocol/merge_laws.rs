@@ -10,7 +10,7 @@ use std::{
 
 use cartwheel_protocol::{
     id::{AddId, Incarnation, PutId},
-    object::{Addition, Entry, Merging, Object, Value},
+    object::{Addition, Entry, MergePolicy, Object, Value},
     rules::Rules,
     version::{Actor, Dot, VersionVector},
 };
@@ -21,19 +21,19 @@ use proptest::{
 
 use crate::support::history::{Shape, Step, World};
 
-/// A limit of `cancelled` that no history here reaches.
+/// A bound on cancelled ids that no generated history reaches.
 const WIDE: u32 = 64;
-/// A limit of `cancelled` that nearly all histories exceed.
+/// A bound on cancelled ids that nearly all histories exceed.
 const NARROW: u32 = 2;
 
-/// A law, which a history of some kind keeps or breaks.
+/// A property that is checked against one history.
 type Law = fn(Shape, Rules, &[Step]) -> TestCaseResult;
 
 fn live(object: &Object) -> BTreeMap<Dot, Entry> {
     object.entries().iter().cloned().collect()
 }
 
-fn shown(object: &Object) -> BTreeSet<AddId> {
+fn live_add_ids(object: &Object) -> BTreeSet<AddId> {
     object.additions().iter().map(|addition| addition.add_id).collect()
 }
 
@@ -44,7 +44,7 @@ fn add_id(entry: &Entry) -> Option<AddId> {
     }
 }
 
-/// Merges as the definition says, slowly.
+/// A naive reference implementation of the merge.
 fn merge_by_definition(a: &Object, b: &Object, bound: usize) -> Object {
     let left = live(a);
     let right = live(b);
@@ -66,7 +66,7 @@ fn merge_by_definition(a: &Object, b: &Object, bound: usize) -> Object {
     )
 }
 
-/// Some of a history's states, among them the last of each copy.
+/// Samples a history's states, including the final state of each replica.
 fn sample(world: &World) -> Vec<Object> {
     let mut states = world.copies();
     states.extend(world.states.iter().rev().step_by(3).take(6).cloned());
@@ -78,7 +78,7 @@ fn sample(world: &World) -> Vec<Object> {
 /// The merge is idempotent, commutative and associative, and loses no dot.
 fn is_a_join(shape: Shape, rules: Rules, history: &[Step]) -> TestCaseResult {
     let world = World::after(shape, rules, history);
-    let merge = |a: &Object, b: &Object| a.merge(b, world.merging);
+    let merge = |a: &Object, b: &Object| a.merge(b, world.policy);
     let states = sample(&world);
     for a in &states {
         prop_assert_eq!(&merge(a, a), a, "idempotent");
@@ -98,10 +98,10 @@ fn is_a_join(shape: Shape, rules: Rules, history: &[Step]) -> TestCaseResult {
     Ok(())
 }
 
-/// A state that is below another stays so when the same state is merged into both.
+/// The merge is monotone: `a ≤ b` implies `merge(a, c) ≤ merge(b, c)`.
 fn is_monotone(shape: Shape, rules: Rules, history: &[Step]) -> TestCaseResult {
     let world = World::after(shape, rules, history);
-    let merge = |a: &Object, b: &Object| a.merge(b, world.merging);
+    let merge = |a: &Object, b: &Object| a.merge(b, world.policy);
     let states = sample(&world);
     for a in &states {
         for b in states.iter().filter(|b| merge(a, b) == **b) {
@@ -115,14 +115,14 @@ fn is_monotone(shape: Shape, rules: Rules, history: &[Step]) -> TestCaseResult {
     Ok(())
 }
 
-/// The merge gives what its definition says.
+/// The merge agrees with the reference implementation.
 fn follows_its_definition(shape: Shape, rules: Rules, history: &[Step]) -> TestCaseResult {
     let world = World::after(shape, rules, history);
     let bound = if let Shape::Cart(bound) = shape { bound as usize } else { usize::MAX };
     let states = sample(&world);
     for a in &states {
         for b in &states {
-            let merged = a.merge(b, world.merging);
+            let merged = a.merge(b, world.policy);
             prop_assert_eq!(merged, merge_by_definition(a, b, bound), "{} and {}", a, b);
         }
     }
@@ -139,26 +139,26 @@ fn drops_what_contexts_cover(shape: Shape, rules: Rules, history: &[Step]) -> Te
     Ok(())
 }
 
-/// When all copies are merged, a cart shows exactly what was added and never cancelled.
+/// The merge of all replicas contains exactly the additions that were never cancelled.
 fn shows_what_was_not_cancelled(shape: Shape, rules: Rules, history: &[Step]) -> TestCaseResult {
     let world = World::after(shape, rules, history);
     let expected: BTreeSet<AddId> = world.added.difference(&world.cancelled).copied().collect();
-    prop_assert_eq!(shown(&world.merged()), expected);
+    prop_assert_eq!(live_add_ids(&world.merged()), expected);
     Ok(())
 }
 
-/// When all copies are merged, a cart shows at least what was added and never cancelled. Above the
-/// limit of `cancelled` it may also show what was cancelled.
+/// The merge of all replicas contains every addition that was never cancelled. Cancelled ones may
+/// reappear once the bound on cancelled ids is exceeded.
 fn loses_nothing(shape: Shape, rules: Rules, history: &[Step]) -> TestCaseResult {
     let world = World::after(shape, rules, history);
-    let shown = shown(&world.merged());
+    let live_add_ids = live_add_ids(&world.merged());
     for add_id in world.added.difference(&world.cancelled) {
-        prop_assert!(shown.contains(add_id), "{} is lost", add_id);
+        prop_assert!(live_add_ids.contains(add_id), "{} is lost", add_id);
     }
     Ok(())
 }
 
-/// Copies that merge each other's states become equal, and stay equal.
+/// Replicas that merge each other's states converge to a fixed point.
 fn converges(shape: Shape, rules: Rules, history: &[Step]) -> TestCaseResult {
     let world = World::after(shape, rules, history);
     let mut copies = world.copies();
@@ -166,17 +166,17 @@ fn converges(shape: Shape, rules: Rules, history: &[Step]) -> TestCaseResult {
     for _ in 0..4 {
         for at in 0..copies.len() {
             let other = copies[(at + 1) % copies.len()].clone();
-            copies[at] = copies[at].merge(&other, world.merging);
+            copies[at] = copies[at].merge(&other, world.policy);
         }
     }
     for copy in &copies {
         prop_assert_eq!(copy, &copies[0]);
-        prop_assert_eq!(&copy.merge(&copies[0], world.merging), &copies[0]);
+        prop_assert_eq!(&copy.merge(&copies[0], world.policy), &copies[0]);
     }
     Ok(())
 }
 
-/// A merge shows nothing that either side remembers as cancelled, even if the result forgets that.
+/// A merge drops every addition that either side has cancelled, even if the bound evicts its id.
 fn drops_what_either_side_cancelled(
     shape: Shape,
     rules: Rules,
@@ -186,22 +186,22 @@ fn drops_what_either_side_cancelled(
     let states = sample(&world);
     for a in &states {
         for b in &states {
-            let shown = shown(&a.merge(b, world.merging));
+            let live_add_ids = live_add_ids(&a.merge(b, world.policy));
             for add_id in a.cancelled().iter().chain(b.cancelled()) {
-                prop_assert!(!shown.contains(add_id), "{} of {} and {}", add_id, a, b);
+                prop_assert!(!live_add_ids.contains(add_id), "{} of {} and {}", add_id, a, b);
             }
         }
     }
     Ok(())
 }
 
-/// A put removes exactly what its context covers, and adds its own entry.
+/// A put removes exactly the entries that its context covers, and adds its own.
 fn puts_exactly(shape: Shape, rules: Rules, history: &[Step]) -> TestCaseResult {
-    each_write(shape, rules, history, |merging, before, other| {
+    each_write(shape, rules, history, |policy, before, other| {
         let context = other.seen();
         let fresh = fresh_dot(before, other);
         let value = Value { put_id: PutId(99), time_us: 99, bytes: Arc::from(*b"new") };
-        let after = before.put(merging, context, fresh, value.clone());
+        let after = before.put(policy, context, fresh, value.clone());
         let mut expected = live(before);
         expected.retain(|dot, _| !context.covers(*dot));
         let deleted = before.delete(context);
@@ -214,17 +214,18 @@ fn puts_exactly(shape: Shape, rules: Rules, history: &[Step]) -> TestCaseResult 
     })
 }
 
-/// A change removes exactly what it names, remembers it, and adds its own entry.
+/// A cart change removes exactly the listed additions, remembers their ids, and adds its own entry.
 fn changes_exactly(shape: Shape, rules: Rules, history: &[Step]) -> TestCaseResult {
-    each_write(shape, rules, history, |merging, before, other| {
+    each_write(shape, rules, history, |policy, before, other| {
         // Some of these are in the cart, and some are not.
-        let named: Vec<AddId> = shown(other).into_iter().step_by(2).chain([AddId(77)]).collect();
+        let named: Vec<AddId> =
+            live_add_ids(other).into_iter().step_by(2).chain([AddId(77)]).collect();
         let fresh = fresh_dot(before, other);
         let added = Addition { add_id: AddId(99), sku: "new".into(), quantity: 1 };
-        let after = before.change(merging, &named, Some((fresh, added.clone())));
+        let after = before.change(policy, &named, Some((fresh, added.clone())));
         let mut expected = live(before);
         expected.retain(|_, entry| add_id(entry).is_none_or(|id| !named.contains(&id)));
-        prop_assert_eq!(&live(&before.change(merging, &named, None)), &expected);
+        prop_assert_eq!(&live(&before.change(policy, &named, None)), &expected);
         expected.insert(fresh, Entry::Addition(added));
         prop_assert_eq!(live(&after), expected);
         prop_assert_eq!(after.seen(), &before.seen().with(fresh), "no context is joined");
@@ -235,17 +236,17 @@ fn changes_exactly(shape: Shape, rules: Rules, history: &[Step]) -> TestCaseResu
     })
 }
 
-/// Checks a write to each state, with each state as what its client has read.
+/// Calls `check` for each pair of sampled states: the one written to, and the one the client read.
 fn each_write(
     shape: Shape,
     rules: Rules,
     history: &[Step],
-    check: impl Fn(Merging, &Object, &Object) -> TestCaseResult,
+    check: impl Fn(MergePolicy, &Object, &Object) -> TestCaseResult,
 ) -> TestCaseResult {
     let world = World::after(shape, rules, history);
     let states = sample(&world);
     states.iter().try_for_each(|before| {
-        states.iter().try_for_each(|other| check(world.merging, before, other))
+        states.iter().try_for_each(|other| check(world.policy, before, other))
     })
 }
 
@@ -256,8 +257,7 @@ fn fresh_dot(a: &Object, b: &Object) -> Dot {
     Dot { actor, counter: 1 }
 }
 
-/// A last-write-wins register ends with the put of the latest time, or of the highest put_id among
-/// those of that time.
+/// A last-write-wins register converges to the latest put. The higher put id breaks ties.
 fn ends_with_the_latest(shape: Shape, rules: Rules, history: &[Step]) -> TestCaseResult {
     let world = World::after(shape, rules, history);
     let merged = world.merged();
@@ -268,7 +268,7 @@ fn ends_with_the_latest(shape: Shape, rules: Rules, history: &[Step]) -> TestCas
     Ok(())
 }
 
-/// Searches for a history that breaks a law. With `losses`, copies may lose states.
+/// Searches for a history that violates `law`. With `losses`, replicas may roll back.
 fn search(law: Law, shape: Shape, losses: bool, rules: Rules) -> Result<(), String> {
     let config = ProptestConfig { cases: 1_000, failure_persistence: None, ..Default::default() };
     let mut runner = TestRunner::new(config);
@@ -314,14 +314,14 @@ fn a_cancel_removes_exactly_what_it_names() {
 }
 
 #[test]
-fn above_the_bound_nothing_uncancelled_is_lost_and_copies_become_equal() {
+fn carts_above_the_cancellation_bound_converge_without_loss() {
     holds(loses_nothing, Shape::Cart(NARROW), false);
     holds(converges, Shape::Cart(NARROW), true);
     holds(drops_what_either_side_cancelled, Shape::Cart(NARROW), true);
 }
 
 #[test]
-fn copies_of_every_kind_become_equal() {
+fn replicas_of_every_bucket_type_converge() {
     holds(converges, Shape::Register, true);
     holds(converges, Shape::Cart(WIDE), true);
     holds(converges, Shape::Latest, true);
@@ -332,7 +332,7 @@ fn last_write_wins_converges_to_the_latest() {
     holds(ends_with_the_latest, Shape::Latest, false);
 }
 
-/// The bad cases: a law that accepts a broken core would be no law.
+/// Negative controls: the laws must reject mutants of the core.
 #[cfg(feature = "mutants")]
 mod mutants {
     use cartwheel_protocol::rules::Mutant;
@@ -380,5 +380,5 @@ fn a_reused_dot_breaks_the_merge() {
     let (dot, _) = a.entries()[0].clone();
     let value = Value { put_id: PutId(2), time_us: 2, bytes: Arc::from(*b"other") };
     let b = Object::from_parts(a.seen().clone(), vec![(dot, Entry::Value(value))], Vec::new());
-    assert_ne!(a.merge(&b, world.merging), b.merge(&a, world.merging));
+    assert_ne!(a.merge(&b, world.policy), b.merge(&a, world.policy));
 }

@@ -1,19 +1,19 @@
-//! Metadata of a key: it is bounded by the number of process starts, not by the number of writes.
-//! Reap rounds remove what ended runs have left. The paper's truncation bounds it by a number, and
-//! brings back what was replaced.
+//! A key's version vector grows with the number of incarnations that wrote it, not with the number
+//! of writes. Reap rounds prune the entries of ended incarnations. The paper's truncation gives a
+//! fixed bound instead, but can resurrect overwritten values.
 
 use cartwheel_protocol::id::NodeId;
 use proptest::{collection::vec, prelude::*};
 
 use crate::support::metadata::{Workload, WrittenKey};
 
-/// Bytes of a record or a context in format 1 that do not grow with anything, generously.
+/// An upper bound on the fixed overhead of an encoded record or context, in bytes.
 const FIXED_BYTES: usize = 128;
 /// Bytes of a version vector's entry in format 1: a random incarnation, and two small numbers.
 const ENTRY_BYTES: usize = 8 + 2 + 3;
 /// Bytes of a cancelled add_id.
 const CANCELLED_BYTES: usize = 16;
-/// Bytes of a live entry beside its content: its dot and ids.
+/// The overhead of a live entry in bytes: its dot and ids.
 const LIVE_BYTES: usize = 40;
 
 /// One event at an owner.
@@ -33,14 +33,14 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 
 proptest! {
     #[test]
-    fn a_key_costs_an_entry_for_each_run_that_wrote_to_it_and_no_more(
+    fn version_vector_has_at_most_one_entry_per_writing_incarnation(
         steps in steps(),
         workload in prop_oneof![Just(Workload::Register), Just(Workload::Cart)],
     ) {
         let mut key = WrittenKey::new(workload, None);
         key.write_in_turn(1);
-        // Runs that have written to the key, and whether each node's present run is one of them.
-        let mut runs = 1;
+        // Count the incarnations that wrote the key, and track whether each current one has.
+        let mut writers = 1;
         let mut has_written = [true, false, false];
         for step in steps {
             match step {
@@ -53,25 +53,25 @@ proptest! {
                         key.write(NodeId(node));
                     }
                     let had_written = std::mem::replace(&mut has_written[node as usize - 1], true);
-                    runs += usize::from(!had_written);
+                    writers += usize::from(!had_written);
                 }
             }
         }
         let cost = key.cost();
-        // A run whose only write was a cancellation has made no dot.
-        prop_assert!(cost.clock_entries <= runs, "{cost:?} after {runs} runs");
+        // An incarnation that only cancelled additions has created no dot.
+        prop_assert!(cost.clock_entries <= writers, "{cost:?} after {writers} writers");
         if workload == Workload::Register {
-            prop_assert_eq!(cost.clock_entries, runs);
+            prop_assert_eq!(cost.clock_entries, writers);
         }
-        let most = FIXED_BYTES + ENTRY_BYTES * cost.clock_entries;
-        prop_assert!(cost.context_bytes <= most, "{cost:?}");
+        let max_bytes = FIXED_BYTES + ENTRY_BYTES * cost.clock_entries;
+        prop_assert!(cost.context_bytes <= max_bytes, "{cost:?}");
         let more = cost.content_bytes + CANCELLED_BYTES * cost.cancelled + LIVE_BYTES;
-        prop_assert!(cost.record_bytes <= most + more, "{cost:?}");
+        prop_assert!(cost.record_bytes <= max_bytes + more, "{cost:?}");
     }
 }
 
 #[test]
-fn ten_thousand_writes_and_a_hundred_rolling_restarts_cost_what_the_restarts_do() {
+fn version_vector_grows_with_restarts_not_writes() {
     for (workload, clock_entries, expected) in [
         (Workload::Register, None, 300),
         (Workload::Cart, None, 300),
@@ -84,7 +84,7 @@ fn ten_thousand_writes_and_a_hundred_rolling_restarts_cost_what_the_restarts_do(
             key.rolling_restart();
         }
         let cost = key.cost();
-        // A copy that was merged also has entries that others have dropped.
+        // A merge can bring back entries that another replica has truncated.
         let allowed = expected..=expected + 2;
         let is_allowed = allowed.contains(&cost.clock_entries);
         assert!(is_allowed, "{workload:?}, truncated to {clock_entries:?}: {cost:?}");
@@ -92,7 +92,7 @@ fn ten_thousand_writes_and_a_hundred_rolling_restarts_cost_what_the_restarts_do(
 }
 
 #[test]
-fn a_reap_round_leaves_the_clock_entries_of_present_runs_and_what_is_live() {
+fn reaping_keeps_current_incarnations_and_live_entries() {
     for workload in [Workload::Register, Workload::Cart] {
         let mut key = WrittenKey::new(workload, None);
         for _ in 0..20 {
@@ -105,7 +105,7 @@ fn a_reap_round_leaves_the_clock_entries_of_present_runs_and_what_is_live() {
         key.reap(100);
         let after = key.cost();
         assert!(before.clock_entries > 50 && after.clock_entries <= 3, "{workload:?}: {after:?}");
-        assert_eq!(key.read(NodeId(2)).entries, shown, "nothing that is live goes");
+        assert_eq!(key.read(NodeId(2)).entries, shown, "live entries are kept");
         assert_eq!(after.content_bytes, before.content_bytes);
         if workload == Workload::Cart {
             assert!(before.cancelled > 900 && (1..=50).contains(&after.cancelled), "{after:?}");

@@ -1,6 +1,5 @@
-//! Peers' messages that are wrong: about a key that lies in another partition than the message
-//! says, since the peer counts other partitions, or about a key that no client could write. That is
-//! the peer's fault, and the message is ignored; above all it does not stop the node.
+//! Invalid peer messages: a key in the wrong partition, because the peer has a different partition
+//! count, or a key that exceeds the length limit. The receiver must ignore them and not panic.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,16 +26,16 @@ type Disk = BTreeMap<RecordKey, Record>;
 
 const NODES: [u64; 3] = [1, 2, 3];
 
-/// A message of n1, and its receiver.
+/// A message from n1 and its receiver.
 struct Sent {
     to: NodeId,
     message: Message,
 }
 
-/// What a receiver did with a message.
+/// The result of delivering a message.
 struct Received {
     effects: Effects,
-    /// Number of records that it stores afterwards.
+    /// The number of records that the receiver stores afterwards.
     stored: usize,
 }
 
@@ -46,7 +45,7 @@ fn start(id: u64, view: &Arc<View>, disk: &mut Disk) -> Replica {
     replica
 }
 
-/// Has n1, which goes by `view`, coordinate a request, and returns its messages.
+/// Coordinates a request at n1 in `view`, and returns the messages sent.
 fn coordinate(view: &Arc<View>, request: Request) -> Vec<Sent> {
     let mut disk = Disk::default();
     let mut effects = Effects::new();
@@ -63,7 +62,7 @@ fn coordinate(view: &Arc<View>, request: Request) -> Vec<Sent> {
     sent.collect()
 }
 
-/// Delivers a message to its receiver, which goes by `view` and stores nothing yet.
+/// Delivers a message to a new, empty replica in `view`.
 fn receive(view: &Arc<View>, Sent { to, message }: Sent) -> Received {
     let mut disk = Disk::default();
     let mut effects = Effects::new();
@@ -74,7 +73,7 @@ fn receive(view: &Arc<View>, Sent { to, message }: Sent) -> Received {
 }
 
 #[test]
-fn what_a_peer_says_of_a_key_in_another_partition_is_ignored() {
+fn message_with_key_in_wrong_partition_is_ignored() {
     let few = view(NODES, 2);
     let many = view(NODES, 4);
     let mut ignored = BTreeSet::new();
@@ -99,12 +98,12 @@ fn what_a_peer_says_of_a_key_in_another_partition_is_ignored() {
 }
 
 #[test]
-fn what_a_peer_says_of_a_key_that_is_too_long_is_ignored() {
+fn message_with_oversized_key_is_ignored() {
     let mut cluster = Replicas::new(&Setup::default());
     let name = vec![b'k'; MAX_KEY];
     cluster.request(NodeId(1), sloppy(key("default", &name), put(1, *b"v")));
     let flight = cluster.net.iter().find(|flight| flight.to == NodeId(2)).expect("a put").clone();
-    // A peer that checks nothing sends a byte more. Two bytes with the length precede the name.
+    // Forge a key name that is one byte too long. Its length prefix is a two-byte varint.
     let encoded_name = |length: usize| {
         let prefix = [(length & 0x7f | 0x80) as u8, (length >> 7) as u8];
         [&prefix[..], &vec![b'k'; length]].concat()
@@ -114,11 +113,11 @@ fn what_a_peer_says_of_a_key_that_is_too_long_is_ignored() {
     let at = bytes.windows(longest.len()).position(|window| *window == longest);
     let at = at.expect("the message contains the name");
     let end = at + longest.len();
-    let spoilt = [&bytes[..at], &encoded_name(name.len() + 1), &bytes[end..]].concat();
-    let message = format::decode_message(&spoilt).expect("a message");
+    let forged = [&bytes[..at], &encoded_name(name.len() + 1), &bytes[end..]].concat();
+    let message = format::decode_message(&forged).expect("a message");
     assert_eq!(message.partition(), flight.message.partition());
 
     assert_eq!(cluster.deliver(Flight { message, ..flight.clone() }), []);
-    assert_ne!(cluster.deliver(flight), [], "the longest key that is allowed is taken");
+    assert_ne!(cluster.deliver(flight), [], "a key of maximum length is accepted");
     assert_eq!(cluster.records(NodeId(2)), 1);
 }

@@ -1,12 +1,11 @@
-//! Dependencies of the core: none that it links has its feature `std` on, since the core needs
-//! nothing but `alloc`.
+//! The core needs only `alloc`, so none of its dependencies may have the `std` feature enabled.
 //!
 //! `cargo tree` looks at the package alone, because a build of the whole workspace unifies features
 //! and would hide or invent one. Procedural macros run in the compiler and are left out.
 
 use std::process::Command;
 
-/// The names under which crates offer the standard library.
+/// The feature names with which crates enable the standard library.
 const STD: [&str; 3] = ["std", "use-std", "use_std"];
 
 /// Finds the lines of `cargo tree -e features` that show the standard library turned on.
@@ -28,8 +27,8 @@ fn no_dependency_of_the_core_has_std_on() {
         .current_dir(env!("CARGO_MANIFEST_DIR"))
         .output()
         .expect("cargo runs");
-    let complaint = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "cargo tree: {complaint}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "cargo tree: {stderr}");
     let tree = String::from_utf8(output.stdout).expect("cargo writes UTF-8");
     for package in ["serde", "serde_core", "postcard", "cobs", "xxhash-rust"] {
         assert!(contains(&tree, package), "{package} is not in the tree:\n{tree}");

@@ -1,5 +1,5 @@
-//! Pages of background work, which are bounded in bytes too: large objects make them shorter, and
-//! every record still has its turn.
+//! The byte limit on pages of background work: large objects shorten a page, and no record is
+//! skipped.
 
 use std::sync::Arc;
 
@@ -18,25 +18,25 @@ use crate::support::{
 
 const KEYS: u64 = 64;
 const VALUE_BYTES: usize = 100 << 10;
-/// The most records in a page: the first four are read at a time, and a page ends with 256 KiB.
+/// The maximum number of records read per page: batches of 1, 1 and 2 exceed the 256 KiB limit.
 const MAX_PAGE_RECORDS: u64 = 4;
-/// Records that fill 256 KiB. A step takes no more.
+/// The number of records that fill a 256 KiB page. A step processes no more.
 const FULL: u64 = 3;
 
-fn start(run: u64, view: &Arc<View>, storage: &mut Listing) -> Replica {
+fn start(incarnation: u64, view: &Arc<View>, storage: &mut Listing) -> Replica {
     let config = Config {
         tree_page: 256,
         handoff_page: 256,
         tree_rescan_every_ms: 0,
         ..Config::new(ClusterId(7))
     };
-    let mut replica = Replica::new(NodeId(1), Incarnation(run), config);
+    let mut replica = Replica::new(NodeId(1), Incarnation(incarnation), config);
     replica.step(storage, Input::View(view.clone()), &mut Effects::new());
     replica
 }
 
-/// Restarts a single node that stores many large values: all its trees are to be built, and all its
-/// records to be looked at.
+/// Restarts a single node with many large values, so that it must rebuild its Merkle trees and scan
+/// for corruption.
 fn restarted_alone() -> (Replica, Listing) {
     let view = view([1], 1);
     let mut storage = Listing::default();
@@ -51,8 +51,7 @@ fn restarted_alone() -> (Replica, Listing) {
     (replica, storage)
 }
 
-/// Carries out background work until a step lists no record. Returns the number of records that
-/// each step has listed.
+/// Runs background work until a step scans nothing. Returns the number of records scanned per step.
 fn listed_by_step(
     replica: &mut Replica,
     storage: &mut Listing,
@@ -74,14 +73,14 @@ fn listed_by_step(
 }
 
 #[test]
-fn trees_damage_and_reaping_list_no_more_large_records_in_a_step_than_fit_a_page() {
+fn background_scans_respect_the_page_byte_limit() {
     for timer in [Timer::Recover, Timer::Reap, Timer::Trees] {
         let (mut replica, mut storage) = restarted_alone();
         let first =
             if timer == Timer::Reap { Input::Reap { bound: None } } else { Input::Timeout(timer) };
         let steps = listed_by_step(&mut replica, &mut storage, first, timer);
         assert!(steps.iter().all(|listed| *listed <= MAX_PAGE_RECORDS), "{timer}: {steps:?}");
-        let least = KEYS.div_ceil(FULL);
-        assert!(steps.len() as u64 >= least, "{timer} passes records over: {steps:?}");
+        let min_steps = KEYS.div_ceil(FULL);
+        assert!(steps.len() as u64 >= min_steps, "{timer} skips records: {steps:?}");
     }
 }

@@ -1,9 +1,9 @@
-//! Closed buckets and pages for backups: a restore fills a bucket, and nobody else touches it.
+//! Backup scans and restores. A closed bucket accepts writes only from the restore that closed it.
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use cartwheel_protocol::{
-    Config, CopyQuery, Effect, Effects, Fact, Input, Replica,
+    Config, CopyQuery, Effect, Effects, Input, Replica, Report,
     bucket::{BucketName, RestoreId},
     id::{AddId, ClusterId, Incarnation, NodeId, PutId},
     key::{Partition, RecordKey},
@@ -25,38 +25,38 @@ type Disk = BTreeMap<RecordKey, Record>;
 
 const RESTORED: Actor = Actor { incarnation: Incarnation(99), n: 1 };
 
-fn mine() -> RestoreId {
+fn restore_id() -> RestoreId {
     RestoreId::new(7).expect("not zero")
 }
 
-/// The view after the bucket `default` was closed for a restore, or opened.
+/// Returns the view after closing the bucket `default` for `restore`, or reopening it if `None`.
 fn changed(before: &View, restore: Option<RestoreId>) -> Arc<View> {
     let name = BucketName::new("default").expect("a name");
     let command = Command::BucketRestore { name, restore };
-    let next = before.layout().step(&[command], false).expect("the bucket is there");
+    let next = before.layout().step(&[command], false).expect("the bucket exists");
     Arc::new(View::new(Arc::new(next)))
 }
 
 fn step(replica: &mut Replica, disk: &mut Disk, input: Input) -> Effects {
     let mut effects = Effects::new();
     replica.step(disk, input, &mut effects);
-    let tickets = effects
+    let tokens = effects
         .clone()
         .into_iter()
-        .filter_map(|effect| if let Effect::Sync(ticket) = effect { Some(ticket) } else { None });
-    for ticket in tickets {
-        replica.step(disk, Input::Synced(ticket), &mut effects);
+        .filter_map(|effect| if let Effect::Sync(token) = effect { Some(token) } else { None });
+    for token in tokens {
+        replica.step(disk, Input::Synced(token), &mut effects);
     }
     effects
 }
 
-fn ask(replica: &mut Replica, disk: &mut Disk, operation: Operation) -> Response {
+fn execute(replica: &mut Replica, disk: &mut Disk, operation: Operation) -> Response {
     let request = Request { quorum: Some(1), ..sloppy(key("default", "k"), operation) };
     let effects = step(replica, disk, Input::Request { number: 1, request });
     let reply = effects.into_iter().find_map(|effect| {
         if let Effect::Reply { response, .. } = effect { Some(response) } else { None }
     });
-    reply.expect("one node answers at once")
+    reply.expect("a single node responds immediately")
 }
 
 fn old_value(counter: u64) -> (Dot, Entry) {
@@ -71,16 +71,16 @@ fn restored(restore: RestoreId) -> Operation {
     Operation::Restore { restore: Some(restore), object }
 }
 
-/// Whether a run of reaping asks for a round.
+/// Starts reaping, and returns whether the replica requests a round.
 fn reaps(replica: &mut Replica, disk: &mut Disk) -> bool {
     let effects = step(replica, disk, Input::Reap { bound: None });
-    effects.iter().any(|effect| matches!(effect, Effect::Report(Fact::Reap { .. })))
+    effects.iter().any(|effect| matches!(effect, Effect::Report(Report::Reap { .. })))
 }
 
 #[test]
-fn a_closed_bucket_takes_its_restore_and_nothing_else() {
+fn closed_bucket_accepts_only_its_restore() {
     let first = Arc::new(View::new(Arc::new(layout([1], 1))));
-    let closed = changed(&first, Some(mine()));
+    let closed = changed(&first, Some(restore_id()));
     let open = changed(&closed, None);
     let (mut replica, mut disk) = started(&closed);
     let refused = |response: Response| {
@@ -89,21 +89,24 @@ fn a_closed_bucket_takes_its_restore_and_nothing_else() {
     };
     for operation in [Operation::Get, put(5, b"new".to_vec()), Operation::Delete { context: None }]
     {
-        assert_eq!(refused(ask(&mut replica, &mut disk, operation)), Refusal::Closed);
+        assert_eq!(refused(execute(&mut replica, &mut disk, operation)), Refusal::Closed);
     }
     let other = RestoreId::new(8).expect("not zero");
-    assert_eq!(refused(ask(&mut replica, &mut disk, restored(other))), Refusal::OtherRestore);
+    assert_eq!(refused(execute(&mut replica, &mut disk, restored(other))), Refusal::OtherRestore);
     assert!(disk.is_empty(), "a refusal stores nothing");
     for _ in 0..2 {
-        let response = ask(&mut replica, &mut disk, restored(mine()));
+        let response = execute(&mut replica, &mut disk, restored(restore_id()));
         assert!(matches!(response, Response::Written { .. }), "{response}");
     }
     step(&mut replica, &mut disk, Input::View(open));
-    assert_eq!(refused(ask(&mut replica, &mut disk, restored(mine()))), Refusal::OtherRestore);
-    let Response::Found { object, .. } = ask(&mut replica, &mut disk, Operation::Get) else {
+    assert_eq!(
+        refused(execute(&mut replica, &mut disk, restored(restore_id()))),
+        Refusal::OtherRestore
+    );
+    let Response::Found { object, .. } = execute(&mut replica, &mut disk, Operation::Get) else {
         panic!("the bucket is open")
     };
-    assert_eq!(object.entries().len(), 1, "it was restored twice, and is there once");
+    assert_eq!(object.entries().len(), 1, "a restore is idempotent");
 }
 
 fn started(view: &Arc<View>) -> (Replica, Disk) {
@@ -115,9 +118,9 @@ fn started(view: &Arc<View>) -> (Replica, Disk) {
 }
 
 #[test]
-fn reap_rounds_pass_a_closed_bucket_over() {
+fn reaping_skips_a_closed_bucket() {
     let first = Arc::new(View::new(Arc::new(layout([1], 1))));
-    let closed = changed(&first, Some(mine()));
+    let closed = changed(&first, Some(restore_id()));
     let tombstone = VersionVector::from_dots([Dot { actor: RESTORED, counter: 1 }]);
     let object = Object::from_parts(tombstone, Vec::new(), Vec::new());
     for (view, is_reaped) in [(&first, true), (&closed, false)] {
@@ -129,19 +132,19 @@ fn reap_rounds_pass_a_closed_bucket_over() {
 }
 
 #[test]
-fn a_deleted_bucket_takes_nothing_never_opens_and_is_reaped_with_all_that_is_live() {
+fn deleted_bucket_refuses_requests_cannot_reopen_and_is_reaped() {
     let first = Arc::new(View::new(Arc::new(layout([1], 1))));
     let (mut replica, mut disk) = started(&first);
-    ask(&mut replica, &mut disk, put(5, b"live".to_vec()));
+    execute(&mut replica, &mut disk, put(5, b"live".to_vec()));
     assert!(!disk.is_empty() && !reaps(&mut replica, &mut disk));
     let deleted = changed(&first, Some(RestoreId::NEVER));
     let (mut replica, _) = started(&deleted);
     for operation in [Operation::Get, put(6, b"new".to_vec()), restored(RestoreId::NEVER)] {
         let refused = Response::Refused(Refusal::UnknownBucket);
-        assert_eq!(ask(&mut replica, &mut disk, operation), refused);
+        assert_eq!(execute(&mut replica, &mut disk, operation), refused);
     }
     let name = BucketName::new("default").expect("a name");
-    let again = Command::BucketCreate(first.bucket(&name).expect("it was there").clone());
+    let again = Command::BucketCreate(first.bucket(&name).expect("the bucket existed").clone());
     for command in [again, Command::BucketRestore { name, restore: None }] {
         assert!(deleted.layout().step(&[command], false).is_err());
     }
@@ -150,12 +153,12 @@ fn a_deleted_bucket_takes_nothing_never_opens_and_is_reaped_with_all_that_is_liv
 
 #[test]
 fn an_object_whose_version_vector_does_not_cover_its_entries_is_refused() {
-    let closed = changed(&View::new(Arc::new(layout([1], 1))), Some(mine()));
+    let closed = changed(&View::new(Arc::new(layout([1], 1))), Some(restore_id()));
     let (mut replica, mut disk) = started(&closed);
     for seen in [VersionVector::default(), VersionVector::from_dots([old_value(1).0])] {
         let object = Object::from_parts(seen, vec![old_value(2)], Vec::new());
-        let restore = Operation::Restore { restore: Some(mine()), object };
-        let response = ask(&mut replica, &mut disk, restore);
+        let restore = Operation::Restore { restore: Some(restore_id()), object };
+        let response = execute(&mut replica, &mut disk, restore);
         assert_eq!(response, Response::Refused(Refusal::UncoveredEntry));
     }
     assert!(disk.is_empty());
@@ -185,7 +188,7 @@ fn a_late_restore_into_an_open_bucket_does_not_revive_a_reaped_addition() {
 }
 
 #[test]
-fn pages_for_a_backup_have_every_copy_once_and_only_of_the_asked_bucket() {
+fn backup_scan_returns_each_key_of_the_requested_bucket_once() {
     let view = view(1..=3, 1);
     let (replica, mut disk) = started(&view);
     for number in 0..600 {
@@ -197,7 +200,7 @@ fn pages_for_a_backup_have_every_copy_once_and_only_of_the_asked_bucket() {
         let mut query = CopyQuery { partition: Partition(0), bucket, after: None };
         let mut keys = Vec::new();
         loop {
-            let page = replica.copies(&disk, &query).expect("it has a view");
+            let page = replica.copies(&disk, &query).expect("the replica has a view");
             assert_eq!((page.view, page.owned_sizes), (view.id(), 1));
             keys.extend(page.copies.into_iter().map(|(key, _)| key));
             query.after = page.next;
@@ -205,7 +208,7 @@ fn pages_for_a_backup_have_every_copy_once_and_only_of_the_asked_bucket() {
                 break;
             }
         }
-        assert!(keys.is_sorted_by(|a, b| a < b), "a key comes twice");
+        assert!(keys.is_sorted_by(|a, b| a < b), "duplicate or unsorted key");
         assert_eq!(keys.len(), expected, "{:?}", query.bucket);
     }
 }

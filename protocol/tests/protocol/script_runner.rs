@@ -1,4 +1,4 @@
-//! Commands of golden scripts, carried out on a small cluster.
+//! The interpreter of golden scripts, which executes their commands on a small cluster.
 //!
 //! In every cluster all keys lie in one partition, whose preference list is n1, n2, n3 and so on.
 //! With n=3, n1 to n3 own it, and n5 and n4 (in this order) are its fallbacks. Nothing happens by
@@ -14,23 +14,23 @@
 //! * `abandon n1 2` tells n1 that nobody waits for the response to request 2.
 //! * `deliver`, `drop` and `duplicate`, with `[from=n1] [to=n2] [kind=Put] [first=N]`, choose among
 //!   the messages that are in flight now.
-//! * `sync [n1]` makes writes durable and hands the tickets back.
+//! * `sync [n1]` fsyncs pending writes and returns their sync tokens.
 //! * `settle` delivers and syncs until nothing is left to do.
 //! * `fire n1 fallback|deadline|handoff|repair|reap [r1]` fires a timer that is set.
 //! * `crash n1 [keep=N]` ends a process. `restart n1` starts it with the view that it had, and
 //!   `restart n1 blind` without a view. `view n1` gives it the newest one.
 //! * `layout join=n6 leave=n3 remove=n3 replace=n3/n6 forget=n3 [zone=a] [lost=n3]` has the members
 //!   decide on a joint view, or on an amendment of it.
-//! * `finish` has the members decide on the next layout alone.
-//! * `raise n1` has n1 raise the newest view, and begin the reap round that it wants, if any.
-//! * `reap n1 [bound=9]` has n1 reap what may go, with cancelled add_ids up to the bound.
+//! * `finish` completes the layout change.
+//! * `raise n1` makes n1 bump the newest view, which starts its requested reap round, if any.
+//! * `reap n1 [bound=9]` starts reaping at n1, including cancelled add ids up to the bound.
 //! * `wipe n1` loses the node and its disk.
 //! * `suspect n1 n3` and `trust n1 n3` tell n1 whether to suspect n3.
 //! * `space n1 free|short|critical` reports the level of free disk space to n1.
-//! * `damage n1 k` damages a record, and `lose n1 k` loses it silently.
-//! * `trees [n1]` shows the sums of the trees that are whole.
+//! * `damage n1 k` corrupts a record, and `lose n1 k` loses it silently.
+//! * `trees [n1]` shows the root hashes of the complete Merkle trees.
 //! * `show k [n1]` and `count k [n1]` show what is stored, `network` shows what is in flight, and
-//!   `timers n1` what is set.
+//!   `timers n1` lists the pending timers.
 //! * `fill n1 k siblings=1..9` and `fill n1 carts/c additions=1..9` send many puts or additions,
 //!   one after the other.
 
@@ -64,7 +64,7 @@ pub(crate) struct Runner {
     cluster: Option<Replicas>,
     /// Contexts that the script has kept, by name.
     contexts: BTreeMap<String, Context>,
-    /// Requests whose context is to be kept, with its name.
+    /// The name under which to save each pending read's context, by request number.
     keep_context_of: BTreeMap<u64, String>,
 }
 
@@ -107,7 +107,7 @@ impl Runner {
                 cluster.finish()?;
                 format!("{}\n", cluster.view.id())
             }
-            "raise" => lines(self.cluster()?.raise(parse_node(args)?)),
+            "raise" => lines(self.cluster()?.bump(parse_node(args)?)),
             "reap" => {
                 let node = parse_node(args)?;
                 let bound = parse_option(args, "bound")?.map(AddId);
@@ -138,7 +138,7 @@ impl Runner {
                 };
                 lines(self.cluster()?.step(at, Input::Space(space)))
             }
-            "damage" | "lose" => self.spoil_record(name, args)?,
+            "damage" | "lose" => self.corrupt_or_lose_record(name, args)?,
             "show" | "count" => self.show_record(name, args)?,
             "trees" => {
                 let nodes = self.one_or_all(args)?;
@@ -153,10 +153,10 @@ impl Runner {
     }
 
     fn cluster(&mut self) -> Result<&mut Replicas, Failed> {
-        self.cluster.as_mut().ok_or_else(|| "a script begins with the command cluster".into())
+        self.cluster.as_mut().ok_or_else(|| "a script must begin with `cluster`".into())
     }
 
-    /// Parses a node, or chooses all if there is none.
+    /// Parses an optional node argument, which defaults to all nodes.
     fn one_or_all(&mut self, args: &mut ArgumentConsumer<'_>) -> Result<Vec<NodeId>, Failed> {
         let one = args.next_pos().map(node_named).transpose()?;
         let cluster = self.cluster()?;
@@ -215,7 +215,7 @@ impl Runner {
                 && taken.len() < first;
             if is_selected { taken.push(flight) } else { net.push(flight) }
         }
-        if taken.is_empty() { Err("nothing like that is in flight".into()) } else { Ok(taken) }
+        if taken.is_empty() { Err("no matching message is in flight".into()) } else { Ok(taken) }
     }
 
     /// Delivers messages, and shows the effects of each, or the message itself if it had none.
@@ -281,7 +281,7 @@ impl Runner {
         Ok(format!("{}: owners{older} and then{newer}\n", view.id()))
     }
 
-    fn spoil_record(
+    fn corrupt_or_lose_record(
         &mut self,
         name: &str,
         args: &mut ArgumentConsumer<'_>,
@@ -290,7 +290,11 @@ impl Runner {
         let key = parse_key(args, "default")?;
         let cluster = self.cluster()?;
         let key = cluster.view.place(key);
-        cluster.spoil(node, &key, if name == "damage" { Stored::Damaged } else { Stored::Absent });
+        cluster.overwrite(
+            node,
+            &key,
+            if name == "damage" { Stored::Corrupt } else { Stored::Absent },
+        );
         Ok(String::new())
     }
 
@@ -333,7 +337,7 @@ impl Runner {
         Ok("all written\n".to_owned())
     }
 
-    /// Keeps the contexts of reads that have been answered.
+    /// Saves the contexts of completed reads.
     fn keep_contexts(&mut self) -> Result<(), Failed> {
         let Some(cluster) = &self.cluster else { return Ok(()) };
         for (number, response) in &cluster.replies {
@@ -347,7 +351,7 @@ impl Runner {
     }
 }
 
-/// The sum of each whole tree of a node, and the number of partitions still to be scanned.
+/// Formats a node's complete Merkle roots and the number of partitions still to be scanned.
 fn trees(cluster: &Replicas, id: NodeId) -> Vec<String> {
     let Some(replica) = cluster.replica(id) else { return Vec::new() };
     let sums = replica.trees().map(|(tree, sum)| format!("{id} {tree} {sum}"));
@@ -405,7 +409,7 @@ fn parse_layout_commands(args: &mut ArgumentConsumer<'_>) -> Result<Vec<LayoutCo
             ("leave", None) => LayoutCommand::Leave(node_named(name)?),
             ("remove", None) => LayoutCommand::Remove(node_named(name)?),
             ("forget", None) => LayoutCommand::Forget(node_named(name)?),
-            _ => return Err(format!("{kind}={name} is no command").into()),
+            _ => return Err(format!("{kind}={name} is not a layout command").into()),
         });
     }
     Ok(commands)

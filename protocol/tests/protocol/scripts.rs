@@ -1,10 +1,10 @@
 //! Golden scripts: the behaviour of a small cluster, as transcripts with one line for each effect.
 //!
-//! A script in `tests/scripts` consists of commands, `---`, and what they printed. Its name is a
-//! sentence, and its header says the goal. [`crate::script_runner`] has the commands.
-//! `UPDATE_GOLDENFILES=1 cargo test -p cartwheel-protocol --test protocol scripts` writes the
-//! transcripts anew; read the difference before you commit it. If `CARTWHEEL_REVIEW` names a
-//! directory, changed transcripts are written there and do not fail; `cargo verify` uses this.
+//! A script in `tests/scripts` consists of commands, `---`, and their output. Its name is a
+//! sentence, and its header states the goal. [`crate::script_runner`] lists the commands.
+//! `UPDATE_GOLDENFILES=1 cargo test -p cartwheel-protocol --test protocol scripts` regenerates the
+//! transcripts; review the diff before you commit it. If `CARTWHEEL_REVIEW` names a directory,
+//! changed transcripts are written there and do not fail; `cargo verify` uses this.
 
 use std::{
     any::Any,
@@ -15,10 +15,10 @@ use std::{
 
 use crate::script_runner::Runner;
 
-/// Longer lines of a transcript are cut.
+/// The length in characters at which transcript lines are truncated.
 const MAX_LINE: usize = 400;
 
-/// Writes each item on a line of its own, and cuts lines that are too long to read.
+/// Formats one item per line, truncating long lines.
 pub(crate) fn lines(items: impl IntoIterator<Item = impl Display>) -> String {
     let mut output = String::new();
     for item in items {
@@ -26,19 +26,20 @@ pub(crate) fn lines(items: impl IntoIterator<Item = impl Display>) -> String {
         match line.char_indices().nth(MAX_LINE) {
             Some((end, _)) => {
                 let cut = line.len() - end;
-                writeln!(output, "{}… {cut} more bytes", &line[..end]).expect("a string grows");
+                writeln!(output, "{}… {cut} more bytes", &line[..end])
+                    .expect("writing to a string");
             }
-            None => writeln!(output, "{line}").expect("a string grows"),
+            None => writeln!(output, "{line}").expect("writing to a string"),
         }
     }
     output
 }
 
-/// Runs a script and compares its transcript. The error says what is wrong.
+/// Runs a script and compares its output with the recorded transcript.
 fn check_script(path: &Path) -> Result<(), String> {
     let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
     if !text.starts_with("# ") {
-        return Err("it has no header that says its goal".to_owned());
+        return Err("missing header comment with the script's goal".to_owned());
     }
     let run = || match std::env::var_os("CARTWHEEL_REVIEW") {
         Some(directory) => write_if_changed(path, &text, Path::new(&directory)),
@@ -63,12 +64,12 @@ fn write_if_changed(path: &Path, text: &str, directory: &Path) -> std::io::Resul
 
 fn panic_message(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().map(String::as_str);
-    text.or(panic.downcast_ref::<&str>().copied()).unwrap_or("a panic without a text").to_owned()
+    text.or(panic.downcast_ref::<&str>().copied()).unwrap_or("a panic without a message").to_owned()
 }
 
 fn script_paths() -> Vec<PathBuf> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts");
-    let files = std::fs::read_dir(folder).expect("the folder of scripts can be read");
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts");
+    let files = std::fs::read_dir(directory).expect("the script directory is readable");
     let mut paths: Vec<PathBuf> =
         files.map(|file| file.expect("a script's name can be read").path()).collect();
     paths.sort();
@@ -84,9 +85,10 @@ fn every_script_prints_its_transcript() {
 }
 
 #[test]
-fn a_changed_transcript_is_noticed() {
+fn changed_transcript_is_detected() {
     let script = "cluster nodes=3\n---\nowners n1(a) n2(a) n3(a); fallbacks\n";
-    let run = |script| goldenscript::generate(&mut Runner::default(), script).expect("it runs");
+    let run =
+        |script| goldenscript::generate(&mut Runner::default(), script).expect("a valid script");
     assert_eq!(run(script), script);
     let changed = script.replace("n2", "n9");
     assert_ne!(run(&changed), changed);

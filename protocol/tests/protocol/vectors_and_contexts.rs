@@ -1,9 +1,9 @@
-//! Version vectors compared with a plain map, contexts as bytes (V7), and digests of objects.
+//! Property tests of version vectors (against a plain map), context encoding (V7) and digests.
 
 use std::collections::BTreeMap;
 
 use cartwheel_protocol::{
-    context::{Binding, Context, DamagedContext},
+    context::{Binding, Context, CorruptContext},
     id::{ClusterId, Incarnation},
     key::Key,
     rules::Rules,
@@ -100,29 +100,29 @@ proptest! {
     }
 
     #[test]
-    fn a_context_comes_back_as_it_was(dots in vec(dot(), 0..12), name in vec(any::<u8>(), 1..9)) {
+    fn context_round_trips(dots in vec(dot(), 0..12), name in vec(any::<u8>(), 1..9)) {
         let given = context(7, &key("default", &name), &dots);
         prop_assert_eq!(Context::decode(&given.encode()), Ok(given.clone()));
         prop_assert_eq!(as_reference(given.seen()), reference(&dots));
     }
 
     #[test]
-    fn a_damaged_context_is_refused(dots in vec(dot(), 0..5), cut in any::<prop::sample::Index>()) {
+    fn corrupt_context_is_refused(dots in vec(dot(), 0..5), cut in any::<prop::sample::Index>()) {
         let bytes = context(7, &key("default", "k"), &dots).encode();
         for bit in 0..8 * bytes.len() {
-            let mut damaged = bytes.clone();
-            damaged[bit / 8] ^= 1 << (bit % 8);
-            prop_assert_eq!(Context::decode(&damaged), Err(DamagedContext), "bit {}", bit);
+            let mut corrupt = bytes.clone();
+            corrupt[bit / 8] ^= 1 << (bit % 8);
+            prop_assert_eq!(Context::decode(&corrupt), Err(CorruptContext), "bit {}", bit);
         }
         let short = &bytes[..cut.index(bytes.len())];
-        prop_assert_eq!(Context::decode(short), Err(DamagedContext));
+        prop_assert_eq!(Context::decode(short), Err(CorruptContext));
         let long = [&bytes[..], &[0]].concat();
-        prop_assert_eq!(Context::decode(&long), Err(DamagedContext));
+        prop_assert_eq!(Context::decode(&long), Err(CorruptContext));
     }
 
     #[test]
-    fn bytes_that_are_no_context_are_refused(bytes in vec(any::<u8>(), 0..64)) {
-        prop_assert_eq!(Context::decode(&bytes), Err(DamagedContext));
+    fn random_bytes_are_not_a_context(bytes in vec(any::<u8>(), 0..64)) {
+        prop_assert_eq!(Context::decode(&bytes), Err(CorruptContext));
     }
 
     #[test]
@@ -148,7 +148,7 @@ proptest! {
     }
 
     #[test]
-    fn digests_are_equal_where_objects_are(
+    fn digests_are_equal_iff_objects_are(
         register in Shape::Register.histories(true),
         cart in Shape::Cart(4).histories(true),
     ) {

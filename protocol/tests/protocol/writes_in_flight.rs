@@ -1,4 +1,4 @@
-//! Writes whose owners do not answer: which fallback is asked, and what survives a reap round.
+//! Pending writes with unresponsive owners: the choice of fallback, and the effect of a reap round.
 
 use cartwheel_protocol::{
     Input,
@@ -53,7 +53,7 @@ fn write_that_a_repair_undid_is_not_acknowledged_after_a_reap_round() {
             cluster.net.clear();
             if is_undone {
                 let repaired = cluster.stored(NodeId(2), &cart);
-                cluster.spoil(coordinator, &cart, repaired);
+                cluster.overwrite(coordinator, &cart, repaired);
             }
             cluster.reap(coordinator, Some(AddId(1)));
             let reply = &cluster.replies[&number];

@@ -44,7 +44,7 @@ impl Stores for Salvaged {
             let mut own = self.stores.iter().filter(is_own).peekable();
             if own.peek().is_none() {
                 coverage.unavailable.insert(name);
-            } else if let Some(reason) = own.find_map(|store| store.damage(&self.stores)) {
+            } else if let Some(reason) = own.find_map(|store| store.corruption(&self.stores)) {
                 coverage.damaged.insert(name, reason);
             }
         }

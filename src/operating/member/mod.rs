@@ -13,7 +13,7 @@ use cartwheel_args::{duration_in, unknown_name};
 use cartwheel_client::{
     Client, Error,
     members::{Disposition, Members, NewChange, RowSeen, StageError, StagedChange},
-    service::{Seat, Status},
+    service::{MemberEntry, Status},
     verdict::{lost_majority, state_of},
 };
 
@@ -213,10 +213,10 @@ pub(crate) fn find<'a>(members: &'a Members, node: &str) -> Result<&'a RowSeen, 
     })
 }
 
-fn seat(row: &RowSeen, zone: &str, weight: u32) -> Seat {
+fn seat(row: &RowSeen, zone: &str, weight: u32) -> MemberEntry {
     let name = row.name.clone();
     let address = row.address.clone();
-    Seat { node: row.node, name, address, zone: zone.to_owned(), weight }
+    MemberEntry { node: row.node, name, address, zone: zone.to_owned(), weight }
 }
 
 /// A replacement, in which the new node takes the zone and the weight of the old one. If both have
@@ -235,7 +235,7 @@ fn replace(all: &Members, old: &str, new: &str) -> Result<StagedChange, Failure>
 
 /// Finds a staged or running change by the beginning of its id.
 fn change_id(all: &Members, text: &str) -> Result<u128, Failure> {
-    let running = all.view.iter().flat_map(|view| view.under_way.iter().copied());
+    let running = all.view.iter().flat_map(|view| view.in_progress.iter().copied());
     let mut known: Vec<u128> = all.staged.iter().map(|change| change.id).chain(running).collect();
     known.sort_unstable();
     known.dedup();
@@ -346,7 +346,7 @@ async fn list(target: &Target) -> Result<Exit, Failure> {
     for change in &members.staged {
         output::line(format!("staged {:032x} {}: {}", change.id, change.text, change.why));
     }
-    for id in members.view.iter().flat_map(|view| &view.under_way) {
+    for id in members.view.iter().flat_map(|view| &view.in_progress) {
         output::line(format!("in progress {id:032x}"));
     }
     Ok(Exit::Done)

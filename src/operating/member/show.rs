@@ -147,7 +147,7 @@ pub(crate) fn members_json(members: &Members) -> Value {
     };
     let view = members.view.as_ref().map(|view| {
         let ids = |ids: &[u64]| ids.iter().map(|id| NodeId(*id).to_string()).collect::<Vec<_>>();
-        let under_way: Vec<_> = view.under_way.iter().map(|id| format!("{id:032x}")).collect();
+        let under_way: Vec<_> = view.in_progress.iter().map(|id| format!("{id:032x}")).collect();
         json!({ "id": view.id, "layout": view.layout, "next": view.next, "under_way": under_way,
             "draining": ids(&view.draining), "zones": view.zones })
     });

@@ -7,40 +7,40 @@ use super::{batch::NameHash, timeline::Moment};
 #[repr(align(64))]
 pub(crate) struct Addition {
     pub(crate) hash: NameHash,
-    /// The end of its add_id in the names of its cart.
+    /// The end offset of the add_id in the cart's `names` buffer.
     pub(crate) name_end: usize,
     /// The hash of sku and quantity as attempted; 0 before any attempt.
-    pub(crate) terms: u64,
+    pub(crate) content_hash: u64,
     pub(crate) attempts: u32,
     pub(crate) failed_attempts: u32,
-    /// Cancellations in flight that name it.
+    /// The number of in-flight cancellations of this addition.
     pub(crate) open_cancels: u32,
-    /// The last read that showed it.
-    pub(crate) shown_in: u32,
-    /// The first acknowledgement, and the first of a strict write.
+    /// The number of the last read that returned this addition.
+    pub(crate) returned_in: u32,
+    /// When the addition was first acknowledged: by any write, and by a strict write.
     pub(crate) acknowledged: Moment,
     pub(crate) acknowledged_strictly: Moment,
-    /// The first acknowledgement of a cancellation, and the first of a strict one.
+    /// When a cancellation was first acknowledged: by any write, and by a strict write.
     pub(crate) cancelled: Moment,
     pub(crate) cancelled_strictly: Moment,
     pub(crate) watches: [Watch; 3],
-    /// The longest staleness so far: promise and read.
+    /// The longest staleness so far: the acknowledgement and the stale read's invocation.
     pub(crate) stale: Option<(Moment, Moment)>,
-    pub(crate) shown: bool,
-    pub(crate) shown_finally: bool,
-    /// A cancellation that names it happened or may have happened.
+    pub(crate) returned: bool,
+    pub(crate) in_final_read: bool,
+    /// Whether a cancellation of this addition succeeded or has an unknown outcome.
     pub(crate) maybe_cancelled: bool,
     pub(crate) duplicated: bool,
     pub(crate) phantom: bool,
     pub(crate) resurrected: bool,
     pub(crate) stale_strict: bool,
-    /// Some process missed it after having written it, or after having seen it.
+    /// Whether a read-your-writes or a monotonic-reads violation has been recorded, respectively.
     pub(crate) own_write_missed: bool,
     pub(crate) missed_again: bool,
 }
 
 impl Addition {
-    /// The moment from which reads of this kind must show it.
+    /// Returns the moment after which reads of `kind` must return this addition.
     pub(crate) fn promised(&self, kind: ReadKind) -> Moment {
         match kind {
             ReadKind::Any | ReadKind::Final => self.acknowledged,
@@ -52,12 +52,12 @@ impl Addition {
         self.acknowledged != Moment::NEVER
     }
 
-    /// No cancellation has happened, may have happened, or is in flight.
+    /// Returns whether no cancellation has succeeded, has an unknown outcome, or is in flight.
     pub(crate) fn is_due(&self) -> bool {
         !self.maybe_cancelled && self.open_cancels == 0
     }
 
-    /// The same should every cancellation in flight fail.
+    /// Like [`Self::is_due`], but assumes that all in-flight cancellations fail.
     pub(crate) fn may_be_due(&self) -> bool {
         !self.maybe_cancelled
     }
@@ -66,19 +66,19 @@ impl Addition {
         Self {
             hash,
             name_end,
-            terms: 0,
+            content_hash: 0,
             attempts: 0,
             failed_attempts: 0,
             open_cancels: 0,
-            shown_in: 0,
+            returned_in: 0,
             acknowledged: Moment::NEVER,
             acknowledged_strictly: Moment::NEVER,
             cancelled: Moment::NEVER,
             cancelled_strictly: Moment::NEVER,
             watches: [Watch::Off; 3],
             stale: None,
-            shown: false,
-            shown_finally: false,
+            returned: false,
+            in_final_read: false,
             maybe_cancelled: false,
             duplicated: false,
             phantom: false,
@@ -90,14 +90,14 @@ impl Addition {
     }
 }
 
-/// Kinds of reads, by what they must show.
+/// The kinds of read, which differ in the additions that they must return.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum ReadKind {
-    /// Every read, everything acknowledged: what is missing is stale, no more.
+    /// Any non-local read. If it misses an acknowledged addition, it is merely stale.
     Any,
-    /// Strict reads, what was acknowledged strictly.
+    /// A strict read, which must return every addition that a strict write acknowledged.
     Strict,
-    /// Strict final reads, everything acknowledged.
+    /// A strict final read, which must return every acknowledged addition.
     Final,
 }
 
@@ -105,14 +105,14 @@ impl ReadKind {
     pub(crate) const ALL: [Self; 3] = [Self::Any, Self::Strict, Self::Final];
 }
 
-/// Whether reads of one kind must show an addition.
+/// Whether reads of one kind must return an addition.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) enum Watch {
-    /// They need not.
+    /// Reads need not return the addition.
     #[default]
     Off,
-    /// They must: it is at this place of its cart's list.
+    /// Reads must return the addition. Holds its index in the cart's expected list.
     Expected(u32),
-    /// They must, but it is missing from the read of this number and from all completed since.
+    /// The addition is required, but every read since the one with this number has missed it.
     Missing(u32),
 }

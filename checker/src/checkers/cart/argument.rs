@@ -19,20 +19,20 @@ use crate::{
     },
 };
 
-/// The fault of a read that succeeded and has no answer.
-const SHOWS_NOTHING: &str = "a read that is ok shows no list of items";
+/// The error for a successful read without a result.
+const MISSING_ITEMS: &str = "a successful read has no list of items";
 
-/// The cart that an operation is about, and the additions.
+/// The cart and the additions that an operation refers to.
 #[derive(Debug)]
 pub(crate) struct Argument<'a> {
     pub(crate) cart: Text<'a>,
-    /// Additions that are attempted, or that a read shows.
+    /// The additions that a write attempts or a read returns.
     pub(crate) items: Vec<Object<Item<'a>>>,
     /// The add_ids of additions that are cancelled.
     pub(crate) cancel: Vec<Text<'a>>,
 }
 
-/// One addition: [`cart::Item`] with borrowed texts.
+/// One addition: a [`cart::Item`] with borrowed strings.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Item<'a> {
@@ -54,10 +54,10 @@ struct Change<'a> {
 }
 
 impl<'a> Argument<'a> {
-    /// The argument in a typed value, if the checker needs it.
+    /// Extracts the argument from a typed value; `None` if the checker does not need it.
     ///
     /// # Errors
-    /// What is wrong with the event, in words.
+    /// Fails if the event is not a well-formed cart operation.
     pub(crate) fn of_typed(
         event: Subject<'_>,
         value: &'a CartValue,
@@ -69,7 +69,7 @@ impl<'a> Argument<'a> {
             CartValue::Add { item, .. } => (std::slice::from_ref(item), &[]),
             CartValue::Cancel { add_ids, .. } => (&[], add_ids),
             CartValue::Change { cancel, add, .. } => (add.as_slice(), cancel),
-            CartValue::Read { items, .. } => (shown(event, items.as_deref())?, &[]),
+            CartValue::Read { items, .. } => (returned(event, items.as_deref())?, &[]),
         };
         let text = |text: &'a String| Text(text.into());
         let item = |cart::Item { add_id, sku, quantity }: &'a _| {
@@ -80,17 +80,17 @@ impl<'a> Argument<'a> {
         Ok(Some(Self { cart: Text(value.cart().into()), items, cancel }))
     }
 
-    /// The argument in an event's value, if the checker needs it.
+    /// Extracts the argument from an untyped value; `None` if the checker does not need it.
     ///
     /// # Errors
-    /// What is wrong with the event, in words.
+    /// Fails if the event is not a well-formed cart operation.
     pub(crate) fn of(event: Subject<'_>, value: &Value) -> Result<Option<Self>, String> {
         let Some(operation) = operation_with_value(event)? else { return Ok(None) };
         let (cart, items, cancel) = match CartValue::new(operation, value)? {
             CartValue::Add { cart, item } => (cart, vec![item], Vec::new()),
             CartValue::Cancel { cart, add_ids } => (cart, Vec::new(), add_ids),
             CartValue::Change { cart, cancel, add } => (cart, add.into_iter().collect(), cancel),
-            CartValue::Read { cart, items } => (cart, shown(event, items)?, Vec::new()),
+            CartValue::Read { cart, items } => (cart, returned(event, items)?, Vec::new()),
         };
         let items = items.into_iter().map(|item| Object(item.into())).collect();
         let cancel = cancel.into_iter().map(Text::from).collect();
@@ -98,23 +98,23 @@ impl<'a> Argument<'a> {
     }
 }
 
-/// The items that a read shows: none before it succeeded.
-fn shown<T: Default>(event: Subject<'_>, items: Option<T>) -> Result<T, String> {
+/// Returns the items of a successful read, and no items for any other event type.
+fn returned<T: Default>(event: Subject<'_>, items: Option<T>) -> Result<T, String> {
     match event.event_type {
-        EventType::Ok => items.ok_or_else(|| SHOWS_NOTHING.to_owned()),
+        EventType::Ok => items.ok_or_else(|| MISSING_ITEMS.to_owned()),
         EventType::Invoke | EventType::Fail | EventType::Info => Ok(T::default()),
     }
 }
 
-/// The operation of an event whose value the checker needs. The nemesis has nothing to do with
-/// carts.
+/// Returns the event's operation if the checker needs its value. Nemesis events yield `None`.
 fn operation_with_value(event: Subject<'_>) -> Result<Option<CartOperation>, String> {
     let Process::Client(_) = event.process else { return Ok(None) };
     let operation = CartOperation::from_name(event.f)?;
     Ok(is_needed(event.event_type, operation).then_some(operation))
 }
 
-/// Whether a client's value says something new: completions of writes repeat their invocations.
+/// Returns whether the checker needs an event's value. A write's completion only repeats the value
+/// of its invocation.
 fn is_needed(event_type: EventType, operation: CartOperation) -> bool {
     match event_type {
         EventType::Invoke => true,
@@ -151,7 +151,7 @@ impl<'de> EventValue<'de> for Option<Argument<'de>> {
             }
             CartOperation::Read => {
                 let (cart, items) = Deserialize::deserialize(json)?;
-                (cart, shown(event, items).map_err(D::Error::custom)?, Vec::new())
+                (cart, returned(event, items).map_err(D::Error::custom)?, Vec::new())
             }
         };
         Ok(is_needed(event.event_type, operation).then_some(Argument { cart, items, cancel }))
@@ -161,16 +161,16 @@ impl<'de> EventValue<'de> for Option<Argument<'de>> {
         let event = event.subject()?;
         operation_with_value(event)?;
         Argument::of(event, &value).map_err(|_| match (event.event_type, value.elements()) {
-            (EventType::Ok, _) => SHOWS_NOTHING.to_owned(),
+            (EventType::Ok, _) => MISSING_ITEMS.to_owned(),
             (_, Some(pair)) if matches!(pair[..], [Value::Text(_), _]) => {
-                format!("the value is not what {} takes", event.f)
+                format!("invalid value for {}", event.f)
             }
-            (_, _) => "the value is no pair of a cart's name and something".to_owned(),
+            (_, _) => "the value is not a [cart, value] pair".to_owned(),
         })
     }
 }
 
-/// A struct that JSON has as an object; serde takes an array of its fields as well.
+/// Deserializes `T` from a JSON object only. By default serde also accepts an array of fields.
 #[derive(Debug)]
 pub(crate) struct Object<T>(pub(crate) T);
 
@@ -239,7 +239,7 @@ mod tests {
         })
     }
 
-    /// A piece of text that takes the place of another.
+    /// A mutation that replaces a substring of a line.
     #[derive(Clone, Debug)]
     struct Edit {
         at: Index,
@@ -248,9 +248,9 @@ mod tests {
     }
 
     fn edit() -> impl Strategy<Value = Edit> {
-        let pieces = ["\"", "\\", "{", "}", "[", "]", ",", ":", "0", "-1", "1.5", "null", " ", "é"];
+        let tokens = ["\"", "\\", "{", "}", "[", "]", ",", ":", "0", "-1", "1.5", "null", " ", "é"];
         let keys = [r#""value":"#, r#""f":"read","#, r#""add_id":"#, r#""sku":"s","#, r#""add":"#];
-        let inserted = prop::sample::select([&pieces[..], &keys[..]].concat());
+        let inserted = prop::sample::select([&tokens[..], &keys[..]].concat());
         (any::<Index>(), 0_usize..12, inserted.prop_map(str::to_owned))
             .prop_map(|(at, removed, inserted)| Edit { at, removed, inserted })
     }
@@ -264,8 +264,8 @@ mod tests {
         before.copied().chain(edit.inserted.chars()).chain(after.copied()).collect()
     }
 
-    /// What a line means when it is read as an argument, and when it is read as any value.
-    fn meanings(line: &str) -> [Option<String>; 2] {
+    /// Parses a line with the typed and with the untyped parser, and returns both results.
+    fn parsed(line: &str) -> [Option<String>; 2] {
         let argument = json::parse::<Option<Argument<'_>>>(line.as_bytes(), 0)
             .and_then(|(event, argument)| event.subject().map(|_| argument));
         let any = json::parse::<Value>(line.as_bytes(), 0)
@@ -286,7 +286,7 @@ mod tests {
             r#""type":"info","f":"cancel","value":["c",["\udc00"]]"#.to_owned(),
         ];
         for line in lines {
-            assert_eq!(meanings(&format!(r#"{{"process":1,{line}}}"#)), [None, None], "{line}");
+            assert_eq!(parsed(&format!(r#"{{"process":1,{line}}}"#)), [None, None], "{line}");
         }
     }
 
@@ -294,7 +294,7 @@ mod tests {
     fn unrelated_keys_are_ignored() {
         let add = |more: &str| {
             let item = format!(r#"{{"add_id":"a","sku":"s","quantity":1{more}}}"#);
-            meanings(&format!(r#"{{"process":1,"type":"invoke","f":"add","value":["c",{item}]}}"#))
+            parsed(&format!(r#"{{"process":1,"type":"invoke","f":"add","value":["c",{item}]}}"#))
         };
         assert!(add("")[0].is_some());
         assert_eq!(add(r#","price":3"#), add(""));
@@ -303,7 +303,7 @@ mod tests {
     #[test]
     fn nemesis_events_are_ignored_in_any_key_order() {
         let line = r#"{"value":[1],"process":"nemesis","type":"info","f":"kill"}"#;
-        assert_eq!(meanings(line), ["None"; 2].map(|nothing| Some(nothing.to_owned())));
+        assert_eq!(parsed(line), ["None"; 2].map(|nothing| Some(nothing.to_owned())));
     }
 
     proptest! {
@@ -315,7 +315,7 @@ mod tests {
             edits in prop::collection::vec(edit(), 0..3),
         ) {
             let line = edits.iter().fold(line, |line, edit| apply(&line, edit));
-            let [argument, any] = meanings(&line);
+            let [argument, any] = parsed(&line);
             prop_assert_eq!(argument, any, "{}", line);
         }
     }

@@ -15,14 +15,14 @@ use crate::{
 pub(crate) struct Batch {
     pub(crate) operations: Vec<Operation>,
     items: Vec<NamedItem>,
-    /// All texts, one after the other.
+    /// All strings of the batch, concatenated.
     texts: String,
 }
 
 /// One event of a client.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Operation {
-    /// Its line in the file, from 1.
+    /// The 1-based line number in the file.
     pub(crate) line: u64,
     pub(crate) index: u64,
     pub(crate) time: i64,
@@ -34,36 +34,36 @@ pub(crate) struct Operation {
     pub(crate) local: bool,
     pub(crate) node: Option<Span>,
     pub(crate) digest: Option<Span>,
-    /// Empty where the invocation has told it.
-    pub(crate) argument: Places,
+    /// Empty in all completions except those of successful reads.
+    pub(crate) argument: ArgumentSpans,
 }
 
-/// The parts of an operation's argument, by their places in the batch.
+/// An operation's argument, as ranges into its batch.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Places {
+pub(crate) struct ArgumentSpans {
     pub(crate) cart: Name,
-    /// The additions that are attempted or shown.
+    /// The additions that a write attempts or a read returns.
     pub(crate) items: Items,
     /// The additions that are cancelled.
     pub(crate) cancel: Items,
 }
 
-/// A name, and the hash that stands for it.
+/// A cart name or add_id, with its hash.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Name {
     pub(crate) hash: NameHash,
     pub(crate) text: Span,
 }
 
-/// The place of a text in its batch.
+/// The byte range of a string in its batch.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Span {
     start: u32,
     length: u32,
 }
 
-/// The 128-bit hash of a cart's name or an add_id. It is compared instead of the texts, which would
-/// cost a cache miss for each. Two of a billion are equal once in 10²⁰ histories.
+/// The 128-bit hash of a cart name or an add_id. Comparing hashes avoids a cache miss per string.
+/// Among a billion names, the probability of a collision is below 10⁻²⁰.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
 pub(crate) struct NameHash(u64, u64);
 
@@ -73,21 +73,21 @@ impl NameHash {
         Self(hash as u64, (hash >> 64) as u64)
     }
 
-    /// The hash for a hash table.
+    /// Returns the low 64 bits, for use in hash tables.
     pub(crate) fn short(self) -> u64 {
         self.0
     }
 }
 
-/// An addition that is attempted, shown or cancelled.
+/// An addition that is attempted, returned or cancelled.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NamedItem {
     pub(crate) add_id: Name,
     /// The hash of sku and quantity; 0 where only the add_id is known.
-    pub(crate) terms: u64,
+    pub(crate) content_hash: u64,
 }
 
-/// A run of a batch's items.
+/// A range of a batch's items.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Items {
     start: u32,
@@ -95,7 +95,7 @@ pub(crate) struct Items {
 }
 
 impl Batch {
-    /// An empty batch with room for operations whose lines have this size together.
+    /// Creates an empty batch, sized for `lines` lines of `bytes` bytes in total.
     pub(crate) fn with_capacity(lines: usize, bytes: usize) -> Self {
         Self {
             operations: Vec::with_capacity(lines),
@@ -104,17 +104,17 @@ impl Batch {
         }
     }
 
-    /// Removes all operations, and keeps their room.
+    /// Removes all operations but keeps the allocations.
     pub(crate) fn clear(&mut self) {
         self.operations.clear();
         self.items.clear();
         self.texts.clear();
     }
 
-    /// Appends an event. Those of the nemesis are passed over.
+    /// Appends a client event. Nemesis events are skipped.
     ///
     /// # Errors
-    /// What is wrong with it, in words.
+    /// Fails if the event lacks a required key or is not a cart operation.
     pub(crate) fn push(
         &mut self,
         line: u64,
@@ -141,29 +141,28 @@ impl Batch {
         Ok(())
     }
 
-    /// The text at this place.
     pub(crate) fn text(&self, span: Span) -> &str {
         &self.texts[span.start as usize..][..span.length as usize]
     }
 
-    /// The items of a run.
     pub(crate) fn items(&self, items: Items) -> &[NamedItem] {
         &self.items[items.start as usize..items.end as usize]
     }
 
-    fn push_argument(&mut self, argument: &Argument<'_>) -> Places {
+    fn push_argument(&mut self, argument: &Argument<'_>) -> ArgumentSpans {
         let cart = self.push_name(&argument.cart.0);
-        let items = self
-            .push_items(argument.items.iter().map(|Object(item)| (&*item.add_id.0, terms(item))));
+        let items = self.push_items(
+            argument.items.iter().map(|Object(item)| (&*item.add_id.0, content_hash(item))),
+        );
         let cancel = self.push_items(argument.cancel.iter().map(|add_id| (&*add_id.0, 0)));
-        Places { cart, items, cancel }
+        ArgumentSpans { cart, items, cancel }
     }
 
     fn push_items<'a>(&mut self, items: impl Iterator<Item = (&'a str, u64)>) -> Items {
         let start = self.items.len() as u32;
-        for (add_id, terms) in items {
+        for (add_id, content_hash) in items {
             let add_id = self.push_name(add_id);
-            self.items.push(NamedItem { add_id, terms });
+            self.items.push(NamedItem { add_id, content_hash });
         }
         Items { start, end: self.items.len() as u32 }
     }
@@ -179,7 +178,7 @@ impl Batch {
     }
 }
 
-/// The hash of what an item is, beside its id; never 0.
-fn terms(item: &Item<'_>) -> u64 {
+/// Hashes an item's SKU and quantity. The result is never 0.
+fn content_hash(item: &Item<'_>) -> u64 {
     xxh3_64_with_seed(item.sku.0.as_bytes(), item.quantity.into()) | 1
 }

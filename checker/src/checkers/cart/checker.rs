@@ -4,11 +4,11 @@
 use hashbrown::HashTable;
 
 use super::{
-    batch::{Batch, Operation, Places},
+    batch::{ArgumentSpans, Batch, Operation},
     results::OpCounts,
-    rules::{Findings, Read, Recorder},
+    rules::{Finding, Read, Recorder},
     session::Sessions,
-    state::{Cart, Carts, FinalRead, OwnCopy},
+    state::{Cart, Carts, FinalRead, LocalReplica},
     timeline::{Moment, Timeline, WriteGaps},
 };
 use crate::history::{EventType, cart::CartOperation};
@@ -21,10 +21,10 @@ pub(crate) struct CartChecker {
     pub(crate) gaps: WriteGaps,
     /// Counts of each [`CartOperation`].
     pub(crate) counts: [OpCounts; 4],
-    /// The nodes' names, by their numbers.
+    /// The interned node names.
     pub(crate) nodes: Vec<String>,
-    /// Faults that reads revealed, each addition once in each class.
-    pub(crate) found: Vec<Findings>,
+    /// The anomalies found so far, at most one per addition and class.
+    pub(crate) found: Vec<Finding>,
     processes: Processes,
     sessions: Sessions,
     reads: u32,
@@ -32,27 +32,27 @@ pub(crate) struct CartChecker {
 
 /// The state of a client's process.
 #[derive(Debug)]
-enum Slot {
+enum ProcessState {
     Idle,
     Busy(Pending),
-    /// It got `info`: its operation may still happen, so it must not begin another.
+    /// The last operation ended in `info` and may still take effect, so the process is retired.
     Dead,
 }
 
-/// All processes, by their numbers. Each operation needs two look-ups: the standard library's hash,
-/// which defends itself against chosen keys, would show in the time of a check.
+/// The state of each process, by process number. Every operation needs two lookups, so this uses a
+/// multiplicative hash: the standard library's SipHash would measurably slow the check.
 #[derive(Debug, Default)]
-struct Processes(HashTable<(u64, Slot)>);
+struct Processes(HashTable<(u64, ProcessState)>);
 
 impl Processes {
-    fn slot(&mut self, process: u64) -> &mut Slot {
+    fn slot(&mut self, process: u64) -> &mut ProcessState {
         let hash = |number: u64| number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        let same = |(other, _): &(u64, Slot)| *other == process;
+        let same = |(other, _): &(u64, ProcessState)| *other == process;
         let entry = self.0.entry(hash(process), same, |(other, _)| hash(*other));
-        &mut entry.or_insert_with(|| (process, Slot::Idle)).into_mut().1
+        &mut entry.or_insert_with(|| (process, ProcessState::Idle)).into_mut().1
     }
 
-    fn slots(&self) -> impl Iterator<Item = &Slot> {
+    fn slots(&self) -> impl Iterator<Item = &ProcessState> {
         self.0.iter().map(|(_, slot)| slot)
     }
 }
@@ -66,16 +66,16 @@ struct Pending {
     strict: bool,
     final_read: bool,
     local: bool,
-    /// The additions that it adds and cancels.
+    /// The indexes of the additions that the operation adds and cancels.
     add: Option<u32>,
     cancel: Vec<u32>,
 }
 
 impl CartChecker {
-    /// Takes the next event of a client.
+    /// Processes the next client event.
     ///
     /// # Errors
-    /// Why the history makes no sense here, in words. Nothing more may be concluded from it.
+    /// Fails if the history is malformed at this event. The check must not continue after that.
     pub(crate) fn observe(&mut self, batch: &Batch, event: &Operation) -> Result<(), String> {
         let moment = self.timeline.push(event.index, event.time);
         match event.event_type {
@@ -89,15 +89,15 @@ impl CartChecker {
     fn invoke(&mut self, batch: &Batch, event: &Operation, invoked: Moment) -> Result<(), String> {
         let process = event.process;
         match self.processes.slot(process) {
-            Slot::Busy(_) => {
-                return Err(format!("process {process} is still busy and begins another"));
+            ProcessState::Busy(_) => {
+                return Err(format!("process {process} is still busy with another operation"));
             }
-            Slot::Dead => {
-                return Err(format!("process {process} had an unknown outcome and goes on"));
+            ProcessState::Dead => {
+                return Err(format!("process {process} is reused after an unknown outcome"));
             }
-            Slot::Idle => {}
+            ProcessState::Idle => {}
         }
-        let Places { cart, items, cancel } = event.argument;
+        let ArgumentSpans { cart, items, cancel } = event.argument;
         let cart = self.carts.intern(cart.hash, batch.text(cart.text));
         let (state, mut recorder) = self.cart_and_recorder(cart);
         // A write attempts one addition at most.
@@ -118,22 +118,23 @@ impl CartChecker {
             add,
             cancel,
         };
-        *self.processes.slot(process) = Slot::Busy(pending);
+        *self.processes.slot(process) = ProcessState::Busy(pending);
         Ok(())
     }
 
     fn complete(&mut self, batch: &Batch, event: &Operation, moment: Moment) -> Result<(), String> {
         let process = event.process;
         let outcome = event.event_type;
-        let after = if outcome == EventType::Info { Slot::Dead } else { Slot::Idle };
+        let after =
+            if outcome == EventType::Info { ProcessState::Dead } else { ProcessState::Idle };
         let before = std::mem::replace(self.processes.slot(process), after);
-        let Slot::Busy(pending) = before else {
-            return Err(format!("process {process} completes what it did not begin"));
+        let ProcessState::Busy(pending) = before else {
+            return Err(format!("process {process} has no open operation"));
         };
         if pending.operation != event.operation {
             let began = pending.operation.name();
             let ended = event.operation.name();
-            return Err(format!("process {process} began {began} and completes {ended}"));
+            return Err(format!("process {process} invoked {began} but completed {ended}"));
         }
         let counts = &mut self.counts[event.operation as usize];
         match outcome {
@@ -143,7 +144,7 @@ impl CartChecker {
         }
         if event.operation == CartOperation::Read {
             if pending.final_read || event.final_read {
-                self.note_final_read(batch, event, &pending);
+                self.track_final_read(batch, event, &pending);
             }
             return match outcome {
                 EventType::Ok => self.read(batch, event, &pending),
@@ -173,11 +174,11 @@ impl CartChecker {
         Ok(())
     }
 
-    /// Remembers a final read that failed: it has told nothing, until it is made again.
-    fn note_final_read(&mut self, batch: &Batch, event: &Operation, pending: &Pending) {
+    /// Tracks failed final reads. Each makes the verdict unknown until a retry succeeds.
+    fn track_final_read(&mut self, batch: &Batch, event: &Operation, pending: &Pending) {
         let node = event.node.map(|node| self.node(batch.text(node)));
         let read = FinalRead { node, local: pending.local || event.local };
-        let failed = &mut self.carts.list[pending.cart as usize].failed_finally;
+        let failed = &mut self.carts.list[pending.cart as usize].failed_final_reads;
         failed.retain(|other| *other != read);
         if event.event_type != EventType::Ok {
             failed.push(read);
@@ -185,7 +186,7 @@ impl CartChecker {
     }
 
     fn read(&mut self, batch: &Batch, event: &Operation, pending: &Pending) -> Result<(), String> {
-        let Places { cart: name, items, .. } = event.argument;
+        let ArgumentSpans { cart: name, items, .. } = event.argument;
         self.reads += 1;
         let local = pending.local || event.local;
         let read = Read {
@@ -198,31 +199,31 @@ impl CartChecker {
         let Self { carts, timeline, found, sessions, .. } = self;
         let cart = &mut carts.list[pending.cart as usize];
         if cart.hash != name.hash {
-            return Err(format!("process {} reads another cart than it asked for", event.process));
+            return Err(format!("process {} completed a read of another cart", event.process));
         }
         let mut recorder = Recorder { timeline, found, cart: pending.cart };
-        let shown = cart.read(batch, batch.items(items), read, &mut recorder);
+        let returned = cart.read(batch, batch.items(items), read, &mut recorder);
         if !read.local {
-            sessions.read(event.process, cart, read, shown, &mut recorder);
+            sessions.read(event.process, cart, read, returned, &mut recorder);
         } else if read.final_read {
             let node = event.node.ok_or("a local read names no node")?;
             let node = self.node(batch.text(node));
             let copies = &mut self.carts.list[pending.cart as usize].copies;
             copies.retain(|other| other.node != node);
             let digest = event.digest.map(|digest| batch.text(digest).into());
-            copies.push(OwnCopy { node, shown, digest });
+            copies.push(LocalReplica { node, returned, digest });
         }
         Ok(())
     }
 
-    /// Ends the check: what is missing now was missed, operations in flight are unknown.
+    /// Ends the check: records the remaining misses, and counts open operations as unknown.
     pub(crate) fn finish(&mut self) {
         for cart in 0..self.carts.list.len() as u32 {
             let (state, mut recorder) = self.cart_and_recorder(cart);
             state.end_all_misses(&mut recorder);
         }
         for slot in self.processes.slots() {
-            if let Slot::Busy(pending) = slot {
+            if let ProcessState::Busy(pending) = slot {
                 self.counts[pending.operation as usize].info_count += 1;
             }
         }
@@ -233,12 +234,12 @@ impl CartChecker {
         (&mut carts.list[cart as usize], Recorder { timeline, found, cart })
     }
 
-    /// The node's number. An unknown one gets the next.
+    /// Interns a node name and returns its index.
     fn node(&mut self, name: &str) -> u32 {
-        let place = self.nodes.iter().position(|node| node == name).unwrap_or_else(|| {
+        let position = self.nodes.iter().position(|node| node == name).unwrap_or_else(|| {
             self.nodes.push(name.to_owned());
             self.nodes.len() - 1
         });
-        place as u32
+        position as u32
     }
 }

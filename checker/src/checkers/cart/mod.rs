@@ -41,16 +41,16 @@ use crate::{
     history::Event,
 };
 
-/// Checks the history of a cart workload. Events of the nemesis are passed over.
+/// Checks the history of a cart workload. Nemesis events are ignored.
 ///
-/// A history that makes no sense (a completion without invocation, a value of another shape) is
-/// unknown, and the result's `error` names the event.
+/// If the history is malformed (for example, a completion has no invocation), the verdict is
+/// unknown and the result's `error` names the event.
 pub fn check<'a>(events: impl IntoIterator<Item = &'a Event>) -> Results {
     check_typed(events.into_iter().map(|event| (event, None)))
 }
 
-/// The same as [`check`], where a typed value beside an event stands for the event's own. It saves
-/// whoever has the operations in memory from making an untyped map of every item.
+/// Like [`check`], but each event may come with a typed value, which is used instead of its `value`
+/// field. Callers with an in-memory history thus avoid building an untyped map for every item.
 pub fn check_typed<'a>(
     events: impl IntoIterator<Item = (&'a Event, Option<&'a CartValue>)>,
 ) -> Results {
@@ -64,9 +64,10 @@ pub fn check_typed<'a>(
     report::report(checker)
 }
 
-/// Checks a history file of either format. A history of JSON lines is not kept in memory.
+/// Checks a history file of either format. JSON lines are streamed.
 ///
-/// A file that cannot be read or is malformed is unknown, and the result's `error` names the line.
+/// If the file is unreadable or malformed, the verdict is unknown and the result's `error` says
+/// why.
 pub fn check_file(path: impl AsRef<Path>) -> Results {
     let path = path.as_ref();
     let results =

@@ -6,17 +6,17 @@ use super::{
     addition::Addition,
     checker::CartChecker,
     results::{Anomaly, Class, Diverged, Results},
-    rules::Findings,
+    rules::Finding,
     state::Cart,
     timeline::Moment,
 };
 use crate::{history::cart::CartOperation, verdict::Verdict};
 
-/// Limit of the anomalies of one class that are described one by one. All are named and counted.
+/// The maximum number of anomalies per class that are described in detail. All are counted.
 const MAX_DESCRIBED: usize = 100;
-/// Limit of the stalest additions that are described.
+/// The maximum number of stale additions that are described in detail.
 const WORST_STALE: usize = 8;
-/// Limit of the unread carts that the error names.
+/// The maximum number of carts that the error message lists.
 const MAX_NAMED: usize = 5;
 
 /// Ends the check and returns its results.
@@ -24,21 +24,21 @@ pub(crate) fn report(mut checker: CartChecker) -> Results {
     checker.finish();
     let mut found = std::mem::take(&mut checker.found);
     let mut recovered = Vec::new();
-    for (place, cart) in checker.carts.list.iter().enumerate() {
+    for (position, cart) in checker.carts.list.iter().enumerate() {
         for addition in 0..cart.additions.len() as u32 {
             let state = &cart.additions[addition as usize];
             let mut add = |class, promised, read| {
-                found.push(Findings { class, cart: place as u32, addition, promised, read });
+                found.push(Finding { class, cart: position as u32, addition, promised, read });
             };
-            if let Some(read) = cart.read_finally.filter(|read| is_lost(state, *read)) {
+            if let Some(read) = cart.last_final_read.filter(|read| is_lost(state, *read)) {
                 add(Class::Lost, state.acknowledged, read);
             } else if let Some((promised, read)) = state.stale {
                 add(Class::Stale, promised, read);
             }
             let failed = state.attempts > 0 && state.attempts == state.failed_attempts;
-            if state.shown && failed {
+            if state.returned && failed {
                 add(Class::Denied, Moment::NEVER, Moment::NEVER);
-            } else if state.shown && state.attempts > 0 && !state.is_acknowledged() {
+            } else if state.returned && state.attempts > 0 && !state.is_acknowledged() {
                 recovered.push(cart.add_id(addition).to_owned());
             }
         }
@@ -46,16 +46,16 @@ pub(crate) fn report(mut checker: CartChecker) -> Results {
     fill(checker, &found, recovered)
 }
 
-/// The addition was acknowledged before a final read, is in no final read, and nobody can have
-/// cancelled it.
-fn is_lost(state: &Addition, read_finally: Moment) -> bool {
-    state.acknowledged < read_finally
-        && !state.shown_finally
+/// Returns whether an addition is lost: it was acknowledged before a final read, no final read
+/// returned it, and it cannot have been cancelled.
+fn is_lost(state: &Addition, last_final_read: Moment) -> bool {
+    state.acknowledged < last_final_read
+        && !state.in_final_read
         && !state.maybe_cancelled
         && state.open_cancels == 0
 }
 
-fn fill(mut checker: CartChecker, found: &[Findings], mut recovered: Vec<String>) -> Results {
+fn fill(mut checker: CartChecker, found: &[Finding], mut recovered: Vec<String>) -> Results {
     recovered.sort_unstable();
     let names = |class| names(&checker, found, class);
     let lost = names(Class::Lost);
@@ -119,7 +119,7 @@ fn count(checker: &CartChecker, which: impl Fn(&Addition) -> bool) -> u64 {
     additions.filter(|state| which(state)).count() as u64
 }
 
-fn names(checker: &CartChecker, found: &[Findings], class: Class) -> Vec<String> {
+fn names(checker: &CartChecker, found: &[Finding], class: Class) -> Vec<String> {
     let mut names: Vec<_> = found
         .iter()
         .filter(|found| found.class == class)
@@ -129,18 +129,18 @@ fn names(checker: &CartChecker, found: &[Findings], class: Class) -> Vec<String>
     names
 }
 
-/// The reason why the verdict would be unknown, if the history has one.
+/// Returns the reason why the history is inconclusive, if it is.
 fn explain(checker: &CartChecker, acknowledged_count: u64, unread: &[u32]) -> Option<String> {
     if acknowledged_count == 0 {
         return Some("no addition was acknowledged".to_owned());
     }
-    let failed = |cart: &&Cart| !cart.failed_finally.is_empty();
+    let failed = |cart: &&Cart| !cart.failed_final_reads.is_empty();
     let failed: Vec<&str> = checker.carts.list.iter().filter(failed).map(|c| &*c.name).collect();
     let unread: Vec<&str> =
         unread.iter().map(|cart| &*checker.carts.list[*cart as usize].name).collect();
     let (carts, what) = match (&unread[..], &failed[..]) {
         ([], []) => return None,
-        ([], failed) => (failed, "have final reads that failed and were not made again"),
+        ([], failed) => (failed, "have final reads that failed and were not retried"),
         (unread, _) => (unread, "have no final read after their last acknowledgement"),
     };
     let named = carts[..carts.len().min(MAX_NAMED)].join(", ");
@@ -148,13 +148,14 @@ fn explain(checker: &CartChecker, acknowledged_count: u64, unread: &[u32]) -> Op
     Some(format!("{} carts {what}: {named}{more}", carts.len()))
 }
 
-/// The carts with an acknowledged addition that no later final read could have shown.
+/// Returns the carts that have no final read after one of their acknowledged additions.
 fn unread(checker: &CartChecker) -> Vec<u32> {
     let unread = |cart: &Cart| {
-        let could_be_shown = |state: &Addition| {
-            state.shown_finally || cart.read_finally.is_some_and(|read| state.acknowledged < read)
+        let is_covered = |state: &Addition| {
+            state.in_final_read
+                || cart.last_final_read.is_some_and(|read| state.acknowledged < read)
         };
-        cart.additions.iter().any(|state| state.is_acknowledged() && !could_be_shown(state))
+        cart.additions.iter().any(|state| state.is_acknowledged() && !is_covered(state))
     };
     let carts = checker.carts.list.iter().enumerate();
     carts.filter(|(_, cart)| unread(cart)).map(|(number, _)| number as u32).collect()
@@ -167,11 +168,11 @@ fn diverged(checker: &CartChecker) -> Vec<Diverged> {
     diverged
 }
 
-/// The differences between the owners' own copies of a cart, if there are any.
+/// Compares the owners' local replicas of a cart, and returns their differences, if any.
 fn differences(checker: &CartChecker, cart: &Cart) -> Option<Diverged> {
     let mut holders: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
     for copy in &cart.copies {
-        for addition in &copy.shown {
+        for addition in &copy.returned {
             let nodes = holders.entry(*addition).or_default();
             if nodes.last() != Some(&copy.node) {
                 nodes.push(copy.node);
@@ -179,7 +180,7 @@ fn differences(checker: &CartChecker, cart: &Cart) -> Option<Diverged> {
         }
     }
     holders.retain(|_, nodes| nodes.len() < cart.copies.len());
-    // A difference beneath what is shown comes up again with a later hint, retry or copy.
+    // Compare digests too: a difference in hidden state can surface after a later merge or retry.
     let digests = cart.copies.iter().filter_map(|copy| Some((copy.node, copy.digest.as_deref()?)));
     let mut digests: BTreeMap<u32, &str> = digests.collect();
     if digests.values().all(|digest| digests.values().next() == Some(digest)) {
@@ -205,7 +206,7 @@ fn differences(checker: &CartChecker, cart: &Cart) -> Option<Diverged> {
     })
 }
 
-fn describe(checker: &CartChecker, found: &Findings) -> Anomaly {
+fn describe(checker: &CartChecker, found: &Finding) -> Anomaly {
     let cart = &checker.carts.list[found.cart as usize];
     Anomaly {
         class: found.class,
@@ -217,10 +218,10 @@ fn describe(checker: &CartChecker, found: &Findings) -> Anomaly {
     }
 }
 
-fn anomalies(checker: &CartChecker, found: &[Findings]) -> Vec<Anomaly> {
+fn anomalies(checker: &CartChecker, found: &[Finding]) -> Vec<Anomaly> {
     let mut described: BTreeMap<Class, usize> = BTreeMap::new();
     let mut anomalies = Vec::new();
-    for found in found.iter().filter(|found| found.class.is_fault()) {
+    for found in found.iter().filter(|found| found.class.is_violation()) {
         let already = described.entry(found.class).or_default();
         if *already < MAX_DESCRIBED {
             anomalies.push(describe(checker, found));
@@ -231,8 +232,8 @@ fn anomalies(checker: &CartChecker, found: &[Findings]) -> Vec<Anomaly> {
     anomalies
 }
 
-fn worst_stale(checker: &CartChecker, found: &[Findings]) -> Vec<Anomaly> {
-    let latency = |found: &&Findings| checker.timeline.between(found.promised, found.read);
+fn worst_stale(checker: &CartChecker, found: &[Finding]) -> Vec<Anomaly> {
+    let latency = |found: &&Finding| checker.timeline.between(found.promised, found.read);
     let mut stale: Vec<_> = found.iter().filter(|found| found.class == Class::Stale).collect();
     stale.sort_by_key(|found| Reverse(latency(found)));
     stale.into_iter().take(WORST_STALE).map(|found| describe(checker, found)).collect()

@@ -1,4 +1,4 @@
-//! Results of the cart checker, with keys named as Jepsen names its own.
+//! Results of the cart checker, with Jepsen-style keys.
 
 use std::collections::BTreeMap;
 
@@ -11,11 +11,11 @@ use crate::verdict::Verdict;
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Results {
-    /// Invalid if anything is lost, resurrected, duplicated, phantom, denied or diverged, or a
-    /// strict read was stale; unknown if the history cannot tell (see `error`).
+    /// Invalid if anything is lost, resurrected, duplicated, phantom, denied or diverged, or if a
+    /// strict read was stale. Otherwise unknown if there is an `error`.
     #[serde(rename = "valid?")]
     pub valid: Verdict,
-    /// Why the verdict is unknown, or would be were it not invalid.
+    /// Why the history is inconclusive. An invalid history can have an error too.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
     /// Additions that clients attempted, each counted once.
@@ -24,70 +24,71 @@ pub struct Results {
     pub acknowledged_count: u64,
     /// The length of `lost`.
     pub lost_count: u64,
-    /// Acknowledged, named by no cancellation that did or may have happened, in no final read.
+    /// Acknowledged additions that no final read returned and that cannot have been cancelled.
     pub lost: Vec<String>,
     /// The length of `resurrected`.
     pub resurrected_count: u64,
-    /// Cancelled with an acknowledgement, and visible in a later final read; or cancelled strictly
-    /// and visible in a later strict read.
+    /// Additions that a final read returned after an acknowledged cancellation, or that a strict
+    /// read returned after a strict one.
     pub resurrected: Vec<String>,
     /// The length of `phantom`.
     pub phantom_count: u64,
-    /// Shown, but never attempted, or never with that sku and quantity in that cart.
+    /// Additions that a read returned but no client attempted with that cart, SKU and quantity.
     pub phantom: Vec<String>,
     /// The length of `duplicated`.
     pub duplicated_count: u64,
-    /// Shown twice in one read.
+    /// Additions that one read returned more than once.
     pub duplicated: Vec<String>,
     /// The length of `denied`.
     pub denied_count: u64,
-    /// Shown although every attempt failed, which means that it never happened.
+    /// Additions that a read returned although every attempt to add them definitely failed.
     pub denied: Vec<String>,
     /// The length of `recovered`.
     pub recovered_count: u64,
-    /// Outcome unknown to its client, found in a read. No fault.
+    /// Additions with an unknown outcome that a read returned. This is not a violation.
     pub recovered: Vec<String>,
     /// The length of `diverged`.
     pub diverged_count: u64,
-    /// Carts of which two owners' own copies differed after quiet.
+    /// Carts whose replicas still differed after the cluster reported convergence.
     pub diverged: Vec<Diverged>,
     /// The length of `stale-strict`.
     pub stale_strict_count: u64,
-    /// Missing from a strict read although a strict write of it had been acknowledged before, or
-    /// from a strict final read although any write of it had.
+    /// Additions that a strict read missed after a strict write had acknowledged them, or that a
+    /// strict final read missed after any acknowledgement.
     pub stale_strict: Vec<String>,
     /// The length of `stale`.
     pub stale_count: u64,
-    /// Not lost, but missing from a read that began after the acknowledgement, or visible in one
-    /// that began after an acknowledged cancellation. Reported only.
+    /// Additions that are not lost, but that a read missed after their acknowledgement or returned
+    /// after an acknowledged cancellation. They do not affect the verdict.
     pub stale: Vec<String>,
     /// The length of `read-your-writes`.
     pub read_your_writes_count: u64,
-    /// Missing from a read of the very process that had been told that it was added. Reported only:
-    /// where both were strict it is `stale-strict` too.
+    /// Additions that a process failed to read after its own acknowledged write. They do not affect
+    /// the verdict, but if both operations were strict they are also in `stale-strict`.
     pub read_your_writes: Vec<String>,
     /// The length of `monotonic-reads`.
     pub monotonic_reads_count: u64,
-    /// Missing from a read of a process whose read of that cart before had shown it. Reported only.
+    /// Additions that a process read once and then missed. They do not affect the verdict.
     pub monotonic_reads: Vec<String>,
     /// The longest time in milliseconds from an acknowledgement to the start of a read that did
-    /// not show its effect; 0 if nothing was stale.
+    /// not check_returned its effect; 0 if nothing was stale.
     pub worst_stale_latency_ms: u64,
-    /// The eight stalest.
+    /// The eight stale additions with the longest staleness.
     pub worst_stale: Vec<Anomaly>,
-    /// The faults that make the history invalid, one by one: at most 100 of each class.
+    /// Details of the anomalies that make the history invalid: at most 100 per class.
     pub anomalies: Vec<Anomaly>,
-    /// The share of writes that were acknowledged, and the longest time in which none was.
+    /// The fraction of acknowledged writes, and the longest write gap.
     pub availability: Availability,
     /// Operations by name and outcome.
     pub ops: BTreeMap<&'static str, OpCounts>,
-    /// Carts in the history.
+    /// The number of carts in the history.
     pub cart_count: u64,
-    /// Carts with acknowledged additions and no final read after them: why the verdict is unknown.
+    /// The number of carts with no final read after an acknowledged addition. Any such cart makes
+    /// the history inconclusive.
     pub unread_count: u64,
 }
 
-/// A cart of which owners' own copies differ.
+/// A cart whose replicas differ.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Diverged {
@@ -95,9 +96,9 @@ pub struct Diverged {
     pub cart: String,
     /// The owners that were read.
     pub nodes: Vec<String>,
-    /// The add_ids that some of them show and some do not, with those that show them.
+    /// The add_ids that only some owners returned, each mapped to those owners.
     pub differing: BTreeMap<String, Vec<String>>,
-    /// The digests of their copies, if these differ: then the copies do, whatever they show.
+    /// Each owner's digest, if the digests differ. This also reveals divergence in hidden state.
     pub digests: BTreeMap<String, String>,
 }
 
@@ -126,8 +127,8 @@ pub enum Class {
 }
 
 impl Class {
-    /// Whether it makes a history invalid.
-    pub(crate) fn is_fault(self) -> bool {
+    /// Returns whether an anomaly of this class makes a history invalid.
+    pub(crate) fn is_violation(self) -> bool {
         match self {
             Self::Lost
             | Self::Resurrected
@@ -140,27 +141,27 @@ impl Class {
     }
 }
 
-/// One addition of a class, with the events that show it.
+/// One anomaly of an addition, with the events that prove it.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Anomaly {
-    /// Its class.
+    /// The kind of anomaly.
     pub class: Class,
     /// The cart's key.
     pub cart: String,
-    /// The addition.
+    /// The id of the affected addition.
     pub add_id: String,
-    /// Index of the event that made the promise: the acknowledgement of the addition or of its
-    /// cancellation, or the failure. None where nothing was promised.
+    /// The index of the event that acknowledged the addition or its cancellation, if the anomaly
+    /// involves one.
     pub promised_index: Option<u64>,
-    /// Index of the event that shows the promise broken: the completion of a read, or, where
-    /// something is missing, its invocation.
+    /// The index of the invocation of the read that reveals the anomaly. Denied additions have
+    /// none.
     pub read_index: Option<u64>,
-    /// Milliseconds between the two, if both have a time.
+    /// Milliseconds from the acknowledgement to the read, if both have timestamps.
     pub latency_ms: Option<u64>,
 }
 
-/// Whether writes (`add`, `cancel`, `change`) were acknowledged.
+/// The availability of writes (`add`, `cancel` and `change`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Availability {
@@ -168,29 +169,29 @@ pub struct Availability {
     pub attempt_count: u64,
     /// Writes that were acknowledged.
     pub ok_count: u64,
-    /// Their ratio, 0 to 1; `None` without attempts.
+    /// `ok_count` divided by `attempt_count`; `None` without attempts.
     pub ok_fraction: Option<f64>,
     /// The longest time in milliseconds without an acknowledgement while writes were attempted;
     /// `None` if the history has no times.
     pub longest_gap_ms: Option<f64>,
 }
 
-/// Operations of one name, by their outcomes.
+/// Operation counts by outcome.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct OpCounts {
-    /// Begun.
+    /// Operations that were invoked.
     pub count: u64,
-    /// Happened.
+    /// Operations that succeeded.
     pub ok_count: u64,
-    /// Did not happen.
+    /// Operations that definitely failed.
     pub fail_count: u64,
-    /// Outcome unknown, those never completed included.
+    /// Operations with an unknown outcome, including those that never completed.
     pub info_count: u64,
 }
 
 impl Results {
-    /// The results about a history that could not be read or makes no sense.
+    /// Returns the results for an unreadable or malformed history.
     pub(crate) fn unreadable(error: String) -> Self {
         Self {
             valid: Verdict::Unknown,

@@ -5,53 +5,53 @@ use super::{
     addition::ReadKind,
     batch::{Batch, NamedItem},
     results::Class,
-    state::{Cart, HeldMiss},
+    state::{Cart, DeferredMiss},
     timeline::{Moment, Timeline},
     tracker::Miss,
 };
 
-/// A fault of an addition.
+/// An anomaly of one addition.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Findings {
+pub(crate) struct Finding {
     pub(crate) class: Class,
     pub(crate) cart: u32,
-    /// Its number in the cart.
+    /// The addition's index in the cart.
     pub(crate) addition: u32,
     pub(crate) promised: Moment,
-    /// The invocation of the read that shows the fault.
+    /// The invocation of the read that reveals the anomaly.
     pub(crate) read: Moment,
 }
 
-/// The faults found so far, and the times by which they are compared.
+/// Records the anomalies of one cart.
 #[derive(Debug)]
 pub(crate) struct Recorder<'a> {
     pub(crate) timeline: &'a Timeline,
-    /// Each addition once in each class.
-    pub(crate) found: &'a mut Vec<Findings>,
+    /// The anomalies found so far, at most one per addition and class.
+    pub(crate) found: &'a mut Vec<Finding>,
     /// The cart that is being checked.
     pub(crate) cart: u32,
 }
 
 impl Recorder<'_> {
-    fn fault(&mut self, class: Class, addition: u32, promised: Moment, read: Moment) {
-        self.found.push(Findings { class, cart: self.cart, addition, promised, read });
+    fn record(&mut self, class: Class, addition: u32, promised: Moment, read: Moment) {
+        self.found.push(Finding { class, cart: self.cart, addition, promised, read });
     }
 }
 
 /// A read that succeeded.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Read {
-    /// Its number among all reads, from 1.
+    /// The 1-based sequence number of this read among all successful reads.
     pub(crate) number: u32,
     pub(crate) invoked: Moment,
-    /// An owner's own copy is never a strict answer.
+    /// Whether the read is strict. A local read never is.
     pub(crate) strict: bool,
     pub(crate) final_read: bool,
     pub(crate) local: bool,
 }
 
 impl Read {
-    /// The kinds of reads that it is.
+    /// Returns every [`ReadKind`] that applies to this read.
     fn kinds(self) -> impl Iterator<Item = ReadKind> {
         ReadKind::ALL.into_iter().filter(move |kind| match kind {
             ReadKind::Any => !self.local,
@@ -62,24 +62,24 @@ impl Read {
 }
 
 impl Cart {
-    /// Notes that a client attempts an addition, and returns its number.
+    /// Records an attempt to add `item`, and returns the addition's index.
     ///
     /// # Errors
-    /// The add_id was attempted before, with another sku or quantity.
+    /// Fails if the add_id was attempted before with another SKU or quantity.
     pub(crate) fn attempt(&mut self, batch: &Batch, item: &NamedItem) -> Result<u32, String> {
         let add_id = batch.text(item.add_id.text);
         let addition = self.intern(item.add_id.hash, add_id);
         let state = &mut self.additions[addition as usize];
-        if state.attempts > 0 && state.terms != item.terms {
-            return Err(format!("add_id {add_id} is attempted again as something else"));
+        if state.attempts > 0 && state.content_hash != item.content_hash {
+            return Err(format!("add_id {add_id} is reused with another sku or quantity"));
         }
         state.attempts += 1;
-        state.terms = item.terms;
+        state.content_hash = item.content_hash;
         Ok(addition)
     }
 
-    /// Begins a cancellation: reads completed from now on need not show what it names, unless it
-    /// fails. Returns the additions' numbers.
+    /// Records the invocation of a cancellation, and returns the indexes of its additions. Reads
+    /// that complete from now on may miss them, unless the cancellation fails.
     pub(crate) fn begin_cancel(
         &mut self,
         batch: &Batch,
@@ -98,7 +98,7 @@ impl Cart {
         cancel
     }
 
-    /// Notes that a write was acknowledged.
+    /// Records that a write was acknowledged.
     pub(crate) fn acknowledge(
         &mut self,
         add: Option<u32>,
@@ -134,7 +134,7 @@ impl Cart {
         }
     }
 
-    /// Notes that a write did not happen.
+    /// Records that a write definitely failed.
     pub(crate) fn fail(&mut self, add: Option<u32>, cancel: &[u32], recorder: &mut Recorder<'_>) {
         if let Some(addition) = add {
             self.additions[addition as usize].failed_attempts += 1;
@@ -148,16 +148,16 @@ impl Cart {
         }
     }
 
-    /// Counts the misses that were held back: no cancellation was the reason of them.
+    /// Records the deferred misses of `addition`, because all its cancellations have failed.
     fn release(&mut self, addition: u32, recorder: &mut Recorder<'_>) {
-        let is_of_it = |held: &mut HeldMiss| held.addition == addition;
-        let released: Vec<_> = self.held.extract_if(.., is_of_it).collect();
-        for HeldMiss { kind, addition, miss } in released {
-            self.note_miss(kind, addition, miss, recorder);
+        let is_match = |deferred: &mut DeferredMiss| deferred.addition == addition;
+        let released: Vec<_> = self.deferred.extract_if(.., is_match).collect();
+        for DeferredMiss { kind, addition, miss } in released {
+            self.record_miss(kind, addition, miss, recorder);
         }
     }
 
-    /// Notes that a write may have happened or may still happen.
+    /// Records that the cancellation of these additions has an unknown outcome.
     pub(crate) fn leave_unknown(&mut self, cancel: &[u32]) {
         for &addition in cancel {
             self.additions[addition as usize].open_cancels -= 1;
@@ -167,13 +167,13 @@ impl Cart {
 
     fn maybe_cancelled(&mut self, addition: u32) {
         self.additions[addition as usize].maybe_cancelled = true;
-        self.held.retain(|held| held.addition != addition);
+        self.deferred.retain(|deferred| deferred.addition != addition);
         for kind in ReadKind::ALL {
             self.expected[kind as usize].leave(kind, addition, &mut self.additions);
         }
     }
 
-    /// Compares what a read showed with what it had to show. Returns the additions that it showed.
+    /// Checks a read's result against the expected additions. Returns the indexes of its additions.
     pub(crate) fn read(
         &mut self,
         batch: &Batch,
@@ -181,36 +181,42 @@ impl Cart {
         read: Read,
         recorder: &mut Recorder<'_>,
     ) -> Vec<u32> {
-        let mut shown = Vec::with_capacity(items.len());
+        let mut returned = Vec::with_capacity(items.len());
         for item in items {
             let addition = self.intern(item.add_id.hash, batch.text(item.add_id.text));
-            self.show(read, addition, item.terms, recorder);
-            shown.push(addition);
+            self.check_returned(read, addition, item.content_hash, recorder);
+            returned.push(addition);
         }
         for kind in read.kinds() {
             let additions = &mut self.additions;
             self.expected[kind as usize].complete_read(kind, read.number, read.invoked, additions);
         }
         if read.final_read {
-            self.read_finally = self.read_finally.max(Some(read.invoked));
+            self.last_final_read = self.last_final_read.max(Some(read.invoked));
         }
-        shown
+        returned
     }
 
-    fn show(&mut self, read: Read, addition: u32, terms: u64, recorder: &mut Recorder<'_>) {
+    fn check_returned(
+        &mut self,
+        read: Read,
+        addition: u32,
+        content_hash: u64,
+        recorder: &mut Recorder<'_>,
+    ) {
         let state = &mut self.additions[addition as usize];
-        if state.shown_in == read.number {
+        if state.returned_in == read.number {
             if !std::mem::replace(&mut state.duplicated, true) {
-                recorder.fault(Class::Duplicated, addition, Moment::NEVER, read.invoked);
+                recorder.record(Class::Duplicated, addition, Moment::NEVER, read.invoked);
             }
             return;
         }
-        state.shown_in = read.number;
-        state.shown = true;
-        state.shown_finally |= read.final_read;
-        let unknown = state.attempts == 0 || state.terms != terms;
+        state.returned_in = read.number;
+        state.returned = true;
+        state.in_final_read |= read.final_read;
+        let unknown = state.attempts == 0 || state.content_hash != content_hash;
         if unknown && !std::mem::replace(&mut state.phantom, true) {
-            recorder.fault(Class::Phantom, addition, Moment::NEVER, read.invoked);
+            recorder.record(Class::Phantom, addition, Moment::NEVER, read.invoked);
         }
         let forbidden = match (read.final_read, read.strict) {
             (true, _) => state.cancelled,
@@ -220,7 +226,7 @@ impl Cart {
         let cancelled = state.cancelled;
         if forbidden < read.invoked {
             if !std::mem::replace(&mut state.resurrected, true) {
-                recorder.fault(Class::Resurrected, addition, forbidden, read.invoked);
+                recorder.record(Class::Resurrected, addition, forbidden, read.invoked);
             }
         } else if cancelled < read.invoked && !read.local {
             self.stale(addition, cancelled, read.invoked, recorder);
@@ -230,31 +236,32 @@ impl Cart {
         }
     }
 
-    /// Ends a time in which an addition was missing, if there was one, and counts it.
+    /// Closes the interval in which reads missed `addition`, if any. The miss is recorded, or
+    /// deferred while a cancellation is in flight.
     fn end_miss(&mut self, kind: ReadKind, addition: u32, recorder: &mut Recorder<'_>) {
         let expected = &mut self.expected[kind as usize];
         let Some(miss) = expected.end_miss(kind, addition, &mut self.additions) else { return };
         if self.additions[addition as usize].open_cancels > 0 {
-            self.held.push(HeldMiss { kind, addition, miss });
+            self.deferred.push(DeferredMiss { kind, addition, miss });
         } else {
-            self.note_miss(kind, addition, miss, recorder);
+            self.record_miss(kind, addition, miss, recorder);
         }
     }
 
-    /// Counts what is missing at the end, unless a cancellation in flight may be the reason.
+    /// Records the misses still open at the end, unless an in-flight cancellation may explain them.
     pub(crate) fn end_all_misses(&mut self, recorder: &mut Recorder<'_>) {
         for addition in 0..self.additions.len() as u32 {
             for kind in ReadKind::ALL {
                 let state = &self.additions[addition as usize];
                 let miss = self.expected[kind as usize].miss(kind, state);
                 if let Some(miss) = miss.filter(|_| state.open_cancels == 0) {
-                    self.note_miss(kind, addition, miss, recorder);
+                    self.record_miss(kind, addition, miss, recorder);
                 }
             }
         }
     }
 
-    fn note_miss(
+    fn record_miss(
         &mut self,
         kind: ReadKind,
         addition: u32,
@@ -267,13 +274,13 @@ impl Cart {
             ReadKind::Strict | ReadKind::Final => {
                 let state = &mut self.additions[addition as usize];
                 if !std::mem::replace(&mut state.stale_strict, true) {
-                    recorder.fault(Class::StaleStrict, addition, promised, read);
+                    recorder.record(Class::StaleStrict, addition, promised, read);
                 }
             }
         }
     }
 
-    /// Notes that a process misses what it wrote itself.
+    /// Records a violation of read-your-writes.
     pub(crate) fn missed_own_write(
         &mut self,
         addition: u32,
@@ -282,11 +289,11 @@ impl Cart {
     ) {
         let state = &mut self.additions[addition as usize];
         if !std::mem::replace(&mut state.own_write_missed, true) {
-            recorder.fault(Class::ReadYourWrites, addition, state.acknowledged, read.invoked);
+            recorder.record(Class::ReadYourWrites, addition, state.acknowledged, read.invoked);
         }
     }
 
-    /// Notes that a process misses what it had seen.
+    /// Records a violation of monotonic reads.
     pub(crate) fn missed_previously_read(
         &mut self,
         addition: u32,
@@ -295,7 +302,7 @@ impl Cart {
     ) {
         let state = &mut self.additions[addition as usize];
         if !std::mem::replace(&mut state.missed_again, true) {
-            recorder.fault(Class::MonotonicReads, addition, state.acknowledged, read.invoked);
+            recorder.record(Class::MonotonicReads, addition, state.acknowledged, read.invoked);
         }
     }
 

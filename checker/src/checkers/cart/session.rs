@@ -13,43 +13,43 @@ use super::{
     state::Cart,
 };
 
-/// For multiplicative hashing.
+/// The multiplier for Fibonacci hashing.
 const HASH_MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// The additions of a cart that a process knows of.
+/// The additions of one cart that a process has written or read.
 #[derive(Debug, Default)]
 struct Session {
-    /// Its own that were acknowledged, and that no read of its own has shown or missed since.
+    /// The process's own acknowledged additions that have not been checked against a read yet.
     written: Vec<u32>,
-    /// Those that its last read of the cart showed.
+    /// The additions that the process's previous read returned.
     seen: Vec<u32>,
 }
 
-/// All sessions, by the numbers of process and cart.
+/// All sessions, keyed by process and cart.
 #[derive(Debug, Default)]
 pub(crate) struct Sessions(HashTable<((u64, u32), Session)>);
 
 impl Sessions {
-    /// Notes that the process was told of its addition's success.
+    /// Records an acknowledged addition in the session of `process`.
     pub(crate) fn wrote(&mut self, process: u64, cart: u32, addition: u32) {
         self.session(process, cart).written.push(addition);
     }
 
-    /// Notes that the process has read these additions, and which ones it missed.
+    /// Checks a read against the session guarantees, and remembers its result.
     pub(crate) fn read(
         &mut self,
         process: u64,
         cart: &mut Cart,
         read: Read,
-        shown: Vec<u32>,
+        returned: Vec<u32>,
         recorder: &mut Recorder<'_>,
     ) {
         let session = self.session(process, recorder.cart);
-        let is_missed = |state: &Addition| state.shown_in != read.number && state.is_due();
-        // Whether it is missed cannot be told while a cancellation is in flight, which may fail.
-        let waits = |state: &Addition| state.shown_in != read.number && state.may_be_due();
+        let is_missed = |state: &Addition| state.returned_in != read.number && state.is_due();
+        // An in-flight cancellation may still fail, so defer the check to the next read.
+        let waits = |state: &Addition| state.returned_in != read.number && state.may_be_due();
         let written = std::mem::take(&mut session.written);
-        let seen = std::mem::replace(&mut session.seen, shown);
+        let seen = std::mem::replace(&mut session.seen, returned);
         for addition in written {
             if is_missed(&cart.additions[addition as usize]) {
                 cart.missed_own_write(addition, read, recorder);
@@ -67,7 +67,8 @@ impl Sessions {
     }
 
     fn session(&mut self, process: u64, cart: u32) -> &mut Session {
-        // The table goes by the lowest bits and the highest: both halves must reach both.
+        // hashbrown uses both the low and the high bits of a hash, so mix both inputs into all
+        // bits.
         let hash = |(process, cart): (u64, u32)| {
             let mixed = (process.rotate_left(32) ^ u64::from(cart)).wrapping_mul(HASH_MULTIPLIER);
             (mixed ^ mixed >> 32).wrapping_mul(HASH_MULTIPLIER)

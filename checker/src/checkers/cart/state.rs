@@ -9,54 +9,54 @@ use super::{
     tracker::{Expected, Miss},
 };
 
-/// The state of one cart. Everything about its additions lies together: an operation touches one
-/// cart only, so it finds most of what it needs in the cache.
+/// The state of one cart. An operation touches only one cart, so storing the additions per cart
+/// gives good cache locality.
 #[derive(Debug)]
 pub(crate) struct Cart {
     pub(crate) hash: NameHash,
     pub(crate) name: Box<str>,
     pub(crate) additions: Vec<Addition>,
     table: HashTable<u32>,
-    /// The number after the one found last. Reads show additions in much the order in which they
-    /// were attempted, so this is probably the next one, and the table need not be searched.
+    /// The index after the last addition that was looked up. Reads return additions roughly in
+    /// insertion order, so trying this index first usually saves a hash lookup.
     next: u32,
-    /// All add_ids, one after the other.
+    /// All add_ids, concatenated.
     names: String,
-    /// The additions that reads must show, for each [`ReadKind`].
+    /// The additions that reads must return, for each [`ReadKind`].
     pub(crate) expected: [Expected; 3],
-    /// Misses that ended while a cancellation was in flight: they count if all of those fail.
-    pub(crate) held: Vec<HeldMiss>,
-    /// The final reads that failed and did not succeed since.
-    pub(crate) failed_finally: Vec<FinalRead>,
+    /// Misses deferred because cancellations were in flight. They count if all of those fail.
+    pub(crate) deferred: Vec<DeferredMiss>,
+    /// The final reads that failed and have not been retried successfully.
+    pub(crate) failed_final_reads: Vec<FinalRead>,
     /// The invocation of the last final read.
-    pub(crate) read_finally: Option<Moment>,
-    /// The last own copy that each owner showed in a final read.
-    pub(crate) copies: Vec<OwnCopy>,
+    pub(crate) last_final_read: Option<Moment>,
+    /// Each owner's replica, from its last local final read.
+    pub(crate) copies: Vec<LocalReplica>,
 }
 
 /// A miss that may be excused by a cancellation in flight.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct HeldMiss {
+pub(crate) struct DeferredMiss {
     pub(crate) kind: ReadKind,
     pub(crate) addition: u32,
     pub(crate) miss: Miss,
 }
 
-/// A final read, by the node that was asked and whether for its own copy.
+/// Identifies a final read by the contacted node and by whether it was a local read.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct FinalRead {
     pub(crate) node: Option<u32>,
     pub(crate) local: bool,
 }
 
-/// An owner's own copy of a cart.
+/// One owner's local replica of a cart.
 #[derive(Debug)]
-pub(crate) struct OwnCopy {
-    /// The owner's number.
+pub(crate) struct LocalReplica {
+    /// The owner's index among the interned node names.
     pub(crate) node: u32,
-    /// The additions that it showed.
-    pub(crate) shown: Vec<u32>,
-    /// Its digest, if the history has it.
+    /// The additions that the local read returned.
+    pub(crate) returned: Vec<u32>,
+    /// The replica's digest, if the history records it.
     pub(crate) digest: Option<Box<str>>,
 }
 
@@ -70,14 +70,14 @@ impl Cart {
             next: 0,
             names: String::new(),
             expected: Default::default(),
-            held: Vec::new(),
-            failed_finally: Vec::new(),
-            read_finally: None,
+            deferred: Vec::new(),
+            failed_final_reads: Vec::new(),
+            last_final_read: None,
             copies: Vec::new(),
         }
     }
 
-    /// The addition's number in this cart. An unknown one gets the next.
+    /// Returns the index of an addition in this cart, inserting it if it is new.
     pub(crate) fn intern(&mut self, hash: NameHash, add_id: &str) -> u32 {
         let Self { additions, table, names, next, .. } = self;
         let same = |number: &u32| additions.get(*number as usize).is_some_and(|a| a.hash == hash);
@@ -93,11 +93,11 @@ impl Cart {
         number
     }
 
-    /// The add_id of an addition.
+    /// Returns the add_id of the addition with this index.
     pub(crate) fn add_id(&self, number: u32) -> &str {
-        let place = number as usize;
-        let start = if place == 0 { 0 } else { self.additions[place - 1].name_end };
-        &self.names[start..self.additions[place].name_end]
+        let position = number as usize;
+        let start = if position == 0 { 0 } else { self.additions[position - 1].name_end };
+        &self.names[start..self.additions[position].name_end]
     }
 }
 
@@ -109,7 +109,7 @@ pub(crate) struct Carts {
 }
 
 impl Carts {
-    /// The cart's number. An unknown one gets the next.
+    /// Returns the index of a cart, inserting it if it is new.
     pub(crate) fn intern(&mut self, hash: NameHash, name: &str) -> u32 {
         let Self { list, table } = self;
         let same = |number: &u32| list[*number as usize].hash == hash;

@@ -10,25 +10,25 @@ use std::{
 use super::{batch::Batch, checker::CartChecker, report, results::Results};
 use crate::format::{Line, Lines, ReadError, json};
 
-/// Bytes of the file in one batch; a longer line makes a longer batch.
+/// The target size of a batch, in bytes. A batch always ends with a complete line.
 const BATCH_BYTES: usize = 1 << 16;
-/// Limit of each parser's batches that wait for the checker.
+/// The maximum number of batches that each parser may queue for the checker.
 const BATCHES_AHEAD: usize = 4;
 
-/// The operations of a batch of lines, and the fault that ended them early. The operations before a
-/// fault are checked first, because they may be at fault themselves.
+/// A parsed batch, and the error that cut it short, if any. The operations before the error are
+/// checked first, because they may contain an earlier error.
 type Parsed = (Batch, Result<(), ReadError>);
 
 /// Checks a history of JSON lines.
 ///
 /// # Errors
-/// The file cannot be read, or a line (the first such) is malformed or makes no sense.
+/// Fails on an I/O error or at the first malformed line.
 pub(super) fn check(reader: impl BufRead + Send) -> Result<Results, ReadError> {
     thread::scope(|scope| {
-        // The parsers hand the file to each other, so that batches come from them in turn.
+        // The parsers pass the reader back and forth, so their batches alternate in file order.
         let (to_first, first) = mpsc::channel();
         let (to_second, second) = mpsc::channel();
-        // It cannot fail: the receiver is here.
+        // The send cannot fail, because the receiver is still in scope.
         let _ = to_first.send(Lines::new(reader));
         let parsers = [(first, to_second), (second, to_first)].map(|(file, next)| {
             let (parsed, batches) = mpsc::sync_channel(BATCHES_AHEAD);
@@ -36,7 +36,7 @@ pub(super) fn check(reader: impl BufRead + Send) -> Result<Results, ReadError> {
             batches
         });
         let mut checker = CartChecker::default();
-        // The first batch that does not come is the end of the file.
+        // A closed channel marks the end of the file.
         for (batch, end) in parsers.iter().cycle().map_while(|batches| batches.recv().ok()) {
             for operation in &batch.operations {
                 checker
@@ -49,7 +49,7 @@ pub(super) fn check(reader: impl BufRead + Send) -> Result<Results, ReadError> {
     })
 }
 
-/// Parses a batch whenever it is this thread's turn, until the file ends or nobody wants more.
+/// Parses a batch whenever this thread gets the reader, until the file ends or the checker stops.
 fn parse_all<R: BufRead>(
     file: &Receiver<Lines<R>>,
     next: &Sender<Lines<R>>,
@@ -83,7 +83,7 @@ fn read_batch(
         let Some(line) = file.read_line(text)? else { break };
         lines.push(line);
     }
-    // Places in a batch have 32 bits.
+    // Offsets within a batch are 32-bit.
     if text.len() > u32::MAX as usize {
         lines.pop();
         return Err(io::Error::other("a line is longer than 4 GiB"));

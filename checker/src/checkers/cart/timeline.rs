@@ -3,7 +3,7 @@
 
 use super::results::Availability;
 
-/// A client's event, by its place in the history among clients' events.
+/// A logical time: the position of an event among the history's client events.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) struct Moment(u32);
 
@@ -12,26 +12,26 @@ impl Moment {
     pub(crate) const NEVER: Self = Self(u32::MAX);
 }
 
-/// Index and time of each moment.
+/// The history index and the timestamp of each [`Moment`].
 #[derive(Debug, Default)]
 pub(crate) struct Timeline {
     events: Vec<(u64, i64)>,
 }
 
 impl Timeline {
-    /// The next moment.
+    /// Appends an event and returns its moment.
     pub(crate) fn push(&mut self, index: u64, time: i64) -> Moment {
         let moment = Moment(self.events.len() as u32);
         self.events.push((index, time));
         moment
     }
 
-    /// The event's index in the history; `None` for never.
+    /// Returns the event's index in the history; `None` for [`Moment::NEVER`].
     pub(crate) fn index(&self, moment: Moment) -> Option<u64> {
         self.events.get(moment.0 as usize).map(|(index, _)| *index)
     }
 
-    /// Nanoseconds from one moment to the other, if both have a time.
+    /// Returns the nanoseconds between two moments, if both have timestamps.
     pub(crate) fn between(&self, from: Moment, to: Moment) -> Option<u64> {
         let (_, from) = self.events.get(from.0 as usize)?;
         let (_, to) = self.events.get(to.0 as usize)?;
@@ -39,29 +39,29 @@ impl Timeline {
     }
 }
 
-/// A gap goes on over the pauses that clients make between operations, not over one in which they
-/// are told to rest.
+/// The longest idle time across which a write gap continues. It covers the clients' think time, but
+/// not a deliberate pause of the workload.
 const RESUMED_WITHIN_NS: i64 = 1_000_000_000;
 
-/// Counts writes, and measures how long none was acknowledged while some were attempted.
+/// Counts writes and measures write gaps: periods with attempts but no acknowledgement.
 #[derive(Debug, Default)]
 pub(crate) struct WriteGaps {
     attempts: u64,
     acknowledged: u64,
     outstanding: u64,
-    /// The time since which writes were attempted and none was acknowledged.
+    /// The start of the current gap.
     waiting_since: Option<i64>,
-    /// The time since which no write is attempted, if the last one was not acknowledged.
+    /// The time at which the last in-flight write ended without an acknowledgement.
     idle_since: Option<i64>,
     last: i64,
     longest: i64,
-    /// Some event has no time.
+    /// Whether any event lacks a timestamp.
     timeless: bool,
 }
 
 impl WriteGaps {
     pub(crate) fn begin(&mut self, time: i64) {
-        self.note_time(time);
+        self.record_time(time);
         self.attempts += 1;
         self.outstanding += 1;
         let idle = self.idle_since.take();
@@ -72,17 +72,16 @@ impl WriteGaps {
     }
 
     pub(crate) fn acknowledge(&mut self, time: i64) {
-        self.note_time(time);
+        self.record_time(time);
         self.acknowledged += 1;
         self.outstanding -= 1;
         self.close(time);
         self.waiting_since = (self.outstanding > 0).then_some(time);
     }
 
-    /// The write failed or its outcome is unknown: the gap goes on if another one is attempted
-    /// soon.
+    /// Records a failed or indeterminate write. The gap continues if another write starts soon.
     pub(crate) fn give_up(&mut self, time: i64) {
-        self.note_time(time);
+        self.record_time(time);
         self.outstanding -= 1;
         if self.outstanding == 0 {
             self.close(time);
@@ -90,7 +89,7 @@ impl WriteGaps {
         }
     }
 
-    /// A gap that is open at the end ends with the last event of a write.
+    /// Returns the availability. A gap that is still open ends at the last write event.
     pub(crate) fn finish(mut self) -> Availability {
         self.close(self.last);
         let known = self.attempts > 0 && !self.timeless;
@@ -103,7 +102,7 @@ impl WriteGaps {
         }
     }
 
-    fn note_time(&mut self, time: i64) {
+    fn record_time(&mut self, time: i64) {
         self.timeless |= time < 0;
         self.last = self.last.max(time);
     }
@@ -126,7 +125,7 @@ mod tests {
         let mut gaps = WriteGaps::default();
         gaps.begin(0);
         gaps.acknowledge(2 * MS);
-        // Nobody asks for a second; the next write takes 5 ms in two attempts.
+        // Clients are idle for a second. The next write then takes 5 ms over two attempts.
         gaps.begin(1_000 * MS);
         gaps.give_up(1_003 * MS);
         gaps.begin(1_004 * MS);

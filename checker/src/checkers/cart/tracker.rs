@@ -12,33 +12,33 @@ use super::{
 };
 use crate::checkers::suffix_max::SuffixMax;
 
-/// The additions of a cart that reads of one kind must show.
+/// The additions of a cart that reads of one kind must return.
 #[derive(Debug, Default)]
 pub(crate) struct Expected {
     additions: Vec<u32>,
-    /// The invocations of the reads that are complete, by their numbers.
+    /// The invocation moments of completed reads, by read number.
     reads: SuffixMax<Moment>,
 }
 
-/// An addition was missing from a read although it had been promised.
+/// An acknowledged addition that reads failed to return.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Miss {
-    /// The acknowledgement of the addition.
+    /// When the addition was acknowledged.
     pub(crate) promised: Moment,
-    /// The invocation of the last read that missed it.
+    /// When the last read that missed it was invoked.
     pub(crate) read: Moment,
 }
 
 impl Expected {
-    /// From now on reads must show this addition.
+    /// Adds `addition` to the list that reads must return.
     pub(crate) fn enter(&mut self, kind: ReadKind, addition: u32, additions: &mut [Addition]) {
         additions[addition as usize].watches[kind as usize] =
             Watch::Expected(self.additions.len() as u32);
         self.additions.push(addition);
     }
 
-    /// Ends and returns the time in which an addition was missing, if it was: a read shows it, or a
-    /// cancellation of it begins.
+    /// Closes and returns the open miss of `addition`, if any. Called when a read returns the
+    /// addition, or when a cancellation of it is invoked.
     pub(crate) fn end_miss(
         &mut self,
         kind: ReadKind,
@@ -52,7 +52,7 @@ impl Expected {
         miss
     }
 
-    /// The miss of an addition that is missing now.
+    /// Returns the open miss of an addition, if it is currently missing.
     pub(crate) fn miss(&self, kind: ReadKind, state: &Addition) -> Option<Miss> {
         match state.watches[kind as usize] {
             Watch::Missing(first) => {
@@ -63,16 +63,16 @@ impl Expected {
         }
     }
 
-    /// From now on no read need show this addition: it is, or may be, cancelled.
+    /// Stops expecting `addition`, because it has been or may have been cancelled.
     pub(crate) fn leave(&mut self, kind: ReadKind, addition: u32, additions: &mut [Addition]) {
         let watch = &mut additions[addition as usize].watches[kind as usize];
-        if let Watch::Expected(place) = std::mem::take(watch) {
-            self.remove(kind, place, additions);
+        if let Watch::Expected(position) = std::mem::take(watch) {
+            self.remove(kind, position, additions);
         }
     }
 
-    /// Completes a read: expected additions that it did not show are missing from now on. What it
-    /// showed has its number in `shown_in`.
+    /// Marks the expected additions that `read` did not return as missing. The caller must have set
+    /// `returned_in` to `read` on those that it did return.
     pub(crate) fn complete_read(
         &mut self,
         kind: ReadKind,
@@ -80,23 +80,23 @@ impl Expected {
         invoked: Moment,
         additions: &mut [Addition],
     ) {
-        let mut place = 0;
-        while let Some(&addition) = self.additions.get(place as usize) {
+        let mut position = 0;
+        while let Some(&addition) = self.additions.get(position as usize) {
             let state = &mut additions[addition as usize];
-            if state.shown_in == read || state.promised(kind) > invoked {
-                place += 1;
+            if state.returned_in == read || state.promised(kind) > invoked {
+                position += 1;
             } else {
                 state.watches[kind as usize] = Watch::Missing(read);
-                self.remove(kind, place, additions);
+                self.remove(kind, position, additions);
             }
         }
         self.reads.push(read, invoked);
     }
 
-    fn remove(&mut self, kind: ReadKind, place: u32, additions: &mut [Addition]) {
-        self.additions.swap_remove(place as usize);
-        if let Some(&moved) = self.additions.get(place as usize) {
-            additions[moved as usize].watches[kind as usize] = Watch::Expected(place);
+    fn remove(&mut self, kind: ReadKind, position: u32, additions: &mut [Addition]) {
+        self.additions.swap_remove(position as usize);
+        if let Some(&moved) = self.additions.get(position as usize) {
+            additions[moved as usize].watches[kind as usize] = Watch::Expected(position);
         }
     }
 }

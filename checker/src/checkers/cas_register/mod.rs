@@ -28,12 +28,12 @@ use crate::{
 
 /// Checks the history of a `cas-register` workload.
 ///
-/// A malformed history is unknown, and the result's `error` names the event.
+/// If the history is malformed, the verdict is unknown and the result's `error` names the event.
 pub fn check(events: &[Event]) -> Results {
     check_stream(events.iter().map(Ok))
 }
 
-/// Checks a history file of either format. A file that cannot be read is unknown.
+/// Checks a history file of either format. If the file cannot be read, the verdict is unknown.
 pub fn check_file(path: impl AsRef<Path>) -> Results {
     let path = path.as_ref();
     let results = match format::open(path) {

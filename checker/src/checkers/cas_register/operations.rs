@@ -21,42 +21,42 @@ pub struct Operation {
     /// The request, with the result of a successful read. It is serialized as text: `cas 1→2`.
     #[serde(serialize_with = "as_text")]
     pub request: Request,
-    /// How it ended.
+    /// How the operation ended.
     pub outcome: Outcome,
-    /// The node that was asked last.
+    /// The last node that the client contacted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
-    /// Its invocation.
+    /// When the operation was invoked.
     pub invoked: Moment,
-    /// Its completion; `None` if the outcome is unknown, because it may then still take effect.
+    /// When it completed; `None` if the outcome is unknown, because it may still take effect.
     pub completed: Option<Moment>,
 }
 
-/// The ways in which an operation ends.
+/// The outcome of an operation.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Outcome {
-    /// It took effect.
+    /// The operation took effect.
     Ok,
-    /// It is a `cas` that observed a value other than `old`.
+    /// A `cas` observed a value other than `old`.
     ConditionFailed,
-    /// It had no effect and observed nothing.
+    /// The operation had no effect and observed nothing.
     Fail,
-    /// It completed with `info`, or not at all.
+    /// The outcome is unknown: the operation completed with `info`, or never completed.
     Info,
 }
 
-/// The place of an event in the history.
+/// The position and time of an event in the history.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Moment {
-    /// The number of events before it.
+    /// The 0-based position in the history.
     pub position: usize,
-    /// Its time; negative if the history has no times.
+    /// The timestamp; negative if the history has none.
     pub time_ns: i64,
 }
 
-/// Pairs the events. The error names the first event that is malformed.
+/// Pairs invocations with completions and groups them by key. Fails at the first malformed event.
 pub(super) fn by_key(
     events: impl Iterator<Item = Result<impl Borrow<Event>, ReadError>>,
 ) -> Result<Keys, String> {
@@ -124,17 +124,17 @@ impl Operation {
         Ok(())
     }
 
-    /// Whether every linearization must contain it.
+    /// Returns whether every linearization must contain this operation.
     pub(super) fn is_definite(&self) -> bool {
         matches!(self.outcome, Outcome::Ok | Outcome::ConditionFailed)
     }
 
-    /// The value that it wrote, or may have written.
+    /// Returns the value that this operation wrote or may have written.
     pub fn written(&self) -> Option<i64> {
         self.request.written().filter(|_| matches!(self.outcome, Outcome::Ok | Outcome::Info))
     }
 
-    /// Whether it completed before `other` began.
+    /// Returns whether this operation completed before `other` was invoked.
     pub fn precedes(&self, other: &Self) -> bool {
         self.completed.is_some_and(|completed| completed < other.invoked)
     }

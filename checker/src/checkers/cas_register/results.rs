@@ -66,7 +66,7 @@ pub struct Violation {
 }
 
 impl Results {
-    /// Checks every key, and reaches the verdict.
+    /// Checks every key and computes the verdict.
     pub(super) fn new(keys: &Keys) -> Self {
         let mut results = Self::empty();
         let mut undecided = None;
@@ -113,7 +113,7 @@ impl Results {
         results
     }
 
-    /// The results about a history that could not be read or is malformed.
+    /// Returns the results for an unreadable or malformed history.
     pub(super) fn unreadable(error: String) -> Self {
         Self { error: Some(error), ..Self::empty() }
     }

@@ -41,7 +41,7 @@ pub(super) enum Finding {
     Undecided(usize),
 }
 
-/// The end of a linearization of the events so far.
+/// The state after one possible linearization of the events so far.
 #[derive(Clone, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
 struct State {
     /// The sum of the [`cost`] of `used`. States are explored in this order, so a state comes
@@ -65,7 +65,7 @@ struct Search<'a> {
     unknown: BTreeMap<Request, usize>,
 }
 
-/// Searches the operations of one key, which are in the order of their invocations.
+/// Searches for a linearization of one key's operations, which must be sorted by invocation.
 pub(super) fn linearize(operations: &[Operation]) -> Finding {
     let mut finding = Finding::Linearizable;
     for width in WIDTHS {
@@ -195,7 +195,7 @@ fn apply(request: Request, value: Option<i64>) -> Option<i64> {
     }
 }
 
-/// Whether a definite operation changes nothing, and has its result if the register holds `value`.
+/// Returns whether `operation` is a read or a failed `cas` whose result is consistent with `value`.
 fn observes(operation: &Operation, value: Option<i64>) -> bool {
     match operation.request {
         Request::Read(read) => read == value,

@@ -8,20 +8,20 @@ use super::{
     timeline::{Operation, Timeline},
 };
 
-/// What the history shows of each table and access key.
+/// The creations and removals of each table and access key in the history.
 pub(super) struct Catalogue<'a> {
     timeline: &'a Timeline,
     tables: BTreeMap<&'a str, Changes<'a>>,
     keys: BTreeMap<&'a str, Changes<'a>>,
 }
 
-/// The operations on one name.
+/// The operations that create or remove one table or access key.
 #[derive(Default)]
 struct Changes<'a> {
     creations: Vec<&'a Operation>,
     /// Deletions or revocations.
     removals: Vec<&'a Operation>,
-    /// The operations whose answers prove that a removal is complete.
+    /// The operations whose responses prove that a removal is complete.
     confirmations: Vec<&'a Operation>,
 }
 
@@ -58,7 +58,7 @@ impl<'a> Catalogue<'a> {
         Self { timeline, tables, keys }
     }
 
-    /// Checks that requests were accepted and refused as their table and access key demand.
+    /// Checks each request's outcome against the state of its table and access key.
     pub(super) fn check(&self, results: &mut Results) {
         for operation in &self.timeline.operations {
             if let Request::UseKey { key } = &operation.request {
@@ -78,13 +78,13 @@ impl<'a> Catalogue<'a> {
         }
     }
 
-    /// The creation of the table that certainly existed from the start of `first` to the end of
-    /// `last`.
+    /// Returns the operation that created the table of `first`, if that table certainly existed
+    /// from the start of `first` to the end of `last`.
     pub(super) fn creation(&self, first: &Operation, last: &Operation) -> Option<&'a Operation> {
         self.table_of(first)?.creation(first, last)
     }
 
-    /// The acknowledged deletion that `creation` followed, if it re-created its table.
+    /// Returns the acknowledged deletion that preceded `creation`, if the table was re-created.
     pub(super) fn deletion_before(&self, creation: &Operation) -> Option<&'a Operation> {
         let mut removals = self.table_of(creation)?.removals.iter().copied();
         removals.rfind(|removal| removal.is_ok() && removal.precedes(creation))
@@ -132,14 +132,15 @@ fn check_existing(
 }
 
 impl<'a> Changes<'a> {
-    /// The creation that no removal can have undone by the end of `last`, if it preceded `first`.
+    /// Returns the last creation before `first`, unless a removal may undo it before `last` ends.
     fn creation(&self, first: &Operation, last: &Operation) -> Option<&'a Operation> {
         let mut creations = self.creations.iter().copied();
         let creation = creations.rfind(|creation| creation.is_ok() && creation.precedes(first))?;
         is_last(creation, &self.removals, last).then_some(creation)
     }
 
-    /// The confirmed removal that no creation can have undone by the end of `request`.
+    /// Returns the last confirmation of a removal before `request`, unless a creation may have
+    /// undone the removal by the end of `request`.
     fn confirmation(&self, request: &Operation) -> Option<&'a Operation> {
         let confirmation = *self.confirmations.iter().rfind(|done| done.precedes(request))?;
         is_last(confirmation, &self.creations, request).then_some(confirmation)

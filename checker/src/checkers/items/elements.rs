@@ -1,5 +1,5 @@
-//! Rules for the contents of items: an element counts once, and stays until an overwrite, an expiry
-//! or the deletion of its table removes it (rules G1, G5 and G6).
+//! Rules for the contents of items: an element is applied exactly once, and stays until an
+//! overwrite, an expiry or the deletion of its table removes it (rules G1, G5 and G6).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -100,7 +100,7 @@ impl Rules<'_> {
         }
     }
 
-    /// Checks that each element which an operation returned was written, and counts once.
+    /// Checks that each returned element was written and appears only once.
     fn check_returned(
         &mut self,
         read: &Operation,
@@ -189,7 +189,8 @@ impl Rules<'_> {
         if !applies {
             return false;
         }
-        // A later edit of an attribute that is gone does not apply, so time alone does not save it.
+        // An edit that needs an existing attribute is a no-op once the attribute is removed, so a
+        // later timestamp alone does not guarantee that its element survives.
         let end_ns = removal.operation.completed.time_ns.max(removal.expiry_ns().unwrap_or(-1));
         let is_later = (added.operation.is_finished() && added.has_read(removal))
             || (!added.write.form.needs_attribute()
@@ -223,14 +224,14 @@ impl Rules<'_> {
         }
     }
 
-    /// The overwrite that certainly removed an element for good.
+    /// Returns an overwrite that has certainly and permanently removed the element, if any.
     fn winning_overwrite<'a>(
         &self,
         item: &Item<'a>,
         added: Written<'_>,
         is_sorted: bool,
     ) -> Option<&'a Operation> {
-        // These leave no marker, so a concurrent copy of the item can bring back what they dropped.
+        // These removals leave no tombstone, so merging a concurrent version can undo them.
         let drops_markers = |removal: &Written<'_>| {
             removal.write.form == Form::Expire
                 || (is_sorted && removal.write.form == Form::DeleteItem)
@@ -239,7 +240,7 @@ impl Rules<'_> {
             return None;
         }
         let wins = |removal: &&Written<'_>| {
-            // These may store nothing, or remove nothing, unless they read what they remove.
+            // These removals are only certain to remove the elements that they have read.
             let needs_to_read =
                 is_sorted || matches!(removal.write.form, Form::RemoveMap | Form::DeleteFromSet);
             let added_ns = added.operation.completed.time_ns;

@@ -28,13 +28,13 @@ use self::{catalogue::Catalogue, timeline::Timeline};
 pub use crate::history::items::{Form, INVALID, NO_KEY, NO_TABLE, Read, Request, Write};
 use crate::{format::read_history, history::Event};
 
-/// The error that the checker allows the cluster's time while no clock is skewed. Nodes estimate
-/// that time over the network, so slow links and paused nodes add to it.
+/// The tolerated error of the cluster time while no clock is skewed. Nodes estimate that time over
+/// the network, so slow links and paused nodes increase the error.
 pub const CLOCK_ERROR_MS: i64 = 10_000;
 
 /// Checks the history of the `items` workload.
 ///
-/// A history that makes no sense is unknown, and the result's `error` names the event.
+/// If the history is malformed, the verdict is unknown and the result's `error` names the event.
 pub fn check(events: &[Event]) -> Results {
     let timeline = match Timeline::new(events) {
         Ok(timeline) => timeline,
@@ -47,7 +47,7 @@ pub fn check(events: &[Event]) -> Results {
     results.conclude()
 }
 
-/// Checks a history file of either format. A file that cannot be read is unknown.
+/// Checks a history file of either format. If the file cannot be read, the verdict is unknown.
 pub fn check_file(path: impl AsRef<Path>) -> Results {
     match read_history(path) {
         Ok(events) => check(&events),

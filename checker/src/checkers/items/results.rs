@@ -12,7 +12,7 @@ use crate::{checkers::cart::OpCounts, history::EventType, verdict::Verdict};
 
 /// The maximum number of anomalies of one class that are listed.
 const MAX_LISTED: u64 = 100;
-/// The kinds of requests beside writes that the workload issues.
+/// The workload's kinds of request other than item writes.
 const OTHER_KINDS: [&str; 9] = [
     "get-item",
     "scan",
@@ -53,7 +53,7 @@ pub struct Results {
 pub enum Class {
     /// A final read misses an acknowledged element that nothing can have removed.
     Lost,
-    /// An element counts twice, or a scan returns an item twice.
+    /// An element was applied twice, or a scan returns an item twice.
     Duplicated,
     /// A read returns an element whose write failed or had not begun.
     Phantom,
@@ -75,22 +75,22 @@ pub enum Class {
 /// The counts of one class.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize)]
 pub struct Tally {
-    /// The elements or requests that could have shown such an anomaly.
+    /// The number of elements or requests that were checked for this anomaly.
     pub checked: u64,
-    /// The anomalies.
+    /// The number of anomalies found.
     pub found: u64,
 }
 
 /// One anomaly, with its explanation.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize)]
 pub struct Anomaly {
-    /// Its class.
+    /// The kind of anomaly.
     pub class: Class,
-    /// What is wrong, in one sentence.
+    /// A one-sentence description.
     pub text: String,
-    /// The operations that made the promise.
+    /// The earlier operations that determine the expected result.
     pub causes: Vec<Step>,
-    /// The operation that broke it.
+    /// The operation whose result reveals the anomaly.
     pub proof: Step,
 }
 
@@ -106,7 +106,7 @@ pub struct Step {
     pub invoked_ns: i64,
     /// The time of its completion.
     pub completed_ns: i64,
-    /// The request and the node that answered.
+    /// A description of the request and the node that served it.
     pub what: String,
 }
 
@@ -134,12 +134,12 @@ impl Results {
         results
     }
 
-    /// The results about a history that could not be read or makes no sense.
+    /// Returns the results for an unreadable or malformed history.
     pub(super) fn unreadable(error: String) -> Self {
         Self { error: Some(error), ..Self::new(&Timeline::default()) }
     }
 
-    /// Counts a case that could have shown an anomaly.
+    /// Counts one case that was checked for `class`.
     pub(super) fn checked(&mut self, class: Class) {
         self.classes.entry(class).or_default().checked += 1;
     }
@@ -160,7 +160,7 @@ impl Results {
         }
     }
 
-    /// Reaches the verdict.
+    /// Sorts the anomalies and computes the verdict.
     pub(super) fn conclude(mut self) -> Self {
         if self.tally(Class::Lost).checked == 0 {
             self.error.get_or_insert_with(|| "no final read had to return an addition".to_owned());
@@ -171,7 +171,7 @@ impl Results {
         self
     }
 
-    /// The counts of one class.
+    /// Returns the counts of one class.
     pub fn tally(&self, class: Class) -> Tally {
         self.classes.get(&class).copied().unwrap_or_default()
     }

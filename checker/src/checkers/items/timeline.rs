@@ -9,18 +9,18 @@ use crate::history::{Event, EventType, Process, Value};
 /// Nanoseconds per millisecond.
 pub(super) const MS: i64 = 1_000_000;
 
-/// A history, prepared for the rules. Positions are those of events in the history.
+/// A history's operations and relevant faults. Positions are indexes into its events.
 #[derive(Debug, Default)]
 pub(super) struct Timeline {
     /// The operations, in the order of their invocations.
     pub(super) operations: Vec<Operation>,
-    /// The quiet points that were reached: where each began and ended.
+    /// The start and end positions of each successful wait for convergence.
     quiet_points: Vec<(usize, usize)>,
-    /// Where a node's clock was skewed.
+    /// The positions at which a node's clock was skewed.
     skews: Vec<usize>,
-    /// Where the clocks of two nodes were first skewed at once, which may be a majority.
+    /// The first position at which two clocks were skewed at once, which may be a majority.
     majority_skewed: Option<usize>,
-    /// Where a node's store was replaced by an older copy, and that node.
+    /// The position and the node of each store rollback.
     rollbacks: Vec<(usize, String)>,
 }
 
@@ -33,7 +33,7 @@ pub(super) struct Operation {
     /// `Info` if it never completed.
     pub(super) outcome: EventType,
     pub(super) error: String,
-    /// The node that was asked last.
+    /// The last node that the client contacted.
     pub(super) node: Option<String>,
     pub(super) is_strict: bool,
     pub(super) is_final: bool,
@@ -41,7 +41,7 @@ pub(super) struct Operation {
     pub(super) completed: Moment,
 }
 
-/// The place of an event.
+/// The position and time of an event in the history.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Moment {
     pub(super) position: usize,
@@ -50,32 +50,32 @@ pub(super) struct Moment {
 }
 
 impl Timeline {
-    /// Pairs the events. The error names the first event that makes no sense.
+    /// Pairs invocations with completions. Fails at the first malformed event.
     pub(super) fn new(events: &[Event]) -> Result<Self, String> {
         let mut timeline = Self::default();
         let mut open = BTreeMap::new();
         for (position, event) in events.iter().enumerate() {
             let Process::Client(process) = event.process else { continue };
-            let senseless = |why: &str| format!("event {}: {why}", event.index);
-            let request = Request::from_event(event).map_err(|why| senseless(&why))?;
+            let malformed = |why: &str| format!("event {}: {why}", event.index);
+            let request = Request::from_event(event).map_err(|why| malformed(&why))?;
             let moment = Moment { position, time_ns: event.time };
             if event.event_type == EventType::Invoke {
                 if open.insert(process, timeline.operations.len()).is_some() {
-                    return Err(senseless("its process is still busy"));
+                    return Err(malformed("its process is still busy"));
                 }
                 timeline.operations.push(Operation::invoke(process, request, event, moment));
                 continue;
             }
             let invoked = open.remove(&process).map(|at| &mut timeline.operations[at]);
             let operation = invoked.filter(|invoked| invoked.request.kind() == request.kind());
-            let operation = operation.ok_or_else(|| senseless("it completes no invocation"))?;
+            let operation = operation.ok_or_else(|| malformed("it completes no invocation"))?;
             operation.complete(request, event, moment);
         }
-        timeline.note_faults(events);
+        timeline.record_faults(events);
         Ok(timeline)
     }
 
-    fn note_faults(&mut self, events: &[Event]) {
+    fn record_faults(&mut self, events: &[Event]) {
         let mut quiet_began = None;
         let mut skewed: Vec<&Value> = Vec::new();
         for (position, event) in events.iter().enumerate() {
@@ -159,17 +159,17 @@ impl Operation {
         self.outcome == EventType::Ok
     }
 
-    /// Whether it may have taken effect by the end of `other`.
+    /// Returns whether this operation may have taken effect by the end of `other`.
     pub(super) fn may_affect(&self, other: &Self) -> bool {
         self.outcome != EventType::Fail && self.invoked.position < other.completed.position
     }
 
-    /// Whether it completed before `other` began.
+    /// Returns whether this operation completed before `other` was invoked.
     pub(super) fn precedes(&self, other: &Self) -> bool {
         self.completed.position < other.invoked.position
     }
 
-    /// Whether it succeeded in its only attempt, so that nothing of it is still in flight.
+    /// Returns whether this operation succeeded without retries, so no attempt is still in flight.
     pub(super) fn is_finished(&self) -> bool {
         self.is_ok() && !matches!(&self.request, Request::Write(write) if write.retried)
     }

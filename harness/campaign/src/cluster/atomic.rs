@@ -10,16 +10,17 @@ use crate::cluster::CallError;
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub enum AtomicAction {
-    /// Reads the value. The answer is [`Answer::Value`](super::Answer::Value).
+    /// Reads the value. Returns [`CallResponse::Value`](super::CallResponse::Value).
     Read,
-    /// Sets the value. The answer is [`Answer::Written`](super::Answer::Written).
+    /// Sets the value. Returns [`CallResponse::Written`](super::CallResponse::Written).
     Write(i64),
-    /// Compare-and-set. The answer is that of a write, or
-    /// [`Answer::ConditionFailed`](super::Answer::ConditionFailed) if the value is not `old`.
+    /// Compare-and-set. Returns the same response as a write, or
+    /// [`CallResponse::ConditionFailed`](super::CallResponse::ConditionFailed) if the value is not
+    /// `old`.
     Cas {
-        /// The expected value, which a missing key does not have.
+        /// The expected value. A missing key never matches.
         old: i64,
-        /// The value that replaces it.
+        /// The new value.
         new: i64,
     },
 }
@@ -38,7 +39,7 @@ impl AtomicAction {
     /// Decodes a register's value; `None` stands for a missing key.
     ///
     /// # Errors
-    /// The bytes are not a decimal integer.
+    /// Fails if the bytes are not a decimal integer.
     pub fn decode(stored: Option<&[u8]>) -> Result<Option<i64>, CallError> {
         let parse = |bytes| {
             let text = String::from_utf8_lossy(bytes);

@@ -1,4 +1,4 @@
-//! A fake cluster for tests: one map in memory that all nodes share, with flaws to choose from.
+//! A fake cluster for tests: one in-memory map shared by all nodes, with configurable bugs.
 
 use std::{
     cell::{Cell, RefCell},
@@ -11,26 +11,26 @@ use cartwheel_checker::cart::Item;
 use futures::future::LocalBoxFuture;
 
 use crate::{
-    cluster::{Action, Answer, AtomicAction, Call, CallError, Cluster, OwnCopy},
+    cluster::{Action, AtomicAction, Call, CallError, CallResponse, Cluster, LocalCopy},
     fault::{Fault, NodeNumber},
 };
 
-/// The flaws of a cluster. The default is a sound one.
+/// The bugs of a fake cluster; none by default.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Flaws {
-    /// Every n-th write is acknowledged and forgotten.
+    /// Every n-th write is acknowledged but not stored.
     pub(crate) forgets_every: Option<u64>,
-    /// Every n-th write happens, and its client gets no answer.
+    /// Every n-th write takes effect, but its client gets no response.
     pub(crate) silent_every: Option<u64>,
-    /// This node's own copy always looks empty.
+    /// This node's local copy always reads as empty.
     pub(crate) empty_copy: Option<NodeNumber>,
-    /// The last node, no owner, still owes a copy.
+    /// The last node, a non-owner, has a pending handoff.
     pub(crate) owes: bool,
-    /// The last node, no owner, still holds a copy that it does not owe.
+    /// The last node, a non-owner, keeps a copy without a pending handoff.
     pub(crate) keeps: bool,
-    /// This node's own copy shows what the others show, and has another digest.
+    /// This node's local copy has the same contents as the others, but a different digest.
     pub(crate) odd_copy: Option<NodeNumber>,
-    /// Until a cart is read with a quorum of its own, only the first node holds it.
+    /// Only the first node stores a cart until it is read with an explicit quorum.
     pub(crate) under_replicated: bool,
     /// The cluster never settles.
     pub(crate) unsettled: bool,
@@ -40,19 +40,18 @@ pub(crate) struct Flaws {
     pub(crate) refuses_cas: bool,
 }
 
-/// The number of owners of each key: the first nodes.
+/// The replication factor. The lowest-numbered members own every key.
 const OWNERS: usize = 3;
 
-/// A register.
 #[derive(Clone, Debug, Default)]
 struct Register {
-    /// The number of its writes.
+    /// The number of writes so far.
     writes: u64,
-    /// Its value or siblings, each with the number of its write.
+    /// The siblings, each with the sequence number of its write.
     values: Vec<(u64, Vec<u8>)>,
 }
 
-/// The cluster. Its clock is the real one.
+/// An in-memory [`Cluster`] that runs in real time.
 pub(crate) struct FakeCluster {
     members: RefCell<BTreeSet<NodeNumber>>,
     flaws: Flaws,
@@ -67,10 +66,10 @@ pub(crate) struct FakeCluster {
     /// Membership changes that are not completed yet.
     changing: Cell<u64>,
     changed: Cell<u64>,
-    /// The disks lost since the cluster was last settled, and the highest such number.
+    /// The number of disks lost since the cluster was last settled.
     lost: Cell<usize>,
     pub(crate) max_lost: Cell<usize>,
-    /// The nodes that were asked after the first change.
+    /// The nodes that received requests after the second fault began.
     pub(crate) asked: RefCell<BTreeSet<NodeNumber>>,
 }
 
@@ -94,7 +93,6 @@ impl FakeCluster {
         }
     }
 
-    /// Changes a cart.
     fn change(&self, key: &str, cancel: &[String], add: Option<Item>) {
         let mut carts = self.carts.borrow_mut();
         let cart = carts.entry(key.to_owned()).or_default();
@@ -102,7 +100,8 @@ impl FakeCluster {
         cart.extend(add.map(|item| (item.add_id.clone(), item)));
     }
 
-    /// Puts a value beside those that the context does not cover. A context is a number of writes.
+    /// Stores a value, keeping the siblings that `context` does not cover. A context is the
+    /// register's write count.
     fn put(&self, key: &str, context: Option<Vec<u8>>, value: Vec<u8>) {
         let mut registers = self.registers.borrow_mut();
         let register = registers.entry(key.to_owned()).or_default();
@@ -114,17 +113,17 @@ impl FakeCluster {
     }
 
     /// Executes an atomic operation on a register.
-    fn atomic(&self, key: &str, action: AtomicAction) -> Result<Answer, CallError> {
+    fn atomic(&self, key: &str, action: AtomicAction) -> Result<CallResponse, CallError> {
         let mut registers = self.registers.borrow_mut();
         let values = &mut registers.entry(key.to_owned()).or_default().values;
         let current = values.first().map(|(_, value)| &value[..]);
         if action == AtomicAction::Read {
-            return AtomicAction::decode(current).map(Answer::Value);
+            return AtomicAction::decode(current).map(CallResponse::Value);
         }
         if self.flaws.refuses_cas && matches!(action, AtomicAction::Cas { .. }) {
             return Err(CallError::new(true, "refused"));
         }
-        let Some(new) = action.new_value(current) else { return Ok(Answer::ConditionFailed) };
+        let Some(new) = action.new_value(current) else { return Ok(CallResponse::ConditionFailed) };
         self.writes.set(self.writes.get() + 1);
         if !self.is_every(self.flaws.forgets_every) {
             *values = vec![(0, new)];
@@ -132,21 +131,21 @@ impl FakeCluster {
         if self.is_every(self.flaws.silent_every) {
             return Err(CallError::new(false, "silence"));
         }
-        Ok(Answer::Written)
+        Ok(CallResponse::Written)
     }
 
-    /// The node's own copy behind what was shown.
-    fn own_copy(&self, call: &Call, shown: impl Debug) -> OwnCopy {
+    /// Returns the metadata of a local read that returned `shown`.
+    fn local_copy(&self, call: &Call, shown: impl Debug) -> LocalCopy {
         let odd = self.flaws.odd_copy.is_some() && call.node == self.flaws.odd_copy;
         let last = call.node.is_some() && call.node == self.members.borrow().last().copied();
-        OwnCopy {
+        LocalCopy {
             digest: format!("{shown:?}{}", if odd { " and more" } else { "" }),
             is_stored: self.is_owner(call) || (last && self.flaws.keeps),
             owes: u8::from(last && self.flaws.owes),
         }
     }
 
-    /// Whether the call goes to an owner of the key that holds it by now.
+    /// Whether the call's node is an owner that already stores the key.
     fn is_owner(&self, call: &Call) -> bool {
         let late = self.flaws.under_replicated && !self.repaired.borrow().contains(&call.key);
         let members = self.members.borrow();
@@ -176,9 +175,9 @@ impl Cluster for FakeCluster {
         0
     }
 
-    fn call(&self, call: Call) -> LocalBoxFuture<'_, Result<Answer, CallError>> {
+    fn call(&self, call: Call) -> LocalBoxFuture<'_, Result<CallResponse, CallError>> {
         Box::pin(async move {
-            // Others get their turn between the halves of a read-modify-write.
+            // Let other clients run between the read and the write of a read-modify-write.
             tokio::task::yield_now().await;
             let local = matches!(call.action, Action::ReadLocal);
             if self.begun.get() > 1 {
@@ -195,8 +194,8 @@ impl Cluster for FakeCluster {
                     let cart = carts.get(&call.key).filter(|_| !empty);
                     let items: Vec<Item> =
                         cart.map(|cart| cart.values().cloned().collect()).unwrap_or_default();
-                    let copy = local.then(|| self.own_copy(&call, &items));
-                    Ok(Answer::Cart { items, copy })
+                    let copy = local.then(|| self.local_copy(&call, &items));
+                    Ok(CallResponse::Cart { items, copy })
                 }
                 Action::Read | Action::ReadLocal => {
                     let registers = self.registers.borrow();
@@ -204,14 +203,14 @@ impl Cluster for FakeCluster {
                     let Register { writes, values } = register.cloned().unwrap_or_default();
                     let values: Vec<_> = values.into_iter().map(|(_, value)| value).collect();
                     let context = Some(vec![(writes >> 8) as u8, writes as u8]);
-                    let copy = local.then(|| self.own_copy(&call, &values));
-                    Ok(Answer::Register { values, context, copy })
+                    let copy = local.then(|| self.local_copy(&call, &values));
+                    Ok(CallResponse::Register { values, context, copy })
                 }
                 Action::Atomic(action) => self.atomic(&call.key, action),
                 write @ (Action::Change { .. } | Action::Put { .. }) => {
                     self.writes.set(self.writes.get() + 1);
                     if self.is_every(self.flaws.forgets_every) {
-                        return Ok(Answer::Written);
+                        return Ok(CallResponse::Written);
                     }
                     match write {
                         Action::Change { cancel, add } => self.change(&call.key, &cancel, add),
@@ -221,7 +220,7 @@ impl Cluster for FakeCluster {
                     if self.is_every(self.flaws.silent_every) {
                         return Err(CallError::new(false, "silence"));
                     }
-                    Ok(Answer::Written)
+                    Ok(CallResponse::Written)
                 }
             }
         })
@@ -262,12 +261,12 @@ impl Cluster for FakeCluster {
 
     fn unsettled<'a>(
         &'a self,
-        _within: Duration,
+        _timeout: Duration,
         _tell: &'a mut dyn FnMut(&[String]),
     ) -> LocalBoxFuture<'a, Vec<String>> {
         Box::pin(async move {
             if self.changing.get() > 0 || self.flaws.unsettled {
-                return vec!["a change is under way".to_owned()];
+                return vec!["a change is in progress".to_owned()];
             }
             self.lost.set(0);
             Vec::new()
@@ -297,7 +296,7 @@ impl Cluster for FakeCluster {
         Box::pin(async move { Ok(self.members.borrow().iter().copied().take(OWNERS).collect()) })
     }
 
-    fn mishaps(&self) -> Vec<String> {
+    fn unexpected_errors(&self) -> Vec<String> {
         Vec::new()
     }
 }

@@ -19,51 +19,49 @@ pub use atomic::AtomicAction;
 
 use crate::fault::{Fault, NodeNumber};
 
-/// A cluster that takes requests, is disturbed, and is healed.
+/// A cluster that serves requests and supports fault injection.
 pub trait Cluster {
-    /// The present members, in order, as far as the harness knows. Clients talk to these.
+    /// Returns the current members known to the harness, sorted. Clients connect only to these.
     fn members(&self) -> Vec<NodeNumber>;
 
-    /// The time since the campaign began, on a clock that only goes forward.
+    /// Returns the monotonic time since the campaign started.
     fn now(&self) -> Duration;
 
     /// Waits until [`Cluster::now`] is `at`.
     fn sleep_until(&self, at: Duration) -> LocalBoxFuture<'_, ()>;
 
-    /// How far the wall clocks of some clients are ahead now, in milliseconds; behind if negative.
+    /// Returns the current offset of skewed client clocks, in milliseconds; positive if ahead.
     fn clients_clock_ms(&self) -> i64;
 
-    /// Executes one operation for a client. Takes little longer than the call's timeout.
-    fn call(&self, call: Call) -> LocalBoxFuture<'_, Result<Answer, CallError>>;
+    /// Executes one client operation. Returns at most shortly after the call's timeout.
+    fn call(&self, call: Call) -> LocalBoxFuture<'_, Result<CallResponse, CallError>>;
 
-    /// Begins a fault, known by `id` until it ends. Returns whether it changed anything.
+    /// Starts a fault, identified by `id` until it ends. Returns whether it had any effect.
     ///
     /// # Errors
-    /// The cluster could not be disturbed in this way: the campaign cannot go on.
+    /// Fails if the fault cannot be injected, which aborts the campaign.
     fn begin<'a>(&'a self, id: usize, fault: &'a Fault)
     -> LocalBoxFuture<'a, anyhow::Result<bool>>;
 
-    /// Ends the fault with this `id`, if it was begun.
+    /// Ends the fault `id`, if it is active.
     ///
     /// # Errors
-    /// The fault could not be healed.
+    /// Fails if the fault cannot be healed.
     fn end(&self, id: usize) -> LocalBoxFuture<'_, anyhow::Result<()>>;
 
-    /// Moves on what faults have begun and what takes its time: stages membership changes until
-    /// a node takes them, ends nodes that have drained, restarts one node after the other. To be
-    /// called again and again.
+    /// Advances long-running faults: retries membership changes until a node accepts them, stops
+    /// drained nodes, and continues rolling restarts. Must be called periodically.
     ///
     /// # Errors
-    /// Something of this could not be done: the campaign cannot go on.
+    /// Fails if one of these steps fails, which aborts the campaign.
     fn poll(&self) -> LocalBoxFuture<'_, anyhow::Result<()>>;
 
-    /// Waits until the cluster is settled: no membership change staged or under way, no node
-    /// that drains, one opinion on the layout, no hint owed, no tree that differs. `on_wait` is
-    /// given the reasons for waiting whenever they change. Returns those that are left after
-    /// `within`.
+    /// Waits until the cluster is settled: all nodes agree on the layout, and there are no pending
+    /// membership changes, draining nodes, hints or differing Merkle trees. Calls `on_wait`
+    /// whenever the reasons for waiting change, and returns those that remain after `timeout`.
     fn unsettled<'a>(
         &'a self,
-        within: Duration,
+        timeout: Duration,
         on_wait: &'a mut dyn FnMut(&[String]),
     ) -> LocalBoxFuture<'a, Vec<String>>;
 
@@ -73,30 +71,30 @@ pub trait Cluster {
     /// Ends all faults that are active.
     ///
     /// # Errors
-    /// One could not be healed.
+    /// Fails if a fault cannot be healed.
     fn heal(&self) -> LocalBoxFuture<'_, anyhow::Result<()>>;
 
-    /// Waits until every node that is to run answers.
+    /// Waits until every node that should be running responds.
     ///
     /// # Errors
-    /// One does not.
+    /// Fails if a node does not respond in time.
     fn ready(&self) -> LocalBoxFuture<'_, anyhow::Result<()>>;
 
     /// The owners of a key.
     ///
     /// # Errors
-    /// No layout is known.
+    /// Fails if the layout is unknown.
     fn owners<'a>(
         &'a self,
         bucket: &'a str,
         key: &'a str,
     ) -> LocalBoxFuture<'a, anyhow::Result<Vec<NodeNumber>>>;
 
-    /// Nodes that ended although no fault ended them, each with its last log lines.
-    fn mishaps(&self) -> Vec<String>;
+    /// Describes the nodes that exited unexpectedly, each with its last log lines.
+    fn unexpected_errors(&self) -> Vec<String>;
 
-    /// The ids of the nodes' processes on this machine that no fault has paused, which are watched
-    /// for stalls. `None` if they are not known at the moment.
+    /// Returns the PIDs of the local node processes to monitor for stalls, excluding paused ones.
+    /// `None` if they are currently unknown.
     fn running_pids(&self) -> Option<Vec<u32>> {
         None
     }
@@ -111,10 +109,9 @@ pub trait Cluster {
 /// One operation of a client.
 #[derive(Clone, Debug)]
 pub struct Call {
-    /// The node that is asked first; `None` leaves the choice to the client library, which takes an
-    /// owner.
+    /// The node to try first; with `None`, the client library picks an owner.
     pub node: Option<NodeNumber>,
-    /// Whether no other node is asked if that one fails.
+    /// Whether failover to other nodes is disabled.
     pub only: bool,
     /// The bucket.
     pub bucket: String,
@@ -122,9 +119,9 @@ pub struct Call {
     pub key: String,
     /// The action.
     pub action: Action,
-    /// Whether only owners count.
+    /// Whether to use a strict quorum, which counts only owners.
     pub strict: bool,
-    /// The quorum of answers or copies; `None` is the bucket's default.
+    /// The read or write quorum; `None` uses the bucket's default.
     pub quorum: Option<u8>,
     /// The timeout.
     pub timeout: Duration,
@@ -135,16 +132,16 @@ pub struct Call {
 pub enum Action {
     /// Read from a quorum.
     Read,
-    /// Read the asked node's own copy.
+    /// Read the contacted node's local copy.
     ReadLocal,
-    /// Cancel additions of a cart, and make one.
+    /// Cancel cart additions, and optionally add an item.
     Change {
         /// The add_ids of the additions to cancel.
         cancel: Vec<String>,
         /// The new addition.
         add: Option<Item>,
     },
-    /// Replace what the context covers.
+    /// Write a value that supersedes the versions covered by the context.
     Put {
         /// The context of the read that this put follows.
         context: Option<Vec<u8>>,
@@ -155,24 +152,24 @@ pub enum Action {
     Atomic(AtomicAction),
 }
 
-/// The answer to an operation that happened.
+/// The response to a completed operation.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub enum Answer {
-    /// A cart.
+pub enum CallResponse {
+    /// The contents of a cart.
     Cart {
-        /// Its additions.
+        /// The live additions.
         items: Vec<Item>,
-        /// The copy that was read, if it was one node's own.
-        copy: Option<OwnCopy>,
+        /// The replica's metadata, for a local read.
+        copy: Option<LocalCopy>,
     },
-    /// A register.
+    /// The contents of a register.
     Register {
-        /// Its value, or siblings.
+        /// The value, or several siblings.
         values: Vec<Vec<u8>>,
-        /// The context that a put of their resolution hands back.
+        /// The causal context to pass to the next put.
         context: Option<Vec<u8>>,
-        /// The copy that was read, if it was one node's own.
-        copy: Option<OwnCopy>,
+        /// The replica's metadata, for a local read.
+        copy: Option<LocalCopy>,
     },
     /// The write is acknowledged.
     Written,
@@ -182,32 +179,32 @@ pub enum Answer {
     ConditionFailed,
 }
 
-/// A node's own copy of a key, beside what that shows to clients.
+/// Metadata of a node's local copy of a key.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct OwnCopy {
-    /// The hash of all that nodes exchange of it, cancellations included.
+pub struct LocalCopy {
+    /// The hash of the replicated object, including cancellations.
     pub digest: String,
     /// Whether the node stores anything for the key.
     pub is_stored: bool,
-    /// How many owners lack it as far as the node knows.
+    /// The number of owners to which the node must still hand off the copy.
     pub owes: u8,
 }
 
-/// Why an operation did not happen, or is not known to have happened.
+/// The error of an operation that failed or whose outcome is unknown.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("{message}")]
 pub struct CallError {
-    /// Whether it is certain that nothing happened and nothing will.
+    /// Whether the operation definitely had no effect and never will.
     pub definite: bool,
-    /// The time of the newest add_id that is refused as too old, in milliseconds since 1970, if
-    /// that is why: the addition is to be made anew with a newer one.
+    /// The reap floor in milliseconds since 1970, if the `add_id` was refused as too old. The
+    /// client should retry with an id above it.
     pub floor_ms: Option<u64>,
-    /// The reason, for people.
+    /// A human-readable message.
     pub message: String,
 }
 
 impl CallError {
-    /// An error that no newer add_id repairs.
+    /// Creates an error without a reap floor.
     pub fn new(definite: bool, message: impl Into<String>) -> Self {
         Self { definite, floor_ms: None, message: message.into() }
     }

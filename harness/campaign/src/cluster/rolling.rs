@@ -4,71 +4,71 @@ use std::{collections::VecDeque, time::Duration};
 
 use crate::fault::{Build, NodeNumber};
 
-/// Timeout of one node, after which the next one begins all the same.
-const DONE_WITHIN: Duration = Duration::from_secs(15);
+/// The per-node timeout, after which the job moves on to the next node.
+const NODE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A job that nodes do one after the other.
+/// A job that runs on one node at a time.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Job {
-    /// It restarts, and is done when it serves.
+    /// Restart the node and wait until it serves.
     Restart,
-    /// It restarts on this binary, and is done when it serves.
+    /// Restart the node on this binary and wait until it serves.
     Switch(Build),
-    /// It carries through its reap rounds.
+    /// Run garbage collection on the node.
     Reap {
-        /// The least age of cancelled additions that are reaped.
+        /// The minimum age of the cancelled additions to reap.
         older_than: Duration,
     },
 }
 
-/// A job that goes from node to node.
+/// The progress of a rolling job.
 #[derive(Debug)]
 pub struct Rolling {
     job: Job,
-    left: VecDeque<NodeNumber>,
-    /// The node that began last, and when.
+    remaining: VecDeque<NodeNumber>,
+    /// The node on which the job is running, and its start time.
     busy: Option<(NodeNumber, Duration)>,
 }
 
 /// The next step of a rolling job.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Next {
-    /// See whether this node is done.
+    /// Check whether this node has finished.
     Check(NodeNumber),
-    /// Have this node begin.
+    /// Start the job on this node.
     Begin(NodeNumber),
-    /// Nothing: all nodes have had their turns.
+    /// No nodes remain.
     Nothing,
 }
 
 impl Rolling {
-    /// A job for these nodes, in this order.
+    /// Creates a job that visits `nodes` in order.
     pub fn new(job: Job, nodes: &[NodeNumber]) -> Self {
-        Self { job, left: nodes.iter().copied().collect(), busy: None }
+        Self { job, remaining: nodes.iter().copied().collect(), busy: None }
     }
 
-    /// The job.
+    /// Returns the job that each node runs.
     pub fn job(&self) -> Job {
         self.job
     }
 
-    /// The next step at this time, on the cluster's clock.
+    /// Returns the next step at cluster time `now`.
     pub fn next(&mut self, now: Duration) -> Next {
         match self.busy {
-            Some((node, since)) if now < since + DONE_WITHIN => Next::Check(node),
+            Some((node, since)) if now < since + NODE_TIMEOUT => Next::Check(node),
             Some(_) | None => {
                 self.busy = None;
-                self.left.pop_front().map_or(Next::Nothing, Next::Begin)
+                self.remaining.pop_front().map_or(Next::Nothing, Next::Begin)
             }
         }
     }
 
-    /// Notes that a node has begun.
+    /// Records that the job has started on `node`.
     pub fn begun(&mut self, node: NodeNumber, now: Duration) {
         self.busy = Some((node, now));
     }
 
-    /// Notes that a node is done.
+    /// Records that the job has finished on `node`.
     pub fn done(&mut self, node: NodeNumber) {
         self.busy = self.busy.filter(|(busy, _)| *busy != node);
     }
@@ -78,7 +78,7 @@ impl Rolling {
 mod tests {
     use std::time::Duration;
 
-    use super::{DONE_WITHIN, Job, Next, Rolling};
+    use super::{Job, NODE_TIMEOUT, Next, Rolling};
     use crate::fault::NodeNumber;
 
     #[test]
@@ -96,7 +96,7 @@ mod tests {
         rolling.begun(n1, now);
         rolling.done(n2);
         assert_eq!(rolling.next(now), Next::Check(n1));
-        assert_eq!(rolling.next(now + DONE_WITHIN), Next::Begin(n3));
-        assert_eq!(rolling.next(now), Next::Nothing, "it did not begin: it was down");
+        assert_eq!(rolling.next(now + NODE_TIMEOUT), Next::Begin(n3));
+        assert_eq!(rolling.next(now), Next::Nothing, "a node that never started is skipped");
     }
 }

@@ -23,29 +23,29 @@ use futures::{
 };
 
 use crate::{
-    cluster::{Action, CallError, OwnCopy},
+    cluster::{Action, CallError, LocalCopy},
     driver::{Campaign, Clients, plan::majority},
     fault::NodeNumber,
     history::{Invocation, LiveAddition},
     workload::{CallOptions, Shown},
 };
 
-/// The time between two checks of what is not quiet yet.
+/// The interval between convergence checks.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
-/// How often a final read is tried.
+/// The maximum number of attempts of a final read.
 const FINAL_TRIES: usize = 5;
-/// How often a cart is checked before an addition counts as under-replicated: a copy may be on its
-/// way from a node that was read last to one that was read first.
+/// The number of checks before an addition counts as under-replicated. Nodes are read one by one,
+/// so a single check can miss a copy that is being handed off.
 const REPLICATION_CHECKS: usize = 3;
-/// The number of carts that a complaint names.
+/// The maximum number of carts or reasons listed in an error.
 pub(super) const MAX_NAMED: usize = 5;
 
-/// How the cluster ended.
+/// The outcome of the final phase.
 #[derive(Debug)]
 pub struct FinalPhase {
-    /// Why the history cannot tell whether the promise was kept; empty if it can.
+    /// The reasons why the history is inconclusive, if any.
     pub missing: Vec<String>,
-    /// The time from healing to quiet.
+    /// The time from healing until the cluster was quiet.
     pub quiet_after: Option<Duration>,
     /// The number of acknowledged additions that were on fewer nodes than their quorum before any
     /// read with r = n; `None` if that is not known.
@@ -56,12 +56,12 @@ pub struct FinalPhase {
 struct FinalRead {
     cart: String,
     node: NodeNumber,
-    /// Whether it reads the node's own copy, and not a quorum through the node.
+    /// Whether this is a local read instead of a quorum read through the node.
     local: bool,
 }
 
 impl FinalPhase {
-    /// A final phase that shows nothing, for these reasons.
+    /// Returns an inconclusive outcome with the given reasons.
     pub fn unknown(missing: Vec<String>) -> Self {
         Self { missing, quiet_after: None, under_replicated: None }
     }
@@ -82,8 +82,8 @@ impl Campaign<'_> {
         read().await
     }
 
-    /// Heals the cluster, waits for quiet and takes the final reads. `processes` are the clients'
-    /// last.
+    /// Heals the cluster, waits for convergence and runs the final reads. `processes` holds each
+    /// client's current process id.
     pub(super) async fn final_phase(&self, processes: &[u64], clients: &Clients<'_>) -> FinalPhase {
         let Campaign { cluster, plan, recorder, stop, .. } = *self;
         let interrupted =
@@ -100,7 +100,7 @@ impl Campaign<'_> {
             Some(Ok(())) => {}
         }
         let deadline = healed + plan.quiet_within;
-        // Before hints are handed over and owners made equal.
+        // Count before hinted handoff and repair hide the missing copies.
         let Some(under_replicated) = stop.unless(self.count_under_replicated()).await else {
             return interrupted();
         };
@@ -124,8 +124,8 @@ impl Campaign<'_> {
         }
     }
 
-    /// A quiet point, while no client works and no fault is active. Returns what is not quiet if
-    /// that takes too long.
+    /// Waits for convergence at a quiet point, while clients are paused and no fault is active. On
+    /// timeout, returns the reasons why the cluster is not quiet.
     pub(super) async fn quiet_point(&self) -> Vec<String> {
         let deadline = self.cluster.now() + self.plan.quiet_within;
         match self.cluster.ready().await {
@@ -134,8 +134,8 @@ impl Campaign<'_> {
         }
     }
 
-    /// Waits until the cluster is settled and every cart quiet. Returns what is not after the
-    /// deadline.
+    /// Waits until the cluster is settled and every cart has converged. Returns the problems that
+    /// remain at the deadline.
     async fn wait_for_quiet(&self, deadline: Duration) -> Vec<String> {
         let unsettled = self.wait_until_settled(deadline).await;
         if !unsettled.is_empty() || !self.plan.workload.has_carts() {
@@ -162,16 +162,16 @@ impl Campaign<'_> {
             if self.cluster.now() >= deadline {
                 let seconds = self.plan.quiet_within.as_secs();
                 unsettled.truncate(MAX_NAMED);
-                unsettled.insert(0, format!("members not at rest within {seconds} s"));
+                unsettled.insert(0, format!("cluster not settled within {seconds} s"));
                 return unsettled;
             }
             self.cluster.sleep_until(self.cluster.now() + CHECK_EVERY).await;
         }
     }
 
-    /// The number of acknowledged additions that are on fewer nodes than they were acknowledged
-    /// for. `None` if a node's own copy cannot be read, or if disks were lost or members changed:
-    /// copies are moved and repaired then.
+    /// Counts the acknowledged additions that are on fewer nodes than their write quorum. Returns
+    /// `None` if a local copy cannot be read, or if the schedule loses disks or changes members,
+    /// which legitimately moves copies.
     async fn count_under_replicated(&self) -> Option<u64> {
         let mut faults = self.plan.schedule.faults.iter().map(|planned| &planned.fault);
         let is_opaque = !self.plan.workload.has_carts() || self.cluster.is_black_box();
@@ -196,7 +196,7 @@ impl Campaign<'_> {
         counts.into_iter().sum()
     }
 
-    /// Keeps those of a cart's additions that are on too few nodes now.
+    /// Returns the `additions` that are still on too few nodes.
     async fn retain_under_replicated(
         &self,
         cart: &str,
@@ -204,7 +204,7 @@ impl Campaign<'_> {
     ) -> Option<Vec<LiveAddition>> {
         let mut copies = Vec::new();
         for node in self.cluster.members() {
-            copies.push(self.own_copy(cart, node).await.ok()?.0.items);
+            copies.push(self.local_copy(cart, node).await.ok()?.0.items);
         }
         additions.retain(|addition| {
             let shows = |items: &&Vec<Item>| items.iter().any(|i| i.add_id == addition.add_id);
@@ -215,37 +215,37 @@ impl Campaign<'_> {
         Some(additions)
     }
 
-    /// Reads a node's own copy of a cart: what it shows, and what is stored.
-    async fn own_copy(&self, cart: &str, node: NodeNumber) -> Result<(Shown, OwnCopy), String> {
+    /// Reads the contents and metadata of a node's local copy of a cart.
+    async fn local_copy(&self, cart: &str, node: NodeNumber) -> Result<(Shown, LocalCopy), String> {
         let workload = self.plan.workload;
         let options = self.options(Some(node));
         let shown = workload.show(self.cluster, cart, Action::ReadLocal, options).await;
-        let mut shown = shown.map_err(|error| format!("own copy of {node}: {error}"))?;
+        let mut shown = shown.map_err(|error| format!("local copy of {node}: {error}"))?;
         let copy = shown.copy.take();
-        Ok((shown, copy.ok_or_else(|| format!("{node} does not say what it stores"))?))
+        Ok((shown, copy.ok_or_else(|| format!("{node} returned no replica metadata"))?))
     }
 
     async fn wait_for_quiet_carts(&self, deadline: Duration) -> Vec<String> {
-        // What a client has given up may be under way for as long as the client would have waited.
+        // A request that its client abandoned may stay in progress for one more timeout.
         self.cluster.sleep_until(self.cluster.now() + self.plan.timeout).await;
         let mut unquiet = self.recorder.carts();
         loop {
             let checks = unquiet.into_iter().map(|cart| async {
-                let complaint = self.check_quiet(&cart).await.err();
-                complaint.map(|complaint| (cart, complaint))
+                let problem = self.check_quiet(&cart).await.err();
+                problem.map(|problem| (cart, problem))
             });
-            let complaints: Vec<_> = stream::iter(checks)
+            let problems: Vec<_> = stream::iter(checks)
                 .buffer_unordered(self.plan.concurrency as usize)
                 .filter_map(std::future::ready)
                 .collect()
                 .await;
-            if complaints.is_empty() {
+            if problems.is_empty() {
                 return Vec::new();
             }
             if self.cluster.now() >= deadline {
-                return not_quiet(&complaints, self.plan.quiet_within);
+                return not_quiet(&problems, self.plan.quiet_within);
             }
-            unquiet = complaints.into_iter().map(|(cart, _)| cart).collect();
+            unquiet = problems.into_iter().map(|(cart, _)| cart).collect();
             self.cluster.sleep_until(self.cluster.now() + CHECK_EVERY).await;
         }
     }
@@ -262,13 +262,13 @@ impl Campaign<'_> {
         self.cluster.call(call).await.map_err(|error| format!("r=n: {error}"))?;
         let mut first: Option<(NodeNumber, String)> = None;
         for node in self.cluster.members() {
-            let (_, copy) = self.own_copy(cart, node).await?;
+            let (_, copy) = self.local_copy(cart, node).await?;
             if copy.owes > 0 {
-                return Err(format!("{node} still owes its copy to {} owners", copy.owes));
+                return Err(format!("{node} has a pending handoff to {} owners", copy.owes));
             }
             if !owners.contains(&node) {
                 if copy.is_stored {
-                    return Err(format!("{node}, no owner, still holds a copy"));
+                    return Err(format!("non-owner {node} still stores a copy"));
                 }
                 continue;
             }
@@ -299,8 +299,8 @@ impl Campaign<'_> {
         Ok(())
     }
 
-    /// Reads every cart from every owner's own copy and, strictly, through every node. Returns the
-    /// reads that are missing.
+    /// Reads every cart locally from each owner, and with a strict quorum through each node.
+    /// Returns messages for the reads that failed.
     async fn read_everything(&self, processes: &[u64]) -> Vec<String> {
         let mut reads = Vec::new();
         let mut missing = Vec::new();
@@ -383,10 +383,10 @@ impl Campaign<'_> {
     }
 }
 
-fn not_quiet(complaints: &[(String, String)], within: Duration) -> Vec<String> {
-    let seconds = within.as_secs();
-    let mut missing = vec![format!("{} carts not quiet within {seconds} s", complaints.len())];
-    let named = complaints.iter().take(MAX_NAMED);
-    missing.extend(named.map(|(cart, complaint)| format!("{cart}: {complaint}")));
+fn not_quiet(problems: &[(String, String)], timeout: Duration) -> Vec<String> {
+    let seconds = timeout.as_secs();
+    let mut missing = vec![format!("{} carts not quiet within {seconds} s", problems.len())];
+    let named = problems.iter().take(MAX_NAMED);
+    missing.extend(named.map(|(cart, problem)| format!("{cart}: {problem}")));
     missing
 }

@@ -1,5 +1,5 @@
-//! The gate that clients pass before each operation. At a quiet point it is shut, and the
-//! campaign's clock stands still.
+//! The gate that clients pass before each operation. It closes at quiet points, which also pauses
+//! the campaign's clock.
 
 use std::{
     cell::{Cell, RefCell},
@@ -18,7 +18,7 @@ pub struct Gate {
     /// `watch` wakes them in random order.
     waiters: RefCell<Vec<Sender<()>>>,
     paused_for: Cell<Duration>,
-    /// How long the clock has waited for clients that lag.
+    /// The total delay added to the campaign's clock for slow clients.
     lag: Cell<Duration>,
 }
 
@@ -54,7 +54,7 @@ impl Gate {
         }
     }
 
-    /// Opens the gate after it was shut for this long.
+    /// Opens the gate, and adds `shut_for` to the time that the clock was paused.
     pub(super) fn open(&self, shut_for: Duration) {
         self.paused_for.set(self.paused_for.get() + shut_for);
         self.is_shut.set(false);
@@ -68,7 +68,7 @@ impl Gate {
         }
     }
 
-    /// How long the clock has stood still so far. Everything planned happens that much later.
+    /// Returns the total time that the clock has been paused, by which the schedule is shifted.
     pub fn paused_for(&self) -> Duration {
         self.paused_for.get() + self.lag.get()
     }
@@ -79,7 +79,7 @@ impl Gate {
         let _ = woken.await;
     }
 
-    /// Dropping a sender wakes its receiver.
+    /// Wakes all waiters by dropping their senders.
     fn wake(&self) {
         self.waiters.take();
     }

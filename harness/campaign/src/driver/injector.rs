@@ -8,23 +8,23 @@ use crate::{
     schedule::{Act, TimedAct},
 };
 
-/// The nemesis at work.
+/// Executes a fault schedule against a cluster.
 pub(super) struct Injector<'a> {
     campaign: &'a Campaign<'a>,
     began: Duration,
     injected: Injected,
 }
 
-/// The work of the injector.
+/// The outcome of executing a schedule.
 #[derive(Debug, Default)]
 pub(super) struct Injected {
-    /// How many faults of each nemesis changed something, by its name.
+    /// The number of faults that took effect, by nemesis name.
     pub(super) faults: BTreeMap<&'static str, u64>,
     /// The number of quiet points that were reached.
     pub(super) quiet_points: u64,
-    /// What was not quiet at quiet points.
+    /// The reasons why a quiet point was not reached.
     pub(super) unsettled: Vec<String>,
-    /// Why it could not go on.
+    /// The error that aborted the schedule, if any.
     pub(super) failed: Option<String>,
 }
 
@@ -49,8 +49,8 @@ impl<'a> Injector<'a> {
         self.injected
     }
 
-    /// Waits for an act's time. Nothing waits for clients while a fault lasts: it may be what holds
-    /// them up.
+    /// Waits until an action is due. While a fault is active, the schedule does not wait for slow
+    /// clients, because the fault may be blocking them.
     async fn until_due(&self, after: Duration) {
         let Campaign { cluster, gate, recorder, .. } = *self.campaign;
         if recorder.faults().iter().any(|interval| interval.to.is_none()) {
@@ -69,8 +69,8 @@ impl<'a> Injector<'a> {
     async fn act(&mut self, timed: TimedAct) -> anyhow::Result<()> {
         let (id, begins) = match timed.act {
             Act::Quiet => {
-                // If one was not reached the next would not be either, and the verdict is unknown
-                // already.
+                // After a missed quiet point, skip the others: they would time out too, and the
+                // verdict is already unknown.
                 if self.injected.unsettled.is_empty() {
                     self.pause_until_quiet().await;
                 }
@@ -80,7 +80,7 @@ impl<'a> Injector<'a> {
             Act::End(id) => (id, false),
         };
         let fault = &self.campaign.plan.schedule.faults[id].fault;
-        // After a quiet point that was not reached no more disks may be lost.
+        // A missed quiet point does not reset the fault budget, so lose no further disks.
         if fault.cost().disks > 0 && !self.injected.unsettled.is_empty() {
             return Ok(());
         }
@@ -111,7 +111,7 @@ impl<'a> Injector<'a> {
         Ok(())
     }
 
-    /// A quiet point: clients pause until the cluster is quiet.
+    /// Pauses the clients until the cluster is quiet.
     async fn pause_until_quiet(&mut self) {
         let Campaign { cluster, recorder, stop, gate, .. } = *self.campaign;
         let began = cluster.now();
@@ -126,9 +126,9 @@ impl<'a> Injector<'a> {
         recorder.nemesis(now, "quiet", if reached { "reached" } else { "not reached" });
         self.injected.quiet_points += u64::from(reached);
         let at = now.saturating_sub(self.began).as_secs();
-        let complaints = unsettled.unwrap_or_default().into_iter();
-        let complaints = complaints.map(|why| format!("quiet point at {at} s: {why}"));
-        self.injected.unsettled.extend(complaints);
+        let reasons = unsettled.unwrap_or_default().into_iter();
+        let reasons = reasons.map(|why| format!("quiet point at {at} s: {why}"));
+        self.injected.unsettled.extend(reasons);
         gate.open(now.saturating_sub(began));
     }
 }

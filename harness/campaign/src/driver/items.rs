@@ -1,4 +1,4 @@
-//! The driver's part in the `items` workload: its setup, its clients' requests and its final reads.
+//! The driver of the `items` workload: setup, client requests and final reads.
 
 use std::cell::RefCell;
 
@@ -16,7 +16,7 @@ use crate::{
     workload::items::{Delivery, ItemApi, ItemGenerator, Routing, SHARED_TABLES},
 };
 
-/// The stream of the seed that the generator draws from.
+/// The label of the generator's random stream.
 const GENERATOR: u64 = 0x17e5;
 
 /// The state that the clients of the `items` workload share.
@@ -34,8 +34,8 @@ impl<'a> Items<'a> {
         Self { campaign, api, generator: RefCell::new(generator) }
     }
 
-    /// Creates the shared tables and their first items, and waits until these are settled: strict
-    /// reads must return them from then on. The error says what went wrong.
+    /// Creates the shared tables and their initial items, and waits for convergence so that strict
+    /// reads must return them.
     pub(super) async fn set_up(&self) -> Result<(), Vec<String>> {
         let Campaign { cluster, plan, recorder, .. } = *self.campaign;
         let routing = Routing { timeout: plan.quiet_within, ..self.only_at(NodeNumber(0)) };
@@ -52,12 +52,11 @@ impl<'a> Items<'a> {
         Ok(())
     }
 
-    /// Executes the next request as `process`, whose own node is in `route`. Returns whether its
-    /// outcome is known.
+    /// Executes the next request as `process`, using `route`. Returns whether the outcome is known.
     pub(super) async fn operate(&self, process: u64, route: (Option<NodeNumber>, bool)) -> bool {
         let Campaign { cluster, plan, .. } = *self.campaign;
         let (request, script) = self.generator.borrow_mut().next(cluster.now());
-        // The step of a script is one attempt at a random node.
+        // A scripted step is sent to a random node, without failover.
         let route = if script.is_some() { (None, true) } else { route };
         let members = cluster.members();
         let routing = self.generator.borrow_mut().route(&request, &members, route, plan.timeout);
@@ -71,8 +70,8 @@ impl<'a> Items<'a> {
         error.is_none_or(|error| error.definite)
     }
 
-    /// Scans the shared tables through every node, and each other table through one. Returns the
-    /// reads that are missing.
+    /// Scans the shared tables through every node, and each other table through one. Returns
+    /// messages for the scans that failed.
     pub(super) async fn read_everything(&self, process: u64) -> Vec<String> {
         let members = self.campaign.cluster.members();
         let shared = members.iter().flat_map(|node| SHARED_TABLES.map(|it| (it.to_owned(), node)));
@@ -109,7 +108,7 @@ impl<'a> Items<'a> {
         let reply = self.api.execute(request, routing).await;
         invocation.node = Some(reply.node.to_string());
         let (outcome, request, error) = match &reply.result {
-            Ok(answered) => (EventType::Ok, answered, None),
+            Ok(completed) => (EventType::Ok, completed, None),
             Err(error) if error.definite => (EventType::Fail, request, Some(&*error.message)),
             Err(error) => (EventType::Info, request, Some(&*error.message)),
         };

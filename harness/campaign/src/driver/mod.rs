@@ -55,19 +55,19 @@ const POLL_EVERY: Duration = Duration::from_millis(200);
 
 /// The state that clients, nemesis and final phase share.
 pub struct Campaign<'a> {
-    /// The cluster.
+    /// The cluster under test.
     pub cluster: &'a dyn Cluster,
     /// The cluster's DynamoDB API, if the workload uses it.
     pub item_api: Option<&'a dyn ItemApi>,
-    /// The plan.
+    /// The workload settings and fault schedule.
     pub plan: &'a CampaignPlan,
-    /// The history.
+    /// Records the history.
     pub recorder: &'a Recorder,
-    /// The early stop.
+    /// The signal that ends the campaign early.
     pub stop: &'a Stop,
-    /// The gate that clients pass.
+    /// Pauses the clients at quiet points.
     pub gate: &'a Gate,
-    /// The wall clock at the cluster's time 0, since 1970.
+    /// The Unix time that corresponds to cluster time zero.
     pub epoch: Duration,
 }
 
@@ -79,18 +79,18 @@ enum Clients<'a> {
     Registers(Registers<'a>),
 }
 
-/// What the driver observed during one campaign.
+/// The driver's observations from one campaign.
 #[derive(Debug)]
 pub struct Run {
-    /// How many faults of each nemesis changed something, by its name.
+    /// The number of faults that took effect, by nemesis name.
     pub faults: BTreeMap<&'static str, u64>,
     /// The number of completed membership changes, by name.
     pub completed: BTreeMap<&'static str, u64>,
     /// The number of quiet points that were reached.
     pub quiet_points: u64,
-    /// The final phase.
+    /// The outcome of the final phase.
     pub final_phase: FinalPhase,
-    /// Which binary each node ran. Whoever started the nodes fills it in.
+    /// The binaries that each node ran. Filled in by the harness, which starts the nodes.
     pub node_versions: Option<Versions>,
     /// The timing of every request, if the plan has an SLA.
     pub samples: Samples,
@@ -99,7 +99,7 @@ pub struct Run {
 }
 
 impl Run {
-    /// Of a campaign that ended before it did anything.
+    /// Returns the empty run of a campaign that ended before its workload started.
     pub fn nothing(final_phase: FinalPhase) -> Self {
         let faults = BTreeMap::new();
         let completed = BTreeMap::new();
@@ -116,7 +116,7 @@ impl Run {
 }
 
 impl Campaign<'_> {
-    /// Works on the cluster as planned, and polls it meanwhile.
+    /// Runs the campaign, polling the cluster concurrently.
     ///
     /// The future is boxed so that the driver is compiled once, and not in every calling crate.
     pub fn drive(&self) -> LocalBoxFuture<'_, Run> {
@@ -193,8 +193,8 @@ impl Campaign<'_> {
         }
     }
 
-    /// The cluster's time at which something is due that was planned for `after` the beginning. If
-    /// that has come by `now` and clients lag behind their additions, it is put off.
+    /// Returns the cluster time of an event planned for `after` the start. If the event is due but
+    /// too few additions have been acknowledged, delays the campaign's clock first.
     pub(super) fn due(&self, began: Duration, after: Duration, now: Duration) -> Duration {
         let Self { plan, gate, recorder, .. } = self;
         let due = || began + after + gate.paused_for();
@@ -206,7 +206,7 @@ impl Campaign<'_> {
         due()
     }
 
-    /// Polls the cluster until that fails.
+    /// Polls the cluster periodically, and returns the first error.
     async fn poll(&self) -> anyhow::Error {
         loop {
             if let Err(error) = self.cluster.poll().await {

@@ -1,4 +1,4 @@
-//! Planned operations: what clients do, as data, so that it can be saved, replayed and shrunk.
+//! Planned operations: client requests as data that can be saved, replayed and shrunk.
 
 use std::fmt;
 
@@ -11,13 +11,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::{cluster::AtomicAction, fault::NodeNumber, workload::Workload};
 
-/// One operation of a client on a register or a cart. One that changes nothing in a cart reads it.
+/// One client operation on a register or a cart. With neither `cancel` nor `add`, a cart is read.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct PlannedOperation {
-    /// When it begins, in microseconds since the clients began.
+    /// The start time, in microseconds since the workload started.
     pub at_us: u64,
-    /// The client, one of those that work at the same time.
+    /// The index of the client.
     pub thread: u64,
     /// In a cas workload, the register's key and the operation on it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -25,31 +25,31 @@ pub struct PlannedOperation {
     /// The cart; empty in a cas workload.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub cart: String,
-    /// The add_ids of the additions that go.
+    /// The ids of the additions to cancel.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cancel: Vec<String>,
-    /// The addition that comes: its add_id, article and quantity.
+    /// The item to add, as `add_id`, SKU and quantity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub add: Option<(String, String, u32)>,
-    /// Whether only owners count.
+    /// Whether to use a strict quorum.
     #[serde(default, skip_serializing_if = "is_false")]
     pub strict: bool,
-    /// The node that is asked first; `None` leaves the choice to the client library.
+    /// The node to try first; with `None`, the client library chooses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<NodeNumber>,
-    /// Whether no other node is asked after it.
+    /// Whether failover to other nodes is disabled.
     #[serde(default, skip_serializing_if = "is_false")]
     pub only: bool,
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde asks for it so")]
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde requires this signature")]
 fn is_false(value: &bool) -> bool {
     !value
 }
 
 impl PlannedOperation {
-    /// The operations that a history tells of, without the final reads. Of `threads` clients the
-    /// last ones are `pinned_clients`: they ask one node and no other.
+    /// Extracts the operations from a history, except the final reads. The last `pinned_clients` of
+    /// the `threads` clients do not fail over.
     pub fn of_history(events: &[Event], threads: u64, pinned_clients: u64) -> Vec<Self> {
         let operation = |event: &Event| {
             let Process::Client(process) = event.process else { return None };
@@ -80,7 +80,7 @@ impl PlannedOperation {
         events.iter().filter_map(operation).collect()
     }
 
-    /// The operation on a cart, as the checker knows it.
+    /// Returns the cart operation in the checker's format.
     pub(super) fn value(&self) -> CartValue {
         let Self { cart, cancel, add, .. } = self.clone();
         let item = add.map(|(add_id, sku, quantity)| Item { add_id, sku, quantity });
@@ -105,7 +105,7 @@ fn register_operation(event: &Event) -> Option<(i64, AtomicAction)> {
 }
 
 impl fmt::Display for PlannedOperation {
-    /// `client 3 adds 2 milk to cart-1 at n2, strictly`.
+    /// Formats as `client 3 reads cart-1 at n2, strictly`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { thread, cart, cancel, add, .. } = self;
         write!(f, "client {thread} ")?;

@@ -1,4 +1,4 @@
-//! The driver's part in the cas workloads: the clients' operations, and the final reads.
+//! The driver of the cas workloads: client operations and final reads.
 
 use std::{
     cell::RefCell,
@@ -11,7 +11,7 @@ use cartwheel_checker::{
 };
 
 use crate::{
-    cluster::{Action, Answer, AtomicAction, CallError},
+    cluster::{Action, AtomicAction, CallError, CallResponse},
     driver::{Campaign, final_phase::MAX_NAMED},
     fault::NodeNumber,
     history::Invocation,
@@ -22,7 +22,7 @@ use crate::{
     },
 };
 
-/// The stream of the seed that the generator draws from.
+/// The label of the generator's random stream.
 const GENERATOR: u64 = 0xca5;
 
 /// The state that the clients of a cas workload share.
@@ -31,7 +31,7 @@ pub(super) struct Registers<'a> {
     generator: RefCell<CasGenerator>,
     /// The keys of all operations so far.
     keys: RefCell<BTreeSet<i64>>,
-    /// The number of successful operations before the final reads, by their `f`.
+    /// The number of successful operations before the final reads, by operation name.
     successes: RefCell<BTreeMap<&'static str, u64>>,
 }
 
@@ -44,8 +44,8 @@ impl<'a> Registers<'a> {
         Self { campaign, generator, keys: RefCell::default(), successes: RefCell::new(successes) }
     }
 
-    /// Executes the next operation as `process`, whose own node is in `route`. Returns whether its
-    /// outcome is known.
+    /// Executes the next operation as `process`, using `route`. Returns whether the outcome is
+    /// known.
     pub(super) async fn operate(&self, process: u64, route: (Option<NodeNumber>, bool)) -> bool {
         let thread = process % self.campaign.plan.concurrency;
         let (key, action) = self.generator.borrow_mut().next(thread);
@@ -85,7 +85,8 @@ impl<'a> Registers<'a> {
         })
     }
 
-    /// Reads every key once, through the nodes in turn. Returns the reads that are missing.
+    /// Reads every key once, round-robin over the nodes. Returns messages for the reads that
+    /// failed.
     pub(super) async fn read_everything(&self, process: u64) -> Vec<String> {
         let keys = self.keys.take().into_iter();
         let mut missing = Vec::new();
@@ -126,23 +127,28 @@ impl<'a> Registers<'a> {
         let options =
             CallOptions { node, only, strict: false, r: plan.r, w: plan.w, timeout: plan.timeout };
         let result = match (action, self.call(key, action, options).await) {
-            (AtomicAction::Read, Ok(Answer::Value(value))) => Ok((value, Request::Read(value))),
-            (AtomicAction::Write(new) | AtomicAction::Cas { new, .. }, Ok(Answer::Written)) => {
-                Ok((Some(new), request))
+            (AtomicAction::Read, Ok(CallResponse::Value(value))) => {
+                Ok((value, Request::Read(value)))
             }
-            (AtomicAction::Cas { .. }, Ok(Answer::ConditionFailed)) => {
+            (
+                AtomicAction::Write(new) | AtomicAction::Cas { new, .. },
+                Ok(CallResponse::Written),
+            ) => Ok((Some(new), request)),
+            (AtomicAction::Cas { .. }, Ok(CallResponse::ConditionFailed)) => {
                 Err(CallError::new(true, CONDITION_FAILED))
             }
-            (_, Ok(answer)) => Err(CallError::new(false, format!("unexpected answer {answer:?}"))),
-            // A read changes no value, whatever became of it.
+            (_, Ok(response)) => {
+                Err(CallError::new(false, format!("unexpected response {response:?}")))
+            }
+            // A read cannot change the value, so its failure is always definite.
             (AtomicAction::Read, Err(error)) => Err(CallError { definite: true, ..error }),
             (_, Err(error)) => Err(error),
         };
-        let (current, answered) = result.inspect_err(|error| {
+        let (current, completed) = result.inspect_err(|error| {
             let outcome = if error.definite { EventType::Fail } else { EventType::Info };
             record(outcome, request, Some(&error.message));
         })?;
-        record(EventType::Ok, answered, None);
+        record(EventType::Ok, completed, None);
         self.generator.borrow_mut().observed(key, current);
         if !invocation.final_read {
             *self.successes.borrow_mut().entry(request.f()).or_default() += 1;
@@ -155,7 +161,7 @@ impl<'a> Registers<'a> {
         key: i64,
         action: AtomicAction,
         options: CallOptions,
-    ) -> Result<Answer, CallError> {
+    ) -> Result<CallResponse, CallError> {
         let Campaign { cluster, item_api, plan, .. } = *self.campaign;
         let bucket = plan.workload.bucket();
         let name = Workload::register_name(key);

@@ -28,11 +28,11 @@ pub struct TraceStep {
     pub copies: usize,
     /// The input that caused the step, in a few words: `Put from n2`.
     pub cause: String,
-    /// That input as the node logged it.
+    /// The same input in full, from the node's log.
     pub input: String,
 }
 
-/// The results of a workload's checker, as far as all workloads have them in common.
+/// The common interface of all workloads' checker results.
 pub trait Check: Serialize {
     /// The verdict and the main counts.
     fn totals(&self) -> Totals;
@@ -50,15 +50,16 @@ pub struct Totals {
     pub error: Option<String>,
     /// The number of acknowledged additions.
     pub acknowledged: u64,
-    /// The number of them that were lost; `None` if the checker does not count that.
+    /// The number of acknowledged additions that were lost; `None` if the checker has no such
+    /// count.
     pub lost: Option<u64>,
     /// The number of writes of any kind that clients attempted.
     pub writes: u64,
-    /// The number of them that were acknowledged.
+    /// The number of acknowledged writes.
     pub ok_writes: u64,
 }
 
-/// A cluster that ran before the campaign, and the campaign's place in it.
+/// An existing cluster that the campaign runs against.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Against {
@@ -66,20 +67,20 @@ pub struct Against {
     pub nodes: BTreeMap<NodeNumber, String>,
     /// The prefix that turns a cart's name in the history into its key.
     pub key_prefix: String,
-    /// Whether the history contains all faults. If not, failed writes are not judged.
+    /// Whether the history contains all faults. If not, write availability is not checked.
     pub are_faults_known: bool,
 }
 
-/// The contents of `results.json`: the checker's results and the campaign that they are about.
+/// The contents of `results.json`: the checker's results and the campaign's metadata.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Results<C = cart::Results> {
-    /// The checker's results. The verdict is the campaign's: if something is `missing`,
-    /// or a node ended by itself, a valid history becomes an unknown one.
+    /// The checker's results, with the campaign's overall verdict. A valid history is downgraded to
+    /// unknown if evidence is `missing` or a node exited unexpectedly.
     #[serde(flatten)]
     pub check: C,
-    /// Whether writes were taken whenever there was a quorum for them; missing if that was not
-    /// judged. It is part of the verdict.
+    /// Whether writes succeeded whenever a quorum was reachable; `None` if not checked. It is part
+    /// of the verdict.
     pub always_writable: Option<Writable>,
     /// Whether the SLA was met, if there is one. It is part of the verdict.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -92,7 +93,7 @@ pub struct Results<C = cart::Results> {
     /// Which binary each node ran, if they did not start on the harness's own.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node_versions: Option<Versions>,
-    /// The seed from which everything random followed.
+    /// The campaign's random seed.
     pub seed: u64,
     /// The workload of the clients.
     pub workload: &'static str,
@@ -104,75 +105,83 @@ pub struct Results<C = cart::Results> {
     /// The name of the store, if it is not Cartwheel.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub target: Option<String>,
-    /// How long clients worked, in seconds.
+    /// The duration of the workload, in seconds.
     pub time_limit_s: u64,
-    /// How many faults of each nemesis changed something, and how many membership changes were
-    /// completed: `joins-completed` and so on.
+    /// The number of faults that took effect, by nemesis, and the number of completed membership
+    /// changes, under keys such as `joins-completed`.
     pub faults: BTreeMap<&'static str, u64>,
     /// The number of quiet points that were reached.
     pub quiet_points: u64,
-    /// The time from healing to quiet, in milliseconds.
+    /// The time from healing until the cluster was quiet, in milliseconds.
     pub quiet_after_ms: Option<u64>,
     /// The number of acknowledged additions that were on fewer nodes than their quorum right after
-    /// healing, before hints were handed over; missing if that could not be seen, or if disks were
-    /// lost or members changed. It is no part of the verdict, which rests on what is lost in the
-    /// end.
+    /// healing; `None` if it could not be measured, or if disks were lost or members changed. It
+    /// does not affect the verdict, which depends on the final reads.
     #[serde(rename = "thin-count")]
     pub under_replicated_count: Option<u64>,
-    /// Why the history cannot tell whether the promise was kept.
+    /// The reasons why the history is inconclusive.
     pub missing: Vec<String>,
-    /// Nodes that ended although no fault ended them.
-    pub mishaps: Vec<String>,
+    /// Unexpected node exits and errors.
+    #[serde(rename = "mishaps")]
+    pub unexpected_errors: Vec<String>,
     /// The property that a step of a simulated cluster has violated.
     pub violation: Option<String>,
-    /// What became of the first additions with which something is wrong, node by node, by add_id.
+    /// Per-node traces of the first anomalous additions, by `add_id`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub lives: AdditionTraces,
-    /// Whether simulated clusters fail with the same flags: the command that shows it, or how many
-    /// were tried.
+    /// The result of retrying the same flags in the simulator: a command that reproduces the
+    /// failure, or the number of seeds tried.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub simulated: Option<String>,
-    /// The rule that the nodes broke on purpose.
+    /// The mutant that the nodes ran, if any.
     pub mutant: Option<String>,
     /// The command that repeats the campaign.
     pub command: String,
 }
 
-/// Everything that is known of a campaign beside its plan and its course.
+/// The checker results and diagnostics that [`Results::new`] combines with the plan and the run.
 #[derive(Debug)]
 pub struct Findings<C = cart::Results> {
     /// The results of the workload's checker.
     pub check: C,
-    /// The results of the checker `writable`, if writes are judged by it.
+    /// The results of the write availability checker, if it ran.
     pub always_writable: Option<Writable>,
-    /// Nodes that ended although no fault ended them.
-    pub mishaps: Vec<String>,
+    /// Unexpected node exits and errors.
+    pub unexpected_errors: Vec<String>,
     /// The property that a step of a simulated cluster has violated.
     pub violation: Option<String>,
-    /// What became of the first additions with which something is wrong.
+    /// Per-node traces of the first anomalous additions.
     pub lives: AdditionTraces,
-    /// The rule that the nodes broke on purpose.
+    /// The mutant that the nodes ran, if any.
     pub mutant: Option<String>,
     /// The command that repeats the campaign.
     pub command: String,
 }
 
 impl<C: Check> Results<C> {
-    /// Why the SLA is undecided. That makes the verdict unknown, but not the other checks.
+    /// Returns the reason why the SLA is undecided. The overall verdict is then unknown, although
+    /// the other checks stay conclusive.
     pub fn sla_error(&self) -> Option<String> {
         self.sla.as_ref()?.error.clone()
     }
 
-    /// Puts everything together, and reaches the verdict.
+    /// Combines the plan, the run and the findings, and computes the overall verdict.
     pub fn new(plan: &CampaignPlan, run: Run, found: Findings<C>) -> Self {
-        let Findings { mut check, always_writable, mishaps, violation, lives, mutant, command } =
-            found;
+        let Findings {
+            mut check,
+            always_writable,
+            unexpected_errors,
+            violation,
+            lives,
+            mutant,
+            command,
+        } = found;
         let mut missing = run.final_phase.missing;
         if missing.is_empty() {
             missing = evidence::missing_evidence(plan, &run.faults, check.totals().acknowledged);
         }
         let sla = plan.sla.map(|sla| sla.judge(&run.samples));
-        let doubts: Vec<_> = missing.iter().chain(&mishaps).cloned().collect();
+        let doubts: Vec<_> = missing.iter().chain(&unexpected_errors).cloned().collect();
         let (verdict, error) = check.conclusion_mut();
         if !doubts.is_empty() {
             *verdict = verdict.and(Verdict::Unknown);
@@ -209,7 +218,7 @@ impl<C: Check> Results<C> {
             under_replicated_count: run.final_phase.under_replicated,
             quiet_after_ms: run.final_phase.quiet_after.map(millis),
             missing,
-            mishaps,
+            unexpected_errors,
             violation,
             lives,
             simulated: None,
@@ -253,7 +262,7 @@ impl Check for items::Results {
     }
 }
 
-/// A `cas` whose condition failed got its answer, so it counts as available.
+/// A `cas` with a failed condition got a response, so it counts as available.
 impl Check for cas_register::Results {
     fn totals(&self) -> Totals {
         Totals {

@@ -30,12 +30,12 @@ pub(super) struct Sample {
 }
 
 impl Sample {
-    /// The time from when it was due to its success; `None` if it failed or timed out.
+    /// Returns the latency since the request was due; `None` if it failed or timed out.
     fn latency(&self) -> Option<Duration> {
         self.is_ok.then(|| self.ended.saturating_sub(self.due))
     }
 
-    /// Whether it overlaps a stall or the recovery from it.
+    /// Whether the request overlaps a stall or its recovery period.
     fn overlaps(&self, stall: &Stall) -> bool {
         stall.from <= self.ended.as_nanos() as i64
             && self.due.as_nanos() as i64 <= stall.recovered()
@@ -59,16 +59,16 @@ pub struct SlaResults {
     /// Valid if the SLA was met, invalid if it was missed, unknown if there is an `error`.
     #[serde(rename = "valid?")]
     pub valid: Verdict,
-    /// Why the requests do not decide the SLA.
+    /// The reason why the SLA is undecided.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
     /// The SLA, as `--sla` takes it.
     pub objective: String,
     /// The number of requests that were due.
     pub request_count: u64,
-    /// The number of them that succeeded, but not within the bound.
+    /// The number of requests that succeeded, but not within the bound.
     pub slow_count: u64,
-    /// The number of them that failed or timed out.
+    /// The number of requests that failed or timed out.
     pub failed_count: u64,
     /// The number of slow or failed requests that the percentile allows.
     pub allowed_count: u64,

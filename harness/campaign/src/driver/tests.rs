@@ -1,4 +1,4 @@
-//! Campaigns on a cluster that is one map in memory, sound and flawed.
+//! Driver tests against the fake cluster, with and without injected bugs.
 
 use std::time::Duration;
 
@@ -48,14 +48,14 @@ fn plan(workload: Workload) -> CampaignPlan {
         timeout: Duration::from_millis(20),
         quiet_within: Duration::from_millis(300),
         nemeses: schedule.nemeses(),
-        // The machine may be busy.
+        // Low, because the test machine may be busy.
         min_additions: 5,
         awaited_additions: 0,
         schedule,
     }
 }
 
-/// Runs a whole campaign, on a map instead of processes.
+/// Runs a whole campaign on the fake cluster.
 async fn campaign(workload: Workload, flaws: Flaws, stop: &Stop) -> (Results, FakeCluster) {
     let cluster = FakeCluster::new(5, flaws);
     (campaign_on(&cluster, workload, stop).await, cluster)
@@ -66,7 +66,7 @@ async fn campaign_on(cluster: &FakeCluster, workload: Workload, stop: &Stop) -> 
 }
 
 async fn campaign_of(cluster: &FakeCluster, plan: CampaignPlan, stop: &Stop) -> Results {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().join("history.jsonl");
     let recorder = Recorder::create(&path).expect("a history");
     let gate = Gate::default();
@@ -86,12 +86,20 @@ async fn campaign_of(cluster: &FakeCluster, plan: CampaignPlan, stop: &Stop) -> 
     Results::new(&plan, run, found(cart::check_file(&path), Some(writable)))
 }
 
-/// What the checkers found, and no mishap.
+/// Returns findings with these checker results and no unexpected exits.
 fn found<C>(check: C, always_writable: Option<writable::Writable>) -> Findings<C> {
-    let mishaps = Vec::new();
+    let unexpected_errors = Vec::new();
     let command = "again".to_owned();
     let lives = Default::default();
-    Findings { check, always_writable, mishaps, violation: None, lives, mutant: None, command }
+    Findings {
+        check,
+        always_writable,
+        unexpected_errors,
+        violation: None,
+        lives,
+        mutant: None,
+        command,
+    }
 }
 
 /// Runs four seconds of one pinned client with an SLA on a simulated cluster.
@@ -208,10 +216,10 @@ async fn a_cluster_that_forgets_acknowledged_writes_is_invalid() {
 async fn an_unknown_outcome_retires_its_process_and_loses_nothing() {
     let flaws = Flaws { silent_every: Some(7), ..Flaws::default() };
     let results = results(Workload::Cart, flaws).await;
-    // The checker refuses a history in which a process goes on after an unknown outcome.
+    // The checker rejects a history that reuses a process after an unknown outcome.
     assert_eq!(results.check.error, None);
     assert!(results.check.recovered_count > 0);
-    // Nothing is lost, but there was no need to leave clients without an answer.
+    // No write is lost, but writes timed out although a quorum was available.
     let found = results.always_writable.expect("it was judged");
     assert!(found.refused_count > 0 && found.judged_count > found.refused_count, "{found:?}");
     assert_eq!((results.check.lost_count, results.check.valid), (0, Verdict::Invalid));
@@ -231,16 +239,16 @@ async fn carts_in_registers_keep_additions_with_siblings_and_lose_them_without()
 
 #[tokio::test]
 async fn a_cluster_that_does_not_become_quiet_is_unknown_and_the_cart_is_named() {
-    for (flaws, complaint) in [
+    for (flaws, expected) in [
         (Flaws { empty_copy: Some(NodeNumber(1)), ..Flaws::default() }, "of n1 and n2 differ"),
         (Flaws { odd_copy: Some(NodeNumber(2)), ..Flaws::default() }, "of n1 and n3 differ"),
-        (Flaws { keeps: true, ..Flaws::default() }, "n5, no owner, still holds a copy"),
-        (Flaws { owes: true, ..Flaws::default() }, "n5 still owes its copy to 1 owners"),
+        (Flaws { keeps: true, ..Flaws::default() }, "non-owner n5 still stores a copy"),
+        (Flaws { owes: true, ..Flaws::default() }, "n5 has a pending handoff to 1 owners"),
     ] {
         let results = results(Workload::Cart, flaws).await;
         assert_eq!(results.check.valid, Verdict::Unknown);
         let error = results.check.error.expect("a reason");
-        assert!(error.contains("not quiet within") && error.contains(complaint), "{error}");
+        assert!(error.contains("not quiet within") && error.contains(expected), "{error}");
     }
 }
 
@@ -270,15 +278,15 @@ async fn an_interrupted_campaign_is_unknown_and_healed() {
     };
     let interrupted =
         async { tokio::join!(request, campaign_on(&cluster, Workload::Cart, &stop)).1 };
-    let within = Duration::from_secs(30);
-    let results = tokio::time::timeout(within, interrupted).await.expect("a fault has begun");
+    let timeout = Duration::from_secs(30);
+    let results = tokio::time::timeout(timeout, interrupted).await.expect("a fault has begun");
     assert_eq!(results.check.valid, Verdict::Unknown);
     assert!(results.check.error.expect("a reason").contains("interrupted"));
     assert!(cluster.active.borrow().is_empty());
 }
 
 #[tokio::test]
-async fn results_have_the_keys_that_others_rely_on() {
+async fn results_json_keeps_its_stable_keys() {
     let results = results(Workload::Cart, Flaws::default()).await;
     let json = serde_json::to_value(&results).expect("json");
     for key in [
@@ -317,8 +325,7 @@ async fn results_have_the_keys_that_others_rely_on() {
     assert!(json["availability"]["longest-gap-ms"].is_f64(), "{}", json["availability"]);
 }
 
-/// A plan with quiet points, and with faults that begin at the given times and last for a tenth of
-/// a second.
+/// Returns a plan with the given quiet points and faults. Each fault lasts 100 ms.
 fn plan_of(faults: &[(u64, Fault)], quiet_at_ms: &[u64]) -> CampaignPlan {
     let planned = |(at_ms, fault): &(u64, Fault)| Planned {
         at_ms: *at_ms,
@@ -356,11 +363,14 @@ async fn a_missed_quiet_point_stops_disk_losses_and_makes_the_verdict_unknown() 
     assert_eq!((results.quiet_points, results.faults["wipe"]), (0, 1));
     assert_eq!(cluster.max_lost.get(), 1);
     let error = results.check.error.expect("a reason");
-    assert!(error.contains("quiet point at") && error.contains("a change is under way"), "{error}");
+    assert!(
+        error.contains("quiet point at") && error.contains("a change is in progress"),
+        "{error}"
+    );
 }
 
 #[tokio::test]
-async fn clients_pause_at_a_quiet_point_and_work_on_as_long_as_planned() {
+async fn quiet_points_pause_clients_and_extend_the_run() {
     let cluster = FakeCluster::new(5, Flaws::default());
     let quiet = plan_of(&[], &[100, 200, 300]);
     let began = std::time::Instant::now();
@@ -368,8 +378,8 @@ async fn clients_pause_at_a_quiet_point_and_work_on_as_long_as_planned() {
     let lasted = began.elapsed();
     assert_eq!(results.check.valid, Verdict::Valid, "{:?}", results.check.error);
     assert_eq!(results.quiet_points, 3);
-    let least = Duration::from_millis(700 + 3 * 20);
-    assert!(lasted > least, "each quiet point waits for what clients gave up: {lasted:?}");
+    let min = Duration::from_millis(700 + 3 * 20);
+    assert!(lasted > min, "each quiet point waits for abandoned requests: {lasted:?}");
 }
 
 #[tokio::test]
@@ -394,15 +404,15 @@ async fn an_unexpected_node_exit_makes_the_verdict_unknown() {
     let run = Run { faults, ..Run::nothing(final_phase) };
     let mut check = results(Workload::Cart, Flaws::default()).await.check;
     check.valid = Verdict::Valid;
-    let mishaps = vec!["n2 ended by itself".to_owned()];
-    let results = Results::new(&plan, run, Findings { mishaps, ..found(check, None) });
+    let unexpected_errors = vec!["n2 exited unexpectedly".to_owned()];
+    let results = Results::new(&plan, run, Findings { unexpected_errors, ..found(check, None) });
     assert_eq!(results.check.valid, Verdict::Unknown);
     assert_eq!(results.faults["wipe"], 0, "every nemesis is listed");
-    assert!(results.check.error.is_some_and(|error| error.contains("n2 ended by itself")));
+    assert!(results.check.error.is_some_and(|error| error.contains("n2 exited unexpectedly")));
 }
 
 #[tokio::test]
-async fn a_campaign_in_which_a_nemesis_never_acted_proves_nothing() {
+async fn idle_nemesis_makes_the_verdict_unknown() {
     let cluster = FakeCluster::new(5, Flaws::default());
     let kill = (100, Kill { node: NodeNumber(0) }.into());
     let plan = CampaignPlan { nemeses: Nemesis::DEFAULT.to_vec(), ..plan_of(&[kill], &[]) };
@@ -414,7 +424,7 @@ async fn a_campaign_in_which_a_nemesis_never_acted_proves_nothing() {
 }
 
 #[tokio::test]
-async fn a_campaign_with_hardly_any_addition_proves_nothing() {
+async fn too_few_additions_make_the_verdict_unknown() {
     let cluster = FakeCluster::new(5, Flaws::default());
     let plan = CampaignPlan { rate: 20.0, min_additions: 100, ..plan_of(&[], &[]) };
     let results = campaign_of(&cluster, plan, &Stop::default()).await;

@@ -24,11 +24,11 @@ pub struct Binaries {
     pub new: Binary,
 }
 
-/// From this time on, a node ran this binary.
+/// The start of a period in which a node ran one binary.
 #[derive(Clone, Copy, Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct RunningSince {
-    /// When the harness first saw it, in milliseconds on the history's clock.
+    /// When the harness first observed the binary, in milliseconds on the history's clock.
     pub time_ms: u64,
     /// The binary.
     pub build: Build,

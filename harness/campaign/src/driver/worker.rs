@@ -20,10 +20,10 @@ use crate::{
     workload::{CallOptions, Carts, Generator, VersionCounts},
 };
 
-/// The streams of the seed that workers draw from: one each, from here on.
+/// The base label of the workers' random streams. Each worker adds its process id.
 const WORKERS: u64 = 0x0c11_e275;
-/// One of this many clients has a wrong clock while clients' clocks are wrong.
-const WRONG_CLOCKS: u64 = 3;
+/// One in this many clients has a skewed clock during a `clock` fault.
+const SKEWED_ONE_IN: u64 = 3;
 
 /// The state that all workers of a campaign share.
 pub(super) struct Shared {
@@ -40,8 +40,8 @@ struct Failure {
     retry: Option<CartValue>,
 }
 
-/// A thread of clients, as Jepsen has them: after an operation of unknown outcome it goes on as
-/// another process.
+/// A client thread. As in Jepsen, it continues under a new process id after an operation with an
+/// unknown outcome.
 pub(super) struct Worker<'a> {
     campaign: &'a Campaign<'a>,
     thread: u64,
@@ -67,11 +67,11 @@ impl<'a> Worker<'a> {
         Self { campaign, thread, process, shared, generator, clients }
     }
 
-    /// Works until the time limit. Returns the process that the thread has become.
+    /// Issues operations until the time limit, and returns the thread's final process id.
     pub(super) async fn run(mut self) -> u64 {
         let Campaign { cluster, plan, stop, gate, .. } = *self.campaign;
         if let Some(operations) = &plan.operations {
-            return self.follow(operations).await;
+            return self.replay(operations).await;
         }
         let interval = plan.concurrency as f64 / plan.rate.max(0.001);
         let mut jitter = Rng::of(plan.seed, !(WORKERS + self.thread));
@@ -88,7 +88,7 @@ impl<'a> Worker<'a> {
             };
             let end = |at| self.campaign.due(self.shared.began, plan.time_limit, at);
             let is_over = at >= end(at) || stop.unless(ready).await.is_none();
-            // While the gate was shut the end moved as well.
+            // A quiet point also postpones the end, so check it again.
             at = at.max(cluster.now());
             if is_over || at >= end(at) {
                 return self.process;
@@ -96,7 +96,7 @@ impl<'a> Worker<'a> {
             gate.enter();
             self.operate().await;
             gate.leave();
-            // A worker that was held up does not catch up: clients wait for their answers.
+            // Closed loop: a delayed worker does not make up for missed requests.
             at = (at + pause()).max(cluster.now());
         }
     }
@@ -138,7 +138,7 @@ impl<'a> Worker<'a> {
             shared.samples.borrow_mut().push(Sample { due, sent, ended: cluster.now(), is_ok });
             gate.leave();
             if worker.process != process {
-                // Another worker of this thread may already be the next process.
+                // Another worker of this thread may already use the next process id.
                 worker.process = new_process();
             }
             idle.borrow_mut().push(worker);
@@ -148,7 +148,7 @@ impl<'a> Worker<'a> {
     }
 
     /// Executes the planned operations of this thread, each at its time.
-    async fn follow(mut self, operations: &[PlannedOperation]) -> u64 {
+    async fn replay(mut self, operations: &[PlannedOperation]) -> u64 {
         let Campaign { cluster, plan, stop, gate, .. } = *self.campaign;
         let thread = self.thread;
         for operation in operations.iter().filter(|operation| operation.thread == thread) {
@@ -178,7 +178,7 @@ impl<'a> Worker<'a> {
                     self.process += plan.concurrency;
                 }
             } else {
-                // What is to be tried instead of a refused addition is planned too.
+                // Do not retry: the plan already contains the retry of a refused addition.
                 let _: Result<(), Failure> =
                     self.execute(&invocation, operation.value(), options).await;
             }
@@ -204,8 +204,8 @@ impl<'a> Worker<'a> {
     /// Executes the next operation on a cart. Returns whether it succeeded.
     async fn operate_on_cart(&mut self) -> bool {
         let Campaign { cluster, plan, .. } = *self.campaign;
-        let is_wrong = self.thread.is_multiple_of(WRONG_CLOCKS);
-        self.generator.set_clock(if is_wrong { cluster.clients_clock_ms() } else { 0 });
+        let is_skewed = self.thread.is_multiple_of(SKEWED_ONE_IN);
+        self.generator.set_clock(if is_skewed { cluster.clients_clock_ms() } else { 0 });
         let operation = self.generator.next(cluster.now());
         let (node, only) = self.route();
         let invocation = Invocation {
@@ -218,7 +218,7 @@ impl<'a> Worker<'a> {
         let timeout = plan.timeout;
         let options = CallOptions { node, only, strict: operation.strict, r, w, timeout };
         let mut value = operation.value;
-        // As the client library does, an addition that is too old is made anew with a newer id.
+        // Like the client library, retry with a newer `add_id` if the id is refused as too old.
         loop {
             match self.execute(&invocation, value, options).await {
                 Ok(()) => return true,
@@ -240,9 +240,9 @@ impl<'a> Worker<'a> {
         let done = plan.workload.execute(cluster, &value, options, &self.shared.versions).await;
         let now = cluster.now();
         let error = match done {
-            Ok(answer) => {
-                recorder.ok(now, invocation, answer.clone());
-                self.generator.answered(Some(&answer));
+            Ok(response) => {
+                recorder.ok(now, invocation, response.clone());
+                self.generator.completed(Some(&response));
                 return Ok(());
             }
             Err(error) => error,
@@ -253,16 +253,16 @@ impl<'a> Worker<'a> {
             self.process += plan.concurrency;
             self.generator.forget();
         } else if newer.is_none() {
-            self.generator.answered(None);
+            self.generator.completed(None);
         }
         Err(Failure { retry: newer })
     }
 
-    /// The node that is asked first, and whether no other is asked after it.
+    /// Returns the node to try first, and whether failover is disabled.
     ///
-    /// Half of the workers go where the client library leads them, to an owner. The others each ask
-    /// a node of their own first, which for most keys is no owner. The last ones are pinned: they
-    /// ask that node and no other, so that they see failures and unknown outcomes.
+    /// Half of the workers let the client library pick an owner. The others first try a fixed node,
+    /// which often has to forward the request. The last workers are pinned to their node, so that
+    /// the history includes failures and unknown outcomes.
     fn route(&self) -> (Option<NodeNumber>, bool) {
         let members = self.campaign.cluster.members();
         let own = members.get((self.thread / 2) as usize % members.len().max(1)).copied();

@@ -1,4 +1,4 @@
-//! User-defined faults: shell commands that disturb and heal a cluster that already runs.
+//! User-defined faults: shell commands that inject and heal faults in an existing cluster.
 //!
 //! The commands are in the file that `--faults` names, so this nemesis is not in the table of
 //! `--nemesis`, and its faults cannot be read back from a schedule.
@@ -26,7 +26,7 @@ pub(super) static NEMESIS: Nemesis = Nemesis {
 pub struct CommandFault {
     /// The fault's name in the user's file.
     pub name: String,
-    /// The nodes that it may disturb: one, or all.
+    /// The nodes that the fault may affect: one or all.
     pub nodes: Vec<NodeNumber>,
 }
 

@@ -6,10 +6,10 @@ use cartwheel_checker::Value;
 
 use crate::fault::{Clock, Connections, Fault, Link, NodeNumber};
 
-/// Implemented by every kind of fault, in its own file. Otherwise only the checker's table in
-/// `checker/src/checkers/writable.rs` knows its events.
+/// Implemented by every kind of fault. The fault's event names must also be listed in
+/// `checker/src/checkers/writable.rs`.
 pub(super) trait Describe {
-    /// The fault in one line, for people: `kill n2`.
+    /// Returns a one-line description, such as `kill n2`.
     fn text(&self) -> String;
 
     /// A shorter text for progress lines and charts, without the list of links.
@@ -17,41 +17,40 @@ pub(super) trait Describe {
         spaced(&self.text().split(' ').filter(|word| !word.contains('→')).collect::<Vec<_>>())
     }
 
-    /// Its two events in a history.
+    /// Returns the history events for the fault's start and end.
     fn events(&self) -> Events;
 
-    /// The nodes that must be there when it begins.
+    /// Returns the nodes that must exist when the fault starts.
     fn nodes(&self) -> Vec<NodeNumber>;
 
-    /// What it takes of the fault budget. A schedule never spends more than there is.
+    /// Returns the share of the fault budget that the fault uses.
     fn cost(&self) -> Cost<'_> {
         Cost::default()
     }
 
-    /// What holds as long as it is active.
+    /// Returns the state to enforce while the fault is active.
     fn condition(&self) -> Condition<'_> {
         Condition::default()
     }
 }
 
-/// A fault's cost, in the terms of the promise: fewer than half of the nodes are down at any
-/// moment (unless all lose power), at most w − 1 disks are lost between two quiet points, and three
-/// members stay.
+/// A fault's share of the fault budget. The budget requires that fewer than half of the nodes are
+/// down at once (unless all lose power), at most W − 1 disks are lost between two quiet points, and
+/// at least three members remain.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Cost<'a> {
-    /// The nodes that are down or paused while it lasts. A fault for good keeps them down for about
-    /// its length, until a replacement runs.
+    /// The nodes that are down or paused during the fault. For a permanent fault, its duration
+    /// approximates the time until a replacement runs.
     pub down: &'a [NodeNumber],
-    /// How many more nodes are down at any moment, each in its turn.
+    /// The number of additional nodes that are down at any one time, as in a rolling restart.
     pub down_in_turn: usize,
-    /// How many disks (or zones) are lost: wiped ones, damaged ones, and those of nodes that the
-    /// cluster stops asking before they have drained.
+    /// The number of lost disks (or zones): wiped, corrupted, or removed without draining.
     pub disks: usize,
     /// The node that becomes a member.
     pub joins: Option<NodeNumber>,
-    /// The node that is no member any more.
+    /// The node that leaves the cluster.
     pub leaves: Option<NodeNumber>,
-    /// Whether its end does not bring back what it took. Any other fault may end at any moment.
+    /// Whether the effect outlasts the fault. Other faults can be ended early to free budget.
     pub is_permanent: bool,
 }
 
@@ -61,17 +60,17 @@ impl Cost<'_> {
         self.down.len() + self.down_in_turn
     }
 
-    /// Whether copies are moved or repaired because of it: a disk is lost, or members change.
+    /// Whether the fault causes rebalancing or repair, by losing a disk or changing the members.
     pub fn moves_copies(&self) -> bool {
         self.disks > 0 || self.joins.is_some() || self.leaves.is_some()
     }
 }
 
-/// What an active fault holds processes, links and disks to. A cluster enforces the conditions of
-/// all active faults together, so faults may overlap and end in any order.
+/// The state that an active fault imposes on processes, links and disks. A cluster enforces the
+/// conditions of all active faults together, so faults may overlap and end in any order.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Condition<'a> {
-    /// Nodes whose processes are ended with SIGKILL.
+    /// Nodes that are killed with SIGKILL.
     pub killed: &'a [NodeNumber],
     /// Nodes whose processes are stopped with SIGSTOP.
     pub paused: &'a [NodeNumber],
@@ -79,18 +78,18 @@ pub struct Condition<'a> {
     pub full_disks: &'a [NodeNumber],
     /// Links that are cut, slow or lossy.
     pub links: &'a [Link],
-    /// What is wrong with those links.
+    /// The fault applied to `links`.
     pub link_fault: LinkFault,
     /// Nodes that exchange no packets with the clients.
     pub cut_from_clients: &'a [NodeNumber],
-    /// Wall clocks that are wrong.
+    /// The clock skew, if any.
     pub clocks: Option<&'a Clock>,
 }
 
-/// A fault of links. The default is none.
+/// The faults of a link; none by default.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LinkFault {
-    /// Nothing gets through, and this becomes of the connections that exist.
+    /// If set, the link is cut, with this effect on open connections.
     pub cut: Option<Connections>,
     /// Added one-way delay.
     pub delay: Duration,
@@ -103,11 +102,11 @@ pub struct LinkFault {
 /// The events of one fault in a history.
 #[derive(Clone, Debug)]
 pub struct Events {
-    /// The name of the event at its beginning.
+    /// The name of the start event.
     pub begin: &'static str,
-    /// The name of the event at its end.
+    /// The name of the end event.
     pub end: &'static str,
-    /// The value of both: the nodes, or which nodes no longer hear which.
+    /// The value of both events: the affected nodes or links.
     pub value: Value,
 }
 
@@ -117,13 +116,13 @@ impl Events {
     }
 }
 
-/// Nodes, as the value of an event.
+/// Encodes a list of nodes as an event value.
 pub(super) fn node_names(nodes: &[NodeNumber]) -> Value {
     Value::Vector(nodes.iter().map(|node| node.to_string().into()).collect())
 }
 
-/// Links, as the value of an event: for each receiver the senders that it no longer hears, or hears
-/// late. `how` says which.
+/// Encodes links as an event value: the fault's description `how`, and a map from each receiver to
+/// its affected senders.
 pub(super) fn link_map(how: impl Into<Value>, links: &[Link]) -> Value {
     let mut senders = std::collections::BTreeMap::<_, Vec<Value>>::new();
     for Link { from, to } in links {
@@ -133,40 +132,40 @@ pub(super) fn link_map(how: impl Into<Value>, links: &[Link]) -> Value {
     Value::Vector(vec![how.into(), Value::Map(senders)])
 }
 
-/// Names with spaces in between.
+/// Joins names with spaces.
 pub(super) fn spaced(names: &[impl fmt::Display]) -> String {
     names.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
 }
 
 impl Fault {
-    /// Its short name for progress lines and charts: `kill n2`, `partition n1 n2 | n3 n4 n5`.
+    /// Returns a short name for progress lines and charts: `kill n2`, `partition n1 n2 | n3 n4 n5`.
     pub fn label(&self) -> String {
         self.describe().label()
     }
 
-    /// Its two events in a history.
+    /// Returns the history events for the fault's start and end.
     pub fn events(&self) -> Events {
         self.describe().events()
     }
 
-    /// The nodes that must be there when it begins.
+    /// Returns the nodes that must exist when the fault starts.
     pub fn nodes(&self) -> Vec<NodeNumber> {
         self.describe().nodes()
     }
 
-    /// What it takes of the fault budget.
+    /// Returns the share of the fault budget that the fault uses.
     pub fn cost(&self) -> Cost<'_> {
         self.describe().cost()
     }
 
-    /// What holds as long as it is active.
+    /// Returns the state to enforce while the fault is active.
     pub fn condition(&self) -> Condition<'_> {
         self.describe().condition()
     }
 }
 
 impl fmt::Display for Fault {
-    /// `kill n2`, `partition halves n1→n3 n3→n1`, `replace n2 by n6`.
+    /// Formats as `kill n2`, `partition halves n1→n3 n3→n1` or `replace n2 by n6`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.describe().text())
     }

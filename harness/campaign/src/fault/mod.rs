@@ -1,8 +1,8 @@
 //! Faults and nemeses, as data that schedules, flags and histories share.
 //!
-//! A *nemesis* is what `--nemesis` names; it generates one or more kinds of [`Fault`]. Each nemesis
+//! A *nemesis*, selected with `--nemesis`, generates one or more kinds of [`Fault`]. Each nemesis
 //! has one file in a subdirectory and one row in the table below. The file defines its name and
-//! requirements, how its faults are drawn, what they cost of the fault budget, and the
+//! requirements, how its faults are generated, their share of the fault budget, and the
 //! [`Condition`] that holds while they are active. Each kind of cluster applies the faults in its
 //! own `faults` module. See *A new nemesis* in CONTRIBUTING.md.
 
@@ -25,7 +25,7 @@ mod tests;
 pub use cluster::reap::OLDER_THAN as REAP_OLDER_THAN;
 pub use command::CommandFault;
 pub use describe::{Condition, Cost, Events, LinkFault};
-pub use disk::corrupt::Damage;
+pub use disk::corrupt::Corruption;
 pub use disk::wipe::Rejoin;
 pub use names::{Link, NodeNumber, ZoneNumber};
 pub use nemesis::{Need, Nemesis};
@@ -34,7 +34,7 @@ pub use process::upgrade::Build;
 
 pub(crate) use cluster::membership::Change;
 
-// The table: a nemesis' file, and the faults in it.
+// One row per nemesis: its module and its fault types.
 nemeses! {
     process::kill: Kill;
     process::pause: Pause;

@@ -4,19 +4,18 @@ use std::{fmt, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 
-/// A node by its slot, counted from zero; written as its name, `n1` for the first. A slot has a
-/// port and a directory and may see several nodes: a wiped disk makes another node under the old
-/// name. New nodes take new slots.
+/// A zero-based node index, displayed as `n1`, `n2` and so on. It identifies a port and a data
+/// directory, so a wiped node keeps its number although its id changes. Joiners get new numbers.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct NodeNumber(pub usize);
 
-/// A zone by its number, counted from zero; written as its name, `z1` for the first.
+/// A zero-based zone index, displayed as `z1`, `z2` and so on.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct ZoneNumber(pub usize);
 
-/// One direction between two nodes; written as a pair of names, `["n1", "n3"]`.
+/// A directed link between two nodes, serialized as `["n1", "n3"]`.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(from = "(NodeNumber, NodeNumber)", into = "(NodeNumber, NodeNumber)")]
 pub struct Link {
@@ -103,7 +102,7 @@ impl TryFrom<String> for ZoneNumber {
     }
 }
 
-/// The number, from zero, in a name of a letter and a number from 1.
+/// Parses a one-based name such as `n3` into a zero-based index.
 fn number(letter: char, name: &str) -> Option<usize> {
     name.strip_prefix(letter)?.parse::<usize>().ok()?.checked_sub(1)
 }

@@ -1,4 +1,4 @@
-//! A nemesis: what `--nemesis` names, what it needs, and how a schedule draws its faults.
+//! Nemesis definitions: the name, requirements and generator of each kind of fault.
 
 use std::{fmt, ops::RangeInclusive, str::FromStr};
 
@@ -8,40 +8,39 @@ use crate::{
         network::partition,
         process::{kill, pause},
     },
-    schedule::{Drawn, Planner},
+    schedule::{Generated, Planner},
 };
 
-/// One row of the table. Two rows are equal if they have the same name.
+/// A generator of faults. Nemeses are compared by name.
 #[derive(Debug)]
 pub struct Nemesis {
     /// The name in flags and results.
     pub name: &'static str,
-    /// What it does, for `--help`.
+    /// The description for `--help`.
     pub about: &'static str,
-    /// What it cannot do without.
+    /// The requirements on the cluster and the machine.
     pub needs: &'static [Need],
-    /// Whether its faults may cost a disk. Nemeses that do take turns in a schedule.
+    /// Whether its faults may lose a disk. Such nemeses alternate in a schedule.
     pub costs_disks: bool,
-    /// Whether its faults end processes and start them again, or start new ones. With records in
-    /// memory alone a node cannot be started again.
+    /// Whether its faults restart nodes or start new ones. In-memory nodes cannot be restarted.
     pub restarts_nodes: bool,
-    /// The shortest and the longest time that its faults last, in milliseconds.
+    /// The range of fault durations, in milliseconds.
     pub lasts_ms: RangeInclusive<u64>,
-    /// Draws a fault that may begin at this moment, in milliseconds since the clients began;
-    /// nothing if the fault budget has no room for one.
-    pub(crate) draw: fn(&mut Planner<'_>, u64) -> Option<Drawn>,
+    /// Generates a fault for the given time, in milliseconds since the workload started. Returns
+    /// `None` if the fault budget does not allow one.
+    pub(crate) draw: fn(&mut Planner<'_>, u64) -> Option<Generated>,
 }
 
-/// Something that a nemesis needs of the cluster or of the machine.
+/// A requirement of a nemesis on the cluster or the machine.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Need {
     /// Links between nodes: two nodes or more.
     Links,
     /// Two zones or more.
     Zones,
-    /// A second copy of whatever is acknowledged: w = 2 or more.
+    /// At least two copies of every acknowledged write: W ≥ 2.
     SecondCopy,
-    /// A disk of its own for each node. Only root may mount them.
+    /// A separate file system for each node. Mounting them requires root.
     OwnDisks,
     /// Disks that drop unsynced writes on demand: ext4 on loop devices, or simulated disks.
     LoopDevices,
@@ -57,7 +56,7 @@ impl Nemesis {
     /// The nemeses that `--nemesis` has by default.
     pub const DEFAULT: [&'static Self; 3] = [&kill::NEMESIS, &pause::NEMESIS, &partition::NEMESIS];
 
-    /// Whether it cannot do without this.
+    /// Whether the nemesis has this requirement.
     pub fn needs(&self, need: Need) -> bool {
         self.needs.contains(&need)
     }

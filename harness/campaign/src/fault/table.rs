@@ -8,8 +8,7 @@ macro_rules! nemeses {
         /// All nemeses, in the order in which they are listed.
         pub static NEMESES: &[&Nemesis] = &[$(&$group::$file::NEMESIS),+];
 
-        /// One thing that is done to a cluster for a while. Its end undoes it, unless it is for
-        /// good.
+        /// A fault injected into a cluster. It is undone when it ends, unless it is permanent.
         #[derive(Clone, Debug, Eq, Hash, PartialEq, serde::Deserialize, serde::Serialize)]
         #[serde(rename_all = "kebab-case", tag = "kind")]
         pub enum Fault {
@@ -23,7 +22,7 @@ macro_rules! nemeses {
         }
 
         impl Fault {
-            /// The nemesis that draws it.
+            /// Returns the nemesis that generates this fault.
             pub fn nemesis(&self) -> &'static Nemesis {
                 match self {
                     $($(Self::$Fault(_))|+ => &$group::$file::NEMESIS,)+

@@ -6,13 +6,13 @@ use cartwheel_checker::writable::is_known_fault;
 
 use crate::{
     fault::{
-        Connections, Corrupt, Damage, Fault, Join, Kill, Link, NEMESES, Nemesis, NodeNumber,
+        Connections, Corrupt, Corruption, Fault, Join, Kill, Link, NEMESES, Nemesis, NodeNumber,
         Partition, Reap, Shape, Slow, ZoneDestroy, ZoneNumber,
     },
     schedule::{Planned, Schedule, ScheduleParams},
 };
 
-/// A fault as JSON, after it was read back.
+/// Serializes a fault to JSON, and asserts that it round-trips.
 fn json(fault: &Fault) -> String {
     let text = serde_json::to_string(fault).expect("json");
     assert_eq!(serde_json::from_str::<Fault>(&text).expect("fault"), *fault);
@@ -34,7 +34,7 @@ fn faults_are_written_with_the_nodes_names() {
     assert_eq!(json(&join), r#"{"kind":"join","node":"n6","zone":"z1"}"#);
     let destroy = ZoneDestroy { zone: ZoneNumber(2), nodes: vec![NodeNumber(2)] };
     assert_eq!(Fault::from(destroy).to_string(), "zone-destroy z3 n3");
-    let damage = Damage::Flip { at_ppm: vec![5, 900_000], bit: 3 };
+    let damage = Corruption::Flip { at_ppm: vec![5, 900_000], bit: 3 };
     let corrupt = Fault::from(Corrupt { node: NodeNumber(0), damage });
     assert_eq!(corrupt.to_string(), "corrupt n1 flip 2 bits");
     let damage = r#"{"how":"flip","at_ppm":[5,900000],"bit":3}"#;
@@ -95,7 +95,7 @@ fn a_downgrade_follows_when_the_upgrade_has_had_time_for_all_nodes() {
     }
 }
 
-/// Drawn, not listed: a new nemesis is in it by its row of the table.
+/// Uses generated schedules, so that a new nemesis is covered automatically.
 #[test]
 fn the_checker_knows_the_events_of_every_nemesis() {
     for nemesis in NEMESES {

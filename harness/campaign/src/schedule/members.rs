@@ -4,15 +4,14 @@ use std::collections::BTreeMap;
 
 use crate::fault::{NodeNumber, ZoneNumber};
 
-/// How long after it joined a node counts as settled, in milliseconds: until then its join may be
-/// under way.
+/// The time after which a node's join is assumed to be complete, in milliseconds.
 const SETTLED_AFTER_MS: u64 = 8_000;
 
 /// The members, as planned so far.
 #[derive(Clone, Debug)]
 pub(crate) struct PlannedMembers {
     members: BTreeMap<NodeNumber, PlannedMember>,
-    /// The next slot that no node has had.
+    /// The next unused node number.
     next: usize,
     zones: usize,
 }
@@ -20,13 +19,13 @@ pub(crate) struct PlannedMembers {
 #[derive(Clone, Copy, Debug)]
 struct PlannedMember {
     zone: ZoneNumber,
-    /// The moment from which on it can be counted on.
+    /// The time at which the member is assumed to have caught up.
     settled_ms: u64,
     weight: u32,
 }
 
 impl PlannedMembers {
-    /// The members at the beginning, dealt out to zones in turn.
+    /// Creates the initial members, assigned to zones round-robin.
     pub(super) fn new(nodes: usize, zones: usize) -> Self {
         let zones = zones.max(1);
         let member = |node| {
@@ -44,13 +43,13 @@ impl PlannedMembers {
         self.members.keys().copied().collect()
     }
 
-    /// Members that can be counted on at this moment.
+    /// Returns the members that are assumed to have caught up by `at_ms`.
     pub(super) fn settled(&self, at_ms: u64) -> Vec<NodeNumber> {
         let settled = self.members.iter().filter(|(_, member)| member.settled_ms <= at_ms);
         settled.map(|(node, _)| *node).collect()
     }
 
-    /// Keeps the nodes of the fullest zones, so that a small zone does not shrink further.
+    /// Keeps only the nodes in the largest zones, so that a small zone does not shrink further.
     pub(super) fn in_fullest_zones(&self, mut nodes: Vec<NodeNumber>) -> Vec<NodeNumber> {
         let max = self.zones().into_iter().map(|(_, nodes)| nodes.len()).max().unwrap_or(0);
         nodes.retain(|node| self.zone(*node).is_some_and(|zone| self.in_zone(zone).len() == max));
@@ -68,7 +67,6 @@ impl PlannedMembers {
         zones.min_by_key(|(_, nodes)| nodes.len()).map_or(ZoneNumber(0), |(zone, _)| zone)
     }
 
-    /// A member's weight.
     pub(crate) fn weight(&mut self, node: NodeNumber) -> Option<&mut u32> {
         self.members.get_mut(&node).map(|member| &mut member.weight)
     }
@@ -82,7 +80,7 @@ impl PlannedMembers {
         node
     }
 
-    /// Puts a fresh node in the place of a member and returns its number.
+    /// Replaces a member with a new node in the same zone, and returns the new node's number.
     pub(crate) fn replace(&mut self, old: NodeNumber, at_ms: u64) -> NodeNumber {
         let zone = self.zone(old).unwrap_or_else(|| self.emptiest_zone());
         self.leave(old);
@@ -93,7 +91,7 @@ impl PlannedMembers {
         self.members.remove(&node);
     }
 
-    /// A member's disk becomes another at this moment: it has to catch up again.
+    /// Records that a member loses its disk at `at_ms` and must catch up again.
     pub(crate) fn unsettle(&mut self, node: NodeNumber, at_ms: u64) {
         if let Some(member) = self.members.get_mut(&node) {
             member.settled_ms = at_ms + SETTLED_AFTER_MS;

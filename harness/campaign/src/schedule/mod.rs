@@ -18,11 +18,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use planner::{Drawn, Planner};
+pub(crate) use planner::{Generated, Planner};
 
 use crate::fault::{Fault, NEMESES, Nemesis, NodeNumber};
 
-/// The fewest members that a cluster is left with: as many as a key has owners.
+/// The minimum cluster size that a schedule leaves: the default replication factor.
 pub const MIN_MEMBERS: usize = 3;
 
 /// The parameters from which a schedule is generated, and against which it is checked.
@@ -30,36 +30,36 @@ pub const MIN_MEMBERS: usize = 3;
 pub struct ScheduleParams {
     /// The number of nodes at the beginning.
     pub nodes: usize,
-    /// The number of zones to which they are dealt out in turn.
+    /// The number of zones, to which nodes are assigned round-robin.
     pub zones: usize,
-    /// How long clients work, in milliseconds.
+    /// The duration of the workload, in milliseconds.
     pub time_limit_ms: u64,
-    /// The nemeses that draw faults.
+    /// The enabled nemeses.
     pub nemeses: Vec<&'static Nemesis>,
-    /// The mean time from one fault's beginning to the next one's, in milliseconds.
+    /// The mean interval between fault starts, in milliseconds.
     pub fault_every_ms: u64,
     /// How many disks (or zones) may be lost between two quiet points: w − 1.
     pub may_lose: usize,
 }
 
-/// The shortest mean time between faults that a schedule takes by itself, in milliseconds.
-const DENSEST_MS: u64 = 1_000;
-/// How often a schedule is redrawn if it leaves out a nemesis. Those that destroy disks compete for
-/// a few turns, so a campaign with all of them needs many draws.
-const MAX_DRAWS: u64 = 60;
+/// The minimum mean interval between faults when a schedule is regenerated, in milliseconds.
+const MIN_INTERVAL_MS: u64 = 1_000;
+/// The maximum number of times that a schedule is regenerated because it omits a nemesis. Nemeses
+/// that destroy disks compete for a small budget, so including them all takes many attempts.
+const MAX_RETRIES: u64 = 60;
 
-/// Faults in the order of their beginning.
+/// A list of faults, ordered by start time.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Schedule {
-    /// The seed that it was drawn from.
+    /// The seed from which the schedule was generated.
     pub seed: u64,
     /// The number of nodes at the beginning.
     pub nodes: usize,
     /// The number of zones.
     #[serde(default = "one")]
     pub zones: usize,
-    /// The time within which all faults lie, in milliseconds.
+    /// The time by which all faults end, in milliseconds.
     pub time_limit_ms: u64,
     /// The faults.
     pub faults: Vec<Planned>,
@@ -72,28 +72,28 @@ fn one() -> usize {
     1
 }
 
-/// One fault with its time.
+/// A fault with its start time and duration.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Planned {
-    /// When it begins, in milliseconds since the clients began.
+    /// The start time, in milliseconds since the workload started.
     pub at_ms: u64,
-    /// Its length, in milliseconds.
+    /// The duration, in milliseconds.
     pub for_ms: u64,
     /// The fault.
     pub fault: Fault,
 }
 
-/// An act of the nemesis at its time.
+/// A scheduled nemesis action.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct TimedAct {
-    /// When it happens, in milliseconds since the clients began.
+    /// The time, in milliseconds since the workload started.
     pub at_ms: u64,
-    /// The act.
+    /// The action to perform.
     pub act: Act,
 }
 
-/// An act of the nemesis. Acts of one moment happen in this order.
+/// A nemesis action. Simultaneous actions run in the order of these variants.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Act {
     /// End the fault with this index in [`Schedule::faults`].
@@ -104,33 +104,33 @@ pub enum Act {
     Begin(usize),
 }
 
-/// Why a schedule does not fit a cluster.
+/// The reason why a schedule is invalid for a cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum ScheduleError {
-    /// It was drawn for a cluster of another shape.
+    /// The schedule was generated for a different number of nodes or zones.
     #[error("it is for {for_nodes} nodes in {for_zones} zones, not for {nodes} in {zones}")]
     OtherCluster {
-        /// The number of nodes that it was drawn for.
+        /// The schedule's number of nodes.
         for_nodes: usize,
-        /// The number of zones that it was drawn for.
+        /// The schedule's number of zones.
         for_zones: usize,
-        /// The number of nodes that there are.
+        /// The cluster's number of nodes.
         nodes: usize,
-        /// The number of zones that there are.
+        /// The cluster's number of zones.
         zones: usize,
     },
-    /// It names a node that the cluster does not have.
+    /// A fault refers to a node that does not exist.
     #[error("fault {number} names {node}, and there are {nodes} nodes")]
     NoSuchNode {
         /// The fault's number, from 1.
         number: usize,
         /// The node.
         node: NodeNumber,
-        /// The number of nodes that there are.
+        /// The cluster's number of nodes.
         nodes: usize,
     },
-    /// It makes a fresh node of one that is or was there.
-    #[error("fault {number} makes a fresh node of {node}, which is or was there")]
+    /// A fault adds a node whose number has already been used.
+    #[error("fault {number} adds {node}, but that name has already been used")]
     NotFresh {
         /// The fault's number, from 1.
         number: usize,
@@ -142,26 +142,26 @@ pub enum ScheduleError {
     TooLate {
         /// The fault's number, from 1.
         number: usize,
-        /// When it ends.
+        /// The fault's end time.
         end_ms: u64,
         /// The time limit.
         limit_ms: u64,
     },
-    /// More disks are lost than the promise allows.
+    /// More disks are lost than the fault budget allows.
     #[error(
-        "fault {number} is number {lost} to lose a disk since the last quiet point, \
-         and {may_lose} may"
+        "fault {number} brings the disks lost since the last quiet point to {lost}; \
+         the maximum is {may_lose}"
     )]
     TooManyLost {
         /// The fault's number, from 1.
         number: usize,
-        /// The number of disks that are lost with it.
+        /// The number of disks lost since the last quiet point, including this fault's.
         lost: usize,
-        /// The number that may be lost.
+        /// The maximum number of lost disks.
         may_lose: usize,
     },
     /// Too few members are left.
-    #[error("fault {number} leaves {left} members; the fewest are {MIN_MEMBERS}")]
+    #[error("fault {number} leaves {left} members; the minimum is {MIN_MEMBERS}")]
     TooFewMembers {
         /// The fault's number, from 1.
         number: usize,
@@ -179,18 +179,18 @@ pub enum ScheduleError {
 }
 
 impl Schedule {
-    /// Draws the schedule of a seed: the same for the same parameters, everywhere and always.
+    /// Generates a schedule deterministically from `seed` and `params`.
     ///
-    /// Every nemesis is to act. Where the first draw leaves one out, others follow in which faults
-    /// come faster, at most one a second; the first with most nemeses is taken.
+    /// If the first attempt omits a nemesis, retries with more frequent faults, up to one per
+    /// second. Returns the first schedule that includes the most nemeses.
     pub fn generate(seed: u64, params: &ScheduleParams) -> Self {
         let mut schedule = Self::draw(seed, 0, params);
-        let draws = if params.fault_every_ms / 2 >= DENSEST_MS { MAX_DRAWS } else { 0 };
-        for draw in 1..=draws {
+        let retries = if params.fault_every_ms / 2 >= MIN_INTERVAL_MS { MAX_RETRIES } else { 0 };
+        for draw in 1..=retries {
             if schedule.nemeses().len() == params.nemeses.len() {
                 break;
             }
-            let fault_every_ms = (params.fault_every_ms >> draw).max(DENSEST_MS);
+            let fault_every_ms = (params.fault_every_ms >> draw).max(MIN_INTERVAL_MS);
             let denser =
                 Self::draw(seed, draw, &ScheduleParams { fault_every_ms, ..params.clone() });
             if denser.nemeses().len() > schedule.nemeses().len() {
@@ -209,7 +209,7 @@ impl Schedule {
     /// Checks that the schedule fits a cluster, its time limit and its budget of lost disks.
     ///
     /// # Errors
-    /// The first fault that does not fit, and why.
+    /// Returns the first constraint that the schedule violates.
     pub fn check(&self, params: &ScheduleParams) -> Result<(), ScheduleError> {
         let ScheduleParams { nodes, zones, time_limit_ms, may_lose, .. } = *params;
         if (self.nodes, self.zones) != (nodes, zones) {
@@ -269,7 +269,7 @@ impl Schedule {
         }
     }
 
-    /// All acts of the nemesis, in the order of time.
+    /// Returns all nemesis actions in time order.
     pub fn acts(&self) -> Vec<TimedAct> {
         let faults = self.faults.iter().enumerate().flat_map(|(index, planned)| {
             let begin = planned.at_ms;
@@ -283,13 +283,13 @@ impl Schedule {
         acts
     }
 
-    /// The nemeses of its faults, in the order of the table.
+    /// Returns the nemeses that occur in the schedule, in the order of [`NEMESES`].
     pub fn nemeses(&self) -> Vec<&'static Nemesis> {
         let counts = self.counts();
         NEMESES.iter().copied().filter(|nemesis| counts.contains_key(nemesis.name)).collect()
     }
 
-    /// How many faults of each nemesis are planned, by its name.
+    /// Returns the number of planned faults, by nemesis name.
     pub fn counts(&self) -> BTreeMap<&'static str, u64> {
         let mut counts = BTreeMap::new();
         for planned in &self.faults {
@@ -299,7 +299,7 @@ impl Schedule {
     }
 }
 
-/// How many nodes may be down or paused at one moment: fewer than half, or the only ones there are.
+/// Returns how many nodes may be down or paused at once: fewer than half, but at least one.
 pub fn max_nodes_down(nodes: usize) -> usize {
     (nodes.saturating_sub(1) / 2).max(1)
 }

@@ -1,7 +1,7 @@
 //! The planner: generates a schedule from a seed within the fault budget.
 //!
-//! It knows no specific faults. It asks each [`Nemesis`] in turn for one, and hands out the shared
-//! resources: healthy nodes, the allowance of nodes that may be down, and disks that may be lost.
+//! The planner is independent of specific faults. It asks each [`Nemesis`] in turn for a fault, and
+//! manages the shared resources: healthy nodes, and the budgets of down nodes and lost disks.
 
 use crate::{
     fault::{Change, Fault, Nemesis, NodeNumber, ZoneNumber},
@@ -9,49 +9,49 @@ use crate::{
     schedule::{MIN_MEMBERS, Planned, ScheduleParams, max_nodes_down, members::PlannedMembers},
 };
 
-/// The stream of the seed that schedules are drawn from, the first time; others follow.
+/// The base label of the planner's random stream. Each retry adds one.
 const STREAM: u64 = 0x5c4e_d01e;
-/// Milliseconds at the beginning of a campaign without faults.
+/// The fault-free period at the start of a campaign, in milliseconds.
 const WARM_UP_MS: u64 = 500;
 /// The shortest fault worth planning, in milliseconds.
 const MIN_FAULT_MS: u64 = 100;
-/// The least time between two quiet points, in milliseconds: faults are to pile up in between.
+/// The minimum interval between quiet points, in milliseconds, so that faults can accumulate.
 const QUIET_EVERY_MS: u64 = 12_000;
-/// The least time from the loss of a disk to a quiet point, in milliseconds: the changes that it
-/// calls for are to happen under load and further faults.
+/// The minimum time from a disk loss to a quiet point, in milliseconds, so that recovery runs under
+/// load and further faults.
 const LOSS_FOR_MS: u64 = 7_000;
-/// The calm after a quiet point, in milliseconds.
+/// The fault-free period after a quiet point, in milliseconds.
 const RESUME_MS: u64 = 200;
 
-/// A schedule being drawn.
+/// The state of schedule generation.
 pub(crate) struct Planner<'a> {
     pub(crate) rng: Rng,
     pub(crate) params: &'a ScheduleParams,
     pub(crate) members: PlannedMembers,
-    /// Nemeses still to come before every one has had its turn again.
+    /// The nemeses not yet used in the current shuffled cycle.
     bag: Vec<&'static Nemesis>,
-    /// The same for kinds of membership changes.
+    /// The kinds of membership change not yet used in the current cycle.
     pub(crate) changes: Vec<Change>,
     faults: Vec<Planned>,
     quiet_at_ms: Vec<u64>,
     /// Disks lost since the last quiet point.
     lost: usize,
     lost_at_ms: u64,
-    /// The nemesis that lost the last disk; the next disk is another's turn.
+    /// The nemesis that caused the last disk loss. A different one must cause the next.
     last_to_lose: Option<&'static Nemesis>,
     /// No fault begins before this moment.
     calm_until_ms: u64,
 }
 
-/// A fault that was drawn, without its length.
+/// A generated fault whose duration is not chosen yet.
 #[derive(Debug)]
-pub(crate) struct Drawn {
-    /// When it begins: a quiet point before it may have delayed it.
+pub(crate) struct Generated {
+    /// The start time, which may have been postponed past a quiet point.
     at_ms: u64,
     fault: Fault,
 }
 
-impl Drawn {
+impl Generated {
     pub(crate) fn new(at_ms: u64, fault: impl Into<Fault>) -> Self {
         Self { at_ms, fault: fault.into() }
     }
@@ -74,7 +74,7 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Draws all faults and quiet points.
+    /// Generates all faults and quiet points.
     pub(super) fn run(mut self) -> (Vec<Planned>, Vec<u64>) {
         let every = self.params.fault_every_ms.max(MIN_FAULT_MS);
         let room = self.params.time_limit_ms.saturating_sub(WARM_UP_MS);
@@ -87,7 +87,7 @@ impl<'a> Planner<'a> {
             for _ in 0..self.params.nemeses.len() {
                 let Some(nemesis) = self.next_nemesis() else { break };
                 let planned = self.maybe_plan(nemesis, at_ms);
-                // If one of the usual nemeses finds no room, mostly no other does.
+                // If a default nemesis does not fit the budget, the others rarely do.
                 let is_over = planned.is_some() || Nemesis::DEFAULT.contains(&nemesis);
                 self.faults.extend(planned);
                 if is_over {
@@ -98,7 +98,7 @@ impl<'a> Planner<'a> {
         (self.faults, self.quiet_at_ms)
     }
 
-    /// Every nemesis comes up once before any comes up again.
+    /// Returns the next nemesis. Each is used once before any repeats.
     fn next_nemesis(&mut self) -> Option<&'static Nemesis> {
         if self.bag.is_empty() {
             self.bag.clone_from(&self.params.nemeses);
@@ -111,7 +111,7 @@ impl<'a> Planner<'a> {
         if at_ms + 1 + MIN_FAULT_MS > self.params.time_limit_ms {
             return None;
         }
-        let Drawn { at_ms, fault } = (nemesis.draw)(self, at_ms)?;
+        let Generated { at_ms, fault } = (nemesis.draw)(self, at_ms)?;
         let left = self.params.time_limit_ms.saturating_sub(at_ms + 1);
         let shortest = *nemesis.lasts_ms.start();
         let longest = *nemesis.lasts_ms.end();
@@ -119,12 +119,12 @@ impl<'a> Planner<'a> {
         (for_ms >= MIN_FAULT_MS).then_some(Planned { at_ms, for_ms, fault })
     }
 
-    /// The faults that are active at this moment or end just then.
+    /// Returns the faults that are active at `at_ms` or end exactly then.
     pub(crate) fn active(&self, at_ms: u64) -> impl Iterator<Item = &Fault> {
         self.faults.iter().filter(move |planned| is_active(planned, at_ms)).map(|p| &p.fault)
     }
 
-    /// The faults so far, in order. One that has ended keeps its length.
+    /// Returns the faults planned so far, in order. The durations of ended faults are final.
     pub(crate) fn faults(&self) -> &[Planned] {
         &self.faults
     }
@@ -136,7 +136,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Whether a fault of this nemesis is active.
-    pub(crate) fn is_under_way(&self, nemesis: &Nemesis, at_ms: u64) -> bool {
+    pub(crate) fn has_active_fault(&self, nemesis: &Nemesis, at_ms: u64) -> bool {
         self.active(at_ms).any(|fault| fault.nemesis() == nemesis)
     }
 
@@ -147,23 +147,23 @@ impl<'a> Planner<'a> {
         nodes
     }
 
-    /// Picks a node that is neither down nor paused. If as many are as may be, the one that has
-    /// been for the longest comes back first.
+    /// Picks a node that is neither down nor paused. If the budget of down nodes is used up, ends
+    /// the oldest such fault early.
     pub(crate) fn pick_node(&mut self, at_ms: u64) -> Option<NodeNumber> {
         self.make_room(1, at_ms)?;
         let free = self.free(self.members.all(), at_ms);
         self.rng.pick(&free).copied()
     }
 
-    /// Picks a member that can be counted on, is neither down nor paused, and is of a fullest zone.
+    /// Picks a settled member of one of the largest zones that is neither down nor paused.
     pub(crate) fn pick_member(&mut self, at_ms: u64) -> Option<NodeNumber> {
         let settled = self.members.in_fullest_zones(self.members.settled(at_ms));
         let free = self.free(settled, at_ms);
         self.rng.pick(&free).copied()
     }
 
-    /// Picks a zone of which no node is down and all may be at once. There is another zone beside
-    /// it.
+    /// Picks a zone whose nodes are all up and may all go down within the budget. It is never the
+    /// only zone.
     pub(crate) fn pick_zone(&mut self, at_ms: u64) -> Option<(ZoneNumber, Vec<NodeNumber>)> {
         let members = self.members.count();
         let max = max_nodes_down(members);
@@ -178,12 +178,12 @@ impl<'a> Planner<'a> {
         Some((zone, nodes))
     }
 
-    /// Makes room for this many more nodes that are down, by ending older faults earlier.
+    /// Frees the budget for `more` nodes to go down, by ending older faults early.
     pub(crate) fn make_room(&mut self, more: usize, at_ms: u64) -> Option<()> {
         self.make_room_among(self.members.count(), more, at_ms)
     }
 
-    /// The same for a cluster of this many members.
+    /// Like [`Self::make_room`], for a cluster of `members` nodes.
     pub(crate) fn make_room_among(
         &mut self,
         members: usize,
@@ -214,7 +214,7 @@ impl<'a> Planner<'a> {
         nodes
     }
 
-    /// Picks the member that loses its disk, and the moment at which it may.
+    /// Picks a member to lose its disk, and the earliest time that the budget allows.
     pub(crate) fn pick_disk(
         &mut self,
         nemesis: &'static Nemesis,
@@ -225,8 +225,8 @@ impl<'a> Planner<'a> {
         Some((node, self.spend_disk(nemesis, at_ms)?))
     }
 
-    /// Takes a disk from the budget, if need be after a quiet point, which fills it up again.
-    /// Returns the moment at which the disk may be lost.
+    /// Charges one disk to the budget, first inserting a quiet point to reset it if necessary.
+    /// Returns the time at which the disk may be lost.
     pub(crate) fn spend_disk(&mut self, nemesis: &'static Nemesis, at_ms: u64) -> Option<u64> {
         if self.params.may_lose == 0 || self.members.count() < MIN_MEMBERS {
             return None;
@@ -237,7 +237,7 @@ impl<'a> Planner<'a> {
         }
         let at_ms =
             if self.lost < self.params.may_lose { at_ms } else { self.maybe_quiet_point(at_ms)? };
-        // Some work is to follow even the last loss.
+        // Leave time for some load after the last loss.
         if at_ms + MIN_FAULT_MS >= self.params.time_limit_ms {
             return None;
         }
@@ -247,8 +247,8 @@ impl<'a> Planner<'a> {
         Some(at_ms)
     }
 
-    /// Plans a quiet point as soon as every fault can have ended. Returns the moment from which on
-    /// there may be faults again.
+    /// Plans a quiet point and ends all active faults by then. Returns the time at which faults may
+    /// resume, or `None` if it is too early or too late for a quiet point.
     fn maybe_quiet_point(&mut self, at_ms: u64) -> Option<u64> {
         let last = self.quiet_at_ms.last().copied().unwrap_or(0);
         let earliest = (last + QUIET_EVERY_MS).max(self.lost_at_ms + LOSS_FOR_MS);
@@ -268,7 +268,7 @@ impl<'a> Planner<'a> {
     }
 }
 
-/// Whether a fault is active at this moment or ends just then.
+/// Whether a fault is active at `at_ms` or ends exactly then.
 fn is_active(planned: &Planned, at_ms: u64) -> bool {
     planned.at_ms + planned.for_ms >= at_ms
 }

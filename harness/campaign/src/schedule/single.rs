@@ -6,7 +6,7 @@ use crate::{
     schedule::Schedule,
 };
 
-/// The stream of the seed from which the isolated nodes are drawn.
+/// The label of the random stream that picks the isolated nodes.
 const STREAM: u64 = 0x0051_461e;
 
 impl Schedule {

@@ -1,4 +1,4 @@
-//! Drawn schedules: what is in them, and that they keep within the fault budget.
+//! Tests of generated schedules: their contents, stability and fault budget.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use crate::{
     schedule::{MIN_MEMBERS, Planned, Schedule, ScheduleError, ScheduleParams, max_nodes_down},
 };
 
-/// Nemeses by their names, between commas.
+/// Parses a comma-separated list of nemesis names.
 fn nemeses(names: &str) -> Vec<&'static Nemesis> {
     names.split(',').map(|name| name.parse().expect("a nemesis")).collect()
 }
@@ -28,7 +28,7 @@ fn default_params() -> ScheduleParams {
     }
 }
 
-/// Two minutes in which members change as well.
+/// Returns parameters for two minutes of faults, including membership changes and wipes.
 fn long_params(nodes: usize) -> ScheduleParams {
     let nemeses = nemeses("kill,pause,partition,membership,wipe");
     ScheduleParams { nodes, nemeses, time_limit_ms: 120_000, ..default_params() }
@@ -51,8 +51,8 @@ fn the_default_schedule_of_a_seed_is_stable() {
     assert_eq!(first, expected);
 }
 
-/// Schedules with every nemesis that there was when the hash was taken. It changes only if a seed
-/// means another schedule than before.
+/// Pins a hash of the schedules for a fixed list of nemeses, so that a seed keeps generating the
+/// same schedule.
 #[test]
 fn schedules_with_all_nemeses_are_stable() {
     let names = "kill,pause,partition,membership,wipe,rolling-restart,zone,zone-destroy,\
@@ -88,7 +88,7 @@ fn survives_being_saved_and_loaded() {
 }
 
 #[test]
-fn two_minutes_have_every_change_of_the_members() {
+fn two_minutes_include_joins_leaves_replacements_and_wipes() {
     for (seed, nodes) in (0..1_500).map(|seed| (seed, 5 + seed as usize % 3)) {
         let schedule = Schedule::generate(seed, &long_params(nodes));
         let any = |is: fn(&Fault) -> bool| schedule.faults.iter().any(|p| is(&p.fault));
@@ -102,7 +102,7 @@ fn two_minutes_have_every_change_of_the_members() {
 }
 
 #[test]
-fn a_destroyed_zone_is_a_whole_one_and_the_others_stand() {
+fn zone_faults_hit_exactly_one_whole_zone() {
     let mut destroyed = 0;
     for seed in 0..300 {
         let nemeses = nemeses("zone,zone-destroy,kill");
@@ -135,7 +135,7 @@ fn a_zero_budget_loses_no_disk() {
 }
 
 #[test]
-fn a_disk_is_full_once_at_a_time_and_fewer_than_half_are_at_one_moment() {
+fn full_disks_are_distinct_and_a_minority() {
     let mut together = 0;
     for seed in 0..300 {
         let params = ScheduleParams {
@@ -160,7 +160,7 @@ fn a_disk_is_full_once_at_a_time_and_fewer_than_half_are_at_one_moment() {
 }
 
 #[test]
-fn a_damaged_disk_is_a_lost_one_and_takes_turns_with_wiped_ones() {
+fn corruption_counts_as_disk_loss_and_alternates_with_wipes() {
     for seed in 0..300 {
         let nemeses = nemeses("corrupt,wipe,kill");
         let schedule = Schedule::generate(seed, &ScheduleParams { nemeses, ..long_params(5) });
@@ -183,7 +183,7 @@ fn schedule_of(faults: &[(u64, Fault)], quiet_at_ms: &[u64]) -> Schedule {
     Schedule { seed: 1, nodes: 5, zones: 1, time_limit_ms: 60_000, faults, quiet_at_ms }
 }
 
-/// What is said of a schedule that does not fit the default parameters.
+/// Returns the validation error of a schedule under the default parameters.
 fn refusal(schedule: &Schedule) -> String {
     schedule.check(&default_params()).expect_err("it does not fit").to_string()
 }
@@ -203,15 +203,15 @@ fn a_schedule_for_another_cluster_is_refused() {
     );
     for (nodes, zones, named) in [(4, 1, "4 in 1"), (6, 1, "6 in 1"), (5, 3, "5 in 3")] {
         let params = ScheduleParams { nodes, zones, ..default_params() };
-        let said = schedule_of(&[], &[]).check(&params).expect_err("another shape");
-        assert_eq!(said.to_string(), format!("it is for 5 nodes in 1 zones, not for {named}"));
+        let error = schedule_of(&[], &[]).check(&params).expect_err("another shape");
+        assert_eq!(error.to_string(), format!("it is for 5 nodes in 1 zones, not for {named}"));
     }
     let join = Fault::from(Join { node: NodeNumber(5), zone: ZoneNumber(0) });
     let joins_and_dies = schedule_of(&[(1, join.clone()), (2, kill(5))], &[]);
     joins_and_dies.check(&without_losses).expect("it fits");
     assert_eq!(
         refusal(&schedule_of(&[(1, join.clone()), (2, join)], &[])),
-        "fault 2 makes a fresh node of n6, which is or was there"
+        "fault 2 adds n6, but that name has already been used"
     );
 }
 
@@ -226,7 +226,7 @@ fn a_second_lost_disk_needs_a_quiet_point() {
     for quiet_at_ms in [&[][..], &[500], &[2_800]] {
         assert_eq!(
             refusal(&schedule_of(&faults, quiet_at_ms)),
-            "fault 2 is number 2 to lose a disk since the last quiet point, and 1 may"
+            "fault 2 brings the disks lost since the last quiet point to 2; the maximum is 1"
         );
     }
     let early = schedule_of(&faults, &[1_200]);
@@ -234,7 +234,7 @@ fn a_second_lost_disk_needs_a_quiet_point() {
 }
 
 #[test]
-fn three_members_stay() {
+fn at_least_three_members_remain() {
     let leave = |node| (1_000 * node as u64, Leave { node: NodeNumber(node) }.into());
     let schedule = schedule_of(&[leave(0), leave(1)], &[]);
     schedule.check(&default_params()).expect("three are left");
@@ -245,7 +245,8 @@ fn three_members_stay() {
     ));
 }
 
-/// The nodes that are known to be down or paused at a moment, and the number of all that are.
+/// Returns the specific nodes that are down or paused at `at_ms`, and the total number including
+/// rolling faults.
 fn disturbed(schedule: &Schedule, at_ms: u64) -> (Vec<NodeNumber>, usize) {
     let during =
         |planned: &&Planned| planned.at_ms <= at_ms && at_ms < planned.at_ms + planned.for_ms;
@@ -308,7 +309,7 @@ fn different_seeds_give_different_schedules() {
     assert_ne!(Schedule::generate(1, &params).faults, Schedule::generate(2, &params).faults);
 }
 
-/// Short campaigns are to prove something too: see `driver/evidence.rs`.
+/// A campaign in which a requested nemesis never acts is inconclusive: see `driver/evidence.rs`.
 #[test]
 fn every_nemesis_acts_however_short_the_time() {
     let all = "kill,pause,partition,membership,wipe,rolling-restart,corrupt,reap,slow";
@@ -335,7 +336,7 @@ fn all_nemeses_fit_into_ninety_seconds() {
 }
 
 #[test]
-fn a_second_has_no_room_for_a_fault() {
+fn one_second_is_too_short_for_a_fault() {
     let params =
         ScheduleParams { nemeses: nemeses("kill"), time_limit_ms: 1_000, ..default_params() };
     assert_eq!(Schedule::generate(1, &params).faults, []);

@@ -1,4 +1,4 @@
-//! `cartwheel simulate`: its arguments and what it prints.
+//! `cartwheel simulate`: its arguments and output.
 
 use std::{
     fs,
@@ -10,7 +10,7 @@ use std::{
 
 use anyhow::Context as _;
 use cartwheel_simulator::{
-    WAYS,
+    REPLICATION_PATHS,
     protocol::rules::{Mutant, Rules},
 };
 use uuid::Uuid;
@@ -21,13 +21,13 @@ use super::{
 };
 use crate::progress::{Progress, say};
 
-/// The time that shrinking takes at most.
-const SHRINK_WITHIN: Duration = Duration::from_secs(60);
-/// The directory of the scenarios that tests play.
+/// The time limit for shrinking.
+const SHRINK_TIMEOUT: Duration = Duration::from_secs(60);
+/// The directory of the regression scenarios.
 const REGRESSIONS: &str = "model/simulator/seeds";
 const MUTANTS_HEADING: &str = "Mutants (require a build with --features mutants)";
-/// The head of the kill table.
-const HEAD: &str = "\
+/// The header of the mutant table.
+const TABLE_HEADER: &str = "\
 | rule | mutant                           | seeds | by                            | actions |
 | ---  | ---                              |  ---: | ---                           |    ---: |";
 
@@ -89,7 +89,7 @@ pub struct SimulateArgs {
     pub max_seeds: u64,
 }
 
-/// Seeds as `1..10000`.
+/// A range of seeds, written as `1..10000`.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct SeedRange(pub Range<u64>);
 
@@ -111,7 +111,7 @@ fn parse_name(text: &str) -> Result<String, String> {
     is_name.then(|| text.to_owned()).ok_or_else(|| "expected only a-z, 0-9 and -".to_owned())
 }
 
-/// Parses `3/8` as the third of eight, counted from zero.
+/// Parses `3/8` into the zero-based shard index and the shard count, `(2, 8)`.
 fn parse_shard(text: &str) -> Result<(u64, u64), String> {
     let parts = text.split_once('/').and_then(|(shard, shards)| {
         Some((shard.parse::<u64>().ok()?.checked_sub(1)?, shards.parse::<u64>().ok()?))
@@ -120,11 +120,11 @@ fn parse_shard(text: &str) -> Result<(u64, u64), String> {
     shard.ok_or_else(|| "expected I/N with I from 1 to N".to_owned())
 }
 
-/// Plays what the arguments ask for, and prints what became of it. Returns Jepsen's exit code: 0 if
-/// nothing failed, 1 if something did, 2 if nothing was played.
+/// Runs the requested simulations and prints the results. Returns Jepsen's exit code: 0 if all
+/// passed, 1 if any failed, 2 if none ran.
 ///
 /// # Errors
-/// A mutant that there is not, or a file that cannot be read or written.
+/// Fails if the mutant is unknown or not compiled in, or a scenario cannot be loaded or saved.
 pub fn run(args: &SimulateArgs) -> anyhow::Result<u8> {
     let rules = args.rules()?;
     if args.bench {
@@ -154,7 +154,7 @@ pub fn run(args: &SimulateArgs) -> anyhow::Result<u8> {
     let mut reported = 0;
     let summary = play_batch(&batch, |summary| {
         for (seed, failure) in &summary.failures[reported..] {
-            say(&format!("{}: {failure}", args.again(*seed)));
+            say(&format!("{}: {failure}", args.rerun_command(*seed)));
         }
         reported = summary.failures.len();
         progress.at(summary.took, || {
@@ -172,7 +172,7 @@ pub fn run(args: &SimulateArgs) -> anyhow::Result<u8> {
     }
 }
 
-/// Seeds that nobody has chosen, small enough to be typed.
+/// Returns a seed range with a random start that is short enough to type.
 fn fresh_seeds() -> Range<u64> {
     let start = Uuid::new_v4().as_u64_pair().0 >> 32;
     start..u64::MAX
@@ -194,25 +194,25 @@ impl SimulateArgs {
         Ok(Rules::with_mutant(mutant)?)
     }
 
-    /// Prints the kill table.
+    /// Runs the mutants and prints the table of results.
     fn kill(&self, rules: Rules) -> anyhow::Result<u8> {
         Rules::with_mutant(Mutant::ALL.first().copied())?;
         let mutants = rules.broken().map_or_else(|| Mutant::ALL.to_vec(), |one| vec![one]);
         let jobs = self.jobs.map_or_else(processors, usize::from);
-        say(HEAD);
+        say(TABLE_HEADER);
         let kills = kill_all(&mutants, self.max_seeds, jobs, |kill| {
             say(&kill.row());
             if let Err(error) = kill.save(&self.save) {
                 say(&format!("cannot save the scenario: {error:#}"));
             }
         });
-        let noticed = kills.iter().filter(|kill| kill.seeds.is_some()).count();
-        say(&format!("{noticed} of {} mutants noticed", kills.len()));
-        Ok(u8::from(noticed < kills.len()))
+        let detected = kills.iter().filter(|kill| kill.seeds.is_some()).count();
+        say(&format!("{detected} of {} mutants noticed", kills.len()));
+        Ok(u8::from(detected < kills.len()))
     }
 
-    /// The command that plays a seed again.
-    fn again(&self, seed: Seed) -> String {
+    /// Returns the command that reruns a seed.
+    fn rerun_command(&self, seed: Seed) -> String {
         format!("cartwheel simulate --seed {seed}{}", self.with_mutant())
     }
 
@@ -220,7 +220,7 @@ impl SimulateArgs {
         self.mutant.as_ref().map(|name| format!(" --mutant {name}")).unwrap_or_default()
     }
 
-    /// Plays one scenario. If it fails, shrinks it, tells its story and saves it.
+    /// Runs one scenario. If it fails, shrinks, explains and saves it.
     fn play_one(&self, scenario: &Scenario, rules: Rules) -> anyhow::Result<u8> {
         let played = play(scenario, rules);
         let number = scenario.seed;
@@ -234,7 +234,7 @@ impl SimulateArgs {
             say(&format!("seed {seed}: nothing failed in {lasted:.1} s and {trace}"));
             return Ok(0);
         };
-        say(&format!("{} fails after {lasted:.1} s", self.again(seed)));
+        say(&format!("{} fails after {lasted:.1} s", self.rerun_command(seed)));
         let (smallest, failure) = shrink(scenario, &played, failure, rules);
         say(explain(&smallest, &failure, rules).trim_end());
         if let Some(name) = &self.as_test {
@@ -257,7 +257,7 @@ fn shrink(
     failure: &Failure,
     rules: Rules,
 ) -> (Scenario, Failure) {
-    let Some(mut shrinking) = Shrinking::begin(scenario, played, rules, SHRINK_WITHIN) else {
+    let Some(mut shrinking) = Shrinking::begin(scenario, played, rules, SHRINK_TIMEOUT) else {
         return (scenario.clone(), failure.clone());
     };
     let before = shrinking.actions();
@@ -268,7 +268,7 @@ fn shrink(
     (shrinking.scenario, shrinking.failure)
 }
 
-/// Saves a scenario under a name.
+/// Saves a scenario as `<dir>/<name>.json`, and returns that path.
 pub(super) fn save_as(dir: &Path, name: &str, scenario: &Scenario) -> anyhow::Result<PathBuf> {
     fs::create_dir_all(dir).with_context(|| dir.display().to_string())?;
     let path = dir.join(format!("{name}.json"));
@@ -277,7 +277,7 @@ pub(super) fn save_as(dir: &Path, name: &str, scenario: &Scenario) -> anyhow::Re
     Ok(path)
 }
 
-/// The summary of a batch, one line each.
+/// Formats the summary of a batch.
 fn table(summary: &Summary, jobs: usize) -> String {
     let Summary { clusters, lasted, took, counts, faults, covered: _, failures } = summary;
     let hours = lasted.as_secs_f64() / 3_600.0;
@@ -286,7 +286,8 @@ fn table(summary: &Summary, jobs: usize) -> String {
     let faults: Vec<String> =
         faults.iter().map(|(name, count)| format!("{count} {name}")).collect();
     let faults = if faults.is_empty() { "none".to_owned() } else { faults.join(", ") };
-    let ways = WAYS.iter().zip(counts.ways).map(|((_, way), count)| format!("{count} {way}"));
+    let ways =
+        REPLICATION_PATHS.iter().zip(counts.ways).map(|((_, way), count)| format!("{count} {way}"));
     let ways = ways.collect::<Vec<_>>().join(", ");
     let kinds = summary.kinds().into_iter().map(|(kind, (count, first))| {
         format!(", {count} × {} (the first at seed {first})", kind.name())

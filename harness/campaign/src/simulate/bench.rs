@@ -1,5 +1,4 @@
-//! The speed of the simulator: five nodes that take 200 operations a second and do everything that
-//! nodes do in the background.
+//! Simulator benchmark: five nodes serve 200 operations per second with all background work on.
 
 use std::time::{Duration, Instant};
 
@@ -9,22 +8,22 @@ use super::{ClientPlan, Scenario, play};
 use crate::{schedule::Schedule, simulate::cluster::Reaping, workload::Workload};
 
 /// The virtual time of each run.
-const LASTS: Duration = Duration::from_secs(60);
+const RUN_DURATION: Duration = Duration::from_secs(60);
 const RUNS: u64 = 5;
 
-/// Measures a few runs, and says how fast the one in the middle was.
+/// Times several runs, and formats their median speed and range.
 pub(super) fn bench() -> String {
     let mut speeds: Vec<f64> = (0..RUNS).map(measure).collect();
     speeds.sort_by(f64::total_cmp);
-    let least = speeds[0];
-    let middle = speeds[speeds.len() / 2];
+    let min = speeds[0];
+    let median = speeds[speeds.len() / 2];
     let max = speeds[speeds.len() - 1];
-    format!("{middle:.0} × real time on one thread ({least:.0} to {max:.0} in {RUNS} runs)")
+    format!("{median:.0} × real time on one thread ({min:.0} to {max:.0} in {RUNS} runs)")
 }
 
 fn measure(seed: u64) -> f64 {
     let mut scenario = Scenario::draw_scheduled(seed);
-    let time_limit_ms = LASTS.as_millis() as u64;
+    let time_limit_ms = RUN_DURATION.as_millis() as u64;
     let faults = Vec::new();
     let quiet_at_ms = Vec::new();
     scenario.schedule = Schedule { seed, nodes: 5, zones: 1, time_limit_ms, faults, quiet_at_ms };

@@ -21,14 +21,14 @@ use crate::{
     workload::Workload,
 };
 
-/// The stream of the seed that scenarios are drawn from.
+/// The base label of the random streams for scenario generation.
 const STREAM: u64 = 0x5ce7_a210;
-/// The last of every so many seeds runs the `cas-register` workload.
+/// One in this many seeds runs the `cas-register` workload.
 const REGISTERS_EVERY: u64 = 8;
-/// The most owners of a key: a quorum of them must be left in the smallest cluster.
+/// The maximum replication factor. Its quorum must fit in the smallest cluster.
 const MAX_N: u8 = 5;
-/// The sizes of pages and tables in the core, each with the small values that it may have. Most
-/// mistakes in paging show with pages of one record.
+/// The core's page and table sizes, each with small values to choose from. Most pagination bugs
+/// show up with pages of one record.
 const SIZES: [(&str, &[usize]); 7] = [
     ("handoff-page", &[1, 1, 2, 3, 8]),
     ("tree-page", &[1, 1, 2, 3, 8]),
@@ -38,15 +38,14 @@ const SIZES: [(&str, &[usize]); 7] = [
     ("large-object-bytes", &[1, 100, 300, 800, 2_000]),
     ("max-replied", &[1, 2, 8]),
 ];
-/// Page sizes in bytes that a few carts reach.
+/// Byte limits of a page that are small enough for a few carts to exceed.
 const PAGE_BYTES: (&str, &[usize]) = ("page-bytes", &[1, 200, 400, 800, 2_000]);
-/// The settings of the core that choose which peers are asked, each with the values that it may
-/// have.
+/// The core's peer selection settings, each with the values to choose from.
 const CHOICES: [(&str, &[usize]); 3] =
     [("first-source", &[1, 2]), ("first-fallback", &[1, 2]), ("read-all-one-in", &[2, 4, 16])];
 
-/// Storms: work that is over in a moment and hardly ever meets a fault. In a storm it happens again
-/// and again, and messages take long enough for anything to come in between.
+/// A stress mode for short-lived work that rarely overlaps a fault. A storm repeats that work
+/// constantly, and slows the network so that other events interleave with it.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Storm {
     Reaping,
@@ -55,7 +54,7 @@ enum Storm {
 }
 
 impl Scenario {
-    /// Draws the scenario of a seed: the same everywhere and always.
+    /// Generates a scenario deterministically from a seed.
     pub fn draw(seed: u64) -> Self {
         let mut scenario = Self::draw_scheduled(seed);
         let mut rng = Rng::of(seed, STREAM + 1);
@@ -70,7 +69,7 @@ impl Scenario {
             15 => scenario.target_commands(&mut rng),
             _ => {}
         }
-        // Independent of all of the above, so that every kind of scenario meets them.
+        // Choose these settings independently, so that every kind of scenario is tested with them.
         let mut rng = Rng::of(seed, STREAM + 2);
         scenario.cluster.limits.extend(draw_limits(&CHOICES, &mut rng));
         if rng.chance(0.5) {
@@ -114,8 +113,8 @@ impl Scenario {
         clients.cart_size = 2 << rng.between(0, 5);
     }
 
-    /// Stores half of the carts in a bucket with more owners, which bears the loss of as many
-    /// disks. It needs a single zone: a quorum of more owners would need all three.
+    /// Stores half of the carts in a bucket with a higher N, which tolerates at least as many lost
+    /// disks. Single-zone clusters only, because the larger quorum would need all three zones.
     fn use_second_bucket(&mut self, rng: &mut Rng) {
         let cluster = &mut self.cluster;
         if self.schedule.zones == 1 && cluster.n < MAX_N && !cluster.writes_all {
@@ -124,12 +123,12 @@ impl Scenario {
         }
     }
 
-    /// Draws a scenario whose faults are all in its schedule.
+    /// Generates a scenario with scheduled faults and no adversary.
     pub(super) fn draw_scheduled(seed: u64) -> Self {
         let mut rng = Rng::of(seed, STREAM);
         let nodes = rng.between(4, 9) as usize;
         let zones = if rng.chance(0.25) { 3 } else { 1 };
-        // Mostly three owners, as everywhere. More than zones could lose a majority with one zone.
+        // Prefer the usual N = 3. With more owners than zones, one zone's loss could cost a quorum.
         let n = if zones > 1 || rng.chance(0.6) { 3 } else { rng.between(1, MAX_N.into()) as u8 };
         let mut cluster = draw_cluster(n, zones > 1, &mut rng);
         let mut clients = ClientPlan {
@@ -144,7 +143,7 @@ impl Scenario {
         };
         let storm = Storm::draw(&mut rng);
         if let Some(storm) = storm {
-            storm.raise(&mut cluster, &mut clients, &mut rng);
+            storm.apply(&mut cluster, &mut clients, &mut rng);
         }
         let nemeses = storm.map_or(&[][..], Storm::nemeses);
         let max_interval_ms = if storm.is_some() { 600 } else { 2_000 };
@@ -154,7 +153,7 @@ impl Scenario {
 }
 
 impl Storm {
-    /// Half of the clusters have none.
+    /// Picks a storm for half of the seeds.
     fn draw(rng: &mut Rng) -> Option<Self> {
         match rng.below(6) {
             0 => Some(Self::Reaping),
@@ -164,7 +163,7 @@ impl Storm {
         }
     }
 
-    /// The names of what disturbs it; anything if there are none.
+    /// Returns the names of the nemeses to combine with the storm; empty means any.
     fn nemeses(self) -> &'static [&'static str] {
         match self {
             Self::Reaping => &[],
@@ -173,7 +172,7 @@ impl Storm {
         }
     }
 
-    fn raise(self, cluster: &mut ClusterPlan, clients: &mut ClientPlan, rng: &mut Rng) {
+    fn apply(self, cluster: &mut ClusterPlan, clients: &mut ClientPlan, rng: &mut Rng) {
         let often = Reaping { every_ms: rng.between(50, 200), older_than_ms: 1 };
         cluster.reaping = Some(often).filter(|_| self == Self::Reaping);
         cluster.network = Some(Network {
@@ -208,7 +207,7 @@ fn draw_cluster(n: u8, has_zones: bool, rng: &mut Rng) -> ClusterPlan {
     let limits = draw_limits(&SIZES, rng);
     ClusterPlan {
         n,
-        // It must bear the loss of as many disks.
+        // The second bucket must tolerate at least as many lost disks as the first.
         other_n: if has_zones { n } else { rng.between(n.max(3).into(), MAX_N.into()) as u8 },
         uses_other: false,
         writes_all: false,
@@ -246,8 +245,8 @@ fn draw_cluster(n: u8, has_zones: bool, rng: &mut Rng) -> ClusterPlan {
     }
 }
 
-/// The schedule, of the nemeses of these names or, if there are none, of any. `max_interval_ms` is
-/// the longest time between two faults on average.
+/// Generates a schedule from a random subset of the nemeses in `only`, or of all if it is empty.
+/// `max_interval_ms` bounds the mean interval between faults.
 fn draw_schedule(
     seed: u64,
     [nodes, zones]: [usize; 2],
@@ -278,7 +277,7 @@ fn draw_schedule(
         time_limit_ms: rng.between(4, 16) * 1_000,
         nemeses,
         fault_every_ms: rng.between(200, max_interval_ms),
-        // The members that are left must be able to agree that the lost ones are replaced.
+        // A majority must survive to decide the replacement of the lost members.
         may_lose: (copies - 1).min(if zones > 1 { (zones - 1) / 2 } else { (nodes - 2) / 2 }),
     };
     Schedule::generate(seed, &params)

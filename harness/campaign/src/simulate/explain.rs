@@ -15,17 +15,17 @@ use super::{
 
 /// The number of lines of a trace that are shown.
 const MAX_LINES: usize = 30;
-/// The number of futures that are played from each moment.
-const FUTURES: u64 = 10;
-/// The number of moments that are tried: each halves the time in question.
-const HALVINGS: u32 = 7;
+/// The number of forks that are run from each candidate time.
+const FORKS: u64 = 10;
+/// The number of bisection steps.
+const BISECTION_STEPS: u32 = 7;
 
-/// Describes a scenario that fails.
+/// Returns the failure report of a scenario.
 pub fn explain(scenario: &Scenario, failure: &Failure, rules: Rules) -> String {
-    let mut story = String::new();
+    let mut report = String::new();
     let mut line = |head: &str, text: &str| {
         // Writing to a string cannot fail.
-        let _ = writeln!(story, "  {head:<8} {text}");
+        let _ = writeln!(report, "  {head:<8} {text}");
     };
     line("failure", &failure.to_string());
     if let Kind::Violation(property) = failure.kind {
@@ -64,7 +64,7 @@ pub fn explain(scenario: &Scenario, failure: &Failure, rules: Rules) -> String {
     {
         let seconds = at.as_secs_f64();
         line("reruns", &format!("with other delays and losses from {seconds:.3} s on, most fail"));
-        line("", &format!("with others from the start, {from_start} of {FUTURES} fail"));
+        line("", &format!("with others from the start, {from_start} of {FORKS} fail"));
     }
     if let Some(adversary) = scenario.cluster.adversary {
         line(
@@ -78,7 +78,7 @@ pub fn explain(scenario: &Scenario, failure: &Failure, rules: Rules) -> String {
     if actions.len() > MAX_LINES {
         line("", &format!("and {} more", actions.len() - MAX_LINES));
     }
-    story
+    report
 }
 
 /// Whether one step made a claim that its node's disk contradicts. The state of the other nodes
@@ -98,7 +98,7 @@ fn is_false_claim(kind: Kind) -> bool {
     )
 }
 
-/// Operations and faults in the order of time.
+/// Lists the scenario's operations and faults in time order.
 fn actions(scenario: &Scenario) -> Vec<String> {
     let operations = scenario.operations.iter().flatten();
     let operations = operations.map(|operation| (operation.at_us, operation.to_string()));
@@ -114,17 +114,16 @@ fn actions(scenario: &Scenario) -> Vec<String> {
     actions.into_iter().map(line).collect()
 }
 
-/// The first moment after which most futures fail.
+/// The earliest time from which most forks fail.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 struct TurningPoint {
-    /// The moment.
     at: Duration,
-    /// How many of ten futures fail from the very beginning.
+    /// The number of failures among the forks that start at time zero.
     from_start: u64,
 }
 
-/// Finds the moment that decided. `None` if nothing that is random has a part in the failure: then
-/// all futures fail from the beginning.
+/// Finds the turning point by bisection. Returns `None` if all forks from time zero fail, which
+/// means that the failure does not depend on timing.
 fn find_turning_point(
     scenario: &Scenario,
     failure: &Failure,
@@ -132,25 +131,25 @@ fn find_turning_point(
     rules: Rules,
 ) -> Option<TurningPoint> {
     let fails = |at_us: u64| {
-        let futures = (1..=FUTURES).filter(|future| {
-            let played = play_in_future(scenario, rules, (at_us, scenario.seed ^ (future << 40)));
+        let failing = (1..=FORKS).filter(|fork| {
+            let played = play_in_future(scenario, rules, (at_us, scenario.seed ^ (fork << 40)));
             played.failure.is_some_and(|other| other.is_like(failure))
         });
-        futures.count() as u64
+        failing.count() as u64
     };
     let from_start = fails(0);
-    if from_start == FUTURES {
+    if from_start == FORKS {
         return None;
     }
-    let mut open = 0;
-    let mut decided = lasted.as_micros() as u64;
-    for _ in 0..HALVINGS {
-        let middle = open + (decided - open) / 2;
-        if fails(middle) * 2 > FUTURES {
-            decided = middle;
+    let mut low = 0;
+    let mut high = lasted.as_micros() as u64;
+    for _ in 0..BISECTION_STEPS {
+        let middle = low + (high - low) / 2;
+        if fails(middle) * 2 > FORKS {
+            high = middle;
         } else {
-            open = middle;
+            low = middle;
         }
     }
-    Some(TurningPoint { at: Duration::from_micros(decided), from_start })
+    Some(TurningPoint { at: Duration::from_micros(high), from_start })
 }

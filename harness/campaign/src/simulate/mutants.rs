@@ -13,24 +13,24 @@ use super::{Failure, Scenario, Shrinking, play, save_as};
 
 /// The number of batches of seeds that each mutant is tried with.
 const BATCHES: u64 = 3;
-/// The distance of their first seeds.
-const APART: u64 = 1_000_000;
-/// The time that shrinking takes at most for each mutant.
-const SHRINK_WITHIN: Duration = Duration::from_secs(20);
+/// The distance between the first seeds of consecutive batches.
+const BATCH_STRIDE: u64 = 1_000_000;
+/// The time limit for shrinking, per mutant.
+const SHRINK_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// What became of one mutant.
+/// The result of testing one mutant.
 #[derive(Clone, Debug)]
 pub struct Kill {
     /// The mutant.
     pub mutant: Mutant,
-    /// The median of the numbers of seeds that it took, if it was noticed.
+    /// The median number of seeds needed to detect the mutant; `None` if it survived.
     pub seeds: Option<u64>,
-    /// The smallest scenario that shows it, and how it fails.
+    /// The smallest scenario that detects the mutant, and its failure.
     pub smallest: Option<(Scenario, Failure)>,
 }
 
-/// Tries mutants with up to `max` seeds in each batch, on several threads. `on_progress` is given
-/// each result as it comes.
+/// Tests mutants on `jobs` threads, with up to `max` seeds per batch. Calls `on_progress` with each
+/// result.
 pub fn kill_all(
     mutants: &[Mutant],
     max: u64,
@@ -59,35 +59,35 @@ pub fn kill_all(
 }
 
 fn kill(mutant: Mutant, rules: Rules, max: u64) -> Kill {
-    let mut took = Vec::new();
+    let mut seed_counts = Vec::new();
     let mut first = None;
     for batch in 0..BATCHES {
-        let seeds = batch * APART..batch * APART + max;
+        let seeds = batch * BATCH_STRIDE..batch * BATCH_STRIDE + max;
         let found = seeds.clone().find_map(|seed| {
             let scenario = Scenario::draw(seed);
             let played = play(&scenario, rules);
             played.failure.is_some().then_some((scenario, played))
         });
-        took.push(found.as_ref().map_or(max, |(found, _)| found.seed - seeds.start + 1));
+        seed_counts.push(found.as_ref().map_or(max, |(found, _)| found.seed - seeds.start + 1));
         if found.is_none() && batch == 0 {
             return Kill { mutant, seeds: None, smallest: None };
         }
         first = first.or(found);
     }
-    took.sort_unstable();
+    seed_counts.sort_unstable();
     let smallest = first.and_then(|(scenario, played)| {
-        let shrunk = Shrinking::begin(&scenario, &played, rules, SHRINK_WITHIN).map(|mut all| {
+        let shrunk = Shrinking::begin(&scenario, &played, rules, SHRINK_TIMEOUT).map(|mut all| {
             all.run();
             (all.scenario, all.failure)
         });
         shrunk.or_else(|| Some((scenario, played.failure?)))
     });
-    Kill { mutant, seeds: took.get(took.len() / 2).copied(), smallest }
+    Kill { mutant, seeds: seed_counts.get(seed_counts.len() / 2).copied(), smallest }
 }
 
 impl Kill {
-    /// The row of the table: rule, mutant, seeds, how it is noticed, and how many operations and
-    /// faults that takes.
+    /// Formats a table row: the rule, the mutant, the number of seeds, the kind of failure, and the
+    /// number of operations and faults after shrinking.
     pub fn row(&self) -> String {
         let rule = self.mutant.rule();
         let name = format!("`{}`", self.mutant.name());
@@ -102,7 +102,7 @@ impl Kill {
     /// Saves the smallest scenario under the mutant's name.
     ///
     /// # Errors
-    /// The file cannot be written.
+    /// Fails if the file cannot be written.
     pub fn save(&self, dir: &Path) -> anyhow::Result<()> {
         let Some((scenario, _)) = &self.smallest else { return Ok(()) };
         save_as(dir, self.mutant.name(), scenario).map(drop)

@@ -20,18 +20,18 @@ use crate::{
     workload::Workload,
 };
 
-/// What became of a simulated campaign.
+/// The result of a simulated campaign.
 #[derive(Debug)]
 pub struct Played {
-    /// What is wrong, if anything is.
+    /// The failure, if any.
     pub failure: Option<Failure>,
-    /// What has happened in the cluster.
+    /// The simulator's event and fault counters.
     pub counts: Counts,
-    /// How many faults of each nemesis changed something, by its name.
+    /// The number of faults that took effect, by nemesis name.
     pub faults: Vec<(&'static str, u64)>,
-    /// How many copies took each way while a nemesis was at work.
+    /// The use of each replication path during each nemesis's faults.
     pub covered: Covered,
-    /// When each of these began, in microseconds: with the first fault of its kind.
+    /// When each nemesis first coincided with each replication path.
     pub moments: Moments,
     /// The virtual time that has passed.
     pub lasted: Duration,
@@ -39,13 +39,13 @@ pub struct Played {
     pub trace: u64,
     /// The recording of every step, if one was requested.
     pub behaviour: Option<Behaviour>,
-    /// The history.
+    /// The history of operations and faults.
     pub history: History,
-    /// What each node was about at the end.
+    /// A final status line for each node.
     pub nodes: Vec<String>,
     /// The trace of the entry that was watched.
     pub entry_events: Vec<EntryEvent>,
-    /// The last steps that had to do with its key.
+    /// The last steps that involved the watched key.
     pub steps: Vec<String>,
     /// The last requests of proposers for that key, if it is an atomic register.
     pub proposer_steps: Vec<String>,
@@ -53,31 +53,31 @@ pub struct Played {
     pub member_steps: Vec<String>,
 }
 
-/// What is wrong with a simulated campaign.
+/// The failure of a simulated campaign.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Failure {
-    /// Its kind: two failures of one kind may have the same cause.
+    /// The category. Failures of the same kind may share a cause.
     pub kind: Kind,
-    /// What exactly.
+    /// A detailed message.
     pub what: String,
-    /// The entry that it is about, if it is about one.
+    /// The affected entry, if any.
     pub subject: Option<Subject>,
 }
 
 /// Kinds of failures.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum Kind {
-    /// A node's own code panicked.
+    /// The simulated code panicked.
     Panic,
     /// A step has violated a property.
     Violation(Property),
-    /// An acknowledged addition is gone.
+    /// An acknowledged addition was lost.
     Lost,
-    /// A cancelled addition is back.
+    /// A cancelled addition reappeared.
     Resurrected,
-    /// An addition is shown twice, or was never made.
+    /// A read returned a duplicate addition, or one that no client made.
     Invented,
-    /// An addition is there that was refused for certain.
+    /// An addition exists although its write definitely failed.
     Denied,
     /// A strict read missed a strict write.
     Stale,
@@ -87,25 +87,25 @@ pub enum Kind {
     Undecided,
     /// Owners hold different copies at the end.
     Diverged,
-    /// A write failed although its quorum was there.
+    /// A write failed although a quorum was available.
     Refused,
-    /// A node ended by itself, or two have different layouts.
-    Mishap,
-    /// The faults have ended and something never does.
+    /// A node exited unexpectedly, or two nodes disagree on a layout.
+    UnexpectedError,
+    /// A liveness failure: the cluster did not converge after the faults ended.
     Endless,
-    /// Hardly anything was acknowledged, so that nothing is proved.
+    /// Too few writes were acknowledged for a meaningful result.
     Idle,
 }
 
-/// The part of the additions that reached a node and must be acknowledged, in hundredths.
+/// The minimum percentage of acknowledged additions, among those that reached a node.
 const MIN_ACKNOWLEDGED: u64 = 20;
 
-/// Plays a scenario.
+/// Runs a scenario.
 pub fn play(scenario: &Scenario, rules: Rules) -> Played {
     play_with(scenario, scenario.settings(rules), |_| {})
 }
 
-/// Plays a scenario and traces one entry, or membership if there is no `subject`.
+/// Runs a scenario and traces one entry, or membership if there is no `subject`.
 pub fn play_watching(scenario: &Scenario, rules: Rules, subject: Option<Subject>) -> Played {
     play_with(scenario, scenario.settings(rules), |cluster| match subject {
         Some(subject) => cluster.watch(subject),
@@ -113,7 +113,7 @@ pub fn play_watching(scenario: &Scenario, rules: Rules, subject: Option<Subject>
     })
 }
 
-/// Plays a scenario and records every step in `behaviour` if there is one.
+/// Runs a scenario and records every step in `behaviour`, if given.
 pub fn play_recorded(scenario: &Scenario, rules: Rules, behaviour: Option<Behaviour>) -> Played {
     play_with(scenario, scenario.settings(rules), |cluster| {
         if let Some(behaviour) = behaviour {
@@ -122,18 +122,17 @@ pub fn play_recorded(scenario: &Scenario, rules: Rules, behaviour: Option<Behavi
     })
 }
 
-/// Plays a scenario on sound nodes, with proposers that may have a mutant.
+/// Runs a scenario on correct nodes, with proposers that may have a mutant.
 pub fn play_with_proposers(scenario: &Scenario, config: cartwheel_atomic::Config) -> Played {
     let settings = scenario.settings(Rules::sound());
     play_with(scenario, settings, |cluster| cluster.set_proposer_config(config))
 }
 
-/// Plays a scenario in which from a moment on, in microseconds, everything random follows from
-/// another number.
-pub(super) fn play_in_future(scenario: &Scenario, rules: Rules, future: (u64, u64)) -> Played {
+/// Runs a fork of a scenario. `fork` is the time in microseconds and the seed to use from then on.
+pub(super) fn play_in_future(scenario: &Scenario, rules: Rules, fork: (u64, u64)) -> Played {
     let mut settings = scenario.settings(rules);
-    settings.futures.retain(|(from_us, _)| *from_us < future.0);
-    settings.futures.push(future);
+    settings.futures.retain(|(from_us, _)| *from_us < fork.0);
+    settings.futures.push(fork);
     play_with(scenario, settings, |_| {})
 }
 
@@ -143,7 +142,7 @@ fn play_with(
     prepare: impl FnOnce(&mut SimulatedCluster),
 ) -> Played {
     let epoch = Duration::from_micros(settings.epoch_us);
-    let simulation = Simulation::new(settings).expect("a layout that can be had");
+    let simulation = Simulation::new(settings).expect("the scenario has a valid layout");
     let mut cluster = SimulatedCluster::new(simulation);
     prepare(&mut cluster);
     cluster.set_uses_other(scenario.cluster.uses_other);
@@ -174,11 +173,13 @@ fn play_with(
         Ok(Some(run)) => {
             faults = run.faults.into_iter().collect();
             let judge = if plan.workload.is_cas() { judge_registers } else { judge_carts };
-            judge(scenario, &history, &run.final_phase.missing).or_else(|| mishap(&cluster))
+            judge(scenario, &history, &run.final_phase.missing)
+                .or_else(|| unexpected_error(&cluster))
         }
     };
     let simulation = cluster.simulation();
-    // What a read missed is there all the time, and a violation ends with its last step.
+    // End the trace at the entry's last change only if that change explains the failure. Stale
+    // reads, denied writes and violations are explained by the final steps.
     let is_gone = failure.as_ref().is_some_and(|failure: &Failure| {
         !matches!(failure.kind, Kind::Stale | Kind::Denied | Kind::Violation(_))
     });
@@ -218,9 +219,9 @@ fn violation(cluster: &SimulatedCluster) -> Option<Failure> {
     Some(Failure { kind, what: violation.to_string(), subject })
 }
 
-fn mishap(cluster: &SimulatedCluster) -> Option<Failure> {
+fn unexpected_error(cluster: &SimulatedCluster) -> Option<Failure> {
     let simulation = cluster.simulation();
-    Some(Failure::new(Kind::Mishap, simulation.mishaps().first()?))
+    Some(Failure::new(Kind::UnexpectedError, simulation.unexpected_errors().first()?))
 }
 
 fn judge_registers(scenario: &Scenario, history: &History, missing: &[String]) -> Option<Failure> {
@@ -229,7 +230,7 @@ fn judge_registers(scenario: &Scenario, history: &History, missing: &[String]) -
         let subject = subject::of_register(scenario, violation);
         return Some(Failure { kind: Kind::Nonlinearizable, what: describe(violation), subject });
     }
-    // Without counts, the checker could not read the history.
+    // A key count of zero means that the checker could not parse the history.
     let is_malformed = check.key_count == 0 && scenario.operations.is_none();
     if is_malformed || !check.undecided_keys.is_empty() {
         return Some(Failure::new(Kind::Undecided, check.error.unwrap_or_default()));
@@ -289,7 +290,7 @@ fn judge_carts(scenario: &Scenario, history: &History, missing: &[String]) -> Op
         return Some(Failure::new(Kind::Stale, check.error.unwrap_or_default()));
     }
     let plan = scenario.plan();
-    // A write that is repeated after the reapers' age is too old by then (T1).
+    // If the reap age is below the timeout, a retry may rightly be refused as too old (rule T1).
     let reaps = scenario.cluster.reaping;
     let is_in_time =
         reaps.is_none_or(|reaps| u128::from(reaps.older_than_ms) >= plan.timeout.as_millis());
@@ -309,26 +310,26 @@ fn judge_carts(scenario: &Scenario, history: &History, missing: &[String]) -> Op
     }
     let acknowledged = check.acknowledged_count;
     let attempts = check.attempt_count;
-    let unsent = history.outline().filter(|event| reached_nobody(event)).count() as u64;
+    let unsent = history.outline().filter(|event| reached_no_node(event)).count() as u64;
     let sent = attempts.saturating_sub(unsent);
     let is_idle = acknowledged * 100 < sent * MIN_ACKNOWLEDGED || acknowledged == 0;
-    // Of a scenario that was shrunk anything may be left.
+    // Shrinking may leave any number of writes, so check only generated workloads.
     (is_idle && scenario.operations.is_none() && scenario.must_be_writable())
         .then(|| Failure::new(Kind::Idle, format!("{acknowledged} of {sent} additions")))
 }
 
-/// Whether a write may have been refused because its add_id was too old. Where an attempt before
-/// that one was not answered in time, the client says so instead: that attempt may have succeeded.
-/// So does a node that had forwarded the write and takes it back after a silence: nobody holds it.
+/// Whether a write may have failed because its `add_id` was too old. The refusal is reported as an
+/// unknown outcome if an earlier attempt timed out, since that attempt may have succeeded. The same
+/// happens when a node coordinates a write itself after forwarding it has timed out.
 fn may_be_too_old(refused: &writable::Refused) -> bool {
     let reasons = ["the add_id is too old", "no answer: ", "outcome unknown: 0 of "];
     let is_of = |why: &str| reasons.iter().any(|reason| why.contains(reason));
     matches!(&refused.error, Some(Value::Text(why)) if is_of(why))
 }
 
-/// Whether this is the end of an addition that no node was there for. A client that asks one node
-/// alone makes many of these while that node is down.
-fn reached_nobody(event: &Event) -> bool {
+/// Whether the event is an addition that failed without reaching any node. A pinned client produces
+/// many of these while its node is down.
+fn reached_no_node(event: &Event) -> bool {
     matches!(event.f.as_str(), "add" | "change")
         && event.event_type == EventType::Fail
         && matches!(&event.error, Some(Value::Text(why)) if why.starts_with("no node could be"))
@@ -339,44 +340,46 @@ impl Failure {
         Self { kind, what: what.into(), subject: None }
     }
 
-    /// Whether the other one has the same reason, as far as can be seen from outside: what never
-    /// ends must be the same thing.
+    /// Whether two failures appear to have the same cause: they are of the same kind and, for
+    /// liveness failures, are stuck on the same thing.
     pub fn is_like(&self, other: &Self) -> bool {
-        let never_ends = |failure: &Self| {
+        let stuck_reason = |failure: &Self| {
             let reason = failure.what.split("; ").nth(1).unwrap_or_default();
             let words = reason.split_whitespace();
             let plain = words.filter(|word| !word.contains(char::is_numeric)).take(4);
             plain.collect::<Vec<_>>().join(" ")
         };
         self.kind == other.kind
-            && (self.kind != Kind::Endless || never_ends(self) == never_ends(other))
+            && (self.kind != Kind::Endless || stuck_reason(self) == stuck_reason(other))
     }
 }
 
 impl Kind {
-    /// The failure in a sentence.
+    /// Returns a one-sentence description.
     pub fn meaning(self) -> &'static str {
         match self {
             Self::Panic => "The code of a node panicked.",
             Self::Violation(property) => property.meaning(),
             Self::Lost => "An acknowledged addition is lost.",
             Self::Resurrected => "A cancelled addition is back.",
-            Self::Invented => "An addition is shown twice, or was never made.",
+            Self::Invented => "A read returned a duplicate or phantom addition.",
             Self::Denied => {
-                "An addition is there, and its client was told that nothing was stored."
+                "An addition exists although its client was told that the write failed."
             }
             Self::Stale => "A strict read missed a strict write.",
             Self::Nonlinearizable => "No order of a register's operations explains their results.",
             Self::Undecided => "The checker reached no verdict on the history of a register.",
-            Self::Diverged => "Owners hold different copies for good.",
-            Self::Refused => "A write failed although its quorum was there.",
-            Self::Mishap => "A node ended by itself, or two have different layouts.",
-            Self::Endless => "The faults have ended, and something never does.",
-            Self::Idle => "Hardly any write was acknowledged, so that nothing is proved.",
+            Self::Diverged => "The replicas of a key have permanently diverged.",
+            Self::Refused => "A write failed although a quorum was available.",
+            Self::UnexpectedError => {
+                "A node exited unexpectedly, or two nodes disagree on a layout."
+            }
+            Self::Endless => "The cluster did not converge after the faults ended.",
+            Self::Idle => "Too few writes were acknowledged for a meaningful result.",
         }
     }
 
-    /// Its name in summaries.
+    /// Returns the name used in summaries.
     pub fn name(self) -> &'static str {
         match self {
             Self::Panic => "panic",
@@ -390,7 +393,7 @@ impl Kind {
             Self::Undecided => "undecided",
             Self::Diverged => "diverged",
             Self::Refused => "refused",
-            Self::Mishap => "mishap",
+            Self::UnexpectedError => "mishap",
             Self::Endless => "endless",
             Self::Idle => "idle",
         }

@@ -1,4 +1,4 @@
-//! Scenarios: the cluster, its network and disks, its clients and its faults, drawn from one seed
+//! Scenarios: the cluster, its network and disks, its clients and its faults, generated from a seed
 //! or read from a file.
 
 use std::{collections::BTreeMap, fmt, str::FromStr, time::Duration};
@@ -21,57 +21,57 @@ use crate::{
     workload::{Mix, Workload, buckets},
 };
 
-/// Everything that is decided before a simulated campaign starts. A file that holds it repeats the
-/// campaign, whatever later versions draw from the seed.
+/// The complete input of a simulated campaign. A saved scenario reproduces the campaign even if
+/// later versions generate a different one from the same seed.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Scenario {
-    /// The seed from which delays, losses and crashes follow.
+    /// The seed for delays, message losses and crash outcomes.
     pub seed: u64,
-    /// Another future than the one that the seed has.
+    /// An optional switch to a different seed during the run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub future: Option<Fork>,
-    /// The nodes.
+    /// The cluster configuration.
     pub cluster: ClusterPlan,
-    /// The clients.
+    /// The workload configuration.
     pub clients: ClientPlan,
-    /// The faults.
+    /// The fault schedule.
     pub schedule: Schedule,
-    /// The operations of the clients, if they are not drawn from the seed.
+    /// The client operations to replay; `None` generates them from the seed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub operations: Option<Vec<PlannedOperation>>,
 }
 
-/// Another future: from a moment on delays, losses and crashes follow from a number of its own.
+/// A fork of a run: from a given time on, delays, losses and crashes use a different seed.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Fork {
-    /// The moment, in microseconds.
+    /// The time of the fork, in microseconds.
     pub from_us: u64,
-    /// The number.
+    /// The seed after the fork.
     pub number: u64,
 }
 
-/// The nodes of a scenario, beside their number and zones, which the schedule has.
+/// The cluster configuration of a scenario. The numbers of nodes and zones are in the schedule.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClusterPlan {
-    /// The number of owners of a key.
+    /// The replication factor.
     pub n: u8,
-    /// The number of owners in a second bucket.
+    /// The replication factor of a second bucket.
     pub other_n: u8,
     /// Whether half of the carts are stored in the second bucket. Otherwise it stays empty, and
     /// only adds to the partitions that a node owns.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub uses_other: bool,
-    /// Whether a write needs all owners and a read one, in place of majorities.
+    /// Whether to use W = N and R = 1 instead of majority quorums.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub writes_all: bool,
     /// The number of partitions.
     pub partitions: u32,
     /// The number of shards of each node.
     pub shards: u16,
-    /// Whether nodes restart with other numbers of shards.
+    /// Whether nodes restart with a random number of shards.
     pub shards_vary: bool,
     /// Whether messages are encoded and decoded.
     pub encodes: bool,
@@ -79,43 +79,44 @@ pub struct ClusterPlan {
     pub gossip_every_ms: u32,
     /// The number of periods without a heartbeat after which a node is suspected.
     pub suspect_after: u32,
-    /// Time after which an owner is taken for silent, in milliseconds.
+    /// The timeout after which a fallback replaces an unresponsive owner, in milliseconds.
     pub fallback_after_ms: u32,
-    /// How often the pause between retransmissions doubles; never if missing.
+    /// The maximum exponent of the retransmission backoff; zero by default.
     #[serde(default)]
     pub retransmit_doublings: u8,
-    /// Pause between two passes over the hints, in milliseconds.
+    /// The interval between hinted handoff passes, in milliseconds.
     pub handoff_every_ms: u32,
-    /// Pause between two rotations of comparing trees, in milliseconds.
+    /// The pause between full anti-entropy passes, in milliseconds.
     pub anti_entropy_rest_ms: u32,
-    /// Pause before sources and judges are asked again, in milliseconds; the core's if missing.
+    /// The retry interval of repair, catch-up and reap rounds, in milliseconds; `None` uses the
+    /// core's defaults.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry_ms: Option<u32>,
-    /// The depth of the Merkle trees; the core's if missing.
+    /// The depth of the Merkle trees; `None` uses the core's default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tree_depth: Option<u8>,
-    /// The schedule by which nodes reap; none if missing.
+    /// The schedule of periodic garbage collection, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reaping: Option<Reaping>,
-    /// Whether fallbacks stand in for silent owners. Without them owners lack writes until they
-    /// compare their trees.
+    /// Whether sloppy quorums use fallbacks. Without hinted handoff, an owner that misses a write
+    /// stays stale until it is repaired.
     #[serde(default = "yes", skip_serializing_if = "is_yes")]
     pub fallbacks: bool,
-    /// Limits of the core that are not the defaults, by name.
+    /// Overrides of the core's limits, by name.
     pub limits: BTreeMap<String, usize>,
-    /// The faults of the network; none if missing.
+    /// The network's faults; `None` is a reliable network.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network: Option<Network>,
-    /// The time that disks take; little if missing.
+    /// The fsync latency; `None` is a healthy SSD.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk: Option<DiskSpeed>,
-    /// Faults that are aimed at steps of the protocol; none if missing.
+    /// The faults targeted at specific protocol steps, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub adversary: Option<Adversary>,
 }
 
-/// As campaigns have it.
-fn some_strict() -> u8 {
+/// The default percentage of strict operations, as in [`Mix::default`].
+fn default_strict() -> u8 {
     30
 }
 
@@ -123,7 +124,7 @@ fn yes() -> bool {
     true
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde asks for it so")]
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde requires this signature")]
 fn is_yes(value: &bool) -> bool {
     *value
 }
@@ -132,22 +133,22 @@ fn is_yes(value: &bool) -> bool {
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClientPlan {
-    /// The workload. One on registers ignores `adds`, `removes` and `strict`.
+    /// The workload. The cas workloads ignore `adds`, `removes` and `strict`.
     pub workload: Workload,
     /// The number of clients.
     pub concurrency: u64,
-    /// The number of operations that all clients together begin in a second.
+    /// The total request rate of all clients, per second.
     pub rate: u32,
     /// The number of carts or registers in use at a time.
     pub carts: usize,
-    /// The number of additions that a cart takes, or of operations that a register takes.
+    /// The number of additions to a cart, or operations on a register, after which it is retired.
     pub cart_size: u64,
-    /// The part of operations that add, in hundredths.
+    /// The percentage of operations that are additions.
     pub adds: u8,
-    /// The part of the others that remove what they were shown, in hundredths.
+    /// The percentage of reads that are followed by a removal.
     pub removes: u8,
-    /// The part of all operations that are strict, in hundredths.
-    #[serde(default = "some_strict")]
+    /// The percentage of operations that use strict quorums.
+    #[serde(default = "default_strict")]
     pub strict: u8,
 }
 
@@ -164,15 +165,15 @@ impl FromStr for Fork {
         let parts = text.split_once(':').and_then(|(from_us, number)| {
             Some(Self { from_us: from_us.parse().ok()?, number: number.parse().ok()? })
         });
-        parts.ok_or_else(|| "allowed is MICROSECONDS:NUMBER".to_owned())
+        parts.ok_or_else(|| "expected MICROSECONDS:NUMBER".to_owned())
     }
 }
 
-/// The number of clients that ask their own node and no other.
+/// The number of clients that are pinned to one node and never fail over.
 const PINNED_CLIENTS: u64 = 1;
 
 impl Scenario {
-    /// The cluster to simulate.
+    /// Returns the simulator settings for this scenario.
     pub fn settings(&self, rules: Rules) -> Settings {
         let Self { seed, cluster, clients, schedule, .. } = self;
         let has_zones = schedule.zones > 1;
@@ -222,7 +223,7 @@ impl Scenario {
         settings
     }
 
-    /// The campaign to carry out on it.
+    /// Returns the campaign plan for this scenario.
     pub fn plan(&self) -> CampaignPlan {
         let Self { seed, future: _, cluster, clients, schedule, operations } = self;
         CampaignPlan {
@@ -246,7 +247,7 @@ impl Scenario {
             r: None,
             w: None,
             timeout: Duration::from_secs(2),
-            // The network stays as bad as it is. Reaping page by page, one key each, takes minutes.
+            // The network stays lossy after healing, and reaping with one-key pages takes minutes.
             quiet_within: Duration::from_secs(900),
             nemeses: schedule.nemeses(),
             min_additions: 1,
@@ -255,15 +256,15 @@ impl Scenario {
         }
     }
 
-    /// Whether writes must succeed while the schedule leaves them their quorum. Without fallbacks a
-    /// write waits for the owners alone, an adversary's faults are in no history, and the checker
-    /// takes a majority for the quorum.
+    /// Whether write availability can be checked. That requires fallbacks, no adversary (whose
+    /// faults are not in the history), and majority quorums, which the checker assumes.
     pub(super) fn must_be_writable(&self) -> bool {
         self.cluster.fallbacks && self.cluster.adversary.is_none() && !self.cluster.writes_all
     }
 
-    /// How many owners of any key may be missing while its writes must succeed; `None` if writes
-    /// are not judged. Nodes that left before a quiet point may leave a key fewer than n owners.
+    /// Returns how many owners of a key may be unavailable while its writes must still succeed;
+    /// `None` if write availability is not checked. Allows for members that have left, which can
+    /// leave a key with fewer than N owners.
     pub(super) fn may_miss(&self) -> Option<usize> {
         let Self { cluster, schedule, .. } = self;
         let costs = schedule.faults.iter().map(|planned| planned.fault.cost());
@@ -278,7 +279,7 @@ impl Scenario {
     /// Checks a scenario that was read from a file.
     ///
     /// # Errors
-    /// One of its operations does not belong to its workload.
+    /// Fails if an operation does not match the workload.
     pub(super) fn validate(&self) -> anyhow::Result<()> {
         let workload = self.clients.workload;
         let field = if workload.is_cas() { "register" } else { "cart" };
@@ -293,7 +294,7 @@ impl Scenario {
         Ok(())
     }
 
-    /// The same with the operations that its clients were seen to make.
+    /// Returns a copy of the scenario that replays the operations recorded in `events`.
     #[must_use]
     pub fn with_history(&self, events: &[cartwheel_checker::Event]) -> Self {
         let operations =

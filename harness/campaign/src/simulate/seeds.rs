@@ -17,8 +17,8 @@ use std::{
 };
 
 use cartwheel_simulator::{
-    Counts, WAYS,
-    protocol::{Way, rules::Rules},
+    Counts, REPLICATION_PATHS,
+    protocol::{ReplicationPath, rules::Rules},
 };
 
 use super::{Failure, Fork, Kind, Played, Scenario, play};
@@ -27,70 +27,70 @@ use crate::{
     simulate::cluster::{Covered, Moments},
 };
 
-/// Seeds to play.
+/// A batch of seeds to run.
 #[derive(Clone, Debug)]
 pub struct Batch {
     /// The seeds.
     pub seeds: Range<u64>,
-    /// Of so many machines that share the seeds, which one this is, from zero.
+    /// This machine's zero-based index, and the number of machines that share the seeds.
     pub shard: (u64, u64),
     /// The number of threads.
     pub jobs: usize,
-    /// The time after which no further seed begins.
+    /// The time after which no more seeds are started.
     pub within: Duration,
-    /// The rules that nodes keep.
+    /// The protocol rules, possibly with a mutant.
     pub rules: Rules,
 }
 
-/// What became of a batch.
+/// The aggregated results of a batch.
 #[derive(Clone, Debug, Default)]
 pub struct Summary {
-    /// The number of clusters that were played.
+    /// The number of simulated clusters.
     pub clusters: u64,
-    /// The virtual time that has passed in all of them.
+    /// The total virtual time.
     pub lasted: Duration,
-    /// The time that it took.
+    /// The elapsed wall-clock time.
     pub took: Duration,
-    /// What has happened in all of them.
+    /// The summed event and fault counters.
     pub counts: Counts,
-    /// How many faults of each nemesis changed something, by its name.
+    /// The number of faults that took effect, by nemesis name.
     pub faults: BTreeMap<&'static str, u64>,
-    /// How many copies took each way while a nemesis was at work.
+    /// The use of each replication path during each nemesis's faults.
     pub covered: Covered,
-    /// The seeds that failed, and how.
+    /// The failing seeds, with their failures.
     pub failures: Vec<(Seed, Failure)>,
 }
 
-/// What stands for a cluster: a seed, and another future if it has one.
+/// Identifies one simulated run: a seed and an optional fork.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Seed {
     /// The seed.
     pub number: u64,
-    /// The future.
+    /// The fork, if any.
     pub future: Option<Fork>,
 }
 
-/// One in so many clusters is rare.
-const RARE: u64 = 200;
-/// The number of other futures in which a rare cluster goes on.
-const FUTURES: u64 = 4;
+/// A combination is rare if it occurs in at most one in this many runs.
+const RARE_ONE_IN: u64 = 200;
+/// The number of forks of a run with a rare combination.
+const FORKS: u64 = 4;
 
-/// How many clusters have shown each meeting of a nemesis and a way of copies.
+/// Counts the runs in which each combination of nemesis and replication path occurred.
 #[derive(Default)]
 struct Seen {
     clusters: u64,
-    meetings: BTreeMap<(&'static str, usize), u64>,
+    combinations: BTreeMap<(&'static str, usize), u64>,
 }
 
 impl Seen {
-    /// Takes note of a cluster. Returns the moment at which something rare began in it.
+    /// Records a run, and returns the start time of a rare combination in it, if any.
     fn rare(&mut self, moments: &Moments) -> Option<u64> {
         self.clusters += 1;
         let mut rare = None;
-        for (meeting, at_us) in moments {
-            let count = self.meetings.entry(*meeting).or_default();
+        for (combination, at_us) in moments {
+            let count = self.combinations.entry(*combination).or_default();
             *count += 1;
-            if *count * RARE <= self.clusters {
+            if *count * RARE_ONE_IN <= self.clusters {
                 rare.get_or_insert(*at_us);
             }
         }
@@ -98,7 +98,7 @@ impl Seen {
     }
 }
 
-/// One cluster that was played.
+/// The result of one run.
 struct Result {
     seed: Seed,
     lasted: Duration,
@@ -109,7 +109,7 @@ struct Result {
     failure: Option<Failure>,
 }
 
-/// Plays a batch. `on_progress` is given the summary so far after each cluster.
+/// Runs a batch, calling `on_progress` with the running summary after each cluster.
 pub fn play_batch(batch: &Batch, mut on_progress: impl FnMut(&Summary)) -> Summary {
     let began = Instant::now();
     let mut summary = Summary::default();
@@ -133,9 +133,9 @@ pub fn play_batch(batch: &Batch, mut on_progress: impl FnMut(&Summary)) -> Summa
                     let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
                     let rare = seen.rare(&result.moments);
                     drop(seen);
-                    // Who gives results out lives as long as this does.
+                    // The receiver outlives the workers, so sending cannot fail.
                     let _ = sender.send(result);
-                    for number in 1..=FUTURES {
+                    for number in 1..=FORKS {
                         let Some(from_us) = rare else { break };
                         let future = Some(Fork { from_us, number });
                         let _ = sender.send(play_seed(Seed { future, ..seed }, batch.rules));
@@ -161,14 +161,14 @@ fn play_seed(seed: Seed, rules: Rules) -> Result {
 }
 
 impl Seed {
-    /// The scenario that it stands for.
+    /// Generates the scenario for this seed.
     pub fn scenario(self) -> Scenario {
         Scenario { future: self.future, ..Scenario::draw(self.number) }
     }
 }
 
 impl fmt::Display for Seed {
-    /// As `cartwheel simulate --seed` takes it.
+    /// Formats the arguments of `cartwheel simulate --seed`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.number)?;
         self.future.iter().try_for_each(|future| write!(f, " --future {future}"))
@@ -190,23 +190,24 @@ impl Summary {
         self.failures.extend(result.failure.map(|failure| (result.seed, failure)));
     }
 
-    /// The combinations of a nemesis and a way of copies that were never seen. With few clusters
-    /// there are always some.
+    /// Returns the combinations of nemesis and replication path that never occurred. Small batches
+    /// always miss some.
     pub fn uncovered(&self) -> Vec<String> {
         let nemeses = NEMESES.iter().filter(|nemesis| !nemesis.needs(Need::Processes));
         let nemeses = nemeses.filter(|nemesis| !nemesis.needs(Need::LoopDevices));
         let cells = nemeses.flat_map(|nemesis| {
             let covered = self.covered.get(nemesis.name).copied().unwrap_or_default();
-            let empty = WAYS.iter().zip(covered).filter(|(_, count)| *count == 0);
-            // A zone is destroyed only once everything that was damaged is repaired.
-            let empty = empty
-                .filter(|((way, _), _)| nemesis.name != "zone-destroy" || *way != Way::Recovered);
+            let empty = REPLICATION_PATHS.iter().zip(covered).filter(|(_, count)| *count == 0);
+            // A zone is destroyed only after all corrupt records have been repaired.
+            let empty = empty.filter(|((way, _), _)| {
+                nemesis.name != "zone-destroy" || *way != ReplicationPath::Recovered
+            });
             empty.map(|((_, way), _)| format!("{way} during {}", nemesis.name))
         });
         cells.collect()
     }
 
-    /// The kinds of failures, each with the number of seeds and the first of them.
+    /// Returns, for each kind of failure, the number of failing seeds and the lowest one.
     pub fn kinds(&self) -> BTreeMap<Kind, (u64, Seed)> {
         let mut kinds = BTreeMap::new();
         for (seed, failure) in &self.failures {

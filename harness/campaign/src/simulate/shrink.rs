@@ -10,36 +10,36 @@ use cartwheel_simulator::protocol::rules::Rules;
 
 use super::{Failure, Kind, Played, Scenario, play};
 
-/// A failing scenario that gets smaller.
+/// The state of minimizing a failing scenario.
 pub struct Shrinking {
     /// The smallest scenario so far.
     pub scenario: Scenario,
-    /// Its failure.
+    /// The failure of the smallest scenario.
     pub failure: Failure,
-    /// The number of scenarios that were played.
+    /// The number of candidate scenarios tried.
     pub played: u64,
     rules: Rules,
     deadline: Instant,
 }
 
 impl Shrinking {
-    /// Begins with a scenario that was played and failed. `None` if it fails in another way when
-    /// its operations are given and not drawn.
+    /// Starts from a failed run. Returns `None` if replaying the run's recorded operations does not
+    /// reproduce the failure.
     pub fn begin(
         scenario: &Scenario,
         played: &Played,
         rules: Rules,
-        within: Duration,
+        timeout: Duration,
     ) -> Option<Self> {
         let failure = played.failure.clone()?;
-        let deadline = Instant::now() + within;
+        let deadline = Instant::now() + timeout;
         let scenario = scenario.clone();
         let mut shrinking = Self { scenario, failure, played: 0, rules, deadline };
         let given = shrinking.scenario.with_history(&played.history.to_events());
         shrinking.try_scenario(given).then_some(shrinking)
     }
 
-    /// Leaves out what the failure does not need, until nothing can be left out or time is up.
+    /// Shrinks the scenario until no simplification keeps the failure, or the deadline passes.
     pub fn run(&mut self) {
         self.cut_end();
         loop {
@@ -59,10 +59,10 @@ impl Shrinking {
         operations + self.scenario.schedule.faults.len()
     }
 
-    /// Plays a smaller scenario, and goes on from there if it fails in the same way.
+    /// Runs a smaller scenario, and keeps it if it fails in the same way.
     fn try_scenario(&mut self, smaller: Scenario) -> bool {
-        // The ids of additions keep the time that a wrong clock gave them. With a right one they
-        // would be refused for their age, and rightly.
+        // Recorded add ids keep their skewed timestamps. Without the clock fault to explain them,
+        // their correct refusal as too old would look like the original failure.
         let clocks = |scenario: &Scenario| scenario.schedule.counts().get("clock").copied();
         let has_other_clocks = clocks(&smaller) != clocks(&self.scenario);
         let is_other = self.failure.kind == Kind::Refused && has_other_clocks;
@@ -78,7 +78,7 @@ impl Shrinking {
         is_same
     }
 
-    /// Leaves out the second half of what happens, again and again.
+    /// Repeatedly drops the second half of the run while the failure persists.
     fn cut_end(&mut self) {
         while let Some(last_us) = self.operations().last().map(|operation| operation.at_us) {
             let mut smaller = self.scenario.clone();
@@ -117,7 +117,7 @@ impl Shrinking {
         });
     }
 
-    /// Leaves out parts of a list of `count` things, first large ones, then single things.
+    /// Delta debugging: tries to drop ever smaller ranges from a list of `count` elements.
     fn drop_parts(&mut self, mut count: usize, drop: impl Fn(&mut Scenario, usize, usize)) {
         let mut size = count.div_ceil(2);
         while size > 0 && count > 0 {
@@ -136,7 +136,7 @@ impl Shrinking {
         }
     }
 
-    /// Makes the cluster plainer, one setting after the other.
+    /// Tries to simplify the cluster, one setting at a time.
     fn simplify_cluster(&mut self) {
         let simpler: [fn(&mut Scenario); 20] = [
             |scenario| scenario.cluster.adversary = None,

@@ -12,29 +12,29 @@ use crate::{
     workload::Workload,
 };
 
-/// A whole cart: no entry has the id 0, but the steps about the key are told.
+/// Traces a whole cart. The entry id 0 matches nothing, so only the key's steps are recorded.
 pub(super) fn of_cart(scenario: &Scenario, cart: &str) -> Subject {
     let key = key_of(scenario.clients.workload.bucket(), cart, scenario.cluster.uses_other);
     let partition = scenario.settings(Rules::sound()).partitions.of(&key);
     Subject { key: RecordKey { partition, key }, entry: 0, until_us: u64::MAX }
 }
 
-/// A register, until the operation that cannot be linearized has completed.
+/// Traces a register until the non-linearizable operation has completed.
 pub(super) fn of_register(scenario: &Scenario, violation: &Violation) -> Option<Subject> {
     let Value::Int(key) = violation.key else { return None };
     let until_us = violation.operation.completed?.time_ns as u64 / 1_000;
     Some(Subject { until_us, ..of_cart(scenario, &Workload::register_name(key)) })
 }
 
-/// An addition, by its add_id as the history has it.
+/// Traces the addition with this `add_id`.
 pub(super) fn of_addition(scenario: &Scenario, events: &[Event], add_id: &str) -> Option<Subject> {
     let cart = events.iter().find_map(|event| added(event).filter(|(_, id)| id == add_id))?.0;
     let entry = parse_add_id(add_id)?.0;
     Some(Subject { entry, ..of_cart(scenario, &cart) })
 }
 
-/// The same until the first strict read that does not show it although it was acknowledged before:
-/// the reads after that one are many, and say nothing new.
+/// Traces an addition until the first strict read that misses it after its acknowledgement. Later
+/// reads would only add noise.
 pub(super) fn of_stale_read(
     scenario: &Scenario,
     events: &[Event],
@@ -54,7 +54,7 @@ pub(super) fn of_stale_read(
     Some(Subject { until_us, ..subject })
 }
 
-/// An addition until its client is told that it has failed.
+/// Traces an addition until its client is told that it failed.
 pub(super) fn of_refusal(scenario: &Scenario, events: &[Event], add_id: &str) -> Option<Subject> {
     let mut failed = events.iter().filter(|event| event.event_type == EventType::Fail);
     let refusal = failed.find(|event| added(event).is_some_and(|(_, id)| id == add_id))?;
@@ -64,7 +64,7 @@ pub(super) fn of_refusal(scenario: &Scenario, events: &[Event], add_id: &str) ->
     })
 }
 
-/// The cart and the add_id of an event that adds something.
+/// Returns the cart and the `add_id` of an event that adds an item.
 fn added(event: &Event) -> Option<(String, String)> {
     match CartValue::from_event(event).ok()? {
         CartValue::Add { cart, item } | CartValue::Change { cart, add: Some(item), .. } => {

@@ -1,7 +1,7 @@
 //! Targeted scenarios: small clusters in which the adversary attacks one part of the protocol.
 //!
 //! Their carts are short-lived. Every write replicates the whole cart, so a later write would
-//! repair the damage before it is detected.
+//! repair a lost copy before the loss is detected.
 
 use cartwheel_simulator::{Adversary, DiskSpeed, Network, Span};
 
@@ -15,7 +15,7 @@ use crate::{
 };
 
 impl Scenario {
-    /// Reap rounds follow each other closely, among late messages, restarts and nodes that drain.
+    /// Runs frequent reap rounds, combined with delayed messages, restarts and draining nodes.
     pub(super) fn target_reaping(&mut self, rng: &mut Rng) {
         let mut adversary = self.make_small(rng);
         adversary.jam_ppm /= 2;
@@ -31,7 +31,7 @@ impl Scenario {
         self.cluster.adversary = Some(adversary);
     }
 
-    /// Records are damaged while strict writes to them are under way.
+    /// Corrupts records while strict writes to them are in progress.
     pub(super) fn target_repair(&mut self, rng: &mut Rng) {
         let mut adversary = self.make_small(rng);
         adversary.damage_ppm = rng.between(5_000, 100_000);
@@ -42,7 +42,7 @@ impl Scenario {
         }
     }
 
-    /// The layout changes again and again, while voters crash.
+    /// Changes the layout frequently, and crashes nodes while they vote.
     pub(super) fn target_layout_changes(&mut self, rng: &mut Rng) {
         let mut adversary = self.make_small(rng);
         adversary.change_ppm = rng.between(2_000, 30_000);
@@ -54,7 +54,7 @@ impl Scenario {
         self.clients.removes = rng.between(20, 90) as u8;
     }
 
-    /// Operators issue and withdraw commands of all kinds, and amend the changes under way.
+    /// Issues and withdraws operator commands of all kinds, which amend the changes in progress.
     pub(super) fn target_commands(&mut self, rng: &mut Rng) {
         let mut adversary = self.make_small(rng);
         let nemeses: [&[&str]; 3] = [&[], &["kill"], &["partition"]];
@@ -89,7 +89,7 @@ impl Scenario {
             Some(Adversary { withhold_ppm, crash_ppm, ..Adversary::default() });
     }
 
-    /// The sources of catching up and repairing are few: one is enough, or one goes for good.
+    /// Leaves few sources for catch-up and repair: the read quorum is one, or an owner leaves.
     pub(super) fn target_sources(&mut self, rng: &mut Rng) {
         let mut adversary = self.make_small(rng);
         self.plan_faults(1, &[], rng);
@@ -101,7 +101,7 @@ impl Scenario {
                 (self.cluster.n, self.cluster.other_n) = (nodes as u8, nodes as u8);
                 Some(Fault::Leave(Leave { node }))
             }
-            // Any one owner answers a strict read, so a dead one must be named as lost.
+            // With a strict read quorum of one, a dead owner must be declared lost.
             1 => {
                 self.cluster.writes_all = true;
                 adversary = Adversary { accepts_losses: true, ..Adversary::default() };
@@ -121,7 +121,7 @@ impl Scenario {
         self.cluster.adversary = Some(adversary);
     }
 
-    /// Owners in two zones answer later than their fallbacks are asked.
+    /// Delays owners in a multi-zone cluster, so that they respond after the fallback timeout.
     pub(super) fn make_owners_late(&mut self, rng: &mut Rng) {
         self.make_small(rng);
         self.plan_faults(3, &[], rng);
@@ -139,7 +139,7 @@ impl Scenario {
         }
     }
 
-    /// Makes the cluster small and quick, with few faults in its schedule. Returns an adversary
+    /// Configures a small cluster with short timers and few scheduled faults. Returns an adversary
     /// that jams messages.
     fn make_small(&mut self, rng: &mut Rng) -> Adversary {
         let nemeses: [&[&str]; 4] = [&[], &["membership"], &["membership"], &["partition"]];
@@ -169,7 +169,7 @@ impl Scenario {
         }
     }
 
-    /// Draws a schedule of these nemeses that loses no disk.
+    /// Generates a schedule from the named nemeses, without disk losses.
     fn plan_faults(&mut self, zones: usize, names: &[&str], rng: &mut Rng) {
         let nemeses = NEMESES.iter().filter(|nemesis| names.contains(&nemesis.name));
         let params = ScheduleParams {
@@ -184,7 +184,7 @@ impl Scenario {
     }
 }
 
-/// With this probability a number up to `max`, and else zero.
+/// Returns a random number in `1..=max` with the given probability, and otherwise zero.
 fn sometimes(probability: f64, max: u64, rng: &mut Rng) -> u64 {
     if rng.chance(probability) { rng.between(1, max) } else { 0 }
 }

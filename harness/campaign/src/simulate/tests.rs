@@ -6,7 +6,7 @@ use cartwheel_simulator::{Network, Span, protocol::rules::Rules};
 use super::*;
 use crate::workload::Workload;
 
-/// A few clusters of every test run. `cartwheel simulate` plays thousands.
+/// The number of seeds in the smoke test. `cartwheel simulate` runs thousands.
 const SEEDS: u64 = 12;
 
 #[test]
@@ -27,7 +27,7 @@ fn the_first_seeds_pass() {
 }
 
 #[test]
-fn machines_that_share_seeds_play_each_once() {
+fn sharded_batches_run_each_seed_once() {
     let play = |shard| {
         let within = Duration::from_secs(600);
         let rules = Rules::sound();
@@ -38,7 +38,7 @@ fn machines_that_share_seeds_play_each_once() {
 }
 
 #[test]
-fn a_seed_and_its_operations_give_the_same_run_again() {
+fn same_seed_gives_same_run() {
     let scenario = Scenario::draw(3);
     let one = play(&scenario, Rules::sound());
     let other = play(&scenario, Rules::sound());
@@ -55,9 +55,9 @@ fn a_run_with_a_quiet_point_is_deterministic() {
     assert_eq!(play(&scenario, Rules::sound()).trace, play(&scenario, Rules::sound()).trace);
 }
 
-/// The harness went on beginning runs while it waited for their end.
+/// Regression test: periodic reaps kept starting while the driver waited for quiescence.
 #[test]
-fn a_quiet_point_is_reached_although_nodes_reap_on_a_close_schedule() {
+fn quiet_point_is_reached_despite_frequent_reaps() {
     let scenario = Scenario::draw_scheduled(1749);
     assert!(scenario.cluster.reaping.is_some() && !scenario.schedule.quiet_at_ms.is_empty());
     assert_eq!(play(&scenario, Rules::sound()).failure, None);
@@ -82,7 +82,7 @@ fn many_seeds_store_carts_in_two_buckets_with_pages_of_one_record() {
     assert_ne!(bucket_of("cart-0"), bucket_of("cart-1"));
 }
 
-/// Where the last write wins additions are lost: the control that shows that losses are noticed.
+/// Negative control: last-write-wins loses additions, and the checker must detect that.
 #[test]
 fn a_lost_addition_is_detected_shrunk_explained_and_replayed() {
     let mut scenario = Scenario::draw_scheduled(1);
@@ -96,15 +96,15 @@ fn a_lost_addition_is_detected_shrunk_explained_and_replayed() {
     assert_eq!(failure.kind, Kind::Lost, "{failure}");
     let within = Duration::from_secs(60);
     let mut shrinking = Shrinking::begin(&scenario, &played, Rules::sound(), within)
-        .expect("it fails with the operations that it was seen to make");
+        .expect("it fails with the recorded operations");
     let before = shrinking.actions();
     shrinking.run();
     assert!(shrinking.actions() <= 5 && before > 50, "{before} to {}", shrinking.actions());
-    let text = serde_json::to_string(&shrinking.scenario).expect("it is data");
-    let read: Scenario = serde_json::from_str(&text).expect("it was written so");
+    let text = serde_json::to_string(&shrinking.scenario).expect("the scenario serializes");
+    let read: Scenario = serde_json::from_str(&text).expect("the scenario parses");
     assert_eq!(read, shrinking.scenario);
-    let story = explain(&read, &shrinking.failure, Rules::sound());
-    assert!(story.contains("takes it in") && story.contains("adds"), "{story}");
+    let report = explain(&read, &shrinking.failure, Rules::sound());
+    assert!(report.contains("stores it") && report.contains("adds"), "{report}");
 }
 
 #[test]
@@ -167,12 +167,12 @@ fn a_sloppy_register_is_detected_shrunk_explained_and_replayed() {
     shrinking.run();
     assert!(shrinking.actions() <= 10 && before > 50, "{before} to {}", shrinking.actions());
 
-    let text = serde_json::to_string(&shrinking.scenario).expect("it is data");
-    let mut read: Scenario = serde_json::from_str(&text).expect("it was written so");
+    let text = serde_json::to_string(&shrinking.scenario).expect("the scenario serializes");
+    let mut read: Scenario = serde_json::from_str(&text).expect("the scenario parses");
     read.validate().expect("its operations are on registers");
     assert_eq!(play(&read, Rules::sound()).failure.as_ref(), Some(&shrinking.failure));
-    let story = explain(&read, &shrinking.failure, Rules::sound());
-    assert!(story.contains("invokes write") && story.contains("its record is now"), "{story}");
+    let report = explain(&read, &shrinking.failure, Rules::sound());
+    assert!(report.contains("invokes write") && report.contains("its record is now"), "{report}");
 
     read.clients.workload = Workload::CasRegister;
     assert_eq!(play(&read, Rules::sound()).failure, None);

@@ -1,16 +1,16 @@
-//! Carts as opaque values in registers, as the paper has them: read the siblings, merge them,
-//! change the result, put it back with the context.
+//! Carts stored as opaque register values, as in the Dynamo paper: the client reads the siblings,
+//! merges and modifies them, and writes the result back with the context.
 
 use std::collections::BTreeMap;
 
 use cartwheel_checker::cart::{CartValue, Item};
 
 use crate::{
-    cluster::{Action, Answer, CallError, Cluster},
+    cluster::{Action, CallError, CallResponse, Cluster},
     workload::{CallOptions, VersionCounts, unexpected},
 };
 
-/// Changes a cart. Only the put can leave the outcome unknown.
+/// Changes a cart by read-modify-write. Only a failed put has an unknown outcome.
 pub(super) async fn change(
     cluster: &dyn Cluster,
     bucket: &str,
@@ -20,14 +20,14 @@ pub(super) async fn change(
 ) -> Result<(), CallError> {
     let cart = operation.cart();
     let began = cluster.now();
-    let nothing_yet = |error: CallError| CallError { definite: true, ..error };
-    let answer =
-        cluster.call(options.call(bucket, cart, Action::Read)).await.map_err(nothing_yet)?;
-    let Answer::Register { values, context, .. } = answer else {
-        return Err(nothing_yet(unexpected("a register was read and something else answered")));
+    let as_definite = |error: CallError| CallError { definite: true, ..error };
+    let response =
+        cluster.call(options.call(bucket, cart, Action::Read)).await.map_err(as_definite)?;
+    let CallResponse::Register { values, context, .. } = response else {
+        return Err(as_definite(unexpected("the response to a read is not a register")));
     };
     versions.record(values.len());
-    let mut items = merge(&values).map_err(nothing_yet)?;
+    let mut items = merge(&values).map_err(as_definite)?;
     let (cancel, add) = match operation {
         CartValue::Add { item, .. } => (&[][..], Some(item)),
         CartValue::Cancel { add_ids, .. } => (&add_ids[..], None),
@@ -37,26 +37,26 @@ pub(super) async fn change(
     items.retain(|item| !cancel.contains(&item.add_id));
     items.extend(add.cloned());
     let value = write(&items).into_bytes();
-    // Both halves of the operation share one timeout.
+    // The read and the put share one timeout.
     let left = options.timeout.saturating_sub(cluster.now().saturating_sub(began));
     let options = CallOptions { timeout: left, ..options };
     cluster.call(options.call(bucket, cart, Action::Put { context, value })).await.map(|_| ())
 }
 
-/// Merges siblings: every addition that one of them holds, once, by add_id.
+/// Merges siblings into the union of their additions, deduplicated by `add_id`.
 pub(super) fn merge(values: &[Vec<u8>]) -> Result<Vec<Item>, CallError> {
     let mut items = BTreeMap::new();
     for value in values {
         let text = std::str::from_utf8(value).map_err(|_| unexpected("a cart is not UTF-8"))?;
         for line in text.lines() {
-            let item = parse(line).ok_or_else(|| unexpected("a cart has a damaged line"))?;
+            let item = parse(line).ok_or_else(|| unexpected("a cart has a malformed line"))?;
             items.insert(item.add_id.clone(), item);
         }
     }
     Ok(items.into_values().collect())
 }
 
-/// Writes a line for each item: add_id, sku and quantity, with tabs in between.
+/// Encodes items as lines of tab-separated `add_id`, SKU and quantity.
 fn write(items: &[Item]) -> String {
     let line = |item: &Item| format!("{}\t{}\t{}\n", item.add_id, item.sku, item.quantity);
     items.iter().map(line).collect()

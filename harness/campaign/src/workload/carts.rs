@@ -6,55 +6,54 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::rng::Rng;
 
-/// The number of carts left alone in each place that may still be read.
-const REMEMBERED: u64 = 3;
-/// The part of reads that go to a cart that was left alone.
-const OLD_READ: f64 = 0.15;
+/// The number of retired carts per slot that may still be read.
+const READABLE_GENERATIONS: u64 = 3;
+/// The fraction of reads that go to a retired cart.
+const RETIRED_READ: f64 = 0.15;
 
 /// The carts in use, shared by all clients.
 #[derive(Debug)]
 pub struct Carts {
-    /// The number of additions begun so far in each place.
+    /// The number of additions started in each slot. A slot holds one active cart at a time.
     begun: Vec<AtomicU64>,
     size: u64,
 }
 
 impl Carts {
-    /// Keeps this number of carts in use at a time, each of which is left alone after `size`
-    /// additions.
-    pub fn new(places: usize, size: u64) -> Self {
-        let begun = (0..places.max(1)).map(|_| AtomicU64::new(0)).collect();
+    /// Keeps `slots` carts active at a time, and retires each after `size` additions.
+    pub fn new(slots: usize, size: u64) -> Self {
+        let begun = (0..slots.max(1)).map(|_| AtomicU64::new(0)).collect();
         Self { begun, size: size.max(1) }
     }
 
-    /// Picks a cart for an addition that begins now.
+    /// Picks an active cart, and counts one addition towards its retirement.
     pub fn for_addition(&self, rng: &mut Rng) -> String {
-        let place = rng.below(self.begun.len() as u64);
-        let begun = self.begun[place as usize].fetch_add(1, Ordering::Relaxed);
-        self.name(place, begun / self.size)
+        let slot = rng.below(self.begun.len() as u64);
+        let begun = self.begun[slot as usize].fetch_add(1, Ordering::Relaxed);
+        self.name(slot, begun / self.size)
     }
 
-    /// Picks a cart in use, for a change that counts as no addition.
+    /// Picks an active cart without counting an addition.
     pub fn in_use(&self, rng: &mut Rng) -> String {
-        let place = rng.below(self.begun.len() as u64);
-        self.name(place, self.generation(place))
+        let slot = rng.below(self.begun.len() as u64);
+        self.name(slot, self.generation(slot))
     }
 
-    /// Picks a cart for a read: mostly one in use, sometimes one that was left alone.
+    /// Picks a cart for a read: usually an active one, sometimes a retired one.
     pub fn for_read(&self, rng: &mut Rng) -> String {
-        let place = rng.below(self.begun.len() as u64);
-        let newest = self.generation(place);
-        let old = rng.chance(OLD_READ);
-        let back = if old { rng.between(1, REMEMBERED) } else { 0 };
-        self.name(place, newest.saturating_sub(back))
+        let slot = rng.below(self.begun.len() as u64);
+        let newest = self.generation(slot);
+        let old = rng.chance(RETIRED_READ);
+        let back = if old { rng.between(1, READABLE_GENERATIONS) } else { 0 };
+        self.name(slot, newest.saturating_sub(back))
     }
 
-    fn generation(&self, place: u64) -> u64 {
-        self.begun[place as usize].load(Ordering::Relaxed).saturating_sub(1) / self.size
+    fn generation(&self, slot: u64) -> u64 {
+        self.begun[slot as usize].load(Ordering::Relaxed).saturating_sub(1) / self.size
     }
 
-    fn name(&self, place: u64, generation: u64) -> String {
-        format!("cart-{}", place + generation * self.begun.len() as u64)
+    fn name(&self, slot: u64, generation: u64) -> String {
+        format!("cart-{}", slot + generation * self.begun.len() as u64)
     }
 }
 

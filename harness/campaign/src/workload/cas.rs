@@ -8,7 +8,7 @@
 //! No value is written twice to a key, so a stale read cannot match by chance.
 
 use crate::{
-    cluster::{Action, Answer, AtomicAction, CallError, Cluster},
+    cluster::{Action, AtomicAction, CallError, CallResponse, Cluster},
     rng::Rng,
     workload::{CallOptions, unexpected},
 };
@@ -21,7 +21,7 @@ const RETIRED_READ: f64 = 0.05;
 /// be in flight or of unknown outcome. The others expect the value that was observed last.
 const EXPECTS_PROPOSED: f64 = 0.25;
 
-/// Draws the operations of all clients. Keys are numbered from 0.
+/// Generates the operations of all clients. Keys are numbered from 0.
 #[derive(Debug)]
 pub(crate) struct CasGenerator {
     rng: Rng,
@@ -82,14 +82,14 @@ impl CasGenerator {
         (active.key, action)
     }
 
-    /// Notes the value that a successful operation read or wrote.
+    /// Records the value that a successful operation read or wrote.
     pub(crate) fn observed(&mut self, key: i64, value: Option<i64>) {
         if let Some(active) = self.find(key) {
             active.observed = value;
         }
     }
 
-    /// Notes an operation whose outcome is unknown.
+    /// Records an operation whose outcome is unknown.
     pub(crate) fn unknown(&mut self, key: i64) {
         if let Some(active) = self.find(key) {
             active.unknown += 1;
@@ -101,18 +101,18 @@ impl CasGenerator {
     }
 }
 
-/// Imitates an atomic operation with a plain get and put, which is not linearizable. Of several
-/// siblings the highest counts, because values grow.
+/// Emulates an atomic operation with a plain get and put, which is not linearizable. The highest
+/// sibling wins, because written values increase.
 pub(crate) async fn execute_sloppily(
     cluster: &dyn Cluster,
     bucket: &str,
     key: &str,
     action: AtomicAction,
     options: CallOptions,
-) -> Result<Answer, CallError> {
+) -> Result<CallResponse, CallError> {
     let definite = |error: CallError| CallError { definite: true, ..error };
     let found = cluster.call(options.call(bucket, key, Action::Read)).await.map_err(definite)?;
-    let Answer::Register { values, context, .. } = found else {
+    let CallResponse::Register { values, context, .. } = found else {
         return Err(definite(unexpected("the key is not a register")));
     };
     // Decimal numbers are ordered by their length first.
@@ -121,8 +121,10 @@ pub(crate) async fn execute_sloppily(
         Some(value) => {
             cluster.call(options.call(bucket, key, Action::Put { context, value })).await
         }
-        None if action == AtomicAction::Read => AtomicAction::decode(current).map(Answer::Value),
-        None => Ok(Answer::ConditionFailed),
+        None if action == AtomicAction::Read => {
+            AtomicAction::decode(current).map(CallResponse::Value)
+        }
+        None => Ok(CallResponse::ConditionFailed),
     }
 }
 

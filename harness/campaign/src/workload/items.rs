@@ -14,7 +14,7 @@ use cartwheel_checker::items::{Form, NO_TABLE, Read, Request, Write};
 use futures::future::LocalBoxFuture;
 
 use crate::{
-    cluster::{Answer, AtomicAction, CallError},
+    cluster::{AtomicAction, CallError, CallResponse},
     fault::NodeNumber,
     rng::Rng,
     workload::{CallOptions, Mix},
@@ -27,7 +27,7 @@ pub const MAX_ELEMENTS: u32 = 63;
 
 /// The number of items of each shared table that are settled before the first fault.
 const INITIAL_ITEMS: u64 = 16;
-/// The fraction of requests that go to any item, and not to one in use.
+/// The fraction of requests that pick from all items instead of only the active ones.
 const OLD_ITEM: f64 = 0.15;
 /// The fraction of reads that are scans.
 const SCANS: f64 = 0.02;
@@ -61,45 +61,45 @@ pub trait ItemApi {
         key: i64,
         action: AtomicAction,
         options: CallOptions,
-    ) -> LocalBoxFuture<'_, Result<Answer, CallError>>;
+    ) -> LocalBoxFuture<'_, Result<CallResponse, CallError>>;
 }
 
 /// How a request is sent.
 #[derive(Clone, Copy, Debug)]
 pub struct Routing {
-    /// The node that is asked first.
+    /// The node to try first.
     pub node: NodeNumber,
     /// Whether there is only one attempt. Otherwise retries go to other nodes.
     pub only: bool,
     /// Whether a read is a `ConsistentRead`.
     pub strict: bool,
-    /// What happens to the first response.
+    /// Whether the first response is delivered or dropped.
     pub delivery: Delivery,
     /// The timeout of all attempts together; for a scan, that of each page.
     pub timeout: Duration,
 }
 
-/// The fate of the first response to a request.
+/// The simulated delivery of the first response to a request.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Delivery {
-    /// The client receives it.
+    /// The client receives the response.
     Received,
-    /// It is dropped, and the client then retries.
+    /// The response is dropped, and the client then retries.
     Dropped,
-    /// It is dropped, and the client retries while the first attempt is still running.
+    /// The response is dropped, and the client retries while the first attempt is still running.
     Overtaken,
 }
 
 /// The outcome of a request.
 #[derive(Debug)]
 pub struct Reply {
-    /// The node that was asked last.
+    /// The node of the last attempt.
     pub node: NodeNumber,
     /// The request with its result. An error's message begins with DynamoDB's exception, if any.
     pub result: Result<Request, CallError>,
 }
 
-/// Draws the requests of all clients.
+/// Generates the requests of all clients.
 #[derive(Debug)]
 pub(crate) struct ItemGenerator {
     rng: Rng,
@@ -113,7 +113,7 @@ pub(crate) struct ItemGenerator {
     scripts: VecDeque<Script>,
     script_count: u64,
     next_script_at: Duration,
-    /// The tables of scripts that certainly exist.
+    /// The tables created by scripts that are known to exist.
     script_tables: BTreeSet<String>,
 }
 
@@ -125,7 +125,7 @@ pub(crate) struct Script {
     repeats: u32,
 }
 
-/// What happens to a shared item beside additions.
+/// Whether a shared item is overwritten or expires, besides receiving additions.
 #[derive(Clone, Copy, Eq, PartialEq)]
 enum Role {
     Kept,
@@ -168,8 +168,8 @@ impl ItemGenerator {
         requests
     }
 
-    /// Draws the next request. If it is a step of a script, that must be handed back to
-    /// [`ItemGenerator::advance`].
+    /// Generates the next request. If it belongs to a script, the caller must pass the script back
+    /// to [`ItemGenerator::advance`].
     pub(crate) fn next(&mut self, now: Duration) -> (Request, Option<Script>) {
         if let Some(mut script) = self.maybe_script(now)
             && let Some(step) = script.steps.pop_front()
@@ -194,8 +194,8 @@ impl ItemGenerator {
         (Request::Read(Read { table, item, found: Vec::new() }), None)
     }
 
-    /// Draws how a request is sent, given the client's own node and whether it is pinned to it.
-    /// Returns `None` if there is no member.
+    /// Chooses a request's routing, given the client's preferred node and whether it is pinned to
+    /// that node. Returns `None` if there are no members.
     pub(crate) fn route(
         &mut self,
         request: &Request,
@@ -214,7 +214,7 @@ impl ItemGenerator {
         Some(Routing { node, only, strict, delivery, timeout })
     }
 
-    /// Takes the outcome of a script's step, and continues, repeats or abandons the script.
+    /// Handles the outcome of a script's step, and continues, repeats or abandons the script.
     pub(crate) fn advance(
         &mut self,
         mut script: Script,
@@ -262,7 +262,7 @@ impl ItemGenerator {
         }
     }
 
-    /// The tables of scripts that certainly exist.
+    /// Returns the tables created by scripts that are known to exist.
     pub(crate) fn script_tables(&self) -> Vec<String> {
         self.script_tables.iter().cloned().collect()
     }
@@ -311,7 +311,7 @@ impl ItemGenerator {
 }
 
 impl Role {
-    /// Half of the items keep all their additions, so that nothing excuses a loss.
+    /// Returns an item's role. Half of the items keep all additions, so any missing one is a loss.
     fn of(item: u64) -> Self {
         match item % 8 {
             1 | 5 => Self::ExpiresLate,
@@ -362,7 +362,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_kind_of_request_is_drawn_and_no_element_is_used_twice() {
+    fn generates_every_kind_of_request_and_never_reuses_an_element() {
         let mut generator = ItemGenerator::new(Rng::new(1), Mix::default(), 4, 40);
         let mut requests = ItemGenerator::setup(Duration::ZERO);
         let no_table = CallError::new(true, NO_TABLE);

@@ -1,4 +1,4 @@
-//! The mix of operations, and the generator that draws a client's next one.
+//! The operation mix, and the generator of a client's cart operations.
 
 use std::{sync::Arc, time::Duration};
 
@@ -7,45 +7,45 @@ use uuid::Uuid;
 
 use crate::{rng::Rng, workload::carts::Carts};
 
-/// The articles that are added.
+/// The products that clients add.
 const SKUS: [&str; 8] =
     ["bread", "milk", "eggs", "coffee", "batteries", "umbrella", "paper-clips", "fountain-pen"];
-/// The most additions that one removal cancels.
+/// The maximum number of additions that one removal cancels.
 const MAX_REMOVED: u64 = 3;
 
-/// How often each kind of operation is drawn, as parts from 0 to 1.
+/// The frequencies of the kinds of operation, as fractions from 0 to 1.
 #[derive(Clone, Copy, Debug)]
 pub struct Mix {
-    /// The part of all operations that add.
+    /// The fraction of operations that are additions. The others are reads.
     pub adds: f64,
-    /// The part of the others that read in order to remove; the rest only read.
+    /// The fraction of reads that are followed by a removal.
     pub removes: f64,
-    /// The part of removals that add something in the same write.
+    /// The fraction of removals that also add an item in the same write.
     pub changes: f64,
-    /// The part of all operations that are strict.
+    /// The fraction of operations that use strict quorums.
     pub strict: f64,
 }
 
-/// An operation to carry out.
+/// A generated cart operation.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Operation {
-    /// The operation, without an answer.
+    /// The operation, without its result.
     pub value: CartValue,
-    /// Whether only owners count.
+    /// Whether to use a strict quorum.
     pub strict: bool,
 }
 
-/// Draws the operations of one client from a seed and from what its reads showed.
+/// Generates one client's operations from a seed and the results of its reads.
 #[derive(Debug)]
 pub struct Generator {
     rng: Rng,
     mix: Mix,
     carts: Arc<Carts>,
-    /// The wall clock at the campaign's time 0, since 1970.
+    /// The Unix time that corresponds to campaign time zero.
     epoch: Duration,
     /// How far this client's wall clock is ahead, in milliseconds.
     ahead_ms: i64,
-    /// The cart from which something is removed after the present read.
+    /// The cart to remove items from once the pending read completes.
     removing: Option<String>,
     /// The cart and the add_ids of the removal that comes next.
     next: Option<(String, Vec<String>)>,
@@ -58,19 +58,19 @@ impl Default for Mix {
 }
 
 impl Generator {
-    /// The generator of one client. `epoch` is the wall clock at the campaign's time 0; add_ids are
-    /// ordered by time.
+    /// Creates one client's generator. `epoch` is the Unix time at campaign time zero, which is
+    /// needed because add ids contain a timestamp.
     pub fn new(rng: Rng, mix: Mix, carts: Arc<Carts>, epoch: Duration) -> Self {
         Self { rng, mix, carts, epoch, ahead_ms: 0, removing: None, next: None }
     }
 
-    /// Sets this client's wall clock, which add_ids are made from.
+    /// Sets the skew of the wall clock that timestamps this client's add ids.
     pub fn set_clock(&mut self, ahead_ms: i64) {
         self.ahead_ms = ahead_ms;
     }
 
-    /// The same operation with a newer add_id, if it adds something: its own was refused, as all
-    /// are up to `floor_ms`, in milliseconds since 1970.
+    /// Returns a retry of a refused operation, with an `add_id` above the reap floor `floor_ms` (in
+    /// milliseconds since 1970). Returns `None` if the operation adds nothing.
     pub fn renew(&mut self, value: &CartValue, floor_ms: u64) -> Option<CartValue> {
         let mut newer = value.clone();
         let item = match &mut newer {
@@ -82,7 +82,7 @@ impl Generator {
         Some(newer)
     }
 
-    /// Draws the next operation. `now` is the campaign's time.
+    /// Generates the next operation at campaign time `now`.
     pub fn next(&mut self, now: Duration) -> Operation {
         let removal = self.next.take().map(|(cart, add_ids)| self.removal(cart, add_ids, now));
         let strict = self.rng.chance(self.mix.strict);
@@ -102,11 +102,11 @@ impl Generator {
         Operation { value, strict }
     }
 
-    /// Takes the answer to the last operation; `None` if it did not happen. A read that was made in
-    /// order to remove is followed by a removal of some of what it showed.
-    pub fn answered(&mut self, answer: Option<&CartValue>) {
+    /// Handles the result of the last operation, or `None` if it failed. After a read that prepares
+    /// a removal, queues the removal of some of the returned items.
+    pub fn completed(&mut self, response: Option<&CartValue>) {
         let Some(cart) = self.removing.take() else { return };
-        let Some(CartValue::Read { items: Some(items), .. }) = answer else { return };
+        let Some(CartValue::Read { items: Some(items), .. }) = response else { return };
         let mut cancel: Vec<_> = items.iter().map(|item| item.add_id.clone()).collect();
         self.rng.shuffle(&mut cancel);
         cancel.truncate(self.rng.between(1, MAX_REMOVED) as usize);
@@ -115,7 +115,7 @@ impl Generator {
         }
     }
 
-    /// Forgets what was to come next: the process has ended with its last operation.
+    /// Discards any planned removal, because the client continues as a new process.
     pub fn forget(&mut self) {
         (self.removing, self.next) = (None, None);
     }
@@ -136,7 +136,7 @@ impl Generator {
         Item { add_id, sku, quantity }
     }
 
-    /// A new id of this time, in milliseconds since 1970.
+    /// Returns a new version 7 UUID with the timestamp `millis`.
     fn add_id(&mut self, millis: u64) -> String {
         let random =
             ((u128::from(self.rng.bits()) << 64) | u128::from(self.rng.bits())).to_le_bytes();
@@ -166,14 +166,14 @@ mod tests {
     }
 
     #[test]
-    fn the_same_seed_and_answers_give_the_same_operations() {
+    fn same_seed_and_responses_give_same_operations() {
         let mut one = generator(Mix::default());
         let mut other = generator(Mix::default());
         for step in 0..500 {
             let now = Duration::from_millis(step);
             assert_eq!(one.next(now), other.next(now));
-            one.answered(None);
-            other.answered(None);
+            one.completed(None);
+            other.completed(None);
         }
     }
 
@@ -188,14 +188,14 @@ mod tests {
             let now = Duration::from_millis(step);
             let operation = generator.next(now);
             strict += u32::from(operation.strict);
-            let mut answer = operation.value;
-            match &mut answer {
+            let mut response = operation.value;
+            match &mut response {
                 CartValue::Add { .. } => adds += 1,
                 CartValue::Cancel { .. } => cancels += 1,
                 CartValue::Change { .. } => changes += 1,
                 CartValue::Read { items, .. } => *items = Some(vec![item("a"), item("b")]),
             }
-            generator.answered(Some(&answer));
+            generator.completed(Some(&response));
         }
         assert!((1_600..2_000).contains(&adds), "{adds}");
         assert!((1_000..1_400).contains(&strict), "{strict}");
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_removal_names_only_what_its_client_was_shown() {
+    fn removal_cancels_only_items_that_the_client_read() {
         let mut generator = generator(Mix { adds: 0.0, removes: 1.0, ..Mix::default() });
         let shown = vec![item("a"), item("b"), item("c"), item("d"), item("e")];
         for step in 0..200 {
@@ -211,8 +211,8 @@ mod tests {
             let CartValue::Read { cart, .. } = generator.next(now).value else {
                 panic!("a removal begins with a read");
             };
-            let answer = CartValue::Read { cart: cart.clone(), items: Some(shown.clone()) };
-            generator.answered(Some(&answer));
+            let response = CartValue::Read { cart: cart.clone(), items: Some(shown.clone()) };
+            generator.completed(Some(&response));
             let removal = generator.next(now).value;
             assert_eq!(removal.cart(), cart);
             let (CartValue::Cancel { add_ids, .. } | CartValue::Change { cancel: add_ids, .. }) =
@@ -222,18 +222,18 @@ mod tests {
             };
             assert!((1..=3).contains(&add_ids.len()));
             assert!(add_ids.iter().all(|id| shown.iter().any(|item| item.add_id == *id)));
-            generator.answered(Some(&removal));
+            generator.completed(Some(&removal));
         }
     }
 
-    /// A quiet point can lie between the read and the change. An id from before it may be refused
-    /// as too old although no clock is wrong any more.
+    /// A quiet point can fall between the read and the change. An id generated before it could be
+    /// refused as too old even though the clock fault has ended.
     #[test]
     fn a_change_takes_its_add_id_from_the_clock_at_its_invocation() {
         let mut generator = generator(Mix { adds: 0.0, removes: 1.0, changes: 1.0, strict: 0.0 });
         generator.set_clock(-86_400_000);
         let cart = generator.next(Duration::ZERO).value.cart().to_owned();
-        generator.answered(Some(&CartValue::Read { cart, items: Some(vec![item("a")]) }));
+        generator.completed(Some(&CartValue::Read { cart, items: Some(vec![item("a")]) }));
         generator.set_clock(0);
         let change = generator.next(Duration::from_secs(20)).value;
         let CartValue::Change { add: Some(added), .. } = change else { panic!("{change:?}") };
@@ -245,9 +245,9 @@ mod tests {
     fn nothing_is_removed_from_an_empty_cart_or_after_a_failed_read() {
         let mut generator = generator(Mix { adds: 0.0, removes: 1.0, ..Mix::default() });
         let empty = CartValue::Read { cart: "cart-0".to_owned(), items: Some(Vec::new()) };
-        for answer in [None, Some(&empty)] {
+        for response in [None, Some(&empty)] {
             generator.next(Duration::ZERO);
-            generator.answered(answer);
+            generator.completed(response);
             let next = generator.next(Duration::ZERO).value;
             assert!(matches!(next, CartValue::Read { .. }), "{next:?}");
         }

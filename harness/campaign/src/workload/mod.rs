@@ -23,7 +23,7 @@ pub use mix::{Generator, Mix, Operation};
 pub use versions::VersionCounts;
 
 use crate::{
-    cluster::{Action, Answer, Call, CallError, Cluster, OwnCopy},
+    cluster::{Action, Call, CallError, CallResponse, Cluster, LocalCopy},
     fault::NodeNumber,
 };
 
@@ -34,7 +34,7 @@ pub const PAPER_BUCKET: &str = "paper";
 /// The bucket of the `lww-cart` workload: a register where the last write wins.
 pub const LWW_BUCKET: &str = "lww";
 
-/// The buckets of the workloads. With several zones their copies are spread over them.
+/// Returns the workloads' buckets. With `has_zones`, their replicas are spread across zones.
 pub fn buckets(n: u8, has_zones: bool) -> Vec<Bucket> {
     let named = |name: &str, kind, conflict| Bucket {
         conflict,
@@ -48,17 +48,17 @@ pub fn buckets(n: u8, has_zones: bool) -> Vec<Bucket> {
     ]
 }
 
-/// What the clients work on.
+/// The kind of data and operations that clients use.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Workload {
-    /// As the store's cart type, which adds and cancels by add_id.
+    /// Carts stored in the built-in cart type, which adds and cancels by `add_id`.
     Cart,
-    /// In a register: the client merges the siblings that it reads, changes the result and puts it
-    /// back (the paper's §4.4). Every addition is kept; what was removed may come back.
+    /// Carts stored in registers, with siblings merged by the client (the paper's §4.4). No
+    /// addition is lost, but removed items may reappear.
     PaperCart,
-    /// The same in a bucket where the last write wins. It loses additions, and so is the control
-    /// that shows that the checker would notice.
+    /// Carts stored in last-write-wins registers. This loses additions, and so is a negative
+    /// control for the checker.
     LwwCart,
     /// Items, tables and access keys of the DynamoDB API, which only real nodes serve.
     #[serde(skip_deserializing)]
@@ -75,15 +75,15 @@ pub enum Workload {
 /// The options of a client's requests.
 #[derive(Clone, Copy, Debug)]
 pub struct CallOptions {
-    /// The node that is asked first; `None` leaves the choice to the client library.
+    /// The node to try first; with `None`, the client library chooses.
     pub node: Option<NodeNumber>,
-    /// Whether no other node is asked if that one fails.
+    /// Whether failover to other nodes is disabled.
     pub only: bool,
-    /// Whether only owners count.
+    /// Whether to use a strict quorum.
     pub strict: bool,
-    /// The quorum of sloppy reads; `None` is the bucket's.
+    /// The sloppy read quorum; `None` uses the bucket's default.
     pub r: Option<u8>,
-    /// The quorum of sloppy writes; `None` is the bucket's.
+    /// The sloppy write quorum; `None` uses the bucket's default.
     pub w: Option<u8>,
     /// Timeout of one operation.
     pub timeout: Duration,
@@ -94,8 +94,8 @@ pub struct CallOptions {
 pub struct Shown {
     /// The cart's additions, in no order.
     pub items: Vec<Item>,
-    /// The copy that was read, if it was one node's own.
-    pub copy: Option<OwnCopy>,
+    /// The replica's metadata, for a local read.
+    pub copy: Option<LocalCopy>,
     /// The number of versions that were merged; 0 if the cart is not stored in a register.
     pub versions: usize,
 }
@@ -125,32 +125,32 @@ impl Workload {
         }
     }
 
-    /// Whether its clients work on carts.
+    /// Whether the workload operates on carts.
     pub fn has_carts(self) -> bool {
         matches!(self, Self::Cart | Self::PaperCart | Self::LwwCart)
     }
 
-    /// Whether its history is that of a cas-register.
+    /// Whether the workload operates on compare-and-set registers.
     pub fn is_cas(self) -> bool {
         matches!(self, Self::CasRegister | Self::CasSloppy | Self::CasTable)
     }
 
-    /// Whether its clients use the DynamoDB API.
+    /// Whether the workload uses the DynamoDB API.
     pub fn uses_gateways(self) -> bool {
         matches!(self, Self::Items | Self::CasTable)
     }
 
-    /// The name of the operations whose acknowledgements show its progress.
+    /// Returns the noun for acknowledged operations in progress and error messages.
     pub fn acknowledged_noun(self) -> &'static str {
         if self.is_cas() { "write" } else { "addition" }
     }
 
-    /// The key in the store of the register with this number in the history.
+    /// Returns the store key for a register number in the history.
     pub fn register_name(key: i64) -> String {
         format!("register-{key}")
     }
 
-    /// The bucket of its keys, unless it uses the DynamoDB API.
+    /// Returns the workload's bucket. It is meaningless for workloads that use the DynamoDB API.
     pub fn bucket(self) -> &'static str {
         match self {
             Self::Cart | Self::Items | Self::CasTable => CART_BUCKET,
@@ -163,7 +163,7 @@ impl Workload {
     /// register are counted in `versions`.
     ///
     /// # Errors
-    /// It did not happen, or its outcome is unknown: see [`CallError::definite`].
+    /// Fails if the operation failed or its outcome is unknown; see [`CallError::definite`].
     pub async fn execute(
         self,
         cluster: &dyn Cluster,
@@ -185,10 +185,10 @@ impl Workload {
         Ok(operation.clone())
     }
 
-    /// Reads a cart from a quorum or from one node's own copy, as `action` says.
+    /// Reads a cart from a quorum or from one node's local copy, depending on `action`.
     ///
     /// # Errors
-    /// Nothing was read. The error is definite, because a read changes nothing.
+    /// Fails if the read fails. The error is always definite, because a read has no effect.
     pub async fn show(
         self,
         cluster: &dyn Cluster,
@@ -199,13 +199,13 @@ impl Workload {
         let definite = |error: CallError| CallError { definite: true, ..error };
         let call = options.call(self.bucket(), cart, action);
         match cluster.call(call).await.map_err(definite)? {
-            Answer::Cart { items, copy } => Ok(Shown { items, copy, versions: 0 }),
-            Answer::Register { values, copy, .. } => {
+            CallResponse::Cart { items, copy } => Ok(Shown { items, copy, versions: 0 }),
+            CallResponse::Register { values, copy, .. } => {
                 let items = blob::merge(&values).map_err(definite)?;
                 Ok(Shown { items, copy, versions: values.len() })
             }
-            Answer::Written | Answer::Value(_) | Answer::ConditionFailed => {
-                Err(definite(unexpected("the answer to a read is not a cart")))
+            CallResponse::Written | CallResponse::Value(_) | CallResponse::ConditionFailed => {
+                Err(definite(unexpected("the response to a read is not a cart")))
             }
         }
     }
@@ -232,7 +232,7 @@ impl CallOptions {
     }
 }
 
-/// An operation on a cart, as the store's cart type has it.
+/// Converts an operation into an action on the built-in cart type.
 fn cart_change(operation: &CartValue) -> Action {
     match operation.clone() {
         CartValue::Add { item, .. } => Action::Change { cancel: Vec::new(), add: Some(item) },

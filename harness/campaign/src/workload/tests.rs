@@ -40,8 +40,8 @@ async fn execute(
 
 async fn shown(workload: Workload, cluster: &FakeCluster) -> Vec<Item> {
     let read = CartValue::Read { cart: "c".to_owned(), items: None };
-    let answer = execute(workload, cluster, &read).await.expect("a read");
-    let CartValue::Read { items: Some(items), .. } = answer else { panic!("{answer:?}") };
+    let response = execute(workload, cluster, &read).await.expect("a read");
+    let CartValue::Read { items: Some(items), .. } = response else { panic!("{response:?}") };
     items
 }
 
@@ -56,8 +56,8 @@ async fn every_cart_workload_adds_cancels_changes_and_shows() {
         execute(workload, &cluster, &cancel).await.expect("cancelled");
         let cancel = vec!["b".to_owned()];
         let change = CartValue::Change { cart: "c".to_owned(), cancel, add: Some(item("d")) };
-        let answer = execute(workload, &cluster, &change).await.expect("changed");
-        assert_eq!(answer, change);
+        let response = execute(workload, &cluster, &change).await.expect("changed");
+        assert_eq!(response, change);
         assert_eq!(shown(workload, &cluster).await, [item("c"), item("d")], "{workload}");
     }
 }

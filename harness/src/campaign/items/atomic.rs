@@ -10,7 +10,7 @@ use anyhow::Context as _;
 
 use super::{ADMIN, ItemClient, malformed, wire};
 use crate::{
-    cluster::{Answer, AtomicAction, CallError, Cluster as _},
+    cluster::{AtomicAction, CallError, CallResponse, Cluster as _},
     fault::NodeNumber,
     workload::{
         CallOptions,
@@ -38,7 +38,7 @@ impl ItemClient<'_> {
         item: u64,
         action: AtomicAction,
         options: CallOptions,
-    ) -> Result<Answer, CallError> {
+    ) -> Result<CallResponse, CallError> {
         let (table, is_sorted) = TABLES[(item / 2) as usize % TABLES.len()];
         let call = self.call(ADMIN, wire::atomic(table, item, is_sorted, action))?;
         // The invocation id is random.
@@ -60,11 +60,11 @@ impl ItemClient<'_> {
         match self.send(&call, &mut routing).await {
             Ok((answer, _)) if action == AtomicAction::Read => {
                 let decode = |item| wire::register(item).ok_or_else(|| malformed(item));
-                answer.get("Item").map(decode).transpose().map(Answer::Value)
+                answer.get("Item").map(decode).transpose().map(CallResponse::Value)
             }
-            Ok(_) => Ok(Answer::Written),
+            Ok(_) => Ok(CallResponse::Written),
             Err(error) if error.definite && error.message.starts_with(CONDITION_FAILED) => {
-                Ok(Answer::ConditionFailed)
+                Ok(CallResponse::ConditionFailed)
             }
             Err(error) => Err(error),
         }

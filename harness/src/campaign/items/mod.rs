@@ -28,7 +28,7 @@ use uuid::Uuid;
 
 use crate::{
     cluster::{
-        Answer, AtomicAction, CallError, Cluster as _,
+        AtomicAction, CallError, CallResponse, Cluster as _,
         process::{
             ProcessCluster,
             gateways::{HttpClient, dynamodb_request, exchange, http_client},
@@ -349,7 +349,7 @@ impl ItemApi for ItemClient<'_> {
         key: i64,
         action: AtomicAction,
         options: CallOptions,
-    ) -> LocalBoxFuture<'_, Result<Answer, CallError>> {
+    ) -> LocalBoxFuture<'_, Result<CallResponse, CallError>> {
         Box::pin(self.run_atomic(key.unsigned_abs(), action, options))
     }
 }

@@ -16,7 +16,7 @@ use crate::fault::NodeNumber;
 
 /// The time between two attempts to stage a change that no node took.
 const STAGE_EVERY: Duration = Duration::from_secs(1);
-/// How long a change may be settled without being carried out before it is staged anew.
+/// How long a change may be settled without being carried out before it is staged again.
 const NEW_ID_AFTER: Duration = Duration::from_secs(5);
 
 /// All changes that were begun and are not completed.
@@ -25,7 +25,7 @@ pub struct Changes {
     pending: Vec<Change>,
     completed: BTreeMap<&'static str, u64>,
     staged_again: u64,
-    staged_anew: u64,
+    staged_with_new_id: u64,
 }
 
 /// A run of a node. While the one that took a staged change goes on, the node knows the change and
@@ -80,14 +80,14 @@ impl<'a> NewestView<'a> {
         self.0.drains(node)
     }
 
-    /// Whether no change is under way.
+    /// Whether no change is in progress.
     pub fn is_single(self) -> bool {
         self.0.view.as_ref().is_some_and(|view| view.next.is_none())
     }
 
     fn is_on_its_way(self, id: u128) -> bool {
-        let under_way = self.0.view.as_ref().is_some_and(|view| view.under_way.contains(&id));
-        under_way || self.0.staged.iter().any(|staged| staged.id == id)
+        let in_progress = self.0.view.as_ref().is_some_and(|view| view.in_progress.contains(&id));
+        in_progress || self.0.staged.iter().any(|staged| staged.id == id)
     }
 
     fn is_settled(self, id: u128) -> bool {
@@ -165,10 +165,11 @@ impl Changes {
     }
 
     /// Counts of completed changes by name. Beside them: how many changes were staged again because
-    /// the node that had taken them ended before any other knew them, and how many were staged anew
+    /// the node that had taken them ended before any other knew them, and how many were staged again
     /// because an amended change gave them up.
     pub fn completed(&self) -> BTreeMap<&'static str, u64> {
-        let again = [("wishes-staged-again", self.staged_again), ("wished-anew", self.staged_anew)];
+        let again =
+            [("wishes-staged-again", self.staged_again), ("wished-anew", self.staged_with_new_id)];
         self.completed.clone().into_iter().chain(again).collect()
     }
 
@@ -204,7 +205,7 @@ impl Changes {
                 Next::Wait => continue,
                 Next::Stage => {}
                 Next::StageAgain => self.staged_again += 1,
-                Next::StageWithNewId => self.staged_anew += 1,
+                Next::StageWithNewId => self.staged_with_new_id += 1,
             }
             (change.tried, change.taker) = (Some(now), None);
             due.push(change.to_stage());
@@ -270,7 +271,7 @@ mod tests {
 
     use cartwheel_client::{
         members::{Members, RowSeen, StagedChange, ViewSeen},
-        service::Seat,
+        service::MemberEntry,
     };
 
     use super::{Changes, NEW_ID_AFTER, NewestView, NodeRun, STAGE_EVERY};
@@ -325,15 +326,15 @@ mod tests {
     fn a_node_that_left_again_between_two_polls_has_joined() {
         let mut changes = Changes::default();
         let now = Instant::now();
-        let seat = |node| Seat {
+        let member = |node| MemberEntry {
             node,
             name: "n3".to_owned(),
             address: "127.0.0.1:9".to_owned(),
             zone: "z1".to_owned(),
             weight: 1,
         };
-        changes.begin(StagedChange::Replace { old: 2, new: seat(3) }, Some("replaces-completed"));
-        changes.begin(StagedChange::Join(seat(4)), Some("joins-completed"));
+        changes.begin(StagedChange::Replace { old: 2, new: member(3) }, Some("replaces-completed"));
+        changes.begin(StagedChange::Join(member(4)), Some("joins-completed"));
         let mut members = report(3, &[1, 3], &[3]);
         assert_eq!(staged(&mut changes, &members, now).len(), 1, "the join is yet to come");
         members.rows.push(RowSeen { node: 4, status: "removed".to_owned(), ..RowSeen::default() });
@@ -384,11 +385,11 @@ mod tests {
         assert_eq!(changes.shrinking(), 1);
         let id = changes.pending[0].id;
         let mut members = report(1, &[1, 2], &[]);
-        members.view.as_mut().expect("a view").under_way = vec![id];
+        members.view.as_mut().expect("a view").in_progress = vec![id];
         members.view.as_mut().expect("a view").next = Some(2);
         assert_eq!(staged(&mut changes, &members, now), []);
         let view = members.view.as_mut().expect("a view");
-        (view.next, view.under_way, view.settled) = (None, vec![], vec![id]);
+        (view.next, view.in_progress, view.settled) = (None, vec![], vec![id]);
         assert_eq!(staged(&mut changes, &members, now), [], "it may be draining next");
         let later = now + NEW_ID_AFTER + Duration::from_millis(1);
         assert_eq!(staged(&mut changes, &members, later), [StagedChange::Leave(2)]);

@@ -126,11 +126,11 @@ impl NodeProcess {
     ///
     /// # Errors
     /// The system does not tell.
-    pub fn maybe_mishap(&mut self) -> anyhow::Result<Option<String>> {
+    pub fn poll_unexpected_exit(&mut self) -> anyhow::Result<Option<String>> {
         let Some(child) = &mut self.child else { return Ok(None) };
         let Some(status) = child.try_wait()? else { return Ok(None) };
         self.child = None;
-        Ok(Some(self.mishap(status)))
+        Ok(Some(self.describe_exit(status)))
     }
 
     /// Sends SIGKILL and waits for the end.
@@ -164,8 +164,8 @@ impl NodeProcess {
     /// # Errors
     /// The system refuses.
     pub async fn stop(&mut self, patience: Duration) -> anyhow::Result<Option<String>> {
-        if let Some(mishap) = self.maybe_mishap()? {
-            return Ok(Some(mishap));
+        if let Some(error) = self.poll_unexpected_exit()? {
+            return Ok(Some(error));
         }
         self.pause(false).await?;
         self.signal(Signal::TERM, "TERM").await?;
@@ -177,7 +177,7 @@ impl NodeProcess {
                 // A process that has not logged yet may not have installed its signal handler.
                 let was_starting = self.ended_by(status, Signal::TERM)
                     && self.log.metadata()?.len() == self.log_start;
-                Ok((!status.success() && !was_starting).then(|| self.mishap(status)))
+                Ok((!status.success() && !was_starting).then(|| self.describe_exit(status)))
             }
             None => {
                 self.kill().await?;
@@ -204,7 +204,7 @@ impl NodeProcess {
         let status = tokio::time::timeout(remote::COMMAND_TIMEOUT, child.wait())
             .await
             .with_context(|| format!("{} did not end after SIGKILL", self.name))??;
-        ensure!(self.ended_by(status, Signal::KILL), self.mishap(status));
+        ensure!(self.ended_by(status, Signal::KILL), self.describe_exit(status));
         Ok(())
     }
 
@@ -230,7 +230,7 @@ impl NodeProcess {
         }
     }
 
-    fn mishap(&self, status: ExitStatus) -> String {
+    fn describe_exit(&self, status: ExitStatus) -> String {
         let tail = log_tail(&self.log, 0);
         let log = self.log.display();
         format!("{} ended by itself with {status}; the end of {log}: {tail}", self.name)
@@ -284,7 +284,7 @@ mod tests {
         node.kill().await.expect("killed");
         assert!(!node.is_up());
         assert_eq!(is_stopped(pid), None);
-        assert_eq!(node.maybe_mishap().expect("known"), None, "a kill is no mishap");
+        assert_eq!(node.poll_unexpected_exit().expect("known"), None, "a kill is expected");
     }
 
     #[tokio::test]
@@ -292,15 +292,15 @@ mod tests {
         let dir = tempfile::tempdir().expect("a folder");
         let mut node = shell("echo earlier; printf 'alas %01000d\\n' 0; exit 3", dir.path());
         node.start().expect("a shell");
-        let mut mishap = None;
+        let mut error = None;
         until("the shell has ended", || {
-            mishap = node.maybe_mishap().expect("known");
-            mishap.is_some()
+            error = node.poll_unexpected_exit().expect("known");
+            error.is_some()
         })
         .await;
-        let mishap = mishap.expect("it has ended");
-        assert!(mishap.contains("n1 ended by itself") && mishap.contains("alas"), "{mishap}");
-        assert!(!mishap.contains("earlier"), "{mishap}");
+        let error = error.expect("it has ended");
+        assert!(error.contains("n1 ended by itself") && error.contains("alas"), "{error}");
+        assert!(!error.contains("earlier"), "{error}");
         assert!(!node.is_up());
     }
 
@@ -331,7 +331,7 @@ mod tests {
         let mut deaf = shell("trap '' TERM; echo deaf; while :; do sleep 0.01; done", dir.path());
         deaf.start().expect("a shell");
         until("the second has set its trap", || said("deaf")).await;
-        let mishap = deaf.stop(Duration::from_millis(50)).await.expect("stopped");
-        assert!(mishap.expect("it was deaf").contains("did not end within"));
+        let error = deaf.stop(Duration::from_millis(50)).await.expect("stopped");
+        assert!(error.expect("it was deaf").contains("did not end within"));
     }
 }

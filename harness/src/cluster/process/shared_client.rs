@@ -11,7 +11,7 @@ use cartwheel_client::{
 use tokio::sync::OnceCell;
 
 use crate::{
-    cluster::{Action, Answer, AtomicAction, Call, CallError, OwnCopy, process::Roster},
+    cluster::{Action, AtomicAction, Call, CallError, CallResponse, LocalCopy, process::Roster},
     fault::NodeNumber,
 };
 
@@ -47,7 +47,7 @@ impl SharedClient {
     }
 
     /// Gives the client other addresses, as an operator does after all nodes have moved. It is
-    /// connected anew when it is next used.
+    /// connected again when it is next used.
     pub fn reconnect(&self, addresses: Vec<String>) {
         let connected = Arc::new(Connected { addresses, client: OnceCell::new() });
         *self.connected.lock().unwrap_or_else(PoisonError::into_inner) = connected;
@@ -71,7 +71,7 @@ impl SharedClient {
     ///
     /// # Errors
     /// It did not happen, or its outcome is unknown.
-    pub async fn call(&self, call: Call) -> Result<Answer, CallError> {
+    pub async fn call(&self, call: Call) -> Result<CallResponse, CallError> {
         let client = self.connect().await.map_err(failed)?;
         let reads = matches!(call.action, Action::Read | Action::ReadLocal);
         let (r, w) = if reads { (call.quorum, None) } else { (None, call.quorum) };
@@ -114,7 +114,7 @@ impl SharedClient {
         let owners = owners.context("there is no such bucket")?;
         let number =
             |node: u64| self.roster.present_slot(node).context("an owner is a stranger or gone");
-        owners.iter().map(|seat| number(seat.node)).collect()
+        owners.iter().map(|member| number(member.node)).collect()
     }
 
     /// The nodes that the library may ask for a call.
@@ -131,27 +131,27 @@ async fn carry_out(
     is_cart: bool,
     call: Call,
     options: Options,
-) -> Result<Answer, CallError> {
+) -> Result<CallResponse, CallError> {
     let key = call.key.into_bytes();
     match call.action {
         Action::Read if is_cart => {
             let shown = client.cart_with(key, options).show().await.map_err(failed)?;
-            Ok(Answer::Cart { items: items(shown.items), copy: None })
+            Ok(CallResponse::Cart { items: items(shown.items), copy: None })
         }
         Action::ReadLocal if is_cart => {
             let held = client.cart_with(key, options).show_local().await.map_err(failed)?;
             let copy = Some(own_copy(&held));
-            Ok(Answer::Cart { items: items(held.content), copy })
+            Ok(CallResponse::Cart { items: items(held.content), copy })
         }
         Action::Read => {
             let found = client.get(&key, &options).await.map_err(failed)?;
             let context = Some(found.context.to_bytes());
-            Ok(Answer::Register { values: found.values, context, copy: None })
+            Ok(CallResponse::Register { values: found.values, context, copy: None })
         }
         Action::ReadLocal => {
             let held = client.get_local(&key, &options).await.map_err(failed)?;
             let copy = Some(own_copy(&held));
-            Ok(Answer::Register { values: held.content, context: None, copy })
+            Ok(CallResponse::Register { values: held.content, context: None, copy })
         }
         Action::Change { cancel, add } => {
             let bad = |add_id: &String| Error::BadValue(format!("{add_id} is no add_id"));
@@ -166,14 +166,14 @@ async fn carry_out(
                 .cart_with(key, options)
                 .change(&cancel, add.as_slice())
                 .await
-                .map(|_| Answer::Written)
+                .map(|_| CallResponse::Written)
                 .map_err(failed)
         }
         Action::Put { context, value } => {
             let context =
                 context.as_deref().map(Context::from_bytes).transpose().map_err(failed)?;
             let written = client.put(&key, context.as_ref(), &value, &options).await;
-            written.map(|_| Answer::Written).map_err(failed)
+            written.map(|_| CallResponse::Written).map_err(failed)
         }
         Action::Atomic(action) => {
             Box::pin(execute_atomic(&client.atomic(options), &key, action)).await
@@ -185,17 +185,17 @@ async fn execute_atomic(
     atomic: &Atomic,
     key: &[u8],
     action: AtomicAction,
-) -> Result<Answer, CallError> {
+) -> Result<CallResponse, CallError> {
     let failed = |error: AtomicError| {
         CallError::new(!matches!(error, AtomicError::Unknown(_)), error.to_string())
     };
     if action == AtomicAction::Read {
         let current = atomic.get(key).await.map_err(failed)?;
-        return AtomicAction::decode(current.value.as_deref()).map(Answer::Value);
+        return AtomicAction::decode(current.value.as_deref()).map(CallResponse::Value);
     }
     match atomic.update(key, |old| action.new_value(old).map_or(Update::Abort, Update::Set)).await {
-        Ok(_) => Ok(Answer::Written),
-        Err(AtomicError::ConditionFailed(_)) => Ok(Answer::ConditionFailed),
+        Ok(_) => Ok(CallResponse::Written),
+        Err(AtomicError::ConditionFailed(_)) => Ok(CallResponse::ConditionFailed),
         Err(error) => Err(failed(error)),
     }
 }
@@ -210,9 +210,9 @@ fn items(shown: Vec<cartwheel_client::Item>) -> Vec<Item> {
     additions.map(item).collect()
 }
 
-fn own_copy<T>(held: &Held<T>) -> OwnCopy {
+fn own_copy<T>(held: &Held<T>) -> LocalCopy {
     let digest = format!("{:032x}", held.digest);
-    OwnCopy { digest, is_stored: held.is_stored, owes: held.owes }
+    LocalCopy { digest, is_stored: held.is_stored, owes: held.owes }
 }
 
 fn failed(error: Error) -> CallError {

@@ -162,8 +162,8 @@ impl ProcessCluster {
             Some(binary) => slot.process.set_binary(binary),
             None => {}
         }
-        if let Some(mishap) = slot.process.stop(STOP_WITHIN).await? {
-            self.note_mishap(mishap);
+        if let Some(error) = slot.process.stop(STOP_WITHIN).await? {
+            self.record_unexpected_error(error);
         }
         slot.process.start()?;
         Ok(true)
@@ -230,8 +230,8 @@ impl ProcessCluster {
             if is_awaited || !view.is_single() {
                 continue;
             }
-            if let Some(mishap) = slot.process.stop(STOP_WITHIN).await? {
-                self.note_mishap(mishap);
+            if let Some(error) = slot.process.stop(STOP_WITHIN).await? {
+                self.record_unexpected_error(error);
             }
             slot.role = Role::Over;
             self.roster.remove(slot.number);

@@ -15,7 +15,7 @@ use std::{
 use anyhow::{Context as _, bail, ensure};
 use cartwheel_client::{
     Client, Connecting, NodeId, NodeReport, Tls,
-    service::{Directory, Seat},
+    service::{Directory, MemberEntry},
 };
 use futures::future::LocalBoxFuture;
 use uuid::Uuid;
@@ -26,7 +26,7 @@ pub use fault_file::FaultFile;
 use crate::{
     campaign::Stop,
     cluster::{
-        Action, Answer, Call, CallError, Cluster,
+        Action, Call, CallError, CallResponse, Cluster,
         process::{Roster, SharedClient},
     },
     fault::{Fault, NodeNumber},
@@ -53,7 +53,7 @@ pub struct RunningCluster {
     client: Client,
     roster: Arc<Roster>,
     /// Every member seen so far. The index is its [`NodeNumber`].
-    seats: Mutex<Vec<Seat>>,
+    seats: Mutex<Vec<MemberEntry>>,
     commands: Option<Commands>,
     /// How long the nodes may take to respond after a fault.
     ready_within: Duration,
@@ -111,7 +111,7 @@ impl RunningCluster {
 
     /// The name and address of every member seen so far, by its name in the history.
     pub fn nodes(&self) -> Vec<(NodeNumber, String)> {
-        let describe = |seat: &Seat| format!("{} at {}", seat.name, seat.address);
+        let describe = |seat: &MemberEntry| format!("{} at {}", seat.name, seat.address);
         (0..).map(NodeNumber).zip(self.seats().iter().map(describe)).collect()
     }
 
@@ -124,7 +124,7 @@ impl RunningCluster {
             CallOptions { node: None, only: false, strict: true, r: None, w: None, timeout };
         let call = |action| self.call(options.call(CART_BUCKET, cart, action));
         let add_ids = async || -> anyhow::Result<Vec<String>> {
-            let Answer::Cart { items, .. } = call(Action::Read).await? else {
+            let CallResponse::Cart { items, .. } = call(Action::Read).await? else {
                 bail!("{cart} is not a cart");
             };
             Ok(items.into_iter().map(|item| item.add_id).collect())
@@ -137,7 +137,7 @@ impl RunningCluster {
         Ok(())
     }
 
-    fn seats(&self) -> MutexGuard<'_, Vec<Seat>> {
+    fn seats(&self) -> MutexGuard<'_, Vec<MemberEntry>> {
         self.seats.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -218,7 +218,7 @@ impl Cluster for RunningCluster {
         0
     }
 
-    fn call(&self, call: Call) -> LocalBoxFuture<'_, Result<Answer, CallError>> {
+    fn call(&self, call: Call) -> LocalBoxFuture<'_, Result<CallResponse, CallError>> {
         let bucket = built_in_bucket(&call.bucket).to_owned();
         let key = format!("{}{}", self.prefix, call.key);
         Box::pin(self.shared.call(Call { bucket, key, ..call }))
@@ -287,7 +287,7 @@ impl Cluster for RunningCluster {
         Box::pin(async move { self.shared.owners(bucket, &format!("{}{key}", self.prefix)).await })
     }
 
-    fn mishaps(&self) -> Vec<String> {
+    fn unexpected_errors(&self) -> Vec<String> {
         Vec::new()
     }
 }

@@ -16,7 +16,8 @@ use crate::{Property::BackupsAreComplete, Violation};
 /// alone, and compares them with `storage`. `view` is that of the partition's shard at `node`.
 ///
 /// # Errors
-/// The pages differ from the records, miscount the corrupt ones, misreport the view or never end.
+/// Fails if the pages differ from the records, miscount the corrupt ones, misreport the view or do
+/// not advance.
 pub fn check_backup(
     node: NodeId,
     view: &View,
@@ -29,12 +30,12 @@ pub fn check_backup(
     for bucket in [None].into_iter().chain(buckets) {
         let mut query = CopyQuery { partition, bucket, after: None };
         let mut copies = Vec::new();
-        let mut damaged = 0;
+        let mut reported = 0;
         loop {
             let page = read(&query);
             check_header(node, view, partition, &page)?;
             copies.extend(page.copies);
-            damaged += page.damaged;
+            reported += page.corrupt;
             if page.next.is_none() {
                 break;
             }
@@ -51,7 +52,7 @@ pub fn check_backup(
                 corrupt += 1;
                 continue;
             };
-            corrupt += u32::from(record.damaged.is_some());
+            corrupt += u32::from(record.corrupt.is_some());
             let copy = copies.next();
             let is_copied = copy.is_some_and(|copy| copy.0 == key.key && copy.1 == record.object);
             require(is_copied, BackupsAreComplete, || {
@@ -61,8 +62,8 @@ pub fn check_backup(
         require(copies.next().is_none(), BackupsAreComplete, || {
             format!("the backup pages of {node} have more copies than it has records")
         })?;
-        require(damaged == corrupt, BackupsAreComplete, || {
-            format!("{node} has {corrupt} corrupt records, and its backup pages count {damaged}")
+        require(reported == corrupt, BackupsAreComplete, || {
+            format!("{node} has {corrupt} corrupt records, and its backup pages count {reported}")
         })?;
     }
     Ok(())

@@ -1,9 +1,9 @@
-//! The claims of a node's membership: promises, votes, views, and that the node has drained.
+//! Checks of membership claims: Paxos promises and votes, installed views, and draining.
 
 use cartwheel_protocol::{
     id::NodeId,
     layout::{Command, StagedChange},
-    membership::{MemberEffect, MemberMessage, Membership, Saved},
+    membership::{MemberEffect, MemberMessage, Membership, PersistentState},
     view::ViewId,
 };
 
@@ -13,17 +13,17 @@ use crate::{Property, Violation};
 /// Checks an effect of the membership of `node` against the state that is `durable` on its disk.
 ///
 /// # Errors
-/// A crash now would make the node forget the promise, vote or view (rules L1, L3).
+/// Fails if a crash now would lose the promise, vote or view (rules L1, L3).
 pub fn check_member_effect(
     node: NodeId,
-    durable: &Saved,
+    durable: &PersistentState,
     effect: &MemberEffect,
 ) -> Result<(), Violation> {
-    let is_decided = |after: &ViewId| durable.view.id().era() > after.era();
+    let is_decided = |after: &ViewId| durable.view.id().epoch() > after.epoch();
     let voted = durable.accepted.as_ref().map(|vote| vote.ballot);
     if let MemberEffect::View(view) = effect {
         require(durable.view.id() >= view.id(), Property::AcknowledgementsAreTrue, || {
-            format!("{node} gives its shards {}, which is not on its disk", view.id())
+            format!("{node} installs {} in its shards before it is durable", view.id())
         })?;
     }
     let MemberEffect::Send { message, .. } = effect else { return Ok(()) };
@@ -41,8 +41,8 @@ pub fn check_member_effect(
     })
 }
 
-/// Whether `node` has staged that the cluster forget it. That claims that all of its shards have
-/// drained (rule H3).
+/// Whether `node` has staged a `Forget` command for itself, which implies that all of its shards
+/// have drained (rule H3).
 pub fn stages_own_forget(node: NodeId, membership: &Membership) -> bool {
     membership.staged().any(|staged| {
         let StagedChange::Change { command, .. } = &staged.change else { return false };

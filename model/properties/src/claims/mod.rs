@@ -1,16 +1,16 @@
-//! Claims: what a node says about its own storage, checked in the step in which it says so.
+//! Claims: a node's statements about its own storage, checked in the step that makes them.
 //!
-//! A false claim usually loses data only after further faults, which a small model may not have.
-//! These checks need none: they compare the claim with the storage, and ask the core nothing else.
+//! A false claim usually loses data only after further faults, which a small model may not inject.
+//! These checks need no faults, because they compare the claim directly with the storage.
 //!
-//! | claim | truth |
+//! | claim | required condition |
 //! | --- | --- |
-//! | a write or a hint is acknowledged | the record holds it, and a fallback owes it |
+//! | a write or a hint is acknowledged | it is stored, and a fallback will hand it off |
 //! | a copy, a hint or a page of catch-up | it is exactly what is stored |
-//! | a read's response | it includes the answer that completed its quorum |
+//! | a read's response | it includes the replica's copy that completed its quorum |
 //! | a message's view, *adopted* | it is the shard's view |
-//! | *drained* | the node is no member, and its storage is empty |
-//! | *fit* in a reap round | an owner stores what the round names, another node nothing |
+//! | *drained* | the node is not a member, and its storage is empty |
+//! | *fit* in a reap round | an owner stores the listed versions, a non-owner nothing |
 //! | an addition is accepted, a cancellation reaped | its id is above, or not above, the floor |
 //! | the pages of a backup | they hold every record, and count the corrupt ones |
 //! | a promise, a vote, a view for the shards | it is on disk |
@@ -31,7 +31,7 @@ pub use self::{
 };
 use crate::{Property, Violation};
 
-/// Returns the violation of `property` unless `holds`. `why` describes it in a clause.
+/// Returns a violation of `property` unless `holds` is true. `why` builds the message.
 fn require(holds: bool, property: Property, why: impl FnOnce() -> String) -> Result<(), Violation> {
     if holds { Ok(()) } else { Err(Violation { property, about: None, why: why() }) }
 }

@@ -1,7 +1,7 @@
 //! The claims that one step of a shard makes about its own storage.
 
 use cartwheel_protocol::{
-    Carried, Content, Effect, Fact, Input, Message, Ticket,
+    Carried, Content, Effect, Input, Message, Report, SyncToken,
     bucket::{Bucket, Conflict, Spread},
     id::{AddId, NodeId},
     key::{Key, Partition, RecordKey},
@@ -24,38 +24,38 @@ use crate::{
 pub struct Step<'a, S> {
     /// The shard's node.
     pub node: NodeId,
-    /// The newest view that the shard was given, in this step or before.
+    /// The newest view installed in the shard, up to and including this step.
     pub view: &'a View,
-    /// The input.
+    /// The input that the shard handled.
     pub input: &'a Input,
-    /// The effects.
+    /// The effects that the shard emitted.
     pub effects: &'a [Effect],
     /// The keys that the step wrote, each with its record before the step.
     pub written: &'a [(RecordKey, Stored)],
     /// The shard's storage, with the step's writes.
     pub storage: &'a S,
-    /// Reads the record that a crash now would leave.
+    /// Reads the durable version of a record, ignoring unsynced writes.
     pub durable: &'a dyn Fn(&RecordKey) -> Stored,
 }
 
-/// Reads the record that an acknowledgement vouches for.
-type Vouched<'a> = &'a dyn Fn(&RecordKey) -> Stored;
+/// Reads the version of a record that an acknowledgement is checked against.
+type ReadRecord<'a> = &'a dyn Fn(&RecordKey) -> Stored;
 
 impl<S: Storage> Step<'_, S> {
     /// Checks every claim of the step.
     ///
     /// # Errors
-    /// The first claim that is false.
+    /// Returns the first false claim as a violation.
     pub fn check(&self) -> Result<(), Violation> {
         for effect in self.effects {
             match effect {
                 Effect::Send { message, .. } => self.check_message(message, self.durable)?,
-                // The message leaves when the storage is durable as it is now.
-                Effect::Sync(Ticket::Acknowledge { message, .. }) => {
+                // The message is sent after the fsync, so check it against unsynced writes too.
+                Effect::Sync(SyncToken::Acknowledge { message, .. }) => {
                     self.check_message(message, &|key| self.storage.read(key))?;
                 }
                 Effect::Reply { response, .. } => self.check_response(response)?,
-                Effect::Report(fact) => self.check_fact(fact)?,
+                Effect::Report(report) => self.check_report(report)?,
                 Effect::Sync(_) | Effect::SetTimer { .. } | Effect::CancelTimer(_) => {}
             }
         }
@@ -68,12 +68,16 @@ impl<S: Storage> Step<'_, S> {
         message.content()
     }
 
-    fn check_message(&self, message: &Message, vouched: Vouched<'_>) -> Result<(), Violation> {
+    fn check_message(
+        &self,
+        message: &Message,
+        read_record: ReadRecord<'_>,
+    ) -> Result<(), Violation> {
         let node = self.node;
-        if let Input::Synced(Ticket::Acknowledge { message: prepared, .. }) = self.input
+        if let Input::Synced(SyncToken::Acknowledge { message: prepared, .. }) = self.input
             && prepared == message
         {
-            // It was checked in the step that prepared it.
+            // The message was checked in the step that prepared it.
             return Ok(());
         }
         require(message.view() == self.view.id(), AnswersAreTrue, || {
@@ -81,31 +85,31 @@ impl<S: Storage> Step<'_, S> {
         })?;
         // A verdict that is repeated later describes the storage when the view was adopted.
         if message.claims_fitness() && matches!(self.input, Input::View(_)) {
-            self.check_fit(vouched)?;
+            self.check_fit(read_record)?;
         }
         let Some(content) = message.content() else { return Ok(()) };
         let partition = message.partition();
         let place = |key: &Key| RecordKey { partition, key: key.clone() };
-        let is_other = || format!("{node} sends {message}, which does not match what it received");
+        let mismatch = || format!("{node} sends {message}, which does not match what it received");
         match (content, self.received()) {
             (Content::WriteHeld { request, slot }, received) => {
                 let Some(Content::Write { request: asked, slot: wanted, key, carried }) = received
                 else {
-                    return require(false, AcknowledgementsAreTrue, is_other);
+                    return require(false, AcknowledgementsAreTrue, mismatch);
                 };
-                require(request == asked && slot == wanted, AcknowledgementsAreTrue, is_other)?;
-                self.check_held(message, &place(key), carried, Some(slot), vouched)
+                require(request == asked && slot == wanted, AcknowledgementsAreTrue, mismatch)?;
+                self.check_held(message, &place(key), carried, Some(slot), read_record)
             }
             (Content::HintHeld { key, digest, owner }, received) => {
                 let Some(Content::Hint { object, .. }) = received else {
-                    return require(false, AcknowledgementsAreTrue, is_other);
+                    return require(false, AcknowledgementsAreTrue, mismatch);
                 };
-                require(digest == object.digest(key), AcknowledgementsAreTrue, is_other)?;
+                require(digest == object.digest(key), AcknowledgementsAreTrue, mismatch)?;
                 let key = place(key);
                 require(!owner || self.owns(&key), AcknowledgementsAreTrue, || {
-                    format!("{node} sends {message} as an owner, and is none")
+                    format!("{node} sends {message} as an owner, but does not own the key")
                 })?;
-                self.check_held(message, &key, object.into(), None, vouched)
+                self.check_held(message, &key, object.into(), None, read_record)
             }
             (Content::Hint { key, object, .. }, _) => {
                 self.check_copy(message, &place(key), Some(object.into()))
@@ -143,10 +147,10 @@ impl<S: Storage> Step<'_, S> {
         key: &RecordKey,
         carried: Carried<'_>,
         slot: Option<NodeId>,
-        vouched: Vouched<'_>,
+        read_record: ReadRecord<'_>,
     ) -> Result<(), Violation> {
         let node = self.node;
-        let stored = vouched(key);
+        let stored = read_record(key);
         let why = || {
             let record = if stored == self.storage.read(key) { "record" } else { "durable record" };
             format!("{node} acknowledges with {message}, and its {record} is {stored}")
@@ -157,18 +161,20 @@ impl<S: Storage> Step<'_, S> {
         let before = object_of(&self.before(key));
         let is_merged = has_merged(&object_of(&stored), &before, carried, bucket);
         require(is_merged, AcknowledgementsAreTrue, why)?;
-        // A record without a list of owners from this view is owed to all owners.
+        // A hint without a target list from this view is handed off to all owners.
         let Stored::Found(record) = &stored else { return Ok(()) };
-        let Some(owed) = record.owed.as_ref().filter(|owed| owed.view == self.view.id()) else {
+        let Some(targets) =
+            record.hint_targets.as_ref().filter(|targets| targets.view == self.view.id())
+        else {
             return Ok(());
         };
         let owners = || self.view.all_owners(key.partition, bucket.n);
-        let is_near =
+        let is_same_zone =
             |owner| bucket.spread == Spread::Node || self.view.zone(owner) == self.view.zone(node);
-        let slot = slot.filter(|slot| is_near(*slot) && owners().any(|owner| owner == *slot));
+        let slot = slot.filter(|slot| is_same_zone(*slot) && owners().any(|owner| owner == *slot));
         let mut due = owners().filter(|owner| slot.is_none_or(|slot| slot == *owner));
-        let is_owed = self.owns(key) || due.all(|owner| owed.owners.contains(&owner));
-        require(is_owed, AcknowledgementsAreTrue, why)
+        let is_hinted = self.owns(key) || due.all(|owner| targets.owners.contains(&owner));
+        require(is_hinted, AcknowledgementsAreTrue, why)
     }
 
     /// Checks that a copy is the stored object. `None` claims that there is no record.
@@ -193,7 +199,7 @@ impl<S: Storage> Step<'_, S> {
         })
     }
 
-    /// Checks that a page of catch-up has every record of its range, and that none of them is
+    /// Checks that a catch-up page contains every record in its range, and that none of them is
     /// corrupt (rules L3, W1).
     fn check_page(
         &self,
@@ -225,36 +231,36 @@ impl<S: Storage> Step<'_, S> {
         };
         let is_included = copy.object.seen().dots().iter().all(|dot| has_seen(object, *dot));
         require(is_included, AnswersAreTrue, || {
-            format!("{} counts the answer {}, and responds {response}", self.node, copy.object)
+            format!("{} counts the copy {}, but responds {response}", self.node, copy.object)
         })
     }
 
-    fn check_fact(&self, fact: &Fact) -> Result<(), Violation> {
+    fn check_report(&self, report: &Report) -> Result<(), Violation> {
         let now = self.view.id();
-        let why = || format!("{} is in {now}, and reports {fact}", self.node);
-        match fact {
-            Fact::Adopted(view) | Fact::ComparedAll(view) | Fact::Reap { view, .. } => {
+        let why = || format!("{} is in {now}, and reports {report}", self.node);
+        match report {
+            Report::Adopted(view) | Report::ComparedAll(view) | Report::Reap { view, .. } => {
                 require(*view == now, AnswersAreTrue, why)
             }
-            Fact::CaughtUp(view) | Fact::Damaged(view) => {
+            Report::CaughtUp(view) | Report::Corrupt(view) => {
                 require(*view <= now, AnswersAreTrue, why)
             }
-            Fact::Drained(view) => self.check_drained(*view),
-            Fact::Judged { fit: true } => self.check_fit(&|key| self.storage.read(key)),
-            Fact::Reaped(_) => self.check_reaped(),
-            Fact::Judged { fit: false }
-            | Fact::Answered(_)
-            | Fact::Silent(_)
-            | Fact::Newer(_)
-            | Fact::ReapEnded { .. }
-            | Fact::Compared { .. } => Ok(()),
+            Report::Drained(view) => self.check_drained(*view),
+            Report::Judged { fit: true } => self.check_fit(&|key| self.storage.read(key)),
+            Report::Reaped(_) => self.check_reaped(),
+            Report::Judged { fit: false }
+            | Report::Responded(_)
+            | Report::Silent(_)
+            | Report::Newer(_)
+            | Report::ReapEnded { .. }
+            | Report::Compared { .. } => Ok(()),
         }
     }
 
     /// Checks that a shard that has drained in `view` stores nothing (rule H3).
     fn check_drained(&self, view: ViewId) -> Result<(), Violation> {
         let node = self.node;
-        // A newer view may have made the node a member again while the report awaited its barrier.
+        // A newer view may have made the node a member again while the report waited for its fsync.
         if view < self.view.id() {
             return Ok(());
         }
@@ -268,9 +274,9 @@ impl<S: Storage> Step<'_, S> {
         })
     }
 
-    /// Checks that an owner stores exactly what the view's reap round names, and any other node
-    /// nothing (rule T1).
-    fn check_fit(&self, vouched: Vouched<'_>) -> Result<(), Violation> {
+    /// Checks that an owner stores exactly the versions listed in the view's reap round, and that a
+    /// non-owner has no copy of them (rule T1).
+    fn check_fit(&self, read_record: ReadRecord<'_>) -> Result<(), Violation> {
         let node = self.node;
         let Some(page) = self.view.page() else {
             return require(false, VerdictsAreTrue, || {
@@ -279,7 +285,7 @@ impl<S: Storage> Step<'_, S> {
         };
         page.items.iter().try_for_each(|item| {
             let key = RecordKey { partition: page.partition, key: item.key.clone() };
-            let stored = vouched(&key);
+            let stored = read_record(&key);
             let is_fit = if self.owns(&key) {
                 !is_corrupt(&stored) && object_of(&stored).digest(&item.key) == item.digest
             } else {
@@ -339,15 +345,15 @@ impl<S: Storage> Step<'_, S> {
 fn object_of(stored: &Stored) -> Object {
     match stored {
         Stored::Found(record) => record.object.clone(),
-        Stored::Absent | Stored::Damaged => Object::new(),
+        Stored::Absent | Stored::Corrupt => Object::new(),
     }
 }
 
 fn is_corrupt(stored: &Stored) -> bool {
     match stored {
-        Stored::Found(record) => record.damaged.is_some(),
+        Stored::Found(record) => record.corrupt.is_some(),
         Stored::Absent => false,
-        Stored::Damaged => true,
+        Stored::Corrupt => true,
     }
 }
 

@@ -1,7 +1,7 @@
-//! Filled slots: a coordinator counts only nodes that have held the write (rules D1, Q1).
+//! Quorum counts: a coordinator counts only nodes that have stored the write (rules D1, Q1).
 //!
-//! The durability check excuses every lost disk, so it misses a false count while any disk is lost.
-//! This check excuses none: a node that has lost or handed off a write has still held it.
+//! The durability check allows for lost disks, so it misses an inflated count while any disk is
+//! lost. This check makes no such allowance: it counts every node that has ever stored the write.
 
 use cartwheel_protocol::{id::NodeId, record::Stored, request::Response};
 
@@ -9,7 +9,7 @@ use super::{Invoked, Ledger, Violation, differing, entries, id_of};
 use crate::Property;
 
 impl Ledger {
-    /// Notes the entries that a step of `node` has added to a record.
+    /// Records `node` as a holder of the entries that a step added to a record.
     pub fn held(&mut self, node: NodeId, before: &Stored, after: &Stored) {
         let [_, added] = differing(entries(before), entries(after));
         for (_, entry) in added {
@@ -20,10 +20,11 @@ impl Ledger {
         }
     }
 
-    /// Checks the numbers in the response to a write. Call it before [`Ledger::answered`].
+    /// Checks the replica counts in a write response. Call it before [`Ledger::responded`].
     ///
     /// # Errors
-    /// It counts more slots or nodes than have ever held an entry that no client has removed.
+    /// Fails if the response counts more slots or nodes than have ever stored the entry, unless a
+    /// client has requested the entry's removal.
     pub fn check_holders(&self, number: u64, response: &Response) -> Result<(), Violation> {
         let (Response::Written { slots, nodes, .. }, Some(Invoked { key, makes, .. })) =
             (response, self.invoked.get(&number))
@@ -38,7 +39,7 @@ impl Ledger {
                 return Err(Violation {
                     property: Property::AcknowledgementsAreTrue,
                     about: Some((key.clone(), *entry)),
-                    why: format!("acknowledged for {counted} nodes, and {held} have ever held it"),
+                    why: format!("acknowledged for {counted} nodes, but only {held} stored it"),
                 });
             }
         }

@@ -33,13 +33,13 @@ use crate::Property;
 mod holders;
 mod strict;
 
-/// The promises to clients, and the names of all entries.
+/// Tracks the guarantees given to clients, and the entry that each dot identifies.
 #[derive(Clone, Debug, Default)]
 pub struct Ledger {
     promises: BTreeMap<RecordKey, BTreeMap<u128, Promise>>,
-    /// Entries that somebody has asked to go.
+    /// Entries whose removal a client has requested.
     released: HashMap<RecordKey, BTreeSet<u128>>,
-    /// The entry that each dot names.
+    /// The entry id of each dot.
     named: HashMap<RecordKey, BTreeMap<Dot, u128>>,
     /// The nodes that have ever stored each entry.
     holders: HashMap<u128, Vec<NodeId>>,
@@ -47,17 +47,16 @@ pub struct Ledger {
     removed: HashMap<RecordKey, BTreeSet<u128>>,
     /// Requests with another key's context.
     foreign: BTreeSet<u64>,
-    /// Writes that were invoked and not answered, by request number.
+    /// Pending writes, by request number.
     invoked: HashMap<u64, Invoked>,
     /// The zones of the disks lost so far.
     lost: Vec<usize>,
-    /// Keys of which a record was damaged: what an owner lacks of them may come to matter when the
-    /// owner comes to a raised view.
-    damaged: BTreeSet<RecordKey>,
-    /// The disks that have lost their copy of one key, and nothing else, since the last quiet
-    /// point.
+    /// Keys that have had a corrupt record. Strict reads of them are checked again after every view
+    /// bump, which may expose a write that an owner lacks.
+    corrupt_keys: BTreeSet<RecordKey>,
+    /// For each key, the disks that have lost just that record since the cluster was last quiet.
     lost_copies: BTreeMap<RecordKey, BTreeSet<usize>>,
-    /// The dots of entries that were gone from an object when it was reaped.
+    /// The dots of removed entries whose removal has been garbage-collected.
     reaped: BTreeMap<RecordKey, BTreeSet<Dot>>,
     /// The effects of acknowledged strict writes.
     strict: BTreeMap<RecordKey, Vec<(Effect, Acknowledged)>>,
@@ -65,7 +64,7 @@ pub struct Ledger {
     newest: Option<ViewId>,
 }
 
-/// A promise about one entry.
+/// The durability guarantee for one entry.
 #[derive(Clone, Copy, Debug)]
 struct Promise {
     /// The number of disks, or of zones if the bucket spreads its copies over them (rule Q3).
@@ -73,44 +72,45 @@ struct Promise {
     spread: Spread,
     /// The number of disks that were lost before the write was invoked.
     lost_before: usize,
-    /// Whether strict reads must return it.
+    /// Whether strict reads must return the entry.
     is_strict: bool,
 }
 
 #[derive(Clone, Debug)]
 struct Invoked {
     key: RecordKey,
-    /// The entries that it makes.
+    /// The entries that the write creates.
     makes: Vec<u128>,
-    /// The entries that it removes.
+    /// The entries that the write removes.
     removes: Vec<u128>,
     promise: Promise,
 }
 
-/// The copies of a cluster.
+/// Read access to the replicas on all disks of a cluster.
 pub trait Copies {
-    /// The number of disks that hold an entry and would still hold it after a crash, or of their
-    /// zones.
+    /// Returns the number of disks that durably store `entry`, or the number of their zones if
+    /// `spread` is by zone.
     fn count(&self, key: &RecordKey, entry: u128, spread: Spread) -> usize;
 
-    /// Whether owners could answer a strict read that began now though each of them lacks a write.
-    /// `has` tells whether an object shows the write, or shows that it was replaced or removed.
+    /// Whether the owners that lack a write could form a strict read quorum now. `has` returns
+    /// whether an object contains the write or has superseded it.
     fn may_miss(&self, key: &RecordKey, has: &dyn Fn(&Object) -> bool) -> bool;
 }
 
-/// A broken property.
+/// A violation of a property.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Violation {
-    /// The property.
+    /// The violated property.
     pub property: Property,
-    /// The key, and the add_id or put_id of the entry that it is about, if it is about one.
+    /// The key and the `add_id` or `put_id` of the affected entry, if any.
     pub about: Option<(RecordKey, u128)>,
-    /// What is wrong, in a clause.
+    /// The message. If `about` is set, it continues the sentence "The entry is …".
     pub why: String,
 }
 
 impl Ledger {
-    /// Notes a request that a node has taken. What it removes is no longer promised.
+    /// Records a request that a node has received, and ends the guarantees for the entries that the
+    /// request removes.
     pub fn invoked(
         &mut self,
         number: u64,
@@ -142,8 +142,8 @@ impl Ledger {
             return;
         }
         self.release(key, &removes);
-        let strictly = if request.strict { bucket.strict_w } else { bucket.w };
-        let copies = usize::from(request.quorum.unwrap_or(strictly));
+        let default_quorum = if request.strict { bucket.strict_w } else { bucket.w };
+        let copies = usize::from(request.quorum.unwrap_or(default_quorum));
         let spread = bucket.spread;
         let lost_before = self.lost.len();
         let is_strict = request.strict && copies >= usize::from(bucket.strict_w);
@@ -160,7 +160,7 @@ impl Ledger {
         covered.map(|(_, entry)| *entry).collect()
     }
 
-    /// Releases the promises about entries that somebody wants gone.
+    /// Ends the guarantees for entries whose removal a client has requested.
     fn release(&mut self, key: &RecordKey, entries: &[u128]) {
         if entries.is_empty() {
             return;
@@ -171,11 +171,12 @@ impl Ledger {
         }
     }
 
-    /// Takes a node's response to a request. An acknowledged write is promised from now on.
+    /// Records the response to a request. An acknowledged write must be durable from now on.
     ///
     /// # Errors
-    /// The write is on fewer disks than it was acknowledged for.
-    pub fn answered(
+    /// Fails if an acknowledged write is on too few disks, could be missed by a strict read
+    /// although it is strict, or had another key's context.
+    pub fn responded(
         &mut self,
         number: u64,
         response: &Response,
@@ -206,7 +207,8 @@ impl Ledger {
         makes.into_iter().try_for_each(|entry| self.promise(&key, entry, promise, copies))
     }
 
-    /// Promises an acknowledged entry, unless a client has asked for its removal, and checks it.
+    /// Records and checks the guarantee for an acknowledged entry, unless a client has requested
+    /// its removal.
     fn promise(
         &mut self,
         key: &RecordKey,
@@ -227,10 +229,11 @@ impl Ledger {
         self.check(key, entry, copies)
     }
 
-    /// Checks what a step has made of a record.
+    /// Checks a step's change of a record from `before` to `after`.
     ///
     /// # Errors
-    /// A dot names two entries, a reaped one is back, or a copy was dropped that was promised.
+    /// Fails if a dot is reused, a reaped entry reappears, or an acknowledged write is left on too
+    /// few replicas.
     pub fn written(
         &mut self,
         key: &RecordKey,
@@ -253,38 +256,38 @@ impl Ledger {
         if is_readable(before) && is_readable(after) {
             return Ok(());
         }
-        self.damaged.insert(key.clone());
+        self.corrupt_keys.insert(key.clone());
         if is_readable(after) { self.check_reads(key, copies) } else { Ok(()) }
     }
 
-    /// Notes that a bucket is deleted: nothing is promised of its keys any more.
+    /// Ends the guarantees for all keys of a deleted bucket.
     pub fn bucket_deleted(&mut self, bucket: &BucketName) {
         self.promises.retain(|key, _| key.key.bucket != *bucket);
         self.strict.retain(|key, _| key.key.bucket != *bucket);
     }
 
-    /// Notes that the disk has damaged a record.
-    pub fn damaged(&mut self, key: &RecordKey) {
-        self.damaged.insert(key.clone());
+    /// Records that a replica of `key` has been corrupted.
+    pub fn mark_corrupt(&mut self, key: &RecordKey) {
+        self.corrupt_keys.insert(key.clone());
     }
 
-    /// Notes that a disk loses its copy of one key, unless `most` others have since the last quiet
-    /// point. Returns whether it may.
-    pub fn maybe_lose_copy(&mut self, key: &RecordKey, disk: usize, most: usize) -> bool {
+    /// Records that `disk` loses its copy of `key`, unless `max_lost` other disks have lost theirs
+    /// since the cluster was last quiet. Returns whether the loss is allowed.
+    pub fn maybe_lose_copy(&mut self, key: &RecordKey, disk: usize, max_lost: usize) -> bool {
         let disks = self.lost_copies.entry(key.clone()).or_default();
-        let may = disks.contains(&disk) || disks.len() < most;
-        if may {
+        let is_allowed = disks.contains(&disk) || disks.len() < max_lost;
+        if is_allowed {
             disks.insert(disk);
-            self.damaged(key);
+            self.mark_corrupt(key);
         }
-        may
+        is_allowed
     }
 
-    /// Notes that an owner has reaped a record: what was gone from it must be nowhere, now and
-    /// later (rules T1 and V6).
+    /// Records that an owner has reaped a record. From now on, no replica may contain the entries
+    /// that had been removed from it (rules T1 and V6).
     ///
     /// # Errors
-    /// One of the copies holds such an entry.
+    /// Fails if one of `copies` contains such an entry.
     pub fn reaped<'a>(
         &mut self,
         key: &RecordKey,
@@ -313,16 +316,16 @@ impl Ledger {
         })
     }
 
-    /// Checks strict reads after an owner has come to another view: one in which the layouts are
-    /// others than in the view before, or the same.
+    /// Checks strict reads after an owner has adopted a new view: for all keys if the layouts have
+    /// changed, and otherwise only for keys that have had a corrupt record.
     ///
     /// # Errors
-    /// A strict read that began now could miss a strict write.
+    /// Fails if a strict read that started now could miss a strict write.
     pub fn viewed(&self, has_other_layouts: bool, copies: &impl Copies) -> Result<(), Violation> {
         if has_other_layouts {
             return self.promises.keys().try_for_each(|key| self.check_reads(key, copies));
         }
-        self.damaged.iter().try_for_each(|key| self.check_reads(key, copies))
+        self.corrupt_keys.iter().try_for_each(|key| self.check_reads(key, copies))
     }
 
     fn name(&mut self, key: &RecordKey, dot: Dot, entry: u128) -> Result<(), Violation> {
@@ -339,7 +342,7 @@ impl Ledger {
         Err(Violation { property: Property::DotNamesOneValue, about, why })
     }
 
-    /// Checks that every strict write to a key is in the strict reads that begin now.
+    /// Checks that a strict read of `key` that started now would return every strict write.
     fn check_reads(&self, key: &RecordKey, copies: &impl Copies) -> Result<(), Violation> {
         let promises = self.promises.get(key).into_iter().flatten();
         let mut strict = promises.filter(|(_, promise)| promise.is_strict);
@@ -365,7 +368,7 @@ impl Ledger {
         if !copies.may_miss(key, &has) {
             return Ok(());
         }
-        let why = "missing at owners that could answer a strict read, and was written strictly";
+        let why = "missing from a strict read quorum, although a strict write stored it";
         let about = Some((key.clone(), entry));
         Err(Violation {
             property: Property::StrictReadsSeeStrictWrites,
@@ -394,30 +397,31 @@ impl Ledger {
             Spread::Node => "disks",
             Spread::Zone => "zones",
         };
-        let why =
-            format!("on {found} {places}, and it was promised on {of}, of which {lost} are lost");
+        let why = format!("on {found} {places}, but was acknowledged on {of} ({lost} lost since)");
         let about = Some((key.clone(), entry));
         Err(Violation { property: Property::AcknowledgedIsDurable, about, why })
     }
 
-    /// Notes that what a disk in this zone held is lost, as a whole or in part.
+    /// Records that a disk in `zone` has lost some or all of its data.
     pub fn lost_disk(&mut self, zone: usize) {
         self.lost.push(zone);
     }
 
-    /// Notes a quiet point: all owners hold everything, so that lost disks count anew.
+    /// Records that the cluster is quiet. All replicas have converged, so earlier disk losses no
+    /// longer excuse missing copies.
     ///
     /// # Errors
-    /// An entry that an acknowledged write has removed is live somewhere.
+    /// Fails if a replica still has an entry that an acknowledged write removed.
     pub fn quiet(&mut self, copies: &impl Copies) -> Result<(), Violation> {
         let lost_before = self.lost.len();
-        self.damaged.clear();
+        self.corrupt_keys.clear();
         self.lost_copies.clear();
         let promises = self.promises.values_mut().flat_map(BTreeMap::values_mut);
         promises.for_each(|promise| promise.lost_before = lost_before);
         let removed = self.removed.iter().flat_map(|(key, all)| all.iter().map(move |e| (key, *e)));
-        let back = |(key, entry): &(&RecordKey, u128)| copies.count(key, *entry, Spread::Node) > 0;
-        match removed.filter(back).min() {
+        let is_resurrected =
+            |(key, entry): &(&RecordKey, u128)| copies.count(key, *entry, Spread::Node) > 0;
+        match removed.filter(is_resurrected).min() {
             None => Ok(()),
             Some((key, entry)) => Err(Violation {
                 property: Property::NoResurrectedSibling,
@@ -431,16 +435,16 @@ impl Ledger {
 fn entries(stored: &Stored) -> &[(Dot, Entry)] {
     match stored {
         Stored::Found(record) => record.object.entries(),
-        Stored::Absent | Stored::Damaged => &[],
+        Stored::Absent | Stored::Corrupt => &[],
     }
 }
 
-/// Whether an owner answers reads of the record: what is damaged answers none (rule W1).
+/// Whether an owner serves reads from the record. A corrupt record serves none (rule W1).
 fn is_readable(stored: &Stored) -> bool {
     match stored {
-        Stored::Found(record) => record.damaged.is_none(),
+        Stored::Found(record) => record.corrupt.is_none(),
         Stored::Absent => true,
-        Stored::Damaged => false,
+        Stored::Corrupt => false,
     }
 }
 
@@ -452,7 +456,7 @@ fn id_of(entry: &Entry) -> u128 {
     }
 }
 
-/// Two lists of entries without the dots that both begin and end with: most writes change one.
+/// Strips the common prefix and suffix from two entry lists. Most writes change only one entry.
 fn differing<'a, T>(one: &'a [(Dot, T)], other: &'a [(Dot, T)]) -> [&'a [(Dot, T)]; 2] {
     let first = one.iter().zip(other).take_while(|(a, b)| a.0 == b.0).count();
     let one = &one[first..];
@@ -462,7 +466,7 @@ fn differing<'a, T>(one: &'a [(Dot, T)], other: &'a [(Dot, T)]) -> [&'a [(Dot, T
 }
 
 impl fmt::Display for Violation {
-    /// `a5 of carts/c is on 1 disks, …`.
+    /// Formats as `a5 of carts/c is on 1 disks, …`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { property: _, about, why } = self;
         match about {

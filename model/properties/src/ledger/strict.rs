@@ -12,7 +12,7 @@ use cartwheel_protocol::{
 use super::{Ledger, Violation, is_readable};
 use crate::Property;
 
-/// The circumstances in which a strict write was acknowledged.
+/// The state of the cluster when a strict write was acknowledged.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Acknowledged {
     /// The newest view of any shard at that time.
@@ -21,7 +21,7 @@ pub(super) struct Acknowledged {
     pub(super) lost_before: usize,
 }
 
-/// An entry that a strict write has made or removed.
+/// An entry that a strict write created or removed.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Effect {
     Made(u128),
@@ -29,7 +29,7 @@ pub(super) enum Effect {
 }
 
 impl Ledger {
-    /// Notes that a shard has adopted a view.
+    /// Records that a shard has adopted `view`.
     pub fn adopted(&mut self, view: ViewId) {
         self.newest = self.newest.max(Some(view));
     }
@@ -39,11 +39,11 @@ impl Ledger {
         self.strict.keys()
     }
 
-    /// Checks a copy that is claimed to hold the strict writes of the views that `is_due` names. A
-    /// damaged copy claims nothing, and no write is demanded after which a disk was lost.
+    /// Checks that `copy` includes the strict writes acknowledged in the views that `is_due`
+    /// selects. Corrupt copies are exempt, and so are writes that were followed by a disk loss.
     ///
     /// # Errors
-    /// The copy lacks such a write. `claim` tells who has claimed what.
+    /// Fails if the copy lacks such a write. `claim` describes the node's claim for the message.
     pub fn claimed(
         &self,
         key: &RecordKey,
@@ -65,11 +65,11 @@ impl Ledger {
         Err(Violation {
             property: Property::CaughtUpHoldsStrictWrites,
             about: Some((key.clone(), entry)),
-            why: format!("{what} strictly, and {} without that", claim()),
+            why: format!("{what} by a strict write, but {} without that write", claim()),
         })
     }
 
-    /// Whether an object lacks an effect that no later write or reap round may have undone.
+    /// Whether `object` lacks `effect`, and no later write or reap round can account for that.
     fn lacks(&self, key: &RecordKey, object: &Object, effect: Effect) -> bool {
         let (Effect::Made(entry) | Effect::Removed(entry)) = effect;
         let named = self.named.get(key).into_iter().flat_map(BTreeMap::iter);

@@ -9,7 +9,7 @@ use cartwheel_protocol::{
 
 use super::*;
 
-/// So many disks hold everything.
+/// A stub cluster in which every entry is on this number of disks.
 struct On(usize);
 
 impl Copies for On {
@@ -17,9 +17,9 @@ impl Copies for On {
         self.0
     }
 
-    /// Three owners, of which two answer a strict read.
+    /// Assumes N = 3 and a strict read quorum of 2.
     fn may_miss(&self, _: &RecordKey, has: &dyn Fn(&Object) -> bool) -> bool {
-        assert!(!has(&Object::new()), "nothing has no write");
+        assert!(!has(&Object::new()), "an empty object contains no write");
         3 - self.0 >= 2
     }
 }
@@ -56,13 +56,13 @@ fn ledger(bucket: &Bucket, key: &RecordKey) -> Ledger {
 }
 
 #[test]
-fn an_acknowledged_addition_is_on_as_many_disks_as_it_was_promised_on() {
+fn acknowledged_addition_must_stay_on_w_disks() {
     let (bucket, key) = cart();
     let mut early = ledger(&bucket, &key);
-    let violation = early.answered(1, &WRITTEN, &On(1)).expect_err("one disk is too few");
+    let violation = early.responded(1, &WRITTEN, &On(1)).expect_err("one disk is too few");
     assert_eq!(violation.property, Property::AcknowledgedIsDurable);
     let mut ledger = ledger(&bucket, &key);
-    assert_eq!(ledger.answered(1, &WRITTEN, &On(2)), Ok(()));
+    assert_eq!(ledger.responded(1, &WRITTEN, &On(2)), Ok(()));
     let held = holding(1, 5);
     let gone = Stored::Absent;
     assert_eq!(ledger.written(&key, &held, &gone, &On(2)), Ok(()));
@@ -73,17 +73,17 @@ fn an_acknowledged_addition_is_on_as_many_disks_as_it_was_promised_on() {
     assert!(ledger.written(&key, &held, &gone, &On(1)).is_err(), "it was on all owners");
     ledger.invoked(2, &key, &change(&key, &[5], None), &bucket, ClusterId(1));
     assert_eq!(ledger.written(&key, &held, &gone, &On(0)), Ok(()), "it was cancelled");
-    assert_eq!(ledger.quiet(&On(1)), Ok(()), "nobody has acknowledged that");
-    assert_eq!(ledger.answered(2, &WRITTEN, &On(0)), Ok(()));
+    assert_eq!(ledger.quiet(&On(1)), Ok(()), "the removal is not acknowledged yet");
+    assert_eq!(ledger.responded(2, &WRITTEN, &On(0)), Ok(()));
     assert!(ledger.quiet(&On(1)).is_err(), "it is back");
 }
 
 #[test]
-fn what_is_cancelled_before_it_is_acknowledged_is_not_promised() {
+fn addition_cancelled_before_its_ack_need_not_be_durable() {
     let (bucket, key) = cart();
     let mut ledger = ledger(&bucket, &key);
     ledger.invoked(2, &key, &change(&key, &[5], None), &bucket, ClusterId(1));
-    assert_eq!(ledger.answered(1, &WRITTEN, &On(0)), Ok(()));
+    assert_eq!(ledger.responded(1, &WRITTEN, &On(0)), Ok(()));
 }
 
 #[test]
@@ -92,7 +92,7 @@ fn a_response_counts_only_nodes_that_have_held_the_write() {
     let mut ledger = ledger(&bucket, &key);
     ledger.lost_disk(0);
     ledger.held(NodeId(1), &Stored::Absent, &holding(1, 5));
-    ledger.held(NodeId(1), &Stored::Damaged, &holding(1, 5));
+    ledger.held(NodeId(1), &Stored::Corrupt, &holding(1, 5));
     ledger.held(NodeId(2), &Stored::Absent, &holding(2, 6));
     let violation = ledger.check_holders(1, &WRITTEN).expect_err("n2 holds another write");
     assert_eq!(violation.property, Property::AcknowledgementsAreTrue);
@@ -102,7 +102,7 @@ fn a_response_counts_only_nodes_that_have_held_the_write() {
 }
 
 #[test]
-fn a_dot_names_one_entry() {
+fn reused_dot_is_detected() {
     let (_, key) = cart();
     let mut ledger = Ledger::default();
     for (counter, id, is_sound) in [(1, 5, true), (2, 6, true), (1, 5, true), (2, 5, false)] {
@@ -112,24 +112,24 @@ fn a_dot_names_one_entry() {
 }
 
 #[test]
-fn a_strict_write_is_in_every_strict_read_that_could_begin() {
+fn strict_write_must_be_in_every_strict_read_quorum() {
     let (bucket, key) = cart();
     let mut ledger = Ledger::default();
     let add = Request { strict: true, ..change(&key, &[], Some(5)) };
     ledger.invoked(1, &key, &add, &bucket, ClusterId(1));
-    assert_eq!(ledger.answered(1, &WRITTEN, &On(2)), Ok(()));
+    assert_eq!(ledger.responded(1, &WRITTEN, &On(2)), Ok(()));
     assert_eq!(ledger.viewed(true, &On(2)), Ok(()));
     let missed = ledger.viewed(true, &On(1)).expect_err("two owners lack it");
     assert_eq!(missed.property, Property::StrictReadsSeeStrictWrites);
-    assert_eq!(ledger.viewed(false, &On(1)), Ok(()), "nothing was damaged");
-    assert_eq!(ledger.written(&key, &holding(1, 5), &Stored::Damaged, &On(2)), Ok(()));
+    assert_eq!(ledger.viewed(false, &On(1)), Ok(()), "no record was corrupt");
+    assert_eq!(ledger.written(&key, &holding(1, 5), &Stored::Corrupt, &On(2)), Ok(()));
     assert!(ledger.viewed(false, &On(1)).is_err());
-    let recovered = ledger.written(&key, &Stored::Damaged, &Stored::Absent, &On(1));
-    assert!(recovered.is_err(), "what is recovered answers again");
+    let recovered = ledger.written(&key, &Stored::Corrupt, &Stored::Absent, &On(1));
+    assert!(recovered.is_err(), "a repaired record serves reads again");
 }
 
 #[test]
-fn an_entry_that_was_gone_when_its_record_was_reaped_must_be_nowhere() {
+fn reaped_entry_must_not_exist_on_any_replica() {
     let (_, key) = cart();
     let mut ledger = Ledger::default();
     let held = holding(1, 5);
@@ -148,7 +148,7 @@ fn a_copy_that_has_caught_up_holds_earlier_strict_writes_and_removals() {
     let write = |ledger: &mut Ledger, number, request| {
         ledger.adopted(ViewId::of_layout(number));
         ledger.invoked(number, &key, &Request { strict: true, ..request }, &bucket, ClusterId(1));
-        assert_eq!(ledger.answered(number, &WRITTEN, &On(2)), Ok(()));
+        assert_eq!(ledger.responded(number, &WRITTEN, &On(2)), Ok(()));
     };
     let passes = |ledger: &Ledger, copy: &Stored, layout| {
         ledger.claimed(&key, copy, |view| view.layout < layout, String::new).is_ok()
@@ -157,10 +157,10 @@ fn a_copy_that_has_caught_up_holds_earlier_strict_writes_and_removals() {
     write(&mut ledger, 1, change(&key, &[], Some(5)));
     assert!(passes(&ledger, &held, 2) && !passes(&ledger, &Stored::Absent, 2));
     assert!(passes(&ledger, &Stored::Absent, 1), "the write came later");
-    assert!(passes(&ledger, &Stored::Damaged, 2), "it answers no read");
+    assert!(passes(&ledger, &Stored::Corrupt, 2), "a corrupt record serves no reads");
     write(&mut ledger, 2, change(&key, &[5], None));
     assert!(!passes(&ledger, &held, 3) && !passes(&ledger, &Stored::Absent, 3));
-    assert!(passes(&ledger, &holding(2, 6), 3), "it has seen the entry go");
+    assert!(passes(&ledger, &holding(2, 6), 3), "the copy includes the removal");
     assert_eq!(ledger.reaped(&key, &holding(2, 6), [].into_iter()), Ok(()));
     assert!(passes(&ledger, &Stored::Absent, 3), "the removal was reaped");
 }

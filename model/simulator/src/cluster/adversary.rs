@@ -6,7 +6,7 @@
 //! core. It pauses while the cluster is expected to become quiet.
 
 use cartwheel_protocol::{
-    Way,
+    ReplicationPath,
     id::NodeId,
     key::RecordKey,
     layout::Command,
@@ -22,20 +22,20 @@ use crate::{
     settings::Adversary,
 };
 
-/// The longest time from a step to the strike that it provokes, in microseconds.
-const STRIKES_WITHIN_US: u64 = 20_000;
-/// One of so many crashes after a vote is a power loss of all nodes.
+/// The maximum delay between a step and the fault that it triggers, in microseconds.
+const MAX_STRIKE_DELAY_US: u64 = 20_000;
+/// One in this many crashes after a vote becomes a cluster-wide power loss.
 const POWER_LOSS_ONE_IN: u64 = 2;
-/// The time-out of a request to accept a loss, in milliseconds.
-const ACCEPTS_WITHIN_MS: u32 = 2_000;
-/// The ids of the adversary's changes lie above those of operators.
+/// The timeout of an `AcceptLoss` request, in milliseconds.
+const ACCEPT_LOSS_TIMEOUT_MS: u32 = 2_000;
+/// The first id of the adversary's changes, chosen not to collide with the ids of operators.
 const FIRST_CHANGE: u128 = 1 << 100;
-/// The number of messages that are withheld from one host at most.
+/// The maximum number of messages withheld from one host.
 const MAX_WITHHELD: usize = 256;
-/// The longest time from the release of a withheld message to its arrival, in microseconds.
-const RELEASED_WITHIN_US: u64 = 2_000;
-/// The chance that a withheld message is released when a shard of its receiver adopts a view, as it
-/// also does after a restart.
+/// The maximum delivery delay of a released message, in microseconds.
+const MAX_RELEASE_DELAY_US: u64 = 2_000;
+/// The probability of releasing a withheld message when a shard of its receiver adopts a view,
+/// which includes restarts.
 pub(super) const RELEASE_AT_VIEW: f64 = 0.2;
 /// The chance that a withheld message is released when its receiver reaps a record.
 pub(super) const RELEASE_AT_REAP: f64 = 0.2;
@@ -49,9 +49,10 @@ impl Cluster {
             return;
         }
         (0..self.hosts.len()).for_each(|host| self.release_withheld(host, 1.0));
-        // Damage that nobody reads is found by a scan after many minutes, or at the next start.
+        // Restart nodes with corrupt records: the background scan would take many minutes to find
+        // those that no client reads.
         for host in 0..self.hosts.len() {
-            if self.hosts[host].disk.records().values().any(|stored| *stored == Stored::Damaged) {
+            if self.hosts[host].disk.records().values().any(|stored| *stored == Stored::Corrupt) {
                 self.restart(host);
             }
         }
@@ -62,13 +63,13 @@ impl Cluster {
         self.may_adversary_resume = false;
     }
 
-    /// Whether operators accept losses.
+    /// Whether the simulated operator accepts data loss.
     pub(super) fn accepts_losses(&self) -> bool {
         self.settings.adversary.is_some_and(|adversary| adversary.accepts_losses)
     }
 
-    /// Whether the disk of a node that is taken out for good is to hang. Never if losses are
-    /// accepted, because a node that is declared lost must not answer (rule L3).
+    /// Whether a permanent node failure is simulated as a hung disk. Never true if data loss is
+    /// accepted, because a node that is declared lost must not respond (rule L3).
     pub fn hangs_disks(&self) -> bool {
         self.settings.adversary.is_some_and(|of| of.hangs_disks && !of.accepts_losses)
     }
@@ -77,7 +78,8 @@ impl Cluster {
         self.settings.adversary.filter(|_| !self.is_adversary_paused)
     }
 
-    /// Returns the delay that a jam adds to a message, in microseconds; `None` if it is lost.
+    /// Returns the extra delay of a message in microseconds, or `None` to drop it. A *jam* delays
+    /// or drops one kind of message to one host for a period.
     pub(crate) fn jam(&mut self, from: usize, to: usize, envelope: &Envelope) -> Option<u64> {
         let Some(adversary) = self.adversary() else { return Some(0) };
         if let Envelope::Shard(message) = envelope
@@ -85,15 +87,15 @@ impl Cluster {
             && let Some((way, _)) = message.copies(self.hosts[to].id())
         {
             let mut rng = self.random(Purpose::Strike, to as u64);
-            let is_lost = matches!(way, Way::Repaired | Way::Exchanged);
-            if is_lost || (way == Way::Replicated && rng.chance(0.7)) {
+            let is_lost = matches!(way, ReplicationPath::Repaired | ReplicationPath::Exchanged);
+            if is_lost || (way == ReplicationPath::Replicated && rng.chance(0.7)) {
                 self.counts.jammed += 1;
                 return (!is_lost && rng.chance(0.6)).then(|| rng.below(adversary.jam_us));
             }
         }
         let jam_us = adversary.jam_us.max(1);
         let target = (to as u64) << 8 | kind_of(envelope);
-        // Jams of different targets begin at different times, and so overlap.
+        // Stagger the periods of different targets, so that their jams partly overlap.
         let shifted_us = self.now_us + Rng::of(self.settings.seed, target).below(jam_us);
         let mut rng = Rng::of(self.settings.seed ^ target << 40, shifted_us / jam_us);
         let is_jammed = rng.below(1_000_000) < adversary.jam_ppm;
@@ -108,8 +110,8 @@ impl Cluster {
     /// Sometimes withholds a message or its duplicate; returns whether the original is withheld.
     ///
     /// The protocol assumes no bound on delays, since a message may wait in the queue of a paused
-    /// or disconnected sender. A random delay rarely ends just after the event that makes the
-    /// message stale, so these events release it.
+    /// or disconnected sender. A random delay rarely ends just after the view change or reap that
+    /// makes a message stale, so those events trigger the release.
     pub(super) fn withhold(&mut self, to: usize, sender: NodeId, envelope: &Envelope) -> bool {
         let chance_ppm = self.adversary().map_or(0, |adversary| adversary.withhold_ppm);
         if chance_ppm == 0 {
@@ -124,7 +126,7 @@ impl Cluster {
         self.counts.jammed += 1;
         let receiver = &self.hosts[to];
         if let (Envelope::Shard(message), Some(process)) = (envelope, &receiver.process)
-            && matches!(message.copies(receiver.id()), Some((Way::CaughtUp, _)))
+            && matches!(message.copies(receiver.id()), Some((ReplicationPath::CaughtUp, _)))
             && receiver.disk.has_tail()
             && rng.chance(0.3)
         {
@@ -139,13 +141,13 @@ impl Cluster {
         let mut rng = self.random(Purpose::Strike, to as u64);
         let released: Vec<_> = withheld.extract_if(.., |_| rng.chance(probability)).collect();
         for (from, envelope) in released {
-            let at_us = self.now_us + rng.below(RELEASED_WITHIN_US);
+            let at_us = self.now_us + rng.below(MAX_RELEASE_DELAY_US);
             self.events.add(at_us, Event::Envelope { to, from, envelope });
         }
         self.withheld.insert(to, withheld);
     }
 
-    /// A node has saved a view or a vote.
+    /// Randomly schedules a crash or power loss after a node has persisted a view or a vote.
     pub(super) fn maybe_strike_voter(&mut self, run: Run, has_voted: bool) {
         let Some(adversary) = self.adversary() else { return };
         let is_all = has_voted && self.random(Purpose::Strike, 0).below(POWER_LOSS_ONE_IN) == 0;
@@ -153,7 +155,7 @@ impl Cluster {
         self.maybe_strike(run, adversary.crash_ppm, strike);
     }
 
-    /// A shard has taken a step.
+    /// Randomly schedules a crash, or corruption of the record, after a shard has written a record.
     pub(super) fn maybe_strike_record(&mut self, run: Run) {
         let Some(adversary) = self.adversary() else { return };
         let written = self.hosts[run.host].disk.written().next().map(|(key, _, _)| key.clone());
@@ -163,11 +165,11 @@ impl Cluster {
             if view.is_some_and(|view| self.rounds.was_unfit(view.id(), at.id())) {
                 self.maybe_strike(run, adversary.unfit_crash_ppm, Strike::Crash);
             }
-            self.maybe_strike(run, adversary.damage_ppm, Strike::Damage(key));
+            self.maybe_strike(run, adversary.damage_ppm, Strike::Corrupt(key));
         }
     }
 
-    /// A node has taken a client's request.
+    /// Randomly schedules a weight change after a node has received a client request.
     pub(super) fn maybe_strike_layout(&mut self, run: Run) {
         let Some(adversary) = self.adversary() else { return };
         self.maybe_strike(run, adversary.change_ppm, Strike::Change);
@@ -176,7 +178,7 @@ impl Cluster {
     fn maybe_strike(&mut self, of: Run, chance_ppm: u64, strike: Strike) {
         let mut rng = self.random(Purpose::Strike, of.host as u64);
         if rng.below(1_000_000) < chance_ppm {
-            let at_us = self.now_us + (rng.below(STRIKES_WITHIN_US) >> rng.below(4));
+            let at_us = self.now_us + (rng.below(MAX_STRIKE_DELAY_US) >> rng.below(4));
             self.events.add(at_us, Event::Strike { of, strike });
         }
     }
@@ -191,36 +193,37 @@ impl Cluster {
                 self.has_lost_power = true;
                 (0..self.hosts.len()).filter(|host| self.restart(*host)).count() > 0
             }
-            Strike::Damage(key) => self.damage_record(of.host, key),
-            // The next change would finish a vote that the power loss has left.
+            Strike::Corrupt(key) => self.corrupt_record(of.host, key),
+            // A new change would complete, and so hide, a vote left pending by the power loss.
             Strike::Change => !self.has_lost_power && self.change_weight(of.host),
         };
         self.counts.strikes += u64::from(struck);
     }
 
     fn restart(&mut self, host: usize) -> bool {
-        let answers = self.hosts[host].answers();
-        if answers {
+        let is_responsive = self.hosts[host].is_responsive();
+        if is_responsive {
             self.crash(host);
             self.start(host);
         }
-        answers
+        is_responsive
     }
 
-    /// Damages a record that is on disk, if the promise allows one more lost copy of its key.
-    fn damage_record(&mut self, host: usize, key: &RecordKey) -> bool {
+    /// Corrupts a synced record if the fault budget allows its key to lose another copy. Returns
+    /// whether it did.
+    fn corrupt_record(&mut self, host: usize, key: &RecordKey) -> bool {
         let bucket = self.settings.buckets.iter().find(|bucket| bucket.name == key.key.bucket);
-        let most = bucket.map_or(0, |bucket| usize::from(bucket.w.min(bucket.strict_w)) - 1);
+        let max_lost = bucket.map_or(0, |bucket| usize::from(bucket.w.min(bucket.strict_w)) - 1);
         let disk = &mut self.hosts[host].disk;
         let is_on_disk = matches!(disk.record(key), Stored::Found(_)) && disk.is_synced(key);
-        if !is_on_disk || !self.ledger.maybe_lose_copy(key, host, most) {
+        if !is_on_disk || !self.ledger.maybe_lose_copy(key, host, max_lost) {
             return false;
         }
-        disk.damage(key);
-        self.trace_entry(host, || "the record is damaged".to_owned());
-        // Somebody reads it, so that it is repaired while its write is still under way.
+        disk.corrupt(key);
+        self.trace_entry(host, || "the record is corrupted".to_owned());
+        // Access the record, so that its repair races with the write that is still in progress.
         let (operation, timeout_ms) = if self.accepts_losses() {
-            (Operation::AcceptLoss, ACCEPTS_WITHIN_MS)
+            (Operation::AcceptLoss, ACCEPT_LOSS_TIMEOUT_MS)
         } else {
             (Operation::GetLocal, 0)
         };
@@ -229,7 +232,7 @@ impl Cluster {
         true
     }
 
-    /// Stages another weight for the node at a host, unless that has a staged change.
+    /// Stages a random weight for the node on `host`, unless it already has a staged change.
     fn change_weight(&mut self, host: usize) -> bool {
         let process = self.hosts[host].process.as_ref();
         if process.is_none_or(|process| process.membership.staged().next().is_some()) {
@@ -240,13 +243,13 @@ impl Cluster {
         self.stage(host, self.strike_id(), command).is_ok()
     }
 
-    /// The id for a change that the next strike stages.
+    /// Returns the id for the adversary's next staged change.
     pub(super) fn strike_id(&self) -> u128 {
         FIRST_CHANGE + u128::from(self.counts.strikes)
     }
 }
 
-/// A number for each kind of message that is jammed by itself.
+/// Returns the class of a message. Each class is jammed independently.
 fn kind_of(envelope: &Envelope) -> u64 {
     let message = match envelope {
         Envelope::Shard(message) => return 8 + message.kind() as u64,

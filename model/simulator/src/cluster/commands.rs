@@ -1,5 +1,5 @@
 //! Random operator commands: the adversary changes zones, weights and buckets, adds nodes that
-//! never start, and withdraws changes, also while a change is under way.
+//! never start, and withdraws changes, even while another change is in progress.
 //!
 //! A joiner that never starts cannot catch up, so its change stays open for amendments. When the
 //! adversary pauses, it cleans up as an operator would, and the cluster must then become quiet.
@@ -15,11 +15,11 @@ use cartwheel_protocol::{
 use super::{Cluster, Purpose};
 use crate::{host::member, rng::Rng};
 
-/// The number of staged changes at which a node is given no further random ones.
+/// No random changes are added at a node that already has this many staged.
 const MAX_STAGED: usize = 6;
 /// The lowest host number of a joiner that never starts. No such host exists.
 const FIRST_DEAD_JOINER: usize = 1 << 20;
-/// The bucket that is created and changed. No client uses it.
+/// The bucket that random commands create and modify. No client uses it.
 const SPARE_BUCKET: &str = "spare";
 
 impl Cluster {
@@ -41,41 +41,43 @@ impl Cluster {
             changes.retain(|_| rng.chance(0.3));
             if staged.len() < MAX_STAGED {
                 let count = rng.between(1, 3);
-                changes.extend((0..count).filter_map(|_| self.draw(&view, &staged, &mut rng)));
+                changes.extend(
+                    (0..count).filter_map(|_| self.random_change(&view, &staged, &mut rng)),
+                );
             }
         }
         let is_withdrawn = |id| staged.iter().any(|of| of.change == StagedChange::Withdraw(id));
         for change in changes {
             if staged.iter().all(|staged| staged.change != change || is_withdrawn(staged.id)) {
-                // A refusal is a valid answer to a random command.
+                // The node may legitimately refuse a random command.
                 let is_accepted = self.stage_change(host, self.strike_id(), change).is_ok();
                 self.counts.strikes += u64::from(is_accepted);
             }
         }
     }
 
-    /// Draws a change; `None` if the drawn kind does not apply.
-    fn draw(&self, view: &View, staged: &[Staged], rng: &mut Rng) -> Option<StagedChange> {
+    /// Generates a random change; `None` if the chosen kind does not apply.
+    fn random_change(&self, view: &View, staged: &[Staged], rng: &mut Rng) -> Option<StagedChange> {
         let newest = view.next().unwrap_or(view.layout());
         let node = rng.pick(newest.members())?.id;
         let listed = newest.members().iter().chain(newest.draining());
         let dead = listed.map(|member| member.id).find(|node| self.host_of(*node).is_none());
         let name = BucketName::new(SPARE_BUCKET).expect("a valid name");
-        let model = self.settings.buckets.first()?;
-        let quorum = |rng: &mut Rng| rng.between(1, model.n.into()) as u8;
+        let template = self.settings.buckets.first()?;
+        let quorum = |rng: &mut Rng| rng.between(1, template.n.into()) as u8;
         let command = match (rng.below(10), dead) {
             (0, _) => Command::Weight(node, 1 << rng.below(3)),
             (1, _) => {
-                // The others stay in the first zone, so that removing a dead joiner loses no zone.
+                // Only two nodes change zones, so that removing a dead joiner never empties one.
                 let node = self.hosts[rng.below(2) as usize].id();
                 Command::Zone(node, Zone(format!("z{}", rng.between(1, 2)).into()))
             }
             (2, _) if newest.bucket(&name).is_none() => {
-                Command::BucketCreate(Bucket { name, ..model.clone() })
+                Command::BucketCreate(Bucket { name, ..template.clone() })
             }
             (2, _) => Command::BucketSet { name, r: quorum(rng), w: quorum(rng) },
             (3..=5, None) => {
-                // One joiner per layout, so that the living members remain a majority.
+                // One joiner per layout, so that the live members remain a majority.
                 let host = FIRST_DEAD_JOINER + view.layout().number() as usize;
                 Command::Join(Member { weight: 4, ..member(host, 0, 0) })
             }
@@ -108,7 +110,7 @@ impl Cluster {
         let dispositions = preview.into_iter().flat_map(|preview| preview.dispositions);
         let refused = dispositions.filter(|(_, why)| matches!(why, Disposition::Refused(_)));
         let mut withdrawn: Vec<u128> = refused.map(|(staged, _)| staged.id).collect();
-        // Two dead joiners can each block the removal of the other. The way out is to withdraw.
+        // Two dead joiners can block each other's removal, so withdraw their joins instead.
         if self.is_adversary_paused && newest.members().iter().filter(is_dead).count() > 1 {
             let joins = view.change().commands.iter().filter(|staged| {
                 let StagedChange::Change { command, .. } = &staged.change else { return false };

@@ -18,38 +18,38 @@ use cartwheel_protocol::{
 
 use crate::{cluster::Cluster, host::with_node_names};
 
-/// An entry that is worth following.
+/// The entry to trace.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Subject {
-    /// The key of its object.
+    /// The key of the object that contains the entry.
     pub key: RecordKey,
-    /// Its add_id or put_id.
+    /// The entry's `add_id` or `put_id`.
     pub entry: u128,
-    /// The time from which on nothing is noted any more, in microseconds.
+    /// The time after which no more steps are recorded, in microseconds.
     pub until_us: u64,
 }
 
-/// A subject, and what was noted of it.
+/// The state of an entry trace.
 #[derive(Clone, Debug)]
 pub(crate) struct Watch {
     subject: Subject,
-    /// The same as carts that are plain values have it in their text.
+    /// The entry's id as a UUID string, as it appears in carts stored as opaque values.
     text: String,
-    /// What each host holds, by number.
+    /// Whether each host stores the entry, by host index.
     holds: Vec<Holds>,
-    /// The record of each host, as the steps told it last.
+    /// The last traced record of each host.
     records: Vec<Stored>,
-    /// The requests for the key: of clients, by host and number, and between nodes.
+    /// Pending client requests for the key, as host and request number.
     asked: BTreeSet<(usize, u64)>,
     requests: BTreeSet<RequestId>,
     pub(crate) events: Vec<EntryEvent>,
-    /// The last steps of shards that had to do with the key, in words.
+    /// Descriptions of the most recent steps that involved the key.
     steps: VecDeque<String>,
-    /// The same when a host last took the entry in or dropped it.
+    /// A snapshot of `steps` from the last time a host stored, synced or dropped the entry.
     steps_to_change: VecDeque<String>,
 }
 
-/// The number of steps that are remembered.
+/// The maximum number of steps that are kept.
 const MAX_STEPS: usize = 60;
 
 /// One event in the trace of an entry.
@@ -57,13 +57,13 @@ const MAX_STEPS: usize = 60;
 pub struct EntryEvent {
     /// The time, in microseconds.
     pub at_us: u64,
-    /// The number of the host.
+    /// The host's index.
     pub host: usize,
-    /// What happened to the entry there.
+    /// A description of the change, such as "drops it".
     pub what: &'static str,
-    /// The input of the node that caused it, or the fault.
+    /// The input or fault that caused the change.
     pub cause: String,
-    /// The number of hosts that hold it durably from then on, and have not dropped it.
+    /// The number of hosts that durably store the entry after this event.
     pub durable: usize,
 }
 
@@ -74,7 +74,7 @@ struct Holds {
 }
 
 impl Cluster {
-    /// Follows an entry from now on.
+    /// Starts tracing an entry.
     pub fn watch(&mut self, subject: Subject) {
         self.watched = Some(Watch {
             text: hyphenated(subject.entry),
@@ -94,19 +94,18 @@ impl Cluster {
         self.watched.as_ref().map_or(&[], |watch| &watch.events)
     }
 
-    /// The last steps that had to do with the watched key, oldest first: what nodes received, and
-    /// what they answered.
+    /// Returns the most recent inputs and responses that involved the watched key, oldest first.
     pub fn last_steps(&self) -> impl Iterator<Item = &str> {
         self.watched.iter().flat_map(|watch| &watch.steps).map(String::as_str)
     }
 
-    /// The same up to the last moment at which a node took the watched entry in or dropped it. The
-    /// reads that show that it is gone come later, and are many.
+    /// Like [`Self::last_steps`], but ends at the last change to the watched entry. This omits the
+    /// many later reads that only show that the entry is missing.
     pub fn steps_to_last_change(&self) -> impl Iterator<Item = &str> {
         self.watched.iter().flat_map(|watch| &watch.steps_to_change).map(String::as_str)
     }
 
-    /// Notes a step that has to do with the watched key.
+    /// Records a step that involves the watched key.
     pub(crate) fn note_step(&mut self, host: usize, what: impl FnOnce() -> String) {
         let Some(watch) = &mut self.watched else { return };
         let at_us = self.now_us;
@@ -122,7 +121,7 @@ impl Cluster {
         watch.steps.push_back(format!("{seconds}.{millis:03} s n{} {what}", host + 1));
     }
 
-    /// Notes an input of a shard, if it has to do with the watched key.
+    /// Records a shard's input if it involves the watched key.
     pub(crate) fn note_input(&mut self, host: usize, shard: u16, input: &Input) {
         let (Some(watch), Some(process)) = (&mut self.watched, &self.hosts[host].process) else {
             return;
@@ -139,21 +138,21 @@ impl Cluster {
                 format!("; owners in {}: {}", view.id(), watch.owners(view))
             }
             (Input::Message { message, .. }, Some(view)) if message.view() != view.id() => {
-                format!("; sent in {}, taken in {}", message.view(), view.id())
+                format!("; sent in {}, received in {}", message.view(), view.id())
             }
             _ => String::new(),
         };
         self.note_step(host, || format!("{input}{more}"));
     }
 
-    /// Notes the reply to a request for the watched key.
+    /// Records the reply to a request for the watched key.
     pub(crate) fn note_reply(&mut self, host: usize, number: u64, response: &Response) {
         if self.watched.as_mut().is_some_and(|watch| watch.asked.remove(&(host, number))) {
             self.note_step(host, || format!("answers r{number}: {response}"));
         }
     }
 
-    /// Notes a host's record of the watched key, if it has changed.
+    /// Traces a host's record of the watched key if it has changed.
     fn note_record(&mut self, host: usize) {
         let Some(watch) = &mut self.watched else { return };
         let now = self.hosts[host].disk.record(&watch.subject.key).clone();
@@ -163,7 +162,7 @@ impl Cluster {
         }
     }
 
-    /// Takes note if a host holds the watched entry now and did not before, or the other way round.
+    /// Records an event if `host` has stored, synced or dropped the watched entry.
     pub(crate) fn trace_entry(&mut self, host: usize, cause: impl FnOnce() -> String) {
         self.note_record(host);
         let Some(watch) = &mut self.watched else { return };
@@ -176,7 +175,7 @@ impl Cluster {
         let before = std::mem::replace(&mut watch.holds[host], now);
         let what = match (before, now) {
             _ if before == now => return,
-            (Holds { written: false, .. }, Holds { written: true, .. }) => "takes it in",
+            (Holds { written: false, .. }, Holds { written: true, .. }) => "stores it",
             (Holds { written: true, .. }, Holds { written: false, .. }) => "drops it",
             (Holds { durable: false, .. }, Holds { durable: true, .. }) => "has it on disk",
             (Holds { .. }, Holds { .. }) => "no longer has it on disk",
@@ -189,13 +188,13 @@ impl Cluster {
 }
 
 impl Watch {
-    /// Whether an input of a shard has to do with the key. Comparing trees has not, until a
-    /// difference is found.
+    /// Whether a shard's input involves the key. Merkle tree exchanges count only once they have
+    /// found a difference.
     fn follows(&mut self, host: usize, input: &Input) -> bool {
         let RecordKey { partition, key } = &self.subject.key;
         match input {
             Input::Request { number, request } => {
-                // A run before may have had a request of this number.
+                // An earlier incarnation may have used the same request number.
                 self.asked.remove(&(host, *number));
                 request.key == *key && self.asked.insert((host, *number))
             }
@@ -233,7 +232,7 @@ impl Watch {
         layouts.into_iter().flatten().map(names).collect::<Vec<_>>().join(", then ")
     }
 
-    /// Whether a record shows the entry, or a value in which it is named.
+    /// Whether a record contains the entry, or a value that contains its id.
     fn is_in(&self, stored: &Stored) -> bool {
         let Stored::Found(record) = stored else { return false };
         let names = |value: &Value| {
@@ -245,7 +244,7 @@ impl Watch {
     }
 }
 
-/// An id in the form of a UUID.
+/// Formats an id as a UUID.
 fn hyphenated(id: u128) -> String {
     let hex = format!("{id:032x}");
     [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-")
@@ -255,7 +254,7 @@ fn hyphenated(id: u128) -> String {
 pub(crate) fn shows(stored: &Stored, id: u128) -> bool {
     let object: &Object = match stored {
         Stored::Found(record) => &record.object,
-        Stored::Absent | Stored::Damaged => return false,
+        Stored::Absent | Stored::Corrupt => return false,
     };
     object.entries().iter().any(|(_, entry)| match entry {
         Entry::Value(value) => value.put_id.0 == id,
@@ -264,7 +263,7 @@ pub(crate) fn shows(stored: &Stored, id: u128) -> bool {
 }
 
 impl fmt::Display for EntryEvent {
-    /// `3.204 s n2 drops it (2 on disk): n1: Handoff …`.
+    /// Formats as `3.204 s n2 drops it (2 on disk): n1: Handoff …`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { at_us, host, what, cause, durable } = self;
         let seconds = at_us / 1_000_000;

@@ -11,18 +11,18 @@ use crate::{
     event::{Envelope, Event},
 };
 
-/// The number of messages that wait at one end of a link that stalls; others are lost.
+/// The maximum number of messages buffered on a stalled link. Further ones are dropped.
 const MAX_HELD: usize = 1_024;
-/// The time for which a slow link may be busy with what was sent. More than that is lost, as in a
+/// The maximum backlog of a throttled link, in microseconds. Further messages are dropped, as by a
 /// full queue.
 const MAX_BACKLOG_US: u64 = 1_000_000;
-/// The time after which a lost connection is noticed, at most.
-const NOTICED_WITHIN_US: u64 = 5_000;
+/// The maximum time to detect a closed connection, in microseconds.
+const MAX_DETECTION_DELAY_US: u64 = 5_000;
 
-/// One direction between two hosts. The default is as the network is.
+/// The faults of a one-way link between two hosts. The default adds none to those of the network.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Link {
-    /// Nothing gets through, and this becomes of what exists.
+    /// How the link is cut, if it is.
     pub cut: Option<Cut>,
     /// Added one-way delay, in microseconds.
     pub delay_us: u64,
@@ -30,18 +30,18 @@ pub struct Link {
     pub bytes_per_s: Option<u64>,
 }
 
-/// What becomes of connections over a link that is cut.
+/// The effect of a cut link on its open connections.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Cut {
-    /// They stay, silent. What was sent arrives when the link is whole again.
+    /// Connections stay open. Messages are buffered until the link heals.
     Stalls,
-    /// They are closed at both ends.
+    /// Connections are closed at both ends.
     Resets,
-    /// They stay, silent. What is sent is lost.
+    /// Connections stay open. Messages are dropped.
     Drops,
 }
 
-/// A link, and what it carries.
+/// A link and its buffered messages.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Wire {
     link: Link,
@@ -66,7 +66,7 @@ impl Cluster {
         }
     }
 
-    /// Whether nothing gets through in this direction.
+    /// Whether the link from `from` to `to` is cut.
     pub(crate) fn is_cut(&self, from: usize, to: usize) -> bool {
         self.wires.get(&(from, to)).is_some_and(|wire| wire.link.cut.is_some())
     }
@@ -98,7 +98,7 @@ impl Cluster {
         self.transmit(from, receiver, sender, envelope);
     }
 
-    /// Has a message arrive later, or holds it at a link that stalls.
+    /// Applies the link's faults to a message and schedules its delivery.
     fn transmit(&mut self, from: usize, to: usize, sender: NodeId, envelope: Envelope) {
         let now = self.now_us;
         let wire = self.wire(from, to);
@@ -113,14 +113,14 @@ impl Cluster {
         }
         let mut delay_us = wire.link.delay_us;
         if let Some(rate) = wire.link.bytes_per_s {
-            let takes = envelope.bytes() * 1_000_000 / rate.max(1);
+            let transfer_us = envelope.bytes() * 1_000_000 / rate.max(1);
             let backlog_us = wire.busy_until_us.saturating_sub(now);
             if backlog_us > MAX_BACKLOG_US {
                 self.counts.lost += 1;
                 return;
             }
-            wire.busy_until_us = now + backlog_us + takes;
-            delay_us += backlog_us + takes;
+            wire.busy_until_us = now + backlog_us + transfer_us;
+            delay_us += backlog_us + transfer_us;
         }
         if self.withhold(to, sender, &envelope) {
             return;
@@ -137,7 +137,7 @@ impl Cluster {
         self.events.add(now + delay_us, Event::Envelope { to, from: sender, envelope });
     }
 
-    /// Closes the connection that one host has to another, as both notice after a moment.
+    /// Closes the connection from `from` to `to`. After a short delay, `from` notices and redials.
     pub(crate) fn disconnect(&mut self, from: usize, to: usize) {
         let Some(process) = &mut self.hosts[from].process else { return };
         let run = process.run;
@@ -146,7 +146,7 @@ impl Cluster {
         for node in nodes {
             process.connected.remove(&node);
             let mut rng = Self::random_at(&self.settings, self.now_us, Purpose::Connection, node.0);
-            let at = self.now_us + rng.below(NOTICED_WITHIN_US);
+            let at = self.now_us + rng.below(MAX_DETECTION_DELAY_US);
             let evidence = Evidence::Closed(node);
             self.events.add(at, Event::Connection { of: run, evidence });
             self.events.add(at + 1, Event::Dial { of: run, node });
@@ -170,18 +170,18 @@ impl Envelope {
         }
     }
 
-    /// The message as its receiver decodes it.
+    /// Round-trips the message through its wire encoding.
     fn encode_and_decode(self) -> Self {
         match self {
             Self::Shard(message) => {
                 let received: Result<Message, _> =
                     format::decode_message(&format::encode_message(&message));
-                Self::Shard(Box::new(received.expect("what is encoded can be decoded")))
+                Self::Shard(Box::new(received.expect("an encoded message decodes")))
             }
             Self::Member(message) => {
                 let bytes = format::encode_member_message(&message);
                 let received: Result<MemberMessage, _> = format::decode_member_message(&bytes);
-                Self::Member(Box::new(received.expect("what is encoded can be decoded")))
+                Self::Member(Box::new(received.expect("an encoded message decodes")))
             }
         }
     }

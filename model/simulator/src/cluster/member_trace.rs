@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use cartwheel_properties::describe_saved;
 use cartwheel_protocol::{
-    Fact,
+    Report,
     membership::{MemberEffect, MemberInput},
 };
 
@@ -37,7 +37,7 @@ impl Cluster {
         })
     }
 
-    /// Records what a node does.
+    /// Appends a line for `host` to the trace.
     pub(crate) fn trace_member(&mut self, host: usize, what: &str) {
         let Some(trace) = self.member_trace.as_mut().filter(|_| self.violation.is_none()) else {
             return;
@@ -49,21 +49,22 @@ impl Cluster {
     }
 
     /// Records a shard's report of its progress, unless the trace has it already.
-    pub(crate) fn trace_fact(&mut self, host: usize, shard: u16, fact: &Fact) {
+    pub(crate) fn trace_report(&mut self, host: usize, shard: u16, report: &Report) {
         let Some(trace) = &self.member_trace else { return };
         let is_progress = matches!(
-            fact,
-            Fact::CaughtUp(_)
-                | Fact::Drained(_)
-                | Fact::ComparedAll(_)
-                | Fact::Damaged(_)
-                | Fact::Reap { .. }
-                | Fact::Judged { .. }
+            report,
+            Report::CaughtUp(_)
+                | Report::Drained(_)
+                | Report::ComparedAll(_)
+                | Report::Corrupt(_)
+                | Report::Reap { .. }
+                | Report::Judged { .. }
         );
-        let what = format!("shard {shard} reports: {fact}");
+        let what = format!("shard {shard} reports: {report}");
         let line = format!("{} {what}", self.hosts[host].member.name);
-        // Shards repeat their reports until a view answers them. A verdict names no view.
-        let is_repeated = !matches!(fact, Fact::Judged { .. })
+        // Shards repeat reports until the view changes. Reap verdicts carry no view id, so equal
+        // lines may belong to different rounds.
+        let is_repeated = !matches!(report, Report::Judged { .. })
             && trace.steps.iter().any(|(_, earlier)| *earlier == line);
         if is_progress && !is_repeated {
             self.trace_member(host, &what);
@@ -104,7 +105,7 @@ impl Cluster {
         }
     }
 
-    /// Records the latest step of a member if it was left out, because it violates a property.
+    /// Adds the latest membership step to the trace if it was omitted. Called on a violation.
     pub(crate) fn trace_violating_step(&mut self) {
         if let Some((host, what)) = self.member_trace.as_mut().and_then(|of| of.omitted.take()) {
             self.trace_member(host, &what);
@@ -120,10 +121,10 @@ fn describe_input(input: &MemberInput) -> String {
         MemberInput::Timeout(timer) => format!("runs its {timer} timer"),
         MemberInput::Synced(_) => "completes a sync".into(),
         MemberInput::Evidence(evidence) => format!("observes {evidence}"),
-        MemberInput::Report { shard, fact } => format!("handles `{fact}` of shard {shard}"),
+        MemberInput::Report { shard, report } => format!("handles `{report}` of shard {shard}"),
         MemberInput::Stage(staged) => format!("stages {staged}"),
         MemberInput::Seed(node) => format!("reaches the seed {node}"),
-        MemberInput::Met(sighting) => format!("meets {sighting}"),
+        MemberInput::Met(last_seen) => format!("meets {last_seen}"),
         MemberInput::Commits(commits) => format!("counts {commits} commits"),
         MemberInput::Chosen(..) => "draws a random number".into(),
         MemberInput::Clock { now_ms, .. } => format!("reads {now_ms} ms from its clock"),

@@ -2,7 +2,7 @@
 //!
 //! The other modules extend [`Cluster`] by concern: `steps` executes the core's effects, `links`
 //! and `peers` model the network, `nodes` and `adversary` inject faults, `operator` runs
-//! administrative commands, `commands` draws random ones, and `checks`, `quiet` and `entry_trace`
+//! administrative commands, `commands` adds random ones, and `checks`, `quiet` and `entry_trace`
 //! observe the result.
 
 mod adversary;
@@ -25,11 +25,11 @@ use std::{
 
 use cartwheel_properties::{Behaviour, Decrees, Ledger, Violation};
 use cartwheel_protocol::{
-    Effect, Input, Way,
+    Effect, Input, ReplicationPath,
     id::NodeId,
     key::Partitions,
     layout::{Layout, LayoutError, Member},
-    membership::{MemberEffect, MemberInput, MemberTimer, Saved},
+    membership::{MemberEffect, MemberInput, MemberTimer, PersistentState},
     request::{Operation, Request},
     shard_of,
     view::{View, ViewId},
@@ -42,7 +42,7 @@ use self::{
     scripted::Part,
 };
 use crate::{
-    event::{Answer, Envelope, Event, Events, Run},
+    event::{Envelope, Event, Events, RequestOutcome, Run},
     host::{Host, member},
     rng::Rng,
     settings::Settings,
@@ -50,7 +50,7 @@ use crate::{
 
 /// A simulated cluster.
 ///
-/// Its hosts are numbered from zero. The first ones are members from the beginning.
+/// Hosts are numbered from zero, starting with the initial members.
 #[derive(Clone, Debug)]
 pub struct Cluster {
     pub(crate) settings: Arc<Settings>,
@@ -58,25 +58,25 @@ pub struct Cluster {
     pub(crate) events: Events,
     pub(crate) hosts: Vec<Host>,
     pub(crate) wires: BTreeMap<(usize, usize), Wire>,
-    /// The hosts whose addresses every node is started with.
+    /// The hosts that every node uses as seeds.
     pub(crate) seeds: Vec<usize>,
     part: Part,
     /// The number of reap rounds for which all nodes were fit.
     pub(crate) fit_rounds: u64,
-    /// Inputs that follow from the present event.
+    /// Queued inputs caused by the current event.
     follow_ups: VecDeque<FollowUp>,
     effects: Vec<Effect>,
     member_effects: Vec<MemberEffect>,
-    /// What clients have learned and nobody has taken yet.
-    answers: Vec<(u64, Answer)>,
+    /// Request outcomes that the caller has not collected yet.
+    outcomes: Vec<(u64, RequestOutcome)>,
     requests: u64,
-    /// The last moment at which a number was drawn, and how many were drawn then.
-    drawn: (u64, u64),
+    /// The time of the last call to `random`, and its sequence number within that instant.
+    last_random: (u64, u64),
     trace: u64,
     /// The recording of every step, if one was requested.
     behaviour: Option<Behaviour>,
     pub(crate) counts: Counts,
-    mishaps: Vec<String>,
+    unexpected_errors: Vec<String>,
     is_adversary_paused: bool,
     /// Whether a client's write ends a pause of the adversary.
     may_adversary_resume: bool,
@@ -95,10 +95,10 @@ pub struct Cluster {
     pub(crate) violation: Option<Violation>,
 }
 
-/// What has happened so far: without losses the faults of a network prove nothing.
+/// Event and fault counters, which show whether a run actually exercised its faults.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Counts {
-    /// Events.
+    /// Events handled.
     pub events: u64,
     /// Messages between nodes.
     pub sent: u64,
@@ -106,35 +106,35 @@ pub struct Counts {
     pub lost: u64,
     /// Messages that arrived twice.
     pub twice: u64,
-    /// Messages that were late.
+    /// Messages that got an extra long delay.
     pub late: u64,
-    /// Messages that were held at a link that was cut.
+    /// Messages buffered on a stalled link.
     pub held: u64,
     /// Messages for which there was no connection.
     pub unconnected: u64,
     /// Messages that the adversary has jammed or withheld.
     pub jammed: u64,
-    /// Crashes, damaged records and changes that the adversary has caused.
+    /// Crashes, corrupt records and membership changes injected by the adversary.
     pub strikes: u64,
-    /// Unsynced steps that crashes have lost.
+    /// Unsynced steps lost in crashes.
     pub steps_lost: u64,
-    /// Copies that have reached a node, by the ways of [`WAYS`].
-    pub ways: [u64; WAYS.len()],
+    /// Messages that delivered copies, by replication path, in the order of [`REPLICATION_PATHS`].
+    pub ways: [u64; REPLICATION_PATHS.len()],
 }
 
-/// The ways in which copies reach a node, with their names.
-pub const WAYS: [(Way, &str); 7] = [
-    (Way::Replicated, "replicated"),
-    (Way::Hinted, "hinted"),
-    (Way::HandedOff, "handed off"),
-    (Way::Repaired, "repaired"),
-    (Way::Exchanged, "exchanged"),
-    (Way::CaughtUp, "caught up"),
-    (Way::Recovered, "recovered"),
+/// All replication paths, with their display names.
+pub const REPLICATION_PATHS: [(ReplicationPath, &str); 7] = [
+    (ReplicationPath::Replicated, "replicated"),
+    (ReplicationPath::Hinted, "hinted"),
+    (ReplicationPath::HandedOff, "handed off"),
+    (ReplicationPath::Repaired, "repaired"),
+    (ReplicationPath::Exchanged, "exchanged"),
+    (ReplicationPath::CaughtUp, "caught up"),
+    (ReplicationPath::Recovered, "recovered"),
 ];
 
 impl Counts {
-    /// The sum of both.
+    /// Returns the field-wise sum of two sets of counters.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         Self {
@@ -153,14 +153,14 @@ impl Counts {
     }
 }
 
-/// An input that follows from another one, at the same moment.
+/// An input caused by another input, handled at the same virtual time.
 #[derive(Clone, Debug)]
 enum FollowUp {
     Shard(usize, u16, Input),
     Member(usize, MemberInput),
 }
 
-/// The purposes of random numbers.
+/// The purpose of a random number, which selects an independent random stream.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Purpose {
     Message,
@@ -179,7 +179,7 @@ impl Cluster {
     /// Bootstraps a cluster and starts its nodes.
     ///
     /// # Errors
-    /// The layout that these members and buckets cannot have.
+    /// Fails if the members and buckets do not form a valid layout.
     pub fn new(settings: Settings) -> Result<Self, LayoutError> {
         let mut cluster = Self::bootstrap(settings, Part::Whole)?;
         (0..cluster.hosts.len()).for_each(|host| cluster.start(host));
@@ -192,7 +192,7 @@ impl Cluster {
         let members: Vec<Member> = zones.map(|(host, zone)| member(host, 0, *zone)).collect();
         let partitions: Partitions = settings.partitions;
         let layout = Layout::form(members.clone(), partitions, settings.buckets.clone())?;
-        let saved = Arc::new(Saved::new(Arc::new(View::new(Arc::new(layout)))));
+        let saved = Arc::new(PersistentState::new(Arc::new(View::new(Arc::new(layout)))));
         let hosts = members.into_iter().zip(&settings.zones).map(|(member, zone)| {
             let mut host = Host::new(member, *zone, settings.shards);
             host.disk.begin_step();
@@ -212,13 +212,13 @@ impl Cluster {
             follow_ups: VecDeque::new(),
             effects: Vec::new(),
             member_effects: Vec::new(),
-            answers: Vec::new(),
+            outcomes: Vec::new(),
             requests: 0,
-            drawn: (0, 0),
+            last_random: (0, 0),
             trace: 0,
             behaviour: None,
             counts: Counts::default(),
-            mishaps: Vec::new(),
+            unexpected_errors: Vec::new(),
             is_adversary_paused: false,
             may_adversary_resume: true,
             has_lost_power: false,
@@ -240,7 +240,7 @@ impl Cluster {
         self.now_us
     }
 
-    /// A running hash of all events: two runs with the same one are the same.
+    /// Returns a running hash of all events, for checking that two runs are identical.
     pub fn trace(&self) -> u64 {
         self.trace
     }
@@ -255,26 +255,27 @@ impl Cluster {
         self.behaviour.as_ref()
     }
 
-    /// What has happened so far.
+    /// Returns the event and fault counters.
     pub fn counts(&self) -> Counts {
         self.counts
     }
 
-    /// What should never happen: nodes that exited unexpectedly, or that disagree on the layout.
-    pub fn mishaps(&self) -> &[String] {
-        &self.mishaps
+    /// Returns the unexpected errors so far: node exits and disagreements about the layout.
+    pub fn unexpected_errors(&self) -> &[String] {
+        &self.unexpected_errors
     }
 
-    /// Lets events happen until a client has learned something, until this time, or until a
-    /// property is violated. Time stands still while there are answers that nobody has taken.
+    /// Handles events until a client request completes, a property is violated or `until_us` is
+    /// reached. Time does not advance until the caller has collected all request outcomes.
     pub fn run_until(&mut self, until_us: u64) {
-        while self.answers.is_empty() && self.violation.is_none() {
+        while self.outcomes.is_empty() && self.violation.is_none() {
             let Some(event) = self.advance(until_us) else { return };
             self.handle(event);
         }
     }
 
-    /// Takes the next event and moves the clock to it, or to this time if that comes first.
+    /// Pops the next event and advances the clock to it. If none is due by `until_us`, advances the
+    /// clock to `until_us` and returns `None`.
     #[inline]
     fn advance(&mut self, until_us: u64) -> Option<Event> {
         let Some((at_us, event)) = self.events.next_until(until_us) else {
@@ -285,18 +286,18 @@ impl Cluster {
         Some(event)
     }
 
-    /// Takes what clients have learned, by the numbers of their requests.
-    pub fn take_answers(&mut self) -> Vec<(u64, Answer)> {
-        std::mem::take(&mut self.answers)
+    /// Removes and returns the outcomes of completed client requests, with their request numbers.
+    pub fn take_outcomes(&mut self) -> Vec<(u64, RequestOutcome)> {
+        std::mem::take(&mut self.outcomes)
     }
 
-    /// Sends a client's request to the node at a host. Returns its number.
+    /// Sends a client request to the node on `host`, and returns the request number.
     pub fn request(&mut self, host: usize, request: Request) -> u64 {
         self.requests += 1;
         let number = self.requests;
         self.is_adversary_paused &= request.operation.is_read() || !self.may_adversary_resume;
         if host >= self.hosts.len() {
-            self.answer(host, number, Answer::Refused);
+            self.respond(host, number, RequestOutcome::Refused);
             return number;
         }
         let at_us = self.now_us + self.client_delay_us(host);
@@ -304,31 +305,31 @@ impl Cluster {
         number
     }
 
-    /// The time from a client to a node, or back.
+    /// Returns a random one-way delay between a client and a node.
     fn client_delay_us(&mut self, host: usize) -> u64 {
         let delay = self.settings.network.delay_us;
         delay.draw(&mut self.random(Purpose::Client, host as u64))
     }
 
-    /// Returns the random numbers of an operation on an atomic register that begins now.
+    /// Returns the random number generator for an atomic-register operation that starts now.
     pub fn proposer_rng(&mut self) -> Rng {
         self.random(Purpose::Proposer, 0)
     }
 
-    pub(crate) fn random(&mut self, purpose: Purpose, who: u64) -> Rng {
-        self.drawn = match self.drawn {
+    pub(crate) fn random(&mut self, purpose: Purpose, stream: u64) -> Rng {
+        self.last_random = match self.last_random {
             (at_us, count) if at_us == self.now_us => (at_us, count + 1),
             _ => (self.now_us, 0),
         };
-        let who = who ^ (self.drawn.1 << 32);
-        Self::random_at(&self.settings, self.now_us, purpose, who)
+        let stream = stream ^ (self.last_random.1 << 32);
+        Self::random_at(&self.settings, self.now_us, purpose, stream)
     }
 
-    pub(crate) fn random_at(settings: &Settings, at_us: u64, purpose: Purpose, who: u64) -> Rng {
+    pub(crate) fn random_at(settings: &Settings, at_us: u64, purpose: Purpose, stream: u64) -> Rng {
         let other = settings.futures.iter().rfind(|(from_us, _)| at_us >= *from_us);
         let seed = other.map_or(settings.seed, |(_, seed)| *seed);
         let moment = Rng::of(seed, at_us).bits();
-        Rng::of(moment, ((purpose as u64) << 56) ^ who)
+        Rng::of(moment, ((purpose as u64) << 56) ^ stream)
     }
 
     fn handle(&mut self, event: Event) {
@@ -369,12 +370,12 @@ impl Cluster {
             Event::Strike { of, strike } => self.strike(of, &strike),
             Event::Seeds { of } => self.ask_seeds(of),
             Event::Request { to, number, request } => self.accept_request(to, number, *request),
-            Event::Answer { number, answer } => self.answers.push((number, answer)),
+            Event::RequestOutcome { number, outcome } => self.outcomes.push((number, outcome)),
         }
         self.settle();
     }
 
-    /// Executes all inputs that follow from what has just happened.
+    /// Handles all queued follow-up inputs, then runs the scheduled probes.
     pub(crate) fn settle(&mut self) {
         while let Some(next) = self.follow_ups.pop_front() {
             match next {
@@ -396,7 +397,7 @@ impl Cluster {
             Envelope::Shard(message) => {
                 let shard = shard_of(message.partition(), process.shards.len() as u16);
                 if let Some((way, _)) = message.copies(self.hosts[to].id()) {
-                    let way = WAYS.iter().position(|(of, _)| *of == way);
+                    let way = REPLICATION_PATHS.iter().position(|(of, _)| *of == way);
                     way.into_iter().for_each(|way| self.counts.ways[way] += 1);
                 }
                 self.step_shard(to, shard, Input::Message { from, message: *message });
@@ -415,7 +416,7 @@ impl Cluster {
     fn accept_request(&mut self, to: usize, number: u64, mut request: Request) {
         let time_us = self.clock_ms(to) * 1_000 + self.now_us % 1_000;
         let Some(process) = &mut self.hosts[to].process else {
-            self.answer(to, number, Answer::Refused);
+            self.respond(to, number, RequestOutcome::Refused);
             return;
         };
         if let Operation::Put { time_us: stamp, .. } = &mut request.operation {
@@ -423,34 +424,34 @@ impl Cluster {
         }
         let partition = self.settings.partitions.of(&request.key);
         let shard = shard_of(partition, process.shards.len() as u16);
-        // A node counts its requests from the beginning in every run.
+        // Request numbers restart from one in every incarnation.
         process.taken += 1;
-        let in_run = process.taken;
-        process.requests.insert(in_run, (number, shard));
+        let local_number = process.taken;
+        process.requests.insert(local_number, (number, shard));
         let run = process.run;
         self.maybe_strike_layout(run);
         self.check_request(to, number, &request);
-        self.step_shard(to, shard, Input::Request { number: in_run, request });
+        self.step_shard(to, shard, Input::Request { number: local_number, request });
     }
 
-    /// Tells a client what became of its request, after the way back.
-    pub(crate) fn answer(&mut self, from: usize, number: u64, answer: Answer) {
+    /// Delivers a request's outcome to its client after a network delay.
+    pub(crate) fn respond(&mut self, from: usize, number: u64, outcome: RequestOutcome) {
         let at_us = self.now_us + self.client_delay_us(from);
-        self.events.add(at_us, Event::Answer { number, answer });
+        self.events.add(at_us, Event::RequestOutcome { number, outcome });
     }
 
-    /// Ends a read for which nobody waits any more. A write goes on.
+    /// Cancels a read whose client has stopped waiting. A write continues.
     pub fn abandon(&mut self, host: usize, number: u64) {
         let process = self.hosts.get(host).and_then(|host| host.process.as_ref());
         let mut requests = process.iter().flat_map(|process| &process.requests);
-        if let Some((in_run, (_, shard))) = requests.find(|(_, (of, _))| *of == number) {
-            let input = Input::Abandon { number: *in_run };
+        if let Some((local_number, (_, shard))) = requests.find(|(_, (of, _))| *of == number) {
+            let input = Input::Abandon { number: *local_number };
             self.follow_ups.push_back(FollowUp::Shard(host, *shard, input));
             self.settle();
         }
     }
 
-    /// The right wall clock, in milliseconds since 1970.
+    /// The true wall-clock time, without skew, in milliseconds since 1970.
     pub fn wall_clock_ms(&self) -> u64 {
         (self.settings.epoch_us + self.now_us) / 1_000
     }

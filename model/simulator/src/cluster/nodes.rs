@@ -7,17 +7,17 @@ use cartwheel_protocol::{
     id::{Incarnation, NodeId},
     key::RecordKey,
     layout::{Command, Member},
-    membership::{Claim, Contacts, MemberConfig, MemberInput, Membership, Sighting},
+    membership::{Claim, Contacts, LastSeenIncarnation, MemberConfig, MemberInput, Membership},
 };
 
-use super::{Answer, Cluster, FollowUp, Purpose};
+use super::{Cluster, FollowUp, Purpose, RequestOutcome};
 use crate::{
     disk::Disk,
     event::{Event, Run},
     host::{Host, Process, Shard, address, incarnation, member},
 };
 
-/// The number of records that lie together on a disk: one flipped bit costs all of them.
+/// The number of records per disk page. One flipped bit corrupts all of them.
 const PAGE: usize = 4;
 
 impl Cluster {
@@ -26,12 +26,12 @@ impl Cluster {
         self.hosts.len()
     }
 
-    /// The node at a host, as its next start tells it.
+    /// Returns the identity with which the node on `host` starts.
     pub fn member(&self, host: usize) -> &Member {
         &self.hosts[host].member
     }
 
-    /// The host at which a node is now.
+    /// Returns the host of `node`, or `None` if no host has its disk.
     pub fn host_of(&self, node: NodeId) -> Option<usize> {
         self.hosts.iter().position(|host| host.id() == node)
     }
@@ -41,8 +41,8 @@ impl Cluster {
         self.hosts[host].process.is_some()
     }
 
-    /// Prepares a new host of this number, with an empty disk and no process. Those before it that
-    /// there are not yet stay unused.
+    /// Adds a host with an empty disk and no process. Gaps in the numbering are filled with unused
+    /// hosts.
     pub fn add_host(&mut self, host: usize, zone: usize) {
         while self.hosts.len() <= host {
             let next = member(self.hosts.len(), 0, zone);
@@ -51,17 +51,17 @@ impl Cluster {
         (self.hosts[host].member, self.hosts[host].zone) = (member(host, 0, zone), zone);
     }
 
-    /// Names the hosts whose addresses nodes are started with.
+    /// Sets the hosts that every node uses as seeds.
     pub fn set_seeds(&mut self, seeds: Vec<usize>) {
         self.seeds = seeds;
     }
 
-    /// Says how the node at a host becomes a member: by this command, which it stages by itself.
+    /// Sets the command that the node on `host` stages to join the cluster.
     pub fn set_joins(&mut self, host: usize, joins: Option<Command>) {
         self.hosts[host].joins = joins;
     }
 
-    /// Starts the node at a host, unless it runs.
+    /// Starts the node on `host`, unless it is already running.
     pub fn start(&mut self, host: usize) {
         let at = &self.hosts[host];
         if at.process.is_some() {
@@ -75,7 +75,7 @@ impl Cluster {
         let known = at.disk.known.clone();
         self.decrees.node_started(at.id());
         self.step_member(host, MemberInput::Start(saved));
-        let known: Vec<Sighting> = known.iter().cloned().collect();
+        let known: Vec<LastSeenIncarnation> = known.iter().cloned().collect();
         let known = known.into_iter().map(|known| FollowUp::Member(host, MemberInput::Met(known)));
         self.follow_ups.extend(known);
         if self.hosts[host].is_full {
@@ -86,7 +86,7 @@ impl Cluster {
         self.settle();
     }
 
-    /// Creates the process at a host. It has taken no input yet.
+    /// Creates the process on `host`, without passing it any input.
     pub(super) fn spawn(&mut self, host: usize, incarnation: Incarnation) -> Run {
         let at = &mut self.hosts[host];
         at.runs += 1;
@@ -120,7 +120,7 @@ impl Cluster {
             contacts: Contacts::new(me),
             connected: BTreeMap::new(),
             shards: (0..at.shards).map(shard).collect(),
-            barriers: VecDeque::new(),
+            pending_syncs: VecDeque::new(),
             is_syncing: false,
             taken: 0,
             requests: BTreeMap::new(),
@@ -131,7 +131,7 @@ impl Cluster {
         run
     }
 
-    /// Ends a process at once. Of each shard's unsynced steps any first few survive.
+    /// Kills a process. A random prefix of each shard's unsynced steps survives.
     pub fn crash(&mut self, host: usize) {
         self.note_step(host, || "crashes".to_owned());
         self.hosts[host].deferred = None;
@@ -143,7 +143,7 @@ impl Cluster {
             self.hosts[host].shards = 1 + rng.below(3) as u16;
         }
         for (number, _) in process.requests.into_values() {
-            self.answer(host, number, Answer::Closed);
+            self.respond(host, number, RequestOutcome::Closed);
         }
         for other in 0..self.hosts.len() {
             self.disconnect(other, host);
@@ -151,7 +151,7 @@ impl Cluster {
         self.trace_entry(host, || "its process has ended".to_owned());
     }
 
-    /// Stops a process for a while, or lets it go on.
+    /// Pauses or resumes a process.
     pub fn pause(&mut self, host: usize, is_paused: bool) {
         let at = &mut self.hosts[host];
         if is_paused && at.process.is_some() {
@@ -163,8 +163,7 @@ impl Cluster {
         }
     }
 
-    /// Loses the disk at a host, whose process must have ended. The next one to start there is
-    /// another node.
+    /// Wipes the disk of a stopped host. The host restarts with a new node id.
     pub fn lose_disk(&mut self, host: usize) {
         let at = &mut self.hosts[host];
         debug_assert!(at.process.is_none(), "the node runs");
@@ -179,19 +178,19 @@ impl Cluster {
         self.trace_entry(host, || "its disk is lost".to_owned());
     }
 
-    /// Copies the disk at a host, as it is now.
+    /// Takes a snapshot of a host's disk.
     pub fn copy_disk(&mut self, host: usize) {
         let mut copy = self.hosts[host].disk.clone();
-        // A copy of files has no unsynced tail.
+        // A file-level copy includes the unsynced writes.
         copy.sync(copy.step());
         self.hosts[host].copy = Some(Box::new(copy));
     }
 
-    /// Puts the copied disk back, if there is one; the process must have ended. Returns whether the
-    /// node's store is behind what others know of it (rule I3): it must not serve again.
+    /// Rolls a stopped host's disk back to its snapshot, if there is one. Returns whether peers
+    /// know of a newer state of the store, which then must not serve again (rule I3).
     ///
-    /// Rule I3 does not cover a rollback of commits that no answering peer was told of. Such a
-    /// fault is outside the fault budget, so the disk stays as it is.
+    /// Rule I3 cannot detect a rollback of commits that no reachable peer knows of. Such a fault is
+    /// outside the fault budget, so the disk is left unchanged.
     pub fn restore_disk(&mut self, host: usize) -> bool {
         let claim = self.judge_copy(host);
         let is_behind = matches!(claim, Some(Claim::Behind(_)));
@@ -200,44 +199,45 @@ impl Cluster {
         if is_behind || copy.progress() >= at.disk.progress() {
             at.disk = *copy;
             self.ledger.lost_disk(at.zone);
-            self.trace_entry(host, || "its disk is put back to an earlier state".to_owned());
+            self.trace_entry(host, || "its disk is rolled back".to_owned());
         }
         is_behind
     }
 
-    /// Whether a process that is started on the copy of a disk may serve now (rule I3): the node
-    /// itself does not answer, and nobody who does knows more of it than the copy holds.
+    /// Whether a process started from the disk snapshot may serve now (rule I3): the original node
+    /// is unresponsive, and no reachable peer knows of a newer state.
     pub fn may_copy_serve(&mut self, host: usize) -> bool {
         self.judge_copy(host) == Some(Claim::Free)
     }
 
-    /// The core's verdict on the copy of a disk; `None` if there is no copy, or if the verdict is
-    /// wrong, which is a violation.
+    /// Returns the core's verdict on the disk snapshot, or `None` if there is no snapshot. A wrong
+    /// verdict is recorded as a violation and also returns `None`.
     fn judge_copy(&mut self, host: usize) -> Option<Claim> {
         let judged = self.judge_store(host, self.hosts[host].copy.as_ref()?);
         judged.map_err(|violation| self.record_violation(Err(violation))).ok()
     }
 
-    /// Damages some of the records at a host, whose process must have ended: a few at each of these
-    /// places, in parts per million of the disk, or all from the first place on. Returns how many.
-    pub fn damage(&mut self, host: usize, at_ppm: &[u32], to_end: bool) -> usize {
+    /// Corrupts records on a stopped host, and returns their number. Corrupts one page at each
+    /// offset in `at_ppm` (parts per million of the disk), or with `to_end` everything from the
+    /// lowest offset on.
+    pub fn corrupt(&mut self, host: usize, at_ppm: &[u32], to_end: bool) -> usize {
         let disk = &mut self.hosts[host].disk;
         let keys: Vec<RecordKey> = disk.records().keys().cloned().collect();
         let places = at_ppm.iter().map(|ppm| keys.len() * *ppm as usize / 1_000_000);
-        let mut damaged: Vec<&RecordKey> = if to_end {
+        let mut corrupted: Vec<&RecordKey> = if to_end {
             places.min().and_then(|first| keys.get(first..)).into_iter().flatten().collect()
         } else {
             places.flat_map(|place| keys.iter().skip(place).take(PAGE)).collect()
         };
-        damaged.sort_unstable();
-        damaged.dedup();
-        for key in &damaged {
-            disk.damage(key);
-            self.ledger.damaged(key);
+        corrupted.sort_unstable();
+        corrupted.dedup();
+        for key in &corrupted {
+            disk.corrupt(key);
+            self.ledger.mark_corrupt(key);
         }
-        let count = damaged.len();
+        let count = corrupted.len();
         self.ledger.lost_disk(self.hosts[host].zone);
-        self.trace_entry(host, || "records are damaged".to_owned());
+        self.trace_entry(host, || "records are corrupted".to_owned());
         count
     }
 
@@ -262,7 +262,7 @@ impl Cluster {
         self.hosts[host].clock_ms = ahead_ms;
     }
 
-    /// Gives a host, whose process must have ended, another address.
+    /// Assigns a new address to a stopped host.
     pub fn move_host(&mut self, host: usize) {
         let at = &mut self.hosts[host];
         at.moves += 1;

@@ -14,7 +14,7 @@ use super::{Cluster, FollowUp};
 use crate::host::Reaping;
 
 impl Cluster {
-    /// The newest view that a running node goes by.
+    /// Returns the newest view of any running node.
     pub fn newest_view(&self) -> Option<&Arc<View>> {
         self.memberships().filter_map(Membership::view).max_by_key(|view| view.id())
     }
@@ -24,10 +24,10 @@ impl Cluster {
         self.hosts.iter().filter_map(|host| Some(&host.process.as_ref()?.membership))
     }
 
-    /// Stages a change at a node under this id.
+    /// Stages `command` on `host` as the change `id`.
     ///
     /// # Errors
-    /// The reason why the node does not take it, as an operator is told.
+    /// Fails with the message for the operator if the node is unavailable or rejects the change.
     pub fn stage(&mut self, host: usize, id: u128, command: Command) -> Result<(), String> {
         let accept_loss = self.accepts_losses() && matches!(command, Command::Remove(_));
         self.stage_change(host, id, StagedChange::Change { command, accept_loss, force: true })
@@ -40,7 +40,8 @@ impl Cluster {
         id: u128,
         change: StagedChange,
     ) -> Result<(), String> {
-        let process = self.hosts[host].process.as_ref().filter(|_| self.hosts[host].answers());
+        let process =
+            self.hosts[host].process.as_ref().filter(|_| self.hosts[host].is_responsive());
         let membership = &process.ok_or("the node does not answer")?.membership;
         let view = membership.view().ok_or("the node has no view")?;
         let staged = Staged { id, base: view.layout().number(), change };
@@ -58,20 +59,20 @@ impl Cluster {
         Ok(())
     }
 
-    /// Whether a change is on its way: a running node has it staged, or the newest view carries it
-    /// out.
+    /// Whether the change `id` is staged on a running node or in progress in the newest view.
     pub fn knows_change(&self, id: u128) -> bool {
         let is_staged = |membership: &Membership| membership.staged().any(|staged| staged.id == id);
-        let is_under_way = |view: &Arc<View>| {
+        let is_in_progress = |view: &Arc<View>| {
             view.next().is_some() && view.change().commands.iter().any(|staged| staged.id == id)
         };
-        self.newest_view().is_some_and(is_under_way) || self.memberships().any(is_staged)
+        self.newest_view().is_some_and(is_in_progress) || self.memberships().any(is_staged)
     }
 
-    /// Has a node reap, with cancelled additions up to this one. Returns whether it began.
+    /// Starts garbage collection on `host`, including cancelled additions up to `bound`. Returns
+    /// whether it started.
     pub fn reap(&mut self, host: usize, bound: Option<AddId>) -> bool {
         let me = self.hosts[host].id();
-        if !self.hosts[host].answers() {
+        if !self.hosts[host].is_responsive() {
             return false;
         }
         let Some(process) = &mut self.hosts[host].process else { return false };
@@ -85,7 +86,7 @@ impl Cluster {
         true
     }
 
-    /// Whether a node has a run of reap rounds under way.
+    /// Whether garbage collection is in progress on `host`.
     pub fn reaps(&self, host: usize) -> bool {
         self.hosts[host].process.as_ref().is_some_and(|process| process.reaping.is_some())
     }

@@ -2,7 +2,7 @@
 
 use cartwheel_protocol::{
     id::NodeId,
-    membership::{Evidence, MemberInput, Sighting},
+    membership::{Evidence, LastSeenIncarnation, MemberInput},
 };
 
 use super::{Cluster, FollowUp, Purpose};
@@ -11,15 +11,15 @@ use crate::{
     settings::Span,
 };
 
-/// The pause before a node is dialled again that did not answer.
+/// The backoff after a failed connection attempt.
 const REDIAL_US: Span = Span::new(100_000, 400_000);
-/// The pause before seeds are asked again of which one did not answer.
-const ASK_AGAIN_US: u64 = 500_000;
-/// The pause before all seeds are asked again.
-const ASK_ALL_AGAIN_US: u64 = 30_000_000;
+/// The interval between seed queries while any seed is unreachable.
+const SEED_RETRY_US: u64 = 500_000;
+/// The interval between seed queries while all seeds are reachable.
+const SEED_REFRESH_US: u64 = 30_000_000;
 
 impl Cluster {
-    /// Dials the contacts of a node to which it is not connected.
+    /// Dials every contact that the node is not connected to.
     pub(super) fn dial_contacts(&mut self, host: usize) {
         let Some(process) = &mut self.hosts[host].process else { return };
         let run = process.run;
@@ -34,7 +34,7 @@ impl Cluster {
         }
     }
 
-    /// Connects a node to another one, if that answers where it is dialled.
+    /// Tries to connect to `node` at its known address, and schedules a retry on failure.
     pub(super) fn dial(&mut self, of: Run, node: NodeId) {
         let from = of.host;
         let Some(process) = self.process_of(of) else { return };
@@ -43,30 +43,30 @@ impl Cluster {
             return;
         };
         let listens = self.hosts.iter().position(|host| host.member.address == address);
-        let answers = listens.filter(|to| {
+        let reachable = listens.filter(|to| {
             let is_linked = !self.is_cut(from, *to) && !self.is_cut(*to, from);
-            is_linked && self.hosts[*to].answers() && self.hosts[*to].id() == node
+            is_linked && self.hosts[*to].is_responsive() && self.hosts[*to].id() == node
         });
-        let is_connected = answers.is_some_and(|to| self.handshake(from, to));
+        let is_connected = reachable.is_some_and(|to| self.handshake(from, to));
         if !is_connected && self.hosts[from].is_run(of) {
             let pause = REDIAL_US.draw(&mut self.random(Purpose::Connection, from as u64));
             self.events.add(self.now_us + pause, Event::Dial { of, node });
         }
     }
 
-    /// The handshake: the node that is dialled takes the other's run, and the other makes sure that
-    /// it talks to the newest one (rule I3).
+    /// Runs the handshake, in which each side checks that the other's incarnation is not outdated
+    /// (rule I3). Returns whether the connection is established.
     fn handshake(&mut self, from: usize, to: usize) -> bool {
-        let dialer = self.sighting(from);
+        let dialer = self.announcement(from);
         let rules = self.settings.core.rules;
-        let past = self.hosts[from].disk.past.as_far_as(dialer.run.commits);
+        let past = self.hosts[from].disk.past.with_commits(dialer.run.commits);
         let taken = self.hosts[to].disk.known.take(dialer.node, &dialer.address, &past, rules);
         if let Err(newer) = taken {
             self.displaced(from, &newer);
             return false;
         }
-        self.hosts[to].disk.note_told(&dialer);
-        let listener = self.sighting(to);
+        self.hosts[to].disk.record_progress(&dialer);
+        let listener = self.announcement(to);
         if self.hosts[from].disk.known.is_outdated(listener.node, &listener.run) {
             return false;
         }
@@ -79,8 +79,8 @@ impl Cluster {
         true
     }
 
-    /// A node learns who has dialled it, and dials back.
-    fn greeted(&mut self, host: usize, dialer: Sighting) {
+    /// Handles an incoming connection: records the dialer, and dials back if necessary.
+    fn greeted(&mut self, host: usize, dialer: LastSeenIncarnation) {
         let Some(process) = &mut self.hosts[host].process else { return };
         let is_waiting = process.membership.view().is_none();
         let node = dialer.node;
@@ -94,15 +94,16 @@ impl Cluster {
         }
     }
 
-    /// What a running node tells of itself.
-    pub(super) fn sighting(&self, host: usize) -> Sighting {
+    /// Returns the id, incarnation and address that a running node announces.
+    pub(super) fn announcement(&self, host: usize) -> LastSeenIncarnation {
         let at = &self.hosts[host];
         let mut run = at.disk.past.last();
         run.commits = run.commits.max(at.disk.commits);
-        Sighting { node: at.id(), run, address: at.member.address.clone() }
+        LastSeenIncarnation { node: at.id(), run, address: at.member.address.clone() }
     }
 
-    /// Takes note of how far this store and the other nodes are.
+    /// Persists the peer incarnations learned by gossip, and reports the store's commit count to
+    /// membership.
     pub(super) fn note_runs(&mut self, host: usize) {
         let at = &mut self.hosts[host];
         let Some(process) = &at.process else { return };
@@ -110,20 +111,20 @@ impl Cluster {
         let rows = process.membership.rows();
         for row in rows.filter(|row| row.node != me && row.run.start > 0) {
             let address = row.label.address.clone();
-            let sighting = Sighting { node: row.node, run: row.run, address };
-            at.disk.note_told(&sighting);
-            at.disk.known.learn(sighting);
+            let last_seen = LastSeenIncarnation { node: row.node, run: row.run, address };
+            at.disk.record_progress(&last_seen);
+            at.disk.known.learn(last_seen);
         }
         let commits = MemberInput::Commits(at.disk.commits);
         self.step_member(host, commits);
     }
 
-    /// A node notices that a connection has come or gone.
+    /// Notifies a node that a connection has opened or closed.
     pub(super) fn connection(&mut self, of: Run, evidence: Evidence) {
         let Some(process) = self.process_of(of) else { return };
         let must_dial = match evidence {
             Evidence::Closed(node) => process.contacts.closed(node),
-            Evidence::Opened(_) | Evidence::Answered(_) | Evidence::Silent(_) => false,
+            Evidence::Opened(_) | Evidence::Responded(_) | Evidence::Silent(_) => false,
         };
         if must_dial {
             self.dial_contacts(of.host);
@@ -131,20 +132,23 @@ impl Cluster {
         self.step_member(of.host, MemberInput::Evidence(evidence));
     }
 
-    /// A node asks who answers at the seeds' addresses.
+    /// Discovers the nodes at the seed addresses, and schedules the next query.
     pub(super) fn ask_seeds(&mut self, of: Run) {
         let host = of.host;
         if !self.hosts[host].is_run(of) {
             return;
         }
-        let mut again_us = ASK_ALL_AGAIN_US;
+        let mut again_us = SEED_REFRESH_US;
         let seeds = [&self.seeds[..], &self.hosts[host].seeds].concat();
         for seed in seeds.into_iter().filter(|seed| *seed != host) {
-            if !self.hosts[seed].answers() || self.is_cut(host, seed) || self.is_cut(seed, host) {
-                again_us = ASK_AGAIN_US;
+            if !self.hosts[seed].is_responsive()
+                || self.is_cut(host, seed)
+                || self.is_cut(seed, host)
+            {
+                again_us = SEED_RETRY_US;
                 continue;
             }
-            let met = self.sighting(seed);
+            let met = self.announcement(seed);
             let node = met.node;
             let Some(process) = &mut self.hosts[host].process else { return };
             let must_dial = process.contacts.seed(node, met.address.clone());

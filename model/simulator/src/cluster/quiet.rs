@@ -9,21 +9,21 @@ use super::Cluster;
 use crate::host::{Host, Process};
 
 impl Cluster {
-    /// The reasons why the cluster is not quiet, in sentences: a change is under way, a node does
-    /// not run or reaps, somebody owes a copy, a damaged record is not repaired, trees differ.
+    /// Returns the reasons why the cluster is not quiet, such as a membership change or reap in
+    /// progress, a stopped node, a pending handoff, a corrupt record, or differing Merkle trees.
     pub fn unsettled(&self) -> Vec<String> {
         let Some(view) = self.newest_view().cloned() else {
             return vec!["no node has a view".to_owned()];
         };
         let mut why = Vec::new();
         if view.next().is_some() {
-            why.push(format!("the change to {} is under way", view.id()));
+            why.push(format!("the change to {} is in progress", view.id()));
         }
         let draining = view.layout().draining().iter();
-        why.extend(draining.map(|member| format!("{} drains", member.name)));
+        why.extend(draining.map(|member| format!("{} is draining", member.name)));
         for member in view.layout().members() {
-            if self.host_of(member.id).is_none_or(|host| !self.hosts[host].answers()) {
-                why.push(format!("{} does not run", member.name));
+            if self.host_of(member.id).is_none_or(|host| !self.hosts[host].is_responsive()) {
+                why.push(format!("{} is not running", member.name));
             }
         }
         for host in &self.hosts {
@@ -37,13 +37,12 @@ impl Cluster {
         why
     }
 
-    /// What each node is about, one line a node: its view, the changes that it has staged with what
-    /// becomes of them, and whom it suspects.
+    /// Returns one status line per node: its view, staged changes, connections and suspected peers.
     pub fn describe(&self) -> Vec<String> {
         self.hosts.iter().map(describe).collect()
     }
 
-    /// The first tree in which two owners differ.
+    /// Describes the first Merkle tree that differs between two owners.
     fn differing_trees(&self, view: &View) -> Option<String> {
         let mut roots: BTreeMap<TreeId, (NodeId, Sum)> = BTreeMap::new();
         for host in &self.hosts {
@@ -82,12 +81,12 @@ fn describe(host: &Host) -> String {
     let suspected = nodes(&mut membership.suspected().into_iter());
     let staged = staged.join("; ");
     format!(
-        "{name} ({id}) goes by {view}, staged [{staged}], connected to [{connected}], suspects \
+        "{name} ({id}) is in {view}, staged [{staged}], connected to [{connected}], suspects \
          [{suspected}]"
     )
 }
 
-/// The first reason why a running node is not settled.
+/// Returns the first reason why a running node is not quiet.
 fn is_unsettled(host: &Host, process: &Process, newest: &View) -> Option<String> {
     let name = &host.member.name;
     let replicas = || process.shards.iter().map(|shard| &shard.replica);
@@ -96,36 +95,37 @@ fn is_unsettled(host: &Host, process: &Process, newest: &View) -> Option<String>
     if process.membership.staged().next().is_some() {
         Some(format!("{name} has a staged change"))
     } else if is_listed && view != Some(newest.id()) {
-        Some(format!("{name} does not go by {}", newest.id()))
+        Some(format!("{name} has not adopted {}", newest.id()))
     } else if !is_listed {
-        Some(format!("{name} is no member, and runs"))
+        Some(format!("{name} is running but is not a member"))
     } else if host.disk.saved().is_some_and(|saved| saved.accepted.is_some()) {
-        Some(format!("{name} has voted and sees no outcome"))
+        Some(format!("{name} has an undecided vote"))
     } else if process.reaping.is_some() {
-        Some(format!("{name} reaps"))
+        Some(format!("{name} is reaping"))
     } else if replicas().any(|replica| replica.pending() > 0) {
-        Some(format!("{name} has requests under way"))
+        Some(format!("{name} has pending requests"))
     } else if replicas().any(|replica| replica.catching_up() > 0) {
-        Some(format!("{name} catches up"))
-    } else if replicas().any(|replica| replica.unrepaired() > 0 || replica.is_looking_for_damage())
+        Some(format!("{name} is catching up"))
+    } else if replicas()
+        .any(|replica| replica.unrepaired() > 0 || replica.is_scanning_for_corruption())
     {
-        Some(format!("{name} has damaged records, or looks for them"))
+        Some(format!("{name} has corrupt records or is scanning for them"))
     } else if replicas().any(|replica| replica.trees_left() > 0) {
-        Some(format!("{name} builds its trees"))
+        Some(format!("{name} is building its Merkle trees"))
     } else {
         let owns = |key: &RecordKey| {
             let n = newest.bucket(&key.key.bucket).map_or(0, |bucket| bucket.n);
             newest.owns(host.id(), key.partition, n)
         };
         let is_left = |key: &RecordKey, stored: &Stored| match stored {
-            // An owner owes nobody, whatever its record says of an earlier view (rule H1).
+            // An owner has nothing to hand off, even with hint targets from an old view (rule H1).
             Stored::Found(_) => !owns(key),
-            Stored::Damaged => true,
+            Stored::Corrupt => true,
             Stored::Absent => false,
         };
-        let owed = host.disk.records().iter().find(|(key, stored)| is_left(key, stored));
-        owed.map(|(key, stored)| {
-            format!("{name} has to hand over or recover {}: {stored}", key.key)
+        let leftover = host.disk.records().iter().find(|(key, stored)| is_left(key, stored));
+        leftover.map(|(key, stored)| {
+            format!("{name} must still hand off or repair {}: {stored}", key.key)
         })
     }
 }

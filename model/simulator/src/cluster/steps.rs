@@ -2,25 +2,25 @@
 
 use cartwheel_properties::claims::check_member_effect;
 use cartwheel_protocol::{
-    Effect, Fact, Input, ReapEnd,
-    membership::{Evidence, MemberEffect, MemberInput, Sighting},
+    Effect, Input, ReapEnd, Report,
+    membership::{Evidence, LastSeenIncarnation, MemberEffect, MemberInput},
     record::Stored,
     request::Response,
 };
 
 use super::{
-    Answer, Cluster, FollowUp, Purpose,
+    Cluster, FollowUp, Purpose, RequestOutcome,
     adversary::{RELEASE_AT_REAP, RELEASE_AT_VIEW},
     scripted::{NodeEffect, Part},
 };
 use crate::{
     disk::ShardDisk,
     event::{Envelope, Event, Run},
-    host::{Barrier, Reaping},
+    host::{PendingSync, Reaping},
 };
 
 impl Cluster {
-    /// Lets a shard take an input, and executes what follows.
+    /// Passes an input to a shard, executes its effects and runs the checks.
     pub(super) fn step_shard(&mut self, host: usize, shard: u16, input: Input) {
         let cause = self.watched.is_some().then(|| input.to_string());
         self.note_input(host, shard, &input);
@@ -78,9 +78,9 @@ impl Cluster {
                 }
                 self.send(host, to, Envelope::Shard(Box::new(message)));
             }
-            Effect::Sync(ticket) => {
+            Effect::Sync(token) => {
                 if let Some(process) = &mut self.hosts[host].process {
-                    process.barriers.push_back((step, Barrier::Shard(shard, ticket)));
+                    process.pending_syncs.push_back((step, PendingSync::Shard(shard, token)));
                 }
             }
             Effect::SetTimer { timer, after_ms, yields: _ } => {
@@ -96,7 +96,7 @@ impl Cluster {
                     process.shards[usize::from(shard)].timers.remove(&timer);
                 }
             }
-            Effect::Report(fact) => self.report(host, shard, fact),
+            Effect::Report(report) => self.report(host, shard, report),
         }
     }
 
@@ -112,39 +112,39 @@ impl Cluster {
         {
             self.record_violation(self.check_strict_quorum(host, &write));
         }
-        self.answer(host, number, Answer::Response(response));
+        self.respond(host, number, RequestOutcome::Response(response));
     }
 
-    /// Hands a shard's fact to membership, as far as that is interested.
-    pub(super) fn report(&mut self, host: usize, shard: u16, fact: Fact) {
-        self.trace_fact(host, shard, &fact);
-        if let Fact::CaughtUp(view) = fact {
+    /// Checks a shard's report, and forwards it to membership if relevant.
+    pub(super) fn report(&mut self, host: usize, shard: u16, report: Report) {
+        self.trace_report(host, shard, &report);
+        if let Report::CaughtUp(view) = report {
             self.shard_caught_up(host, shard, view);
             self.record_violation(self.check_caught_up(host, shard));
         }
-        let input = match fact {
-            Fact::Answered(node) => MemberInput::Evidence(Evidence::Answered(node)),
-            Fact::Silent(node) => MemberInput::Evidence(Evidence::Silent(node)),
-            Fact::ReapEnded { end, rounds, .. } => {
+        let input = match report {
+            Report::Responded(node) => MemberInput::Evidence(Evidence::Responded(node)),
+            Report::Silent(node) => MemberInput::Evidence(Evidence::Silent(node)),
+            Report::ReapEnded { end, rounds, .. } => {
                 return self.reaped(host, shard, end, rounds.into());
             }
-            Fact::Reaped(_) => {
+            Report::Reaped(_) => {
                 self.release_withheld(host, RELEASE_AT_REAP);
                 return self.check_reaped(host);
             }
-            Fact::Compared { .. } | Fact::Judged { .. } => return,
-            Fact::Newer(_)
-            | Fact::Adopted(_)
-            | Fact::CaughtUp(_)
-            | Fact::Drained(_)
-            | Fact::ComparedAll(_)
-            | Fact::Damaged(_)
-            | Fact::Reap { .. } => MemberInput::Report { shard, fact },
+            Report::Compared { .. } | Report::Judged { .. } => return,
+            Report::Newer(_)
+            | Report::Adopted(_)
+            | Report::CaughtUp(_)
+            | Report::Drained(_)
+            | Report::ComparedAll(_)
+            | Report::Corrupt(_)
+            | Report::Reap { .. } => MemberInput::Report { shard, report },
         };
         self.follow_ups.push_back(FollowUp::Member(host, input));
     }
 
-    /// Goes on with a run of reap rounds at the next shard.
+    /// Handles the end of a shard's garbage collection, and starts the next shard's on success.
     fn reaped(&mut self, host: usize, shard: u16, end: ReapEnd, rounds: u64) {
         let Some(process) = &mut self.hosts[host].process else { return };
         process.rounds += rounds;
@@ -156,11 +156,11 @@ impl Cluster {
         }
     }
 
-    /// Lets a node's membership take an input, and executes what follows.
+    /// Passes an input to a node's membership, executes its effects and runs the checks.
     pub(super) fn step_member(&mut self, host: usize, input: MemberInput) {
-        // An operator may stage that a node is forgotten although it has not drained.
-        let is_told = matches!(input, MemberInput::Message { .. } | MemberInput::Stage(_));
-        let may_claim_drained = !is_told && !self.hosts[host].stages_own_forget();
+        // An operator may stage `Forget` for a node that has not drained; that is no false claim.
+        let is_external = matches!(input, MemberInput::Message { .. } | MemberInput::Stage(_));
+        let may_claim_drained = !is_external && !self.hosts[host].stages_own_forget();
         let evidence = if let MemberInput::Evidence(seen) = input { Some(seen) } else { None };
         self.note_accepted(host, &input);
         let Some(process) = &mut self.hosts[host].process else { return };
@@ -203,7 +203,7 @@ impl Cluster {
             MemberEffect::Send { to, message } => {
                 self.send(host, to, Envelope::Member(Box::new(message)));
             }
-            MemberEffect::Save { saved, ticket } => {
+            MemberEffect::Save { saved, token } => {
                 if self.checks_claims() {
                     self.check_save(host, &saved);
                 }
@@ -212,7 +212,7 @@ impl Cluster {
                 let Some(process) = &mut at.process else { return };
                 let step = at.disk.begin_step();
                 at.disk.save(saved);
-                process.barriers.push_back((step, Barrier::Member(ticket)));
+                process.pending_syncs.push_back((step, PendingSync::Member(token)));
             }
             MemberEffect::View(view) => {
                 self.check_view(host, &view);
@@ -224,9 +224,10 @@ impl Cluster {
             }
             MemberEffect::Addresses => self.dial_contacts(host),
             MemberEffect::Displaced(newer) => self.displaced(host, &newer),
-            MemberEffect::Disagrees { node, era } => {
+            MemberEffect::Disagrees { node, epoch } => {
                 let name = &self.hosts[host].member.name;
-                self.mishaps.push(format!("{name} and {node} have two layouts in {era:?}"));
+                self.unexpected_errors
+                    .push(format!("{name} and {node} have two layouts in {epoch:?}"));
             }
             MemberEffect::SetTimer { timer, after_ms } => {
                 let set = self.events.next_number();
@@ -258,18 +259,18 @@ impl Cluster {
         self.follow_ups.extend(inputs);
     }
 
-    /// Ends a process of whose node others know a newer run.
-    pub(super) fn displaced(&mut self, host: usize, newer: &Sighting) {
+    /// Stops a process because a peer has seen a newer incarnation of its node.
+    pub(super) fn displaced(&mut self, host: usize, newer: &LastSeenIncarnation) {
         let name = self.hosts[host].member.name.clone();
-        self.mishaps.push(format!("{name} ended: others know {newer}"));
+        self.unexpected_errors.push(format!("{name} exited: a peer has seen {newer}"));
         self.crash(host);
     }
 
-    /// Begins a sync if something waits for one and none is under way.
+    /// Starts an fsync if writes or sync tokens are pending and none is in progress.
     pub(super) fn maybe_sync(&mut self, host: usize) {
         let at = &mut self.hosts[host];
         let Some(process) = &mut at.process else { return };
-        if process.is_syncing || (process.barriers.is_empty() && !at.disk.has_tail()) {
+        if process.is_syncing || (process.pending_syncs.is_empty() && !at.disk.has_tail()) {
             return;
         }
         process.is_syncing = true;
@@ -278,12 +279,12 @@ impl Cluster {
         let speed = self.settings.disk;
         let mut rng = self.random(Purpose::Sync, host as u64);
         let is_slow = rng.below(1_000_000) < speed.slow_ppm;
-        let takes = if is_slow { speed.slow_us } else { speed.sync_us };
-        let at_us = self.now_us + takes.draw(&mut rng);
+        let latency = if is_slow { speed.slow_us } else { speed.sync_us };
+        let at_us = self.now_us + latency.draw(&mut rng);
         self.events.add(at_us, Event::Synced { of, step });
     }
 
-    /// Hands back the tickets of all steps that are on disk now.
+    /// Completes an fsync, and delivers the sync tokens of all steps up to `step`.
     pub(super) fn synced(&mut self, of: Run, step: u64) {
         let at = &mut self.hosts[of.host];
         if at.is_hung {
@@ -293,13 +294,13 @@ impl Cluster {
         process.is_syncing = false;
         at.disk.sync(step);
         self.rounds.synced(of, step);
-        while process.barriers.front().is_some_and(|(of_step, _)| *of_step <= step) {
-            let Some((_, barrier)) = process.barriers.pop_front() else { break };
-            self.follow_ups.push_back(match barrier {
-                Barrier::Shard(shard, ticket) => {
-                    FollowUp::Shard(of.host, shard, Input::Synced(ticket))
+        while process.pending_syncs.front().is_some_and(|(of_step, _)| *of_step <= step) {
+            let Some((_, pending_sync)) = process.pending_syncs.pop_front() else { break };
+            self.follow_ups.push_back(match pending_sync {
+                PendingSync::Shard(shard, token) => {
+                    FollowUp::Shard(of.host, shard, Input::Synced(token))
                 }
-                Barrier::Member(ticket) => FollowUp::Member(of.host, MemberInput::Synced(ticket)),
+                PendingSync::Member(token) => FollowUp::Member(of.host, MemberInput::Synced(token)),
             });
         }
         self.trace_entry(of.host, || "its disk has synced".to_owned());

@@ -1,10 +1,10 @@
-//! Random walks: whatever is lost, late, cut off or crashes, one number means one view, no node
-//! goes back to an older one, and in the end every staged change is settled.
+//! Random walks of membership: despite message loss, delays, partitions and crashes, members agree
+//! on views, views never regress, and every staged change is eventually settled.
 
 use std::cell::Cell;
 
 use cartwheel_protocol::{
-    Fact,
+    Report,
     id::{AddId, NodeId},
     key::Partition,
     layout::Command,
@@ -18,7 +18,7 @@ use cartwheel_simulator::scripted::{
     requests::key,
 };
 
-/// A walk of some seconds with faults of every kind, then peace.
+/// Injects random faults and changes for a few seconds, then heals the cluster.
 pub(crate) fn walk(seed: u64, rules: Rules) -> Result<(), String> {
     let members = 3 + seed % 3;
     let mut cluster = Members::new(seed, rules, members, bucket(2, 2));
@@ -64,7 +64,7 @@ fn disturb(cluster: &mut Members, members: u64, changes: &mut u128) {
 }
 
 #[test]
-fn one_number_means_one_view() {
+fn members_agree_on_views() {
     with_seeds(seeds(300), walk);
 }
 
@@ -89,8 +89,8 @@ fn a_change_finishes_when_owners_have_seen_it() {
     with_seeds(seeds(60), walk_read_one);
 }
 
-/// A joiner that is slow and one that dies: the change is amended while it is under way. Returns
-/// whether it was, because with some seeds the two joins are in two changes.
+/// Joins two nodes, of which one never catches up, and withdraws that join mid-change. Returns
+/// whether the change was amended; with some seeds the joins end up in separate changes.
 pub(crate) fn walk_amended(seed: u64, rules: Rules) -> Result<bool, String> {
     let mut cluster = Members::new(seed, rules, 3, bucket(2, 2));
     cluster.set_network(ROUGH);
@@ -111,7 +111,7 @@ pub(crate) fn walk_amended(seed: u64, rules: Rules) -> Result<bool, String> {
 }
 
 #[test]
-fn an_amended_change_is_caught_up_with_anew() {
+fn amendment_restarts_catch_up() {
     let seeds = seeds(60);
     let amended = Cell::new(0);
     with_seeds(seeds.clone(), |seed, rules| {
@@ -123,8 +123,8 @@ fn an_amended_change_is_caught_up_with_anew() {
     assert!(amended > 0 || all < 60, "none of {all} walks had a change to amend");
 }
 
-/// A walk in which views are raised at random moments while decrees run and nodes crash.
-fn walk_raised(seed: u64, rules: Rules) -> Result<(), String> {
+/// Bumps views at random times, concurrently with decrees and crashes.
+fn walk_bumped(seed: u64, rules: Rules) -> Result<(), String> {
     let members = 3 + seed % 3;
     let mut cluster = Members::new(seed, rules, members, bucket(2, 2));
     cluster.set_network(network(20, 10, 20 << (seed % 4)));
@@ -133,7 +133,7 @@ fn walk_raised(seed: u64, rules: Rules) -> Result<(), String> {
         cluster.run(10 + seed % 5 * 20)?;
         for node in 1..=members {
             if cluster.random.chance(0.3) {
-                find_damage(&mut cluster, node);
+                report_corruption(&mut cluster, node);
             }
         }
         if cluster.random.chance(0.5) {
@@ -144,12 +144,12 @@ fn walk_raised(seed: u64, rules: Rules) -> Result<(), String> {
 }
 
 #[test]
-fn one_decree_has_one_outcome_however_often_its_view_is_raised() {
-    with_seeds(seeds(300), walk_raised);
+fn members_agree_despite_view_bumps() {
+    with_seeds(seeds(300), walk_bumped);
 }
 
-/// A walk in which rounds begin and views are raised at random moments while decrees run and nodes
-/// crash. Returns the number of rounds for which all nodes were fit.
+/// Starts reap rounds and bumps views at random times, concurrently with decrees and crashes.
+/// Returns the number of rounds in which all nodes were fit.
 pub(crate) fn walk_reaped(seed: u64, rules: Rules) -> Result<u64, String> {
     let members = 3 + seed % 3;
     let mut cluster = Members::new(seed, rules, members, bucket(2, 2));
@@ -159,10 +159,10 @@ pub(crate) fn walk_reaped(seed: u64, rules: Rules) -> Result<u64, String> {
         cluster.run(20 + seed % 5 * 20)?;
         for node in 1..=members {
             if cluster.random.chance(0.2) {
-                want_round(&mut cluster, node);
+                request_reap_round(&mut cluster, node);
             }
             if cluster.random.chance(0.03) {
-                find_damage(&mut cluster, node);
+                report_corruption(&mut cluster, node);
             }
         }
         if cluster.random.chance(0.3) {
@@ -174,7 +174,7 @@ pub(crate) fn walk_reaped(seed: u64, rules: Rules) -> Result<u64, String> {
 }
 
 #[test]
-fn no_view_forgets_a_round_that_everybody_was_fit_for() {
+fn no_view_forgets_a_completed_reap_round() {
     let completed = Cell::new(0);
     with_seeds(seeds(300), |seed, rules| {
         completed.set(completed.get() + walk_reaped(seed, rules)?);
@@ -183,8 +183,8 @@ fn no_view_forgets_a_round_that_everybody_was_fit_for() {
     assert!(completed.get() > 0, "rounds are completed");
 }
 
-/// Rival proposers: all members stage a change at once, and restart or raise the view while they
-/// vote. The other walks come to such a race with one seed in hundreds.
+/// Competing proposers: all members stage changes concurrently, and restart or bump the view while
+/// they vote. The other walks hit this race with only one seed in hundreds.
 pub(crate) fn walk_rivals(seed: u64, rules: Rules) -> Result<(), String> {
     let mut cluster = Members::new(seed, rules, 3, bucket(2, 2));
     cluster.set_network(network(20, 10, 20 << (seed % 3)));
@@ -202,7 +202,7 @@ pub(crate) fn walk_rivals(seed: u64, rules: Rules) -> Result<(), String> {
                     cluster.crash(node);
                     cluster.start(node);
                 }
-                1 => find_damage(&mut cluster, node),
+                1 => report_corruption(&mut cluster, node),
                 2 => cluster.cut(&[node]),
                 _ => {}
             }
@@ -212,27 +212,27 @@ pub(crate) fn walk_rivals(seed: u64, rules: Rules) -> Result<(), String> {
 }
 
 #[test]
-fn rival_proposers_come_to_one_outcome() {
+fn competing_proposers_agree() {
     with_seeds(seeds(300), walk_rivals);
 }
 
-/// Has a shard of the node report damage.
-fn find_damage(cluster: &mut Members, node: u64) {
+/// Makes a node's shard report a corrupt record, which requests a view bump.
+fn report_corruption(cluster: &mut Members, node: u64) {
     let Some(view) = cluster.view_id(node) else { return };
-    cluster.report(node, Fact::Damaged(view));
+    cluster.report(node, Report::Corrupt(view));
 }
 
-/// Has a shard of the node ask for a round. Its key does not matter.
-fn want_round(cluster: &mut Members, node: u64) {
+/// Makes a node's shard request a reap round for an arbitrary key.
+fn request_reap_round(cluster: &mut Members, node: u64) {
     let Some(view) = cluster.view_id(node) else { return };
     let item = Reapable { key: key("default", "k"), digest: Digest(1), scope: ReapScope::Whole };
     let page = ReapPage { partition: Partition(0), items: [item].into() }.into();
     let floor = Some(AddId(cluster.random.below(1_000).into()));
-    cluster.report(node, Fact::Reap { view, page, floor });
+    cluster.report(node, Report::Reap { view, page, floor });
 }
 
-/// The usual number of seeds, or the number in the variable `MEMBERSHIP_SEEDS`.
-fn seeds(usual: u64) -> std::ops::Range<u64> {
+/// Returns the seeds to run: `default` of them, unless `MEMBERSHIP_SEEDS` sets the number.
+fn seeds(default: u64) -> std::ops::Range<u64> {
     let asked = std::env::var("MEMBERSHIP_SEEDS").ok();
-    0..asked.map_or(usual, |asked| asked.parse().expect("MEMBERSHIP_SEEDS is a number"))
+    0..asked.map_or(default, |asked| asked.parse().expect("MEMBERSHIP_SEEDS is a number"))
 }

@@ -1,11 +1,11 @@
-//! Anti-entropy alone makes owners equal: they take writes apart, lose messages and crash, and then
-//! only compare their trees. No fallback is asked, no hint is handed over and nothing is read. Once
-//! the owners are equal, an exchange is two messages without an object.
+//! Tests that anti-entropy alone makes replicas converge. Owners diverge through lost messages and
+//! crashes, and then only compare Merkle trees, without hinted handoff or read repair. Once they
+//! have converged, an exchange takes two messages and transfers no object.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use cartwheel_protocol::{
-    Compared, Config, Effect, Fact, Timer,
+    Compared, Config, Effect, Report, Timer,
     id::{AddId, NodeId},
     object::{Addition, Object},
     record::Stored,
@@ -29,14 +29,14 @@ const NODES: u64 = 4;
 /// Keys in each of the two buckets.
 const KEYS: u8 = 6;
 
-/// One event at an owner, before the owners are to become equal.
+/// A random event in the phase in which the owners diverge.
 #[derive(Clone, Debug)]
 enum Event {
     Put {
         at: u64,
         key: u8,
     },
-    /// One addition to a cart, and one cancellation.
+    /// A cart change with two additions and one cancellation.
     Change {
         at: u64,
         key: u8,
@@ -45,7 +45,7 @@ enum Event {
     Deliver(Index),
     Drop(Index),
     Sync(u64),
-    /// [`Timer::Trees`] scans a page, and [`Timer::AntiEntropy`] goes on with an exchange.
+    /// [`Timer::Trees`] scans a page, and [`Timer::AntiEntropy`] advances an exchange.
     Fire {
         at: u64,
         timer: Timer,
@@ -99,12 +99,12 @@ struct Round {
 
 struct Owners {
     cluster: Replicas,
-    /// The last add_id or put_id that was given out.
+    /// The last allocated `add_id` or `put_id`.
     last_id: u128,
 }
 
 impl Owners {
-    /// Starts the cluster with a changed configuration.
+    /// Starts the cluster, applying `change` to the default configuration.
     fn new(change: impl FnOnce(Config) -> Config) -> Self {
         let setup = Setup { nodes: NODES, ..Setup::default() };
         let config = change(Config { anti_entropy_every_ms: 5, ..setup.config.clone() });
@@ -119,7 +119,7 @@ impl Owners {
             }
             Event::Change { at, key, cancel } => {
                 self.last_id += 1;
-                // The first addition repeats the one before, or is new if that was a put.
+                // The first addition is a retry of the previous write, unless that was a put.
                 let milk = |id| Addition { add_id: AddId(id), sku: "milk".into(), quantity: 1 };
                 let add = [milk(self.last_id - 1), milk(self.last_id)].into();
                 let cancel = [AddId(u128::from(*cancel))].into();
@@ -149,7 +149,7 @@ impl Owners {
         }
     }
 
-    /// Names the action that an event is now; `None` if it would do nothing.
+    /// Describes an event in the current state; `None` if it would have no effect.
     fn name(&self, event: &Event) -> Option<String> {
         let is_up = |at| self.cluster.is_up(NodeId(at));
         let flight = |which| Some(&self.cluster.net[self.choose_flight(which)?]);
@@ -173,19 +173,19 @@ impl Owners {
         }
     }
 
-    /// Plays events, and returns a line for each action, up to the one at which a node panics.
-    fn story(mut self, events: &[Event]) -> String {
-        let mut story = Vec::new();
+    /// Replays `events` and returns one line per action, stopping if a node panics.
+    fn transcript(mut self, events: &[Event]) -> String {
+        let mut transcript = Vec::new();
         for event in events {
-            story.extend(self.name(event));
+            transcript.extend(self.name(event));
             if catch_unwind(AssertUnwindSafe(|| self.apply(event))).is_err() {
                 break;
             }
         }
-        story.join("\n")
+        transcript.join("\n")
     }
 
-    /// Sends a write that one copy is enough for, unless the node is down.
+    /// Sends a write with W = 1, unless the node is down.
     fn write(&mut self, at: u64, bucket: &str, number: u8, operation: Operation) {
         if self.cluster.is_up(NodeId(at)) {
             let write = sloppy(key(bucket, [b'a' + number]), operation);
@@ -206,7 +206,7 @@ impl Owners {
         self.cluster.timers(NodeId(at)).any(|set| set == timer)
     }
 
-    /// Starts every node that is down, loses what is in flight, and completes all trees.
+    /// Restarts stopped nodes, drops in-flight messages, and finishes building all Merkle trees.
     fn heal(&mut self) {
         for at in 1..=NODES {
             self.apply(&Event::Restart(at));
@@ -234,7 +234,7 @@ impl Owners {
                 effects.extend(self.cluster.run_until_idle());
                 for NodeEffect { effect, .. } in &effects {
                     round.messages += usize::from(matches!(effect, Effect::Send { .. }));
-                    if let Effect::Report(Fact::Compared { outcome, .. }) = effect {
+                    if let Effect::Report(Report::Compared { outcome, .. }) = effect {
                         round.outcomes.push(*outcome);
                         ended += 1;
                     }
@@ -244,10 +244,10 @@ impl Owners {
         round
     }
 
-    /// Checks that the owners become equal, and that equal owners exchange nothing but roots.
+    /// Checks that the owners converge, and then exchange only Merkle roots.
     fn check_convergence(&mut self) -> TestCaseResult {
         self.heal();
-        // One round brings the keys of one owner to all. The first may only end what was under way.
+        // A round spreads each owner's keys, but the first may only finish pending exchanges.
         for _ in 0..3 {
             self.compare_all();
         }
@@ -277,7 +277,7 @@ impl Owners {
         match self.stored(at, bucket, number) {
             Stored::Absent => Object::new(),
             Stored::Found(record) => record.object,
-            Stored::Damaged => panic!("nothing damages records here"),
+            Stored::Corrupt => panic!("this test corrupts no records"),
         }
     }
 
@@ -287,7 +287,7 @@ impl Owners {
     }
 }
 
-/// Searches for events after which the owners do not become equal, and tells them, shrunk.
+/// Searches for events after which the owners fail to converge, and reports a shrunk example.
 fn search(rules: Rules, cases: u32) -> Result<(), String> {
     let config = ProptestConfig { cases, failure_persistence: None, ..Default::default() };
     let seeded = TestRng::deterministic_rng(config.rng_algorithm);
@@ -309,7 +309,7 @@ fn search(rules: Rules, cases: u32) -> Result<(), String> {
     let strategy = (tree_settings(), vec(event(), 10..120));
     runner.run(&strategy, run).map_err(|error| match error {
         TestError::Fail(why, (trees, events)) => {
-            format!("{why}\nwith {trees:?}, after:\n{}", start(trees).story(&events))
+            format!("{why}\nwith {trees:?}, after:\n{}", start(trees).transcript(&events))
         }
         TestError::Abort(why) => why.to_string(),
     })
@@ -322,7 +322,7 @@ fn anti_entropy_makes_replicas_converge() {
     }
 }
 
-/// The bad cases: a search that accepts a broken core would prove nothing.
+/// Negative controls: the search must fail on a broken core.
 #[cfg(feature = "mutants")]
 mod mutants {
     use cartwheel_protocol::rules::Mutant;
@@ -332,7 +332,7 @@ mod mutants {
     #[test]
     fn a_tree_that_misses_an_update_is_rejected() {
         let why = search(Rules::without(Mutant::TreeMissesAnUpdate), 1_500).expect_err("noticed");
-        assert!(why.contains("\nput n") && !why.contains("Index("), "no story: {why}");
+        assert!(why.contains("\nput n") && !why.contains("Index("), "no transcript: {why}");
     }
 
     #[test]
@@ -361,7 +361,7 @@ fn anti_entropy_is_throttled_by_the_bytes_it_transfers() {
         effects.extend(owners.cluster.run_until_idle());
         let mut ended = None;
         for NodeEffect { effect, .. } in effects.into_iter().filter(|by| by.node == NodeId(2)) {
-            if let Effect::Report(Fact::Compared { outcome, .. }) = effect {
+            if let Effect::Report(Report::Compared { outcome, .. }) = effect {
                 ended = Some(outcome);
             } else if let Effect::SetTimer { timer: Timer::AntiEntropy, after_ms, yields: true } =
                 effect
@@ -378,5 +378,5 @@ fn anti_entropy_is_throttled_by_the_bytes_it_transfers() {
     let after_moving_ms = after_moving_ms.expect("the value was moved");
     assert!((transfer_ms..2 * transfer_ms).contains(&after_moving_ms), "{after_moving_ms} ms");
     let after_nothing_ms = after_nothing_ms.expect("the owners are equal in the end");
-    assert!(after_nothing_ms < transfer_ms, "a pause after nothing: {after_nothing_ms} ms");
+    assert!(after_nothing_ms < transfer_ms, "throttled without a transfer: {after_nothing_ms} ms");
 }

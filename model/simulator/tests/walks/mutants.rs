@@ -1,64 +1,64 @@
-//! Mutants: each rule of membership that is left out is noticed under some seed.
+//! Mutants: for each disabled membership rule, some seed must find a violation.
 
 use cartwheel_properties::Property;
 use cartwheel_protocol::rules::{Mutant, Rules};
 
 use crate::agreement::{walk, walk_amended, walk_read_one, walk_reaped, walk_rivals};
 
-/// Asserts that the mutant fails with some seed, by breaking that invariant.
-fn is_noticed(mutant: Mutant, by: &str, story: impl Fn(u64, Rules) -> Result<(), String>) {
+/// Asserts that some seed makes the mutant violate `property`.
+fn assert_detected(mutant: Mutant, property: &str, run: impl Fn(u64, Rules) -> Result<(), String>) {
     const SEEDS: u64 = 1_000;
     let rules = Rules::without(mutant);
-    let seen = (0..SEEDS).find_map(|seed| Some((seed, story(seed, rules).err()?)));
+    let seen = (0..SEEDS).find_map(|seed| Some((seed, run(seed, rules).err()?)));
     let (seed, why) = seen.unwrap_or_else(|| panic!("{mutant} survives {SEEDS} seeds"));
-    assert!(why.contains(by), "{mutant}, seed {seed}: {why}");
-    assert!(why.contains(" goes by "), "{mutant}, seed {seed} tells no story: {why}");
+    assert!(why.contains(property), "{mutant}, seed {seed}: {why}");
+    assert!(why.contains(" adopts "), "{mutant}, seed {seed} has no event log: {why}");
 }
 
 #[test]
-fn two_decrees_are_noticed() {
-    is_noticed(Mutant::TwoDecrees, Property::OneViewANumber.name(), walk_rivals);
+fn conflicting_decrees_are_detected() {
+    assert_detected(Mutant::TwoDecrees, Property::OneViewANumber.name(), walk_rivals);
 }
 
 #[test]
-fn a_forgotten_decree_is_noticed() {
-    is_noticed(Mutant::ForgetDecree, Property::OneViewANumber.name(), walk_rivals);
+fn forgotten_decree_is_detected() {
+    assert_detected(Mutant::ForgetDecree, Property::OneViewANumber.name(), walk_rivals);
 }
 
 #[test]
-fn a_raise_that_forgets_votes_is_noticed() {
-    is_noticed(Mutant::RaiseForgetsVotes, Property::OneViewANumber.name(), walk_rivals);
+fn view_bump_that_forgets_votes_is_detected() {
+    assert_detected(Mutant::RaiseForgetsVotes, Property::OneViewANumber.name(), walk_rivals);
 }
 
 #[test]
-fn a_view_that_is_not_persisted_is_noticed() {
-    is_noticed(Mutant::ViewNotPersisted, Property::NobodyGoesBack.name(), walk);
+fn unpersisted_view_is_detected() {
+    assert_detected(Mutant::ViewNotPersisted, Property::NobodyGoesBack.name(), walk);
 }
 
 #[test]
-fn gossip_that_overwrites_what_is_newer_is_noticed() {
-    is_noticed(Mutant::GossipOverwritesNewer, Property::KnowledgeGrows.name(), walk);
+fn gossip_that_overwrites_newer_state_is_detected() {
+    assert_detected(Mutant::GossipOverwritesNewer, Property::KnowledgeGrows.name(), walk);
 }
 
 #[test]
-fn an_amendment_that_keeps_progress_is_noticed() {
-    let story = |seed, rules| walk_amended(seed, rules).map(|_| ());
-    is_noticed(Mutant::AmendKeepsProgress, Property::ChangesWaitForShards.name(), story);
+fn amendment_that_keeps_progress_is_detected() {
+    let run = |seed, rules| walk_amended(seed, rules).map(|_| ());
+    assert_detected(Mutant::AmendKeepsProgress, Property::ChangesWaitForShards.name(), run);
 }
 
 #[test]
-fn a_change_that_finishes_unseen_is_noticed() {
-    is_noticed(Mutant::FinishUnseen, Property::ChangesAreSeen.name(), walk_read_one);
+fn change_finished_without_a_quorum_is_detected() {
+    assert_detected(Mutant::FinishUnseen, Property::ChangesAreSeen.name(), walk_read_one);
 }
 
 #[test]
-fn a_voter_that_takes_part_in_a_round_is_noticed() {
-    let story = |seed, rules| walk_reaped(seed, rules).map(|_| ());
-    is_noticed(Mutant::VoterIsFit, Property::RoundsAreKept.name(), story);
+fn reaping_with_a_pending_vote_is_detected() {
+    let run = |seed, rules| walk_reaped(seed, rules).map(|_| ());
+    assert_detected(Mutant::VoterIsFit, Property::RoundsAreKept.name(), run);
 }
 
 #[test]
-fn a_decree_that_forgets_a_round_is_noticed() {
-    let story = |seed, rules| walk_reaped(seed, rules).map(|_| ());
-    is_noticed(Mutant::DecreeForgetsRound, Property::RoundsAreKept.name(), story);
+fn decree_that_forgets_a_reap_round_is_detected() {
+    let run = |seed, rules| walk_reaped(seed, rules).map(|_| ());
+    assert_detected(Mutant::DecreeForgetsRound, Property::RoundsAreKept.name(), run);
 }

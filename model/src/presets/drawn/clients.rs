@@ -9,8 +9,8 @@ use super::{
     themed::{Draft, Theme},
 };
 
-/// What clients do with a register. Most stories remove something, since that is what comes back
-/// where a rule is broken.
+/// Operation sequences on a register. Most remove a value, because broken rules tend to resurrect
+/// removed values.
 const REGISTERS: [&str; 10] = [
     "put | get",
     "put, put | get",
@@ -24,7 +24,7 @@ const REGISTERS: [&str; 10] = [
     "put, get, delete | put, get, delete",
 ];
 
-/// What clients do with a cart. Only `cancel` names a task, which is on the same key.
+/// Operation sequences on a cart. Only `cancel` refers to another task, which has the same key.
 const CARTS: [&str; 10] = [
     "add | get",
     "add | add | get",
@@ -38,7 +38,7 @@ const CARTS: [&str; 10] = [
     "add, get, cancel-shown | add, get",
 ];
 
-/// Draws the lines of clients and returns the names of their tasks.
+/// Generates the lines of clients and returns the names of their tasks.
 pub(super) fn draw(draft: &mut Draft<'_>) -> Vec<String> {
     let story = *draft.rng.pick(if draft.is_cart { &CARTS } else { &REGISTERS });
     let strict = [100, 0, 50][draft.rng.weighted(&[45, 25, 30])];
@@ -60,7 +60,7 @@ pub(super) fn draw(draft: &mut Draft<'_>) -> Vec<String> {
                 Some(added) => on_second_key.iter().any(|name| name == added),
                 None => read.unwrap_or_else(|| draft.keys > 1 && draft.rng.random_ratio(40, 100)),
             };
-            // What follows a read depends on it.
+            // Tasks after a read depend on its context.
             read = read.or((kind == "get").then_some(is_second));
             let name = format!("c{}.{}", client + 1, step + 1);
             if is_second {
@@ -80,7 +80,7 @@ pub(super) fn draw(draft: &mut Draft<'_>) -> Vec<String> {
     names
 }
 
-/// Where a task may go, and where it may be retried.
+/// Generates a task's possible coordinators and retry targets.
 fn places(draft: &mut Draft<'_>, kind: &str) -> String {
     let place = |draft: &mut Draft<'_>| {
         if draft.outsiders > 0 && draft.rng.random_ratio(if kind == "get" { 35 } else { 15 }, 100) {

@@ -1,4 +1,5 @@
-//! The flat generator: every line of a preset is drawn independently, and every node uniformly.
+//! The flat generator: every line of a preset is generated independently, and every node is chosen
+//! uniformly.
 //!
 //! It has no idea of which lines belong together, so it reaches combinations that the author of a
 //! [theme](super::themed) would not think of. It omits only what leaves the guarantees:
@@ -14,7 +15,7 @@ use crate::budget::Budget;
 /// The percentage of presets that check voting instead of replication.
 const VOTERS_PERCENT: u32 = 6;
 
-/// The percentage of nodes that are drawn among those named before.
+/// The percentage of node choices that reuse a previously chosen node.
 const REPEAT_PERCENT: u32 = 35;
 
 /// Each limit, the percentage of presets that lower it, and the values that a small cluster
@@ -80,7 +81,7 @@ const CART_TASKS: [(usize, &str); 8] = [
     (1, "add-forged"),
 ];
 
-/// Draws the text of a preset.
+/// Generates the text of a preset.
 pub(super) fn text(rng: &mut Generator) -> String {
     let mut draft = Draft { rng, lines: Vec::new(), nodes: 0, named: Vec::new() };
     if draft.chance(VOTERS_PERCENT) {
@@ -97,7 +98,7 @@ struct Draft<'a> {
     lines: Vec<String>,
     /// Number of nodes, including those that join later.
     nodes: usize,
-    /// The nodes that lines have named so far, once for each time.
+    /// The nodes chosen so far, with repetitions.
     named: Vec<usize>,
 }
 
@@ -140,8 +141,8 @@ impl Draft<'_> {
         self.rng.random_range(1..=max)
     }
 
-    /// Draws a node from a Pólya urn: all are equally likely, but one that was named before tends
-    /// to be named again. Most bugs need several events at the same node.
+    /// Samples a node from a Pólya urn: all are equally likely, but one that was named before
+    /// tends to be named again. Most bugs need several events at the same node.
     fn node(&mut self) -> String {
         let repeats = !self.named.is_empty() && self.chance(REPEAT_PERCENT);
         let number = if repeats {
@@ -243,7 +244,7 @@ impl Draft<'_> {
         self.line(write, w);
     }
 
-    /// Draws up to three layout changes, and adds the nodes that they bring in.
+    /// Generates up to three layout changes, and adds the nodes that they bring in.
     fn draw_decrees(&mut self) -> Vec<String> {
         let mut decrees = Vec::new();
         let mut roster = Roster { members: (0..self.nodes).collect(), former: Vec::new() };
@@ -299,7 +300,7 @@ impl Draft<'_> {
         command
     }
 
-    /// Draws the clients and returns their tasks, of which there is at least one.
+    /// Generates the clients and returns their tasks, of which there is at least one.
     fn draw_clients(&mut self, bucket: Bucket) -> Vec<Task> {
         let mut tasks = Vec::new();
         let strict_percent = *self.rng.pick(&[0, 50, 100]);
@@ -331,7 +332,7 @@ impl Draft<'_> {
         tasks
     }
 
-    /// Draws the first words of a task and its key. `last_read` is the key that its client read
+    /// Generates the first words of a task and its key. `last_read` is the key that its client read
     /// last, whose context later writes carry.
     fn draw_operation(
         &mut self,
@@ -344,7 +345,8 @@ impl Draft<'_> {
         let weight = |(weight, kind): &(usize, &str)| match *kind {
             "cancel" | "add-with" if additions.is_empty() => 0,
             "get" | "accept-loss" if earlier.is_empty() => weight / 3,
-            // Without a read these remove nothing; after one they are what the read was for.
+            // These operations remove nothing without a preceding read, so they are favoured after
+            // one.
             "delete" | "cancel-shown" | "change" if last_read.is_none() => weight / 6,
             "delete" | "cancel-shown" | "change" => weight * 4,
             _ => *weight,
@@ -379,7 +381,7 @@ impl Draft<'_> {
         }
     }
 
-    /// Draws limits and the budgets of background work.
+    /// Generates limits and the budgets of background work.
     fn draw_settings(&mut self) {
         self.maybe(30, "trees", |_| "yes");
         self.maybe(15, "deeper-trees", Self::node);

@@ -1,11 +1,11 @@
-//! Drawn presets: small clusters generated from a seed.
+//! Random presets: small clusters generated from a seed.
 //!
 //! They cover combinations of faults that no handwritten preset has. Each is an ordinary preset,
 //! checked by [random walks](crate::explore::random_walks) and not exhaustively. All of them stay
 //! within the guarantees, so every violation is a bug; the preset is then shrunk to the lines that
 //! the violation needs.
 //!
-//! Two generators take turns. `flat` draws every line independently and so shares no author's
+//! Two generators take turns. `flat` generates every line independently and so shares no author's
 //! assumptions; `themed` combines lines that belong together and so reaches deep states more often.
 
 mod clients;
@@ -21,10 +21,10 @@ use rand::{
 pub use self::shrink::shrink;
 use crate::{hashed::fingerprint, presets::Preset};
 
-/// A portable generator, so that a seed draws the same presets on every machine.
+/// A portable generator, so that a seed generates the same presets on every machine.
 type Generator = Xoshiro256PlusPlus;
 
-/// The preset with this number among those of a seed, always the same.
+/// Deterministically generates preset `number` of a seed.
 pub fn draw(seed: u64, number: u64) -> Preset {
     let mut rng = Generator::seed_from_u64(fingerprint(&(seed, number)));
     let name = format!("drawn-{seed}-{number}");

@@ -2,7 +2,7 @@
 
 use crate::presets::Preset;
 
-/// Drops one thing after the other and lowers numbers, as long as the preset still `fails`.
+/// Greedily removes parts of a preset and lowers its numbers, as long as it still `fails`.
 pub fn shrink(preset: Preset, fails: &mut dyn FnMut(&Preset) -> bool) -> Preset {
     let mut smallest = preset;
     let mut at = 0;
@@ -17,7 +17,7 @@ pub fn shrink(preset: Preset, fails: &mut dyn FnMut(&Preset) -> bool) -> Preset 
             continue;
         };
         let checked = Preset::checked(&smallest.name, &smaller, &[]).ok();
-        // Some lines are written whether they are read or not.
+        // The printer emits some lines even if the parsed text omits them.
         let is_smaller = |preset: &Preset| {
             let smaller = preset.to_string();
             (smaller.len(), &smaller) < (text.len(), &text)
@@ -29,11 +29,11 @@ pub fn shrink(preset: Preset, fails: &mut dyn FnMut(&Preset) -> bool) -> Preset 
     }
 }
 
-/// The texts that lack one thing, the largest first: a line, a task, two words, a word, one of a
-/// number.
+/// Returns the shrink candidates, largest reduction first: without a line, a task, two words or one
+/// word, or with a number decremented.
 fn smaller(text: &str) -> Vec<String> {
     let lines: Vec<&str> = text.lines().collect();
-    // All but the first line, which says why.
+    // Keep the first line, which is `why`.
     let mut all: Vec<String> = (1..lines.len()).map(|at| replaced(&lines, at, "")).collect();
     for (separator, count) in [(", ", 1), (" ", 2), (" ", 1)] {
         for (at, line) in lines.iter().enumerate().skip(1) {
@@ -53,7 +53,7 @@ fn smaller(text: &str) -> Vec<String> {
     all
 }
 
-/// The text of these lines with another one in this place.
+/// Joins `lines`, with the line at index `at` replaced by `line`.
 fn replaced(lines: &[&str], at: usize, line: &str) -> String {
     [&lines[..at], &[line], &lines[at + 1..]].concat().join("\n")
 }

@@ -4,7 +4,7 @@ use rand::RngExt;
 
 use super::{Choose, Generator, clients, node};
 
-/// What a preset is about. Each theme brings all lines that it needs to matter.
+/// A feature or fault that a preset exercises. Each theme adds all the lines that it requires.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Theme {
     Change,
@@ -33,8 +33,8 @@ use Theme::{
     Pages, Quorums, Reap, Retry, Silence, Trees, Wipe, Zones,
 };
 
-/// The main themes, each with its weight and those that touch the same records: up to two of them
-/// come in addition.
+/// The main themes, each with its weight and the themes that affect the same records, of which up
+/// to two are added.
 const THEMES: [(usize, Theme, &[Theme]); 11] = [
     (17, Change, &[Crash, Crash, Pages, Quorums, Hints, Retry, Damage, Reap, Wipe, Trees]),
     (13, Reap, &[Retry, Retry, Hints, Crash, Duplicate, Pages, Damage, Change, NonOwners]),
@@ -49,7 +49,7 @@ const THEMES: [(usize, Theme, &[Theme]); 11] = [
     (4, Quorums, &[Wipe, Drop, Deadline, Crash, Zones, Limits]),
 ];
 
-/// Limits and settings that are met with a few records and nodes.
+/// Limits and settings that take effect with only a few records and nodes.
 const LIMITS: [&str; 7] = [
     "cancelled",
     "first-source",
@@ -60,7 +60,7 @@ const LIMITS: [&str; 7] = [
     "max-siblings",
 ];
 
-/// A preset in the making.
+/// A preset under construction.
 pub(super) struct Draft<'a> {
     pub(super) rng: &'a mut Generator,
     themes: Vec<Theme>,
@@ -74,7 +74,7 @@ pub(super) struct Draft<'a> {
     lines: Vec<String>,
 }
 
-/// Draws the text of a preset.
+/// Generates the text of a preset.
 pub(super) fn text(rng: &mut Generator) -> String {
     let mut draft = Draft::new(rng);
     draft.draw_bucket();
@@ -125,7 +125,7 @@ impl<'a> Draft<'a> {
         self.lines.push(format!("{key}: {value}"));
     }
 
-    /// Owners and fallbacks.
+    /// Returns the number of owners and fallbacks.
     pub(super) fn members(&self) -> usize {
         self.owners + self.fallbacks
     }
@@ -172,7 +172,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// A change of the layout, after one of the tasks or at any time.
+    /// Generates a layout change, enabled after one of the tasks or at any time.
     fn draw_change(&mut self, tasks: &[String]) {
         let after = if self.rng.random_ratio(65, 100) {
             format!(", after {}", self.rng.pick(tasks))
@@ -239,10 +239,10 @@ impl<'a> Draft<'a> {
                 self.line(budget, 1);
             }
         }
-        let mut raises = if self.has(Reap) { self.keys } else { 0 };
+        let mut bumps = if self.has(Reap) { self.keys } else { 0 };
         if self.has(Damage) {
             let count = 1 + self.rng.weighted(&[70, 30]);
-            raises += count;
+            bumps += count;
             self.line("damage", count);
             self.line("recover", 2 * count);
         }
@@ -278,12 +278,13 @@ impl<'a> Draft<'a> {
             let limit = *self.rng.pick(&LIMITS);
             self.line(limit, 1);
         }
-        if raises > 0 {
-            self.line("raise", raises);
+        if bumps > 0 {
+            self.line("raise", bumps);
         }
     }
 
-    /// Who reaps, mostly after the last task, and of a cart perhaps only what is old.
+    /// Chooses the node that reaps, usually after the last task. In a cart, reaping may be limited
+    /// to older additions.
     fn draw_reaper(&mut self, tasks: &[String]) {
         let reaper = node(self.rng.random_range(0..self.owners));
         let last = tasks.last().filter(|_| self.rng.random_ratio(75, 100));
@@ -296,7 +297,7 @@ impl<'a> Draft<'a> {
         self.line("reaper", format!("{reaper} after {after}{up_to}"));
         let count = if self.keys > 1 || self.rng.random_ratio(15, 100) { 2 } else { 1 };
         self.line("reap", count);
-        // Most of what goes wrong needs something deleted first, which takes many steps.
+        // Most reaping bugs need a prior deletion, which takes many steps.
         if !self.has(Change) && self.rng.random_ratio(50, 100) {
             let last = tasks.iter().rfind(|task| task.starts_with("c1.")).cloned();
             self.line("begins-after", last.as_ref().unwrap_or(&tasks[0]));

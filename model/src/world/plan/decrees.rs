@@ -20,28 +20,28 @@ use crate::world::{
 pub enum PlannedCommand {
     /// A node becomes a member.
     Join(u8),
-    /// A living member leaves.
+    /// A live member leaves.
     Leave(u8),
-    /// A new node takes the seats of a living one.
+    /// A new node takes over the replica assignments of a live node.
     Replace {
-        /// The node that goes.
+        /// The replaced node.
         old: u8,
-        /// The node that comes.
+        /// The replacement.
         new: u8,
     },
-    /// A new node takes the seats of a dead one, and the operator accepts the loss of what only the
-    /// dead one holds.
+    /// A new node takes over the replica assignments of a dead node, and the operator accepts the
+    /// loss of data stored only on the dead node.
     ReplaceLost {
-        /// The node that goes.
+        /// The replaced node.
         old: u8,
-        /// The node that comes.
+        /// The replacement.
         new: u8,
     },
     /// A former member is forgotten, once it has reported that it is drained.
     Forget(u8),
-    /// A node's address changes, and nobody's seats do.
+    /// A node's address changes; replica assignments stay the same.
     Address(u8),
-    /// A node comes to weigh this much: all others weigh one.
+    /// Sets a node's weight, given as (node, weight). The default weight is one.
     Weight(u8, u8),
     /// The bucket is deleted.
     DeleteBucket,
@@ -50,12 +50,11 @@ pub enum PlannedCommand {
 /// A decree that a plan lists.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub struct PlannedDecree {
-    /// The commands that lead to a joint view, or amend the change of one; `None` finishes a
-    /// change.
+    /// The commands that start a layout change or amend the one in progress; `None` finishes it.
     pub(crate) commands: Option<Vec<PlannedCommand>>,
     /// The expected owners of the keys in the next layout, in any order; empty for no expectation.
     pub(crate) owners: Vec<u8>,
-    /// The operation that must be over before the decree is made.
+    /// The operation that must finish before the decree is made.
     pub(crate) after: Option<Op>,
 }
 
@@ -70,7 +69,7 @@ impl PlannedDecree {
         Self { commands: None, owners: Vec::new(), after: None }
     }
 
-    /// Holds the decree back until a client's task is over.
+    /// Delays the decree until a client's task has finished.
     #[must_use]
     pub fn after(mut self, client: u8, step: u8) -> Self {
         self.after = Some(Op { client, step });
@@ -101,7 +100,7 @@ impl PlannedCommand {
     }
 }
 
-/// A member as plans make them, in the zone with this number.
+/// Returns the member record for a node in the zone with this index.
 pub(crate) fn member(id: NodeId, zone: u8) -> Member {
     let name: Arc<str> = id.to_string().into();
     let zone = Zone(Arc::from(format!("z{zone}")));

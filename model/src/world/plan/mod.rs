@@ -20,13 +20,13 @@ use crate::{
 /// the key's preference list: first the owners, then the fallbacks, then the outsiders.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub struct WorldPlan {
-    /// Number of owners that a key has.
+    /// The replication factor N.
     pub(crate) owners: u8,
     /// Number of fallbacks: nodes that own nothing.
     pub(crate) fallbacks: u8,
-    /// Number of owners and fallbacks that are members at the start; all, if this is not smaller.
+    /// The maximum number of owners and fallbacks that are initial members.
     pub(crate) members: u8,
-    /// Number of further nodes, which are no members at the start.
+    /// Number of additional nodes that are not initial members.
     pub(crate) outsiders: u8,
     /// The zones of the nodes, by number; zero for nodes beyond the list.
     pub(crate) zones: Vec<u8>,
@@ -43,13 +43,13 @@ pub struct WorldPlan {
     pub(crate) quorums: Quorums,
     /// The minimum R of strict requests, if it is not the default; see [`Self::strict_quorums`].
     pub(crate) strict_r: Option<u8>,
-    /// The same for W.
+    /// The minimum W of strict requests, if it is not the default.
     pub(crate) strict_w: Option<u8>,
     /// The number of entries to which coordinators truncate vector clocks, if they do.
     pub(crate) clock_entries: Option<u8>,
     /// The opt-in properties that are checked.
     pub(crate) required: Vec<Property>,
-    /// Two more buckets, before and after this one by name, which nobody uses.
+    /// Two additional buckets that no client uses, whose names sort before and after the main one.
     pub(crate) others: OtherBuckets,
     /// Number of partitions. All keys are in the first; its first owner owns every second one.
     pub(crate) partitions: u8,
@@ -59,21 +59,21 @@ pub struct WorldPlan {
     pub(crate) keys: u8,
     /// Limits of replicas, by the names that [`cartwheel_protocol::Config::limit_mut`] knows.
     pub(crate) limits: Vec<(String, usize)>,
-    /// Whether owners keep trees and compare them.
+    /// Whether Merkle-tree anti-entropy is enabled.
     pub(crate) trees: bool,
-    /// Whether disks take their time even when no crash can happen any more.
+    /// Whether fsync remains a separate action after the crash budget is spent.
     pub(crate) slow_disks: bool,
-    /// The nodes whose disks do; empty for all.
+    /// The nodes that `slow_disks` applies to; empty for all.
     pub(crate) slow: Vec<u8>,
     /// The script of each client.
     pub(crate) clients: Vec<Script>,
     pub(crate) budgets: Budgets,
-    /// The task that is over before the exploration begins, and all before it of the same client:
-    /// until then every message arrives at once, and every disk is quick.
+    /// The last warm-up task. Its client runs up to and including this task before the exploration
+    /// begins, with immediate message delivery and fsync.
     pub(crate) begins_after: Option<Op>,
-    /// The nodes that no message reaches until then.
+    /// The nodes that are unreachable during the warm-up.
     pub(crate) away: Vec<u8>,
-    /// The suspicions that may come up and go again.
+    /// The suspicions that may start and end during the exploration.
     pub(crate) possible_suspicions: Vec<Suspicion>,
     /// The suspicions at the start.
     pub(crate) suspicions: Vec<Suspicion>,
@@ -81,9 +81,9 @@ pub struct WorldPlan {
     pub(crate) lossy: Vec<u8>,
     /// The nodes that may crash; empty for all.
     pub(crate) crashing: Vec<u8>,
-    /// The nodes whose disk may be wiped or damaged; empty for all.
+    /// The nodes whose disk may be wiped or corrupted; empty for all.
     pub(crate) losing: Vec<u8>,
-    /// The nodes whose trees are one level deeper than the others': a setting may differ.
+    /// The nodes whose Merkle trees are one level deeper, since the depth is a per-node setting.
     pub(crate) deeper_trees: Vec<u8>,
     pub(crate) reaper: Option<Reaper>,
 }
@@ -95,10 +95,10 @@ pub(crate) struct Quorums {
     pub(crate) w: u8,
 }
 
-/// Buckets that nobody uses, so that sizes, quorums and records differ within a partition.
+/// Buckets that no client uses, so that sizes, quorums and records differ within a partition.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
 pub(crate) struct OtherBuckets {
-    /// The owners of a key; zero without such buckets.
+    /// The replication factor; zero if there are no such buckets.
     pub(crate) owners: u8,
     /// Their strict quorums; zero for majorities.
     pub(crate) quorums: Quorums,
@@ -113,12 +113,12 @@ pub(crate) struct Suspicion {
     pub(crate) other: u8,
 }
 
-/// The node at which an operator starts reaping, once an operation is over.
+/// The node at which an operator starts reaping, once an operation has finished.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub(crate) struct Reaper {
     pub(crate) node: u8,
     pub(crate) after: Op,
-    /// The newest addition whose cancellation may go; all, if there is none.
+    /// The newest addition whose cancellation may be reaped; `None` for no limit.
     pub(crate) up_to: Option<Op>,
 }
 
@@ -172,7 +172,7 @@ impl WorldPlan {
         self
     }
 
-    /// Makes owners keep trees and compare them.
+    /// Enables Merkle-tree anti-entropy.
     #[must_use]
     pub fn trees(mut self) -> Self {
         self.trees = true;
@@ -186,7 +186,7 @@ impl WorldPlan {
         self
     }
 
-    /// Sets how often something may happen.
+    /// Sets the budget for a kind of event.
     #[must_use]
     pub fn may(mut self, kind: Budget, count: u8) -> Self {
         self.budgets = self.budgets.with(kind, count);
@@ -219,8 +219,8 @@ impl WorldPlan {
         !Property::OPT_IN.contains(&property) || self.required.contains(&property)
     }
 
-    /// Whether a request may end before an owner has asked it for the rest of a large object. The
-    /// owner gets that by trees or a later read.
+    /// Whether a request may finish before an owner has asked for the rest of a large object.
+    /// Anti-entropy or a later read then repairs that owner.
     pub(crate) fn may_leave_rest_unsent(&self) -> bool {
         let has_limit = |name| self.limits.iter().any(|(limit, _)| limit == name);
         let may_end = [Budget::Copy, Budget::Crash, Budget::Deadline];

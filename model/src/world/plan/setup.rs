@@ -8,7 +8,7 @@ use cartwheel_protocol::{
     id::{ClusterId, Incarnation, NodeId},
     key::{Key, Partition, Partitions, RecordKey},
     layout::Layout,
-    membership::who_must_catch_up,
+    membership::nodes_to_catch_up,
     rules::Rules,
     version::{Actor, Dot},
     view::{View, ViewId},
@@ -22,12 +22,12 @@ use crate::{
     },
 };
 
-/// Everything in a world that never changes.
+/// The constants shared by all states of a data model.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub struct Setup {
     pub(crate) plan: WorldPlan,
-    /// Every view that may come up, ascending: that of the start, then that of each decree, each
-    /// followed by the views that it may be raised to.
+    /// Every possible view, ascending: the initial view and the view of each decree, each followed
+    /// by its possible bumps.
     pub(crate) views: Vec<Arc<View>>,
     /// The number of the view at the start, then of the view that each decree leads to.
     pub(crate) decreed_views: Vec<u8>,
@@ -78,7 +78,7 @@ pub(crate) fn bucket(plan: &WorldPlan) -> Bucket {
     }
 }
 
-/// A bucket that nobody uses.
+/// A bucket that no client uses.
 pub(crate) fn other_bucket(plan: &WorldPlan, name: &str) -> Bucket {
     let name = BucketName::new(name).expect("a valid bucket name");
     let bucket = Bucket::new(name, Kind::Register, plan.others.owners);
@@ -93,22 +93,22 @@ impl Setup {
         let bucket = bucket(plan);
         let name = bucket.name.clone();
         let (nodes, decreed) = choose_nodes(plan, &bucket).expect("the plan was checked");
-        let views = with_raised(&decreed, &nodes, plan.budgets.left(Budget::Raise));
+        let views = with_bumps(&decreed, &nodes, plan.budgets.left(Budget::Raise));
         let first = &views.all[0];
         let keys = |bucket: BucketName, count: u8| -> Vec<RecordKey> {
             let names = (b'k'..=b'z').chain(b'a'..b'k').map(|n| Key::new(bucket.clone(), [n]));
             let placed = names.map(|key| first.place(key));
             let here = placed.filter(|key| key.partition == Partition(0));
             let mut keys: Vec<RecordKey> = here.take(count.into()).collect();
-            // Presets number their keys in the order in which pages meet them.
+            // Presets number their keys in scan order.
             keys.sort_unstable();
             keys
         };
         let other_keys = keys(other_bucket(plan, "a").name, plan.others.keys);
         let keys = keys(name, plan.keys);
         let mut config = Config::new(CLUSTER);
-        // Time does not pass in a world: these say only whether owners compare trees, and that no
-        // partition is scanned on a schedule.
+        // The model has no time: these intervals only switch anti-entropy on or off and disable
+        // scheduled partition scans.
         config.anti_entropy_every_ms = u32::from(plan.trees);
         config.anti_entropy_batch = 1;
         config.anti_entropy_doublings = 0;
@@ -124,7 +124,7 @@ impl Setup {
         config.rules = rules;
         Self {
             plan: plan.clone(),
-            must_catch_up: views.all.iter().map(|view| who_must_catch_up(view)).collect(),
+            must_catch_up: views.all.iter().map(|view| nodes_to_catch_up(view)).collect(),
             views: views.all,
             decreed_views: views.decreed,
             config: Arc::new(config),
@@ -137,7 +137,7 @@ impl Setup {
 
     /// Returns an entry of a vector clock as text for [`Self::renamed`]. A node's first actor is
     /// named after the node; later ones keep their full name, such as `i12.1` for the first actor
-    /// in the second run of n1.
+    /// in the second incarnation of n1.
     pub(crate) fn dot_name(&self, dot: Dot) -> String {
         let first_actor = |node: &NodeId| Actor { incarnation: Incarnation(node.0 * 16 + 1), n: 1 };
         match self.nodes.iter().find(|node| first_actor(node) == dot.actor) {
@@ -146,8 +146,8 @@ impl Setup {
         }
     }
 
-    /// A text in which nodes are named n1, n2 and so on, in the order of the preference list, and
-    /// their runs i11, i12, i21. Their ids are chosen for the layouts that they lead to.
+    /// Rewrites `text` so that nodes are named n1, n2 and so on in preference-list order, and their
+    /// incarnations i11, i12, i21. The real ids are chosen to produce the planned layouts.
     pub(crate) fn renamed(&self, text: &str) -> String {
         let mut renamed = String::with_capacity(text.len());
         let mut rest = text;
@@ -184,7 +184,7 @@ impl Setup {
         self.nodes.binary_search(&node).expect("messages go to members only")
     }
 
-    /// The view with this number, as the plan has it.
+    /// Returns the planned view with this index, without changes by reap rounds.
     pub(crate) fn view(&self, number: u8) -> &Arc<View> {
         &self.views[usize::from(number)]
     }
@@ -209,17 +209,17 @@ impl Setup {
     }
 }
 
-/// Adds to each decreed view those that any node may raise it to.
-fn with_raised(decreed_views: &[Arc<View>], nodes: &[NodeId], raises: u8) -> Views {
+/// Returns the decreed views, each followed by every bump that a node may issue.
+fn with_bumps(decreed_views: &[Arc<View>], nodes: &[NodeId], bumps: u8) -> Views {
     let mut all = Vec::new();
     let mut decreed = Vec::new();
     for view in decreed_views {
         decreed.push(all.len() as u8);
         all.push(view.clone());
         let mut before = view.clone();
-        for _ in 0..raises {
-            all.extend(nodes.iter().map(|raiser| Arc::new(before.raised(*raiser))));
-            before = Arc::new(before.raised(NodeId(0)));
+        for _ in 0..bumps {
+            all.extend(nodes.iter().map(|issuer| Arc::new(before.bumped(*issuer))));
+            before = Arc::new(before.bumped(NodeId(0)));
         }
     }
     Views { all, decreed }
@@ -242,7 +242,8 @@ pub(crate) fn choose_nodes(
         let first = &nodes[..usize::from(members)];
         let listed = first.iter().enumerate().map(|(at, id)| member(*id, plan.zone(at)));
         let buckets = [other_bucket(plan, "a"), bucket.clone(), other_bucket(plan, "c")];
-        // An exchange meets the keys of "a" only where it seeks in an empty bucket before them.
+        // Anti-entropy runs into the keys of "a" only when it seeks in an empty bucket that sorts
+        // before them.
         let name = BucketName::new("0").expect("a valid bucket name");
         let empty = (plan.others.keys > 0).then(|| Bucket { name, ..bucket.clone() });
         let buckets = empty.into_iter().chain(buckets).filter(|bucket| bucket.n > 0);
@@ -260,7 +261,7 @@ pub(crate) fn choose_nodes(
         }
         match planned_views(plan, Arc::new(view), &nodes) {
             Ok(views) => return Ok((nodes, views)),
-            // Other ids lead to other owners, but make no impossible command possible.
+            // Other ids would change the owners, but cannot make an invalid command valid.
             Err(number) if !expects_owners => return Err(NoLayout::AtDecree(number)),
             Err(number) => furthest = furthest.max(NoLayout::AtDecree(number)),
         }
@@ -283,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_stand_in_the_order_of_the_preference_list() {
+    fn nodes_are_in_preference_list_order() {
         for (owners, others) in [(1, 1), (2, 1), (3, 0), (3, 1), (2, 2)] {
             let setup = Setup::new(&WorldPlan::new(owners, others, Kind::Register), Rules::sound());
             let owned = setup.views[0].owners(setup.keys[0].partition, owners);

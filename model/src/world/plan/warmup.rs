@@ -6,7 +6,7 @@ use cartwheel_protocol::Timer;
 use crate::world::{World, action::Action, client::Op};
 
 impl World {
-    /// Lets the client of this task do it and all before it, while every message arrives at once.
+    /// Runs a client's tasks up to and including `op`, delivering every message immediately.
     pub(crate) fn warm_up_to(&mut self, op: Op) {
         let is_theirs = |action: &Action| {
             let theirs = op.client;

@@ -72,7 +72,7 @@ impl Nodes for Fake {
             listed: vec![NodeId(1), NodeId(2)],
             owned_sizes: u8::from(node.id == 1),
             copies: copies.collect(),
-            damaged: state.damaged[at],
+            corrupt: state.damaged[at],
             next,
         };
         if let Some(then) = state.then {

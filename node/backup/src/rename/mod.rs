@@ -9,7 +9,7 @@
 //!
 //! Each live entry therefore gets its own actor, with an incarnation that no node ever had. The key
 //! had no entries, so the version vector need not cover older writes. For the same reason, a large
-//! object can be split into pieces that each fit into a request.
+//! object can be split into chunks that each fit into a request.
 //!
 //! In a closed bucket the incarnation follows from the restore's id, which the layout stores. A
 //! resumed restore thus produces the same dots, and an abort can tell which dots to remove. A
@@ -24,9 +24,9 @@ use cartwheel_protocol::{
 };
 use xxhash_rust::xxh3::xxh3_64;
 
-/// A piece ends when its entries take about this many bytes. A request takes 16 MiB, and one entry
+/// A chunk ends when its entries take about this many bytes. A request takes 16 MiB, and one entry
 /// about 1 MiB at most.
-const PIECE_BYTES: usize = 4 << 20;
+const CHUNK_BYTES: usize = 4 << 20;
 /// The bits of an add_id that follow its timestamp.
 const ID_BITS: u32 = 80;
 
@@ -47,25 +47,25 @@ pub(crate) fn incarnation(restore: RestoreId) -> Incarnation {
     Incarnation(xxh3_64(&abort_id(restore).0.get().to_le_bytes()))
 }
 
-/// Returns the object with new dots, in pieces that merge to the whole. There is none if the object
+/// Returns the object with new dots, in chunks that merge to the whole. There is none if the object
 /// has only a version vector.
-pub(crate) fn pieces(object: &Object, incarnation: Incarnation) -> Vec<Object> {
-    let mut pieces = Vec::new();
+pub(crate) fn chunks(object: &Object, incarnation: Incarnation) -> Vec<Object> {
+    let mut chunks = Vec::new();
     let mut cancelled = object.cancelled().to_vec();
     let mut entries = Vec::new();
     let mut bytes = 0;
     for (n, (_, entry)) in (1..).zip(object.entries()) {
         entries.push((Dot { actor: Actor { incarnation, n }, counter: 1 }, entry.clone()));
         bytes += size_of(entry);
-        if bytes >= PIECE_BYTES {
-            pieces.push(piece(std::mem::take(&mut entries), std::mem::take(&mut cancelled)));
+        if bytes >= CHUNK_BYTES {
+            chunks.push(chunk(std::mem::take(&mut entries), std::mem::take(&mut cancelled)));
             bytes = 0;
         }
     }
     if !entries.is_empty() || !cancelled.is_empty() {
-        pieces.push(piece(entries, cancelled));
+        chunks.push(chunk(entries, cancelled));
     }
-    pieces
+    chunks
 }
 
 /// Returns the object whose merge removes from `stored` what was written under `incarnation`, or
@@ -104,7 +104,7 @@ fn map_add_ids(object: &Object, map: impl Fn(AddId) -> AddId) -> Object {
     Object::from_parts(object.seen().clone(), entries, object.cancelled().to_vec())
 }
 
-fn piece(entries: Vec<(Dot, Entry)>, cancelled: Vec<AddId>) -> Object {
+fn chunk(entries: Vec<(Dot, Entry)>, cancelled: Vec<AddId>) -> Object {
     let seen = VersionVector::from_dots(entries.iter().map(|(dot, _)| *dot));
     Object::from_parts(seen, entries, cancelled)
 }

@@ -3,20 +3,20 @@
 use cartwheel_protocol::{
     bucket::{Bucket, BucketName, Kind},
     id::PutId,
-    object::{Merging, Value},
+    object::{MergePolicy, Value},
     rules::Rules,
 };
 
 use super::*;
 use crate::samples::{cart, dot, register};
 
-fn merging(kind: Kind) -> Merging {
+fn policy(kind: Kind) -> MergePolicy {
     let bucket = Bucket::new(BucketName::new("new").expect("a name"), kind, 3);
-    Merging::of(&bucket, Rules::sound())
+    MergePolicy::of(&bucket, Rules::sound())
 }
 
 fn renamed(object: &Object) -> Vec<Object> {
-    pieces(object, incarnation(restore_id("backup", 7)))
+    chunks(object, incarnation(restore_id("backup", 7)))
 }
 
 /// A register of which a shard of run 1 has written the third value.
@@ -27,42 +27,42 @@ fn colours() -> Object {
 /// The values after another shard of run 1, which has not coordinated anything yet, has put one
 /// more at one owner of the restored object, and this has merged with another owner.
 fn values_after_a_put(restored: &Object) -> usize {
-    let merging = merging(Kind::Register);
+    let policy = policy(Kind::Register);
     let value = Value { put_id: PutId(99), time_us: 0, bytes: (*b"green").into() };
-    let put = restored.put(merging, &VersionVector::default(), dot(1, 1), value);
-    put.merge(restored, merging).entries().len()
+    let put = restored.put(policy, &VersionVector::default(), dot(1, 1), value);
+    put.merge(restored, policy).entries().len()
 }
 
 #[test]
 fn a_write_of_another_shard_is_covered_by_the_old_names_and_not_by_the_new_ones() {
     assert_eq!(values_after_a_put(&colours()), 2, "the acknowledged put is lost");
-    let pieces = renamed(&colours());
-    let [restored] = &pieces[..] else { panic!("{pieces:?}") };
+    let chunks = renamed(&colours());
+    let [restored] = &chunks[..] else { panic!("{chunks:?}") };
     assert_eq!(values_after_a_put(restored), 3);
 }
 
 #[test]
 fn restarted_restore_is_idempotent() {
-    let merging = merging(Kind::Register);
-    let [first] = &renamed(&colours())[..] else { panic!("one piece") };
-    let [again] = &renamed(&colours())[..] else { panic!("one piece") };
-    assert_eq!(first.merge(again, merging).entries().len(), 2);
+    let policy = policy(Kind::Register);
+    let [first] = &renamed(&colours())[..] else { panic!("one chunk") };
+    let [again] = &renamed(&colours())[..] else { panic!("one chunk") };
+    assert_eq!(first.merge(again, policy).entries().len(), 2);
     // What a client has replaced meanwhile does not come back.
     let emptied = first.delete(first.seen());
-    assert!(emptied.merge(again, merging).entries().is_empty());
+    assert!(emptied.merge(again, policy).entries().is_empty());
 }
 
 #[test]
 fn an_abort_removes_only_restored_entries_and_does_not_hide_the_next_restore() {
-    let merging = merging(Kind::Register);
+    let policy = policy(Kind::Register);
     let clients = register(&[dot(3, 1)], &[(dot(3, 1), "green")]);
-    let stored = clients.merge(&renamed(&colours())[0], merging);
+    let stored = clients.merge(&renamed(&colours())[0], policy);
     let aborted = incarnation(abort_id(restore_id("backup", 7)));
     assert_eq!(tombstone(&clients, aborted), None);
-    let left = stored.merge(&tombstone(&stored, aborted).expect("it was written"), merging);
+    let left = stored.merge(&tombstone(&stored, aborted).expect("it was written"), policy);
     assert_eq!(left.entries(), clients.entries());
     for next in [restore_id("backup", 8), restore_id("other", 7)] {
-        let again = left.merge(&pieces(&colours(), incarnation(next))[0], merging);
+        let again = left.merge(&chunks(&colours(), incarnation(next))[0], policy);
         assert_eq!(again.entries().len(), 3);
     }
 }
@@ -79,26 +79,26 @@ fn only_the_timestamps_at_or_below_the_floor_are_raised() {
 }
 
 #[test]
-fn pieces_of_a_large_object_merge_in_any_order() {
+fn chunks_of_a_large_object_merge_in_any_order() {
     let value = "v".repeat(1 << 20);
     let dots: Vec<Dot> = (1..=10).map(|counter| dot(1, counter)).collect();
     let values: Vec<(Dot, &str)> = dots.iter().map(|dot| (*dot, value.as_str())).collect();
-    let pieces = renamed(&register(&[dot(1, 10)], &values));
-    assert_eq!(pieces.len(), 3);
-    assert!(pieces.iter().all(|piece| size(piece) < PIECE_BYTES + (2 << 20)));
-    let whole = pieces.iter().rev().fold(Object::new(), |whole, piece| {
-        let merged = whole.merge(piece, merging(Kind::Register));
-        merged.merge(piece, merging(Kind::Register))
+    let chunks = renamed(&register(&[dot(1, 10)], &values));
+    assert_eq!(chunks.len(), 3);
+    assert!(chunks.iter().all(|chunk| size(chunk) < CHUNK_BYTES + (2 << 20)));
+    let whole = chunks.iter().rev().fold(Object::new(), |whole, chunk| {
+        let merged = whole.merge(chunk, policy(Kind::Register));
+        merged.merge(chunk, policy(Kind::Register))
     });
     assert_eq!(whole.entries().len(), 10);
 }
 
 #[test]
 fn cancellations_are_restored_and_register_tombstones_are_not() {
-    let merging = merging(Kind::Cart);
+    let policy = policy(Kind::Cart);
     let added = cart(dot(1, 1), 5);
-    let removed = added.change(merging, &[AddId(5)], None);
-    let [restored] = &renamed(&removed)[..] else { panic!("one piece") };
+    let removed = added.change(policy, &[AddId(5)], None);
+    let [restored] = &renamed(&removed)[..] else { panic!("one chunk") };
     assert!(restored.knows(AddId(5)), "a late retry would bring the addition back");
     assert_eq!(renamed(&register(&[dot(1, 3)], &[])), []);
 }

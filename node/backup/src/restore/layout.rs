@@ -61,7 +61,7 @@ pub(super) async fn change(
     new: Vec<BucketEntry>,
     step: Step,
     restores: &[(String, RestoreId)],
-    within: Duration,
+    timeout: Duration,
 ) -> Result<(), BackupError> {
     if restores.is_empty() {
         return Ok(());
@@ -74,14 +74,14 @@ pub(super) async fn change(
     let directory = client.refresh().await.map_err(unreachable)?;
     let sets = pending(&directory);
     if sets.is_empty() {
-        return wait_for_all(client, directory.layout, within).await;
+        return wait_for_all(client, directory.layout, timeout).await;
     }
     let changes = new.into_iter().map(StagedChange::BucketCreate).chain(sets);
     let changes: Vec<_> = changes.map(|change| NewChange::new(change, false)).collect();
-    let staged = client.stage(changes.clone(), false, within).await.map_err(unreachable)?;
+    let staged = client.stage(changes.clone(), false, timeout).await.map_err(unreachable)?;
     staged.map_err(|why| BackupError::Refused(why.to_string()))?;
     let ended = poll(async || {
-        let is_undone = is_any_undone(client, &changes, within).await;
+        let is_undone = is_any_undone(client, &changes, timeout).await;
         client.refresh().await.ok().filter(|now| is_undone || pending(now).is_empty())
     });
     let directory = ended.await?;
@@ -89,13 +89,13 @@ pub(super) async fn change(
         let why = "the layout change was withdrawn, or undone by another restore or an abort";
         return Err(BackupError::Cluster(why.to_owned()));
     }
-    wait_for_all(client, directory.layout, within).await
+    wait_for_all(client, directory.layout, timeout).await
 }
 
 /// Returns whether one of `changes` is known to have been withdrawn, or reverted by a later one.
-async fn is_any_undone(client: &Client, changes: &[NewChange], within: Duration) -> bool {
+async fn is_any_undone(client: &Client, changes: &[NewChange], timeout: Duration) -> bool {
     for change in changes {
-        if matches!(client.progress(change, within).await, Ok(Progress::GivenUp { .. })) {
+        if matches!(client.progress(change, timeout).await, Ok(Progress::GivenUp { .. })) {
             return true;
         }
     }
@@ -106,10 +106,10 @@ async fn is_any_undone(client: &Client, changes: &[NewChange], within: Duration)
 /// one that has yet to close its buckets.
 pub(super) async fn settled(
     client: &Client,
-    within: Duration,
+    timeout: Duration,
 ) -> Result<Arc<Directory>, BackupError> {
     poll(async || {
-        let staged = client.members(within).await.ok()?.staged;
+        let staged = client.members(timeout).await.ok()?.staged;
         let is_due = staged.iter().any(|change| change.disposition == Disposition::Next);
         client.refresh().await.ok().filter(|directory| !is_due && directory.next.is_none())
     })
@@ -131,10 +131,10 @@ async fn poll<T>(check: impl AsyncFn() -> Option<T>) -> Result<T, BackupError> {
 }
 
 /// Waits until every node that answers goes by this layout, or a later one.
-async fn wait_for_all(client: &Client, layout: u64, within: Duration) -> Result<(), BackupError> {
+async fn wait_for_all(client: &Client, layout: u64, timeout: Duration) -> Result<(), BackupError> {
     let began = Instant::now();
     while began.elapsed() < MAX_LAYOUT_LAG {
-        let reports = client.survey(within).await.map_err(unreachable)?;
+        let reports = client.survey(timeout).await.map_err(unreachable)?;
         let mut views =
             reports.iter().filter_map(|report| report.members.as_ref().ok()?.view.as_ref());
         if views.all(|view| view.layout >= layout) {

@@ -47,7 +47,7 @@ use crate::{
     dir::BackupDir,
     error::BackupError,
     merge::Merged,
-    rename::{abort_id, avoiding, incarnation, pieces, restore_id, tombstone},
+    rename::{abort_id, avoiding, chunks, incarnation, restore_id, tombstone},
     walk::Progress,
 };
 
@@ -77,7 +77,7 @@ pub struct Restore<'a> {
     client: &'a Client,
     dir: &'a BackupDir,
     tables: &'a dyn Tables,
-    within: Duration,
+    timeout: Duration,
     /// The buckets to close and fill, by their names in the backup.
     targets: BTreeMap<String, Target>,
     /// The cancellations that the closed buckets already had.
@@ -89,7 +89,7 @@ pub struct Restore<'a> {
 pub struct Committed<'a> {
     client: &'a Client,
     restores: Vec<(String, RestoreId)>,
-    within: Duration,
+    timeout: Duration,
 }
 
 /// A bucket to close and fill.
@@ -128,7 +128,7 @@ pub fn system_records(dir: &BackupDir) -> Result<Vec<Register>, BackupError> {
 impl<'a> Restore<'a> {
     /// Checks that `tables` and the plain records of `buckets` can be restored from a verified
     /// backup, and changes nothing. `buckets` maps names in the backup to names in the cluster.
-    /// `within` is the timeout of each request.
+    /// `timeout` is the timeout of each request.
     ///
     /// # Errors
     /// [`BackupError::Refused`] if the backup lacks a bucket, or the cluster cannot take it.
@@ -137,11 +137,12 @@ impl<'a> Restore<'a> {
         dir: &'a BackupDir,
         buckets: &BTreeMap<String, String>,
         tables: &'a dyn Tables,
-        within: Duration,
+        timeout: Duration,
     ) -> Result<Self, BackupError> {
         let with_records = with_plain_records(dir, buckets, tables)?;
         // The change of an interrupted restore is quick, but a join may take hours.
-        let directory = match tokio::time::timeout(within, layout::settled(client, within)).await {
+        let directory = match tokio::time::timeout(timeout, layout::settled(client, timeout)).await
+        {
             Ok(settled) => settled?,
             Err(_elapsed) => client.refresh().await.map_err(unreachable)?,
         };
@@ -160,13 +161,14 @@ impl<'a> Restore<'a> {
             check_size(&directory, system)?;
         }
         for Target { bucket, restore, state } in targets.values() {
-            if *state == State::Closed && is_aborted(client, &bucket.name, *restore, within).await?
+            if *state == State::Closed
+                && is_aborted(client, &bucket.name, *restore, timeout).await?
             {
                 return Err(unfinished(&bucket.name));
             }
         }
         let cancelled = BTreeMap::new();
-        let plan = Self { client, dir, tables, within, targets, cancelled };
+        let plan = Self { client, dir, tables, timeout, targets, cancelled };
         for name in tables.buckets() {
             saved_bucket(dir, name)?;
             let missing = || BackupError::Refused(format!("the cluster has no bucket {name}"));
@@ -191,11 +193,12 @@ impl<'a> Restore<'a> {
         let closing = self.targets.values().filter(|target| target.state != State::Closed);
         let restores: Vec<_> =
             closing.map(|target| (target.bucket.name.clone(), target.restore)).collect();
-        layout::change(self.client, new, Step::Close, &restores, self.within).await?;
+        layout::change(self.client, new, Step::Close, &restores, self.timeout).await?;
         match self.check_empty().await {
             Ok(cancelled) => self.cancelled = cancelled,
             Err(error) => {
-                layout::change(self.client, Vec::new(), Step::Open, &restores, self.within).await?;
+                layout::change(self.client, Vec::new(), Step::Open, &restores, self.timeout)
+                    .await?;
                 return Err(error);
             }
         }
@@ -236,38 +239,38 @@ impl<'a> Restore<'a> {
     /// # Errors
     /// [`BackupError::Refused`] if the restore was aborted.
     pub async fn commit(self) -> Result<Committed<'a>, BackupError> {
-        let Self { client, within, .. } = self;
+        let Self { client, timeout, .. } = self;
         let directory = client.refresh().await.map_err(unreachable)?;
         let mut restores = Vec::new();
         for Target { bucket: BucketEntry { name, .. }, restore, .. } in self.targets.into_values() {
             if directory.layouts().any(|layout| layout.restore_of(&name) != Some(restore)) {
                 return Err(interfered(&name));
             }
-            match decide(client, &name, restore, Outcome::Committed, within).await? {
+            match decide(client, &name, restore, Outcome::Committed, timeout).await? {
                 Outcome::Committed => restores.push((name, restore)),
                 Outcome::Aborted => return Err(interfered(&name)),
             }
         }
-        Ok(Committed { client, restores, within })
+        Ok(Committed { client, restores, timeout })
     }
 
     /// Returns the writes that restore one record of the backup.
     fn writes(&self, key: &Key, object: &Object, of_items: Incarnation) -> Vec<Write> {
         let bucket = key.bucket.as_str();
-        let (bucket, name, pieces) = if self.tables.is_saved_item(bucket, &key.name) {
+        let (bucket, name, chunks) = if self.tables.is_saved_item(bucket, &key.name) {
             let Some(name) = self.tables.new_key(bucket, &key.name) else { return Vec::new() };
-            (bucket, name.into(), pieces(object, of_items))
+            (bucket, name.into(), chunks(object, of_items))
         } else {
             let Some(target) = self.targets.get(bucket) else { return Vec::new() };
             let cancelled = self.cancelled.get(&(target.bucket.name.clone(), key.name.clone()));
             let incarnation = incarnation(target.restore);
             let object = avoiding(object, cancelled.map_or(&[], Vec::as_slice), incarnation);
-            (target.bucket.name.as_str(), key.name.clone(), pieces(&object, incarnation))
+            (target.bucket.name.as_str(), key.name.clone(), chunks(&object, incarnation))
         };
         let restore = self.restore_of(bucket);
         let write =
             |object| Write { bucket: bucket.to_owned(), restore, key: name.clone(), object };
-        pieces.into_iter().map(write).collect()
+        chunks.into_iter().map(write).collect()
     }
 
     /// Returns the id for which this restore closes the cluster's bucket `name`, if it does.
@@ -301,7 +304,7 @@ impl<'a> Restore<'a> {
         let directory = self.client.refresh().await.map_err(unreachable)?;
         let buckets = self.targets.values().map(|target| target.bucket.clone());
         let existing: Vec<_> = buckets.filter(|of| directory.bucket(&of.name).is_some()).collect();
-        scan(self.client, &existing, self.within, check).await?;
+        scan(self.client, &existing, self.timeout, check).await?;
         Ok(cancelled.into_inner())
     }
 }
@@ -312,30 +315,30 @@ impl Committed<'_> {
     /// # Errors
     /// [`BackupError`] if the layout cannot be changed. The restore can then be repeated.
     pub async fn open(self) -> Result<Vec<String>, BackupError> {
-        layout::change(self.client, Vec::new(), Step::Open, &self.restores, self.within).await?;
+        layout::change(self.client, Vec::new(), Step::Open, &self.restores, self.timeout).await?;
         Ok(self.restores.into_iter().map(|(name, _)| name).collect())
     }
 }
 
 /// Aborts every unfinished restore of a bucket: deletes the plain records that it wrote, unless it
-/// has committed, and opens the bucket. Returns the outcomes by bucket. `within` is the timeout
+/// has committed, and opens the bucket. Returns the outcomes by bucket. `timeout` is the timeout
 /// of each request.
 ///
 /// # Errors
 /// [`BackupError::Refused`] if a node does not answer. The call can be repeated after any error.
 pub async fn abort(
     client: &Client,
-    within: Duration,
+    timeout: Duration,
 ) -> Result<BTreeMap<String, Outcome>, BackupError> {
-    let directory = layout::settled(client, within).await?;
+    let directory = layout::settled(client, timeout).await?;
     let mut outcomes = BTreeMap::new();
     for (name, restore) in &directory.restores {
-        let outcome = decide(client, name, *restore, Outcome::Aborted, within).await?;
+        let outcome = decide(client, name, *restore, Outcome::Aborted, timeout).await?;
         outcomes.insert(name.clone(), outcome);
     }
     let mut aborted = directory.restores.clone();
     aborted.retain(|(name, _)| outcomes[name] == Outcome::Aborted);
-    layout::change(client, Vec::new(), Step::Fence, &aborted, within).await?;
+    layout::change(client, Vec::new(), Step::Fence, &aborted, timeout).await?;
     let buckets: Vec<_> =
         aborted.iter().filter_map(|(name, _)| directory.bucket(name)).cloned().collect();
     let delete = async |records: Merged| {
@@ -349,8 +352,8 @@ pub async fn abort(
         }
         writer.finish().await
     };
-    scan(client, &buckets, within, delete).await?;
-    layout::change(client, Vec::new(), Step::Open, &directory.restores, within).await?;
+    scan(client, &buckets, timeout, delete).await?;
+    layout::change(client, Vec::new(), Step::Open, &directory.restores, timeout).await?;
     Ok(outcomes)
 }
 
@@ -444,7 +447,7 @@ fn check_size(directory: &Directory, bucket: &BucketEntry) -> Result<(), BackupE
     let known = directory.bucket(&bucket.name);
     // A closed bucket tells no `w`, and is checked for the least that a strict write needs.
     let needed = known.map_or(bucket.w, |known| known.w).max(bucket.strict_w);
-    let zones: BTreeSet<&str> = directory.members.iter().map(|seat| &*seat.zone).collect();
+    let zones: BTreeSet<&str> = directory.members.iter().map(|member| &*member.zone).collect();
     let (count, what) = match bucket.is_spread_over_zones {
         true => (zones.len(), "zones"),
         false => (directory.members.len(), "nodes"),
@@ -474,14 +477,14 @@ fn unreachable(error: Error) -> BackupError {
 
 #[cfg(test)]
 mod tests {
-    use cartwheel_client::service::{BucketEntry, Directory, Seat};
+    use cartwheel_client::service::{BucketEntry, Directory, MemberEntry};
 
     use super::check_size;
     use crate::samples::buckets;
 
     /// Checks a cluster with a node in each of these zones. Returns why it is too small.
     fn refusal(zones: &[&str], known: Option<&BucketEntry>, bucket: &BucketEntry) -> String {
-        let seat = |(node, zone): (usize, &&str)| Seat {
+        let member = |(node, zone): (usize, &&str)| MemberEntry {
             node: node as u64,
             name: format!("n{node}"),
             address: String::new(),
@@ -495,7 +498,7 @@ mod tests {
             layout: 1,
             hash: 0,
             partitions: 0,
-            members: zones.iter().enumerate().map(seat).collect(),
+            members: zones.iter().enumerate().map(member).collect(),
             buckets: known.into_iter().cloned().collect(),
             restores: Vec::new(),
             width: 0,

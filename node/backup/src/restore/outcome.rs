@@ -34,9 +34,9 @@ pub(super) async fn is_aborted(
     client: &Client,
     bucket: &str,
     restore: RestoreId,
-    within: Duration,
+    timeout: Duration,
 ) -> Result<bool, BackupError> {
-    let found = registers(client, within).get(key(bucket, restore).as_bytes()).await;
+    let found = registers(client, timeout).get(key(bucket, restore).as_bytes()).await;
     let found = found.map_err(|error| failed(bucket, error))?;
     Ok(found.value.as_deref() == Some(Outcome::Aborted.as_bytes()))
 }
@@ -48,10 +48,10 @@ pub(super) async fn decide(
     bucket: &str,
     restore: RestoreId,
     proposed: Outcome,
-    within: Duration,
+    timeout: Duration,
 ) -> Result<Outcome, BackupError> {
     let key = key(bucket, restore);
-    let registers = registers(client, within);
+    let registers = registers(client, timeout);
     match registers.compare_and_swap(key.as_bytes(), None, Some(proposed.as_bytes())).await {
         Ok(_) => Ok(proposed),
         Err(AtomicError::ConditionFailed(current)) => [Outcome::Committed, Outcome::Aborted]
@@ -62,8 +62,8 @@ pub(super) async fn decide(
     }
 }
 
-fn registers(client: &Client, within: Duration) -> Atomic {
-    client.atomic(Options::bucket(SYSTEM_BUCKET).within(within))
+fn registers(client: &Client, timeout: Duration) -> Atomic {
+    client.atomic(Options::bucket(SYSTEM_BUCKET).within(timeout))
 }
 
 fn key(bucket: &str, restore: RestoreId) -> String {

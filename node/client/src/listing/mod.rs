@@ -22,7 +22,7 @@ use cartwheel_protocol::{
 use cartwheel_rpc::{
     copies::CopyError,
     listing::{ListPage, ListQuery, Position},
-    service::{Directory, Seat},
+    service::{Directory, MemberEntry},
 };
 use futures::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use tokio::time::sleep;
@@ -183,7 +183,7 @@ impl Listing<'_> {
                 Ok(page) => return Ok(page),
                 Err(Incomplete::NewerView(address)) => {
                     match routes.refresh_from(&address, left(deadline)).await {
-                        Ok(renewed) if renewed.era() > view.era() => renewed,
+                        Ok(renewed) if renewed.epoch() > view.epoch() => renewed,
                         // The next round asks the node again, or fails at the deadline.
                         Ok(_) | Err(_) => {
                             sleep(RETRY_PAUSE).await;
@@ -248,11 +248,11 @@ impl Listing<'_> {
 
     async fn ask<'s>(
         &self,
-        seat: &'s Seat,
+        seat: &'s MemberEntry,
         query: &ListQuery,
         pause: Duration,
         deadline: Instant,
-    ) -> (&'s Seat, Result<Result<ListPage, CopyError>, Error>) {
+    ) -> (&'s MemberEntry, Result<Result<ListPage, CopyError>, Error>) {
         if !pause.is_zero() {
             sleep(pause).await;
         }

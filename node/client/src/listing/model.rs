@@ -11,7 +11,7 @@ use cartwheel_protocol::{
 };
 use cartwheel_rpc::{
     listing::{ListPage, ListQuery, Position, Versions},
-    service::{BucketEntry, Directory, Seat},
+    service::{BucketEntry, Directory, MemberEntry},
 };
 
 use super::tally::{MUTANT, Mutant, Tally};
@@ -100,7 +100,7 @@ fn view_id(phase: Phase) -> ViewId {
 }
 
 fn directory(phase: Phase) -> Directory {
-    let seat = |node| Seat {
+    let member = |node| MemberEntry {
         node,
         name: String::new(),
         address: String::new(),
@@ -126,7 +126,7 @@ fn directory(phase: Phase) -> Directory {
         decree: view_id(phase).decree,
         hash: 0,
         partitions: 1,
-        members: (1..=NON_OWNER).map(seat).collect(),
+        members: (1..=NON_OWNER).map(member).collect(),
         buckets: vec![bucket],
         restores: Vec::new(),
         width: 3,

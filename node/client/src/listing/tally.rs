@@ -13,7 +13,7 @@ use std::{
 use cartwheel_protocol::{key::Partition, version::Dot};
 use cartwheel_rpc::{
     listing::{ListPage, ListQuery, Position, Versions},
-    service::{Directory, Seat},
+    service::{Directory, MemberEntry},
 };
 
 use super::{Listed, RecordVersion};
@@ -64,18 +64,18 @@ impl<'a> Tally<'a> {
     /// Counts the response of the node `asked`. Raises of the view are ignored, because they change
     /// no owner.
     pub(super) fn add(&mut self, asked: u64, page: ListPage) -> Result<(), PageMismatch> {
-        check_page((asked, self.view.era()), (page.node, page.view.era()))?;
+        check_page((asked, self.view.epoch()), (page.node, page.view.epoch()))?;
         self.pages.insert(asked, page);
         Ok(())
     }
 
     /// Returns the nodes to ask: each owner of a queried partition in any layout, once.
-    pub(super) fn owners(&self) -> Vec<&'a Seat> {
+    pub(super) fn owners(&self) -> Vec<&'a MemberEntry> {
         let mut owners = BTreeMap::new();
         for layout in self.view.layouts() {
             for partition in (self.query.from.partition..self.query.end).map(Partition) {
-                let seats = layout.owners_in(&self.query.bucket, partition);
-                owners.extend(seats.into_iter().map(|seat| (seat.node, seat)));
+                let members = layout.owners_in(&self.query.bucket, partition);
+                owners.extend(members.into_iter().map(|member| (member.node, member)));
             }
         }
         owners.into_values().collect()
@@ -93,7 +93,8 @@ impl<'a> Tally<'a> {
             for partition in partitions.clone() {
                 let owners = layout.owners_in(&bucket.name, Partition(partition));
                 let counts = |node: &&u64| {
-                    owners.iter().any(|seat| seat.node == **node) || Mutant::NonOwnerCounts.is_on()
+                    owners.iter().any(|member| member.node == **node)
+                        || Mutant::NonOwnerCounts.is_on()
                 };
                 let have = self.pages.keys().filter(counts).count() as u8;
                 let all = owners.len() as u8;

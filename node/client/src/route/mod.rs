@@ -146,7 +146,7 @@ impl Routes {
         let directory = self.directory();
         let address = |node: NodeId| {
             let directory = directory.as_ref()?;
-            directory.member(node).map(|seat| seat.address.clone())
+            directory.member(node).map(|member| member.address.clone())
         };
         if let Target::Only(node) = target {
             return Vec::from_iter(address(node));
@@ -167,10 +167,12 @@ impl Routes {
         let mut ranked: Vec<(Rank, &String)> = Vec::new();
         if let Some(directory) = &directory {
             let owners = directory.owners(key).into_iter();
-            let owners = owners.map(|seat| (seat, Some(NodeId(seat.node))));
-            for (seat, owner) in owners.chain(directory.members.iter().map(|seat| (seat, None))) {
-                if ranked.iter().all(|(_, address)| **address != seat.address) {
-                    ranked.push((rank(&seat.address, owner), &seat.address));
+            let owners = owners.map(|member| (member, Some(NodeId(member.node))));
+            for (member, owner) in
+                owners.chain(directory.members.iter().map(|member| (member, None)))
+            {
+                if ranked.iter().all(|(_, address)| **address != member.address) {
+                    ranked.push((rank(&member.address, owner), &member.address));
                 }
             }
         } else {
@@ -200,13 +202,13 @@ impl Routes {
     pub(crate) async fn member_connection(&self, address: &str) -> Result<Arc<Connection>, String> {
         let connection = self.connection(address).await?;
         let directory = self.directory();
-        let seats = directory.iter().flat_map(|directory| &directory.members);
-        let mut listed = seats.filter(|seat| seat.address == address).peekable();
-        let Some(first) = listed.peek().map(|seat| NodeId(seat.node)) else {
+        let members = directory.iter().flat_map(|directory| &directory.members);
+        let mut listed = members.filter(|member| member.address == address).peekable();
+        let Some(first) = listed.peek().map(|member| NodeId(member.node)) else {
             return Ok(connection);
         };
         let found = connection.node();
-        if listed.any(|seat| seat.node == found.0) {
+        if listed.any(|member| member.node == found.0) {
             return Ok(connection);
         }
         Err(HandshakeError::WrongNode { expected: first, found }.to_string())
@@ -291,13 +293,13 @@ impl Routes {
     /// the known one.
     pub(crate) fn refresh(
         self: &Arc<Self>,
-        within: Duration,
+        timeout: Duration,
     ) -> BoxFuture<'_, Result<Arc<Directory>, String>> {
         Box::pin(async move {
             let known = self.directory();
             let mut addresses: Vec<String> = self.seeds.clone();
             if let Some(directory) = &known {
-                addresses.extend(directory.members.iter().map(|seat| seat.address.clone()));
+                addresses.extend(directory.members.iter().map(|member| member.address.clone()));
             }
             let now = Instant::now();
             *lock(&self.refreshed) = Some(now);
@@ -305,10 +307,10 @@ impl Routes {
             addresses.dedup();
             let mut first_error = None;
             for address in addresses {
-                if now.elapsed() >= within {
+                if now.elapsed() >= timeout {
                     break;
                 }
-                match self.refresh_from(&address, within.saturating_sub(now.elapsed())).await {
+                match self.refresh_from(&address, timeout.saturating_sub(now.elapsed())).await {
                     Ok(directory) => return Ok(directory),
                     Err(error) => {
                         first_error.get_or_insert_with(|| format!("{address}: {error}"));
@@ -323,11 +325,11 @@ impl Routes {
     pub(crate) async fn refresh_from(
         self: &Arc<Self>,
         address: &str,
-        within: Duration,
+        timeout: Duration,
     ) -> Result<Arc<Directory>, String> {
-        let fetched = self.directory_of(address, within).await?;
+        let fetched = self.directory_of(address, timeout).await?;
         let mut known = lock(&self.directory);
-        let newer = known.take().filter(|known| known.era() > fetched.era());
+        let newer = known.take().filter(|known| known.epoch() > fetched.epoch());
         Ok(known.insert(newer.unwrap_or_else(|| Arc::new(fetched))).clone())
     }
 
@@ -336,8 +338,8 @@ impl Routes {
     pub(crate) fn addresses(&self) -> Vec<String> {
         let now = Instant::now();
         let directory = self.directory();
-        let seats = directory.iter().flat_map(|directory| &directory.members);
-        let mut addresses: Vec<String> = seats.map(|seat| seat.address.clone()).collect();
+        let members = directory.iter().flat_map(|directory| &directory.members);
+        let mut addresses: Vec<String> = members.map(|member| member.address.clone()).collect();
         addresses.sort_by_key(|address| self.has_failed_recently(address, now));
         addresses.extend_from_slice(&self.seeds);
         let mut listed = HashSet::new();
@@ -370,11 +372,11 @@ impl Routes {
     async fn directory_of(
         self: &Arc<Self>,
         address: &str,
-        within: Duration,
+        timeout: Duration,
     ) -> Result<Directory, String> {
         let connection = self.connection(address).await?;
-        let within = within.min(self.connecting.handshake);
-        let answered = connection.directory(within).await.map_err(|closed: Closed| {
+        let timeout = timeout.min(self.connecting.handshake);
+        let answered = connection.directory(timeout).await.map_err(|closed: Closed| {
             self.mark_failed(address, &closed.to_string());
             if matches!(closed, Closed::Silent(_)) {
                 self.suspect(address);

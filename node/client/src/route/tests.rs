@@ -1,11 +1,11 @@
 use cartwheel_protocol::bucket::BucketName;
 
 use super::*;
-use crate::service::{BucketEntry, Seat};
+use crate::service::{BucketEntry, MemberEntry};
 
 /// Four nodes; the first three own everything, in this order.
 fn routes() -> Arc<Routes> {
-    let seat = |at: u64| Seat {
+    let member = |at: u64| MemberEntry {
         node: at,
         name: format!("n{at}"),
         address: format!("n{at}"),
@@ -31,7 +31,7 @@ fn routes() -> Arc<Routes> {
         layout: 1,
         hash: 1,
         partitions: 1,
-        members: (1..=4).map(seat).collect(),
+        members: (1..=4).map(member).collect(),
         buckets: vec![bucket],
         restores: Vec::new(),
         width: 3,

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use cartwheel_client::{Attempt, Connecting, Connection, handshake, handshake::Answer};
+use cartwheel_client::{Attempt, Connecting, Connection, handshake, handshake::HelloResponse};
 use cartwheel_protocol::{
     bucket::BucketName,
     id::PutId,
@@ -24,9 +24,11 @@ async fn call_times_out_when_the_node_does_not_read() {
         let (mut stream, _) = listener.accept().await.unwrap();
         let welcome =
             handshake::Welcome { cluster: CLUSTER, node: node_id(0), format: 1, run: Run::UNKNOWN };
-        handshake::receive(&mut stream, Duration::from_secs(5), |_| Answer::Welcome(welcome))
-            .await
-            .unwrap();
+        handshake::receive(&mut stream, Duration::from_secs(5), |_| {
+            HelloResponse::Welcome(welcome)
+        })
+        .await
+        .unwrap();
         std::future::pending::<()>().await;
         drop(stream);
     });

@@ -120,7 +120,7 @@ async fn refused_register_put_is_retried_with_the_same_id() {
 
 #[tokio::test]
 async fn request_fails_over_from_a_node_that_is_not_ready_or_full() {
-    for refusal in [Refusal::NotReady, Refusal::Damaged, Refusal::DiskFull] {
+    for refusal in [Refusal::NotReady, Refusal::Corrupt, Refusal::DiskFull] {
         let (cluster, client) = cluster().await;
         cluster.nodes[0].will([refused(refusal)]);
         cluster.nodes[1].will([Act::Answer(WRITTEN)]);

@@ -15,7 +15,7 @@ use cartwheel_client::{
     handshake::{self, Welcome},
     members::{ChangePreview, Members, NewChange, StageError},
     reaping::{ReapError, ReapSeen},
-    service::{BucketEntry, ClientApi, Directory, RequestError, Seat, Status},
+    service::{BucketEntry, ClientApi, Directory, MemberEntry, RequestError, Status},
 };
 use cartwheel_protocol::{
     format,
@@ -24,7 +24,7 @@ use cartwheel_protocol::{
     request::{Request, Response},
 };
 use cartwheel_rpc::{
-    codec::{Answer, Bytes, Frames},
+    codec::{Bytes, EncodedResponse, Frames},
     listing::{ListPage, ListQuery},
     ports::{Reservation, reserve},
 };
@@ -109,7 +109,7 @@ impl Node {
 struct Link(Arc<Node>);
 
 impl ClientApi for Link {
-    async fn request(self, _: Context, request: Bytes) -> Result<Answer, RequestError> {
+    async fn request(self, _: Context, request: Bytes) -> Result<EncodedResponse, RequestError> {
         let request = format::decode_request(&request.0).unwrap();
         self.0.requests.lock().unwrap().push(request);
         let act = self.0.acts.lock().unwrap().pop_front();
@@ -197,7 +197,7 @@ async fn serve_client(mut stream: TcpStream, welcome: Welcome, node: Arc<Node>) 
         tokio::time::sleep(*latency).await;
     }
     let greeted = handshake::receive(&mut stream, Duration::from_secs(5), |_| {
-        handshake::Answer::Welcome(welcome)
+        handshake::HelloResponse::Welcome(welcome)
     })
     .await;
     if greeted.is_err() {
@@ -277,7 +277,7 @@ impl Cluster {
     }
 
     fn directory(&self) -> Directory {
-        let seat = |(at, address): (usize, &String)| Seat {
+        let member = |(at, address): (usize, &String)| MemberEntry {
             node: node_id(at).0,
             name: format!("n{}", at + 1),
             address: address.clone(),
@@ -303,7 +303,7 @@ impl Cluster {
             layout: 1,
             hash: 1,
             partitions: 1,
-            members: self.addresses.iter().enumerate().map(seat).collect(),
+            members: self.addresses.iter().enumerate().map(member).collect(),
             buckets: vec![bucket("carts", true), bucket("default", false)],
             restores: Vec::new(),
             width: 3,

@@ -131,9 +131,12 @@ impl Registry<'_> {
         within: Duration,
     ) -> Result<(), Vec<Peer>> {
         let directory = self.0.directory();
-        let seats = directory.iter().flat_map(|directory| directory.members.clone());
-        let peers =
-            seats.map(|seat| Peer { node: seat.node, name: seat.name, address: seat.address });
+        let members = directory.iter().flat_map(|directory| directory.members.clone());
+        let peers = members.map(|member| Peer {
+            node: member.node,
+            name: member.name,
+            address: member.address,
+        });
         let mut round = Confirmations::new(peers.collect());
         let mut calls = FuturesUnordered::new();
         while !round.is_done() {

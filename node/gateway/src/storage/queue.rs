@@ -276,7 +276,7 @@ fn is_unreadable(error: &ClientError) -> bool {
         error,
         ClientError::Unavailable { .. }
             | ClientError::Unreachable(_)
-            | ClientError::Refused(Refusal::Damaged)
+            | ClientError::Refused(Refusal::Corrupt)
     )
 }
 

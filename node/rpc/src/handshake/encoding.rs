@@ -4,10 +4,10 @@ use cartwheel_protocol::{
     format::{DisjointFormats, Formats},
     id::{ClusterId, Incarnation, NodeId},
     layout::LayoutHash,
-    membership::{Past, Run, Sighting, Testimony},
+    membership::{IdentityResponse, IncarnationHistory, LastSeenIncarnation, Run},
 };
 
-use super::{Answer, Hello, Kind, MAGIC, MAX_FRAME, Malformed, Refused, Welcome};
+use super::{Hello, HelloResponse, Kind, MAGIC, MAX_FRAME, Malformed, Refused, Welcome};
 
 /// The bytes of one run.
 const RUN_BYTES: usize = 24;
@@ -19,7 +19,7 @@ const MAX_REASON: usize = MAX_FRAME / 2;
 const PEER: u8 = 1;
 const CLIENT: u8 = 2;
 const BOOTSTRAP: u8 = 3;
-const INQUIRY: u8 = 4;
+const IDENTITY_QUERY: u8 = 4;
 const WELCOME: u8 = 0;
 const WRONG_CLUSTER: u8 = 1;
 const DISJOINT_FORMATS: u8 = 2;
@@ -27,7 +27,7 @@ const TOO_MANY_CONNECTIONS: u8 = 3;
 const OTHER_LAYOUT: u8 = 4;
 const NO_CLUSTER: u8 = 5;
 const HAS_CLUSTER: u8 = 6;
-const TESTIMONY: u8 = 7;
+const IDENTITY_RESPONSE: u8 = 7;
 const BEHIND: u8 = 8;
 const NOT_SERVING: u8 = 9;
 const NEEDS_TLS: u8 = 10;
@@ -38,8 +38,8 @@ impl Hello {
     pub fn encode(&self) -> Vec<u8> {
         let (kind, node, address, runs) = match &self.kind {
             Kind::Peer { node, address, past } => (PEER, node.0, address.as_str(), past.runs()),
-            Kind::Inquiry { node, address, past } => {
-                (INQUIRY, node.0, address.as_str(), past.runs())
+            Kind::IdentityQuery { node, address, past } => {
+                (IDENTITY_QUERY, node.0, address.as_str(), past.runs())
             }
             Kind::Client => (CLIENT, 0, "", &[][..]),
             Kind::Bootstrap { despite_silence } => {
@@ -74,7 +74,7 @@ impl Hello {
         let past = rest.past()?;
         let kind = match kind {
             PEER => Kind::Peer { node, address, past },
-            INQUIRY => Kind::Inquiry { node, address, past },
+            IDENTITY_QUERY => Kind::IdentityQuery { node, address, past },
             CLIENT => Kind::Client,
             BOOTSTRAP => Kind::Bootstrap { despite_silence: node.0 != 0 },
             _ => return Err(Malformed("it is neither of a peer nor of a client")),
@@ -83,7 +83,7 @@ impl Hello {
     }
 }
 
-impl Answer {
+impl HelloResponse {
     /// Encodes the frame, without its length.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(32);
@@ -95,17 +95,17 @@ impl Answer {
                 bytes.push(*format);
                 write_run(&mut bytes, run);
             }
-            Self::Testimony(cluster, Testimony { from, waits, knows }) => {
-                bytes.push(TESTIMONY);
+            Self::IdentityResponse(cluster, IdentityResponse { from, waits, knows }) => {
+                bytes.push(IDENTITY_RESPONSE);
                 bytes.extend_from_slice(&cluster.0.to_be_bytes());
-                write_sighting(&mut bytes, from);
+                write_last_seen(&mut bytes, from);
                 bytes.push(u8::from(*waits));
                 bytes.push(u8::from(knows.is_some()));
-                knows.iter().for_each(|known| write_sighting(&mut bytes, known));
+                knows.iter().for_each(|known| write_last_seen(&mut bytes, known));
             }
             Self::Refused(Refused::Behind(known)) => {
                 bytes.push(BEHIND);
-                write_sighting(&mut bytes, known);
+                write_last_seen(&mut bytes, known);
             }
             Self::Refused(Refused::NotServing(node)) => {
                 bytes.push(NOT_SERVING);
@@ -149,7 +149,7 @@ impl Answer {
         bytes
     }
 
-    /// Decodes the bytes that [`Answer::encode`] returns.
+    /// Decodes the bytes that [`HelloResponse::encode`] returns.
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         let mut rest = Reader(bytes);
         let [kind] = rest.take()?;
@@ -161,14 +161,14 @@ impl Answer {
                 let run = rest.run()?;
                 Self::Welcome(Welcome { cluster, node, format, run })
             }
-            TESTIMONY => {
+            IDENTITY_RESPONSE => {
                 let cluster = ClusterId(u64::from_be_bytes(rest.take()?));
-                let from = rest.sighting()?;
+                let from = rest.last_seen()?;
                 let [waits, knows] = rest.take()?;
-                let knows = if knows == 0 { None } else { Some(rest.sighting()?) };
-                Self::Testimony(cluster, Testimony { from, waits: waits != 0, knows })
+                let knows = if knows == 0 { None } else { Some(rest.last_seen()?) };
+                Self::IdentityResponse(cluster, IdentityResponse { from, waits: waits != 0, knows })
             }
-            BEHIND => Self::Refused(Refused::Behind(rest.sighting()?)),
+            BEHIND => Self::Refused(Refused::Behind(rest.last_seen()?)),
             NOT_SERVING => {
                 Self::Refused(Refused::NotServing(NodeId(u64::from_be_bytes(rest.take()?))))
             }
@@ -218,7 +218,10 @@ fn write_run(bytes: &mut Vec<u8>, run: &Run) {
     }
 }
 
-fn write_sighting(bytes: &mut Vec<u8>, Sighting { node, run, address }: &Sighting) {
+fn write_last_seen(
+    bytes: &mut Vec<u8>,
+    LastSeenIncarnation { node, run, address }: &LastSeenIncarnation,
+) {
     bytes.extend_from_slice(&node.0.to_be_bytes());
     write_run(bytes, run);
     write_text(bytes, address, MAX_ADDRESS);
@@ -257,15 +260,15 @@ impl<'a> Reader<'a> {
         Ok(Run { start, incarnation, commits: u64::from_be_bytes(self.take()?) })
     }
 
-    fn sighting(&mut self) -> Result<Sighting, Malformed> {
+    fn last_seen(&mut self) -> Result<LastSeenIncarnation, Malformed> {
         let node = NodeId(u64::from_be_bytes(self.take()?));
-        Ok(Sighting { node, run: self.run()?, address: self.text()?.into() })
+        Ok(LastSeenIncarnation { node, run: self.run()?, address: self.text()?.into() })
     }
 
-    fn past(&mut self) -> Result<Past, Malformed> {
+    fn past(&mut self) -> Result<IncarnationHistory, Malformed> {
         let [count] = self.take()?;
         let runs = (0..count).map(|_| self.run()).collect::<Result<_, _>>()?;
-        Past::new(runs).ok_or(Malformed("its runs are too many or not in order"))
+        IncarnationHistory::new(runs).ok_or(Malformed("its runs are too many or not in order"))
     }
 
     fn take<const N: usize>(&mut self) -> Result<[u8; N], Malformed> {

@@ -1,20 +1,20 @@
 //! The connection handshake, which identifies both sides and negotiates the wire format version.
 //!
-//! The dialler sends a [`Hello`] and the node replies with an [`Answer`]; tarpc then takes over the
-//! connection. Each is a frame with a four-byte big-endian length and at most [`MAX_FRAME`] bytes.
-//! The encoding is written by hand and is independent of the format version, because it selects
-//! that version:
+//! The dialler sends a [`Hello`] and the node replies with a [`HelloResponse`]; tarpc then takes
+//! over the connection. Each is a frame with a four-byte big-endian length and at most
+//! [`MAX_FRAME`] bytes. The encoding is written by hand and is independent of the format version,
+//! because it selects that version:
 //!
 //! | hello | bytes |
 //! | --- | --- |
 //! | magic | 4: `CWHL` |
-//! | kind | 1: 1 peer, 2 client, 3 bootstrap, 4 inquiry |
+//! | kind | 1: 1 peer, 2 client, 3 bootstrap, 4 identity query |
 //! | cluster | 8, big-endian; 0 from a client that does not know it |
 //! | node | 8, big-endian: the dialling node; 0 from a client |
 //! | oldest and newest format | 1 and 1 |
 //! | address | 2 (length, big-endian) and UTF-8: the dialler's own address; empty from a client |
 //! | layout | 16, big-endian: the hash of the cluster file's first layout; 0 if none |
-//! | runs | 1 (their number) and 24 each: [`Past`], oldest first |
+//! | runs | 1 (their number) and 24 each: [`IncarnationHistory`], oldest first |
 //!
 //! A *run* is one execution of a node on its store, encoded as its start, incarnation and commit
 //! count (eight bytes each, big-endian). Peers compare runs to detect a store that was rolled back
@@ -32,7 +32,7 @@ use cartwheel_protocol::{
     format::{DisjointFormats, Formats},
     id::{ClusterId, NodeId},
     layout::LayoutHash,
-    membership::{Past, Run, Sighting, Testimony},
+    membership::{IdentityResponse, IncarnationHistory, LastSeenIncarnation, Run},
 };
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
@@ -70,17 +70,17 @@ pub enum Kind {
         /// The node's advertised address.
         address: String,
         /// The recent runs of its store, including the current one.
-        past: Past,
+        past: IncarnationHistory,
     },
     /// A starting node that asks what its peer knows about its earlier runs. The connection is
-    /// closed after the answer.
-    Inquiry {
+    /// closed after the response.
+    IdentityQuery {
         /// The node's id.
         node: NodeId,
         /// The address that the node will advertise.
         address: String,
         /// The recent runs of its store, including the one about to start.
-        past: Past,
+        past: IncarnationHistory,
     },
     /// A client that will make requests.
     Client,
@@ -93,14 +93,14 @@ pub enum Kind {
 
 /// A node's reply to a [`Hello`].
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub enum Answer {
+pub enum HelloResponse {
     /// The connection is accepted.
     Welcome(Welcome),
     /// The connection is refused and will be closed.
     Refused(Refused),
-    /// The reply to an inquiry: what this node knows about the dialler's runs. The dialler fills in
-    /// the address that it contacted.
-    Testimony(ClusterId, Testimony),
+    /// The reply to an identity query: what this node knows about the dialler's runs. The dialler
+    /// fills in the address that it contacted.
+    IdentityResponse(ClusterId, IdentityResponse),
 }
 
 /// The identity of a node that accepted a connection, and the negotiated format.
@@ -165,7 +165,7 @@ pub enum Refused {
     /// The dialler's store was rolled back or cloned: it lacks writes that another run of that node
     /// made durable (rule I3).
     #[error("the store is behind what other nodes have seen: {0}")]
-    Behind(Sighting),
+    Behind(LastSeenIncarnation),
     /// The node is starting and does not serve yet.
     #[error("node {0} is still starting")]
     NotServing(NodeId),
@@ -192,7 +192,7 @@ pub enum HandshakeError {
     /// The other side refused the connection.
     #[error("refused: {0}")]
     Refused(#[from] Refused),
-    /// The node that answered is in an older run than the latest one known, so it may be a stale
+    /// The node that responded is in an older run than the latest one known, so it may be a stale
     /// clone.
     #[error("an older incarnation of {0} has that address")]
     OlderRun(NodeId),
@@ -201,7 +201,7 @@ pub enum HandshakeError {
     WrongNode {
         /// The node that was dialled.
         expected: NodeId,
-        /// The node that answered.
+        /// The node that responded.
         found: NodeId,
     },
 }
@@ -234,8 +234,10 @@ pub async fn greet<S: AsyncRead + AsyncWrite + Unpin>(
     deadline: Duration,
 ) -> Result<Welcome, HandshakeError> {
     match exchange(stream, hello, deadline).await? {
-        Answer::Testimony(..) => Err(HandshakeError::Malformed("it answers another question")),
-        Answer::Welcome(welcome) => {
+        HelloResponse::IdentityResponse(..) => {
+            Err(HandshakeError::Malformed("it answers another question"))
+        }
+        HelloResponse::Welcome(welcome) => {
             let Formats { oldest, newest } = hello.formats;
             if let Some(theirs) = hello.cluster.filter(|cluster| *cluster != welcome.cluster) {
                 // It should have refused. Whoever answers decides nothing about who we are (I1).
@@ -247,40 +249,40 @@ pub async fn greet<S: AsyncRead + AsyncWrite + Unpin>(
                 Err(HandshakeError::Malformed("it chose a format that this side does not speak"))
             }
         }
-        Answer::Refused(refused) => Err(refused.into()),
+        HelloResponse::Refused(refused) => Err(refused.into()),
     }
 }
 
-/// Sends an [inquiry](Kind::Inquiry) and returns what the node knows about the sender's runs. The
-/// timeout `deadline` covers both.
+/// Sends an [identity query](Kind::Inquiry) and returns what the node knows about the sender's
+/// runs. The timeout `deadline` covers both.
 ///
 /// # Errors
 /// Fails like [`greet`].
-pub async fn inquire<S: AsyncRead + AsyncWrite + Unpin>(
+pub async fn query_identity<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
-    inquiry: &Hello,
+    query: &Hello,
     deadline: Duration,
-) -> Result<Testimony, HandshakeError> {
-    match exchange(stream, inquiry, deadline).await? {
-        Answer::Testimony(ours, testimony) => match inquiry.cluster {
+) -> Result<IdentityResponse, HandshakeError> {
+    match exchange(stream, query, deadline).await? {
+        HelloResponse::IdentityResponse(ours, identity_response) => match query.cluster {
             Some(theirs) if theirs != ours => Err(Refused::WrongCluster { ours, theirs }.into()),
-            Some(_) | None => Ok(testimony),
+            Some(_) | None => Ok(identity_response),
         },
-        Answer::Refused(refused) => Err(refused.into()),
-        Answer::Welcome(_) => Err(HandshakeError::Malformed("it answers another question")),
+        HelloResponse::Refused(refused) => Err(refused.into()),
+        HelloResponse::Welcome(_) => Err(HandshakeError::Malformed("it answers another question")),
     }
 }
 
-/// Sends a hello and reads the answer to it. The deadline covers both.
+/// Sends a hello and reads the response to it. The deadline covers both.
 async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     hello: &Hello,
     deadline: Duration,
-) -> Result<Answer, HandshakeError> {
+) -> Result<HelloResponse, HandshakeError> {
     let exchange = async {
         write_frame(stream, &hello.encode()).await?;
         let frame = read_frame(stream).await?;
-        Answer::decode(&frame).map_err(|Malformed(why)| HandshakeError::Malformed(why))
+        HelloResponse::decode(&frame).map_err(|Malformed(why)| HandshakeError::Malformed(why))
     };
     timeout(deadline, exchange).await.map_err(|_| HandshakeError::Timeout(deadline))?
 }
@@ -290,16 +292,16 @@ async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
 pub async fn receive<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     deadline: Duration,
-    admit: impl FnOnce(&Hello) -> Answer,
+    admit: impl FnOnce(&Hello) -> HelloResponse,
 ) -> Result<(Hello, Option<Welcome>), HandshakeError> {
     let exchange = async {
         let hello = read_hello(stream).await?;
         let decided = admit(&hello);
-        answer(stream, &decided).await?;
+        respond(stream, &decided).await?;
         match decided {
-            Answer::Welcome(welcome) => Ok((hello, Some(welcome))),
-            Answer::Testimony(..) => Ok((hello, None)),
-            Answer::Refused(refused) => Err(refused.into()),
+            HelloResponse::Welcome(welcome) => Ok((hello, Some(welcome))),
+            HelloResponse::IdentityResponse(..) => Ok((hello, None)),
+            HelloResponse::Refused(refused) => Err(refused.into()),
         }
     };
     timeout(deadline, exchange).await.map_err(|_| HandshakeError::Timeout(deadline))?
@@ -311,9 +313,12 @@ pub async fn read_hello<S: AsyncRead + Unpin>(stream: &mut S) -> Result<Hello, H
     Hello::decode(&frame).map_err(|Malformed(why)| HandshakeError::Malformed(why))
 }
 
-/// Sends the answer to a hello.
-pub async fn answer<S: AsyncWrite + Unpin>(stream: &mut S, answer: &Answer) -> io::Result<()> {
-    write_frame(stream, &answer.encode()).await
+/// Sends the response to a hello.
+pub async fn respond<S: AsyncWrite + Unpin>(
+    stream: &mut S,
+    response: &HelloResponse,
+) -> io::Result<()> {
+    write_frame(stream, &response.encode()).await
 }
 
 async fn write_frame<S: AsyncWrite + Unpin>(stream: &mut S, frame: &[u8]) -> io::Result<()> {

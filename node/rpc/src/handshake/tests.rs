@@ -11,16 +11,16 @@ fn run(start: u64) -> Run {
 }
 
 fn hellos() -> [Hello; 4] {
-    let past = Past::new(vec![run(1), run(2)]).expect("in order");
+    let past = IncarnationHistory::new(vec![run(1), run(2)]).expect("in order");
     let node = NodeId(7);
     let address = "127.0.0.1:7400".to_owned();
     let peer = Kind::Peer { node, address: address.clone(), past: past.clone() };
-    let inquiry = Kind::Inquiry { node, address, past };
+    let query = Kind::IdentityQuery { node, address, past };
     let cluster = Some(ClusterId(0xc0ffee));
     [
         Hello { kind: peer, cluster, formats: FORMATS, layout: Some(LayoutHash(0x1a)) },
         Hello { kind: Kind::Client, cluster: None, formats: FORMATS, layout: None },
-        Hello { kind: inquiry, cluster, formats: FORMATS, layout: None },
+        Hello { kind: query, cluster, formats: FORMATS, layout: None },
         Hello {
             kind: Kind::Bootstrap { despite_silence: true },
             cluster: None,
@@ -30,31 +30,37 @@ fn hellos() -> [Hello; 4] {
     ]
 }
 
-fn no_cluster(why: &str) -> Answer {
+fn no_cluster(why: &str) -> HelloResponse {
     let node = NodeId(9);
     let why = why.to_owned();
-    Answer::Refused(Refused::NoCluster { node, is_bootstrapping: true, why })
+    HelloResponse::Refused(Refused::NoCluster { node, is_bootstrapping: true, why })
 }
 
-fn answers() -> [Answer; 12] {
+fn responses() -> [HelloResponse; 12] {
     let ours = ClusterId(1);
     let theirs = ClusterId(2);
     let other = Formats { oldest: 4, newest: 4 };
-    let known = Sighting { node: NodeId(7), run: run(3), address: "høst:1".into() };
-    let testimony = Testimony { from: known.clone(), waits: true, knows: None };
+    let known = LastSeenIncarnation { node: NodeId(7), run: run(3), address: "høst:1".into() };
+    let identity_response = IdentityResponse { from: known.clone(), waits: true, knows: None };
     [
-        Answer::Welcome(Welcome { cluster: ours, node: NodeId(9), format: 1, run: run(4) }),
-        Answer::Refused(Refused::WrongCluster { ours, theirs }),
-        Answer::Refused(Refused::Formats(DisjointFormats { ours: FORMATS, theirs: other })),
-        Answer::Refused(Refused::TooManyConnections(5)),
-        Answer::Refused(Refused::OtherLayout { ours: LayoutHash(1), theirs: None }),
-        Answer::Refused(Refused::OtherLayout { ours: LayoutHash(1), theirs: Some(LayoutHash(2)) }),
+        HelloResponse::Welcome(Welcome { cluster: ours, node: NodeId(9), format: 1, run: run(4) }),
+        HelloResponse::Refused(Refused::WrongCluster { ours, theirs }),
+        HelloResponse::Refused(Refused::Formats(DisjointFormats { ours: FORMATS, theirs: other })),
+        HelloResponse::Refused(Refused::TooManyConnections(5)),
+        HelloResponse::Refused(Refused::OtherLayout { ours: LayoutHash(1), theirs: None }),
+        HelloResponse::Refused(Refused::OtherLayout {
+            ours: LayoutHash(1),
+            theirs: Some(LayoutHash(2)),
+        }),
         no_cluster("it waits"),
-        Answer::Refused(Refused::HasCluster { cluster: ours, node: NodeId(9) }),
-        Answer::Refused(Refused::Behind(known.clone())),
-        Answer::Refused(Refused::NotServing(NodeId(9))),
-        Answer::Testimony(ours, testimony.clone()),
-        Answer::Testimony(ours, Testimony { knows: Some(known), waits: false, ..testimony }),
+        HelloResponse::Refused(Refused::HasCluster { cluster: ours, node: NodeId(9) }),
+        HelloResponse::Refused(Refused::Behind(known.clone())),
+        HelloResponse::Refused(Refused::NotServing(NodeId(9))),
+        HelloResponse::IdentityResponse(ours, identity_response.clone()),
+        HelloResponse::IdentityResponse(
+            ours,
+            IdentityResponse { knows: Some(known), waits: false, ..identity_response },
+        ),
     ]
 }
 
@@ -65,10 +71,10 @@ fn both_frames_round_trip_and_no_prefix_is_taken() {
         assert_eq!(Hello::decode(&bytes).as_ref(), Ok(&hello));
         assert!((0..bytes.len()).all(|len| Hello::decode(&bytes[..len]).is_err()));
     }
-    for answer in answers() {
-        let bytes = answer.encode();
-        assert_eq!(Answer::decode(&bytes).as_ref(), Ok(&answer));
-        assert!((0..bytes.len()).all(|len| Answer::decode(&bytes[..len]).is_err()));
+    for response in responses() {
+        let bytes = response.encode();
+        assert_eq!(HelloResponse::decode(&bytes).as_ref(), Ok(&response));
+        assert!((0..bytes.len()).all(|len| HelloResponse::decode(&bytes[..len]).is_err()));
     }
 }
 
@@ -109,7 +115,7 @@ fn foreign_protocols_are_reported() {
     assert_eq!(Hello::decode(&bytes), Err(Malformed("it is neither of a peer nor of a client")));
     bytes[0] = b'X';
     assert_eq!(Hello::decode(&bytes), Err(Malformed("it does not begin with CWHL")));
-    assert_eq!(Answer::decode(&[99]), Err(Malformed("it is no answer to a hello")));
+    assert_eq!(HelloResponse::decode(&[99]), Err(Malformed("it is no answer to a hello")));
 }
 
 #[tokio::test]
@@ -124,12 +130,14 @@ async fn silent_peer_times_out() {
 async fn a_refusal_reaches_the_dialler_with_both_sides_named() {
     let (mut one, mut other) = tokio::io::duplex(64);
     let deadline = Duration::from_secs(5);
-    let Answer::Refused(refusal) = answers()[2].clone() else { panic!("the third refuses") };
+    let HelloResponse::Refused(refusal) = responses()[2].clone() else {
+        panic!("the third refuses")
+    };
     let hello = hellos()[0].clone();
     let told = refusal.clone();
     let (dialler, acceptor) = tokio::join!(
         greet(&mut one, &hello, deadline),
-        receive(&mut other, deadline, |_| Answer::Refused(told))
+        receive(&mut other, deadline, |_| HelloResponse::Refused(told))
     );
     assert!(acceptor.is_err());
     match dialler {
@@ -142,7 +150,9 @@ async fn a_refusal_reaches_the_dialler_with_both_sides_named() {
 fn a_long_reason_is_cut_between_two_characters() {
     let bytes = no_cluster(&"ü".repeat(MAX_FRAME)).encode();
     assert!(bytes.len() <= MAX_FRAME, "{}", bytes.len());
-    let Ok(Answer::Refused(Refused::NoCluster { why: heard, .. })) = Answer::decode(&bytes) else {
+    let Ok(HelloResponse::Refused(Refused::NoCluster { why: heard, .. })) =
+        HelloResponse::decode(&bytes)
+    else {
         panic!("{bytes:?}")
     };
     assert!(heard.len() > MAX_FRAME / 4 && heard.chars().all(|c| c == 'ü'), "{heard}");

@@ -95,7 +95,7 @@ pub struct ViewSeen {
     /// The version of the next layout, during a change.
     pub next: Option<u64>,
     /// The ids of the changes that the next layout applies.
-    pub under_way: Vec<u128>,
+    pub in_progress: Vec<u128>,
     /// The ids of recently decided changes, whether applied, in progress or abandoned.
     pub settled: Vec<u128>,
     /// The ids of former members that are still handing off records.
@@ -172,7 +172,8 @@ pub struct ShardSeen {
     pub unrepaired: u64,
     /// Whether the scan for corruption after the last start is still running, so that `unrepaired`
     /// may be too low.
-    pub looks_for_damage: bool,
+    #[serde(rename = "looks_for_damage")]
+    pub is_scanning_for_corruption: bool,
 }
 
 impl Members {

@@ -60,16 +60,16 @@ impl Members {
     pub fn progress(&self, change: &NewChange, buckets: &[BucketEntry]) -> Progress {
         let id = change.id;
         let Some(view) = &self.view else { return Progress::Unknown };
-        if let (Some(next), true) = (view.next, view.under_way.contains(&id)) {
+        if let (Some(next), true) = (view.next, view.in_progress.contains(&id)) {
             let must = self.rows.iter().filter(|row| row.must_catch_up);
             let caught_up = must.clone().filter(|row| row.has_caught_up).count();
             return Progress::UnderWay { next, caught_up, must: must.count() };
         }
         let drains = matches!(change.change, StagedChange::Leave(node) if self.drains(node));
         let withdrawn = withdraws(&change.change);
-        // Changes under way are among the settled ones, and can be withdrawn.
+        // Changes in progress are among the settled ones, and can be withdrawn.
         let is_late = withdrawn.is_some_and(|target| {
-            view.settled.contains(&target) && !view.under_way.contains(&target)
+            view.settled.contains(&target) && !view.in_progress.contains(&target)
         });
         if view.settled.contains(&id) || is_late {
             if let Some(next) = view.next.filter(|_| withdrawn.is_none()) {
@@ -95,26 +95,26 @@ impl Members {
             return false;
         }
         let is_gone = |node: &u64| !self.lists(*node);
-        let seat = |node: &u64| self.row(*node).filter(|_| self.lists(*node));
+        let member = |node: &u64| self.row(*node).filter(|_| self.lists(*node));
         let bucket = |name: &str| buckets.iter().find(|bucket| bucket.name == name);
         match &change.change {
             // The decree that withdraws a change settles both; that also holds while the cluster
             // changes.
             StagedChange::Withdraw(_) => view.settled.contains(&change.id),
-            StagedChange::Join(seat) => self.has_listed(seat.node),
+            StagedChange::Join(member) => self.has_listed(member.node),
             StagedChange::Remove(node) => is_gone(node),
             StagedChange::Leave(node) | StagedChange::Forget(node) => {
                 is_gone(node) && !self.drains(*node)
             }
             StagedChange::Replace { old, new } => self.has_listed(new.node) && is_gone(old),
             StagedChange::Weight(node, weight) => {
-                seat(node).is_some_and(|row| row.weight == Some(*weight))
+                member(node).is_some_and(|row| row.weight == Some(*weight))
             }
             StagedChange::Zone(node, zone) => {
-                seat(node).is_some_and(|row| row.zone.as_ref() == Some(zone))
+                member(node).is_some_and(|row| row.zone.as_ref() == Some(zone))
             }
             StagedChange::Address(node, address) => {
-                seat(node).is_some_and(|row| row.address == *address)
+                member(node).is_some_and(|row| row.address == *address)
             }
             StagedChange::BucketCreate(entry) => bucket(&entry.name)
                 .is_some_and(|is| *is == BucketEntry { r: is.r, w: is.w, ..entry.clone() }),
@@ -174,7 +174,7 @@ mod tests {
     use super::*;
     use crate::{
         members::{RowSeen, StagedSeen, ViewSeen},
-        service::Seat,
+        service::MemberEntry,
     };
 
     fn change(change: StagedChange) -> NewChange {
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_is_staged_then_under_way_then_drained_then_done() {
+    fn a_change_is_staged_then_in_progress_then_drained_then_done() {
         let mut members = members();
         let mut leaver = members.rows[0].clone();
         leaver.node = 7;
@@ -212,12 +212,12 @@ mod tests {
         members.staged.push(StagedSeen { id: 5, why: why.clone(), ..Default::default() });
         assert_eq!(progress(&members, &leaves), Progress::Staged(why));
         let seen = view(&mut members);
-        (seen.next, seen.under_way, seen.settled) = (Some(4), vec![5], vec![5]);
+        (seen.next, seen.in_progress, seen.settled) = (Some(4), vec![5], vec![5]);
         members.rows[0].must_catch_up = true;
-        let under_way = Progress::UnderWay { next: 4, caught_up: 0, must: 1 };
-        assert_eq!(progress(&members, &leaves), under_way);
+        let in_progress = Progress::UnderWay { next: 4, caught_up: 0, must: 1 };
+        assert_eq!(progress(&members, &leaves), in_progress);
         let seen = view(&mut members);
-        (seen.next, seen.under_way, seen.draining) = (None, vec![], vec![7]);
+        (seen.next, seen.in_progress, seen.draining) = (None, vec![], vec![7]);
         assert_eq!(progress(&members, &leaves), Progress::Draining);
         assert_eq!(progress(&members, &removes), Progress::Done { layout: 3 }, "it is dead");
         view(&mut members).draining.clear();
@@ -227,7 +227,7 @@ mod tests {
 
     #[test]
     fn a_settled_change_is_done_only_where_the_layout_shows_it() {
-        let seat = |node| Seat {
+        let member = |node| MemberEntry {
             node,
             name: "n".into(),
             address: "127.0.0.1:1".into(),
@@ -249,14 +249,14 @@ mod tests {
         let set = |w| StagedChange::BucketSet { name: "orders".into(), r: 1, w };
         let other = BucketEntry { n: 2, ..bucket.clone() };
         let cases = [
-            (StagedChange::Join(seat(1)), true),
-            (StagedChange::Join(seat(9)), false),
+            (StagedChange::Join(member(1)), true),
+            (StagedChange::Join(member(9)), false),
             (StagedChange::Leave(9), true),
             (StagedChange::Leave(1), false),
             (StagedChange::Remove(1), false),
-            (StagedChange::Replace { old: 9, new: seat(1) }, true),
-            (StagedChange::Replace { old: 1, new: seat(9) }, false),
-            (StagedChange::Replace { old: 8, new: seat(9) }, false),
+            (StagedChange::Replace { old: 9, new: member(1) }, true),
+            (StagedChange::Replace { old: 1, new: member(9) }, false),
+            (StagedChange::Replace { old: 8, new: member(9) }, false),
             (StagedChange::Forget(9), true),
             (StagedChange::Weight(1, 2), true),
             (StagedChange::Weight(1, 3), false),
@@ -299,7 +299,7 @@ mod tests {
         let late = Progress::GivenUp { layout: 3 };
         assert_eq!(members.progress(&withdrawn, &[]), late, "another decree settled it");
         let seen = view(&mut members);
-        (seen.next, seen.under_way) = (Some(4), vec![8]);
+        (seen.next, seen.in_progress) = (Some(4), vec![8]);
         view(&mut members).settled = vec![6, 5];
         assert_eq!(members.progress(&withdrawn, &[]), Progress::Done { layout: 3 });
     }

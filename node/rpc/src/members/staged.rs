@@ -14,14 +14,14 @@ use crate::{
     catalogue::SYSTEM_BUCKET,
     ids::new_change_id,
     members::ChangePreview,
-    service::{BucketEntry, Seat},
+    service::{BucketEntry, MemberEntry},
 };
 
 /// A change to the cluster layout. Nodes are identified by their ids.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub enum StagedChange {
     /// Adds a member.
-    Join(Seat),
+    Join(MemberEntry),
     /// Decommissions a live member, which hands off its records first.
     Leave(u64),
     /// Removes a dead member.
@@ -31,7 +31,7 @@ pub enum StagedChange {
         /// The member to replace.
         old: u64,
         /// The replacement.
-        new: Seat,
+        new: MemberEntry,
     },
     /// Stops waiting for a draining former member. Records that only it holds are lost.
     Forget(u64),
@@ -172,7 +172,7 @@ impl StagedChange {
     }
 }
 
-fn member(seat: &Seat) -> Result<Member, String> {
+fn member(seat: &MemberEntry) -> Result<Member, String> {
     let is_name = |name: &str| (1..=64).contains(&name.len()) && !name.contains(char::is_control);
     if !is_name(&seat.name) {
         return Err(format!("invalid node name {:?}: expected 1 to 64 bytes", seat.name));

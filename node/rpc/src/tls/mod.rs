@@ -16,7 +16,7 @@ use std::{
 };
 
 use humantime::format_rfc3339_seconds;
-use tokio::{io::AsyncWriteExt, net::TcpStream, time::timeout};
+use tokio::{io::AsyncWriteExt, net::TcpStream};
 use tokio_rustls::{
     TlsAcceptor, TlsConnector,
     rustls::{
@@ -31,7 +31,7 @@ use tokio_rustls::{
 
 use self::validity::Validity;
 use crate::{
-    handshake::{self, Answer, Hello, Kind, Refused},
+    handshake::{self, Hello, HelloResponse, Kind, Refused},
     stream::Stream,
 };
 
@@ -70,7 +70,7 @@ impl Role {
     /// Returns [`Refused::Forbidden`] with the name of the required role.
     pub fn check(role: Option<Self>, hello: &Hello) -> Result<(), Refused> {
         let needed = match hello.kind {
-            Kind::Peer { .. } | Kind::Inquiry { .. } => Self::Node,
+            Kind::Peer { .. } | Kind::IdentityQuery { .. } => Self::Node,
             Kind::Bootstrap { .. } => Self::Admin,
             Kind::Client => Self::Client,
         };
@@ -215,7 +215,7 @@ impl Tls {
         let mut first = [0];
         stream.peek(&mut first).await?;
         if first != [TLS_HANDSHAKE] {
-            handshake::answer(&mut stream, &Answer::Refused(Refused::NeedsTls)).await?;
+            handshake::respond(&mut stream, &HelloResponse::Refused(Refused::NeedsTls)).await?;
             stream.shutdown().await?;
             return Err(io::Error::other("the caller did not use TLS"));
         }
@@ -277,13 +277,13 @@ fn explain_expiry(error: io::Error) -> io::Error {
 /// Secures an accepted connection, if this side has certificates.
 ///
 /// # Errors
-/// The connection broke, its certificate is not of the authority, or it took too long.
-pub async fn accept(tls: Option<&Tls>, stream: TcpStream, within: Duration) -> io::Result<Stream> {
+/// Returns an error if the connection is lost, the certificate is untrusted, or time runs out.
+pub async fn accept(tls: Option<&Tls>, stream: TcpStream, timeout: Duration) -> io::Result<Stream> {
     let Some(tls) = tls else { return Ok(Stream::Plain(stream)) };
-    timeout(within, tls.accept(stream)).await.map_err(|_| io::ErrorKind::TimedOut)?
+    tokio::time::timeout(timeout, tls.accept(stream)).await.map_err(|_| io::ErrorKind::TimedOut)?
 }
 
-/// What the other side of a connection may do: everything where there are no certificates.
+/// Returns the role of the remote side. Without TLS, it has all permissions.
 pub fn role(stream: &Stream) -> Option<Role> {
     match stream {
         Stream::Plain(_) => Some(Role::Node),

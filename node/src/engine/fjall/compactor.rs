@@ -35,26 +35,26 @@ use super::{
 };
 use crate::engine::{EngineError, values::Tree};
 
-/// The least and the greatest key. fjall merges a table into the next level only if that level's
+/// The lowest and the highest key. fjall merges a table into the next level only if that level's
 /// keys enclose it, so every store has these two.
 pub(super) const SENTINEL_KEYS: [[u8; 1]; 2] = [[0], [u8::MAX]];
-/// The value of both: the tag of a head without the rest, which no key has as its head.
-pub(super) const SENTINEL: &[u8] = FjallEngine::TAGS.cut;
+/// The value of both sentinels: a bare chunk tag, which is never a valid head.
+pub(super) const SENTINEL: &[u8] = FjallEngine::TAGS.chunked;
 
 /// The number of level-0 tables that triggers a compaction. More tables mean less write
 /// amplification, and one more Bloom filter probe each per read.
-const FIRST_TABLES: u8 = 8;
+const L0_THRESHOLD: u8 = 8;
 /// The last of fjall's levels.
 const LAST_LEVEL: u8 = 6;
 /// The size of the largest compaction, in tables: fjall takes up to 50 from the lower level.
 const MAX_MERGED_TABLES: u64 = 64;
-/// The number of tables into which a reclaim cuts level 0, by size and again by fences.
+/// The number of tables into which a reclaim splits level 0, once by size and once by fence keys.
 const CUTS: usize = 256;
-/// The length of a fence, in bytes: from one block to half of the longest key.
+/// The length of a fence key, in bytes: from one block to half the maximum key length.
 const FENCE_BYTES: RangeInclusive<usize> = 4 << 10..=32 << 10;
-/// The fewest tables of the last level between two fences.
+/// The minimum number of last-level tables between two fence keys.
 const FENCE_EVERY: usize = 4;
-/// Removals are reclaimed without a request once there is one for this many entries.
+/// A reclaim starts automatically once there is one removal per this many entries.
 const ENTRIES_PER_REMOVAL: u64 = 4;
 /// The time without removals after which a reclaim starts, and the shortest pause before a retry.
 const TICK: Duration = Duration::from_secs(1);
@@ -139,7 +139,7 @@ impl Compactor {
         Ok(Self { shared, thread: Some(thread) })
     }
 
-    /// Fails if a compaction has failed for another reason than lack of space.
+    /// Fails if a compaction has failed for any reason other than lack of space.
     pub(super) fn check(&self) -> Result<(), EngineError> {
         if self.thread.as_ref().is_some_and(JoinHandle::is_finished) {
             return Err(EngineError::Failed("a compaction failed; the log says why".into()));
@@ -147,7 +147,7 @@ impl Compactor {
         Ok(())
     }
 
-    /// Announces that a memtable was sealed.
+    /// Wakes the background threads after a memtable was sealed.
     pub(super) fn wake(&self) {
         self.shared.incremental_sync.expect_flush(Vec::new());
         if let Some(thread) = &self.thread {
@@ -160,7 +160,7 @@ impl Compactor {
         self.shared.removals.fetch_add(count as u64, Relaxed);
     }
 
-    /// Requests a reclaim, however few entries were removed. The request lapses after a while.
+    /// Requests a reclaim, even for few removals. The request applies to the next check only.
     pub(super) fn request_reclaim(&self) {
         self.shared.is_reclaim_requested.store(true, Relaxed);
     }
@@ -238,18 +238,18 @@ impl Shared {
         !self.guard.is_closed()
     }
 
-    /// Updates the space that the next compaction may need.
+    /// Updates the estimate of the free space that the next compaction needs.
     fn estimate(&self) {
         let merged = self.records.disk_space().min(MAX_MERGED_TABLES * self.table_bytes);
         self.needed_bytes.store(merged + self.guard.min_free_bytes, Relaxed);
     }
 
-    /// Runs the next compaction that the levels' sizes call for.
+    /// Runs the next leveled compaction, if one is due.
     fn compact(&self) -> Result<Step, EngineError> {
-        if self.records.l0_table_count() < usize::from(FIRST_TABLES) {
-            return self.step(leveled(FIRST_TABLES, self.table_bytes));
+        if self.records.l0_table_count() < usize::from(L0_THRESHOLD) {
+            return self.step(leveled(L0_THRESHOLD, self.table_bytes));
         }
-        self.widening_step(FIRST_TABLES)
+        self.widening_step(L0_THRESHOLD)
     }
 
     fn is_reclaim_due(&self, removals: u64) -> bool {
@@ -257,7 +257,7 @@ impl Shared {
         let is_worthwhile = removals * ENTRIES_PER_REMOVAL >= self.records.approximate_len() as u64
             && self.records.disk_space() >= self.table_bytes;
         // A reclaim adds to level 0, and fjall halts writes if that is never compacted.
-        let has_backlog = self.records.l0_table_count() >= usize::from(FIRST_TABLES);
+        let has_backlog = self.records.l0_table_count() >= usize::from(L0_THRESHOLD);
         removals > 0 && (is_requested || is_worthwhile) && !has_backlog
     }
 
@@ -305,7 +305,7 @@ impl Shared {
     /// gave up.
     fn drain_middle_levels(&self) -> Result<bool, EngineError> {
         while self.lowest_middle_level().is_some() {
-            if self.records.l0_table_count() >= 2 * usize::from(FIRST_TABLES)
+            if self.records.l0_table_count() >= 2 * usize::from(L0_THRESHOLD)
                 || self.drain_step()? != Step::Progress
             {
                 return Ok(false);
@@ -343,13 +343,13 @@ impl Shared {
         Ok(Step::Idle)
     }
 
-    /// Runs at most one compaction, and deletes the tables that it leaves behind.
+    /// Runs at most one compaction, and deletes the tables that become obsolete.
     fn step(&self, strategy: impl CompactionStrategy + 'static) -> Result<Step, EngineError> {
         if self.guard.is_closed() {
             return Ok(Step::Aborted);
         }
         let tree = &self.records.tree;
-        // This keeps the input tables, so that they are not deleted under a lock that reads need.
+        // Pin the input tables, so that they are not deleted under a lock that reads need.
         let before = tree.current_version();
         let first_output = tree.next_table_id();
         match tree.compact(Arc::new(strategy), SeqNo::MAX) {

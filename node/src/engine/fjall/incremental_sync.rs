@@ -25,18 +25,18 @@ const PAUSE: Duration = Duration::from_millis(10);
 const TRUNCATE_BYTES: u64 = 4 << 20;
 /// Number of files that may await truncation. Beyond it the oldest are freed at once.
 const MAX_FILES: usize = 64;
-/// Number of the newest tables that may still grow: twice the threads that write them.
+/// Number of the newest tables that are checked for growth: twice the number of writer threads.
 const GROWING: usize = 8;
 /// Time without work after which the thread waits for the next flush.
 const IDLE_AFTER: Duration = Duration::from_secs(1);
 
-/// Handle of the thread, which ends after it is dropped.
+/// Handle of the sync thread, which exits when this is dropped.
 pub(super) struct IncrementalSync {
     store: PathBuf,
     flushes: Sender<Vec<PendingDelete>>,
 }
 
-/// A file that may be removed soon. While it is open that frees none of its blocks.
+/// A file that fjall may delete soon. The open handle keeps the unlink from freeing its blocks.
 struct PendingDelete {
     path: PathBuf,
     file: File,
@@ -45,7 +45,7 @@ struct PendingDelete {
 /// State of the thread.
 struct Files {
     tables: PathBuf,
-    /// Lengths of the newest tables at the last step, by their numbers.
+    /// Lengths of the newest tables at the last step, by table id.
     lengths: BTreeMap<u64, u64>,
     pending: VecDeque<PendingDelete>,
 }
@@ -59,10 +59,10 @@ impl IncrementalSync {
         Ok(Self { store: store.to_owned(), flushes })
     }
 
-    /// Announces a flush, with which these tables and the journals may be removed.
+    /// Notifies the thread of a flush, after which fjall may delete `tables` and the journals.
     pub(super) fn expect_flush(&self, tables: Vec<PathBuf>) {
         let paths = journals(&self.store).unwrap_or_default().into_iter().chain(tables);
-        // Whatever fails here, fjall syncs and removes its files all the same.
+        // Errors are harmless, because fjall syncs and deletes its files anyway.
         let _ =
             self.flushes.send(paths.filter_map(|path| PendingDelete::open(path).ok()).collect());
     }
@@ -79,7 +79,7 @@ impl PendingDelete {
         if metadata.nlink() > 0 || metadata.len() == 0 {
             return Ok(false);
         }
-        // A power loss must not bring the name back, with half of the file.
+        // Fsync the unlink first, or a power loss could bring back a truncated file.
         sync_dir(parent(&self.path))?;
         self.file.set_len(metadata.len().saturating_sub(TRUNCATE_BYTES))?;
         Ok(true)
@@ -105,7 +105,7 @@ impl Files {
             match self.step() {
                 Ok(true) => busy = Instant::now(),
                 Ok(false) => {}
-                Err(error) => tracing::debug!(%error, "a file is left to fjall"),
+                Err(error) => tracing::debug!(%error, "an incremental sync step failed"),
             }
         }
     }
@@ -162,7 +162,7 @@ mod tests {
         fs::hard_link(&path, &link).expect("an operator's copy");
         fs::remove_file(path).expect("it is compacted");
         assert_eq!(step(), (false, TRUNCATE_BYTES + 1));
-        fs::remove_file(link).expect("the copy goes too");
+        fs::remove_file(link).expect("the link is removed");
         assert_eq!([step(), step(), step()], [(true, 1), (true, 0), (false, 0)]);
     }
 }

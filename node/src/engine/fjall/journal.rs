@@ -21,29 +21,29 @@ use rustix::{
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::number_of;
-use crate::engine::{EngineError, ledger::Ledger, pieces};
+use crate::engine::{EngineError, chunks, ledger::Ledger};
 
 /// Tag and size of a batch's start: the tag, the number of items, the sequence number.
 const START: (u8, usize) = (1, 13);
-/// Tag and size of an item before its key. The last ten bytes are the length of the key, and twice
-/// that of the value.
+/// Tag and size of an item's header. Its last ten bytes are the key length and two value lengths.
 const ITEM: (u8, usize) = (2, 21);
 /// Tag and size of a batch's end: the tag, the checksum, [`TRAILER`].
 const END: (u8, usize) = (3, 13);
 const TRAILER: &[u8] = b"FJL\x03";
 
-/// A batch that parses.
+/// A journal batch that could be parsed. Its checksum may still mismatch.
 struct Parsed {
-    /// Its position in the journal.
+    /// The batch's byte range in the journal.
     bytes: Range<usize>,
     is_valid: bool,
-    /// Number in its mark, which is its last key.
+    /// The commit number, taken from the commit mark that is the batch's last key.
     number: u64,
-    /// Whether it has more than pieces and marks: then it was synced before the next was written.
+    /// Whether the batch has entries other than chunks and commit marks. Such a batch was fsynced
+    /// before the next one was written.
     has_heads: bool,
 }
 
-/// The journals of a store, oldest first.
+/// Lists the journals of a store, oldest first.
 pub(super) fn journals(store: &Path) -> io::Result<Vec<PathBuf>> {
     let mut files =
         fs::read_dir(store)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
@@ -56,7 +56,7 @@ pub(super) fn journals(store: &Path) -> io::Result<Vec<PathBuf>> {
 /// store, so that the batches after the corruption are kept for a salvage.
 pub(super) fn verify(store: &Path) -> Result<(), EngineError> {
     // A store without a readable ledger is refused in any case.
-    let durable = Ledger::noted_in(store)?.unwrap_or(u64::MAX);
+    let durable = Ledger::recorded_in(store)?.unwrap_or(u64::MAX);
     for journal in journals(store)? {
         let bytes = read_used_part(&journal)?;
         let mut end = 0;
@@ -90,28 +90,29 @@ fn read_used_part(journal: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Truncates a store's newest journal before a batch that a power loss may have torn, and returns
-/// whether there was one. A batch that is known to have been synced is damaged, and stays.
+/// Truncates the newest journal before a batch that a power loss may have torn, and returns whether
+/// it did. An invalid batch that is known to have been fsynced is corrupt, not torn, and is kept.
 pub(super) fn truncate_torn_batch(store: &Path) -> io::Result<bool> {
     let Some(journal) = journals(store)?.pop() else { return Ok(false) };
     let all: Vec<Parsed> = batches(&fs::read(&journal)?).collect();
     let (valid, rest) = all.split_at(all.iter().take_while(|batch| batch.is_valid).count());
-    let (Some(torn), Some(noted)) = (rest.first(), Ledger::noted_in(store)?) else {
+    let (Some(torn), Some(recorded)) = (rest.first(), Ledger::recorded_in(store)?) else {
         return Ok(false);
     };
-    let is_noted = valid.last().is_some_and(|before| before.number < noted);
-    if is_noted || rest.iter().rev().skip(1).any(|batch| batch.has_heads) {
+    let is_recorded = valid.last().is_some_and(|before| before.number < recorded);
+    if is_recorded || rest.iter().rev().skip(1).any(|batch| batch.has_heads) {
         return Ok(false);
     }
     let at = torn.bytes.start;
-    tracing::warn!(journal = %journal.display(), at, "a torn batch is cut off");
+    tracing::warn!(journal = %journal.display(), at, "truncating the journal at a torn batch");
     let file = File::options().write(true).open(journal)?;
     file.set_len(at as u64)?;
     file.sync_all().map(|()| true)
 }
 
-/// Rewrites the journals of a store's *copy* with their valid batches only. Returns whether one of
-/// these followed corrupt bytes. A corrupt end may be a torn write, which the ledger decides.
+/// Rewrites the journals in a *copy* of a store, keeping only valid batches. Returns whether a
+/// valid batch followed corrupt bytes. A corrupt tail may be just a torn write, so it is left to
+/// the ledger check.
 pub(in crate::engine) fn remove_corrupt_batches(copy: &Path) -> io::Result<bool> {
     let mut has_gap = false;
     for journal in journals(copy)? {
@@ -128,12 +129,12 @@ pub(in crate::engine) fn remove_corrupt_batches(copy: &Path) -> io::Result<bool>
     Ok(has_gap)
 }
 
-/// The batches of a journal, as far as they parse.
+/// Iterates over the batches of a journal until parsing fails.
 fn batches(journal: &[u8]) -> impl Iterator<Item = Parsed> {
     std::iter::successors(parse(journal, 0), |before| parse(journal, before.bytes.end))
 }
 
-/// The valid batches of a journal, including those after corrupt bytes.
+/// Iterates over the valid batches of a journal, including those after corrupt bytes.
 fn valid_batches(journal: &[u8]) -> impl Iterator<Item = Parsed> {
     let next_valid = |mut at: usize| {
         // A batch that parses is skipped whole, because a value in it may look like a batch.
@@ -143,7 +144,7 @@ fn valid_batches(journal: &[u8]) -> impl Iterator<Item = Parsed> {
             }
             at = batch.bytes.end;
         }
-        // This is a fast way out where only zeros follow.
+        // Fast path for the zero-filled tail of the journal.
         if !journal[at..].contains(&START.0) {
             return None;
         }
@@ -156,14 +157,14 @@ fn valid_batches(journal: &[u8]) -> impl Iterator<Item = Parsed> {
 fn parse(journal: &[u8], at: usize) -> Option<Parsed> {
     let mut rest = &journal[at..];
     let mut missing = number(&take(&mut rest, START)?[1..5]);
-    let end_of_heads = pieces::end_of_heads();
+    let end_of_heads = chunks::end_of_heads();
     let items = rest;
     let mut key = &[][..];
     let mut has_heads = false;
     while let Some(item) = take(&mut rest, ITEM) {
         key = rest.split_off(..number(&item[11..13]) as usize)?;
         rest.split_off(..number(&item[17..]) as usize)?;
-        // The key of a torn piece may be zeros, as a head's begins.
+        // A torn chunk's key may be zeroed, which must not be mistaken for a head's zero prefix.
         has_heads |= key < end_of_heads.as_slice() && key.get(1) > Some(&0);
         missing = missing.wrapping_sub(1);
     }
@@ -174,7 +175,7 @@ fn parse(journal: &[u8], at: usize) -> Option<Parsed> {
     Some(Parsed { bytes, is_valid, number: number_of(key), has_heads })
 }
 
-/// Takes so many bytes, if they begin with this tag.
+/// Splits `size` bytes off the front of `rest`, if they start with `tag`.
 fn take<'a>(rest: &mut &'a [u8], (tag, size): (u8, usize)) -> Option<&'a [u8]> {
     if rest.first() == Some(&tag) { rest.split_off(..size) } else { None }
 }
@@ -207,7 +208,7 @@ mod tests {
         drop(engine);
         let journal = journals(&store).expect("a directory").pop().expect("a journal");
         let mut bytes = fs::read(&journal).expect("it is read");
-        // The power fails in the last commit, before its stray pieces are removed.
+        // Simulate a power loss during the last commit, before it removes its orphaned chunks.
         let after = batches(&bytes).last().filter(|batch| !batch.has_heads);
         bytes.truncate(after.map_or(bytes.len(), |batch| batch.bytes.start));
         let at = bytes.windows(100).position(|part| part == [b'b'; 100]).expect("the value");
@@ -217,12 +218,12 @@ mod tests {
             fs::write(store.join(ledger::FILE), first_ledger).expect("it is written");
         }
         let engine = FjallEngine::open(&store, &options).ok();
-        assert!(engine.is_some() || fs::read(&journal).expect("it is read") == bytes, "it is cut");
+        assert!(engine.is_some() || fs::read(&journal).expect("it is read") == bytes, "modified");
         Some(engine?.scan(b"", None, 9).expect("it is listed").len())
     }
 
     #[test]
-    fn torn_last_commit_is_truncated_even_with_torn_pieces() {
+    fn torn_last_commit_is_truncated_even_with_torn_chunks() {
         assert_eq!(reopen_torn(&[200, 200], false), Some(1));
         assert_eq!(reopen_torn(&[200, 3 << 20], false), Some(1));
     }

@@ -12,24 +12,24 @@ use fjall::{AbstractTree, Database, Keyspace, PersistMode};
 use super::compactor::Compactor;
 use crate::engine::EngineError;
 
-/// The largest memtable, in bytes. Compactions copy less with large ones, and searches take longer.
+/// Maximum memtable size, in bytes. Larger ones reduce write amplification but slow down lookups.
 const MAX_BYTES: u64 = 24 << 20;
-/// Mean size of entries from which a memtable is full at a third: whoever merges large objects
-/// needs the memory, and the allocator rounds a piece up by a quarter.
+/// Mean entry size above which a memtable is sealed at a third of its limit. Merging large objects
+/// needs the memory, and the allocator rounds each chunk up by a quarter.
 const LARGE_BYTES: u64 = 4 << 10;
-/// Pause between two looks at a flush that a commit waits for.
+/// Polling interval while waiting for a memtable flush.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// The memtables of one keyspace: one is written, one flushed, and one freed.
+/// The memtables of one keyspace: at most one active, one being flushed and one being freed.
 pub(super) struct Memtables {
-    /// Size from which a memtable is sealed.
+    /// Size at which a memtable is sealed.
     bytes: u64,
-    /// The one that was sealed last.
+    /// The most recently sealed memtable, kept so that fjall does not free it under its lock.
     sealed: Option<Arc<dyn Send + Sync>>,
 }
 
 impl Memtables {
-    /// Memtables that take at most three fifths of the engine's memory.
+    /// Sizes the memtables to use at most three fifths of `cache_bytes` together.
     pub(super) fn within(cache_bytes: u64) -> Self {
         Self { bytes: (cache_bytes / 5).min(MAX_BYTES), sealed: None }
     }
@@ -39,12 +39,12 @@ impl Memtables {
         Self { bytes: self.bytes.min(bytes), ..self }
     }
 
-    /// The memory that they take together.
+    /// Returns the combined size limit of the three memtables.
     pub(super) fn total_bytes(&self) -> u64 {
         3 * self.bytes
     }
 
-    /// Seals the present memtable if it is full, once the one before it is flushed.
+    /// Seals the active memtable if it is full and the previous one has been flushed.
     pub(super) fn make_room(
         &mut self,
         db: &Database,
@@ -58,13 +58,13 @@ impl Memtables {
             return Ok(());
         }
         if keyspace.tree.sealed_memtable_count() > 0 {
-            // It is sealed a commit later: only then does fjall let go of the flushed one.
+            // Defer sealing to the next commit: only then does fjall release the flushed memtable.
             return wait_for_flush(db, keyspace);
         }
         keyspace.rotate_memtable()?;
         compactor.wake();
         let garbage = self.sealed.replace(active);
-        // Without a thread it is freed here.
+        // If the spawn fails, the memtable is freed on this thread.
         let _ = thread::Builder::new().name("garbage".into()).spawn(move || drop(garbage));
         Ok(())
     }

@@ -10,7 +10,7 @@
 //! * The checksum of a keyspace's list of tables is never compared: see [`version_file`].
 //! * Compactions ignore free space, and one that fails stops the database: see [`compactor`].
 //! * An entry is copied several times while it is written, so large values are split into
-//!   [pieces](super::pieces).
+//!   [chunks](super::chunks).
 //! * Memtables can exceed the memory budget: see [`memtables`].
 //! * Large files are synced and deleted in one call: see [`incremental_sync`].
 //! * A journal whose last batch is torn in the middle does not open: see [`journal`].
@@ -46,19 +46,20 @@ pub(super) use self::{
     journal::remove_corrupt_batches, version_file::accept as accept_version_files,
 };
 use super::{
-    Batch, DiskSpace, Engine, EngineError, Entry, Options, dir,
+    Batch, DiskSpace, Engine, EngineError, Entry, Options,
+    chunks::Tags,
+    dir,
     ledger::Ledger,
-    pieces::Tags,
     values::{Tree, Values, Writes},
 };
 
-/// The first byte of commits' marks. Mark 0 is written with the store, and stays.
+/// Key prefix of commit marks. Mark 0 is written when the store is created and is never removed.
 const MARK: u8 = 1;
 /// The size of a table's blocks, in bytes. A cache miss reads and verifies a whole block.
 const BLOCK_BYTES: u32 = 4 << 10;
 /// The number of entries per restart point in a block. A read scans at most this many.
 const RESTART_INTERVAL: u8 = 4;
-/// The least limit of all journals together that fjall allows, in bytes.
+/// Limit on the total size of the journals, in bytes. This is the minimum that fjall allows.
 const JOURNAL_BYTES: u64 = 64 << 20;
 
 /// The files without which fjall must not open a store.
@@ -71,7 +72,7 @@ pub struct FjallEngine {
     db: Database,
     path: PathBuf,
     durability: PersistMode,
-    /// Number of the last commit; held during a commit.
+    /// Number of the last commit. The lock is held during a commit.
     commits: Mutex<u64>,
     ledger: Ledger,
     memtables: Mutex<Memtables>,
@@ -82,10 +83,10 @@ impl FjallEngine {
     /// Opens the store in the directory `path`, and creates it if there is none.
     ///
     /// # Errors
-    /// [`EngineError::InUse`], [`EngineError::CannotOpen`], or an error of the disk.
+    /// Returns [`EngineError::InUse`], [`EngineError::CannotOpen`] or an I/O error.
     pub fn open(path: &Path, options: &Options) -> Result<Self, EngineError> {
-        dir::create_if_absent(path, |beside| {
-            let (db, records) = open_database(beside, options, None)?;
+        dir::create_if_absent(path, |temporary| {
+            let (db, records) = open_database(temporary, options, None)?;
             for key in SENTINEL_KEYS {
                 records.insert(key, SENTINEL)?;
             }
@@ -102,9 +103,9 @@ impl FjallEngine {
         let marks = records.prefix([MARK]).map(|entry| Ok(number_of(&entry.key()?)));
         let marks = marks.collect::<Result<Vec<_>, EngineError>>()?;
         let commits = marks.last().copied().unwrap_or(0);
-        let ledger = Ledger::confirming(path, commits)?;
-        // The ledger of a copy that is salvaged asks for nothing.
-        if marks != [0, commits] && ledger.noted()? != Some(0) {
+        let ledger = Ledger::open_verified(path, commits)?;
+        // A salvage copy, whose ledger was reset to 0, may have gaps.
+        if marks != [0, commits] && ledger.recorded()? != Some(0) {
             let reason = format!("commits are missing: the marks {marks:?} are left");
             return Err(EngineError::CannotOpen { path: path.to_owned(), reason });
         }
@@ -121,8 +122,8 @@ impl FjallEngine {
         Ok(engine)
     }
 
-    /// Applies writes as one commit, and returns its number. Pieces have marks too: without them a
-    /// head could name the pieces of an older value.
+    /// Applies `writes` as one commit and returns its number. Chunk writes get commit marks too: if
+    /// their loss went undetected, a head could reference the chunks of an older value.
     fn write(&self, writes: Writes, durability: PersistMode) -> Result<u64, EngineError> {
         let mut commits = self.commits.lock().unwrap_or_else(PoisonError::into_inner);
         let mut memtables = self.memtables.lock().unwrap_or_else(PoisonError::into_inner);
@@ -144,7 +145,7 @@ impl FjallEngine {
     }
 }
 
-/// Opens fjall, which syncs what a killed process has left in its journal.
+/// Opens the fjall database, which fsyncs any journal data that a killed process left unsynced.
 fn open_database(
     path: &Path,
     options: &Options,
@@ -170,11 +171,11 @@ fn open_database(
         let records = db.keyspace("records", || keyspace)?;
         Ok((db, records))
     };
-    let mut opened = dir::caught(path, open)?;
+    let mut opened = dir::catch_panic(path, open)?;
     if matches!(opened, Err(fjall::Error::JournalRecovery(_)))
         && journal::truncate_torn_batch(path)?
     {
-        opened = dir::caught(path, open)?;
+        opened = dir::catch_panic(path, open)?;
     }
     opened.map_err(|error| {
         let path = path.to_owned();
@@ -182,7 +183,7 @@ fn open_database(
             return EngineError::InUse { path };
         }
         let error = EngineError::from(error);
-        if let EngineError::Damaged(reason) = error {
+        if let EngineError::Corrupt(reason) = error {
             EngineError::CannotOpen { path, reason }
         } else {
             error
@@ -237,8 +238,8 @@ impl Engine for FjallEngine {
 }
 
 impl Tree for FjallEngine {
-    /// Whole values have no tag.
-    const TAGS: Tags = Tags { pieces: 2, whole: &[], cut: b"\xffin pieces" };
+    /// Inline values have no tag. These bytes are part of the on-disk format.
+    const TAGS: Tags = Tags { chunks: 2, inline: &[], chunked: b"\xffin pieces" };
 
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         Ok(self.records.get(key)?.filter(|value| !is_sentinel(key, value)).map(Bytes::from_owner))
@@ -261,13 +262,13 @@ impl Tree for FjallEngine {
     }
 
     fn apply_durably(&self, writes: Writes) -> Result<(), EngineError> {
-        Ok(self.ledger.note(self.write(writes, self.durability)?)?)
+        Ok(self.ledger.record(self.write(writes, self.durability)?)?)
     }
 }
 
 impl From<fjall::Error> for EngineError {
-    /// fjall reports bytes that it cannot decode as errors of I/O too. Those have no code of the
-    /// system.
+    /// fjall also reports decoding failures as I/O errors. They have no OS error code, which
+    /// identifies them as corruption.
     fn from(error: fjall::Error) -> Self {
         let text = error.to_string();
         if matches!(error, fjall::Error::Poisoned) {
@@ -279,7 +280,7 @@ impl From<fjall::Error> for EngineError {
         {
             return Self::Io(error);
         }
-        Self::Damaged(text)
+        Self::Corrupt(text)
     }
 }
 
@@ -293,27 +294,27 @@ mod tests {
         engine.commit(batch).expect("it commits");
     }
 
-    fn pieces(engine: &FjallEngine) -> usize {
-        engine.records.prefix([FjallEngine::TAGS.pieces]).count()
+    fn chunks(engine: &FjallEngine) -> usize {
+        engine.records.prefix([FjallEngine::TAGS.chunks]).count()
     }
 
     #[test]
-    fn large_value_is_split_and_stray_pieces_are_removed_on_open() {
+    fn large_value_is_split_and_orphaned_chunks_are_removed_on_open() {
         let dir = tempfile::tempdir().expect("a directory");
         let open = || FjallEngine::open(&dir.path().join("store"), &Options::default());
         let engine = open().expect("a new store");
         let value = vec![1; 160 << 10];
         commit(&engine, Some(&value));
-        // What a crash leaves of the next value.
-        let strays = [&b"\x03k"[..], b"\x02\0\x01k\0\0\0\0\x01"];
-        engine.apply(strays.map(|key| (key.to_vec(), Some(vec![]))).into()).expect("written");
-        assert_eq!(pieces(&engine), 11);
+        // Simulate a crash while the next value is written: an orphan marker and one chunk.
+        let orphans = [&b"\x03k"[..], b"\x02\0\x01k\0\0\0\0\x01"];
+        engine.apply(orphans.map(|key| (key.to_vec(), Some(vec![]))).into()).expect("written");
+        assert_eq!(chunks(&engine), 11);
         drop(engine);
-        let engine = open().expect("a sound store");
-        assert_eq!(pieces(&engine), 10);
+        let engine = open().expect("an intact store");
+        assert_eq!(chunks(&engine), 10);
         assert_eq!(engine.read(b"k").expect("it is read").as_deref(), Some(&value[..]));
         commit(&engine, None);
-        assert_eq!(pieces(&engine), 0);
+        assert_eq!(chunks(&engine), 0);
     }
 
     #[test]
@@ -335,22 +336,22 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_looks_like_a_head_is_read_as_it_was_written() {
+    fn value_that_starts_with_the_chunk_tag_round_trips() {
         let dir = tempfile::tempdir().expect("a directory");
         let engine = FjallEngine::open(&dir.path().join("store"), &Options::default());
         let engine = engine.expect("a store");
-        let value = [FjallEngine::TAGS.cut, &[0; 8]].concat();
+        let value = [FjallEngine::TAGS.chunked, &[0; 8]].concat();
         commit(&engine, Some(&value));
         assert_eq!(engine.read(b"k").expect("it is read").as_deref(), Some(&value[..]));
     }
 
     #[test]
-    fn a_store_that_lacks_a_commit_before_its_last_one_does_not_open() {
+    fn store_with_a_gap_in_its_commits_does_not_open() {
         let dir = tempfile::tempdir().expect("a directory");
         let open = || FjallEngine::open(&dir.path().join("store"), &Options::default());
         open().expect("a new store").commit(Batch::new()).expect("it commits");
-        let engine = open().expect("a sound store");
-        *engine.commits.lock().expect("nobody has panicked") += 1;
+        let engine = open().expect("an intact store");
+        *engine.commits.lock().expect("the lock is not poisoned") += 1;
         engine.commit(Batch::new()).expect("it commits");
         drop(engine);
         assert!(open().is_err_and(|error| error.to_string().contains("commits are missing")));

@@ -15,7 +15,7 @@ use fjall::compaction::filter::{
 
 use crate::engine::{EngineError, dir};
 
-/// Bytes that a compaction writes between two measurements.
+/// Number of bytes that a compaction writes between two checks of the free space.
 const MEASURE_EVERY_BYTES: usize = 256 << 10;
 /// Space that a compaction leaves for the journal, in bytes.
 const JOURNAL_ROOM_BYTES: u64 = 8 << 20;
@@ -28,7 +28,7 @@ pub(super) struct SpaceGuard {
     pub(super) min_free_bytes: u64,
     /// Set when the store closes, which aborts the running compaction too.
     is_closed: Arc<AtomicBool>,
-    /// Bytes that this filter lets through before it measures again.
+    /// Bytes remaining until the next check of the free space.
     allowance: usize,
 }
 

@@ -32,7 +32,7 @@ pub(super) fn verify(store: &Path) -> Result<(), EngineError> {
     Ok(())
 }
 
-/// Makes the version files of a store's *copy* pass [`verify`] with the content that they have.
+/// Recomputes the version files' checksums in a *copy* of a store, so that it passes [`verify`].
 pub(in crate::engine) fn accept(copy: &Path) -> io::Result<()> {
     for keyspace in KEYSPACES {
         let dir = copy.join(keyspace);

@@ -6,7 +6,7 @@
 //! * `flush_async` deadlocks with eight or more callers. We never call it, and sled's background
 //!   flusher is disabled.
 //! * A value above a quarter of a segment goes to a file that is never fsynced. We use the largest
-//!   segment size and split values into [pieces](super::pieces).
+//!   segment size and split values into [chunks](super::chunks).
 //! * Recovery silently stops at corruption in the middle of the log. The [`ledger`](super::ledger)
 //!   detects that.
 //! * Creating and opening a store need further care: see [`open`].
@@ -23,9 +23,10 @@ use bytes::Bytes;
 
 use self::open::{LOG_FILE, SEGMENT_BYTES};
 use super::{
-    Batch, DiskSpace, Engine, EngineError, Entry, Options, dir,
+    Batch, DiskSpace, Engine, EngineError, Entry, Options,
+    chunks::Tags,
+    dir,
     ledger::Ledger,
-    pieces::Tags,
     values::{Tree, Values, Writes},
 };
 
@@ -50,22 +51,22 @@ impl SledEngine {
     /// Opens the store in the directory `path`, and creates it if there is none.
     ///
     /// # Errors
-    /// [`EngineError::InUse`], [`EngineError::CannotOpen`] (also where sled panics), or an error of
-    /// the disk.
+    /// Returns [`EngineError::InUse`], [`EngineError::CannotOpen`] (also if sled panics) or an I/O
+    /// error.
     pub fn open(path: &Path) -> Result<Self, EngineError> {
         Self::open_with(path, &Options::default())
     }
 
-    /// As [`SledEngine::open`], with options.
+    /// Like [`SledEngine::open`], with explicit options.
     ///
     /// # Errors
-    /// As [`SledEngine::open`].
+    /// See [`SledEngine::open`].
     pub fn open_with(path: &Path, options: &Options) -> Result<Self, EngineError> {
-        // sled takes more than its cache: with the whole share large objects exceed the budget.
+        // sled uses memory beyond its cache. Leave headroom, or large objects exceed the budget.
         let db = open::open(path, options.cache_bytes / 9 * 5)?;
         let log = File::open(path.join(LOG_FILE))?;
         let commits = last_commit(&db)?;
-        let ledger = Ledger::confirming(path, commits)?;
+        let ledger = Ledger::open_verified(path, commits)?;
         let engine = Self {
             db,
             log,
@@ -80,12 +81,12 @@ impl SledEngine {
     }
 }
 
-/// Number of the last commit in sled's log.
+/// Reads the number of the last commit in sled's log.
 fn last_commit(db: &sled::Db) -> Result<u64, EngineError> {
     let Some(number) = db.get(COMMITS)? else { return Ok(0) };
     let number: Result<[u8; 8], _> = number.as_ref().try_into();
-    let damaged = |_| EngineError::Damaged("the number of the last commit".to_owned());
-    number.map(u64::from_be_bytes).map_err(damaged)
+    let corrupt = |_| EngineError::Corrupt("the number of the last commit".to_owned());
+    number.map(u64::from_be_bytes).map_err(corrupt)
 }
 
 impl Engine for SledEngine {
@@ -122,7 +123,7 @@ impl Engine for SledEngine {
 }
 
 impl Tree for SledEngine {
-    const TAGS: Tags = Tags { pieces: 1, whole: &[0], cut: &[1] };
+    const TAGS: Tags = Tags { chunks: 1, inline: &[0], chunked: &[1] };
 
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         Ok(self.db.get(key)?.map(Bytes::from_owner))
@@ -159,7 +160,7 @@ impl Tree for SledEngine {
             self.log.sync_data()?;
         }
         self.commits.store(number, Ordering::Relaxed);
-        Ok(self.ledger.note(number)?)
+        Ok(self.ledger.record(number)?)
     }
 }
 
@@ -167,7 +168,7 @@ impl From<sled::Error> for EngineError {
     fn from(error: sled::Error) -> Self {
         match error {
             sled::Error::Io(error) => Self::Io(error),
-            error @ sled::Error::Corruption { .. } => Self::Damaged(error.to_string()),
+            error @ sled::Error::Corruption { .. } => Self::Corrupt(error.to_string()),
             error @ (sled::Error::CollectionNotFound(_)
             | sled::Error::Unsupported(_)
             | sled::Error::ReportableBug(_)) => Self::Failed(error.to_string()),

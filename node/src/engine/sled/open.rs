@@ -18,8 +18,8 @@ pub(super) const LOG_FILE: &str = "db";
 const CONFIGURATION_FILE: &str = "conf";
 /// Largest segment that sled allows, in bytes.
 pub(super) const SEGMENT_BYTES: usize = 16 * 1024 * 1024;
-/// Longest wait for the lock of a store. A store that was closed releases it only when its
-/// background threads have ended.
+/// Timeout for acquiring the store's lock. A closed store releases the lock only after its
+/// background threads have exited.
 const LOCK_WAIT: Duration = Duration::from_secs(2);
 /// Interval between attempts to lock.
 const LOCK_RETRY: Duration = Duration::from_millis(5);
@@ -30,10 +30,10 @@ const UNFINISHED_SUFFIX: &str = ".generating";
 
 /// Opens the store in `path`, and creates it if `path` is absent or an empty directory.
 ///
-/// On return all data in the store is durable, also what a killed process wrote and did not sync.
+/// On return, all data in the store is durable, including unsynced writes of a killed process.
 pub(super) fn open(path: &Path, cache_bytes: u64) -> Result<sled::Db, EngineError> {
-    dir::create_if_absent(path, |beside| {
-        let flushed = open_caught(beside, cache_bytes)?.and_then(|db| db.flush());
+    dir::create_if_absent(path, |temporary| {
+        let flushed = open_caught(temporary, cache_bytes)?.and_then(|db| db.flush());
         flushed.map(drop).map_err(|error| cannot_open(path, error))
     })?;
     dir::check_files(path, &[CONFIGURATION_FILE, LOG_FILE])?;
@@ -50,16 +50,16 @@ pub(super) fn open(path: &Path, cache_bytes: u64) -> Result<sled::Db, EngineErro
     Ok(db)
 }
 
-/// Opens sled, and waits a while for its lock.
+/// Opens sled, retrying for up to [`LOCK_WAIT`] while the store is locked.
 fn open_unlocked(
     path: &Path,
     cache_bytes: u64,
 ) -> Result<Result<sled::Db, sled::Error>, EngineError> {
     let began = Instant::now();
     loop {
-        let answer = open_caught(path, cache_bytes)?;
-        if !answer.as_ref().is_err_and(is_locked) || began.elapsed() > LOCK_WAIT {
-            return Ok(answer);
+        let result = open_caught(path, cache_bytes)?;
+        if !result.as_ref().is_err_and(is_locked) || began.elapsed() > LOCK_WAIT {
+            return Ok(result);
         }
         thread::sleep(LOCK_RETRY);
     }
@@ -75,7 +75,7 @@ fn open_caught(
         .cache_capacity(cache_bytes)
         .segment_size(SEGMENT_BYTES)
         .flush_every_ms(None);
-    dir::caught(path, || config.open())
+    dir::catch_panic(path, || config.open())
 }
 
 fn cannot_open(path: &Path, error: sled::Error) -> EngineError {
@@ -93,7 +93,7 @@ fn cannot_open(path: &Path, error: sled::Error) -> EngineError {
     }
 }
 
-/// Whether another process has the lock, for which sled has no error of its own.
+/// Returns whether `error` means that the store is locked. sled has no error variant for this.
 fn is_locked(error: &sled::Error) -> bool {
     matches!(error, sled::Error::Io(error) if error.to_string().contains("could not acquire lock"))
 }

@@ -1,45 +1,44 @@
-//! Controller of the throttle: sets the allowance of background work from the foreground's
-//! latencies.
+//! Throttle controller: derives the allowance (the relative speed) of background work from
+//! foreground latency.
 //!
-//! The controller has no clock; it is called once a tick with what happened since the last one.
-//! * The latencies of each kind are gathered in a window, which closes when it has enough of them
-//!   or a second has passed. If their 95th percentile is above `slowdown` times the usual one the
-//!   allowance is halved at once, else it grows by a small step (additive increase, multiplicative
-//!   decrease, as TCP shares a link).
-//! * The *usual* latency slowly follows the recent one. A slowdown that background work causes must
-//!   not become usual, so the usual latency rises only while that work is at its floor or there is
-//!   none: requests are slow by themselves then.
-//! * With no requests at all, background work has full speed. Requests in flight of which none is
-//!   answered are the worst case.
+//! The controller has no clock. It is called once per tick with the samples since the last tick.
+//! * The latencies of each kind are collected in a window, which closes when it is full or after
+//!   one second. If their 95th percentile exceeds `slowdown` times the baseline, the allowance is
+//!   halved; otherwise it grows by a small step (AIMD, as in TCP congestion control).
+//! * The *baseline* is a slow moving average of that percentile. It must not absorb a slowdown that
+//!   background work causes, so it rises at its normal rate only while that work is idle or near
+//!   its floor.
+//! * On an idle node, background work runs at full speed. If requests are in flight and none
+//!   completes, the allowance is halved on every tick.
 
 use super::{Foreground, Latency, latencies::Counts};
 
-/// Quantile of the latencies that is compared.
+/// The latency quantile that is compared with the baseline.
 const QUANTILE: f64 = 0.95;
-/// Number of latencies that close a window.
+/// Number of samples that fill a window.
 const FULL_WINDOW: u64 = 64;
-/// Number of ticks after which a window closes with fewer latencies.
+/// Number of ticks after which a window closes even if it is not full.
 const WINDOW_TICKS: u32 = 10;
-/// Number of ticks without an answer that count as a stall while requests are in flight. Without
-/// requests, background work has full speed after [`WINDOW_TICKS`].
+/// Number of ticks without a response that count as a stall while requests are in flight. Without
+/// requests, background work returns to full speed after [`WINDOW_TICKS`].
 const STALL_TICKS: u32 = 3;
-/// Difference from the usual latency that is ignored, in microseconds.
+/// Absolute tolerance that is added to the latency threshold, in microseconds.
 const SLACK_US: f64 = 500.0;
-/// Increase of the allowance after a good window.
+/// Additive increase of the allowance after a window within the latency threshold.
 const INCREASE: f64 = 0.02;
-/// Factor of the allowance after a bad window.
+/// Multiplicative decrease of the allowance after a window above the latency threshold.
 const DECREASE: f64 = 0.5;
-/// Part of the difference to the recent latency by which a window moves the usual one.
-const FOLLOW: f64 = 1.0 / 32.0;
-/// The same for a rise that background work may have caused: so small that it takes minutes.
-const CREEP: f64 = 1.0 / 2_048.0;
+/// Weight of one window in the baseline's moving average.
+const WEIGHT: f64 = 1.0 / 32.0;
+/// The weight for an increase that background work may have caused. Adapting then takes minutes.
+const SLOW_WEIGHT: f64 = 1.0 / 2_048.0;
 
 /// Limits of the controller.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Limits {
     /// Floor of the allowance: above 0, at most 1.
     pub(crate) min_allowance: f64,
-    /// Latency from which background work yields, as a multiple of the usual one.
+    /// Latency above which background work is throttled, as a multiple of the baseline.
     pub(crate) slowdown: f64,
 }
 
@@ -58,7 +57,7 @@ pub(super) struct Controller {
     limits: Limits,
     allowance: f64,
     kinds: [KindLatency; 3],
-    /// Number of ticks in a row without an answer.
+    /// Number of consecutive ticks without a response.
     quiet_ticks: u32,
 }
 
@@ -70,7 +69,7 @@ struct KindLatency {
     /// Number of pages of background work when the last window closed.
     pages: u64,
     recent_us: f64,
-    usual_us: Option<f64>,
+    baseline_us: Option<f64>,
 }
 
 impl Controller {
@@ -85,11 +84,11 @@ impl Controller {
     pub(super) fn latencies(&self) -> [Latency; Foreground::ALL.len()] {
         self.kinds.each_ref().map(|kind| Latency {
             recent_us: kind.recent_us,
-            usual_us: kind.usual_us.unwrap_or(0.0),
+            baseline_us: kind.baseline_us.unwrap_or(0.0),
         })
     }
 
-    /// Takes the events of a tick and returns the new allowance.
+    /// Processes one tick and returns the new allowance.
     pub(super) fn tick(&mut self, tick: &Tick) -> f64 {
         let limits = self.limits;
         let allowance = self.allowance;
@@ -97,10 +96,10 @@ impl Controller {
         let verdicts = kinds.filter_map(|(kind, counts)| {
             kind.gather(counts).then(|| kind.close_window(limits, allowance, tick.pages))
         });
-        // Every kind whose window is full is compared, and the worst one counts.
+        // Close every full window, without short-circuiting. One slow kind is enough to throttle.
         let is_good = verdicts.fold(None, |all, one| Some(all.unwrap_or(true) & one));
-        let answered = tick.latencies.iter().any(|counts| counts.total() > 0);
-        self.quiet_ticks = if answered { 0 } else { self.quiet_ticks.saturating_add(1) };
+        let has_responses = tick.latencies.iter().any(|counts| counts.total() > 0);
+        self.quiet_ticks = if has_responses { 0 } else { self.quiet_ticks.saturating_add(1) };
         let is_stalled = tick.open > 0 && self.quiet_ticks >= STALL_TICKS;
         if tick.open == 0 && self.quiet_ticks >= WINDOW_TICKS {
             self.allowance = 1.0;
@@ -130,12 +129,12 @@ impl KindLatency {
         let recent = std::mem::take(&mut self.window).quantile_us(QUANTILE);
         let had_pages = std::mem::replace(&mut self.pages, pages) != pages;
         self.recent_us = recent;
-        let usual = *self.usual_us.get_or_insert(recent);
-        let is_good = recent <= usual * limits.slowdown + SLACK_US;
+        let baseline = *self.baseline_us.get_or_insert(recent);
+        let is_good = recent <= baseline * limits.slowdown + SLACK_US;
         let is_held_back = !had_pages || allowance <= 2.0 * limits.min_allowance;
-        let follow = if recent <= usual || is_held_back { FOLLOW } else { CREEP };
-        // A window far off the usual latency moves it no further than one at twice the usual.
-        self.usual_us = Some(usual + (recent.min(2.0 * usual) - usual) * follow);
+        let weight = if recent <= baseline || is_held_back { WEIGHT } else { SLOW_WEIGHT };
+        // Cap the sample at twice the baseline, to limit the effect of outliers.
+        self.baseline_us = Some(baseline + (recent.min(2.0 * baseline) - baseline) * weight);
         is_good
     }
 }
@@ -150,7 +149,7 @@ mod tests {
 
     const LIMITS: Limits = Limits { min_allowance: 0.02, slowdown: 1.5 };
 
-    /// A controller with background work of a given number of pages a tick at full speed.
+    /// A simulated node whose background work runs `pages_per_tick` pages at full speed.
     struct Node {
         controller: Controller,
         rng: StdRng,
@@ -164,7 +163,7 @@ mod tests {
             Self { controller, rng: StdRng::seed_from_u64(7), pages_per_tick, pages: 0.0 }
         }
 
-        /// A tick with `count` writes of about this latency, a few of them three times that.
+        /// Runs a tick with `count` writes of about `ms` each. A few take three times as long.
         fn tick(&mut self, count: u32, ms: f64) -> f64 {
             let meter = Meter::default();
             for _ in 0..count {
@@ -181,7 +180,7 @@ mod tests {
             self.controller.tick(&Tick { latencies, open, pages: self.pages as u64 })
         }
 
-        /// Mean allowance over some ticks.
+        /// Runs `ticks` ticks and returns the mean allowance.
         fn mean(&mut self, ticks: u32, count: u32, ms: f64) -> f64 {
             (0..ticks).map(|_| self.tick(count, ms)).sum::<f64>() / f64::from(ticks)
         }
@@ -252,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_that_are_not_answered_are_the_worst_case() {
+    fn stalled_requests_throttle_background_work() {
         let mut node = Node::new(LIMITS, 20.0);
         node.mean(100, 100, 4.0);
         for _ in 0..10 {
@@ -262,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn the_worst_kind_counts() {
+    fn one_slow_kind_is_enough_to_throttle() {
         let mut node = Node::new(LIMITS, 20.0);
         let both = |read_ms, copy_ms| {
             [read_ms, 0, copy_ms].map(|ms| {
@@ -289,8 +288,8 @@ mod tests {
             sum += allowance;
             node.tick(100, 4.0 * (1.0 + 9.0 * allowance));
         }
-        let [_, Latency { usual_us, .. }, _] = node.controller.latencies();
-        assert!((3_000.0..9_000.0).contains(&usual_us), "{usual_us}");
+        let [_, Latency { baseline_us, .. }, _] = node.controller.latencies();
+        assert!((3_000.0..9_000.0).contains(&baseline_us), "{baseline_us}");
         let mean = sum / 600.0;
         assert!((0.02..0.2).contains(&mean), "{mean}");
     }
@@ -306,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn with_a_floor_of_one_it_never_yields() {
+    fn floor_of_one_disables_throttling() {
         let mut node = Node::new(Limits { min_allowance: 1.0, ..LIMITS }, 20.0);
         node.mean(100, 100, 4.0);
         assert_eq!(node.mean(100, 100, 400.0), 1.0);

@@ -1,19 +1,19 @@
-//! Latency histogram: eight buckets for each doubling, so that a latency is known to an eighth.
+//! Latency histogram: eight buckets per power of two, for a relative error of at most 12.5%.
 
 use std::{
     sync::atomic::{AtomicU32, Ordering},
     time::Duration,
 };
 
-/// Number of buckets for each doubling.
+/// Number of buckets per power of two.
 const STEPS: u32 = 8;
 /// Number of buckets. The last one begins at about 30 s.
 const BUCKETS: usize = 184;
 
-/// Histogram to which any thread can add.
+/// A histogram that threads can update concurrently.
 pub(super) struct Meter([AtomicU32; BUCKETS]);
 
-/// Histogram taken out of a meter.
+/// A snapshot of a [`Meter`].
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Counts([u32; BUCKETS]);
 
@@ -35,7 +35,7 @@ impl Meter {
         self.0[bucket(us)].fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Takes the latencies recorded since the last call.
+    /// Returns the recorded latencies and resets the histogram.
     pub(super) fn take(&self) -> Counts {
         Counts(self.0.each_ref().map(|count| match count.load(Ordering::Relaxed) {
             // Most buckets are empty, and a load is cheaper than a swap.
@@ -80,7 +80,7 @@ fn bucket(us: u64) -> usize {
     bucket.min(BUCKETS - 1)
 }
 
-/// Least latency of a bucket.
+/// Returns the lower bound of a bucket, in microseconds.
 fn begin_us(bucket: usize) -> f64 {
     let bucket = bucket as u32;
     let steps = STEPS;
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quantile_is_known_to_an_eighth() {
+    fn quantile_error_is_at_most_an_eighth() {
         let meter = Meter::default();
         for us in 1..=1_000_u64 {
             meter.observe(Duration::from_micros(us * 10));
@@ -114,7 +114,7 @@ mod tests {
             let found = counts.quantile_us(share);
             assert!((us..=us * 1.126).contains(&found), "{share}: {found}");
         }
-        assert_eq!(meter.take(), Counts::default(), "they are taken once");
+        assert_eq!(meter.take(), Counts::default(), "take resets the meter");
         assert_eq!(Counts::default().quantile_us(0.5), 0.0);
     }
 }

@@ -27,28 +27,28 @@ use crate::config::NodeConfig;
 
 /// Interval at which the allowance is set.
 const TICK: Duration = Duration::from_millis(100);
-/// Most that a pause is lengthened by: safety also needs background work to finish in time.
+/// Maximum extension of a pause. It is bounded because durability depends on timely repair.
 const MAX_EXTRA_PAUSE_MS: u32 = 1_000;
-/// Pause after a page for a peer, at half speed.
+/// Pause after serving a page to a peer, at an allowance of 0.5.
 const PAGE_GAP: Duration = Duration::from_millis(2);
-/// Foreground latency above which background work yields, as a multiple of the usual latency.
+/// Foreground latency above which background work is throttled, as a multiple of the baseline.
 const MAX_SLOWDOWN: f64 = 1.5;
-/// An allowance of 1, as the atomic holds it.
-const WHOLE: u32 = 1 << 16;
+/// The fixed-point representation of an allowance of 1.
+const FULL_SPEED: u32 = 1 << 16;
 
-/// Kinds of foreground work, whose latencies are compared each with its own kind.
+/// A kind of foreground work. Each kind has its own latency baseline.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Foreground {
     /// A client's read, from its arrival to its reply.
     Read,
     /// A client's write.
     Write,
-    /// A copy for another coordinator, from its arrival until it is durable.
+    /// A replica write for another coordinator, from its arrival until it is durable.
     Copy,
 }
 
 impl Foreground {
-    /// All kinds, with their names in counts and metrics.
+    /// All kinds, with their names in status counters and metrics.
     pub(crate) const ALL: [(Self, &'static str); 3] =
         [(Self::Read, "read"), (Self::Write, "write"), (Self::Copy, "copy")];
 }
@@ -56,15 +56,15 @@ impl Foreground {
 /// The node's throttle, shared by its shards, router and controller.
 pub(crate) struct Throttle {
     meters: [Meter; 3],
-    /// The allowance, in parts of [`WHOLE`].
+    /// The allowance as a fixed-point fraction of [`FULL_SPEED`].
     allowance: AtomicU32,
     /// Number of pages of background work.
     pages: AtomicU64,
     /// Number of pages whose pause was lengthened.
     held: AtomicU64,
-    /// Number of requests and copies by kind, as of the last tick.
+    /// Number of completed foreground operations by kind, as of the last tick.
     done: [AtomicU64; 3],
-    /// Locked by each tick and by readers of the figures, not on the hot path.
+    /// Locked only for ticks and statistics, never on the request path.
     controller: Mutex<Controller>,
 }
 
@@ -75,7 +75,7 @@ pub(crate) struct ThrottleStats {
     pub(crate) allowance: f64,
     /// Latencies by kind, in the order of [`Foreground::ALL`].
     pub(crate) latencies: [Latency; 3],
-    /// Number of requests and copies by kind, in the same order.
+    /// Number of completed foreground operations by kind, in the same order.
     pub(crate) done: [u64; 3],
     /// Number of pages of background work since the start.
     pub(crate) pages: u64,
@@ -83,11 +83,11 @@ pub(crate) struct ThrottleStats {
     pub(crate) held: u64,
 }
 
-/// 95th percentile of a latency, recent and usual; zero before the first measurement.
+/// The recent and the baseline 95th-percentile latency; zero before the first measurement.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Latency {
     pub(crate) recent_us: f64,
-    pub(crate) usual_us: f64,
+    pub(crate) baseline_us: f64,
 }
 
 impl Throttle {
@@ -99,7 +99,7 @@ impl Throttle {
     fn new(limits: Limits) -> Self {
         Self {
             meters: Default::default(),
-            allowance: AtomicU32::new(WHOLE),
+            allowance: AtomicU32::new(FULL_SPEED),
             pages: AtomicU64::new(0),
             held: AtomicU64::new(0),
             done: Default::default(),
@@ -107,35 +107,35 @@ impl Throttle {
         }
     }
 
-    /// Records the latency of a request or copy.
+    /// Records the latency of a foreground operation.
     pub(crate) fn observe(&self, kind: Foreground, took: Duration) {
         self.meters[kind as usize].observe(took);
     }
 
-    /// Lengthens a pause of background work, in milliseconds, as the allowance demands.
+    /// Returns the pause `after_ms` divided by the allowance, up to a limit, and counts one page.
     pub(crate) fn scale_pause_ms(&self, after_ms: u32) -> u32 {
         let allowance = self.allowance.load(Ordering::Relaxed);
         self.count_page(allowance);
-        let longer = u64::from(after_ms) * u64::from(WHOLE) / u64::from(allowance);
+        let longer = u64::from(after_ms) * u64::from(FULL_SPEED) / u64::from(allowance);
         let max = after_ms.saturating_add(MAX_EXTRA_PAUSE_MS);
         u32::try_from(longer).unwrap_or(max).min(max)
     }
 
-    /// Pause after a page for a peer: none at full speed.
+    /// Returns the pause after serving a page to a peer, which is zero at full speed.
     pub(crate) fn page_pause(&self) -> Duration {
         let allowance = self.allowance.load(Ordering::Relaxed);
         self.count_page(allowance);
-        PAGE_GAP * (WHOLE - allowance) / allowance
+        PAGE_GAP * (FULL_SPEED - allowance) / allowance
     }
 
     fn count_page(&self, allowance: u32) {
         self.pages.fetch_add(1, Ordering::Relaxed);
-        if allowance < WHOLE {
+        if allowance < FULL_SPEED {
             self.held.fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    /// Sets the allowance anew. `open` is the number of clients' requests in flight.
+    /// Recomputes the allowance. `open` is the number of client requests in flight.
     fn tick(&self, open: usize) {
         let mut controller = self.controller.lock().unwrap_or_else(PoisonError::into_inner);
         let pages = self.pages.load(Ordering::Relaxed);
@@ -146,7 +146,7 @@ impl Throttle {
         let tick = Tick { latencies, open, pages };
         let allowance = controller.tick(&tick);
         // Never 0, since pauses are divided by it.
-        let parts = (allowance * f64::from(WHOLE)).clamp(1.0, f64::from(WHOLE)) as u32;
+        let parts = (allowance * f64::from(FULL_SPEED)).clamp(1.0, f64::from(FULL_SPEED)) as u32;
         self.allowance.store(parts, Ordering::Relaxed);
     }
 
@@ -190,7 +190,7 @@ mod tests {
         Duration::from_millis(ms)
     }
 
-    /// Records requests of this latency in each of some ticks.
+    /// Runs `ticks` ticks, each with 100 writes of latency `took`.
     fn load(throttle: &Throttle, took: Duration, ticks: usize) {
         for _ in 0..ticks {
             (0..100).for_each(|_| throttle.observe(Foreground::Write, took));
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn kinds_are_in_the_order_of_their_numbers() {
+    fn kinds_are_in_discriminant_order() {
         for (number, (kind, _)) in Foreground::ALL.into_iter().enumerate() {
             assert_eq!(kind as usize, number);
         }
@@ -231,6 +231,6 @@ mod tests {
         let [read, write, _] = throttle.stats().latencies;
         assert_eq!(read, Latency::default());
         assert!((36_000.0..46_000.0).contains(&write.recent_us), "{write:?}");
-        assert!((3_600.0..8_000.0).contains(&write.usual_us), "{write:?}");
+        assert!((3_600.0..8_000.0).contains(&write.baseline_us), "{write:?}");
     }
 }

@@ -20,13 +20,13 @@ use tokio::{sync::Notify, task::JoinHandle, time::timeout};
 /// The connections' tasks, oldest first.
 pub(super) struct Connections {
     limit: usize,
-    /// The time without a new request after which a connection is closed. It ends clients that do
-    /// not read their response, and frees that response.
+    /// A connection is closed after this long without a new request. This also frees the responses
+    /// of clients that have stopped reading.
     max_pause: Duration,
     open: VecDeque<(Caller, JoinHandle<()>)>,
 }
 
-/// The other end of a connection: anonymous unless its last request succeeded.
+/// An HTTP client. It is *known* if its last request succeeded, and otherwise anonymous.
 #[derive(Clone, Default)]
 pub(super) struct Caller {
     is_known: Arc<AtomicBool>,
@@ -44,7 +44,7 @@ impl Caller {
         self.is_known.store(is_known, Ordering::Relaxed);
     }
 
-    /// Returns whether its last request succeeded.
+    /// Returns whether the caller's last request succeeded.
     pub(super) fn is_known(&self) -> bool {
         self.is_known.load(Ordering::Relaxed)
     }
@@ -55,7 +55,8 @@ impl Connections {
         Self { limit, max_pause, open: VecDeque::new() }
     }
 
-    /// Serves a new connection in a task, or drops it if known callers have all the room.
+    /// Spawns a task for a new connection. At the limit, evicts the oldest anonymous connection, or
+    /// drops the new one if there is none.
     pub(super) fn spawn<F>(&mut self, serve: impl FnOnce(Caller) -> F)
     where
         F: Future<Output = ()> + Send + 'static,

@@ -8,14 +8,15 @@ use std::{
 use cartwheel_protocol::{id::NodeId, request::Request};
 use cartwheel_rpc::{
     members::Standing,
-    service::{LocalAnswer, LocalNode, RequestError},
+    service::{LocalNode, LocalResponse, RequestError},
 };
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::Pages;
 use crate::{load::memory::Part, server::NodeService, shard::Router, system::clock::WallClock};
 
-/// The node behind these pages. They hold the gateway, so a strong reference would be a cycle.
+/// The gateway's handle to its own node. [`Pages`] owns the gateway, so a strong reference would
+/// form a cycle.
 #[derive(Debug)]
 pub(crate) struct OwnNode {
     pub(crate) pages: Weak<Pages>,
@@ -23,11 +24,11 @@ pub(crate) struct OwnNode {
 }
 
 impl OwnNode {
-    /// Admits a request as the server does.
+    /// Applies the RPC server's admission control to an in-process request.
     fn admit(&self) -> Result<(Arc<Router>, OwnedSemaphorePermit), RequestError> {
         let pages = self.pages.upgrade().ok_or(RequestError::ShuttingDown)?;
         let (node, server) = pages.serving().ok_or(RequestError::ShuttingDown)?;
-        node.refuses().map_or_else(|| Ok((node.router.clone(), server.admit_request()?)), Err)
+        node.refusal().map_or_else(|| Ok((node.router.clone(), server.admit_request()?)), Err)
     }
 }
 
@@ -45,7 +46,7 @@ impl LocalNode for OwnNode {
         self.clock.since_1970()
     }
 
-    fn request(&self, request: Request) -> LocalAnswer {
+    fn request(&self, request: Request) -> LocalResponse {
         let admitted = self.admit();
         Box::pin(async move {
             let (router, _permit) = admitted?;

@@ -45,38 +45,38 @@ use crate::{
     metrics::recorder,
 };
 
-/// Interval at which recorded samples are moved from buffers into histograms, scraped or not.
+/// Interval at which buffered samples are drained into histograms, even without a scrape.
 const UPKEEP_EVERY: Duration = Duration::from_secs(5);
 
-/// Limit of open HTTP connections.
-const CONNECTIONS: usize = 1_024;
-/// Pause after a connection could not be accepted.
-const PAUSE: Duration = Duration::from_millis(50);
-/// Time within which a request's headers must be there, and a kept connection's next request.
-const HEADERS_WITHIN: Duration = Duration::from_secs(30);
-/// Time within which a request must be there as a whole and answered.
-const ANSWERED_WITHIN: Duration = Duration::from_secs(60);
-/// Time that a client has at least to read a response and to begin its next request.
-const READ_WITHIN: Duration = Duration::from_secs(60);
-/// Limit of a request's headers, in bytes.
+/// Maximum number of open HTTP connections.
+const MAX_CONNECTIONS: usize = 1_024;
+/// Delay before retrying a failed `accept`.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// Timeout for reading request headers, and for idle keep-alive connections.
+const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
+/// Timeout for receiving a request's body and producing its response.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+/// Minimum time that a client gets to read a response and start its next request.
+const RESPONSE_READ_TIMEOUT: Duration = Duration::from_secs(60);
+/// Maximum size of a request's headers, in bytes.
 const HEADER_BYTES: usize = 32 << 10;
 
 /// Starts the gateway of a node with an HTTP port, and returns its routes and its copy of the
 /// catalogue.
 pub type Routes = Arc<dyn Fn(Site) -> (Router, Arc<dyn CatalogueCopy>) + Send + Sync>;
 
-/// What further routes need to know of their node.
+/// The node's settings and handles that are passed to [`Routes`].
 #[derive(Debug)]
 pub struct Site {
     /// Address at which the node serves clients.
     pub address: SocketAddr,
-    /// The node itself, for requests that need no connection.
+    /// In-process access to the node.
     pub local: Arc<dyn LocalNode>,
-    /// Certificate with which the routes can be clients of it.
+    /// The certificate that the routes use to connect to nodes.
     pub tls: Option<Tls>,
     /// Whether the HTTP port is on loopback.
     pub is_local: bool,
-    /// Whether callers must show an access key.
+    /// Whether requests must authenticate with an access key.
     pub needs_keys: bool,
     /// The name prefixes of the new DynamoDB tables that are atomic by default.
     pub atomic_prefixes: Vec<String>,
@@ -84,46 +84,46 @@ pub struct Site {
     pub body_budget_bytes: usize,
     /// The file in the data directory in which the gateway keeps tables and access keys.
     pub catalogue_file: PathBuf,
-    /// The node's own pages that are not for everybody. The routes are to serve them.
+    /// The node's protected endpoints (`/metrics`), which the returned routes must include.
     pub pages: Router,
 }
 
-/// State behind the pages: the node once it serves, and before that the reason for which it waits.
+/// Shared state of the HTTP endpoints: the running node, or the reason why it is not serving yet.
 #[derive(Default)]
 pub(crate) struct Pages {
     serving: OnceLock<(Arc<NodeHandle>, Counter)>,
-    waits_for: Mutex<String>,
-    /// Further routes, once the node serves.
+    wait_reason: Mutex<String>,
+    /// Additional routes, installed during startup.
     routes: OnceLock<Router>,
 }
 
 impl Pages {
-    /// Has the pages tell this reason for which the node does not serve yet.
+    /// Sets the reason that the endpoints report while the node is not serving yet.
     pub(crate) fn wait_for(&self, why: String) {
-        *self.waits_for.lock().unwrap_or_else(PoisonError::into_inner) = why;
+        *self.wait_reason.lock().unwrap_or_else(PoisonError::into_inner) = why;
     }
 
-    /// Has these routes answer what is none of the node's own pages.
+    /// Installs the routes for all paths other than `/health` and `/ready`.
     pub(crate) fn add(&self, routes: Router) {
         let is_first = self.routes.set(routes).is_ok();
         assert!(is_first, "routes are added once");
     }
 
-    /// Has the pages tell of a node that serves from now on.
+    /// Attaches the running node to the endpoints.
     pub(crate) fn serve(&self, node: Arc<NodeHandle>, server: Counter) {
         let is_first = self.serving.set((node, server)).is_ok();
         assert!(is_first, "a node begins to serve once");
     }
 
-    /// The node and its server, once it serves.
+    /// Returns the node and its server's counters, or `None` during startup.
     pub(crate) fn serving(&self) -> Option<&(Arc<NodeHandle>, Counter)> {
         self.serving.get()
     }
 
-    /// Returns the page of a node that does not serve yet: the reason for its wait with `status`,
-    /// or 503 if it is only starting.
+    /// Returns the response of a node that is not serving yet: `status` with the reason for the
+    /// wait, or 503 if no reason has been set.
     fn waiting(&self, status: StatusCode) -> (StatusCode, String) {
-        let why = self.waits_for.lock().unwrap_or_else(PoisonError::into_inner);
+        let why = self.wait_reason.lock().unwrap_or_else(PoisonError::into_inner);
         if why.is_empty() {
             return (StatusCode::SERVICE_UNAVAILABLE, "the node is starting\n".to_owned());
         }
@@ -131,36 +131,37 @@ impl Pages {
     }
 }
 
-/// Pages that are not for everybody. They become routes of `pages`, so a strong reference would
-/// keep the node, and the lock of its store, forever.
+/// Returns the endpoints that may require authentication. They are installed in `pages`, so a
+/// strong reference would leak the node and its store's lock.
 pub(crate) fn private(pages: &Arc<Pages>) -> Router {
     Router::new().route("/metrics", get(metrics_page)).with_state(Arc::downgrade(pages))
 }
 
-/// Serves the pages, within TLS if there is a certificate, until the task is aborted. Whoever
-/// connects is not known yet: their number and their headers are bounded, and they give way.
+/// Serves HTTP, or HTTPS if `tls` is set, until the task is aborted. New connections are
+/// unauthenticated, so their number and header size are limited and they can be evicted.
 pub(crate) async fn serve(listener: TcpListener, tls: Option<Tls>, pages: Arc<Pages>) {
-    let mut connections = Connections::new(CONNECTIONS, ANSWERED_WITHIN + READ_WITHIN);
+    let mut connections =
+        Connections::new(MAX_CONNECTIONS, REQUEST_TIMEOUT + RESPONSE_READ_TIMEOUT);
     loop {
         let (stream, from) = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
                 tracing::warn!(%error, "an HTTP connection could not be accepted");
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(RETRY_DELAY).await;
                 continue;
             }
         };
         let tls = tls.clone();
         let pages = pages.clone();
         connections.spawn(|caller| async move {
-            if let Err(error) = answer(stream, tls, &pages, &caller).await {
+            if let Err(error) = serve_connection(stream, tls, &pages, &caller).await {
                 tracing::debug!(%from, %error, "an HTTP connection ended");
             }
         });
     }
 }
 
-async fn answer(
+async fn serve_connection(
     stream: TcpStream,
     tls: Option<Tls>,
     pages: &Pages,
@@ -168,16 +169,16 @@ async fn answer(
 ) -> Result<(), BoxError> {
     set_options(&stream)?;
     let stream = match tls {
-        Some(tls) => timeout(HEADERS_WITHIN, tls.accept_anonymous(stream)).await??,
+        Some(tls) => timeout(HEADER_TIMEOUT, tls.accept_anonymous(stream)).await??,
         None => stream.into(),
     };
     let mut http = http1::Builder::new();
-    http.timer(TokioTimer::new()).header_read_timeout(HEADERS_WITHIN).max_buf_size(HEADER_BYTES);
+    http.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT).max_buf_size(HEADER_BYTES);
     let service = service_fn(|request| route(pages, caller, request));
     Ok(http.serve_connection(TokioIo::new(stream), service).await?)
 }
 
-/// Answers a request, or ends one that takes too long: its body may never come.
+/// Dispatches a request with a timeout, because its body may never arrive.
 async fn route(
     pages: &Pages,
     caller: &Caller,
@@ -197,13 +198,13 @@ async fn route(
     if caller.is_known() {
         request.extensions_mut().insert(KnownConnection);
     }
-    let answered = timeout(ANSWERED_WITHIN, routes.clone().call(request)).await;
-    let answer = answered.unwrap_or_else(|_| Ok(StatusCode::REQUEST_TIMEOUT.into_response()))?;
-    caller.set_known(answer.status().is_success());
-    Ok(answer)
+    let result = timeout(REQUEST_TIMEOUT, routes.clone().call(request)).await;
+    let response = result.unwrap_or_else(|_| Ok(StatusCode::REQUEST_TIMEOUT.into_response()))?;
+    caller.set_known(response.status().is_success());
+    Ok(response)
 }
 
-/// Keeps the recorder's buffers small, until the runtime ends.
+/// Periodically drains the metrics recorder's sample buffers.
 pub(crate) async fn upkeep() {
     let mut ticks = tokio::time::interval(UPKEEP_EVERY);
     while let Some(recorder) = recorder() {
@@ -214,7 +215,7 @@ pub(crate) async fn upkeep() {
 
 async fn metrics_page(State(pages): State<Weak<Pages>>) -> (StatusCode, String) {
     let Some(pages) = pages.upgrade() else {
-        return (StatusCode::SERVICE_UNAVAILABLE, "the node has ended\n".to_owned());
+        return (StatusCode::SERVICE_UNAVAILABLE, "the node has stopped\n".to_owned());
     };
     let Some((node, server)) = pages.serving.get() else {
         return pages.waiting(StatusCode::SERVICE_UNAVAILABLE);
@@ -259,7 +260,7 @@ async fn metrics_page(State(pages): State<Weak<Pages>>) -> (StatusCode, String) 
     gauge!("cartwheel_memory_waiting_limit_bytes").set(memory.waiting_limit() as f64);
     gauge!("cartwheel_memory_bytes", "part" => "cache").set(memory.cache_bytes() as f64);
     for (part, name) in Part::ALL {
-        let waiting = memory.part(part).within();
+        let waiting = memory.part(part).in_use();
         gauge!("cartwheel_memory_bytes", "part" => name).set(waiting as f64);
     }
     let stats = node.throttle.stats();
@@ -268,7 +269,8 @@ async fn metrics_page(State(pages): State<Weak<Pages>>) -> (StatusCode, String) 
     counter!("cartwheel_background_pages_held_total").absolute(stats.held);
     for ((_, kind), latency) in Foreground::ALL.iter().zip(stats.latencies) {
         gauge!("cartwheel_foreground_seconds", "kind" => *kind).set(latency.recent_us / 1e6);
-        gauge!("cartwheel_foreground_usual_seconds", "kind" => *kind).set(latency.usual_us / 1e6);
+        gauge!("cartwheel_foreground_usual_seconds", "kind" => *kind)
+            .set(latency.baseline_us / 1e6);
     }
     (StatusCode::OK, recorder.render())
 }
@@ -304,7 +306,7 @@ fn unhealthy_reason(is_shutting_down: bool, commit_age: Duration) -> Option<&'st
     if is_shutting_down {
         return Some("is shutting down");
     }
-    (commit_age >= STALL).then_some("waits for its disk: a commit hangs")
+    (commit_age >= STALL).then_some("has a stalled disk: a commit hangs")
 }
 
 #[cfg(test)]
@@ -312,7 +314,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_that_waits_for_its_disk_is_not_healthy() {
+    fn node_with_stalled_disk_is_unhealthy() {
         assert_eq!(unhealthy_reason(false, Duration::ZERO), None);
         assert_eq!(unhealthy_reason(false, STALL - Duration::from_nanos(1)), None);
         assert!(unhealthy_reason(false, STALL).is_some_and(|why| why.contains("a commit hangs")));

@@ -35,8 +35,8 @@ use crate::{
 /// Maximum number of client requests queued for one shard; more are refused as overloaded.
 const MAX_QUEUED_REQUESTS: usize = 4_096;
 
-/// Stops the node for good, with a reason: the store has failed or a thread has panicked. Writes
-/// that are not acknowledged by then never will be.
+/// A callback that halts the node, with a reason, after a storage failure or a panic. Pending
+/// writes are never acknowledged.
 pub(crate) type FailStop = Arc<dyn Fn(&str) + Send + Sync>;
 
 /// State that all shards share.
@@ -45,12 +45,12 @@ pub(crate) struct Common {
     pub(crate) incarnation: Incarnation,
     pub(crate) core: Arc<CoreConfig>,
     pub(crate) engine: Arc<dyn Engine>,
-    /// Trees of the last run.
+    /// Merkle trees saved by the previous incarnation.
     pub(crate) trees: KeptTrees,
     pub(crate) fail_stop: FailStop,
 }
 
-/// Inboxes of shards that do not run yet, so that their senders can be made first.
+/// The shards' inboxes, created before the threads so that senders can be handed out first.
 pub(crate) struct Inboxes {
     inboxes: Vec<Inbox>,
     receivers: Vec<InboxReceiver>,
@@ -58,23 +58,22 @@ pub(crate) struct Inboxes {
     memory: Arc<Memory>,
 }
 
-/// Threads of the shards and the committer. Dropped, they end in their own time; see
-/// [`Shards::join`].
+/// The shard and committer threads. Dropping this stops them without waiting; see [`Shards::join`].
 pub(crate) struct Shards {
     inboxes: Vec<Inbox>,
     threads: Vec<JoinHandle<KeptTrees>>,
-    /// `None` once it is joined.
+    /// `None` after the committer thread has been joined.
     committer: Option<Committer>,
     statuses: Vec<Arc<ShardStatus>>,
-    /// Membership's access to the committer, until it is taken.
+    /// The control thread's committer handle, until [`Shards::take_writer`] is called.
     writer: Option<Writer>,
 }
 
-/// Access to the committer for membership, which counts there as one more shard.
+/// The control thread's handle to the committer, which treats it as an additional shard.
 pub(crate) struct Writer {
-    /// Its shard number: the first after the shards'.
+    /// The pseudo-shard id, one above that of the last real shard.
     pub(crate) shard: ShardId,
-    /// Its newest durable step.
+    /// The number of the last submitted step; initially that of the last durable one.
     pub(crate) step: u64,
     pub(crate) commits: CommitSender,
     pub(crate) watermarks: Arc<Watermarks>,
@@ -89,7 +88,7 @@ impl Inboxes {
         Self { inboxes, receivers, throttle, memory }
     }
 
-    /// Makes the router to the shards.
+    /// Creates a router for these inboxes.
     pub(crate) fn router(&self, clock: WallClock) -> Router {
         let throttle = self.throttle.clone();
         let memory = self.memory.clone();
@@ -101,12 +100,12 @@ impl Inboxes {
         self.throttle.clone()
     }
 
-    /// Memory of the node, which these shards share with its connections.
+    /// Returns the node's memory budget, which shards and connections share.
     pub(crate) fn memory(&self) -> Arc<Memory> {
         self.memory.clone()
     }
 
-    /// Starts the committer and the shards. `outbound` makes the outbound side of each shard.
+    /// Starts the committer and the shards. `outbound` creates each shard's message sink.
     pub(crate) fn start<O: Outbound + 'static>(
         self,
         common: &Common,
@@ -124,7 +123,7 @@ impl Inboxes {
         let wake = move |shard: ShardId, _| match inboxes.get(usize::from(shard.0)) {
             None => wake_control(),
             Some(inbox) => {
-                // A shard that has ended waits for no barrier.
+                // A stopped shard is not waiting for an fsync.
                 let _: Result<(), Refused> = inbox.notify(ShardEvent::Durable);
             }
         };
@@ -135,8 +134,10 @@ impl Inboxes {
         let limits = committer::Config { queued_bytes, ..Default::default() };
         let fail_stop = common.fail_stop.clone();
         let failed = Box::new(move |error| fail_stop(&format!("{error}")));
-        let committer = Committer::spawn(engine.clone(), watermarks.clone(), limits, failed)
-            .map_err(|source| NodeError::System { what: "no thread for the committer", source })?;
+        let committer =
+            Committer::spawn(engine.clone(), watermarks.clone(), limits, failed).map_err(
+                |source| NodeError::System { what: "cannot spawn the committer thread", source },
+            )?;
         let commits = committer.sender();
         let own = Writer {
             shard: control,
@@ -148,11 +149,11 @@ impl Inboxes {
         let committer = Some(committer);
         let threads = Vec::new();
         let statuses = Vec::new();
-        // If a thread is refused from here on, dropping this stops those that run.
+        // If a later spawn fails, dropping `shards` stops the threads already started.
         let mut shards = Shards { inboxes, threads, committer, statuses, writer: Some(own) };
         for ((id, receiver), durable) in ids.into_iter().zip(self.receivers).zip(durable) {
             let overlay = Overlay::new(engine.clone(), id, durable);
-            let damaged = counter!("cartwheel_damaged_records_total");
+            let corrupt = counter!("cartwheel_damaged_records_total");
             let trace = config.key_trace.as_ref().map(|dir| KeyTrace::open(dir, id)).transpose();
             let what = "cannot open the key trace";
             let trace = trace.map_err(|source| NodeError::System { what, source })?;
@@ -164,7 +165,7 @@ impl Inboxes {
                 replica: Replica::new(common.id, common.incarnation, common.core.clone())
                     .of_shard(id.0, config.shards)
                     .with_trees(&common.trees),
-                storage: ShardStorage::new(common.id, overlay, id, config.shards, damaged)
+                storage: ShardStorage::new(common.id, overlay, id, config.shards, corrupt)
                     .with_cache((config.record_cache_mib() << 20) / u64::from(config.shards))
                     .with_key_trace(trace),
                 receiver,
@@ -188,13 +189,13 @@ impl Shards {
         self.statuses.clone()
     }
 
-    /// Takes membership's access to the committer, which ends only when that is dropped.
+    /// Takes the control thread's committer handle. The committer cannot exit until the handle is
+    /// dropped.
     pub(crate) fn take_writer(&mut self) -> Option<Writer> {
         self.writer.take()
     }
 
-    /// Stops the shards, and waits until they have ended and all their writes are durable.
-    /// Returns their trees.
+    /// Stops the shards, waits until all their writes are durable, and returns their Merkle trees.
     pub(crate) fn join(mut self) -> KeptTrees {
         self.stop();
         drop(self.writer.take());
@@ -208,7 +209,7 @@ impl Shards {
 
     fn stop(&self) {
         for inbox in &self.inboxes {
-            // A shard that has ended needs no order.
+            // The shard may have stopped already.
             let _: Result<(), Refused> = inbox.notify(ShardEvent::Stop);
         }
     }
@@ -238,10 +239,10 @@ fn spawn<O: Outbound + 'static>(
                 KeptTrees::default()
             })
         })
-        .map_err(|source| NodeError::System { what: "no thread for a shard", source })
+        .map_err(|source| NodeError::System { what: "cannot spawn a shard thread", source })
 }
 
-/// Message of a panic.
+/// Extracts the message from a panic payload.
 pub(crate) fn panic_message(panic: &(dyn Any + Send)) -> &str {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message")

@@ -24,18 +24,18 @@ use crate::{
     transport::{Dropped, PeerTransport},
 };
 
-/// Transport within the process: a message is in its receiver's inbox at once.
+/// An in-process transport that delivers messages directly to the receiver's inbox.
 #[derive(Default)]
-struct Wires {
+struct MemoryTransport {
     me: OnceLock<NodeId>,
     routers: Mutex<Vec<(NodeId, Arc<Router>)>>,
 }
 
-impl PeerTransport for Wires {
+impl PeerTransport for MemoryTransport {
     fn flush(&self, _: NodeId) {}
 
     fn queue(&self, to: NodeId, message: &Message) -> Result<(), Dropped> {
-        let routers = self.routers.lock().expect("nobody panicked");
+        let routers = self.routers.lock().expect("lock not poisoned");
         let router = routers.iter().find(|(id, _)| *id == to).ok_or(Dropped::NotConnected)?;
         let me = *self.me.get().expect("set at the start");
         if router.1.deliver(me, vec![message.clone()]) { Ok(()) } else { Err(Dropped::Full) }
@@ -45,7 +45,7 @@ impl PeerTransport for Wires {
 struct Host {
     router: Arc<Router>,
     shards: Shards,
-    wires: Arc<Wires>,
+    transport: Arc<MemoryTransport>,
     control: ControlReceiver,
 }
 
@@ -72,8 +72,8 @@ fn start_with(id: u64, view: &Arc<View>, engine: Arc<dyn Engine>, fail_stop: Fai
     let router = Arc::new(inboxes.router(WallClock::with_offset(0)));
     router.adopt(view);
     let (sender, control) = control::inbox();
-    let wires = Arc::new(Wires::default());
-    wires.me.set(NodeId(id)).expect("set once");
+    let transport = Arc::new(MemoryTransport::default());
+    transport.me.set(NodeId(id)).expect("set once");
     let core = CoreConfig { fallback_after_ms: 5, ..CoreConfig::new(ClusterId(1)) };
     let common = Common {
         trees: KeptTrees::default(),
@@ -83,21 +83,21 @@ fn start_with(id: u64, view: &Arc<View>, engine: Arc<dyn Engine>, fail_stop: Fai
         engine,
         fail_stop,
     };
-    let outbound = |id: ShardId| ShardOutbound::new(id, wires.clone(), sender.clone());
+    let outbound = |id: ShardId| ShardOutbound::new(id, transport.clone(), sender.clone());
     let shards = inboxes.start(&common, &config, outbound, || {}).expect("threads");
-    Host { router, shards, wires, control }
+    Host { router, shards, transport, control }
 }
 
 fn connect(hosts: &[Host]) {
-    let routers = |host: &Host| (*host.wires.me.get().expect("set"), host.router.clone());
+    let routers = |host: &Host| (*host.transport.me.get().expect("set"), host.router.clone());
     let all: Vec<_> = hosts.iter().map(routers).collect();
     for host in hosts {
-        *host.wires.routers.lock().expect("nobody panicked") = all.clone();
+        *host.transport.routers.lock().expect("lock not poisoned") = all.clone();
     }
 }
 
 fn stop(host: Host) {
-    host.wires.routers.lock().expect("nobody panicked").clear();
+    host.transport.routers.lock().expect("lock not poisoned").clear();
     host.router.stop();
     host.shards.join();
 }
@@ -148,7 +148,7 @@ async fn put_through_one_node_is_readable_through_the_others() {
 }
 
 #[tokio::test]
-async fn writes_go_on_without_one_of_three_and_its_silence_is_reported() {
+async fn writes_succeed_with_one_replica_down_and_report_it() {
     let view = view(3);
     let hosts = (1..=3).map(|id| start(id, &view, Arc::new(MemoryEngine::new())));
     let mut hosts: Vec<Host> = hosts.collect();
@@ -159,9 +159,9 @@ async fn writes_go_on_without_one_of_three_and_its_silence_is_reported() {
     }
     let deadline = Instant::now() + Duration::from_secs(5);
     loop {
-        let told = hosts[0].control.receive(Some(deadline)).expect("in time");
-        // On a busy machine another node may be silent for a moment.
-        if matches!(told, ControlEvent::Evidence(Evidence::Silent(NodeId(3)))) {
+        let event = hosts[0].control.receive(Some(deadline)).expect("in time");
+        // Under CPU load, a healthy node may also be reported as unresponsive.
+        if matches!(event, ControlEvent::Evidence(Evidence::Silent(NodeId(3)))) {
             break;
         }
     }
@@ -187,10 +187,10 @@ async fn restart_keeps_acknowledged_writes_and_step_numbers() {
 }
 
 #[tokio::test]
-async fn shards_that_are_dropped_stop_and_let_go_of_the_store() {
+async fn dropped_shards_stop_and_release_the_store() {
     let engine: Arc<dyn Engine> = Arc::new(MemoryEngine::new());
     let host = start(1, &view(1), engine.clone());
-    assert!(Arc::strong_count(&engine) > 1, "they hold it");
+    assert!(Arc::strong_count(&engine) > 1, "the shards use the engine");
     drop(host.shards);
     let began = Instant::now();
     while Arc::strong_count(&engine) > 1 {
@@ -200,7 +200,7 @@ async fn shards_that_are_dropped_stop_and_let_go_of_the_store() {
 }
 
 #[tokio::test]
-async fn a_request_to_shards_that_have_ended_is_refused() {
+async fn request_to_stopped_shards_is_refused() {
     let host = start(1, &view(1), Arc::new(MemoryEngine::new()));
     let router = host.router.clone();
     stop(host);

@@ -8,40 +8,40 @@ use cartwheel_protocol::{
     id::{ClusterId, NodeId},
     membership::Run,
 };
-use cartwheel_rpc::handshake::{Answer, Hello, Kind, Refused, Welcome};
+use cartwheel_rpc::handshake::{Hello, HelloResponse, Kind, Refused, Welcome};
 use tokio::sync::{mpsc, oneshot, watch};
 
 /// A handshake that the waiting node must act on.
 pub(super) enum Event {
-    /// A member of a cluster has dialled, and told its own address.
+    /// A cluster member connected and announced its address.
     Member { address: String },
-    /// An operator has the node bootstrap a cluster.
+    /// An operator requested a bootstrap.
     BootstrapRequest(BootstrapRequest),
 }
 
 /// An operator's pending request to bootstrap a cluster.
 pub(crate) struct BootstrapRequest {
-    /// Whether silent seeds do not matter.
+    /// Whether to bootstrap even if some seeds are unreachable.
     pub(super) despite_silence: bool,
-    /// Format of the answer.
+    /// The negotiated wire format version.
     format: u8,
-    reply: oneshot::Sender<Answer>,
+    reply: oneshot::Sender<HelloResponse>,
 }
 
 impl BootstrapRequest {
-    /// Tells the operator that this cluster is bootstrapped and that its first member serves.
+    /// Replies to the operator that the cluster has been bootstrapped and this node is serving.
     pub(crate) fn welcome(self, cluster: ClusterId, node: NodeId, run: Run) {
         let format = self.format;
-        self.answer(Answer::Welcome(Welcome { cluster, node, format, run }));
+        self.respond(HelloResponse::Welcome(Welcome { cluster, node, format, run }));
     }
 
-    /// Answers the operator, who may have gone away.
-    pub(super) fn answer(self, answer: Answer) {
-        let _gone: Result<(), Answer> = self.reply.send(answer);
+    /// Sends the response, unless the operator has disconnected.
+    pub(super) fn respond(self, response: HelloResponse) {
+        let _gone: Result<(), HelloResponse> = self.reply.send(response);
     }
 }
 
-/// State of the wait, as callers are told it.
+/// The status that a waiting node reports when it refuses a handshake.
 #[derive(Clone, Debug, Default)]
 pub(super) struct WaitStatus {
     pub(super) why: String,
@@ -57,27 +57,27 @@ pub(super) struct Acceptor {
 }
 
 impl Acceptor {
-    /// Returns the answer to a hello. For a bootstrap request, waits for the outcome.
-    pub(super) async fn decide(self, hello: Hello) -> Answer {
+    /// Returns the response to a handshake. For a bootstrap request, waits for the outcome.
+    pub(super) async fn decide(self, hello: Hello) -> HelloResponse {
         match hello.kind {
             Kind::Client => {}
-            Kind::Peer { node, address, .. } | Kind::Inquiry { node, address, .. } => {
+            Kind::Peer { node, address, .. } | Kind::IdentityQuery { node, address, .. } => {
                 let is_of_cluster = hello.cluster.is_some() && node != self.node;
                 if is_of_cluster && !address.is_empty() {
-                    // It dials again if there is no room now.
+                    // If the queue is full, drop the event; the peer will reconnect.
                     let _full = self.calls.try_send(Event::Member { address });
                 }
             }
             Kind::Bootstrap { despite_silence } => {
-                let format = match Formats::SPOKEN.highest_common(hello.formats) {
+                let format = match Formats::SUPPORTED.highest_common(hello.formats) {
                     Ok(format) => format,
-                    Err(disjoint) => return Answer::Refused(disjoint.into()),
+                    Err(disjoint) => return HelloResponse::Refused(disjoint.into()),
                 };
-                let (reply, answer) = oneshot::channel();
+                let (reply, response) = oneshot::channel();
                 let bootstrap = BootstrapRequest { despite_silence, format, reply };
                 let is_queued = self.calls.send(Event::BootstrapRequest(bootstrap)).await.is_ok();
-                if is_queued && let Ok(answer) = answer.await {
-                    return answer;
+                if is_queued && let Ok(response) = response.await {
+                    return response;
                 }
                 let why = "another bootstrap request came first, or the node failed to start; \
                            retry, and check its log";
@@ -88,7 +88,7 @@ impl Acceptor {
         self.refusal(is_bootstrapping, why)
     }
 
-    fn refusal(&self, is_bootstrapping: bool, why: String) -> Answer {
-        Answer::Refused(Refused::NoCluster { node: self.node, is_bootstrapping, why })
+    fn refusal(&self, is_bootstrapping: bool, why: String) -> HelloResponse {
+        HelloResponse::Refused(Refused::NoCluster { node: self.node, is_bootstrapping, why })
     }
 }

@@ -17,7 +17,7 @@ use std::{
 use cartwheel_protocol::id::ClusterId;
 use cartwheel_rpc::{
     connect::Closed,
-    handshake::{Answer, HandshakeError, Refused},
+    handshake::{HandshakeError, HelloResponse, Refused},
     tls::Tls,
 };
 use futures::{FutureExt, future::join_all};
@@ -34,39 +34,40 @@ use self::{
 use super::listeners::{Listeners, answer_handshakes};
 use crate::{control::identify, server::http::Pages, store::StoreId};
 
-/// Pause between two rounds of questions.
-const PAUSE: Duration = Duration::from_millis(250);
-/// Time for which the address of a member that has dialled is asked.
-const CALLERS_FOR: Duration = Duration::from_secs(30);
-/// Limit of remembered callers.
-const CALLERS: usize = 16;
-/// Limit of queued calls.
-const CALLS: usize = 64;
+/// Delay between rounds of probes.
+const PROBE_INTERVAL: Duration = Duration::from_millis(250);
+/// How long a member's address is probed after that member last connected.
+const CALLER_TTL: Duration = Duration::from_secs(30);
+/// Maximum number of remembered addresses of members that have connected.
+const MAX_CALLERS: usize = 16;
+/// Maximum number of queued handshake events.
+const MAX_QUEUED_EVENTS: usize = 64;
 /// Interval at which an unchanged reason for waiting is logged again.
 const LOG_AGAIN: Duration = Duration::from_secs(30);
 
-/// Node that waits for a cluster.
+/// Cluster discovery for a node with an empty store.
 pub(crate) struct ClusterWait<'a> {
     pub(crate) store: &'a StoreId,
-    /// Address under which others reach the node.
+    /// The node's advertised address.
     pub(crate) address: Arc<str>,
     pub(crate) seeds: &'a [String],
     pub(crate) tls: Option<&'a Tls>,
 }
 
-/// End of the wait: the node has a cluster to join or to bootstrap.
+/// The result of discovery: a cluster to join or to bootstrap.
 pub(crate) struct Discovery {
     pub(crate) cluster: ClusterId,
-    /// Addresses of the cluster's nodes beside the seeds.
+    /// Addresses of discovered members that are not seeds.
     pub(crate) nodes: Vec<String>,
     /// The operator's request, if this node bootstraps the cluster.
     pub(crate) bootstrap: Option<BootstrapRequest>,
 }
 
 impl ClusterWait<'_> {
-    /// Waits until there is a cluster. Meanwhile reports the reason to callers and in the log.
+    /// Waits until a cluster is discovered or bootstrapped. Meanwhile reports the node's status in
+    /// handshakes and in the log.
     pub(crate) async fn wait(self, listeners: &Listeners) -> Discovery {
-        let (calls, called) = mpsc::channel(CALLS);
+        let (calls, called) = mpsc::channel(MAX_QUEUED_EVENTS);
         let (publish, status) = watch::channel(WaitStatus::default());
         let acceptor = Acceptor { node: self.store.id, status, calls };
         let reporter = StatusReporter { publish, pages: &listeners.pages, logged: None };
@@ -86,8 +87,8 @@ impl ClusterWait<'_> {
         let mut bootstrap: Option<BootstrapRequest> = None;
         loop {
             reporter.publish.send_modify(|status| status.is_bootstrapping = bootstrap.is_some());
-            callers.retain(|_, called: &mut Instant| called.elapsed() < CALLERS_FOR);
-            let probes = self.ask(&callers).await;
+            callers.retain(|_, called: &mut Instant| called.elapsed() < CALLER_TTL);
+            let probes = self.probe_all(&callers).await;
             if let Some((cluster, mut nodes)) = probes.cluster() {
                 tracing::info!(%cluster, nodes = nodes.join(" "), "discovered a cluster");
                 nodes.retain(|node| !self.seeds.contains(node));
@@ -109,17 +110,17 @@ impl ClusterWait<'_> {
         }
     }
 
-    /// Asks the seeds and the callers for their clusters.
-    async fn ask(&self, callers: &BTreeMap<String, Instant>) -> Probes {
+    /// Concurrently probes the seeds and recently connected members for their cluster ids.
+    async fn probe_all(&self, callers: &BTreeMap<String, Instant>) -> Probes {
         let target = |address: &String, is_seed| Target { address: address.clone(), is_seed };
         let seeds = self.seeds.iter().map(|seed| target(seed, true));
         let callers = callers.keys().filter(|caller| !self.seeds.contains(caller));
         let targets = seeds.chain(callers.map(|caller| target(caller, false)));
-        let asked: Vec<_> = targets.map(|target| self.ask_at(target)).collect();
+        let asked: Vec<_> = targets.map(|target| self.probe(target)).collect();
         Probes(join_all(asked).await)
     }
 
-    async fn ask_at(&self, target: Target) -> (Target, ProbeResult) {
+    async fn probe(&self, target: Target) -> (Target, ProbeResult) {
         let result = match identify(&target.address, None, self.tls).await {
             Ok(welcome) if welcome.node == self.store.id => ProbeResult::Itself,
             Ok(welcome) => ProbeResult::Cluster(welcome.cluster),
@@ -140,7 +141,7 @@ impl ClusterWait<'_> {
                 } else if is_bootstrapping {
                     ProbeResult::Bootstrapping
                 } else {
-                    ProbeResult::Waits
+                    ProbeResult::Waiting
                 }
             }
             Closed::Unreachable { why, .. } => ProbeResult::Silent(why.to_string()),
@@ -152,7 +153,7 @@ impl ClusterWait<'_> {
         }
     }
 
-    /// For what the node waits, and what an operator can do.
+    /// Describes why the node is waiting and what an operator can do about it.
     fn reason(&self, probes: &Probes) -> String {
         let name = &self.store.name;
         let address = &self.address;
@@ -168,12 +169,12 @@ impl ClusterWait<'_> {
         tracing::warn!(why, "refused a bootstrap request");
         let node = self.store.id;
         let refused = Refused::NoCluster { node, is_bootstrapping: false, why };
-        bootstrap.answer(Answer::Refused(refused));
+        bootstrap.respond(HelloResponse::Refused(refused));
     }
 }
 
-/// Takes calls until it is time for the next round of questions. Returns the operator who wants a
-/// cluster bootstrapped, if one has called.
+/// Handles handshake events until the next round of probes is due. Returns early with a bootstrap
+/// request if one arrives.
 async fn next_bootstrap_request(
     calls: &mut mpsc::Receiver<Event>,
     callers: &mut BTreeMap<String, Instant>,
@@ -183,7 +184,7 @@ async fn next_bootstrap_request(
             match call {
                 Event::BootstrapRequest(bootstrap) => return Some(bootstrap),
                 Event::Member { address } => {
-                    if callers.len() < CALLERS || callers.contains_key(&address) {
+                    if callers.len() < MAX_CALLERS || callers.contains_key(&address) {
                         callers.insert(address, Instant::now());
                     }
                 }
@@ -191,7 +192,7 @@ async fn next_bootstrap_request(
         }
         None
     };
-    timeout(PAUSE, taking).await.unwrap_or(None)
+    timeout(PROBE_INTERVAL, taking).await.unwrap_or(None)
 }
 
 /// Reports why the node waits: to callers, on the HTTP port, and in the log when it changes.

@@ -1,4 +1,4 @@
-//! Probes of seeds and callers, and the decision that follows from them: join, bootstrap or wait.
+//! Discovery probes: their results determine whether the node joins, bootstraps or keeps waiting.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -7,30 +7,29 @@ use std::{
 
 use cartwheel_protocol::id::ClusterId;
 
-/// Number of places that a reason names.
+/// Maximum number of addresses listed in a status message.
 const MAX_LISTED: usize = 4;
 
-/// Answer at one place.
+/// The result of probing one address.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) enum ProbeResult {
-    /// A node of this cluster answers.
+    /// The node belongs to the given cluster.
     Cluster(ClusterId),
-    /// A node answers that is also waiting.
-    Waits,
-    /// A node answers that is about to bootstrap a cluster.
+    /// The node is also waiting for a cluster.
+    Waiting,
+    /// The node is about to bootstrap a cluster.
     Bootstrapping,
-    /// The waiting node itself answers: all nodes may have the same list of seeds.
+    /// The address is the probing node's own, as happens when all nodes share one seed list.
     Itself,
-    /// Nobody answers, for this reason.
+    /// The probe failed with the given error.
     Silent(String),
 }
 
-/// Place that was asked.
+/// A probed address and how it was learned.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(super) struct Target {
-    /// Address that was dialled.
     pub(super) address: String,
-    /// Whether it is a seed. Otherwise a member that told this address has dialled the node.
+    /// True for a configured seed, false for an address announced by a connecting member.
     pub(super) is_seed: bool,
 }
 
@@ -41,12 +40,12 @@ impl fmt::Display for Target {
     }
 }
 
-/// Answers of all places, asked at the same time.
+/// The results of one round of probes.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub(super) struct Probes(pub(super) Vec<(Target, ProbeResult)>);
 
 impl Probes {
-    /// The cluster, if all places that know of one name the same, and the addresses of its nodes.
+    /// Returns the cluster id and its nodes' addresses if the probes found exactly one cluster.
     pub(super) fn cluster(&self) -> Option<(ClusterId, Vec<String>)> {
         let mut clusters = self.clusters().into_iter();
         let (cluster, nodes) = clusters.next()?;
@@ -64,8 +63,8 @@ impl Probes {
         clusters
     }
 
-    /// Reason why the node may not bootstrap a cluster now, if there is one. Silent places are one
-    /// unless the operator has said that they do not matter: a cluster may be behind them.
+    /// Returns why bootstrapping is unsafe, or `None` if it is allowed. An unreachable node may
+    /// already have a cluster, so it blocks the bootstrap unless `despite_silence` is set.
     pub(super) fn bootstrap_objection(&self, despite_silence: bool) -> Option<String> {
         if !self.clusters().is_empty() {
             return Some(self.to_string());
@@ -77,14 +76,14 @@ impl Probes {
                  override with --despite-silence"
             )),
             ProbeResult::Cluster(_)
-            | ProbeResult::Waits
+            | ProbeResult::Waiting
             | ProbeResult::Itself
             | ProbeResult::Silent(_) => None,
         })
     }
 }
 
-/// For what the node waits.
+/// Explains why the node is still waiting.
 impl fmt::Display for Probes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let clusters = self.clusters();
@@ -100,7 +99,7 @@ impl fmt::Display for Probes {
         let others = self.0.iter().filter(|(_, result)| *result != ProbeResult::Itself);
         let mut message = others.clone().take(MAX_LISTED).map(|(target, result)| match result {
             ProbeResult::Cluster(cluster) => format!("{target} belongs to cluster {cluster}"),
-            ProbeResult::Waits => format!("{target} is also waiting"),
+            ProbeResult::Waiting => format!("{target} is also waiting"),
             ProbeResult::Bootstrapping => format!("{target} is bootstrapping one"),
             ProbeResult::Silent(why) => format!("{target} is unreachable ({why})"),
             ProbeResult::Itself => String::new(),
@@ -138,12 +137,12 @@ mod tests {
         let cluster = |result: &[ProbeResult]| probes(result).cluster();
         let n1 = vec!["n1:7400".to_owned()];
         assert_eq!(
-            cluster(&[ProbeResult::Waits, ProbeResult::Cluster(C1), silent()]),
+            cluster(&[ProbeResult::Waiting, ProbeResult::Cluster(C1), silent()]),
             Some((C1, n1))
         );
         assert_eq!(
             cluster(&[
-                ProbeResult::Waits,
+                ProbeResult::Waiting,
                 ProbeResult::Bootstrapping,
                 silent(),
                 ProbeResult::Itself
@@ -151,7 +150,7 @@ mod tests {
             None
         );
         assert_eq!(cluster(&[]), None);
-        let differ = [ProbeResult::Cluster(C1), ProbeResult::Waits, ProbeResult::Cluster(C2)];
+        let differ = [ProbeResult::Cluster(C1), ProbeResult::Waiting, ProbeResult::Cluster(C2)];
         assert_eq!(cluster(&differ), None);
         let message = probes(&differ).to_string();
         let named = format!("n0:7400 to {C1}, n2:7400 to {C2}");
@@ -162,10 +161,10 @@ mod tests {
     fn bootstrap_is_allowed_only_if_no_cluster_can_exist() {
         let against = |result: &[ProbeResult]| probes(result).bootstrap_objection(false);
         assert_eq!(against(&[]), None);
-        assert_eq!(against(&[ProbeResult::Waits, ProbeResult::Itself]), None);
-        let silence = against(&[ProbeResult::Waits, silent()]).expect("there may be a cluster");
+        assert_eq!(against(&[ProbeResult::Waiting, ProbeResult::Itself]), None);
+        let silence = against(&[ProbeResult::Waiting, silent()]).expect("there may be a cluster");
         assert!(silence.contains("n1:7400") && silence.contains("--despite-silence"), "{silence}");
-        assert_eq!(probes(&[ProbeResult::Waits, silent()]).bootstrap_objection(true), None);
+        assert_eq!(probes(&[ProbeResult::Waiting, silent()]).bootstrap_objection(true), None);
         for result in [ProbeResult::Cluster(C1), ProbeResult::Bootstrapping] {
             assert!(probes(&[result]).bootstrap_objection(true).is_some());
         }
@@ -173,12 +172,12 @@ mod tests {
 
     #[test]
     fn wait_reason_lists_a_bounded_number_of_other_nodes() {
-        let message = probes(&[ProbeResult::Itself, ProbeResult::Waits, silent()]).to_string();
+        let message = probes(&[ProbeResult::Itself, ProbeResult::Waiting, silent()]).to_string();
         let expected =
             "seed n1:7400 is also waiting; seed n2:7400 is unreachable (connection refused)";
         assert_eq!(message, expected);
         assert!(probes(&[ProbeResult::Itself]).to_string().contains("knows no other node"));
-        let message = probes(&vec![ProbeResult::Waits; 9]).to_string();
+        let message = probes(&vec![ProbeResult::Waiting; 9]).to_string();
         assert!(message.ends_with("n3:7400 is also waiting; and 5 more"), "{message}");
     }
 }

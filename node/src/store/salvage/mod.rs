@@ -1,10 +1,9 @@
 //! Salvage: reads as many records as possible from a stopped store, even a corrupt one.
 //!
-//! A node refuses a store that is corrupt or has lost commits (rule W1). A backup merges the
-//! remains with other stores, so every readable record is useful to it. Opening a store modifies
-//! it, so salvage opens a copy and leaves the original for another attempt. Whatever would
-//! make a node refuse the store or repair a record is reported as [damage](Salvage::damage) (rule
-//! I6).
+//! A node refuses a store that is corrupt or has lost commits (rule W1). A backup merges several
+//! stores, so it can use every readable record. Opening a store modifies it, so salvage opens a
+//! copy and preserves the original for another attempt. Anything that would make a node refuse the
+//! store or repair a record is reported as [corruption](Salvage::corruption) (rule I6).
 
 use std::{
     cell::Cell,
@@ -21,7 +20,7 @@ use cartwheel_protocol::{
     format,
     id::{ClusterId, NodeId},
     key::{Partitions, RecordKey},
-    membership::{Past, Sighting},
+    membership::{IncarnationHistory, LastSeenIncarnation},
     object::Object,
     record::Record,
     rules::Rules,
@@ -31,24 +30,24 @@ use cartwheel_protocol::{
 use super::{
     LOCK, RECORDS, StoreError, check_key_space,
     identity::read_identity,
-    metadata::{read_known_runs, read_own_runs, read_saved},
+    metadata::{read_membership, read_own_incarnations, read_peer_incarnations},
 };
 use crate::{
     committer::durable_commits,
     engine::{Engine, EngineError, EngineKind, Entry, checksum, open_copy},
 };
 
-/// Records that are read at a time. Each may be large.
+/// Number of records per scan. It is small because records may be large.
 const PAGE: usize = 16;
 /// Length of the prefix that the engine keys of a partition share.
 const PARTITION_PREFIX: usize = 1 + size_of::<u32>();
 
-/// A store that can be read. Its copy is removed when it is dropped.
+/// A temporary copy of a store, opened for reading. Dropping it deletes the copy.
 pub struct Salvage {
     engine: Arc<dyn Engine>,
     identity: Option<(NodeId, String, Option<ClusterId>)>,
     view: Option<Arc<View>>,
-    runs: Option<Runs>,
+    runs: Option<Incarnations>,
     /// The first reason found why the store may lack commits.
     loss: Option<String>,
     /// The number of corrupt records and unreadable key ranges found so far.
@@ -56,10 +55,10 @@ pub struct Salvage {
     copy: PathBuf,
 }
 
-/// The runs of a store, and the last runs of other nodes that it remembers (rule I3).
-struct Runs {
-    own: Past,
-    known: Vec<Sighting>,
+/// A store's own incarnations, and the last ones that it has seen of other nodes (rule I3).
+struct Incarnations {
+    own: IncarnationHistory,
+    known: Vec<LastSeenIncarnation>,
 }
 
 /// The records of a store in key order. Corrupt records and unreadable key ranges are counted and
@@ -76,27 +75,28 @@ impl Salvage {
     /// there.
     ///
     /// # Errors
-    /// [`StoreError::InUse`] if a node serves it; an error of the file system or of the engine.
+    /// Returns [`StoreError::InUse`] if a node is running on the store. Also fails if the store has
+    /// another format, or cannot be copied or opened.
     pub fn open(data: &Path, copy: &Path) -> Result<Self, StoreError> {
         match File::open(data.join(LOCK)).map(|file| file.try_lock()) {
             Ok(Err(TryLockError::WouldBlock)) => {
                 return Err(StoreError::InUse { path: data.to_owned() });
             }
-            // A copied store may have no lock, or lie on a disk that has none.
+            // A copied store may lack the lock file, or be on a file system without locking.
             Ok(Ok(()) | Err(TryLockError::Error(_))) | Err(_) => {}
         }
         let identity = match read_identity(data) {
             Err(error @ StoreError::OtherFormat { .. }) => return Err(error),
             read => read.ok(),
         };
-        let bound = identity.as_ref().and_then(|(_, served)| Some(served.as_ref()?.engine));
+        let bound = identity.as_ref().and_then(|(_, binding)| Some(binding.as_ref()?.engine));
         let found = EngineKind::ON_DISK.into_iter().find(|kind| kind.dir(data).exists());
         let kind = bound.or(found).unwrap_or(EngineKind::Sled);
         let (engine, loss) = open_copy(kind, &kind.dir(data), copy)?;
         let identity = identity
-            .map(|(store, served)| (store.id, store.name, served.map(|served| served.cluster)));
-        let view = readable(|| read_saved(engine.as_ref())).flatten().map(|saved| saved.view);
-        let runs = readable(|| Runs::read(engine.as_ref()));
+            .map(|(store, binding)| (store.id, store.name, binding.map(|binding| binding.cluster)));
+        let view = readable(|| read_membership(engine.as_ref())).flatten().map(|saved| saved.view);
+        let runs = readable(|| Incarnations::read(engine.as_ref()));
         let copy = copy.to_owned();
         let salvage = Self { engine, identity, view, runs, loss, corrupt: Cell::new(0), copy };
         match readable(|| Ok(check_key_space(data, salvage.engine.as_ref()))) {
@@ -106,25 +106,25 @@ impl Salvage {
         }
     }
 
-    /// The node's id and name, if the store still tells them.
+    /// Returns the node's id and name, if the identity file is readable.
     pub fn node(&self) -> Option<(NodeId, &str)> {
         self.identity.as_ref().map(|(id, name, _)| (*id, name.as_str()))
     }
 
-    /// The cluster that the node served, if the store still tells it.
+    /// Returns the node's cluster id, if the identity file is readable and has one.
     pub fn cluster(&self) -> Option<ClusterId> {
         self.identity.as_ref().and_then(|(_, _, cluster)| *cluster)
     }
 
-    /// The newest view that the node had, if the store still tells it.
+    /// Returns the node's last persisted view, if it is readable.
     pub fn view(&self) -> Option<&Arc<View>> {
         self.view.as_ref()
     }
 
-    /// Returns why the store may lack writes that its node acknowledged, or `None` if it is whole.
-    /// `peers` are the cluster's other stores, which reveal a rollback. The answer is final only
-    /// after all [records](Self::records) were read.
-    pub fn damage<'a>(&self, peers: impl IntoIterator<Item = &'a Self>) -> Option<String> {
+    /// Returns why the store may lack writes that its node acknowledged, or `None` if it is intact.
+    /// `peers` are the cluster's other stores, which can reveal a rollback. The result is final
+    /// only after all [records](Self::records) have been read.
+    pub fn corruption<'a>(&self, peers: impl IntoIterator<Item = &'a Self>) -> Option<String> {
         if self.loss.is_some() {
             return self.loss.clone();
         }
@@ -155,17 +155,18 @@ impl Salvage {
     }
 }
 
-impl Runs {
+impl Incarnations {
     fn read(engine: &dyn Engine) -> Result<Self, EngineError> {
-        let own = read_own_runs(engine)?.into_iter().map(|own| own.run).collect();
-        let own = Past::new(own).unwrap_or_default().as_far_as(durable_commits(engine)?);
-        Ok(Self { own, known: read_known_runs(engine)? })
+        let own = read_own_incarnations(engine)?.into_iter().map(|own| own.run).collect();
+        let own =
+            IncarnationHistory::new(own).unwrap_or_default().with_commits(durable_commits(engine)?);
+        Ok(Self { own, known: read_peer_incarnations(engine)? })
     }
 }
 
 impl Drop for Salvage {
     fn drop(&mut self) {
-        // What is left of it can be removed by hand.
+        // Best effort: an operator can delete a leftover copy.
         let _: io::Result<()> = fs::remove_dir_all(&self.copy);
     }
 }
@@ -185,7 +186,7 @@ impl Records<'_> {
         for entry in page {
             let record = decode(entry);
             // A record that awaits repair holds only what was merged since it was found corrupt.
-            if record.as_ref().is_none_or(|(_, record)| record.damaged.is_some()) {
+            if record.as_ref().is_none_or(|(_, record)| record.corrupt.is_some()) {
                 store.count_corrupt();
             }
             self.page.extend(record.map(|(key, record)| (key, record.object)));
@@ -205,24 +206,24 @@ impl Iterator for Records<'_> {
     }
 }
 
-/// Runs a read of the engine; `None` if it fails. The engines panic on some corrupt pages.
+/// Incarnations a read of the engine; `None` if it fails. The engines panic on some corrupt pages.
 fn readable<T>(read: impl FnOnce() -> Result<T, EngineError>) -> Option<T> {
     catch_unwind(AssertUnwindSafe(read)).ok()?.ok()
 }
 
-/// The engine key at which a partition begins.
+/// Returns the first engine key of a partition.
 fn start_of(partition: u32) -> Bytes {
     [&[RECORDS][..], &partition.to_be_bytes()].concat().into()
 }
 
-/// The engine key at which the partition after that of `key` begins, if there can be one.
+/// Returns the first engine key of the partition after that of `key`, if there can be one.
 fn next_partition(key: &[u8]) -> Option<Bytes> {
     let next = u32::from_be_bytes(*key.get(1..)?.first_chunk()?).checked_add(1)?;
     (next < Partitions::MAX).then(|| start_of(next))
 }
 
-/// Keys of the same partition at doubling distances after `key`. The engine does not report where
-/// an unreadable range ends, so these are probed in turn.
+/// Returns keys of the same partition at exponentially growing distances after `key`. The engine
+/// does not report where an unreadable range ends, so the caller probes these in turn.
 fn later_keys(key: &[u8]) -> impl Iterator<Item = Bytes> {
     (PARTITION_PREFIX..key.len()).rev().flat_map(move |at| {
         let bytes = (0..u8::BITS).filter_map(move |bit| key[at].checked_add(1 << bit));

@@ -1,4 +1,4 @@
-//! Stores that no node would serve any more: what is left of them is read.
+//! Tests of salvaging records from stores that a node would refuse.
 
 use std::ffi::OsString;
 
@@ -7,7 +7,7 @@ use cartwheel_protocol::{
     id::{Incarnation, Zone},
     key::{Key, Partition},
     layout::{Layout, Member},
-    membership::{Run, Saved},
+    membership::{PersistentState, Run},
     view::ViewId,
 };
 
@@ -17,7 +17,7 @@ use crate::{
     store::{
         StoreId, engine_key,
         identity::write_identity,
-        metadata::{write_known_runs, write_own_runs, write_saved},
+        metadata::{write_membership, write_own_incarnations, write_peer_incarnations},
     },
 };
 
@@ -39,7 +39,7 @@ fn empty_store(data: &Path, kind: EngineKind, options: &Options) -> Arc<dyn Engi
         Member { id: NodeId(1), name: "n1".into(), address: "n1:1".into(), zone, weight: 1 };
     let layout = Layout::form([member], Partitions::DEFAULT, Bucket::built_in());
     let view = Arc::new(View::new(Arc::new(layout.expect("a layout"))));
-    write_saved(engine.as_ref(), &Saved::new(view)).expect("it is written");
+    write_membership(engine.as_ref(), &PersistentState::new(view)).expect("it is written");
     engine
 }
 
@@ -64,18 +64,18 @@ fn store(data: &Path, kind: EngineKind) -> Arc<dyn Engine> {
     engine
 }
 
-/// Returns the number of records that are salvaged from a store, and its damage.
+/// Salvages a store, and returns its record count and any reported corruption.
 fn salvage(data: &Path) -> (u32, Option<String>) {
     let dir = tempfile::tempdir().expect("a directory");
     let store = Salvage::open(data, &dir.path().join("copy")).expect("it opens");
-    (store.records().count() as u32, store.damage([]))
+    (store.records().count() as u32, store.corruption([]))
 }
 
 /// Creates a fjall store, and returns the path and the content of its journal.
 fn store_with_journal(data: &Path) -> (PathBuf, Vec<u8>) {
     drop(store(data, EngineKind::Fjall));
-    // Opening it again cuts the unused space off the journal.
-    drop(open_as_a_node(data).expect("a sound store"));
+    // Reopening truncates the journal's preallocated space.
+    drop(open_as_a_node(data).expect("an intact store"));
     let journal = data.join("fjall/0.jnl");
     let bytes = fs::read(&journal).expect("a journal");
     (journal, bytes)
@@ -99,7 +99,7 @@ fn files(dir: &Path) -> Vec<(OsString, Vec<u8>)> {
 }
 
 #[test]
-fn a_store_that_was_found_damaged_is_read_and_left_as_it_was() {
+fn store_marked_corrupt_is_salvaged_without_modification() {
     let dir = tempfile::tempdir().expect("a directory");
     let data = dir.path().join("n1");
     let copy = dir.path().join("copy");
@@ -111,12 +111,12 @@ fn a_store_that_was_found_damaged_is_read_and_left_as_it_was() {
     SledEngine::open(&sled).expect_err("no node would serve it");
     let before = files(&sled);
 
-    let store = Salvage::open(&data, &copy).expect("it is read all the same");
+    let store = Salvage::open(&data, &copy).expect("salvage opens it");
     let read: Vec<RecordKey> = store.records().map(|(key, _)| key).collect();
     let mut whole: Vec<RecordKey> = (0..KEYS).filter(|number| *number != 7).map(place).collect();
     whole.sort();
     assert_eq!(read, whole);
-    assert!(store.damage([]).is_some_and(|damage| damage.contains("a page")));
+    assert!(store.corruption([]).is_some_and(|corruption| corruption.contains("a page")));
     drop(store);
     assert_eq!(files(&sled), before, "the store has changed");
     assert!(!copy.exists(), "the copy is left");
@@ -125,44 +125,44 @@ fn a_store_that_was_found_damaged_is_read_and_left_as_it_was() {
 #[test]
 fn corrupt_journal_batch_loses_only_itself_even_after_a_node_refused_the_store() {
     let dir = tempfile::tempdir().expect("a directory");
-    let (journal, sound) = store_with_journal(dir.path());
+    let (journal, intact) = store_with_journal(dir.path());
     assert_eq!(salvage(dir.path()), (KEYS, None));
-    // As many bytes as one batch has, so that every field is hit.
-    for at in position(&sound, b"k020")..position(&sound, b"k021") {
-        let mut bytes = sound.clone();
+    // Cover the length of one batch, so that every field gets a flipped bit.
+    for at in position(&intact, b"k020")..position(&intact, b"k021") {
+        let mut bytes = intact.clone();
         bytes[at] ^= 1;
         fs::write(&journal, &bytes).expect("a file");
         let is_refused = open_as_a_node(dir.path()).is_err();
-        let (records, damage) = salvage(dir.path());
+        let (records, corruption) = salvage(dir.path());
         assert!(records >= KEYS - 1, "byte {at}: {records} records");
         assert!(is_refused || records == KEYS, "byte {at}: a node serves it");
-        assert_eq!(damage.is_some(), is_refused, "byte {at}: {damage:?}");
+        assert_eq!(corruption.is_some(), is_refused, "byte {at}: {corruption:?}");
     }
 }
 
 #[test]
-fn truncated_journal_is_damage_but_a_torn_write_is_not() {
+fn truncated_journal_is_corruption_but_a_torn_write_is_not() {
     let dir = tempfile::tempdir().expect("a directory");
-    let (journal, sound) = store_with_journal(dir.path());
-    fs::write(&journal, &sound[..position(&sound, b"k080")]).expect("a file");
-    let (records, damage) = salvage(dir.path());
+    let (journal, intact) = store_with_journal(dir.path());
+    fs::write(&journal, &intact[..position(&intact, b"k080")]).expect("a file");
+    let (records, corruption) = salvage(dir.path());
     assert_eq!(records, 80);
-    assert!(damage.is_some_and(|damage| damage.contains("its log ends")));
-    fs::write(&journal, [&sound[..], &sound[..20]].concat()).expect("a file");
+    assert!(corruption.is_some_and(|corruption| corruption.contains("its log ends")));
+    fs::write(&journal, [&intact[..], &intact[..20]].concat()).expect("a file");
     assert_eq!(salvage(dir.path()), (KEYS, None));
 }
 
 #[test]
-fn corrupt_version_file_is_damage_and_the_store_is_still_read() {
+fn corrupt_version_file_is_corruption_and_the_store_is_still_read() {
     let dir = tempfile::tempdir().expect("a directory");
     store_with_journal(dir.path());
     let current = dir.path().join("fjall/keyspaces/1/current");
     let mut bytes = fs::read(&current).expect("a file");
     bytes[10] ^= 1;
     fs::write(current, bytes).expect("a file");
-    let (records, damage) = salvage(dir.path());
+    let (records, corruption) = salvage(dir.path());
     assert_eq!(records, KEYS);
-    assert!(damage.is_some_and(|damage| damage.contains("version file")));
+    assert!(corruption.is_some_and(|corruption| corruption.contains("version file")));
 }
 
 #[test]
@@ -187,7 +187,7 @@ fn corrupt_table_block_does_not_hide_the_rest_of_its_partition() {
         engine.commit(filler.clone()).expect("it is written");
     }
     drop(engine);
-    // Compactions decide which table has the records.
+    // Try every table, because compaction may have moved the records.
     for table in fs::read_dir(dir.path().join("fjall/keyspaces/1/tables")).expect("a directory") {
         let table = table.expect("an entry").path();
         let mut bytes = fs::read(&table).expect("a table");
@@ -197,27 +197,27 @@ fn corrupt_table_block_does_not_hide_the_rest_of_its_partition() {
             fs::write(table, bytes).expect("a file");
         }
     }
-    let (records, damage) = salvage(dir.path());
+    let (records, corruption) = salvage(dir.path());
     assert!((RECORDS / 4 * 3..RECORDS).contains(&records), "{records} records");
-    assert!(damage.is_some_and(|damage| damage.contains("key ranges")));
+    assert!(corruption.is_some_and(|corruption| corruption.contains("key ranges")));
 }
 
 #[test]
-fn record_that_is_corrupt_or_awaits_repair_is_damage() {
-    let marked = Record { damaged: Some(ViewId::of_layout(1)), ..Record::default() };
+fn record_that_is_corrupt_or_awaits_repair_is_corruption() {
+    let marked = Record { corrupt: Some(ViewId::of_layout(1)), ..Record::default() };
     let corrupt = (engine_key(&place(7)), Some(Bytes::from_static(b"anything")));
     for (write, records) in [(entry(&place(7), &marked), KEYS), (corrupt, KEYS - 1)] {
         let dir = tempfile::tempdir().expect("a directory");
         commit(store(dir.path(), EngineKind::Fjall).as_ref(), write);
-        let damage = Some("corrupt records or key ranges: 1".to_owned());
-        assert_eq!(salvage(dir.path()), (records, damage));
+        let corruption = Some("corrupt records or key ranges: 1".to_owned());
+        assert_eq!(salvage(dir.path()), (records, corruption));
     }
 }
 
 #[test]
-fn store_that_lacks_a_run_which_a_peer_remembers_is_rolled_back() {
+fn rollback_is_detected_from_an_incarnation_that_a_peer_has_seen() {
     let dir = tempfile::tempdir().expect("a directory");
-    let run = |start| Sighting {
+    let run = |start| LastSeenIncarnation {
         node: NodeId(1),
         run: Run { start, incarnation: Incarnation(start), commits: 0 },
         address: "n1:1".into(),
@@ -225,13 +225,13 @@ fn store_that_lacks_a_run_which_a_peer_remembers_is_rolled_back() {
     let open = |name: &str, own: u64, known: u64| {
         let data = dir.path().join(name);
         let engine = empty_store(&data, EngineKind::Fjall, &Options::default());
-        write_own_runs(engine.as_ref(), &[run(own)]).expect("it is written");
-        commit(engine.as_ref(), write_known_runs(&[run(known)]));
+        write_own_incarnations(engine.as_ref(), &[run(own)]).expect("it is written");
+        commit(engine.as_ref(), write_peer_incarnations(&[run(known)]));
         drop(engine);
         Salvage::open(&data, &data.with_extension("copy")).expect("it opens")
     };
     let old = open("old", 1, 1);
     let new = open("new", 2, 2);
-    assert_eq!(new.damage([&old]), None);
-    assert!(old.damage([&new]).is_some_and(|damage| damage.contains("rolled back")));
+    assert_eq!(new.corruption([&old]), None);
+    assert!(old.corruption([&new]).is_some_and(|corruption| corruption.contains("rolled back")));
 }

@@ -1,14 +1,12 @@
-//! Lossy disk: a file system in memory, mounted by FUSE, that forgets what was not fsynced.
+//! Lossy disk: an in-memory FUSE file system that loses unsynced data in a simulated power loss.
 //!
-//! The directories of its root are *disks*. A power loss makes a new disk out of an old one, with
-//! the content that would be left. The process that writes to the old disk notices nothing, and the
-//! disk is discarded. The rules are the strict ones of POSIX: `fsync` of a file keeps its bytes and
-//! its length, but not its name; a name is kept by `fsync` of its directory. Of what was not synced
-//! anything may stay.
+//! Each top-level directory is a *disk*. A power loss copies the surviving content of one disk to a
+//! new one; the writer of the old disk notices nothing. Durability follows strict POSIX: `fsync` of
+//! a file persists its data and length, but only `fsync` of its directory persists its name. Any
+//! part of the unsynced changes may survive.
 //!
-//! Files are opened for direct I/O, so that the kernel keeps no pages of its own. `sync_file_range`
-//! is not passed on to FUSE file systems at all, and so does what it does on a disk with a cache:
-//! nothing.
+//! Files use direct I/O to bypass the page cache. The kernel does not pass `sync_file_range` to
+//! FUSE, so that call gives no durability, just as on a disk with a write cache.
 
 mod requests;
 
@@ -26,9 +24,9 @@ use rustix::mount::{UnmountFlags, unmount};
 use self::requests::Lossy;
 use crate::{image::FileBytes, random::Random};
 
-/// Time for which the kernel may cache attributes and names: none.
+/// Disables the kernel's caching of attributes and names.
 const TTL: Duration = Duration::ZERO;
-/// Longest wait until the last files of a disk are closed.
+/// How long an unmount waits for the last files to be closed.
 const UNMOUNT_TIMEOUT: Duration = Duration::from_secs(10);
 const ROOT: u64 = INodeNo::ROOT.0;
 
@@ -43,7 +41,7 @@ impl LossyDisks {
     /// Mounts an empty file system.
     ///
     /// # Errors
-    /// When this machine cannot mount one.
+    /// Fails without root or FUSE, or if the mount is refused.
     pub(crate) fn mount() -> Result<Self, String> {
         if !rustix::process::geteuid().is_root() {
             return Err("mounting needs root".into());
@@ -59,7 +57,7 @@ impl LossyDisks {
         Ok(Self { state, session: Some(session), mountpoint })
     }
 
-    /// Makes a new and empty disk.
+    /// Creates an empty disk.
     pub(crate) fn format(&self, name: &str) -> PathBuf {
         let mut state = locked(&self.state);
         let dir = state.insert(Node::Dir(Dir::default()));
@@ -72,14 +70,14 @@ impl LossyDisks {
         self.mountpoint.path().join(name)
     }
 
-    /// Makes the disk `new`: the disk `old` as a power loss now would leave it.
+    /// Simulates a power loss: creates the disk `new` from the surviving content of `old`.
     pub(crate) fn power_loss(&self, old: &str, new: &str, seed: u64) -> PathBuf {
         let mut state = locked(&self.state);
         state.lose_power(Loss { old: old.into(), new: new.into(), random: Random::new(seed) });
         self.dir(new)
     }
 
-    /// Plans a power loss before change number `number` from now, which makes `new` out of `old`.
+    /// Schedules a [`Self::power_loss`] just before the `number`th change from now.
     pub(crate) fn power_loss_before_change(&self, number: u64, old: &str, new: &str, seed: u64) {
         let loss = Loss { old: old.into(), new: new.into(), random: Random::new(seed) };
         locked(&self.state).planned = Some((number, loss));
@@ -117,7 +115,7 @@ impl Drop for LossyDisks {
         }
         let joined = self.session.take().map_or(Ok(()), BackgroundSession::join);
         if !std::thread::panicking() {
-            joined.expect("the file system's thread ends well");
+            joined.expect("the file system's thread exits cleanly");
         }
     }
 }
@@ -171,7 +169,7 @@ impl Dir {
         }
     }
 
-    /// Names after a power loss: the oldest of the changes that were not synced may stay.
+    /// Returns the entries after a power loss. A random prefix of the unsynced changes survives.
     fn after_power_loss(&self, random: &mut Random) -> BTreeMap<OsString, u64> {
         let mut names = self.durable.clone();
         let kept = match random.below(2) {
@@ -202,7 +200,7 @@ impl State {
         Self { nodes, next: ROOT + 1, planned: None }
     }
 
-    /// Counts a change that is about to be made, and loses power if it was planned now.
+    /// Counts an upcoming change, and triggers the scheduled power loss if it is due.
     fn count_change(&mut self) {
         match self.planned.take() {
             Some((0 | 1, loss)) => self.lose_power(loss),
@@ -225,7 +223,7 @@ impl State {
     }
 
     fn root(&mut self) -> &mut Dir {
-        self.dir(ROOT).expect("the root is a folder")
+        self.dir(ROOT).expect("the root is a directory")
     }
 
     fn disk(&mut self, name: &str) -> Option<u64> {
@@ -296,7 +294,7 @@ impl State {
         if must_be_empty && !self.dir(number)?.now.is_empty() {
             return Err(Errno::ENOTEMPTY);
         }
-        // The node stays: a power loss may restore its name.
+        // Keep the inode, because a power loss may undo the unlink.
         self.dir(parent)?.change(NameChange::Remove(name.to_owned()));
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Requests of the kernel to the lossy disk, and their answers.
+//! The FUSE request handlers of the lossy disk.
 
 use std::{
     ffi::OsStr,

@@ -24,7 +24,7 @@ pub(super) struct Sample {
     comment: Option<String>,
     pub(super) bytes: Vec<u8>,
     /// Decodes bytes as the sample's type and encodes the result.
-    pub(super) again: fn(&[u8]) -> Result<Vec<u8>, DecodeError>,
+    pub(super) reencode: fn(&[u8]) -> Result<Vec<u8>, DecodeError>,
 }
 
 /// Encodes named values as [`Sample`]s, and checks that each decodes to the same value.
@@ -33,8 +33,8 @@ macro_rules! encoded {
         $values.into_iter().map(|(name, value)| {
             let bytes = $encode(&value);
             assert_eq!($decode(&bytes).as_ref(), Ok(&value), "{name}");
-            let again = |bytes: &[u8]| $decode(bytes).map(|value| $encode(&value));
-            Sample { name, comment: $comment(&value), bytes, again }
+            let reencode = |bytes: &[u8]| $decode(bytes).map(|value| $encode(&value));
+            Sample { name, comment: $comment(&value), bytes, reencode }
         })
     };
 }
@@ -59,9 +59,15 @@ pub(super) fn membership() -> Vec<Sample> {
     let views = encoded!(member_samples::views(), encode_view, decode_view, no_text);
     let messages = member_samples::messages();
     let messages = encoded!(messages, encode_member_message, decode_member_message, no_text);
-    let saved = encoded!(member_samples::saved(), encode_saved, decode_saved, no_text);
-    let runs = encoded!(member_samples::sightings(), encode_sightings, decode_sightings, no_text);
-    views.chain(messages).chain(saved).chain(runs).collect()
+    let saved = encoded!(
+        member_samples::saved(),
+        encode_persistent_state,
+        decode_persistent_state,
+        no_text
+    );
+    let incarnations =
+        encoded!(member_samples::incarnations(), encode_incarnations, decode_incarnations, no_text);
+    views.chain(messages).chain(saved).chain(incarnations).collect()
 }
 
 fn trees() -> Vec<Sample> {
@@ -70,8 +76,8 @@ fn trees() -> Vec<Sample> {
 
 fn check_file(file: &str, samples: &[Sample]) {
     let mut text = String::new();
-    for Sample { name, comment, bytes, again } in samples {
-        assert!(again(&bytes[..bytes.len() - 1]).is_err(), "{name} decodes although truncated");
+    for Sample { name, comment, bytes, reencode } in samples {
+        assert!(reencode(&bytes[..bytes.len() - 1]).is_err(), "{name} decodes although truncated");
         let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         text.extend(comment.iter().map(|comment| format!("# {comment}\n")));
         text += &format!("{name}: {hex}\n");
@@ -115,7 +121,7 @@ fn every_variant_has_a_golden_sample() {
         bodies().filter_map(|body| if let Body::Delta(body) = body { Some(body) } else { None }),
     );
     assert_all_variants(bodies().filter_map(|body| {
-        if let Body::GetOk { answer, .. } = body { Some(answer) } else { None }
+        if let Body::GetOk { result, .. } = body { Some(result) } else { None }
     }));
     assert_all_variants(samples::requests().into_iter().map(|(_, request)| request.operation));
     assert_all_variants(samples::responses().into_iter().map(|(_, response)| response));

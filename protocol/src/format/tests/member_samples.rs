@@ -10,11 +10,11 @@ use crate::{
     layout::{
         Command, Layout, LayoutHash, Member,
         reap_page::{ReapPage, Reaped},
-        view::{Change, Raise, View, ViewId},
+        view::{Change, View, ViewBump, ViewId},
     },
     membership::{
-        Ballot, Beat, Decree, GossipDigest, Label, MemberMessage, Proposal, Row, RowDigest, Run,
-        Saved, Sighting, Staged, StagedChange, Status, Vote,
+        Ballot, Beat, Decree, GossipDigest, Label, LastSeenIncarnation, MemberMessage,
+        PersistentState, Proposal, Row, RowDigest, Run, Staged, StagedChange, Status, Vote,
     },
 };
 
@@ -53,7 +53,7 @@ pub(super) fn commands() -> Vec<Command> {
     ]
 }
 
-/// A bucket is closed for a restore, and opened.
+/// Returns the commands that close a bucket for a restore and reopen it.
 pub(super) fn restores() -> [Command; 2] {
     let name = BucketName::new("default").expect("a valid name");
     let restore = RestoreId::new(u32::MAX - 1);
@@ -74,21 +74,21 @@ fn every_change() -> Arc<[Staged]> {
 
 pub(super) fn single() -> View {
     let partitions = Partitions::new(4).expect("a power of two");
-    let layout = Layout::form((1..=4).map(member), partitions, buckets()).expect("it forms");
+    let layout = Layout::form((1..=4).map(member), partitions, buckets()).expect("a valid layout");
     View::new(Arc::new(layout))
 }
 
-/// A view in which a restore fills a bucket.
+/// Returns a view with a bucket that is closed for a restore.
 fn closed() -> View {
     let [closes, _] = restores();
-    let next = single().layout().step(&[closes], false).expect("the bucket is there");
+    let next = single().layout().step(&[closes], false).expect("the bucket exists");
     View::new(Arc::new(next))
 }
 
 pub(super) fn joint() -> View {
     let commands = [staged(1, Command::Remove(NodeId(2))), staged(2, Command::Join(member(8)))];
     let changes = [Command::Remove(NodeId(2)), Command::Join(member(8))];
-    let next = single().layout().step(&changes, true).expect("it fits");
+    let next = single().layout().step(&changes, true).expect("a valid change");
     let change = Change {
         accepted_losses: Arc::from([NodeId(2)]),
         commands: Arc::from(commands),
@@ -98,7 +98,7 @@ pub(super) fn joint() -> View {
 }
 
 fn reaped() -> Reaped {
-    let fence = ViewId { raise: Raise { number: 2, by: NodeId(7) }, ..single().id() };
+    let fence = ViewId { bump: ViewBump { number: 2, by: NodeId(7) }, ..single().id() };
     Reaped { fence: Some(fence), floor: Some(AddId(u128::MAX / 3)) }
 }
 
@@ -185,20 +185,21 @@ pub(super) fn messages() -> Vec<(&'static str, MemberMessage)> {
     ]
 }
 
-pub(super) fn saved() -> Vec<(&'static str, Saved)> {
+pub(super) fn saved() -> Vec<(&'static str, PersistentState)> {
     let ballot = Ballot { round: 4, proposer: u64::MAX };
     let decree =
         Decree::Joint { commands: every_change(), withdrawn: [].into(), reaped: Reaped::default() };
-    let voted = Saved {
+    let voted = PersistentState {
         view: Arc::new(joint()),
         promised: ballot,
         accepted: Some(Vote { ballot, decree }),
         was_member: false,
     };
-    vec![("saved first", Saved::new(Arc::new(single()))), ("saved voted", voted)]
+    vec![("saved first", PersistentState::new(Arc::new(single()))), ("saved voted", voted)]
 }
 
-pub(super) fn sightings() -> Vec<(&'static str, Vec<Sighting>)> {
-    let sighting = |id| Sighting { node: NodeId(id), run: run(id), address: "høst:1".into() };
-    vec![("runs", vec![sighting(1), sighting(u64::MAX)]), ("no runs", vec![])]
+pub(super) fn incarnations() -> Vec<(&'static str, Vec<LastSeenIncarnation>)> {
+    let last_seen =
+        |id| LastSeenIncarnation { node: NodeId(id), run: run(id), address: "høst:1".into() };
+    vec![("runs", vec![last_seen(1), last_seen(u64::MAX)]), ("no runs", vec![])]
 }

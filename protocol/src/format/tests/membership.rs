@@ -24,33 +24,33 @@ proptest! {
     #[test]
     fn corrupt_member_bytes_never_panic(at: prop::sample::Index, bit: usize, len: usize) {
         let all = golden::membership();
-        let Sample { name, bytes, again, .. } = at.get(&all);
-        let mut damaged = bytes.clone();
+        let Sample { name, bytes, reencode, .. } = at.get(&all);
+        let mut corrupt = bytes.clone();
         let bit = bit % (8 * bytes.len());
-        damaged[bit / 8] ^= 1 << (bit % 8);
-        match again(&damaged) {
-            // Whatever is read can be written and read again, to the same.
-            Ok(written) => prop_assert_eq!(again(&written), Ok(written)),
+        corrupt[bit / 8] ^= 1 << (bit % 8);
+        match reencode(&corrupt) {
+            // Any value that decodes must round-trip.
+            Ok(written) => prop_assert_eq!(reencode(&written), Ok(written)),
             Err(why) => prop_assert!(!why.to_string().is_empty()),
         }
-        let cut = &bytes[..len % bytes.len()];
-        prop_assert!(again(cut).is_err(), "{name} is read though cut short");
+        let truncated = &bytes[..len % bytes.len()];
+        prop_assert!(reencode(truncated).is_err(), "{name} decodes although truncated");
         let longer = [bytes.as_slice(), &[0]].concat();
-        let is_refused = matches!(again(&longer), Err(DecodeError::Trailing { bytes: 1, .. }));
-        prop_assert!(is_refused, "{name} is read with a byte too many");
+        let is_refused = matches!(reencode(&longer), Err(DecodeError::Trailing { bytes: 1, .. }));
+        prop_assert!(is_refused, "{name} decodes with a trailing byte");
     }
 
     #[test]
     fn random_bytes_never_panic(mut bytes in proptest::collection::vec(any::<u8>(), 1..300)) {
         bytes[0] = VERSION;
-        for again in [
+        for reencode in [
             |bytes: &[u8]| decode_view(bytes).map(|view| encode_view(&view)),
             |bytes: &[u8]| decode_member_message(bytes).map(|m| encode_member_message(&m)),
-            |bytes: &[u8]| decode_saved(bytes).map(|saved| encode_saved(&saved)),
-            |bytes: &[u8]| decode_sightings(bytes).map(|runs| encode_sightings(&runs)),
+            |bytes: &[u8]| decode_persistent_state(bytes).map(|saved| encode_persistent_state(&saved)),
+            |bytes: &[u8]| decode_incarnations(bytes).map(|runs| encode_incarnations(&runs)),
         ] {
-            if let Ok(written) = again(&bytes) {
-                prop_assert_eq!(again(&written), Ok(written));
+            if let Ok(written) = reencode(&bytes) {
+                prop_assert_eq!(reencode(&written), Ok(written));
             }
         }
     }
@@ -59,14 +59,13 @@ proptest! {
 #[test]
 fn any_flipped_bit_in_a_layout_is_detected() {
     let bytes = encode_view(&samples::single());
-    // Behind the format and the view's number stands the layout; behind it nothing but four zero
-    // bytes.
+    // The layout follows the format version and the view id, and precedes four zero bytes.
     let start = 1 + 1 + 1 + 1 + 8;
     let end = bytes.len() - 4;
     for at in start..end {
-        let mut damaged = bytes.clone();
-        damaged[at] ^= 1;
-        assert!(decode_view(&damaged).is_err(), "byte {at} was changed and nobody noticed");
+        let mut corrupt = bytes.clone();
+        corrupt[at] ^= 1;
+        assert!(decode_view(&corrupt).is_err(), "corruption of byte {at} was not detected");
     }
 }
 
@@ -78,21 +77,21 @@ fn reason<T: Debug>(decoded: Result<T, DecodeError>) -> String {
 fn invalid_view_is_rejected() {
     let mut bytes = encode_view(&samples::single());
     bytes[1] = 2;
-    assert!(reason(decode_view(&bytes)).contains("does not fit its layouts"));
+    assert!(reason(decode_view(&bytes)).contains("does not match its layouts"));
     let mut bytes = encode_view(&samples::single());
     bytes[2] = 1;
-    assert!(reason(decode_view(&bytes)).contains("does not fit its layouts"));
-    // Before the settled changes, which are none, and the three bytes of what no reap round has
-    // left behind.
+    assert!(reason(decode_view(&bytes)).contains("does not match its layouts"));
+    // Insert an accepted loss. That list precedes the other empty lists of the change and the three
+    // bytes of empty reap state.
     let at = bytes.len() - 6;
     bytes.splice(at..=at, [1].into_iter().chain([0; 8]));
-    assert!(reason(decode_view(&bytes)).contains("has no next layout"));
+    assert!(reason(decode_view(&bytes)).contains("no next layout"));
     let joint = encode_view(&samples::joint());
     let loss = 2_u64.to_le_bytes();
     let at = joint.windows(9).rposition(|part| part == [&[1], &loss[..]].concat());
     let mut twice = joint.clone();
     twice.splice(
-        at.expect("it is in there")..=at.expect("it is in there"),
+        at.expect("the loss is encoded")..=at.expect("the loss is encoded"),
         [2].into_iter().chain(loss),
     );
     assert!(reason(decode_view(&twice)).contains("accepted losses"));
@@ -110,14 +109,14 @@ fn unsorted_gossip_is_rejected() {
         digest: GossipDigest { row_digests, staged },
         view,
     };
-    let mut turned = row_digests.to_vec();
-    turned.reverse();
-    let message = gossip(turned.into(), staged.clone());
+    let mut reversed = row_digests.to_vec();
+    reversed.reverse();
+    let message = gossip(reversed.into(), staged.clone());
     let bytes = encode_member_message(&message);
     assert!(reason(decode_member_message(&bytes)).contains("nodes of a gossip digest"));
-    let mut turned = staged.to_vec();
-    turned.reverse();
-    let message = gossip(row_digests, turned.into());
+    let mut reversed = staged.to_vec();
+    reversed.reverse();
+    let message = gossip(row_digests, reversed.into());
     let bytes = encode_member_message(&message);
     assert!(reason(decode_member_message(&bytes)).contains("ids of staged changes"));
 }
@@ -130,7 +129,7 @@ fn invalid_joint_view_is_rejected() {
     };
     let form = |partitions, buckets| {
         let partitions = Partitions::new(partitions).expect("a power of two");
-        Layout::form((1..=4).map(samples::member), partitions, buckets).expect("it forms")
+        Layout::form((1..=4).map(samples::member), partitions, buckets).expect("a valid layout")
     };
     let joint = samples::joint();
     let settled = (0..=Change::MAX_SETTLED as u128).collect();
@@ -138,7 +137,10 @@ fn invalid_joint_view_is_rejected() {
     assert!(rejected(next, Change { settled, ..Change::default() }).contains("too many changes"));
     let more_partitions = form(8, joint.layout().buckets().to_vec());
     assert!(rejected(&more_partitions, Change::default()).contains("differ in their partitions"));
-    assert!(rejected(&form(4, Bucket::built_in()), Change::default()).contains("lacks a size"));
+    assert!(
+        rejected(&form(4, Bucket::built_in()), Change::default())
+            .contains("lacks a replication factor")
+    );
 }
 
 #[test]

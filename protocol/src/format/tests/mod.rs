@@ -26,7 +26,7 @@ use crate::{
     versions::{delta::Delta, version::VersionVector},
 };
 
-/// A decoder and the encoder that it belongs to.
+/// An encoder and its decoder.
 struct Codec<T: 'static> {
     encode: fn(&T) -> Vec<u8>,
     decode: fn(&[u8]) -> Result<T, DecodeError>,
@@ -47,11 +47,10 @@ impl<T: Debug + PartialEq> Codec<T> {
     }
 
     fn copy(&self, value: &T) -> T {
-        (self.decode)(&(self.encode)(value)).expect("what was encoded can be decoded")
+        (self.decode)(&(self.encode)(value)).expect("a valid encoding")
     }
 
-    /// Whatever the bytes, there is a value that encodes and decodes to itself, or an error with a
-    /// text.
+    /// Checks that `bytes` either decode to a value that round-trips, or fail with a message.
     fn is_total(&self, bytes: &[u8]) -> Result<(), TestCaseError> {
         match (self.decode)(bytes) {
             Ok(value) => prop_assert_eq!(&self.copy(&value), &value),
@@ -67,11 +66,11 @@ impl<T: Debug + PartialEq> Codec<T> {
         self.is_total(&bytes)?;
         bytes[bit / 8] ^= 1 << (bit % 8);
         let cut = &bytes[..len % bytes.len()];
-        prop_assert!((self.decode)(cut).is_err(), "cut to {} bytes, it is still read", cut.len());
+        prop_assert!((self.decode)(cut).is_err(), "a {}-byte prefix decodes", cut.len());
         bytes.push(0);
         let is_refused =
             matches!((self.decode)(&bytes), Err(DecodeError::Trailing { bytes: 1, .. }));
-        prop_assert!(is_refused, "a byte too many is taken");
+        prop_assert!(is_refused, "a trailing byte is accepted");
         Ok(())
     }
 }
@@ -165,13 +164,13 @@ proptest! {
 }
 
 #[test]
-fn record_keys_keep_their_bytes_and_fit_their_hashes() {
+fn record_key_encoding_is_stable_and_validated() {
     let key = RecordKey { partition: Partition(258), key: key("carts", "k") };
     let mut bytes = record_key_bytes(&key);
     assert_eq!(bytes, b"\0\0\x01\x02carts\0\xc4\x59k");
-    assert!(reason(parse_record_key, bytes[..11].to_vec()).contains("cut short"));
+    assert!(reason(parse_record_key, bytes[..11].to_vec()).contains("truncated"));
     bytes[12] ^= 1;
-    assert!(reason(parse_record_key, bytes).contains("does not fit its hash"));
+    assert!(reason(parse_record_key, bytes).contains("does not match its hash"));
 }
 
 #[test]
@@ -197,8 +196,8 @@ fn invalid_record_is_rejected() {
         bytes
     };
     let seen = |dots: &[Vec<u8>]| [vec![dots.len() as u8], dots.concat()].concat();
-    let record = |seen: Vec<u8>, entries: Vec<u8>, cancelled: Vec<u8>, owed: Vec<u8>| {
-        [vec![VERSION], seen, entries, cancelled, vec![0], owed, vec![0]].concat()
+    let record = |seen: Vec<u8>, entries: Vec<u8>, cancelled: Vec<u8>, targets: Vec<u8>| {
+        [vec![VERSION], seen, entries, cancelled, vec![0], targets, vec![0]].concat()
     };
     let none = || vec![0];
     let addition = |at: Vec<u8>| [at, vec![1], vec![0; 16], vec![1, b'x', 1]].concat();
@@ -224,9 +223,9 @@ fn invalid_record_is_rejected() {
     assert!(reason(decode_record, unsorted).contains("cancelled add_ids"));
     let view = [vec![1, 1, 0], vec![0; 8]].concat();
     let owners = [vec![1], view.clone(), vec![2], vec![7; 16]].concat();
-    assert!(reason(decode_record, record(none(), none(), none(), owners)).contains("owners owed"));
+    assert!(reason(decode_record, record(none(), none(), none(), owners)).contains("hint targets"));
     let owes_nobody = record(none(), none(), none(), [vec![1], view, none()].concat());
-    assert!(reason(decode_record, owes_nobody).contains("owes nobody"));
+    assert!(reason(decode_record, owes_nobody).contains("no targets"));
 }
 
 #[test]
@@ -240,7 +239,7 @@ fn invalid_bucket_name_is_rejected() {
     assert!(reason(parse_record_key, bytes).contains("characters that are not allowed"));
     let empty_bucket = record_key_bytes(&RecordKey::start_of(Partition(1)));
     assert!(reason(parse_record_key, empty_bucket).contains("characters that are not allowed"));
-    assert!(reason(parse_record_key, vec![0, 0, 0]).contains("cut short"));
+    assert!(reason(parse_record_key, vec![0, 0, 0]).contains("truncated"));
 }
 
 #[test]
@@ -248,10 +247,13 @@ fn corrupt_context_is_rejected() {
     let put = &requests()[2].1;
     let bytes = encode_request(put);
     let context = context().encode();
-    let at = bytes.windows(context.len()).position(|part| part == context).expect("it is in there");
-    let mut damaged = bytes;
-    damaged[at + 3] ^= 1;
-    assert_eq!(decode_request(&damaged), Err(DecodeError::DamagedContext));
+    let at = bytes
+        .windows(context.len())
+        .position(|part| part == context)
+        .expect("the request contains the context");
+    let mut corrupt = bytes;
+    corrupt[at + 3] ^= 1;
+    assert_eq!(decode_request(&corrupt), Err(DecodeError::CorruptContext));
 }
 
 #[test]

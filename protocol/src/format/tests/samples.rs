@@ -8,11 +8,11 @@ use crate::{
     key::{Key, Partition},
     layout::{
         reap_page::{ReapScope, Reapable},
-        view::{Raise, ViewId},
+        view::{ViewBump, ViewId},
     },
     merkle::{Branch, KeptTrees, Sum, Tree, TreeId},
-    message::{Answer, Body, DeltaBody, Message},
-    record::{Owed, Record},
+    message::{Body, DeltaBody, Message, ReadResult},
+    record::{HintTargets, Record},
     requests::request::{Operation, Refusal, Request, Response},
     versions::{
         context::{Binding, Context},
@@ -62,17 +62,17 @@ pub(super) fn context() -> Context {
 }
 
 pub(super) fn view() -> ViewId {
-    ViewId { layout: 3, decree: 200, raise: Raise { number: 1, by: NodeId(0xabcdef) } }
+    ViewId { layout: 3, decree: 200, bump: ViewBump { number: 1, by: NodeId(0xabcdef) } }
 }
 
 pub(super) fn records() -> Vec<(&'static str, Record)> {
-    let owed = Owed::new(view(), [NodeId(1), NodeId(u64::MAX)]);
+    let hint_targets = HintTargets::new(view(), [NodeId(1), NodeId(u64::MAX)]);
     let new = Record::default;
     vec![
         ("record new", Record::default()),
         ("record cart", Record { object: cart(), own: Some(dot(9, 1, 1)), ..new() }),
-        ("record hint", Record { object: siblings(), owed, ..new() }),
-        ("record damaged", Record { object: cart(), damaged: Some(view()), ..new() }),
+        ("record hint", Record { object: siblings(), hint_targets, ..new() }),
+        ("record damaged", Record { object: cart(), corrupt: Some(view()), ..new() }),
     ]
 }
 
@@ -121,10 +121,10 @@ pub(super) fn refusals() -> Vec<Refusal> {
         Refusal::TooFewZones { asked: 3, zones: 2 },
         Refusal::Overloaded,
         Refusal::NotReady,
-        Refusal::Damaged,
+        Refusal::Corrupt,
         Refusal::Unavailable { have: 1, need: 2 },
         Refusal::DiskFull,
-        Refusal::NotDamaged,
+        Refusal::NotCorrupt,
         Refusal::OwnersSilent { answered: 1, owners: 2 },
         Refusal::TooOld(AddId(u128::MAX / 11)),
         Refusal::Closed,
@@ -162,14 +162,14 @@ pub(super) fn messages() -> Vec<(&'static str, Message)> {
         ("put", Body::Put { request, slot, key: key.clone(), object: object.clone() }),
         ("put ok", Body::PutOk { request, slot }),
         ("get", Body::Get { request, key: key.clone() }),
-        ("get ok absent", Body::GetOk { request, answer: Answer::Absent }),
-        ("get ok found", Body::GetOk { request, answer: Answer::Found(object.clone()) }),
-        ("get ok damaged", Body::GetOk { request, answer: Answer::Damaged }),
+        ("get ok absent", Body::GetOk { request, result: ReadResult::Absent }),
+        ("get ok found", Body::GetOk { request, result: ReadResult::Found(object.clone()) }),
+        ("get ok damaged", Body::GetOk { request, result: ReadResult::Corrupt }),
         ("repair", Body::Repair { key: key.clone(), object: object.clone() }),
         ("handoff", Body::Handoff { key: key.clone(), object, digest }),
         ("handoff ok", Body::HandoffOk { key: key.clone(), digest, owner: true }),
         ("recover", Body::Recover { key: key.clone() }),
-        ("recover ok", Body::RecoverOk { key, object: cart(), damaged: true }),
+        ("recover ok", Body::RecoverOk { key, object: cart(), corrupt: true }),
         ("sync", Body::Sync { n: 3, after: None }),
         ("sync on", Body::Sync { n: 5, after: Some(next.clone()) }),
         ("sync page", Body::SyncPage { n: 3, after, objects: copies, next: Some(next) }),
@@ -182,7 +182,7 @@ pub(super) fn messages() -> Vec<(&'static str, Message)> {
     bodies.into_iter().map(|(name, body)| (name, message(body))).collect()
 }
 
-/// The keys that a reap round names.
+/// The items of a reap round.
 pub(super) fn reapable() -> Arc<[Reapable]> {
     let actor = |incarnation| dot(incarnation, 300, 1).actor;
     let spent = ReapScope::Spent([actor(5), actor(u64::MAX)].into());
@@ -203,7 +203,7 @@ fn round() -> Vec<(&'static str, Body)> {
     ]
 }
 
-/// The messages of one exchange of trees.
+/// The messages of an anti-entropy exchange.
 fn exchange() -> Vec<(&'static str, Body)> {
     let alice = key("carts", "alice");
     let bob = key("carts", "bob");

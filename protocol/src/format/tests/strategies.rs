@@ -15,11 +15,11 @@ use crate::{
     key::{Key, Partition, RecordKey},
     layout::{
         reap_page::{ReapScope, Reapable},
-        view::{Raise, ViewId},
+        view::{ViewBump, ViewId},
     },
     merkle::{Branch, MAX_DEPTH, Sum},
-    message::{Answer, Body, DeltaBody, Message},
-    record::{Owed, Record},
+    message::{Body, DeltaBody, Message, ReadResult},
+    record::{HintTargets, Record},
     requests::request::{Operation, Request, Response},
     versions::{
         context::{Binding, Context},
@@ -139,20 +139,21 @@ pub(super) fn any_object() -> impl Strategy<Value = Object> {
 }
 
 fn any_view() -> impl Strategy<Value = ViewId> {
-    let raise = (any::<u64>(), any::<u64>());
-    let raise = raise.prop_map(|(number, by)| Raise { number, by: NodeId(by) });
-    (any::<u64>(), any::<u64>(), raise).prop_map(|(layout, decree, raise)| ViewId {
+    let bump = (any::<u64>(), any::<u64>());
+    let bump = bump.prop_map(|(number, by)| ViewBump { number, by: NodeId(by) });
+    (any::<u64>(), any::<u64>(), bump).prop_map(|(layout, decree, bump)| ViewId {
         layout,
         decree,
-        raise,
+        bump,
     })
 }
 
 pub(super) fn any_record() -> impl Strategy<Value = Record> {
-    let owed = (any_view(), btree_set(any::<u64>(), 0..4))
-        .prop_map(|(view, owners)| Owed::new(view, owners.into_iter().map(NodeId)));
-    (any_object(), option::of(any_dot()), owed, option::of(any_view()))
-        .prop_map(|(object, own, owed, damaged)| Record { object, own, owed, damaged })
+    let hint_targets = (any_view(), btree_set(any::<u64>(), 0..4))
+        .prop_map(|(view, owners)| HintTargets::new(view, owners.into_iter().map(NodeId)));
+    (any_object(), option::of(any_dot()), hint_targets, option::of(any_view())).prop_map(
+        |(object, own, hint_targets, corrupt)| Record { object, own, hint_targets, corrupt },
+    )
 }
 
 fn any_context() -> impl Strategy<Value = Context> {
@@ -223,10 +224,10 @@ fn any_body() -> impl Strategy<Value = Body> {
     let key = any_key().boxed();
     let object = any_object().boxed();
     let node = any::<u64>();
-    let answer = prop_oneof![
-        Just(Answer::Absent),
-        Just(Answer::Damaged),
-        object.clone().prop_map(Answer::Found),
+    let result = prop_oneof![
+        Just(ReadResult::Absent),
+        Just(ReadResult::Corrupt),
+        object.clone().prop_map(ReadResult::Found),
     ]
     .boxed();
     let digest = any::<u128>().prop_map(Digest).boxed();
@@ -236,7 +237,7 @@ fn any_body() -> impl Strategy<Value = Body> {
         }),
         (id.clone(), node).prop_map(|(request, slot)| Body::PutOk { request, slot: NodeId(slot) }),
         (id.clone(), key.clone()).prop_map(|(request, key)| Body::Get { request, key }),
-        (id.clone(), answer).prop_map(|(request, answer)| Body::GetOk { request, answer }),
+        (id.clone(), result).prop_map(|(request, result)| Body::GetOk { request, result }),
         (key.clone(), object.clone()).prop_map(|(key, object)| Body::Repair { key, object }),
         (key.clone(), object.clone(), digest.clone())
             .prop_map(|(key, object, digest)| Body::Handoff { key, object, digest }),
@@ -246,10 +247,10 @@ fn any_body() -> impl Strategy<Value = Body> {
             owner
         }),
         key.clone().prop_map(|key| Body::Recover { key }),
-        (key, object, any::<bool>()).prop_map(|(key, object, damaged)| Body::RecoverOk {
+        (key, object, any::<bool>()).prop_map(|(key, object, corrupt)| Body::RecoverOk {
             key,
             object,
-            damaged
+            corrupt
         }),
         (id.clone(), any_request()).prop_map(|(request, asked)| Body::Forward { request, asked }),
         (id, any_response()).prop_map(|(request, response)| Body::ForwardOk { request, response }),
@@ -268,8 +269,7 @@ pub(super) fn any_message() -> impl Strategy<Value = Message> {
 }
 
 pub(super) fn any_record_key() -> impl Strategy<Value = RecordKey> {
-    // Few partitions, short names of few letters: many keys share a prefix, which is where orders
-    // differ.
+    // Few partitions and a small alphabet produce many shared prefixes, where ordering bugs show.
     let key = ("[a-c_-]{1,3}", vec_of(0u8..3, 0..4));
     (0u32..3, key).prop_map(|(partition, (bucket, name))| RecordKey {
         partition: Partition(partition << 20 | partition),

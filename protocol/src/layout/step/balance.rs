@@ -1,29 +1,28 @@
-//! Balancing: vacant seats are filled, and seats move from overloaded to underloaded nodes.
+//! Balancing: fills vacant positions and moves replicas from overloaded to underloaded nodes.
 
 use alloc::{collections::VecDeque, vec, vec::Vec};
 use core::cmp::Reverse;
 
-use crate::layout::step::seats::{Link, Seats, VACANT};
+use crate::layout::step::assignments::{Assignments, Link, VACANT};
 
-/// The number of suitable seats that a taker compares, to take the one with the fewest
-/// acquaintances.
-const SEATS_COMPARED: usize = 32;
+/// The number of candidate partitions that are compared to find the cheapest move.
+const CANDIDATES_COMPARED: usize = 32;
 
-/// The number of chains of moves that a level may take for each of its nodes.
+/// The limit on chains of moves at one level, per node.
 const CHAINS_PER_NODE: usize = 8;
 
-/// The number of chains that a level may take with few nodes: each may have many slots too many,
-/// and a chain among few nodes is found quickly.
+/// The minimum of that limit in total. In a small cluster each node may have many excess slots, and
+/// chains are cheap to find.
 const MIN_CHAINS: usize = 512;
 
-/// A rule for moves: whether, at a level, a node can take the seat of a partition at a rank.
-type Rule = fn(&Seats, usize, u32, usize, u16) -> bool;
+/// A move predicate over `(level, partition, rank, node)`: whether the node may take that position.
+type Rule = fn(&Assignments, usize, u32, usize, u16) -> bool;
 
-impl Seats {
-    /// Fills vacant seats and evens out all levels, from the lowest to the highest. `newcomers` is
-    /// given when the step only adds members: then little more than their shares may move.
+impl Assignments {
+    /// Fills vacant positions and balances all levels, lowest first. `newcomers` is non-empty if
+    /// the step only adds members, and limits data movement to little more than their shares.
     pub(super) fn balance(&mut self, newcomers: &[u16]) {
-        self.count_changes();
+        self.reset_changes();
         for level in 0..self.levels.len() {
             self.spread(level);
             self.fill(level);
@@ -33,7 +32,7 @@ impl Seats {
         if !newcomers.is_empty() {
             self.limit_changes(newcomers);
         }
-        // First by swaps, which leave higher levels as they are, then by any other move.
+        // Try swaps first, since they leave higher levels unchanged, then any other move.
         for level in 0..self.levels.len() {
             for rule in [Self::swaps, Self::takes] {
                 self.take_all(level, rule);
@@ -41,14 +40,14 @@ impl Seats {
                 self.make_chains(level, rule);
             }
         }
-        // Now from the highest level down: its moves may use seats of lower levels, which are then
-        // evened out by swaps with the next higher one.
+        // Finish top-down: moves at one level may unbalance lower levels, which are then fixed by
+        // swaps with the level above.
         for level in (0..self.levels.len()).rev() {
             self.make_chains(level, Self::sinks);
         }
     }
 
-    /// Makes every partition span its zones at a level.
+    /// Reassigns replicas until every partition spans its required zones at `level`.
     fn spread(&mut self, level: usize) {
         for partition in self.partitions() {
             while !self.is_spread(partition, level) {
@@ -58,28 +57,29 @@ impl Seats {
         }
     }
 
-    /// Finds a seat whose holder shares its zone with another owner, and a node of a missing zone.
+    /// Returns the rank of an owner whose zone is duplicated, and a replacement from a missing
+    /// zone.
     fn spreading_move(&self, partition: u32, level: usize) -> Option<(usize, u16)> {
         let owners = &self.row(partition)[..self.levels[level].end];
-        let seated = |rank: &usize| owners[*rank] != VACANT;
-        let is_double = |rank: &usize| {
-            let alike = |&&owner: &&u16| owner != VACANT && self.neighbours(owner, owners[*rank]);
+        let is_assigned = |rank: &usize| owners[*rank] != VACANT;
+        let has_duplicate_zone = |rank: &usize| {
+            let alike = |&&owner: &&u16| owner != VACANT && self.same_zone(owner, owners[*rank]);
             owners.iter().filter(alike).count() > 1
         };
-        // Lower levels span their zones already, so that one of this level's own seats is a double.
+        // Lower levels already span their zones, so a duplicate is among this level's own ranks.
         let rank = (self.ranks(level))
-            .filter(seated)
-            .filter(is_double)
-            .min_by_key(|&rank| (self.spare(level, owners[rank]), Reverse(rank)))?;
+            .filter(is_assigned)
+            .filter(has_duplicate_zone)
+            .min_by_key(|&rank| (self.loss_priority(level, owners[rank]), Reverse(rank)))?;
         let is_missing =
-            |&node: &u16| owners.iter().all(|&o| o == VACANT || !self.neighbours(o, node));
+            |&node: &u16| owners.iter().all(|&o| o == VACANT || !self.same_zone(o, node));
         let node = (0..self.node_count() as u16)
             .filter(is_missing)
-            .min_by_key(|&node| (self.want(level, node), self.tie(partition, node)))?;
+            .min_by_key(|&node| (self.gain_priority(level, node), self.tie(partition, node)))?;
         Some((rank, node))
     }
 
-    /// Gives each vacant seat of a level to the relatively least loaded node that can take it.
+    /// Assigns each vacant position of a level to the eligible node with the lowest relative load.
     fn fill(&mut self, level: usize) {
         for partition in self.partitions() {
             for rank in self.ranks(level) {
@@ -93,10 +93,10 @@ impl Seats {
         }
     }
 
-    /// Fills the seats that are still vacant. Where there are more zones than before, a higher
-    /// level did not span them yet when a lower one was filled, and may have admitted no node. Such
-    /// a seat goes to a node that has none in the partition; there is one, since there are no more
-    /// seats than nodes. Then zones are spanned, and loads evened out, as after any other move.
+    /// Fills the remaining vacancies, ignoring zones, and then restores the zone spread. Vacancies
+    /// can remain after a zone is added: a higher level that does not span it yet may reject every
+    /// candidate for a lower one. A non-owner is always available, because no owner list is longer
+    /// than the number of nodes.
     fn fill_rest(&mut self) {
         for partition in self.partitions() {
             for rank in 0..self.width() {
@@ -106,8 +106,9 @@ impl Seats {
                 let level = self.levels.len() - 1;
                 let is_free = |&node: &u16| self.rank_of(partition, node).is_none();
                 let free = (0..self.node_count() as u16).filter(is_free);
-                let node =
-                    free.min_by_key(|&node| (self.want(level, node), self.tie(partition, node)));
+                let node = free.min_by_key(|&node| {
+                    (self.gain_priority(level, node), self.tie(partition, node))
+                });
                 if let Some(node) = node {
                     self.transfer(partition, rank, node);
                 }
@@ -122,7 +123,7 @@ impl Seats {
         let mut best: Option<(u16, _)> = None;
         let detail = |node| (self.co_ownership(partition, rank, node), self.tie(partition, node));
         for node in 0..self.node_count() as u16 {
-            let want = self.want(level, node);
+            let want = self.gain_priority(level, node);
             if best.as_ref().is_some_and(|(_, most)| *most < want) {
                 continue;
             }
@@ -138,63 +139,63 @@ impl Seats {
         best.map(|(node, _)| node)
     }
 
-    /// Lets all nodes below their share of a level take seats by a rule.
+    /// Moves replicas to every node that is below its share at `level`, as `rule` permits.
     fn take_all(&mut self, level: usize, rule: Rule) {
-        let mut takers = self.nodes(|seats, node| seats.is_short(level, node));
-        takers.sort_by_key(|&node| (self.want(level, node), self.tie(u32::MAX, node)));
+        let mut takers = self.nodes(|table, node| table.is_short(level, node));
+        takers.sort_by_key(|&node| (self.gain_priority(level, node), self.tie(u32::MAX, node)));
         for taker in takers {
             self.take(level, taker, rule);
         }
     }
 
-    /// Lets all nodes above their share of a level give seats away by a rule.
+    /// Moves replicas off every node that is above its share at `level`, as `rule` permits.
     fn give_all(&mut self, level: usize, rule: Rule) {
-        let mut givers = self.nodes(|seats, node| seats.is_over(level, node));
-        givers.sort_by_key(|&node| (self.spare(level, node), self.tie(u32::MAX, node)));
+        let mut givers = self.nodes(|table, node| table.is_over(level, node));
+        givers.sort_by_key(|&node| (self.loss_priority(level, node), self.tie(u32::MAX, node)));
         for giver in givers {
             self.give(level, giver, rule);
         }
     }
 
-    /// The rule that a node can take a seat of this level.
+    /// Move rule: allows any valid assignment to a rank of this level.
     fn takes(&self, level: usize, partition: u32, rank: usize, node: u16) -> bool {
         self.ranks(level).contains(&rank) && self.admits(partition, rank, node)
     }
 
-    /// The rule that a node can take a seat of this level and is below its share of all higher
-    /// ones.
+    /// Move rule: like `takes`, but the node must also be below its share at all higher levels.
     fn joins(&self, level: usize, partition: u32, rank: usize, node: u16) -> bool {
         (level + 1..self.levels.len()).all(|upper| self.is_short(upper, node))
             && self.takes(level, partition, rank, node)
     }
 
-    /// The rule that a node can take a seat of this level in exchange for one of the next: only
-    /// this level's loads change.
+    /// Move rule: allows exchanging a position at the next level for one at this level, so that
+    /// only this level's loads change.
     fn swaps(&self, level: usize, partition: u32, rank: usize, node: u16) -> bool {
         self.ranks(level).contains(&rank) && self.sinks(level, partition, rank, node)
     }
 
-    /// The rule that a node can take a seat of this or a lower level without a change to the loads
-    /// of higher ones.
+    /// Move rule: allows taking a position at this level or below, if the loads of higher levels do
+    /// not change.
     fn sinks(&self, level: usize, partition: u32, rank: usize, node: u16) -> bool {
         let is_top = level + 1 == self.levels.len();
         let above = match self.rank_of(partition, node) {
-            Some(seat) => !is_top && self.ranks(level + 1).contains(&seat),
+            Some(held_rank) => !is_top && self.ranks(level + 1).contains(&held_rank),
             None => is_top,
         };
         above && rank < self.levels[level].end && self.admits(partition, rank, node)
     }
 
-    /// Makes chains of moves until every node has its share of a level, or no chain helps any more.
+    /// Applies chains of moves until the level is balanced, no chain helps, or the limit is
+    /// reached.
     fn make_chains(&mut self, level: usize, rule: Rule) {
         for _ in 0..MIN_CHAINS.max(CHAINS_PER_NODE * self.node_count()) {
-            let over = self.nodes(|seats, node| seats.is_over(level, node));
-            let short = self.nodes(|seats, node| seats.is_far_below(level, node));
+            let over = self.nodes(|table, node| table.is_over(level, node));
+            let short = self.nodes(|table, node| table.is_far_below(level, node));
             let moved = if !over.is_empty() {
-                self.chain(level, rule, over, |seats, node| seats.has_room(level, node))
+                self.chain(level, rule, over, |table, node| table.has_room(level, node))
             } else if !short.is_empty() {
-                let spare = self.nodes(|seats, node| seats.can_spare(level, node));
-                self.chain(level, rule, spare, |seats, node| seats.is_far_below(level, node))
+                let spare = self.nodes(|table, node| table.can_spare(level, node));
+                self.chain(level, rule, spare, |table, node| table.is_far_below(level, node))
             } else {
                 false
             };
@@ -204,7 +205,7 @@ impl Seats {
         }
     }
 
-    /// Lets a node below its share take seats from the relatively most loaded nodes.
+    /// Moves replicas to an underloaded node from the nodes with the highest relative load.
     fn take(&mut self, level: usize, taker: u16, rule: Rule) {
         let mut offers = self.offers(level, taker, rule);
         while self.is_short(level, taker) {
@@ -212,24 +213,24 @@ impl Seats {
                 .filter(|&donor| {
                     !offers[usize::from(donor)].is_empty() && self.can_spare(level, donor)
                 })
-                .min_by_key(|&donor| (self.spare(level, donor), self.tie(u32::MAX, donor)));
+                .min_by_key(|&donor| (self.loss_priority(level, donor), self.tie(u32::MAX, donor)));
             let Some(donor) = donor else { break };
-            let seats = &mut offers[usize::from(donor)];
-            let compared = seats.len().saturating_sub(SEATS_COMPARED)..seats.len();
+            let candidates = &mut offers[usize::from(donor)];
+            let compared = candidates.len().saturating_sub(CANDIDATES_COMPARED)..candidates.len();
             let chosen = compared
-                .min_by_key(|&at| self.cost_of_taking(level, seats[at], donor, taker))
+                .min_by_key(|&at| self.cost_of_taking(level, candidates[at], donor, taker))
                 .unwrap_or(0);
-            let partition = seats.swap_remove(chosen);
-            if let Some(rank) = self.seat_for(level, rule, partition, donor, taker) {
+            let partition = candidates.swap_remove(chosen);
+            if let Some(rank) = self.takeable_rank(level, rule, partition, donor, taker) {
                 self.transfer(partition, rank, taker);
-                self.reseat(level, partition, donor);
+                self.reinstate(level, partition, donor);
             }
         }
     }
 
-    /// The cost of taking a donor's seat in a partition. A swap is cheaper than a new owner, since
-    /// it moves less data. Then it is good if some owner can spare a slot at each higher level, and
-    /// at each lower one at which the taker is short. Then nodes should meet that seldom do.
+    /// The cost of moving a replica from `donor` to `taker`. Prefers, in order: a swap over a new
+    /// owner, since it moves less data; partitions with an overloaded owner at each higher level,
+    /// and at each lower level where `taker` is underloaded; and low co-ownership.
     fn cost_of_taking(
         &self,
         level: usize,
@@ -241,7 +242,7 @@ impl Seats {
         let easiest = |other: usize| {
             let owners = self.row(partition)[self.ranks(other)].iter().copied();
             let nodes = owners.chain([donor]).filter(|&node| node != VACANT);
-            nodes.map(|node| self.spare(other, node).class).min().unwrap_or(0)
+            nodes.map(|node| self.loss_priority(other, node).class).min().unwrap_or(0)
         };
         let helps = |other: &usize| *other > level || self.is_short(*other, taker);
         let others = (0..self.levels.len()).filter(|&other| other != level).filter(helps);
@@ -250,18 +251,17 @@ impl Seats {
         (is_new, others.map(easiest).sum(), known(taker) - known(donor))
     }
 
-    /// Gives a node that just lost its seats of a partition, from a level upwards, one back at a
-    /// higher level where another node can better spare it. No data moves: the node has it.
-    fn reseat(&mut self, level: usize, partition: u32, mut node: u16) {
+    /// Reinstates a node that just lost a partition as an owner at a higher level, if that improves
+    /// the balance there. This moves no data, because the node already stores the partition.
+    fn reinstate(&mut self, level: usize, partition: u32, mut node: u16) {
         for upper in level + 1..self.levels.len() {
             if self.rank_of(partition, node).is_some() {
                 return;
             }
             let row = self.row(partition);
-            let rank = self
-                .ranks(upper)
-                .filter(|&rank| row[rank] != VACANT)
-                .min_by_key(|&rank| (self.spare(upper, row[rank]), self.tie(partition, row[rank])));
+            let rank = self.ranks(upper).filter(|&rank| row[rank] != VACANT).min_by_key(|&rank| {
+                (self.loss_priority(upper, row[rank]), self.tie(partition, row[rank]))
+            });
             let Some(rank) = rank else { continue };
             let holder = row[rank];
             let helps = self.is_short(upper, node) && self.can_spare(upper, holder)
@@ -273,7 +273,7 @@ impl Seats {
         }
     }
 
-    /// For each donor the partitions in which the taker can have its seat, sorted by hash.
+    /// Returns, for each donor, the partitions that `taker` may take over, sorted by hash.
     fn offers(&self, level: usize, taker: u16, rule: Rule) -> Vec<Vec<u32>> {
         let mut offers = vec![Vec::new(); self.node_count()];
         for partition in self.partitions() {
@@ -291,8 +291,8 @@ impl Seats {
         offers
     }
 
-    /// The rank at which a node can take a donor's seat by a rule.
-    fn seat_for(
+    /// Returns the donor's rank in a partition, if `rule` allows `node` to take it.
+    fn takeable_rank(
         &self,
         level: usize,
         rule: Rule,
@@ -303,30 +303,32 @@ impl Seats {
         self.rank_of(partition, donor).filter(|&rank| rule(self, level, partition, rank, node))
     }
 
-    /// Lets a node above its share give seats to the relatively least loaded nodes.
+    /// Moves replicas from an overloaded node to the nodes with the lowest relative load.
     fn give(&mut self, level: usize, giver: u16, rule: Rule) {
         let ranks = self.ranks(level);
-        let mut seats: Vec<u32> =
+        let mut candidates: Vec<u32> =
             self.partitions().filter(|&p| self.row(p)[ranks.clone()].contains(&giver)).collect();
-        seats.sort_by_cached_key(|&partition| self.tie(partition, giver));
+        candidates.sort_by_cached_key(|&partition| self.tie(partition, giver));
         while self.is_over(level, giver) {
-            let mut receivers = self.nodes(|seats, node| seats.has_room(level, node));
-            receivers.sort_by_key(|&node| (self.want(level, node), self.tie(u32::MAX, node)));
+            let mut receivers = self.nodes(|table, node| table.has_room(level, node));
+            receivers
+                .sort_by_key(|&node| (self.gain_priority(level, node), self.tie(u32::MAX, node)));
             let found = receivers.iter().find_map(|&node| {
-                let fits =
-                    |&at: &usize| self.seat_for(level, rule, seats[at], giver, node).is_some();
-                (0..seats.len()).rev().find(fits).map(|at| (at, node))
+                let fits = |&at: &usize| {
+                    self.takeable_rank(level, rule, candidates[at], giver, node).is_some()
+                };
+                (0..candidates.len()).rev().find(fits).map(|at| (at, node))
             });
             let Some((at, node)) = found else { break };
-            let partition = seats.swap_remove(at);
-            if let Some(rank) = self.seat_for(level, rule, partition, giver, node) {
+            let partition = candidates.swap_remove(at);
+            if let Some(rank) = self.takeable_rank(level, rule, partition, giver, node) {
                 self.transfer(partition, rank, node);
             }
         }
     }
 
-    /// Finds the shortest chain of moves from one of the sources to a goal, and makes it. Returns
-    /// whether it changed anything.
+    /// Finds the shortest chain of moves from a source to a goal node by breadth-first search, and
+    /// applies it. Returns whether any replica moved.
     fn chain(
         &mut self,
         level: usize,
@@ -362,8 +364,7 @@ impl Seats {
         false
     }
 
-    /// Makes the moves of a chain from its end to its beginning. The chain ends early at a move
-    /// that another one of its moves made impossible.
+    /// Applies a chain's moves in reverse order. Stops early if one move has invalidated the next.
     fn make_chain(
         &mut self,
         level: usize,
@@ -374,7 +375,7 @@ impl Seats {
         let mut node = end;
         let mut moved = false;
         while let Some(Link { from: donor, partition }) = found_by[usize::from(node)] {
-            let Some(rank) = self.seat_for(level, rule, partition, donor, node) else { break };
+            let Some(rank) = self.takeable_rank(level, rule, partition, donor, node) else { break };
             self.transfer(partition, rank, node);
             moved = true;
             node = donor;
@@ -392,7 +393,8 @@ impl Seats {
         of_level.loads[node] < of_level.least[node] && self.may_even_out(level)
     }
 
-    /// One slot below the share is not worth a chain.
+    /// Whether a node is more than one slot below its share. A smaller deficit is not worth a
+    /// chain.
     fn is_far_below(&self, level: usize, node: u16) -> bool {
         let of_level = &self.levels[level];
         let node = usize::from(node);

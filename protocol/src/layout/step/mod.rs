@@ -1,13 +1,13 @@
-//! Rebalancing: computes the next layout from the present one and a list of commands.
+//! Rebalancing: computes the next layout from the current one and a list of commands.
 //!
 //! The commands change the members and buckets. Then each node's fair share is computed
 //! (`share.rs`), replicas are moved until the load matches it (`balance.rs`, on the table in
-//! `seats.rs`), and each partition's owners are ordered (`order.rs`). The parent module describes
-//! the algorithm.
+//! `assignments.rs`), and each partition's owners are ordered (`order.rs`). The parent module
+//! describes the algorithm.
 
+mod assignments;
 mod balance;
 mod order;
-mod seats;
 mod share;
 
 use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
@@ -20,15 +20,18 @@ use crate::{
         command::{Command, Member},
         error::LayoutError,
         layout::{Layout, LayoutHash, sizes_of},
-        step::seats::{SeatedNode, Seats},
+        step::assignments::{AssignableNode, Assignments},
     },
 };
 
 impl Layout {
-    /// Layout 1: the step from a layout without members to one with these.
+    /// Bootstraps layout 1 with these members and buckets.
     ///
-    /// Buckets are taken with any `cancelled_bound`, because models use small ones. The errors are
-    /// those of [`Layout::step`].
+    /// Any `cancelled_bound` is accepted, because the model checker uses small ones.
+    ///
+    /// # Errors
+    /// Fails if a member or bucket is invalid or duplicated, if there are no buckets, no members or
+    /// too many, or if a bucket with spread `zone` needs more zones than exist.
     pub fn form(
         members: impl IntoIterator<Item = Member>,
         partitions: Partitions,
@@ -55,13 +58,16 @@ impl Layout {
         draft.finish(&empty, false)
     }
 
-    /// The next layout: this one with all commands applied in order. Deterministic.
+    /// Applies `commands` in order and returns the next layout. Deterministic.
     ///
-    /// It fails when a command does not fit. It also fails, unless `accept_loss`, when the first
-    /// `n` owners of some partition, for an `n` in use, would span fewer zones than both `n` and
-    /// the zones of this layout, or fewer than a bucket with spread `zone` has to write to (rule
-    /// L0). Which nodes are dead is not known here: whether partitions have enough living owners,
-    /// [`Plan::below_quorum`] tells.
+    /// Node liveness is not considered; [`Plan::below_quorum`] checks that partitions have enough
+    /// live owners.
+    ///
+    /// # Errors
+    /// Fails if a command is invalid for this layout, or if the result has no members or too many.
+    /// Unless `accept_loss` is set, also fails if the first `n` owners of a partition, for any `n`
+    /// in use, would span fewer zones than both `n` and this layout's zone count, or fewer than a
+    /// bucket with spread `zone` must write to (rule L0).
     ///
     /// [`Plan::below_quorum`]: crate::layout::Plan::below_quorum
     pub fn step(&self, commands: &[Command], accept_loss: bool) -> Result<Self, LayoutError> {
@@ -72,10 +78,9 @@ impl Layout {
         draft.finish(self, accept_loss)
     }
 
-    /// Refuses a layout whose owners span fewer zones than the members of `before` lie in, or than
-    /// a bucket with spread `zone` needs. A bucket that was short of zones before and is no shorter
-    /// now is no reason to refuse: otherwise an accepted loss would hold up every later command,
-    /// those that repair it included.
+    /// Checks that the owners span as many zones as `before` had (up to `n`), and as many as each
+    /// bucket with spread `zone` needs. An existing shortfall is tolerated if it gets no worse.
+    /// Otherwise an accepted loss would block all later commands, including those that repair it.
     pub(crate) fn check_zones(&self, before: &Self) -> Result<(), LayoutError> {
         for n in self.sizes() {
             let spans = || self.partitions.iter().map(|partition| self.zones_spanned(partition, n));
@@ -113,8 +118,8 @@ impl Layout {
         Ok(())
     }
 
-    /// Whether in this layout the bucket needed as many zones as now, or more, and its owners
-    /// spanned `zones` at most.
+    /// Whether the bucket's zone shortfall was at least as bad in this layout: it needed at least
+    /// as many zones, and some partition spanned at most `zones`.
     fn was_as_short(&self, bucket: &Bucket, zones: usize) -> bool {
         let had = |was: &Bucket| was.w.max(was.strict_w) >= bucket.w.max(bucket.strict_w);
         let spans = self.partitions.iter().map(|partition| self.zones_spanned(partition, bucket.n));
@@ -122,7 +127,7 @@ impl Layout {
     }
 }
 
-/// Checks that a bucket's numbers fit together; any `cancelled_bound` does.
+/// Validates a bucket's settings, allowing any `cancelled_bound`.
 fn check_bucket(bucket: &Bucket) -> Result<(), LayoutError> {
     match bucket.check() {
         Ok(()) | Err(BucketError::CancelledBound(_)) => Ok(()),
@@ -130,16 +135,16 @@ fn check_bucket(bucket: &Bucket) -> Result<(), LayoutError> {
     }
 }
 
-/// A layout in the making: commands change its members and buckets, the seats are still those of
-/// the layout before.
+/// A layout under construction. Commands edit its members and buckets, and `finish` assigns the
+/// replicas.
 struct Draft {
     members: BTreeMap<NodeId, Member>,
     draining: BTreeMap<NodeId, Member>,
     buckets: BTreeMap<BucketName, Bucket>,
-    /// For each member of the layout before that keeps its seats or was replaced: the node that has
-    /// them.
-    heirs: BTreeMap<NodeId, NodeId>,
-    /// Whether joins are the only commands so far that change seats or shares.
+    /// Maps each member of the previous layout to the node that inherits its replicas: itself or
+    /// its replacement. Removed members have no entry.
+    successors: BTreeMap<NodeId, NodeId>,
+    /// Whether joins are the only commands so far that affect assignments or shares.
     only_grows: bool,
 }
 
@@ -149,12 +154,12 @@ impl Draft {
         let members = by_id(&layout.members);
         let draining = by_id(&layout.draining);
         let buckets = layout.buckets.iter().map(|b| (b.name.clone(), b.clone())).collect();
-        let heirs = layout.members.iter().map(|m| (m.id, m.id)).collect();
-        Self { members, draining, buckets, heirs, only_grows: true }
+        let successors = layout.members.iter().map(|m| (m.id, m.id)).collect();
+        Self { members, draining, buckets, successors, only_grows: true }
     }
 
-    /// Gives a member another address. A former member whose place it took, by name and address,
-    /// stays in that place: so it is told from one whose disk may be there and come back.
+    /// Changes a member's address. A draining predecessor with the same name and address is updated
+    /// too, because that match identifies its disk as lost rather than temporarily offline.
     fn readdress(&mut self, id: NodeId, address: &Arc<str>) -> Result<(), LayoutError> {
         let before = self.member(id)?.clone();
         let has_place =
@@ -181,8 +186,8 @@ impl Draft {
         match command {
             Command::Join(member) => self.join(member.clone())?,
             Command::Leave(id) | Command::Remove(id) => {
-                self.take_out(*id)?;
-                self.heirs.retain(|_, heir| heir != id);
+                self.remove_member(*id)?;
+                self.successors.retain(|_, successor| successor != id);
             }
             Command::Replace { old, new } => self.replace(*old, new)?,
             Command::Forget(id) => {
@@ -232,10 +237,10 @@ impl Draft {
         Ok(())
     }
 
-    fn take_out(&mut self, id: NodeId) -> Result<Member, LayoutError> {
+    fn remove_member(&mut self, id: NodeId) -> Result<Member, LayoutError> {
         let member = self.members.remove(&id).ok_or(LayoutError::NotMember(id))?;
-        // A node that joins and leaves in one step never was a member.
-        if self.heirs.contains_key(&id) {
+        // A node that joins and leaves in the same step has no data to drain.
+        if self.successors.contains_key(&id) {
             self.draining.insert(id, member.clone());
         }
         Ok(member)
@@ -245,14 +250,14 @@ impl Draft {
         if self.members.contains_key(&new.id) {
             return Err(LayoutError::AlreadyMember(new.id));
         }
-        let old_zone = self.take_out(old)?.zone;
+        let old_zone = self.remove_member(old)?.zone;
         if old_zone != new.zone {
             let new_zone = new.zone.clone();
             let new = new.id;
             return Err(LayoutError::ReplaceAcrossZones { old, old_zone, new, new_zone });
         }
-        for heir in self.heirs.values_mut().filter(|heir| **heir == old) {
-            *heir = new.id;
+        for successor in self.successors.values_mut().filter(|successor| **successor == old) {
+            *successor = new.id;
         }
         self.join(new.clone())
     }
@@ -265,7 +270,7 @@ impl Draft {
         Ok(())
     }
 
-    /// Gives every seat its owner and checks the result.
+    /// Assigns all replicas and validates the resulting layout.
     fn finish(self, before: &Layout, accept_loss: bool) -> Result<Layout, LayoutError> {
         if self.members.is_empty() {
             return Err(LayoutError::NoMembers);
@@ -278,17 +283,17 @@ impl Draft {
         }
         let members: Vec<Member> = self.members.into_values().collect();
         let buckets: Vec<Bucket> = self.buckets.into_values().collect();
-        let mut seats = vacant_seats(&members, before.partitions, &sizes_of(&buckets));
-        keep_seats(&mut seats, &members, before, &self.heirs);
-        let is_new = |(_, member): &(usize, &Member)| !self.heirs.contains_key(&member.id);
+        let mut table = empty_assignments(&members, before.partitions, &sizes_of(&buckets));
+        keep_assignments(&mut table, &members, before, &self.successors);
+        let is_new = |(_, member): &(usize, &Member)| !self.successors.contains_key(&member.id);
         let newcomers = members.iter().enumerate().filter(is_new).map(|(at, _)| at as u16);
         let only_grows = self.only_grows && !before.members.is_empty();
         let newcomers: Vec<u16> = newcomers.filter(|_| only_grows).collect();
-        // A step without a command that bears on seats moves none: an abort gives the layout before
-        // (L3).
+        // Rebalance only if a command affects placement, so that an aborted change restores the
+        // previous owners (L3).
         if !only_grows || !newcomers.is_empty() {
-            seats.balance(&newcomers);
-            seats.settle_order();
+            table.balance(&newcomers);
+            table.settle_order();
         }
         let layout = Layout {
             number: before.number + 1,
@@ -297,8 +302,8 @@ impl Draft {
             members: members.into(),
             draining: self.draining.into_values().collect(),
             buckets: buckets.into(),
-            width: seats.width() as u8,
-            owners: seats.into_rows().into(),
+            width: table.width() as u8,
+            owners: table.into_rows().into(),
         };
         let layout = layout.with_hash();
         if !accept_loss {
@@ -313,39 +318,39 @@ fn check_weight(id: NodeId, weight: u32) -> Result<(), LayoutError> {
     if allowed.contains(&weight) { Ok(()) } else { Err(LayoutError::Weight(id, weight)) }
 }
 
-/// A table without owners for these members.
-fn vacant_seats(members: &[Member], partitions: Partitions, sizes: &[u8]) -> Seats {
+/// Creates an empty assignment table for these members.
+fn empty_assignments(members: &[Member], partitions: Partitions, sizes: &[u8]) -> Assignments {
     let mut zones: Vec<&Zone> = members.iter().map(|member| &member.zone).collect();
     zones.sort_unstable();
     zones.dedup();
-    let nodes = members.iter().map(|member| SeatedNode {
+    let nodes = members.iter().map(|member| AssignableNode {
         id: member.id,
         weight: member.weight,
         zone: zones.partition_point(|&zone| *zone < member.zone) as u16,
     });
-    let nodes: Vec<SeatedNode> = nodes.collect();
-    Seats::new(&nodes, zones.len(), partitions.count(), sizes)
+    let nodes: Vec<AssignableNode> = nodes.collect();
+    Assignments::new(&nodes, zones.len(), partitions.count(), sizes)
 }
 
-/// Gives the members that stay, or their heirs, the seats that they had. When partitions get fewer
-/// owners, those that are left move up.
-fn keep_seats(
-    seats: &mut Seats,
+/// Copies the previous assignments of the remaining members, substituting replacements. If the
+/// owner lists get shorter, the remaining owners move up in rank.
+fn keep_assignments(
+    table: &mut Assignments,
     members: &[Member],
     before: &Layout,
-    heirs: &BTreeMap<NodeId, NodeId>,
+    successors: &BTreeMap<NodeId, NodeId>,
 ) {
     let index_now = |member: &Member| {
-        let heir = heirs.get(&member.id)?;
-        members.binary_search_by(|m| m.id.cmp(heir)).ok().map(|index| index as u16)
+        let successor = successors.get(&member.id)?;
+        members.binary_search_by(|m| m.id.cmp(successor)).ok().map(|index| index as u16)
     };
     let now: Vec<Option<u16>> = before.members.iter().map(index_now).collect();
-    let shrinks = usize::from(before.width) > seats.width();
+    let shrinks = usize::from(before.width) > table.width();
     for partition in before.partitions.iter() {
         let stay = before.owner_indexes(partition).iter().map(|&owner| now[usize::from(owner)]);
         let stay = stay.enumerate().filter_map(|(rank, node)| Some((rank, node?)));
         for (place, (rank, node)) in stay.enumerate() {
-            seats.seat(partition.0, if shrinks { place } else { rank }, node);
+            table.assign(partition.0, if shrinks { place } else { rank }, node);
         }
     }
 }

@@ -1,14 +1,14 @@
-//! The order of a partition's owners within a level: the first one coordinates, the next one when
-//! that is dead. Reordering moves no data.
+//! Owner order within a level: the first owner coordinates, and the second takes over if it fails.
+//! Reordering moves no data.
 
 use alloc::{collections::VecDeque, vec, vec::Vec};
 
-use crate::layout::step::seats::{Link, Seats};
+use crate::layout::step::assignments::{Assignments, Link};
 
-/// The number of passes over all partitions in search of better second owners.
+/// The maximum number of passes over all partitions when optimizing second owners.
 const SECOND_PASSES: usize = 8;
 
-impl Seats {
+impl Assignments {
     /// Orders the owners within each level.
     pub(super) fn settle_order(&mut self) {
         if self.width() > 1 {
@@ -17,8 +17,8 @@ impl Seats {
         }
     }
 
-    /// Makes every node first owner of its part of the partitions that it has at the lowest level:
-    /// one in `end`, rounded up or down, when that level has `end` ranks.
+    /// Balances the coordinator role: each node becomes first owner of `1 / n` of its partitions,
+    /// rounded up or down, where `n` is the smallest replication factor.
     fn settle_first_owners(&mut self) {
         let end = self.levels[0].end as u32;
         let least: Vec<u32> = self.levels[0].loads.iter().map(|load| load / end).collect();
@@ -49,9 +49,9 @@ impl Seats {
         firsts
     }
 
-    /// Passes one first place along the shortest chain from a source to a goal: each node of the
-    /// chain makes way in a partition that the next one owns too. Returns whether there is such a
-    /// chain.
+    /// Shifts one first-owner role along the shortest chain from a source to a goal node. Each node
+    /// in the chain yields the role in a partition that the next node also owns. Returns whether a
+    /// chain was found.
     fn pass_first(
         &mut self,
         firsts: &mut [u32],
@@ -79,7 +79,7 @@ impl Seats {
                     let mut node = node;
                     firsts[usize::from(node)] += 1;
                     while let Some(Link { from, partition }) = found_by[usize::from(node)] {
-                        // Each partition is in the chain once: only its first owner passes it on.
+                        // No partition occurs twice in the chain, since it has one first owner.
                         let rank = self.rank_of(partition, node).unwrap_or(0);
                         self.reorder(partition, 0, rank);
                         node = from;
@@ -92,8 +92,8 @@ impl Seats {
         false
     }
 
-    /// Chooses second owners so that the first places of a dead node go to many others, preferably
-    /// to those with few of their own.
+    /// Chooses second owners so that a failed node's coordination load spreads over many nodes,
+    /// preferably lightly loaded ones.
     fn settle_second_owners(&mut self) {
         let firsts = self.count_firsts();
         let count = self.node_count();

@@ -1,4 +1,4 @@
-//! Adoption of views: a newer view is saved, and then given to the shards (L1).
+//! View adoption: a newer view is persisted, then installed in the shards (L1).
 
 use alloc::{sync::Arc, vec::Vec};
 
@@ -6,21 +6,21 @@ use crate::{
     id::NodeId,
     layout::view::{View, ViewId},
     membership::{
-        change::who_must_catch_up,
+        change::nodes_to_catch_up,
         machine::Membership,
         message::MemberMessage,
         paxos::Acceptor,
         roster::{Row, Status},
-        step::{MemberEffect, MemberEffects, MemberTicket, Saved},
+        step::{MemberEffect, MemberEffects, MemberSyncToken, PersistentState},
     },
     rules::Mutant,
 };
 
 impl Membership {
-    /// Saves a view that is newer than this node's; the node goes by it when it is durable (L1).
+    /// Persists `view` if it is newer than this node's. It is installed once it is durable (L1).
     ///
-    /// A view with another number of partitions, which is fixed for life, is a peer's fault: the
-    /// stored records have no place in it.
+    /// A view with a different partition count comes from a faulty peer and is ignored: the count
+    /// is fixed at bootstrap, and stored records are keyed by partition.
     pub(super) fn adopt(&mut self, view: Arc<View>, effects: &mut MemberEffects) {
         let is_unfit = |newest: &Arc<View>| {
             newest.id() >= view.id() || newest.partitions() != view.partitions()
@@ -34,27 +34,27 @@ impl Membership {
         let acceptor = if self.keeps_votes(&view) {
             self.acceptor.clone()
         } else {
-            // A vote of this node's own that was saved from now on would be one on the decree that
-            // made the newer view.
+            // Stop proposing, or a vote from the old epoch could be persisted with the new view.
             self.proposer = None;
             Acceptor::default()
         };
         self.adopting = Some(view.clone());
         let was_member = self.was_member || view.lists(self.me);
         let Acceptor { promised, accepted } = acceptor;
-        let saved = Saved { view: view.clone(), promised, accepted, was_member };
+        let saved = PersistentState { view: view.clone(), promised, accepted, was_member };
         let saved = Arc::new(saved);
-        let ticket = MemberTicket::Adopt(view);
-        effects.push(MemberEffect::Save { saved, ticket });
+        let token = MemberSyncToken::Adopt(view);
+        effects.push(MemberEffect::Save { saved, token });
     }
 
-    /// Whether promise and vote stay in force in a newer view. They do in one that was only raised:
-    /// the same decree follows it.
+    /// Whether the acceptor state carries over to `view`. It does after a view bump, which stays in
+    /// the same epoch and Paxos instance.
     fn keeps_votes(&self, view: &View) -> bool {
-        self.era() == Some(view.id().era()) && !self.config.rules.mutant(Mutant::RaiseForgetsVotes)
+        self.epoch() == Some(view.id().epoch())
+            && !self.config.rules.mutant(Mutant::RaiseForgetsVotes)
     }
 
-    /// Goes by a view that is on disk now, if there is no newer one.
+    /// Installs a view that has become durable, unless it has been superseded.
     pub(super) fn finish_adoption(&mut self, view: Arc<View>, effects: &mut MemberEffects) {
         if self.adopting.as_ref().is_some_and(|adopting| adopting.id() == view.id()) {
             self.adopting = None;
@@ -67,18 +67,18 @@ impl Membership {
             self.proposer = None;
             self.will_propose = false;
         }
-        let raise = view.id().raise;
-        if raise.number > 0 && raise.by == self.me {
-            self.tell_listed(&view, &[&view], effects);
+        let bump = view.id().bump;
+        if bump.number > 0 && bump.by == self.me {
+            self.broadcast_view(&view, &[&view], effects);
         }
-        self.go_by(view, effects);
+        self.install_view(view, effects);
     }
 
-    /// Goes by a view that is on disk, and gives it to the shards.
-    pub(super) fn go_by(&mut self, view: Arc<View>, effects: &mut MemberEffects) {
-        self.has_asked = false;
+    /// Makes a durable view current and passes it to the shards.
+    pub(super) fn install_view(&mut self, view: Arc<View>, effects: &mut MemberEffects) {
+        self.has_requested_view = false;
         self.was_member |= view.lists(self.me);
-        self.must_catch_up = who_must_catch_up(&view);
+        self.must_catch_up = nodes_to_catch_up(&view);
         for layout in view.layouts() {
             for member in layout.members().iter().chain(layout.draining()) {
                 let name = member.name.clone();
@@ -96,11 +96,10 @@ impl Membership {
         self.propose_if_due(effects);
     }
 
-    /// Gives every node the status that it has in the view. A former member that the view does not
-    /// list any more is removed.
+    /// Updates every node's status from `view`. A node that is no longer listed becomes `Removed`.
     ///
-    /// The view before tells who was a member. The rows do not: by them, a member of a view that
-    /// this node has not come to yet would be removed by a view on the way.
+    /// Former members are identified by the previous view, not by the roster. Gossip may already
+    /// show a member of a later view, which an intermediate view would then wrongly remove.
     fn update_statuses(&mut self, before: Option<&View>, view: &View) {
         let nodes: Vec<NodeId> = self.roster.rows().map(|row| row.node).collect();
         for node in nodes {
@@ -120,8 +119,7 @@ impl Membership {
         }
     }
 
-    /// Asks a node that goes by a newer view for it, and tells this node's view to one that goes by
-    /// an older one.
+    /// Requests the peer's view if it is newer, or sends this node's view if the peer's is older.
     pub(super) fn compare_views(
         &self,
         from: NodeId,
@@ -132,20 +130,20 @@ impl Membership {
         if theirs > mine {
             effects.push(MemberEffect::Send { to: from, message: MemberMessage::AskView });
         } else if theirs < mine {
-            self.tell_view(from, effects);
+            self.send_view(from, effects);
         }
     }
 
-    /// Tells this node's view to another one.
-    pub(super) fn tell_view(&self, to: NodeId, effects: &mut MemberEffects) {
+    /// Sends the current view, if any, to a peer.
+    pub(super) fn send_view(&self, to: NodeId, effects: &mut MemberEffects) {
         if let Some(view) = &self.view {
             let message = MemberMessage::View(view.clone());
             effects.push(MemberEffect::Send { to, message });
         }
     }
 
-    /// Tells a view to all other nodes that the views in `listing` list.
-    pub(super) fn tell_listed(
+    /// Sends `view` to every peer that is listed in any of the views in `listing`.
+    pub(super) fn broadcast_view(
         &self,
         view: &Arc<View>,
         listing: &[&View],

@@ -1,5 +1,5 @@
-//! Agreement on decrees: this node's part in it, as a proposer and as an acceptor. What Paxos calls
-//! *accept* is called a vote here.
+//! Agreement on decrees: drives this node's Paxos proposer and acceptor. Accepting a proposal is
+//! called *voting* here.
 
 use alloc::{sync::Arc, vec::Vec};
 
@@ -13,35 +13,38 @@ use crate::{
         message::MemberMessage,
         paxos::Proposer,
         selection,
-        step::{Choice, MemberEffect, MemberEffects, MemberTicket, MemberTimer, Saved},
+        step::{
+            Choice, MemberEffect, MemberEffects, MemberSyncToken, MemberTimer, PersistentState,
+        },
     },
     rules::Mutant,
 };
 
-/// The number of steps in the random pause before a proposal.
+/// The number of possible lengths of the random backoff before a proposal.
 const BACKOFF_STEPS: u64 = 8;
-/// The number of times at most that the step of the pause is doubled: once for each attempt before.
-const MAX_DOUBLINGS: u64 = 4;
+/// The cap on the backoff exponent, which grows by one with each Paxos round.
+const MAX_BACKOFF_EXPONENT: u64 = 4;
 
 impl Membership {
-    /// Plans a proposal, after a random pause, if a decree is due.
+    /// Schedules a proposal after a random backoff, if there is a decree to propose.
     pub(super) fn propose_if_due(&mut self, effects: &mut MemberEffects) {
         if !self.will_propose && self.proposer.is_none() && self.due_decree().is_some() {
-            self.choose_pause(effects);
+            self.choose_backoff(effects);
         }
     }
 
-    /// The decree that this node proposes next: one that it sees a need for, or else the one that
-    /// it has voted for without seeing the outcome (L3). Its proposer may have died, and nobody
-    /// else may remember what was staged; an unfinished vote would keep this node from taking part
-    /// in reap rounds, and come back with the next change.
+    /// Returns the decree to propose: a new one if needed, or else an undecided one that this node
+    /// has voted for (L3). The original proposer may have crashed and lost the staged change. The
+    /// leftover vote would then exclude this node from reap rounds and resurface with the next
+    /// change.
     fn due_decree(&self) -> Option<Decree> {
         let vote = self.acceptor.accepted.as_ref().filter(|_| self.is_member());
         let unfinished = vote.filter(|_| !self.config.rules.mutant(Mutant::VoteNotDue));
         self.wanted_decree().or_else(|| unfinished.map(|vote| vote.decree.clone()))
     }
 
-    /// The decree that this node, as a member of the present layout, sees a need for.
+    /// Returns the decree needed to start, finish or amend a layout change, if any. Only members of
+    /// the current layout propose.
     fn wanted_decree(&self) -> Option<Decree> {
         let view = self.view.as_ref().filter(|_| self.is_member() && self.adopting.is_none())?;
         let staged: Vec<Staged> = self.staged.values().cloned().collect();
@@ -56,12 +59,12 @@ impl Membership {
         selection::amendment(view, &staged, &suspected)
     }
 
-    /// Begins an attempt when the pause is over. The node promises its ballot to itself first, so
-    /// that no restart can use the ballot again.
+    /// Starts a ballot when the backoff expires. The node first persists its own promise, so that
+    /// it cannot reuse the ballot after a restart.
     pub(super) fn propose(&mut self, effects: &mut MemberEffects) {
         self.will_propose = false;
         self.proposer = None;
-        if self.saves_next_era() {
+        if self.is_persisting_next_epoch() {
             return;
         }
         let Some(decree) = self.due_decree() else { return };
@@ -69,12 +72,12 @@ impl Membership {
         let ballot = Ballot { round, proposer: self.me.0 };
         self.proposer = Some(Proposer::new(ballot, decree));
         self.promise(self.me, ballot, effects);
-        // If this attempt comes to nothing, another one follows.
-        self.choose_pause(effects);
+        // Schedule a retry in case this ballot fails.
+        self.choose_backoff(effects);
     }
 
-    /// Has the length of a pause chosen: among more lengths where more nodes may propose.
-    fn choose_pause(&mut self, effects: &mut MemberEffects) {
+    /// Requests a random backoff. For the first ballot, the range grows with the number of members.
+    fn choose_backoff(&mut self, effects: &mut MemberEffects) {
         self.will_propose = true;
         let members = self.view.as_ref().map_or(0, |view| view.layout().members().len() as u64);
         let is_first = self.acceptor.promised.round == 0;
@@ -82,17 +85,16 @@ impl Membership {
         effects.push(MemberEffect::Choose { choice: Choice::Backoff, among });
     }
 
-    /// Sets the timer of the chosen pause. The pause grows with the attempts that this decree has
-    /// seen, so that an attempt has the time that it needs on slow links, and proposers stop
-    /// outbidding each other.
-    pub(super) fn set_pause(&self, number: u64, effects: &mut MemberEffects) {
-        let doublings = self.acceptor.promised.round.min(MAX_DOUBLINGS);
-        let step_ms = self.config.backoff_ms << doublings;
+    /// Sets the proposal timer. The backoff grows exponentially with the Paxos round, so that a
+    /// ballot can complete over slow links and proposers stop preempting each other.
+    pub(super) fn set_backoff_timer(&self, number: u64, effects: &mut MemberEffects) {
+        let exponent = self.acceptor.promised.round.min(MAX_BACKOFF_EXPONENT);
+        let step_ms = self.config.backoff_ms << exponent;
         let after_ms = step_ms.saturating_mul(1 + number as u32);
         effects.push(MemberEffect::SetTimer { timer: MemberTimer::Propose, after_ms });
     }
 
-    /// Answers a request for a promise.
+    /// Handles a Paxos `Prepare`.
     pub(super) fn prepare(
         &mut self,
         from: NodeId,
@@ -100,16 +102,16 @@ impl Membership {
         ballot: Ballot,
         effects: &mut MemberEffects,
     ) {
-        if self.config.rules.mutant(Mutant::ForgetDecree) && self.era() > Some(after.era()) {
+        if self.config.rules.mutant(Mutant::ForgetDecree) && self.epoch() > Some(after.epoch()) {
             let message = MemberMessage::Promise(after, ballot, None);
             return effects.push(MemberEffect::Send { to: from, message });
         }
-        if self.votes_after(from, after, effects) {
+        if self.is_acceptor_for(from, after, effects) {
             self.promise(from, ballot, effects);
         }
     }
 
-    /// Answers a request for a vote.
+    /// Handles a Paxos `Accept`.
     pub(super) fn accept(
         &mut self,
         from: NodeId,
@@ -118,35 +120,35 @@ impl Membership {
         proposal: Proposal,
         effects: &mut MemberEffects,
     ) {
-        if self.config.rules.mutant(Mutant::ForgetDecree) && self.era() > Some(after.era()) {
+        if self.config.rules.mutant(Mutant::ForgetDecree) && self.epoch() > Some(after.epoch()) {
             let message = MemberMessage::Accepted(after, ballot);
             return effects.push(MemberEffect::Send { to: from, message });
         }
-        if self.votes_after(from, after, effects) {
+        if self.is_acceptor_for(from, after, effects) {
             self.vote(from, ballot, proposal, effects);
         }
     }
 
-    /// Whether this node votes on the decree that follows `after`. That is one decree for all views
-    /// of an era, of which all but the newest may be forgotten. A node beyond that decree answers
-    /// with its view; a node that is not there yet asks for the view.
-    fn votes_after(&self, from: NodeId, after: ViewId, effects: &mut MemberEffects) -> bool {
-        if self.saves_next_era() {
+    /// Whether this node is an acceptor in the epoch of `after`; all views of an epoch share one
+    /// Paxos instance. Also sends this node's view if it is newer, or requests the sender's if it
+    /// is older.
+    fn is_acceptor_for(&self, from: NodeId, after: ViewId, effects: &mut MemberEffects) -> bool {
+        if self.is_persisting_next_epoch() {
             return false;
         }
         self.compare_views(from, Some(after), effects);
-        self.era() == Some(after.era()) && self.is_member()
+        self.epoch() == Some(after.epoch()) && self.is_member()
     }
 
-    /// Whether the outcome of the decree that follows this node's view is being saved. Then the
-    /// node takes no part in that decree any more, not even for itself: its promise or vote would
-    /// be on disk with the newer view, and count for the next decree after a crash.
-    fn saves_next_era(&self) -> bool {
-        let is_beyond = self.newest().map(|newest| newest.id().era()) > self.era();
+    /// Whether a view of a later epoch is being persisted. If so, the node must not promise or
+    /// vote, even for its own ballot: that state would be persisted with the new view and, after a
+    /// crash, count towards the next decree.
+    fn is_persisting_next_epoch(&self) -> bool {
+        let is_beyond = self.newest().map(|newest| newest.id().epoch()) > self.epoch();
         is_beyond && !self.config.rules.mutant(Mutant::VotesWhileSaving)
     }
 
-    /// Promises to vote in no lower ballot, or tells of the higher one that is promised already.
+    /// Promises `ballot`, or rejects it if a higher one is already promised.
     fn promise(&mut self, to: NodeId, ballot: Ballot, effects: &mut MemberEffects) {
         let Some(after) = self.view_id() else { return };
         let message = if self.acceptor.prepare(ballot, self.config.rules) {
@@ -157,7 +159,8 @@ impl Membership {
         self.save_then_send(to, message, effects);
     }
 
-    /// Votes for a decree, or tells of the higher ballot that is promised already.
+    /// Votes for a proposal, or rejects it if a higher ballot is already promised. Ignores invalid
+    /// decrees, and unbound proposals that would lose a reap round.
     fn vote(
         &mut self,
         to: NodeId,
@@ -179,17 +182,19 @@ impl Membership {
         self.save_then_send(to, message, effects);
     }
 
-    /// Sends a promise or vote when it is on disk. It is saved together with the newest view, never
-    /// over it.
+    /// Persists the acceptor state, then sends `message`. The write includes the newest view, so
+    /// that it never overwrites a view being adopted with an older one.
     fn save_then_send(&self, to: NodeId, message: MemberMessage, effects: &mut MemberEffects) {
         let Some(view) = self.newest().cloned() else { return };
         let promised = self.acceptor.promised;
         let accepted = self.acceptor.accepted.clone();
-        let saved = Arc::new(Saved { view, promised, accepted, was_member: self.was_member });
-        effects.push(MemberEffect::Save { saved, ticket: MemberTicket::Send { to, message } });
+        let saved =
+            Arc::new(PersistentState { view, promised, accepted, was_member: self.was_member });
+        effects.push(MemberEffect::Save { saved, token: MemberSyncToken::Send { to, message } });
     }
 
-    /// Sends a promise or vote that is on disk now, or takes it if this node itself proposes.
+    /// Sends a promise or vote that is now durable, or handles it locally if this node is the
+    /// proposer.
     pub(super) fn send_saved(
         &mut self,
         to: NodeId,
@@ -201,15 +206,15 @@ impl Membership {
         }
         if let MemberMessage::Promise(after, ballot, _) = message {
             let is_mine = self.proposer.as_ref().is_some_and(|mine| mine.ballot == ballot);
-            if is_mine && self.era() == Some(after.era()) {
-                self.tell_members(&MemberMessage::Prepare(after, ballot), effects);
+            if is_mine && self.epoch() == Some(after.epoch()) {
+                self.broadcast_to_members(&MemberMessage::Prepare(after, ballot), effects);
             }
         }
         self.receive(self.me, message, effects);
     }
 
-    /// Counts a promise, and puts a decree to the vote when a majority has promised.
-    pub(super) fn take_promise(
+    /// Records a promise, and broadcasts `Accept` once a majority has promised.
+    pub(super) fn handle_promise(
         &mut self,
         from: NodeId,
         after: ViewId,
@@ -217,7 +222,9 @@ impl Membership {
         vote: Option<Vote>,
         effects: &mut MemberEffects,
     ) {
-        let Some(majority) = self.majority(from, after).filter(|_| !self.saves_next_era()) else {
+        let Some(majority) =
+            self.majority(from, after).filter(|_| !self.is_persisting_next_epoch())
+        else {
             return;
         };
         let Some(proposer) = self.proposer.as_mut().filter(|mine| mine.ballot == ballot) else {
@@ -225,13 +232,13 @@ impl Membership {
         };
         if let Some(proposal) = proposer.count_promise(from, vote, majority) {
             let message = MemberMessage::Accept(after, ballot, proposal.clone());
-            self.tell_members(&message, effects);
+            self.broadcast_to_members(&message, effects);
             self.vote(self.me, ballot, proposal, effects);
         }
     }
 
-    /// Counts a vote, and carries the decree out when a majority has voted for it.
-    pub(super) fn take_vote(
+    /// Records a vote, and applies the decree once a majority has voted for it.
+    pub(super) fn handle_vote(
         &mut self,
         from: NodeId,
         after: ViewId,
@@ -245,33 +252,33 @@ impl Membership {
         let Some(decree) = proposer.count_vote(from, majority) else { return };
         let Some(view) = &self.view else { return };
         let outcome =
-            change::outcome(view, &decree).expect("no acceptor votes for a decree without outcome");
+            change::outcome(view, &decree).expect("acceptors vote only for valid decrees");
         let outcome = Arc::new(outcome);
-        self.tell_listed(&outcome, &[&outcome, view], effects);
+        self.broadcast_view(&outcome, &[&outcome, view], effects);
         self.adopt(outcome, effects);
     }
 
-    /// Gives up an attempt that a higher ballot has outbid. The next one goes beyond that.
-    pub(super) fn take_rejection(
+    /// Abandons a preempted ballot. The next attempt uses a round above `promised`.
+    pub(super) fn handle_rejection(
         &mut self,
         after: ViewId,
         promised: Ballot,
         effects: &mut MemberEffects,
     ) {
-        let is_outbid = self.proposer.as_ref().is_some_and(|mine| mine.ballot < promised);
-        if Some(after.era()) == self.era() && is_outbid {
+        let is_preempted = self.proposer.as_ref().is_some_and(|mine| mine.ballot < promised);
+        if Some(after.epoch()) == self.epoch() && is_preempted {
             self.proposer = None;
             self.acceptor.promised.round = self.acceptor.promised.round.max(promised.round);
             self.propose_if_due(effects);
         }
     }
 
-    /// Whether an answer makes a difference to this node's present attempt. A promise or a vote
-    /// that makes none now never will. For messages that answer no attempt it returns `true`.
-    pub fn waits_for(&self, answer: &MemberMessage) -> bool {
+    /// Whether a Paxos response can affect this node's current ballot. A promise or vote that
+    /// cannot do so now never will. Returns `true` for all other kinds of message.
+    pub fn waits_for(&self, response: &MemberMessage) -> bool {
         let attempt =
-            |after: &ViewId| self.proposer.as_ref().filter(|_| self.era() == Some(after.era()));
-        match answer {
+            |after: &ViewId| self.proposer.as_ref().filter(|_| self.epoch() == Some(after.epoch()));
+        match response {
             MemberMessage::Promise(after, ballot, _) => {
                 attempt(after).is_some_and(|mine| mine.ballot == *ballot && mine.proposed.is_none())
             }
@@ -294,15 +301,15 @@ impl Membership {
         }
     }
 
-    /// The number of the present layout's members that make a majority, if `from` is one of them
-    /// and the decree that follows `after` is the one to decide.
+    /// Returns the size of a majority of the current layout, or `None` if `from` is not a member or
+    /// `after` is in another epoch.
     fn majority(&self, from: NodeId, after: ViewId) -> Option<usize> {
-        let view = self.view.as_ref().filter(|view| view.id().era() == after.era())?;
+        let view = self.view.as_ref().filter(|view| view.id().epoch() == after.epoch())?;
         view.layout().member(from)?;
         Some(view.layout().members().len() / 2 + 1)
     }
 
-    fn tell_members(&self, message: &MemberMessage, effects: &mut MemberEffects) {
+    fn broadcast_to_members(&self, message: &MemberMessage, effects: &mut MemberEffects) {
         let Some(view) = &self.view else { return };
         let members = view.layout().members().iter().map(|member| member.id);
         for to in members.filter(|node| *node != self.me) {

@@ -1,11 +1,11 @@
 //! Clocks: the wall clocks of all listed nodes bound the floor of a reap round (T1).
 //!
-//! A floor binds as soon as a view with it is adopted, whether the round succeeds or not, and every
-//! later view carries it: additions at or below it are refused. One from the future, because a
-//! client or the node that reaps has a wrong clock, would refuse all additions until then. So
-//! whoever raises a round first asks all listed nodes for their clocks, and raises no view whose
-//! floor lies beyond the least of them. A clock that was read earlier in the period is behind at
-//! most, which errs on the safe side.
+//! A floor takes effect as soon as its view is adopted, even if the round fails, and every later
+//! view inherits it. Cart additions at or below the floor are refused, so a floor in the future,
+//! caused by clock skew on a client or the reaping node, would block all additions until that time.
+//! The initiator of a round therefore first reads the clocks of all listed nodes, and does not
+//! start the round if the floor is too far ahead of the slowest. Readings are cached for one gossip
+//! period; a stale reading only makes the check stricter.
 
 use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
 
@@ -23,38 +23,38 @@ use crate::{
     rules::Mutant,
 };
 
-/// The amount by which a floor may lie beyond the least clock, in milliseconds: an hour.
+/// How far a floor may be ahead of the slowest clock, in milliseconds (one hour).
 pub const CLOCK_MARGIN_MS: u64 = 3_600_000;
 
 /// The clocks that were read in this period, and the reap round that waits for them.
 #[derive(Clone, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub(super) struct Clocks {
-    /// In milliseconds since 1970.
+    /// Each node's wall clock, in milliseconds since the Unix epoch.
     known: BTreeMap<NodeId, u64>,
-    wanted: Option<WantedRound>,
+    wanted: Option<ReapRequest>,
 }
 
-/// A reap round that a shard wants to begin.
+/// A shard's request to start a reap round.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
-pub(super) struct WantedRound {
-    /// The view to raise.
+pub(super) struct ReapRequest {
+    /// The view to bump.
     pub(super) above: ViewId,
     pub(super) page: Arc<ReapPage>,
-    /// The newest add_id that goes with the page.
+    /// The newest add id that the round would remove.
     pub(super) floor: Option<AddId>,
 }
 
 impl Membership {
-    /// Forgets the clocks at the start of a period.
+    /// Discards the clock readings and any waiting round at the start of a gossip period.
     pub(super) fn forget_clocks(&mut self) {
         self.clocks = Clocks::default();
     }
 
-    /// Whether the clocks of all listed nodes allow a round's floor. If some are not known they are
-    /// asked for, and the round goes on when they have come.
+    /// Whether the clocks of all listed nodes allow a round's floor. If readings are missing,
+    /// requests them and returns `false`; the round is retried when they arrive.
     pub(super) fn clocks_allow(
         &mut self,
-        round: &WantedRound,
+        round: &ReapRequest,
         view: &View,
         effects: &mut MemberEffects,
     ) -> bool {
@@ -80,15 +80,15 @@ impl Membership {
         false
     }
 
-    /// Passes this node's clock on to whoever has asked for it, perhaps this node itself.
-    pub(super) fn tell_clock(&mut self, asker: NodeId, now_ms: u64, effects: &mut MemberEffects) {
+    /// Delivers this node's clock reading to the requester, which may be this node itself.
+    pub(super) fn send_clock(&mut self, asker: NodeId, now_ms: u64, effects: &mut MemberEffects) {
         if asker == self.me {
             return self.add_clock(asker, now_ms, effects);
         }
         effects.push(MemberEffect::Send { to: asker, message: MemberMessage::Clock(now_ms) });
     }
 
-    /// Notes a node's clock, and begins the reap round that waits for it if it was the last one.
+    /// Records a clock reading, and retries the waiting reap round once all readings have arrived.
     pub(super) fn add_clock(&mut self, node: NodeId, now_ms: u64, effects: &mut MemberEffects) {
         self.clocks.known.insert(node, now_ms);
         let listed = self.newest().map_or_else(Vec::new, |view| view.listed());

@@ -13,32 +13,31 @@ use crate::{
         machine::Membership,
         message::{GossipDigest, MemberMessage},
         roster::{Beat, Row, Status},
-        runs::Sighting,
+        runs::LastSeenIncarnation,
         step::{Choice, MemberEffect, MemberEffects, MemberTimer},
     },
     rules::Mutant,
 };
 
-/// In every period with a multiple of this number a node gossips with a seed, so that halves that
-/// healed become one cluster again.
+/// The number of periods between gossip exchanges with a seed, which reunite the cluster after a
+/// network partition.
 const SEED_EVERY: u64 = 10;
 
 impl Membership {
-    /// Begins a gossip period: the heartbeat advances, silent nodes are suspected, and a partner is
-    /// chosen.
+    /// Starts a gossip period: increments the heartbeat, runs failure detection and picks a peer.
     pub(super) fn begin_period(&mut self, effects: &mut MemberEffects) {
-        self.has_asked = false;
+        self.has_requested_view = false;
         self.forget_clocks();
         let after_ms = self.config.gossip_every_ms;
         effects.push(MemberEffect::SetTimer { timer: MemberTimer::Gossip, after_ms });
         if let Some(row) = self.roster.row_mut(self.me) {
             row.heartbeat = row.heartbeat.saturating_add(1);
         }
-        self.suspect_still_members(effects);
+        self.check_heartbeats(effects);
         self.stage_own_join();
         self.stage_own_forget();
-        self.has_raised = false;
-        self.maybe_raise(effects);
+        self.has_bumped = false;
+        self.maybe_bump(effects);
         let among = self.partners().len() as u64;
         if among > 0 {
             effects.push(MemberEffect::Choose { choice: Choice::Partner, among });
@@ -47,8 +46,8 @@ impl Membership {
         self.propose_if_due(effects);
     }
 
-    /// The nodes with which this one may gossip now: all that it knows of. In every tenth period,
-    /// and while it has no view, these are its seeds only.
+    /// Returns the candidate gossip peers: the seeds in every tenth period or while the node has no
+    /// view, and otherwise all known nodes that are not removed.
     fn partners(&self) -> Vec<NodeId> {
         let heartbeat = self.roster.row(self.me).map_or(0, |row| row.heartbeat);
         let seeds = self.seeds.iter().copied();
@@ -59,7 +58,7 @@ impl Membership {
         self.roster.rows().filter(is_partner).map(|row| row.node).collect()
     }
 
-    /// Gossips with the partner that was chosen by its number.
+    /// Starts a gossip exchange with the candidate at index `number`.
     pub(super) fn gossip_with(&self, number: u64, effects: &mut MemberEffects) {
         let partners = self.partners();
         let Some(to) = partners.get(number as usize).copied() else { return };
@@ -69,14 +68,14 @@ impl Membership {
         self.send_digest(to, effects);
     }
 
-    /// Sends this node's digest, with the view that it goes by.
+    /// Sends this node's gossip digest and view id.
     pub(super) fn send_digest(&self, to: NodeId, effects: &mut MemberEffects) {
         let view = self.view.as_deref().map(|view| (view.id(), newest_hash(view)));
         let message = MemberMessage::Gossip { digest: self.digest(), view };
         effects.push(MemberEffect::Send { to, message });
     }
 
-    /// This node's knowledge in digest.
+    /// Summarizes this node's roster and staged changes.
     pub(super) fn digest(&self) -> GossipDigest {
         GossipDigest {
             row_digests: self.roster.digests(),
@@ -84,16 +83,16 @@ impl Membership {
         }
     }
 
-    /// Sends what the other node lacks by its digest. With `wants`, this node's own digest, it asks
-    /// for what this node lacks.
-    pub(super) fn answer_gossip(
+    /// Sends the updates that a peer is missing according to its digest. Passing this node's digest
+    /// as `wants` requests the peer's updates in return.
+    pub(super) fn respond_to_gossip(
         &self,
         to: NodeId,
         theirs: &GossipDigest,
         wants: Option<GossipDigest>,
         effects: &mut MemberEffects,
     ) {
-        let (beats, mut rows) = self.roster.lacked_by(&theirs.row_digests);
+        let (beats, mut rows) = self.roster.updates_for(&theirs.row_digests);
         if self.config.rules.mutant(Mutant::GossipWithoutProgress) {
             rows.clear();
         }
@@ -108,7 +107,7 @@ impl Membership {
         effects.push(MemberEffect::Send { to, message });
     }
 
-    /// Merges heartbeats that came without rows.
+    /// Merges heartbeat-only updates into the roster.
     pub(super) fn merge_heartbeats(&mut self, beats: &[Beat], effects: &mut MemberEffects) {
         for Beat { node, heartbeat, start, commits } in beats {
             let Some(row) = self.roster.row_mut(*node).filter(|row| row.heartbeat < *heartbeat)
@@ -117,16 +116,17 @@ impl Membership {
             };
             row.heartbeat = *heartbeat;
             if *node != self.me {
-                // What was asked for before a restart may tell of a run that is not known yet.
+                // A delayed response to a digest sent before this node restarted may refer to a
+                // different incarnation than the row does.
                 if row.run.start == *start {
                     row.run.commits = row.run.commits.max(*commits);
                 }
-                self.weigh_heartbeat(*node, effects);
+                self.observe_heartbeat(*node, effects);
             }
         }
     }
 
-    /// Merges rows.
+    /// Merges gossiped rows into the roster.
     pub(super) fn merge_rows(&mut self, rows: &[Row], effects: &mut MemberEffects) {
         let mut has_moved = false;
         for row in rows {
@@ -134,10 +134,10 @@ impl Membership {
                 self.merge_own_row(row, effects);
                 continue;
             }
-            let news = self.roster.merge(row, self.config.rules);
-            has_moved |= news.label;
-            if news.heartbeat {
-                self.weigh_heartbeat(row.node, effects);
+            let changes = self.roster.merge(row, self.config.rules);
+            has_moved |= changes.label;
+            if changes.heartbeat {
+                self.observe_heartbeat(row.node, effects);
             }
         }
         if has_moved {
@@ -145,14 +145,15 @@ impl Membership {
         }
     }
 
-    /// Goes on beyond what others know of an earlier run of this node.
+    /// Merges a peer's copy of this node's row, to recover the state lost in a restart. Stops the
+    /// process if the row is from a newer incarnation.
     fn merge_own_row(&mut self, row: &Row, effects: &mut MemberEffects) {
         let Some(mine) = self.roster.row_mut(self.me) else { return };
         if row.run.follows(&mine.run) {
             let node = row.node;
             let run = row.run;
             let address = row.label.address.clone();
-            effects.push(MemberEffect::Displaced(Sighting { node, run, address }));
+            effects.push(MemberEffect::Displaced(LastSeenIncarnation { node, run, address }));
         }
         mine.heartbeat = mine.heartbeat.max(row.heartbeat);
         mine.status = mine.status.max(row.status);
@@ -160,7 +161,7 @@ impl Membership {
         mine.caught_up = mine.caught_up.max(row.caught_up);
     }
 
-    /// Tells operators when a peer goes by another layout under the same number.
+    /// Warns the operator if a peer has a different layout in the same epoch.
     pub(super) fn compare_layouts(
         &self,
         from: NodeId,
@@ -168,15 +169,15 @@ impl Membership {
         effects: &mut MemberEffects,
     ) {
         if let (Some((id, hash)), Some(view)) = (theirs, &self.view)
-            && id.era() == view.id().era()
+            && id.epoch() == view.id().epoch()
             && hash != newest_hash(view)
         {
-            effects.push(MemberEffect::Disagrees { node: from, era: id.era() });
+            effects.push(MemberEffect::Disagrees { node: from, epoch: id.epoch() });
         }
     }
 }
 
-/// The hash of the layout that a view leads to.
+/// The hash of the view's newest layout.
 fn newest_hash(view: &View) -> LayoutHash {
     view.next().unwrap_or(view.layout()).hash()
 }

@@ -1,14 +1,14 @@
 //! The membership state machine: one [`Membership`] per node, which turns inputs into effects.
 //!
 //! This file holds the state and dispatches inputs. The other files each implement one concern:
-//! gossip, suspicion, staging, agreement, adopting and raising views, clock bounds and progress.
+//! gossip, suspicion, staging, agreement, view adoption, view bumps, clock bounds and progress.
 
 mod adopt;
 mod agreement;
+mod bump;
 mod clocks;
 mod gossip;
 mod progress;
-mod raise;
 mod stage;
 mod suspicion;
 
@@ -20,7 +20,7 @@ use crate::{
     invariants::{debug_invariant, invariant},
     layout::{
         Command, Staged,
-        view::{Era, View, ViewId},
+        view::{Epoch, View, ViewId},
     },
     membership::{
         decree::Ballot,
@@ -29,9 +29,10 @@ use crate::{
         message::MemberMessage,
         paxos::{Acceptor, Proposer},
         roster::{Roster, Row, Status},
-        runs::{Run, Sighting},
+        runs::{LastSeenIncarnation, Run},
         step::{
-            Choice, MemberEffect, MemberEffects, MemberInput, MemberTicket, MemberTimer, Saved,
+            Choice, MemberEffect, MemberEffects, MemberInput, MemberSyncToken, MemberTimer,
+            PersistentState,
         },
     },
     rules::Rules,
@@ -46,33 +47,33 @@ pub struct MemberConfig {
     pub gossip_every_ms: u32,
     /// The number of periods without a heartbeat after which a node is suspected.
     pub suspect_after: u32,
-    /// The step of the random pause before a proposal, in milliseconds.
+    /// The unit of the random backoff before a proposal, in milliseconds.
     pub backoff_ms: u32,
-    /// The node's name for people.
+    /// The node's human-readable name.
     pub name: Arc<str>,
-    /// The address under which the node can be reached.
+    /// The node's advertised address.
     pub address: Arc<str>,
-    /// The run that begins.
+    /// The incarnation of this process.
     pub run: Run,
-    /// The command that makes the node a member. The node stages it by itself when it has a view
-    /// that does not list it.
+    /// The command that makes the node a member. The node stages it automatically when it receives
+    /// a view that does not list it.
     pub joins: Option<Command>,
-    /// The rules that hold.
+    /// The protocol rules in force; a mutant disables one.
     pub rules: Rules,
 }
 
-/// A node's knowledge of the cluster. A crash loses all of it that was not [`Saved`].
+/// A node's membership state machine. Only its [`PersistentState`] survives a crash.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Membership {
     me: NodeId,
     config: Arc<MemberConfig>,
     view: Option<Arc<View>>,
-    /// A view that is being saved. Until it is, a vote is given only on a decree that follows it as
-    /// well.
+    /// A view that is being persisted. Meanwhile the node votes only if that view is in the current
+    /// epoch.
     adopting: Option<Arc<View>>,
     roster: Roster,
-    /// For each member the number of periods in which its heartbeat has not advanced.
-    still: BTreeMap<NodeId, u32>,
+    /// The number of gossip periods since each member's heartbeat last advanced.
+    missed_heartbeats: BTreeMap<NodeId, u32>,
     detector: Detector,
     /// The suspected peer that was probed last.
     probed: Option<NodeId>,
@@ -80,22 +81,22 @@ pub struct Membership {
     staged: BTreeMap<u128, Staged>,
     acceptor: Acceptor,
     proposer: Option<Proposer>,
-    /// The nodes that must catch up before the change under way may finish.
+    /// The nodes that must catch up before the change in progress may finish.
     must_catch_up: Vec<NodeId>,
     seeds: Vec<NodeId>,
-    /// The nodes of which a handshake told a newer run than gossip has.
-    met: BTreeMap<NodeId, Sighting>,
+    /// Incarnations learned from handshakes before gossip reported them.
+    met: BTreeMap<NodeId, LastSeenIncarnation>,
     /// The last report of each shard.
     shards: Vec<ShardReport>,
-    /// Whether a proposal is planned: its timer is set, or its pause is being chosen.
+    /// Whether a proposal is scheduled: its timer is set, or its backoff is being chosen.
     will_propose: bool,
-    /// Whether in this period a peer that goes by a newer view was asked for it.
-    has_asked: bool,
-    /// The newest view that a shard of this node wants one above (W1).
-    wants_above: Option<ViewId>,
-    /// Whether in this period this node has raised the view.
-    has_raised: bool,
-    /// Whether a layout that the node went by listed it: its id does not join again.
+    /// Whether a newer view has been requested from a peer in this gossip period.
+    has_requested_view: bool,
+    /// The newest view for which a shard has requested a bump (W1).
+    bump_requested_for: Option<ViewId>,
+    /// Whether this node has bumped the view in this gossip period.
+    has_bumped: bool,
+    /// Whether any view that the node adopted has listed it. If so, its id must not join again.
     was_member: bool,
     clocks: Clocks,
 }
@@ -103,18 +104,18 @@ pub struct Membership {
 /// The newest views that a shard has reported.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub(super) struct ShardReport {
-    /// The view that it goes by.
+    /// The shard's current view.
     view: Option<ViewId>,
-    /// The view in which it had caught up.
+    /// The view in which the shard finished catching up.
     caught_up: Option<ViewId>,
-    /// The view in which it was drained.
+    /// The view in which the shard finished draining.
     drained: Option<ViewId>,
-    /// The view in which it had compared all trees with all other owners.
+    /// The view in which the shard compared all of its Merkle trees with all other owners.
     compared_all: Option<ViewId>,
 }
 
 impl MemberConfig {
-    /// Defaults to start from.
+    /// Creates a configuration with default settings.
     pub fn new(name: &str, address: &str) -> Self {
         Self {
             shards: 1,
@@ -131,7 +132,7 @@ impl MemberConfig {
 }
 
 impl Membership {
-    /// Membership as after any start: it knows nothing but its own node.
+    /// Creates the state machine of a starting node, with no view and no known peers.
     pub fn new(me: NodeId, config: impl Into<Arc<MemberConfig>>) -> Self {
         let config = config.into();
         let shards = alloc::vec![ShardReport::default(); usize::from(config.shards)];
@@ -144,7 +145,7 @@ impl Membership {
             view: None,
             adopting: None,
             roster,
-            still: BTreeMap::new(),
+            missed_heartbeats: BTreeMap::new(),
             detector: Detector::default(),
             probed: None,
             staged: BTreeMap::new(),
@@ -155,15 +156,15 @@ impl Membership {
             met: BTreeMap::new(),
             shards,
             will_propose: false,
-            has_asked: false,
-            wants_above: None,
-            has_raised: false,
+            has_requested_view: false,
+            bump_requested_for: None,
+            has_bumped: false,
             was_member: false,
             clocks: Clocks::default(),
         }
     }
 
-    /// Takes one input and appends its effects. The same state and input give the same effects.
+    /// Processes one input and appends the resulting effects. Deterministic.
     pub fn step(&mut self, input: MemberInput, effects: &mut MemberEffects) {
         let before = self.view_id();
         let promised = self.acceptor.promised;
@@ -173,40 +174,42 @@ impl Membership {
             MemberInput::Message { from, message } => self.receive(from, message, effects),
             MemberInput::Timeout(MemberTimer::Gossip) => self.begin_period(effects),
             MemberInput::Timeout(MemberTimer::Propose) => self.propose(effects),
-            MemberInput::Synced(MemberTicket::Adopt(view)) => self.finish_adoption(view, effects),
-            MemberInput::Synced(MemberTicket::Send { to, message }) => {
+            MemberInput::Synced(MemberSyncToken::Adopt(view)) => {
+                self.finish_adoption(view, effects)
+            }
+            MemberInput::Synced(MemberSyncToken::Send { to, message }) => {
                 self.send_saved(to, message, effects);
             }
-            MemberInput::Evidence(evidence) => self.weigh_evidence(evidence, effects),
-            MemberInput::Report { shard, fact } => self.take_report(shard, fact, effects),
+            MemberInput::Evidence(evidence) => self.observe_peer(evidence, effects),
+            MemberInput::Report { shard, report } => self.handle_report(shard, report, effects),
             MemberInput::Stage(staged) => {
                 self.stage(staged);
                 self.propose_if_due(effects);
             }
             MemberInput::Seed(node) => self.add_seed(node, effects),
-            MemberInput::Met(sighting) => self.meet(sighting, effects),
+            MemberInput::Met(last_seen) => self.record_handshake(last_seen, effects),
             MemberInput::Commits(commits) => {
                 if let Some(row) = self.roster.row_mut(self.me) {
                     row.run.commits = row.run.commits.max(commits);
                 }
             }
             MemberInput::Chosen(Choice::Partner, number) => self.gossip_with(number, effects),
-            MemberInput::Chosen(Choice::Backoff, number) => self.set_pause(number, effects),
-            MemberInput::Clock { asker, now_ms } => self.tell_clock(asker, now_ms, effects),
+            MemberInput::Chosen(Choice::Backoff, number) => self.set_backoff_timer(number, effects),
+            MemberInput::Clock { asker, now_ms } => self.send_clock(asker, now_ms, effects),
         }
         if !is_start {
             self.assert_invariants(before, promised);
         }
     }
 
-    /// Asserts what holds after a step that began with this view and this promise.
+    /// Asserts the invariants after a step. `view` and `promised` are the values before the step.
     fn assert_invariants(&self, view: Option<ViewId>, promised: Ballot) {
         let rules = self.config.rules;
         let acceptor = &self.acceptor;
         invariant!(rules, self.view_id() >= view, "a node never returns to an older view (L1)");
         invariant!(
             rules,
-            self.era() != view.map(ViewId::era) || acceptor.promised >= promised,
+            self.epoch() != view.map(ViewId::epoch) || acceptor.promised >= promised,
             "a promise holds until its decree is decided (L3)"
         );
         debug_invariant!(
@@ -231,12 +234,12 @@ impl Membership {
         );
     }
 
-    /// The view that the node goes by; `None` before it has one.
+    /// The node's current view; `None` before it has one.
     pub fn view(&self) -> Option<&Arc<View>> {
         self.view.as_ref()
     }
 
-    /// The rows of all nodes that this one knows of, its own included.
+    /// The roster rows of all known nodes, including this one.
     pub fn rows(&self) -> impl Iterator<Item = &Row> {
         self.roster.rows()
     }
@@ -251,8 +254,8 @@ impl Membership {
         self.detector.suspected()
     }
 
-    /// The other nodes' addresses: that of the newest run that gossip or a handshake told of, else
-    /// as the view lists them.
+    /// Returns each peer's address: that of its newest incarnation known from gossip or a
+    /// handshake, or else the one in the layout.
     pub fn addresses(&self) -> BTreeMap<NodeId, Arc<str>> {
         let layouts = self.view.iter().flat_map(|view| view.layouts());
         let listed = layouts.flat_map(|layout| layout.members().iter().chain(layout.draining()));
@@ -265,14 +268,14 @@ impl Membership {
         addresses
     }
 
-    /// The address of a node's newest run: memory yields to what a handshake told (rule I2).
+    /// The address of a node's newest incarnation, from the roster or a handshake (rule I2).
     fn newest_address<'a>(&'a self, row: &'a Row) -> &'a Arc<str> {
         let met = self.met.get(&row.node).filter(|met| met.run.follows(&row.run));
         met.map_or(&row.label.address, |met| &met.address)
     }
 
-    /// Notes the run and the address that a node has told in a handshake.
-    fn meet(&mut self, met: Sighting, effects: &mut MemberEffects) {
+    /// Records the incarnation and address that a peer announced in a handshake.
+    fn record_handshake(&mut self, met: LastSeenIncarnation, effects: &mut MemberEffects) {
         let Some(row) = self.roster.row(met.node).filter(|row| row.node != self.me) else { return };
         let newest = self.met.get(&met.node).map_or(row.run, |known| known.run.max(row.run));
         if met.run.follows(&newest) {
@@ -281,11 +284,11 @@ impl Membership {
         }
     }
 
-    fn start(&mut self, saved: Option<Arc<Saved>>, effects: &mut MemberEffects) {
+    fn start(&mut self, saved: Option<Arc<PersistentState>>, effects: &mut MemberEffects) {
         if let Some(saved) = saved {
             self.acceptor = Acceptor { promised: saved.promised, accepted: saved.accepted.clone() };
             self.was_member = saved.was_member;
-            self.go_by(saved.view.clone(), effects);
+            self.install_view(saved.view.clone(), effects);
         }
         let after_ms = self.config.gossip_every_ms;
         effects.push(MemberEffect::SetTimer { timer: MemberTimer::Gossip, after_ms });
@@ -300,26 +303,26 @@ impl Membership {
         }
     }
 
-    /// Handles a message of another node, or this node's own answer to its own proposal.
+    /// Handles a message from a peer, or the local acceptor's response to this node's proposal.
     fn receive(&mut self, from: NodeId, message: MemberMessage, effects: &mut MemberEffects) {
         match message {
             MemberMessage::Gossip { digest, view } => {
-                self.answer_gossip(from, &digest, Some(self.digest()), effects);
+                self.respond_to_gossip(from, &digest, Some(self.digest()), effects);
                 self.compare_views(from, view.map(|(view, _)| view), effects);
                 self.compare_layouts(from, view, effects);
             }
             MemberMessage::GossipOk { beats, rows, staged, wants } => {
-                self.weigh_evidence(Evidence::Answered(from), effects);
+                self.observe_peer(Evidence::Responded(from), effects);
                 self.merge_heartbeats(&beats, effects);
                 self.merge_rows(&rows, effects);
                 staged.iter().for_each(|staged| self.stage(staged.clone()));
                 self.drop_settled();
                 if let Some(digest) = wants {
-                    self.answer_gossip(from, &digest, None, effects);
+                    self.respond_to_gossip(from, &digest, None, effects);
                 }
                 self.propose_if_due(effects);
             }
-            MemberMessage::AskView => self.tell_view(from, effects),
+            MemberMessage::AskView => self.send_view(from, effects),
             MemberMessage::AskClock => effects.push(MemberEffect::ReadClock { asker: from }),
             MemberMessage::Clock(now_ms) => self.add_clock(from, now_ms, effects),
             MemberMessage::View(view) => self.adopt(view, effects),
@@ -328,11 +331,13 @@ impl Membership {
                 self.accept(from, after, ballot, proposal, effects);
             }
             MemberMessage::Promise(after, ballot, vote) => {
-                self.take_promise(from, after, ballot, vote, effects);
+                self.handle_promise(from, after, ballot, vote, effects);
             }
-            MemberMessage::Accepted(after, ballot) => self.take_vote(from, after, ballot, effects),
+            MemberMessage::Accepted(after, ballot) => {
+                self.handle_vote(from, after, ballot, effects)
+            }
             MemberMessage::Rejected(after, promised) => {
-                self.take_rejection(after, promised, effects);
+                self.handle_rejection(after, promised, effects);
             }
         }
     }
@@ -341,16 +346,16 @@ impl Membership {
         self.view.as_ref().map(|view| view.id())
     }
 
-    fn era(&self) -> Option<Era> {
-        self.view_id().map(ViewId::era)
+    fn epoch(&self) -> Option<Epoch> {
+        self.view_id().map(ViewId::epoch)
     }
 
-    /// The newest view that this node has: the one that is being saved, or the one that it goes by.
+    /// The view that is being persisted, if any, or else the current view.
     fn newest(&self) -> Option<&Arc<View>> {
         self.adopting.as_ref().or(self.view.as_ref())
     }
 
-    /// Whether the node is a member of the present layout.
+    /// Whether the node is a member of the current layout.
     fn is_member(&self) -> bool {
         self.view.as_ref().is_some_and(|view| view.layout().member(self.me).is_some())
     }

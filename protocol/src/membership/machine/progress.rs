@@ -8,38 +8,44 @@ use crate::{
     membership::{
         change::Progress,
         detector::Evidence,
-        machine::{Membership, ShardReport, clocks::WantedRound},
+        machine::{Membership, ShardReport, clocks::ReapRequest},
         message::MemberMessage,
         step::{MemberEffect, MemberEffects},
     },
     rules::Mutant,
-    step::Fact,
+    step::Report,
 };
 
-/// The number of other members up to which a node tells them of its progress directly.
+/// The maximum number of peers to which a node broadcasts its progress directly.
 const SMALL_CLUSTER: usize = 16;
 
 impl Membership {
-    /// Takes a shard's report.
-    pub(super) fn take_report(&mut self, shard: u16, fact: Fact, effects: &mut MemberEffects) {
+    pub(super) fn handle_report(
+        &mut self,
+        shard: u16,
+        report: Report,
+        effects: &mut MemberEffects,
+    ) {
         let shard = self.shards.get_mut(usize::from(shard));
         let shard = shard.expect("the driver numbers shards from zero");
-        match fact {
-            Fact::Answered(node) => return self.weigh_evidence(Evidence::Answered(node), effects),
-            Fact::Silent(node) => return self.weigh_evidence(Evidence::Silent(node), effects),
-            Fact::Newer(node) => return self.ask_for_view(node, effects),
-            Fact::Adopted(view) => shard.view = shard.view.max(Some(view)),
-            Fact::Damaged(view) => return self.want_above(view, effects),
-            Fact::CaughtUp(view) => shard.caught_up = shard.caught_up.max(Some(view)),
-            Fact::Drained(view) => shard.drained = shard.drained.max(Some(view)),
-            Fact::ComparedAll(view) => shard.compared_all = shard.compared_all.max(Some(view)),
-            Fact::Reap { view, page, floor } => {
-                return self.reap(WantedRound { above: view, page, floor }, effects);
+        match report {
+            Report::Responded(node) => {
+                return self.observe_peer(Evidence::Responded(node), effects);
             }
-            Fact::Compared { .. }
-            | Fact::Judged { .. }
-            | Fact::Reaped(_)
-            | Fact::ReapEnded { .. } => return,
+            Report::Silent(node) => return self.observe_peer(Evidence::Silent(node), effects),
+            Report::Newer(node) => return self.request_view(node, effects),
+            Report::Adopted(view) => shard.view = shard.view.max(Some(view)),
+            Report::Corrupt(view) => return self.request_bump(view, effects),
+            Report::CaughtUp(view) => shard.caught_up = shard.caught_up.max(Some(view)),
+            Report::Drained(view) => shard.drained = shard.drained.max(Some(view)),
+            Report::ComparedAll(view) => shard.compared_all = shard.compared_all.max(Some(view)),
+            Report::Reap { view, page, floor } => {
+                return self.reap(ReapRequest { above: view, page, floor }, effects);
+            }
+            Report::Compared { .. }
+            | Report::Judged { .. }
+            | Report::Reaped(_)
+            | Report::ReapEnded { .. } => return,
         }
         self.update_own_row(effects);
         self.stage_own_forget();
@@ -47,16 +53,16 @@ impl Membership {
         self.propose_if_due(effects);
     }
 
-    /// Asks a peer for its newer view. Once a period is enough: every message of a newer view
-    /// brings a report.
-    fn ask_for_view(&mut self, node: NodeId, effects: &mut MemberEffects) {
-        if !self.has_asked && self.adopting.is_none() {
-            self.has_asked = true;
+    /// Requests a peer's newer view. Limited to once per gossip period, because shards report every
+    /// message that carries a newer view.
+    fn request_view(&mut self, node: NodeId, effects: &mut MemberEffects) {
+        if !self.has_requested_view && self.adopting.is_none() {
+            self.has_requested_view = true;
             effects.push(MemberEffect::Send { to: node, message: MemberMessage::AskView });
         }
     }
 
-    /// Brings this node's row up to the progress of its slowest shard.
+    /// Updates this node's row with the progress of its slowest shard.
     fn update_own_row(&mut self, effects: &mut MemberEffects) {
         let least = |of: fn(&ShardReport) -> Option<ViewId>| {
             let reports = self.shards.iter().map(of);
@@ -72,13 +78,12 @@ impl Membership {
         row.view = row.view.max(view);
         row.caught_up = row.caught_up.max(caught_up);
         if (row.view, row.caught_up) != before {
-            self.tell_progress(effects);
+            self.broadcast_progress(effects);
         }
     }
 
-    /// Tells all other members at once how far this node is, if the cluster is small. In a large
-    /// one gossip does.
-    fn tell_progress(&self, effects: &mut MemberEffects) {
+    /// Broadcasts this node's progress to the other members. Large clusters rely on gossip instead.
+    fn broadcast_progress(&self, effects: &mut MemberEffects) {
         let (Some(view), Some(mine)) = (&self.view, self.roster.row(self.me)) else { return };
         let members = view.layouts().flat_map(|layout| layout.members()).map(|member| member.id);
         let mut others: Vec<NodeId> = members.filter(|node| *node != self.me).collect();
@@ -96,7 +101,7 @@ impl Membership {
         }
     }
 
-    /// The progress that a node has told of.
+    /// The progress that `node` last reported.
     pub(super) fn progress(&self, node: NodeId) -> Progress {
         let row = self.roster.row(node);
         row.map(|row| Progress { view: row.view, caught_up: row.caught_up }).unwrap_or_default()

@@ -17,9 +17,9 @@ use crate::{
 };
 
 impl Membership {
-    /// Keeps a staged change, unless nothing is to be done for it any more or there are too many.
+    /// Stores a staged change, unless it is obsolete or [`Staged::MAX`] changes are already staged.
     pub(super) fn stage(&mut self, staged: Staged) {
-        if self.is_over(&staged) {
+        if self.is_obsolete(&staged) {
             return;
         }
         let has_room = self.staged.len() < Staged::MAX;
@@ -32,9 +32,8 @@ impl Membership {
         }
     }
 
-    /// Whether nothing is to be done for a staged change any more, as far as this node knows: it is
-    /// settled, or about a node that was removed for good.
-    fn is_over(&self, staged: &Staged) -> bool {
+    /// Whether a staged change is settled or refers to a permanently removed node.
+    fn is_obsolete(&self, staged: &Staged) -> bool {
         let is_removed =
             |node| self.roster.row(node).is_some_and(|row| row.status == Status::Removed);
         let forgets = self.config.rules.mutant(Mutant::SettledForgotten);
@@ -42,18 +41,18 @@ impl Membership {
             || self.view.as_deref().is_some_and(|view| !forgets && is_settled(view, staged))
     }
 
-    /// Drops the staged changes for which nothing is to be done any more.
+    /// Drops obsolete staged changes.
     pub(super) fn drop_settled(&mut self) {
         let mut staged = core::mem::take(&mut self.staged);
-        staged.retain(|_, staged| !self.is_over(staged));
+        staged.retain(|_, staged| !self.is_obsolete(staged));
         self.staged = staged;
     }
 
-    /// Stages this node's own join, if it is to be a member and never was one.
+    /// Stages this node's join, if it is configured to join and has never been a member.
     ///
-    /// A member with its name is a node whose disk was lost: it is replaced, once it is suspected
-    /// and its heartbeat has stopped for everybody. While it lives nothing is staged: neither a
-    /// mistyped name nor a refused connection must evict a node.
+    /// An existing member with the same name is assumed to have lost its disk. It is replaced only
+    /// once it is suspected and its gossiped heartbeat has stopped, so that neither a mistyped name
+    /// nor a refused connection evicts a live node.
     pub(super) fn stage_own_join(&mut self) {
         let Some(view) = self.view.clone().filter(|_| !self.was_member) else { return };
         let Some(command) = self.config.joins.clone() else { return };
@@ -64,7 +63,7 @@ impl Membership {
         let namesake = newest.members().iter().find(|member| member.name == new.name);
         match namesake.map(|member| member.id) {
             None => self.stage_own(command, &view),
-            Some(old) if self.detector.suspects(old) && self.is_still(old) => {
+            Some(old) if self.detector.suspects(old) && self.has_heartbeat_timed_out(old) => {
                 let new = new.clone();
                 self.stage_own(Command::Replace { old, new }, &view);
             }
@@ -72,9 +71,9 @@ impl Membership {
         }
     }
 
-    /// Stages a change of this node's address, if the layout has another one: clients go by the
-    /// layout. A node may move back, and a change may be given up, so each view has an id of its
-    /// own for it.
+    /// Stages an address change if the layout, which clients route by, has a stale address for this
+    /// node. The change's id includes the incarnation and the decree number, because the same
+    /// command is needed again if the node moves back or the change is discarded.
     pub(super) fn stage_own_address(&mut self) {
         let Some(view) = self.view.clone() else { return };
         let newest = view.next().unwrap_or(view.layout());
@@ -92,55 +91,57 @@ impl Membership {
         }
     }
 
-    /// Stages that this node is forgotten, if it was removed and all of its shards are drained.
+    /// Stages `Forget` for this node once it has left and all of its shards have drained.
     pub(super) fn stage_own_forget(&mut self) {
         let drained = self.shards.iter().map(|shard| shard.drained).min().flatten();
         let Some(drained) = drained else { return };
-        if let Some(view) = self.view.clone().filter(|view| drained.era() == view.id().era()) {
+        if let Some(view) = self.view.clone().filter(|view| drained.epoch() == view.id().epoch()) {
             self.stage_own(Command::Forget(self.me), &view);
         }
     }
 
-    /// Stages that the node whose place this one took is forgotten, since it cannot drain: it had
-    /// this node's name and address and is silent, so its disk is lost. What it held is repaired
-    /// once this node has caught up, which it must before it is a member alone, and has compared
-    /// all its trees with all other owners since.
+    /// Stages `Forget` for the node that this one replaced, which can never drain: it has the same
+    /// name and address and is unresponsive, so its disk is lost. This waits until the lost
+    /// replicas are repaired, that is, until this node has caught up and then completed
+    /// anti-entropy with all other owners.
     pub(super) fn stage_forget_of_predecessor(&mut self) {
         let Some(view) = self.view.clone().filter(|view| view.next().is_none()) else { return };
         let compared = self.shards.iter().map(|shard| shard.compared_all).min().flatten();
         let Some(own) = view.layout().member(self.me) else { return };
-        if compared.map(ViewId::era) != Some(view.id().era()) {
+        if compared.map(ViewId::epoch) != Some(view.id().epoch()) {
             return;
         }
         for old in view.layout().draining() {
-            let had_its_place = old.name == own.name && old.address == own.address;
-            if had_its_place && self.detector.suspects(old.id) && self.is_still(old.id) {
+            let is_predecessor = old.name == own.name && old.address == own.address;
+            if is_predecessor
+                && self.detector.suspects(old.id)
+                && self.has_heartbeat_timed_out(old.id)
+            {
                 self.stage_own(Command::Forget(old.id), &view);
             }
         }
     }
 
-    /// Stages a command of this node's own. Its id is always the same, so that the node does not
-    /// ask again for what a decree has settled or an operator has withdrawn.
+    /// Stages a command on this node's own initiative. The id is deterministic, so a command that
+    /// was settled or withdrawn is not staged again.
     fn stage_own(&mut self, command: Command, view: &View) {
         let id = own_id(&command);
         let change = StagedChange::Change { command, accept_loss: false, force: false };
         self.stage(Staged { id, base: view.layout().number(), change });
     }
 
-    /// The owner that a change names as lost (L3) and that this node has no reason to think dead.
+    /// Returns the owner that `change` declares lost (L3), if this node does not suspect it.
     ///
-    /// To name a living one gives up what it was promised: a strict read that it answers by itself
-    /// may be stale.
-    pub fn names_a_living_owner(&self, change: &StagedChange) -> Option<NodeId> {
+    /// Declaring a live owner lost is unsafe: a strict read that it serves alone may be stale.
+    pub fn live_owner_declared_lost(&self, change: &StagedChange) -> Option<NodeId> {
         let StagedChange::Change { command, accept_loss: true, .. } = change else { return None };
         command.dead_node().filter(|node| !self.detector.suspects(*node))
     }
 
-    /// Shows what these changes would do to the layout that follows the change under way. `None`
-    /// before there is a view.
+    /// Previews the effect of `staged` on the newest layout. Returns `None` if the node has no view
+    /// yet.
     ///
-    /// It goes by this node's opinion about which owners live.
+    /// The local failure detector determines which owners count as live.
     pub fn preview(&self, staged: &[Staged]) -> Option<ChangePreview> {
         Some(ChangePreview::new(self.view()?, staged, &self.suspected()))
     }

@@ -1,12 +1,12 @@
-//! Suspicion: the events that make a node suspect a peer or clear the suspicion (paper §4.8.3).
-//! `detector.rs` weighs them against each other.
+//! Suspicion: feeds heartbeats and request outcomes to the failure detector in `detector.rs` (paper
+//! §4.8.3).
 
 use alloc::vec::Vec;
 
 use crate::{
     id::NodeId,
     membership::{
-        detector::{Evidence, Opinion},
+        detector::{Evidence, SuspicionChange},
         machine::Membership,
         roster::Status,
         step::{MemberEffect, MemberEffects},
@@ -14,48 +14,49 @@ use crate::{
 };
 
 impl Membership {
-    /// Weighs what this node itself saw of a peer.
-    pub(super) fn weigh_evidence(&mut self, evidence: Evidence, effects: &mut MemberEffects) {
-        if let Evidence::Answered(node) | Evidence::Opened(node) = evidence {
-            self.still.insert(node, 0);
+    /// Passes a direct observation of a peer to the failure detector.
+    pub(super) fn observe_peer(&mut self, evidence: Evidence, effects: &mut MemberEffects) {
+        if let Evidence::Responded(node) | Evidence::Opened(node) = evidence {
+            self.missed_heartbeats.insert(node, 0);
         }
-        tell(self.detector.weigh(evidence), effects);
+        notify_shards(self.detector.observe(evidence), effects);
     }
 
-    /// Takes note of a heartbeat that has advanced.
-    pub(super) fn weigh_heartbeat(&mut self, node: NodeId, effects: &mut MemberEffects) {
-        self.still.insert(node, 0);
-        tell(self.detector.weigh_heartbeat(node, true), effects);
+    /// Records that a peer's heartbeat has advanced.
+    pub(super) fn observe_heartbeat(&mut self, node: NodeId, effects: &mut MemberEffects) {
+        self.missed_heartbeats.insert(node, 0);
+        notify_shards(self.detector.observe_heartbeat(node, true), effects);
     }
 
-    /// Counts the periods in which heartbeats have not advanced, and suspects the members, and the
-    /// former ones that drain, that were still for too long.
-    pub(super) fn suspect_still_members(&mut self, effects: &mut MemberEffects) {
+    /// Counts one more period since the last heartbeat of each member and draining node, and
+    /// suspects the nodes that reach `suspect_after`.
+    pub(super) fn check_heartbeats(&mut self, effects: &mut MemberEffects) {
         let Some(view) = self.view.clone() else { return };
         let listed =
             view.layouts().flat_map(|layout| layout.members().iter().chain(layout.draining()));
         let mut members: Vec<NodeId> = listed.map(|member| member.id).collect();
         members.sort_unstable();
         members.dedup();
-        self.still.retain(|node, _| members.binary_search(node).is_ok());
+        self.missed_heartbeats.retain(|node, _| members.binary_search(node).is_ok());
         members.retain(|node| *node != self.me);
         for node in members {
-            let periods = self.still.entry(node).or_default();
+            let periods = self.missed_heartbeats.entry(node).or_default();
             *periods = self.config.suspect_after.min(*periods + 1);
             if *periods == self.config.suspect_after {
-                tell(self.detector.weigh_heartbeat(node, false), effects);
+                notify_shards(self.detector.observe_heartbeat(node, false), effects);
             }
         }
     }
 
-    /// Whether a member's heartbeat has not advanced for as long as brings a suspicion.
-    pub(super) fn is_still(&self, node: NodeId) -> bool {
-        self.still.get(&node).is_some_and(|periods| *periods >= self.config.suspect_after)
+    /// Whether a node's heartbeat has not advanced for `suspect_after` periods.
+    pub(super) fn has_heartbeat_timed_out(&self, node: NodeId) -> bool {
+        self.missed_heartbeats
+            .get(&node)
+            .is_some_and(|periods| *periods >= self.config.suspect_after)
     }
 
-    /// Gossips with the suspected peers too, one after the other: a peer that answers is taken
-    /// back. Two nodes that met a silence of each other, and have nothing else to say, would
-    /// suspect each other for ever.
+    /// Gossips with the next suspected peer, round-robin; a response clears the suspicion. Without
+    /// this probe, two idle nodes that timed out on each other could stay suspected forever.
     pub(super) fn probe_suspected(&mut self, effects: &mut MemberEffects) {
         let is_known =
             |node: &NodeId| self.roster.row(*node).is_some_and(|row| row.status != Status::Removed);
@@ -69,9 +70,9 @@ impl Membership {
     }
 }
 
-/// Tells the shards of an opinion that has changed.
-fn tell(changed: Option<Opinion>, effects: &mut MemberEffects) {
-    if let Some(Opinion { node, suspected }) = changed {
+/// Notifies the shards if a peer's suspicion state has changed.
+fn notify_shards(changed: Option<SuspicionChange>, effects: &mut MemberEffects) {
+    if let Some(SuspicionChange { node, suspected }) = changed {
         effects.push(MemberEffect::Suspect { node, suspected });
     }
 }

@@ -10,7 +10,7 @@ use crate::{
     merkle::{Branch, Sum, TreeId},
     record::Storage,
     repair::anti_entropy::tree_scan,
-    step::{Compared, Effect, Fact},
+    step::{Compared, Effect, Report},
 };
 
 /// A tree and the partner that it is compared with.
@@ -20,8 +20,8 @@ pub(super) struct Pair {
     pub(super) partner: NodeId,
 }
 
-/// A comparison of keys whose next page did not come: the next exchange of the pair goes on there.
-/// One that began anew might never get through many pages where some are late.
+/// The cursor of a key comparison that timed out, at which the pair's next exchange resumes. If it
+/// started over, a long comparison with occasional timeouts might never finish.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub(super) struct ResumePoint {
     pub(super) pair: Pair,
@@ -29,11 +29,11 @@ pub(super) struct ResumePoint {
     pub(super) found: u32,
 }
 
-/// A tree that is descended with a partner.
+/// An exchange in progress for a tree whose root differs from the partner's.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub(super) struct Exchange {
     pub(super) pair: Pair,
-    /// The own root when the exchange began.
+    /// The local root hash at the start of the exchange.
     pub(super) root: Sum,
     /// The number of keys that were found to differ.
     pub(super) found: u32,
@@ -42,26 +42,27 @@ pub(super) struct Exchange {
 
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub(super) enum Stage {
-    /// Sums of branches at this depth were sent; `asked` is their sum. `leaves` are those found so
-    /// far.
-    Descending { depth: u8, asked: Sum, leaves: Vec<Branch> },
-    /// The keys under these leaves, after this one or all, are asked for, or will be after a pause.
-    Keys { leaves: Arc<[Branch]>, after: Option<Key>, asked: bool },
-    /// No key differs. The roots are compared once more, by this one: the first time may have been
-    /// in the middle of a write.
+    /// The hashes of the branches at `depth` were sent, and the response must echo their sum,
+    /// `sent`. `leaves` are the differing leaves found so far.
+    Descending { depth: u8, sent: Sum, leaves: Vec<Branch> },
+    /// The keys under `leaves` are compared, starting after the cursor `after`. `sent` is false
+    /// during the pause before a page.
+    Keys { leaves: Arc<[Branch]>, after: Option<Key>, sent: bool },
+    /// No key differs, so this root hash was sent for a second comparison: the first may have raced
+    /// with a write.
     Confirming(Sum),
 }
 
 impl Exchange {
-    /// The same exchange if it compares keys, before it asks for the present page.
-    pub(super) fn asking_again(self) -> Option<Self> {
+    /// Resets a key comparison to resend its current page. Returns `None` in any other stage.
+    pub(super) fn for_resend(self) -> Option<Self> {
         let Stage::Keys { leaves, after, .. } = self.stage else { return None };
-        Some(Self { stage: Stage::Keys { leaves, after, asked: false }, ..self })
+        Some(Self { stage: Stage::Keys { leaves, after, sent: false }, ..self })
     }
 }
 
 /// The trees and partners whose exchange has completed in this view. They are tracked only while a
-/// former member drains: its replacement has it forgotten once all owners have converged (H3).
+/// former member drains: a replaced node is forgotten once all owners have converged (H3).
 #[derive(Clone, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub(super) struct ComparedPairs(BTreeSet<(TreeId, NodeId)>);
 
@@ -77,10 +78,10 @@ impl ComparedPairs {
         if outcome != Compared::Missed && !env.view.layout().draining().is_empty() {
             self.0.insert((tree, with));
         }
-        env.effects.push(Effect::Report(Fact::Compared { tree, with, outcome }));
+        env.effects.push(Effect::Report(Report::Compared { tree, with, outcome }));
     }
 
-    /// Reports that every tree was compared with every partner, if so.
+    /// Reports when every tree has been compared with every partner while a node is draining.
     pub(super) fn report_all<S: Storage>(&self, env: &mut Env<'_, S>) {
         let is_compared = |tree| {
             let partners = tree_scan::owners(env).partners(tree);
@@ -88,7 +89,7 @@ impl ComparedPairs {
         };
         let is_awaited = !env.view.layout().draining().is_empty() && env.trees.is_complete();
         if is_awaited && env.trees.after(None).all(is_compared) {
-            env.effects.push(Effect::Report(Fact::ComparedAll(env.view.id())));
+            env.effects.push(Effect::Report(Report::ComparedAll(env.view.id())));
         }
     }
 }

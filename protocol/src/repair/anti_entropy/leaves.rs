@@ -1,9 +1,9 @@
 //! Range reads of the records under selected Merkle leaves (paper §4.7).
 //!
-//! In each bucket the keys of a leaf are one range. A scan goes on while it meets keys of the
-//! leaves, and from any other key it seeks to the next range. Every seek reads a record, which
-//! counts against the page, or ends the partition. So seeks are bounded as records are, and a page
-//! ends with a stored key, which can be sent as a cursor.
+//! Within a bucket, the keys of a leaf are contiguous. A scan reads sequentially inside a selected
+//! leaf, and otherwise seeks to the next one. Every seek either reads a record, which counts
+//! towards the page limit, or reaches the end of the partition. So the limit also bounds the seeks,
+//! and a page ends with a stored key, which can be sent as a cursor.
 
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
@@ -26,21 +26,21 @@ pub(super) struct Leaves<'a> {
     ranges: Vec<RangeInclusive<u16>>,
 }
 
-/// The way on from a key.
+/// How a scan continues from a key.
 enum Next {
     /// The key is under the leaves.
     Here,
-    /// No key is under the leaves from there up to this bound.
+    /// The key is outside the leaves, and the next range starts at this bound.
     Seek(Key),
-    /// No key is under the leaves from there on.
+    /// The key is past the last range.
     End,
 }
 
 impl<'a> Leaves<'a> {
-    /// The branches may be of any depths and in any order.
+    /// Selects the keys under `branches`, which may have any depths and any order.
     pub(super) fn new(buckets: &'a [Bucket], n: u8, branches: &[Branch]) -> Self {
         let mut ranges: Vec<_> = branches.iter().map(|branch| branch.leaf_bits()).collect();
-        // Two branches are disjoint, or one holds the other: the wider one comes first and stays.
+        // Two branches are either disjoint or nested. Sort the wider one first and keep only it.
         ranges.sort_unstable_by_key(|range| (*range.start(), u16::MAX - range.end()));
         ranges.dedup_by(|later, earlier| later.end() <= earlier.end());
         Self { buckets, n, ranges }
@@ -121,7 +121,7 @@ mod tests {
         record::{Record, Stored},
     };
 
-    /// Records, and the number that scans have asked for: at least one a seek.
+    /// A storage that counts the records requested by scans, at least one per seek.
     struct Counting(BTreeMap<RecordKey, Record>, Cell<usize>);
 
     impl Storage for Counting {
@@ -182,7 +182,7 @@ mod tests {
                 let page = leaves.read(&storage, Partition(1), after.as_ref(), limit);
                 prop_assert!(storage.1.take() <= records);
                 found.extend(page.records.into_iter().map(|(key, _)| key));
-                // The cursor is sent, and hashed again where it arrives.
+                // Rebuild the cursor as a receiver would, which recomputes its hash.
                 let Some(last) = page.last.map(|key| Key::new(key.bucket, key.name)) else { break };
                 prop_assert!(Some(&last) > after.as_ref());
                 after = Some(last);

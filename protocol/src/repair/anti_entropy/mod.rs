@@ -43,51 +43,50 @@ use crate::{
     versions::object::Digest,
 };
 
-/// The exchanges of a shard.
+/// A shard's state as the initiator of anti-entropy exchanges.
 #[derive(Clone, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub(crate) struct AntiEntropy {
-    /// The pair that had its turn last in this rotation.
+    /// The most recently started pair of this rotation.
     last: Option<Pair>,
-    /// The roots that were sent and are not answered.
-    asked: BTreeMap<Pair, Sum>,
-    /// The pairs whose roots differed, and whose turn to descend has not come.
+    /// The root hashes that await a response.
+    sent: BTreeMap<Pair, Sum>,
+    /// The pairs whose roots differ, queued behind the open exchange.
     differing: BTreeSet<Pair>,
-    /// The tree that is descended.
+    /// The one exchange that is descending into its tree.
     open: Option<Exchange>,
-    /// The comparison of keys that was given up last.
+    /// The cursor of the last key comparison that timed out.
     resume: Option<ResumePoint>,
-    /// Pages of objects in a row that came too late or never.
-    late: u8,
+    /// The number of consecutive page timeouts, capped. Each one doubles the response timeout.
+    backoff_exponent: u8,
     compared: ComparedPairs,
 }
 
-/// The most sums of one message that are compared: no sound exchange has more.
+/// The maximum number of hashes compared per message. A correct peer never sends more.
 const MAX_SUMS: usize = 1 << 8;
 
 impl AntiEntropy {
-    /// Ends all exchanges in a new view: there may be other partners. In a view that was raised
-    /// there are not, and a comparison of keys goes on with the page that it had come to: while
-    /// nodes reap the view is raised so often that one from the start might never end. A rest goes
-    /// on too, or every reap round would have all trees compared.
-    pub(crate) fn adopt<S: Storage>(&mut self, env: &mut Env<'_, S>, is_raised: bool) {
-        let rests = self.last.is_none()
+    /// Aborts all exchanges in a new view, because the partners may have changed. A view bump keeps
+    /// the partners, so a key comparison resumes at its current page: reaping bumps the view so
+    /// often that a restarted comparison might never finish. The pause between rotations also
+    /// continues, or every reap round would trigger a comparison of all trees.
+    pub(crate) fn adopt<S: Storage>(&mut self, env: &mut Env<'_, S>, is_bump: bool) {
+        let is_idle = self.last.is_none()
             && self.open.is_none()
-            && self.asked.is_empty()
+            && self.sent.is_empty()
             && self.differing.is_empty();
-        let open = self.open.take().filter(|_| is_raised).and_then(Exchange::asking_again);
-        let resume = self.resume.take().filter(|_| is_raised);
+        let open = self.open.take().filter(|_| is_bump).and_then(Exchange::for_resend);
+        let resume = self.resume.take().filter(|_| is_bump);
         *self = Self { last: self.last, open, resume, ..Self::default() };
         let every_ms = env.config.anti_entropy_every_ms;
-        if every_ms > 0 && !(is_raised && rests) {
+        if every_ms > 0 && !(is_bump && is_idle) {
             env.pause(Timer::AntiEntropy, every_ms);
         }
     }
 
-    /// Goes on with the next page, exchange or batch of roots, and gives up partners that were
-    /// silent.
+    /// Handles the timer: sends the next page of keys if one is due. Otherwise it times out the
+    /// outstanding requests, and starts the next exchange or batch of roots.
     pub(crate) fn timeout<S: Storage>(&mut self, env: &mut Env<'_, S>) {
-        if let Some(Exchange { stage: Stage::Keys { leaves, after, asked: false }, .. }) =
-            &self.open
+        if let Some(Exchange { stage: Stage::Keys { leaves, after, sent: false }, .. }) = &self.open
         {
             let leaves = leaves.clone();
             let after = after.clone();
@@ -96,11 +95,12 @@ impl AntiEntropy {
         if let Some(Exchange { pair, found, stage: Stage::Keys { after, .. }, .. }) = &self.open {
             let resume = |after| ResumePoint { pair: *pair, after, found: *found };
             self.resume = after.clone().map(resume);
-            self.late = env.config.anti_entropy_doublings.min(self.late + 1);
+            self.backoff_exponent =
+                env.config.anti_entropy_doublings.min(self.backoff_exponent + 1);
         }
-        let silent = core::mem::take(&mut self.asked).into_keys();
-        let silent = silent.chain(self.open.take().map(|exchange| exchange.pair));
-        silent.for_each(|pair| self.report(env, pair, Compared::Missed));
+        let expired = core::mem::take(&mut self.sent).into_keys();
+        let expired = expired.chain(self.open.take().map(|exchange| exchange.pair));
+        expired.for_each(|pair| self.report(env, pair, Compared::Missed));
         match self.differing.pop_first() {
             Some(pair) => self.send_root(env, pair),
             None => self.send_roots(env),
@@ -133,12 +133,12 @@ impl AntiEntropy {
         let Some(root) = root else {
             return self.report(env, pair, Compared::Missed);
         };
-        self.asked.insert(pair, root);
+        self.sent.insert(pair, root);
         send_sums(env, pair, [(Branch::ROOT, root)].into());
     }
 
-    /// The pair whose turn it is: the next partner for the same tree, or the first for a later one;
-    /// `None` at the end of the rotation.
+    /// Returns the next pair: the next partner for the same tree, or else the first partner of a
+    /// later tree. Returns `None` at the end of the rotation.
     fn next_pair<S: Storage>(&self, env: &Env<'_, S>) -> Option<Pair> {
         let partners = |tree| tree_scan::owners(env).partners(tree);
         let same = self.last.filter(|last| env.trees.tree(last.tree).is_some());
@@ -152,20 +152,20 @@ impl AntiEntropy {
         })
     }
 
-    /// Sets the timer: for the answers that are awaited, or for the next page, exchange or
-    /// rotation, after `moved` bytes of objects.
+    /// Sets the timer, either as a response timeout or as the pause before the next page, exchange
+    /// or rotation. The pause grows with `moved`, the bytes just transferred.
     fn pause<S: Storage>(&self, env: &mut Env<'_, S>, moved: usize) {
         let config = env.config;
         let has_page =
-            matches!(&self.open, Some(Exchange { stage: Stage::Keys { asked: false, .. }, .. }));
-        // Roots that are not answered yet hold up no page: they are given up when the exchange is
-        // over.
+            matches!(&self.open, Some(Exchange { stage: Stage::Keys { sent: false, .. }, .. }));
+        // Outstanding roots do not delay a page. They time out after the exchange.
         if has_page {
             pages::pause(env, Timer::AntiEntropy, config.anti_entropy_every_ms, moved);
-        } else if !self.asked.is_empty() || self.open.is_some() {
+        } else if !self.sent.is_empty() || self.open.is_some() {
             if !env.mutant(Mutant::ExchangeWaitsForEver) {
-                let patience_ms = config.anti_entropy_timeout_ms.saturating_mul(1 << self.late);
-                env.set_timer(Timer::AntiEntropy, patience_ms);
+                let timeout_ms =
+                    config.anti_entropy_timeout_ms.saturating_mul(1 << self.backoff_exponent);
+                env.set_timer(Timer::AntiEntropy, timeout_ms);
             }
         } else if self.open.is_none() && self.differing.is_empty() && self.last.is_none() {
             pages::pause(env, Timer::AntiEntropy, config.anti_entropy_rest_ms, moved);
@@ -174,7 +174,7 @@ impl AntiEntropy {
         }
     }
 
-    /// Ends the open exchange, whose last page moved that many bytes of objects.
+    /// Ends the open exchange, whose last page transferred `moved` bytes.
     fn end<S: Storage>(&mut self, env: &mut Env<'_, S>, outcome: Compared, moved: usize) {
         if let Some(exchange) = self.open.take() {
             self.report(env, exchange.pair, outcome);
@@ -182,8 +182,8 @@ impl AntiEntropy {
         self.pause(env, moved);
     }
 
-    /// Handles the partner's comparison of sums, whose sum is `of`. `differing` is `None` if the
-    /// partner's tree is not complete.
+    /// Handles the response to a hash comparison. `of` echoes the sum of the hashes sent.
+    /// `differing` is `None` if the partner's tree is incomplete.
     pub(crate) fn compared<S: Storage>(
         &mut self,
         env: &mut Env<'_, S>,
@@ -193,13 +193,13 @@ impl AntiEntropy {
         differing: Option<&[Differing]>,
     ) {
         let pair = Pair { tree, partner };
-        if self.asked.get(&pair) == Some(&of) {
-            self.asked.remove(&pair);
+        if self.sent.get(&pair) == Some(&of) {
+            self.sent.remove(&pair);
             return self.compared_roots(env, pair, of, differing);
         }
         let exchange = self.open.as_ref().filter(|exchange| exchange.pair == pair);
         match exchange.map(|exchange| &exchange.stage) {
-            Some(Stage::Descending { asked, .. }) if *asked == of => self.descend(env, differing),
+            Some(Stage::Descending { sent, .. }) if *sent == of => self.descend(env, differing),
             Some(Stage::Confirming(root)) if *root == of => self.confirmed(env, differing),
             Some(Stage::Descending { .. } | Stage::Confirming(_) | Stage::Keys { .. }) | None => {}
         }
@@ -220,17 +220,17 @@ impl AntiEntropy {
             }
             Some(_) if self.open.is_some() => drop(self.differing.insert(pair)),
             Some(_) => {
-                let stage = Stage::Descending { depth: 0, asked: root, leaves: Vec::new() };
+                let stage = Stage::Descending { depth: 0, sent: root, leaves: Vec::new() };
                 self.open = Some(Exchange { pair, root, found: 0, stage });
                 return self.descend(env, differing);
             }
         }
-        if self.asked.is_empty() && self.open.is_none() {
+        if self.sent.is_empty() && self.open.is_none() {
             self.pause(env, 0);
         }
     }
 
-    /// Compares the children of branches that differ, or, below leaves, their keys.
+    /// Descends one level into the differing branches, or starts comparing keys at the leaves.
     fn descend<S: Storage>(&mut self, env: &mut Env<'_, S>, differing: Option<&[Differing]>) {
         let Some(exchange) = &mut self.open else { return };
         let Stage::Descending { depth, leaves, .. } = &mut exchange.stage else { return };
@@ -257,7 +257,7 @@ impl AntiEntropy {
         }
         let sums: Arc<[_]> =
             deeper.iter().map(|branch| (*branch, tree.sum(*branch, full))).collect();
-        exchange.stage = Stage::Descending { depth: depth + 1, asked: Sum::of_all(&sums), leaves };
+        exchange.stage = Stage::Descending { depth: depth + 1, sent: Sum::of_all(&sums), leaves };
         send_sums(env, pair, sums);
         self.pause(env, 0);
     }
@@ -269,21 +269,20 @@ impl AntiEntropy {
             return;
         };
         let tree = pair.tree;
-        let began = *root;
+        let initial_root = *root;
         let found = *found;
         let sent = *sent;
         if differing.is_some_and(<[_]>::is_empty) {
             let outcome = equal_unless_written(env, tree, sent);
             return self.end(env, outcome, 0);
         }
-        if root_of(env, tree) == Some(began) {
+        if root_of(env, tree) == Some(initial_root) {
             env.rebuild_trees(tree.partition);
         }
         self.end(env, Compared::Differed(found), 0);
     }
 
-    /// Sends the digests of the next page of keys, to learn what the partner holds there. Without
-    /// leaves that differ the roots are compared again.
+    /// Sends the digests of the next page of keys. If no leaf differs, ends the key comparison.
     fn send_keys<S: Storage>(
         &mut self,
         env: &mut Env<'_, S>,
@@ -301,7 +300,7 @@ impl AntiEntropy {
                 let digest = record.object.digest(&key);
                 Some((key, digest))
             }
-            Stored::Absent | Stored::Damaged => None,
+            Stored::Absent | Stored::Corrupt => None,
         });
         let body = Body::Keys {
             n,
@@ -310,12 +309,12 @@ impl AntiEntropy {
             until: page.last,
             keys: keys.collect(),
         };
-        exchange.stage = Stage::Keys { leaves, after, asked: true };
+        exchange.stage = Stage::Keys { leaves, after, sent: true };
         env.send(partner, partition, body);
         self.pause(env, 0);
     }
 
-    /// Ends the comparison of keys, whose last page moved that many bytes. If none differed the
+    /// Ends the key comparison, whose last page transferred `moved` bytes. If no key differed, the
     /// roots are compared again.
     fn end_keys<S: Storage>(&mut self, env: &mut Env<'_, S>, moved: usize) {
         let Some(exchange) = &mut self.open else { return };
@@ -329,7 +328,8 @@ impl AntiEntropy {
         self.pause(env, 0);
     }
 
-    /// Merges the objects of the partner's answer to a page of keys, and sends those that it wants.
+    /// Merges the objects in the partner's response to a page of keys, and sends the objects that
+    /// the partner requests.
     pub(crate) fn merge_reply<S: Storage>(
         &mut self,
         env: &mut Env<'_, S>,
@@ -340,12 +340,12 @@ impl AntiEntropy {
         let pair = Pair { tree: reply.id, partner };
         let exchange = self.open.as_mut().filter(|exchange| exchange.pair == pair);
         let Some(exchange) = exchange else { return };
-        let Stage::Keys { leaves, after, asked: true } = &exchange.stage else { return };
-        let goes_back = reply.next.as_ref().is_some_and(|next| Some(next) <= after.as_ref());
-        if *after != reply.after || goes_back {
+        let Stage::Keys { leaves, after, sent: true } = &exchange.stage else { return };
+        let is_regression = reply.next.as_ref().is_some_and(|next| Some(next) <= after.as_ref());
+        if *after != reply.after || is_regression {
             return;
         }
-        self.late = 0;
+        self.backoff_exponent = 0;
         let leaves = leaves.clone();
         let is_new = |key: &&Key| reply.objects.iter().all(|(known, _)| known != *key);
         let differ = reply.objects.len() + reply.wanted.iter().filter(is_new).count();
@@ -353,7 +353,7 @@ impl AntiEntropy {
         let mut moved = 0;
         for (key, object) in reply.objects.iter() {
             if env.view.partitions().of(key) != partition {
-                // A peer's fault: no reader would look for the record here.
+                // The peer sent a key of another partition, which no read would find here.
                 return;
             }
             moved += object.size_hint();
@@ -374,7 +374,7 @@ impl AntiEntropy {
             return self.end_keys(env, moved);
         }
         if let Some(exchange) = &mut self.open {
-            exchange.stage = Stage::Keys { leaves, after: reply.next, asked: false };
+            exchange.stage = Stage::Keys { leaves, after: reply.next, sent: false };
         }
         self.pause(env, moved);
     }
@@ -385,8 +385,8 @@ fn root_of<S>(env: &Env<'_, S>, tree: TreeId) -> Option<Sum> {
     env.trees.tree(tree).map(|tree| tree.sum(Branch::ROOT, env.config.tree_depth))
 }
 
-/// The outcome where the partner's root equals the one that was sent: nothing can be said of a tree
-/// that was written to since.
+/// Returns the outcome after the partner's root matched `sent`. The comparison is inconclusive if
+/// the local tree has changed since.
 fn equal_unless_written<S>(env: &Env<'_, S>, tree: TreeId, sent: Sum) -> Compared {
     if root_of(env, tree) == Some(sent) { Compared::Equal } else { Compared::Missed }
 }
@@ -419,7 +419,7 @@ fn read_leaves<S: Storage>(
     leaves.read(env.storage, partition, after, PageLimit::new(env.config, env.config.tree_page))
 }
 
-/// Answers a peer that compares sums with this node's tree.
+/// Responds to a peer's hashes with the branches that differ in the local tree.
 pub(crate) fn compare<S: Storage>(
     env: &mut Env<'_, S>,
     from: NodeId,
@@ -438,8 +438,8 @@ pub(crate) fn compare<S: Storage>(
     env.send(from, id.partition, body);
 }
 
-/// Answers a peer's page of keys with the objects that it lacks and the keys that it is to send. A
-/// node without the tree owns no copy, and says nothing.
+/// Responds to a peer's page of digests with the objects that differ and the keys that the peer
+/// should send. A node without the complete tree does not respond.
 pub(crate) fn compare_keys<S: Storage>(env: &mut Env<'_, S>, from: NodeId, page: &KeyPage) {
     let KeyPage { id, leaves, after, until, keys } = page;
     if env.trees.tree(*id).is_none() {
@@ -460,7 +460,7 @@ pub(crate) fn compare_keys<S: Storage>(env: &mut Env<'_, S>, from: NodeId, page:
         }
         let digest = theirs.remove(&key);
         let Stored::Found(record) = stored else {
-            // The record is damaged: the peer's copy is welcome.
+            // The local record is corrupt, so request the peer's copy.
             wanted.extend(digest.map(|_| key));
             continue;
         };

@@ -1,9 +1,9 @@
-//! Scans that build Merkle trees: one page of records a step, while requests are served (paper
+//! Scans that build Merkle trees, one page of records per step, while requests are served (paper
 //! §4.7).
 //!
-//! Trees live in memory, so all are built after a crash. A tree that may disagree with its data is
-//! built again in the same way, while the old one goes on; and so is each in rotation, for what a
-//! disk has lost silently.
+//! Trees live in memory, so all are rebuilt after a crash. A tree that may disagree with its data
+//! is rebuilt in the same way, while the old tree stays in use. All trees are also rebuilt in
+//! rotation, to detect silent data loss on disk.
 
 use alloc::collections::BTreeSet;
 
@@ -20,16 +20,16 @@ use crate::{
     step::Timer,
 };
 
-/// The pause between two pages of a scan, in milliseconds: foreground requests come in between.
+/// The pause between two pages, in milliseconds, which lets foreground requests run.
 const PAGE_GAP_MS: u32 = 1;
 
-/// Which trees there are, by the view of this step.
+/// Returns the assignment of trees to nodes in the current view.
 pub(crate) fn owners<'a, S>(env: &Env<'a, S>) -> TreeOwners<'a> {
     TreeOwners { view: env.view, me: env.me, rules: env.config.rules }
 }
 
-/// Begins to build the trees that the new view gives to this node. `is_first` is true after a
-/// start.
+/// Starts building the trees that a new view assigns to this node. `is_first` is true for the first
+/// view after startup.
 pub(crate) fn adopt<S: Storage>(env: &mut Env<'_, S>, is_first: bool) {
     if env.config.anti_entropy_every_ms == 0 {
         return;
@@ -58,10 +58,10 @@ pub(crate) fn scan_page<S: Storage>(env: &mut Env<'_, S>) {
         let n = env.view.bucket(&key.key.bucket).map(|bucket| bucket.n);
         let found = match (stored, n) {
             (Stored::Found(record), Some(n)) => Some(Scanned { n, object: record.object }),
-            (Stored::Found(_) | Stored::Absent | Stored::Damaged, _) => None,
+            (Stored::Found(_) | Stored::Absent | Stored::Corrupt, _) => None,
         };
         if !env.trees.add_scanned(key, env.config.tree_depth, found, env.config.rules) {
-            // The next partition in the queue lies further on.
+            // The record's partition is not being scanned; the next page seeks to a queued one.
             break;
         }
     }

@@ -1,13 +1,13 @@
 //! An owner's Merkle trees, kept in memory and updated by every write (paper §4.7).
 //!
 //! An owner has a tree for each partition and each replication factor for which it owns the
-//! partition in some layout of its view. New and empty, absent and damaged records count nothing,
-//! and nothing that is private to a node enters. A sum says as much as a hash of hashes as long as
-//! nobody makes up digests on purpose.
+//! partition in some layout of its view. Never-written, absent and corrupt records contribute
+//! nothing, and neither does node-local metadata. A branch's hash is the sum of its records'
+//! digests, which is as good as a hash of hashes unless an adversary crafts collisions.
 //!
-//! After a start, and for what the node newly owns, trees are built by a scan
-//! ([`super::tree_scan`]): a write to what the scan has passed enters the unfinished trees, any
-//! other is found later.
+//! At startup, and for newly owned partitions, trees are built by a scan ([`super::tree_scan`]). A
+//! write behind the scan's cursor updates the unfinished tree, and a write ahead of it is picked up
+//! by the scan.
 
 use alloc::{
     collections::{BTreeMap, BTreeSet},
@@ -31,7 +31,7 @@ pub(crate) struct Trees {
     /// The partitions to be scanned.
     queue: BTreeSet<Partition>,
     scan: Option<Scan>,
-    /// The partition that was scanned last although its trees were complete.
+    /// The partition most recently queued for a periodic rescan.
     rescanned: Option<Partition>,
 }
 
@@ -40,12 +40,12 @@ pub(crate) struct Trees {
 struct Scan {
     partition: Partition,
     /// The last key that was scanned: it and all before it are in the trees.
-    passed: Option<Key>,
-    /// By replication factor.
+    cursor: Option<Key>,
+    /// The unfinished trees, by replication factor.
     trees: BTreeMap<u8, Tree>,
 }
 
-/// Which nodes have which trees: owners have them. A fallback's copies are hints.
+/// The assignment of trees to nodes. Only owners have trees, because a fallback's copies are hints.
 #[derive(Clone, Copy)]
 pub(crate) struct TreeOwners<'a> {
     pub(crate) view: &'a View,
@@ -58,21 +58,21 @@ impl<'a> TreeOwners<'a> {
         self.view.owns(node, id.partition, id.n) || self.rules.mutant(Mutant::TreesWithFallbacks)
     }
 
-    /// The trees that this node has of a partition.
+    /// Returns the ids of this node's trees for `partition`.
     fn own_of(self, partition: Partition) -> impl Iterator<Item = TreeId> + 'a {
         let sizes = self.view.layout().sizes().into_iter();
         let ids = sizes.map(move |n| TreeId { partition, n });
         ids.filter(move |id| self.has_tree(self.me, *id))
     }
 
-    /// The trees that a shard of this node has.
+    /// Returns the ids of this node's trees in `shard`.
     pub(crate) fn own(self, shard: Shard) -> impl Iterator<Item = TreeId> + 'a {
         let mine = self.view.partitions().iter().filter(move |p| shard.holds(*p));
         mine.flat_map(move |partition| self.own_of(partition))
     }
 
-    /// The nodes that a tree is compared with, sorted. A node that catches up merges all that the
-    /// others hold anyway, and is compared with when the change is done.
+    /// Returns the nodes to compare a tree with, sorted. A node that is catching up is excluded
+    /// until the layout change finishes, because it fetches the whole partition anyway.
     pub(crate) fn partners(self, id: TreeId) -> Vec<NodeId> {
         let TreeId { partition, n } = id;
         let catches_up = |node: NodeId| self.view.must_catch_up(node, partition, n);
@@ -92,13 +92,13 @@ impl<'a> TreeOwners<'a> {
 }
 
 impl Trees {
-    /// A shard's part of the trees of the last run.
+    /// Restores a shard's trees from those saved at the last clean shutdown.
     pub(crate) fn from_kept(kept: &KeptTrees, shard: Shard) -> Self {
         let own = kept.0.iter().filter(|(id, _)| shard.holds(id.partition));
         Self { complete: own.cloned().collect(), ..Self::default() }
     }
 
-    /// The trees that agree with the records: complete, and not to be built again.
+    /// Returns the trees to save at shutdown: those that are complete and need no rebuild.
     pub(crate) fn into_kept(mut self) -> KeptTrees {
         self.queue.extend(self.scan.map(|scan| scan.partition));
         self.complete.retain(|id, _| !self.queue.contains(&id.partition));
@@ -109,25 +109,25 @@ impl Trees {
     /// newly owns. A tree belongs to its partition and not to a view, so all others stay,
     /// unfinished ones too.
     pub(crate) fn retain_owned(&mut self, owned: &BTreeSet<TreeId>) {
-        let least = |partition| TreeId { partition, n: 0 };
-        let most = |partition| TreeId { partition, n: u8::MAX };
-        let sizes = |partition| owned.range(least(partition)..=most(partition)).map(|id| id.n);
+        let first = |partition| TreeId { partition, n: 0 };
+        let last = |partition| TreeId { partition, n: u8::MAX };
+        let sizes = |partition| owned.range(first(partition)..=last(partition)).map(|id| id.n);
         self.complete.retain(|id, _| owned.contains(id));
         self.queue.retain(|partition| sizes(*partition).next().is_some());
-        let goes_on = |scan: &Scan| scan.trees.keys().copied().eq(sizes(scan.partition));
-        self.scan = self.scan.take().filter(goes_on);
+        let is_valid = |scan: &Scan| scan.trees.keys().copied().eq(sizes(scan.partition));
+        self.scan = self.scan.take().filter(is_valid);
         let scanned = self.scan.as_ref().map(|scan| scan.partition);
         let is_missing =
             |id: &&TreeId| !self.complete.contains_key(id) && Some(id.partition) != scanned;
         self.queue.extend(owned.iter().filter(is_missing).map(|id| id.partition));
     }
 
-    /// Queues a partition whose trees are to be built again; returns whether it was not queued yet.
+    /// Queues a rebuild of a partition's trees. Returns `false` if it was already queued.
     pub(crate) fn queue(&mut self, partition: Partition) -> bool {
         self.queue.insert(partition)
     }
 
-    /// Changes what a record contributes to its tree, before the record is written.
+    /// Replaces a record's contribution to its tree. Called before the record is written.
     pub(crate) fn update(
         &mut self,
         key: &RecordKey,
@@ -140,7 +140,7 @@ impl Trees {
         let complete = self.complete.get_mut(&TreeId { partition: key.partition, n });
         let scan = self.scan.as_mut().filter(|scan| scan.partition == key.partition);
         let scan =
-            scan.filter(|scan| scan.passed.as_ref().is_some_and(|passed| key.key <= *passed));
+            scan.filter(|scan| scan.cursor.as_ref().is_some_and(|cursor| key.key <= *cursor));
         let unfinished = scan.and_then(|scan| scan.trees.get_mut(&n));
         if (complete.is_none() && unfinished.is_none()) || after == Some(before) {
             return;
@@ -153,12 +153,12 @@ impl Trees {
         }
     }
 
-    /// A tree, if it is complete.
+    /// Returns the tree `id` if it is complete.
     pub(crate) fn tree(&self, id: TreeId) -> Option<&Tree> {
         self.complete.get(&id)
     }
 
-    /// The complete trees after this one, or all.
+    /// Returns the ids of the complete trees after `id`, or of all if it is `None`.
     pub(crate) fn after(&self, id: Option<TreeId>) -> impl Iterator<Item = TreeId> + '_ {
         let from = id.map_or(Bound::Unbounded, Bound::Excluded);
         self.complete.range((from, Bound::Unbounded)).map(|(id, _)| *id)
@@ -186,7 +186,7 @@ impl Trees {
         self.queue.extend(self.rescanned);
     }
 
-    /// The key from which the scan goes on; it begins with the first partition in the queue.
+    /// Returns the start of the scan's next page, dequeuing a partition if no scan is in progress.
     pub(crate) fn next_page(&mut self, owners: TreeOwners<'_>) -> Option<RecordKey> {
         if self.scan.is_none() {
             let partition = self.queue.pop_first()?;
@@ -194,7 +194,7 @@ impl Trees {
         }
         let scan = self.scan.as_ref()?;
         let partition = scan.partition;
-        Some(match &scan.passed {
+        Some(match &scan.cursor {
             None => RecordKey::start_of(partition),
             Some(key) => RecordKey { partition, key: key.clone() }.successor(),
         })
@@ -202,11 +202,11 @@ impl Trees {
 
     fn begin(&mut self, owners: TreeOwners<'_>, partition: Partition) {
         let trees = owners.own_of(partition).map(|id| (id.n, Tree::default())).collect();
-        self.scan = Some(Scan { partition, passed: None, trees });
+        self.scan = Some(Scan { partition, cursor: None, trees });
     }
 
-    /// Adds a scanned record, whose bucket has replication factor `n`, to its tree; `None` where
-    /// there is nothing to add. Returns `false` if the scan is not at its partition.
+    /// Adds a scanned record to its tree and advances the cursor. `found` is `None` if the record
+    /// contributes nothing. Returns `false` if the key's partition is not being scanned.
     pub(crate) fn add_scanned(
         &mut self,
         key: RecordKey,
@@ -222,11 +222,12 @@ impl Trees {
             let leaf = Branch::of(&key.key, depth).digits;
             tree.replace(leaf, Sum::default(), Sum::of(&key.key, &object, rules));
         }
-        scan.passed = Some(key.key);
+        scan.cursor = Some(key.key);
         true
     }
 
-    /// Notes that the scan has come to partition `below`: those before it have no more records.
+    /// Advances the scan to partition `below`, completing the trees of the partitions that it
+    /// passes.
     pub(crate) fn pass_below(&mut self, owners: TreeOwners<'_>, below: Partition) {
         while let Some(Scan { partition, .. }) = self.scan
             && partition < below

@@ -1,17 +1,18 @@
-//! The invariants of the tables of requests.
+//! Invariants of the in-flight request tables.
 
 use super::InFlight;
 use crate::{invariants::debug_invariant, rules::Rules};
 
 impl InFlight {
-    /// Asserts what holds between steps. Takes logarithmic time, because it runs in every step.
+    /// Asserts the invariants that hold between steps. It runs in every step, so it is limited to
+    /// logarithmic time.
     pub(crate) fn assert_invariants(&self, rules: Rules) {
         let requests = self.puts.len() + self.gets.len();
         debug_invariant!(
             rules,
             self.replied.len() <= requests
                 && self.replied.iter().take(1).all(|id| self.contains(*id)),
-            "the queue of answered requests lists only requests in flight",
+            "the replied queue lists only requests in flight",
         );
         debug_invariant!(
             rules,

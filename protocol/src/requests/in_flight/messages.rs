@@ -1,4 +1,4 @@
-//! Messages of requests in flight: what coordinators send to owners and fallbacks.
+//! The messages that a coordinator sends to owners and fallbacks.
 
 use alloc::vec::Vec;
 
@@ -15,31 +15,36 @@ use crate::{
     versions::delta::Delta,
 };
 
-/// Silence of an owner after which a fallback is asked, or the owner again, in milliseconds: a node
-/// needs its time for a large object.
-pub(super) fn patience_ms<S: Storage>(env: &Env<'_, S>, bytes: usize) -> u32 {
+/// Returns how long to wait for a replica before trying a fallback or retransmitting, in
+/// milliseconds. The timeout grows with the object's size.
+pub(super) fn response_timeout_ms<S: Storage>(env: &Env<'_, S>, bytes: usize) -> u32 {
     let rate = u64::from(env.config.object_bytes_per_s.max(1));
-    let moving_ms = u32::try_from(bytes as u64 * 1_000 / rate).unwrap_or(u32::MAX);
-    env.config.fallback_after_ms.saturating_add(moving_ms)
+    let transfer_ms = u32::try_from(bytes as u64 * 1_000 / rate).unwrap_or(u32::MAX);
+    env.config.fallback_after_ms.saturating_add(transfer_ms)
 }
 
 /// Returns the pause after a retransmission, and doubles the next one up to the configured limit.
-pub(super) fn back_off<S>(env: &Env<'_, S>, patience_ms: u32, doublings: &mut u8) -> u32 {
-    let pause_ms = patience_ms.saturating_mul(2_u32.saturating_pow((*doublings).into()));
-    *doublings = env.config.retransmit_doublings.min(doublings.saturating_add(1));
+pub(super) fn back_off<S>(
+    env: &Env<'_, S>,
+    response_timeout_ms: u32,
+    backoff_exponent: &mut u8,
+) -> u32 {
+    let pause_ms =
+        response_timeout_ms.saturating_mul(2_u32.saturating_pow((*backoff_exponent).into()));
+    *backoff_exponent = env.config.retransmit_doublings.min(backoff_exponent.saturating_add(1));
     pause_ms
 }
 
-/// Sends the object to the owners not known to hold it yet.
+/// Sends the write to the owners that still need it.
 pub(super) fn send_to_missing<S: Storage>(env: &mut Env<'_, S>, id: RequestId, put: &Put) {
     for node in put.missing().filter(|node| *node != env.me).collect::<Vec<_>>() {
         send_put(env, node, node, id, put);
     }
 }
 
-/// Sends the object again to everybody who was asked to hold it and has not answered. An owner that
-/// answers now sets the fallback free that stands in for it.
-pub(super) fn send_again<S: Storage>(env: &mut Env<'_, S>, id: RequestId, put: &Put) {
+/// Retransmits the write to the owners and fallbacks that have not acknowledged it. An owner's late
+/// acknowledgement frees its fallback for another slot.
+pub(super) fn retransmit<S: Storage>(env: &mut Env<'_, S>, id: RequestId, put: &Put) {
     send_to_missing(env, id, put);
     if env.mutant(Mutant::FallbackAskedOnce) {
         return;
@@ -54,12 +59,14 @@ pub(super) fn send_again<S: Storage>(env: &mut Env<'_, S>, id: RequestId, put: &
     }
 }
 
-/// Whether a read asks only as many owners as it needs. That takes an owner as coordinator, one
-/// layout, and owners that are trusted and near: across zones the quickest answer is to count.
-pub(super) fn may_spare_owners<S>(env: &Env<'_, S>, id: RequestId, get: &Get, n: u8) -> bool {
-    // Drivers number requests in strides, which a remainder alone would follow.
-    let drawn = (id.number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) as usize;
-    if drawn.checked_rem(env.config.read_all_one_in) == Some(0) || env.view.next().is_some() {
+/// Returns whether a read may initially query only a quorum of owners. The coordinator must be an
+/// owner, the view must not be joint, and all owners must be unsuspected and in the local zone.
+/// Across zones, all owners are queried so that the fastest responses count.
+pub(super) fn may_defer_owners<S>(env: &Env<'_, S>, id: RequestId, get: &Get, n: u8) -> bool {
+    // Hash the request number: drivers allocate numbers in strides, which would bias a plain
+    // modulo.
+    let hash = (id.number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) as usize;
+    if hash.checked_rem(env.config.read_all_one_in) == Some(0) || env.view.next().is_some() {
         return false;
     }
     let owners = env.view.owners(get.key.partition, n);
@@ -68,22 +75,22 @@ pub(super) fn may_spare_owners<S>(env: &Env<'_, S>, id: RequestId, get: &Get, n:
         && owners.iter().all(|owner| !env.is_suspected(*owner) && env.view.zone(*owner) == zone)
 }
 
-/// Asks the owners that a read has spared, and returns whether there were any. Their time to answer
-/// begins now.
-pub(super) fn ask_spared_owners<S: Storage>(
+/// Queries a read's deferred owners and restarts the fallback timer for them. Returns whether there
+/// were any.
+pub(super) fn ask_deferred_owners<S: Storage>(
     env: &mut Env<'_, S>,
     id: RequestId,
     get: &mut Get,
 ) -> bool {
-    let spared = get.take_spared();
-    if !spared.is_empty() {
-        spared.iter().for_each(|owner| send_get(env, *owner, id, get));
-        env.set_timer(Timer::Fallback(id), patience_ms(env, get.bytes()));
+    let deferred = get.take_deferred();
+    if !deferred.is_empty() {
+        deferred.iter().for_each(|owner| send_get(env, *owner, id, get));
+        env.set_timer(Timer::Fallback(id), response_timeout_ms(env, get.bytes()));
     }
-    !spared.is_empty()
+    !deferred.is_empty()
 }
 
-/// Asks the owners that have not answered, and returns them.
+/// Queries the owners that have not responded, and returns them.
 pub(super) fn ask_missing_owners<S: Storage>(
     env: &mut Env<'_, S>,
     id: RequestId,
@@ -96,7 +103,7 @@ pub(super) fn ask_missing_owners<S: Storage>(
     silent
 }
 
-/// Asks the fallbacks again that have not answered a read.
+/// Retransmits a read to the fallbacks that have not responded.
 pub(super) fn ask_silent_fallbacks<S: Storage>(env: &mut Env<'_, S>, id: RequestId, get: &Get) {
     for fallback in get.silent_fallbacks() {
         if fallback != env.me {
@@ -116,8 +123,8 @@ pub(super) fn send_get<S: Storage>(env: &mut Env<'_, S>, to: NodeId, id: Request
     env.send(to, get.key.partition, body);
 }
 
-/// Sends the object of a put: what is new in it to an owner, which has seen the rest as a rule, and
-/// all of it to a fallback.
+/// Sends a write to one replica. For a large object, an owner gets a delta, because it usually has
+/// the base. A fallback always gets the whole object.
 pub(super) fn send_put<S: Storage>(
     env: &mut Env<'_, S>,
     to: NodeId,
@@ -145,9 +152,9 @@ pub(super) fn send_whole<S: Storage>(
     env.send(to, put.key.partition, Body::Put { request, slot, key, object });
 }
 
-/// Read repair: brings stale owners, this node included, up to date with the merge of all answers.
+/// Read repair: updates the stale owners, including this node, with the merge of all responses.
 pub(super) fn repair_stale_owners<S: Storage>(env: &mut Env<'_, S>, get: &Get, bucket: &Bucket) {
-    let (merged, stale) = get.repair(env.merging(bucket));
+    let (merged, stale) = get.repair(env.merge_policy(bucket));
     for owner in stale {
         if owner == env.me {
             // A former owner may already have reported that it is drained (H3).

@@ -3,13 +3,13 @@
 
 use alloc::vec::Vec;
 
-use super::{InFlight, ask_missing_owners, ask_silent_fallbacks, includes, send_again};
+use super::{InFlight, ask_missing_owners, ask_silent_fallbacks, includes, retransmit};
 use crate::{
     bucket::Bucket,
     env::Env,
     id::RequestId,
     key::RecordKey,
-    message::Answer,
+    message::ReadResult,
     record::Storage,
     records,
     requests::request::{Refusal, Response},
@@ -18,9 +18,9 @@ use crate::{
 };
 
 impl InFlight {
-    /// Forgets every object that is held in memory: it may be what the round makes certain is
-    /// nowhere (T1). Writes go on with what is stored here, reads ask again, and a read whose
-    /// client has its reply ends. So does every request to a deleted bucket.
+    /// Discards all in-memory objects, because they could resurrect deleted data after the reap
+    /// round (T1). Writes continue with the stored object, and reads query their replicas again.
+    /// Reads that have already replied are ended, as are all requests to a deleted bucket.
     pub(crate) fn forget_objects<S: Storage>(&mut self, env: &mut Env<'_, S>) {
         let mut ended = self.restart_puts(env);
         ended.extend(self.restart_gets(env));
@@ -35,8 +35,8 @@ impl InFlight {
         }
     }
 
-    /// Sends what is stored here in place of what the puts began with. Returns the puts that must
-    /// end.
+    /// Replaces each put's object with the stored one and retransmits it. Returns the puts that
+    /// must end instead.
     fn restart_puts<S: Storage>(&mut self, env: &mut Env<'_, S>) -> Vec<RequestId> {
         let mut ended = Vec::new();
         for (id, (_, put)) in &mut self.puts {
@@ -44,30 +44,32 @@ impl InFlight {
                 ended.push(*id);
                 continue;
             }
-            match records::answer(env, &put.key) {
+            match records::read_result(env, &put.key) {
                 _ if env.mutant(Mutant::ReapKeepsWritesInMemory) => {}
-                Answer::Found(object)
+                ReadResult::Found(object)
                     if includes(env, &object, put) || env.mutant(Mutant::ReapSwapsWrite) =>
                 {
                     put.replace_object(object);
                 }
-                // The copy was handed off or corrupted since. What is stored now may have come from
-                // nodes that never saw the write.
-                Answer::Found(_) | Answer::Absent | Answer::Damaged => {
+                // The record has since been handed off or corrupted. Its current contents may come
+                // from nodes that never saw the write.
+                ReadResult::Found(_) | ReadResult::Absent | ReadResult::Corrupt => {
                     ended.push(*id);
                     continue;
                 }
             }
             if put.is_strict() && !put.replied {
-                // It counts anew, and all owners are asked, as at any change of the view.
+                // `adopt` restarts strict writes and resends them to all owners, as after any view
+                // change.
                 continue;
             }
-            send_again(env, *id, put);
+            retransmit(env, *id, put);
         }
         ended
     }
 
-    /// Asks again whoever has answered a get. Returns the gets that end.
+    /// Discards the responses of sloppy gets and queries their replicas again. Returns the gets
+    /// that must end instead.
     fn restart_gets<S: Storage>(&mut self, env: &mut Env<'_, S>) -> Vec<RequestId> {
         let mut ended = Vec::new();
         for (id, (_, get)) in &mut self.gets {
@@ -81,8 +83,8 @@ impl InFlight {
             if get.is_strict() {
                 continue;
             }
-            get.forget_answers();
-            get.count(env.me, records::answer(env, &get.key), env.view.id(), env.config.rules);
+            get.clear_results();
+            get.count(env.me, records::read_result(env, &get.key), env.view.id(), env.config.rules);
             ask_missing_owners(env, *id, get);
             ask_silent_fallbacks(env, *id, get);
         }

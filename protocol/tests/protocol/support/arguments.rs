@@ -12,14 +12,13 @@ use cartwheel_protocol::{
 };
 use goldenscript::ArgumentConsumer;
 
-/// The reason why a command fails.
+/// The error of a script command.
 pub(crate) type Failed = Box<dyn Error>;
 
-/// A client's request as a script writes it.
+/// A client request parsed from a script command.
 pub(crate) struct ScriptedRequest {
-    /// The node that the client sends it to.
+    /// The node that receives the request.
     pub(crate) node: NodeId,
-    /// The request itself.
     pub(crate) request: Request,
     /// The name under which the script keeps the context that a read returns.
     pub(crate) keep_as: Option<String>,
@@ -29,8 +28,8 @@ pub(crate) struct ScriptedRequest {
 
 impl ScriptedRequest {
     /// Parses `get`, `local`, `accept-loss`, `put`, `delete`, `add`, `cancel` or `change`, followed
-    /// by a node, a key, what the operation takes, and the options `strict`, `r=`, `w=`, `timeout=`
-    /// and `number=`. `kept_context` finds a context that the script has kept.
+    /// by a node, a key, the operation's arguments, and the options `strict`, `r=`, `w=`,
+    /// `timeout=` and `number=`. `kept_context` looks up a saved context by name.
     pub(crate) fn parse(
         name: &str,
         args: &mut ArgumentConsumer<'_>,
@@ -80,7 +79,7 @@ pub(crate) fn parse_node(args: &mut ArgumentConsumer<'_>) -> Result<NodeId, Fail
 /// Finds a node by its name.
 pub(crate) fn node_named(name: &str) -> Result<NodeId, Failed> {
     let id = name.strip_prefix('n').and_then(|id| u64::from_str_radix(id, 16).ok());
-    Ok(NodeId(id.ok_or_else(|| format!("{name} is no node"))?))
+    Ok(NodeId(id.ok_or_else(|| format!("{name} is not a node name"))?))
 }
 
 /// Parses the next word as a key: `k`, or with its bucket `carts/k`. With `key_len=` the key's name
@@ -88,7 +87,7 @@ pub(crate) fn node_named(name: &str) -> Result<NodeId, Failed> {
 pub(crate) fn parse_key(args: &mut ArgumentConsumer<'_>, bucket: &str) -> Result<Key, Failed> {
     let word = args.next_pos().ok_or("a key is missing")?;
     let (bucket, name) = word.split_once('/').unwrap_or((bucket, word));
-    let bucket = BucketName::new(bucket).ok_or("no name for a bucket")?;
+    let bucket = BucketName::new(bucket).ok_or("invalid bucket name")?;
     let name = match parse_option(args, "key_len")? {
         Some(len) => vec![b'k'; len],
         None => name.as_bytes().to_vec(),
@@ -101,11 +100,11 @@ pub(crate) fn parse_option<T: FromStr>(
     args: &mut ArgumentConsumer<'_>,
     name: &str,
 ) -> Result<Option<T>, Failed> {
-    let parse = |text: &str| text.parse().map_err(|_| format!("{name}={text} is no number"));
+    let parse = |text: &str| text.parse().map_err(|_| format!("{name}={text} is not a number"));
     Ok(args.take_key(name).map(parse).transpose()?)
 }
 
-/// Parses `7`, or `5..9` with both ends.
+/// Parses `7`, or an inclusive range such as `5..9`.
 pub(crate) fn parse_range(word: &str) -> Result<RangeInclusive<u128>, Failed> {
     let (first, last) = word.split_once("..").unwrap_or((word, word));
     Ok(first.parse()?..=last.parse()?)

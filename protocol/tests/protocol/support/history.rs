@@ -1,47 +1,47 @@
-//! Random histories of one key: the states that its copies can reach, and no others.
+//! Random histories of one key, which generate only states that its replicas can reach.
 //!
-//! Objects change only as replicas change them: dots are new and without gaps (V1, V2), contexts
-//! come from states that a client read, a known addition makes no dot (C1), and a copy may forget
-//! its actor or lose its latest states. The laws of the merge are checked on these states; some of
-//! them do not hold on others.
+//! Objects change only as replicas change them: dots are unique and gapless (V1, V2), contexts come
+//! from states that a client read, a repeated addition creates no dot (C1), and a replica may
+//! forget its actor or lose its latest writes. The merge laws are checked on these states, because
+//! some do not hold on arbitrary objects.
 
 use std::{collections::BTreeSet, sync::Arc};
 
 use cartwheel_protocol::{
     bucket::{Bucket, BucketName, Conflict, Kind},
     id::{AddId, Incarnation, PutId},
-    object::{Addition, Merging, Object, Value},
+    object::{Addition, MergePolicy, Object, Value},
     rules::Rules,
     version::{Actor, Dot, VersionVector},
 };
 use proptest::{collection::vec, prelude::*, sample::Index};
 
-/// Number of copies in a history.
+/// The number of replicas in a history.
 pub(crate) const COPIES: usize = 4;
 
-/// One event at one copy.
+/// One event at one replica.
 #[derive(Clone, Debug)]
 pub(crate) enum Step {
-    /// A put by a client that has read the state `context`, or nothing.
+    /// A put with the context of the state at index `context`, or a blind put.
     Put { at: usize, context: Option<Index>, put_id: u8, time_us: u8 },
     /// A delete by a client that has read the state `context`.
     Delete { at: usize, context: Index },
-    /// A cart operation, which cancels additions and may make one.
+    /// A cart operation, which cancels additions and optionally adds one.
     Change { at: usize, cancel: Vec<u8>, add: Option<u8> },
     /// A merge of some earlier state of any copy.
     Merge { into: usize, from: Index },
-    /// The copy forgets its actor.
+    /// The replica forgets its actor, as after a restart.
     Forget { at: usize },
-    /// The copy falls back to an earlier state of its own and forgets its actor.
+    /// The replica rolls back to an earlier state and forgets its actor.
     Lose { at: usize, to: Index },
 }
 
-/// The kind of a history: that of the key's bucket.
+/// The bucket type that a history exercises.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Shape {
     /// Puts and deletes with contexts.
     Register,
-    /// Additions and cancellations, with this limit of `cancelled`.
+    /// Additions and cancellations in a cart that remembers this many cancelled ids.
     Cart(u32),
     /// Puts without contexts in a last-write-wins bucket.
     Latest,
@@ -60,13 +60,13 @@ struct Copy {
 /// The outcome of a history.
 #[derive(Clone, Debug)]
 pub(crate) struct World {
-    pub(crate) merging: Merging,
+    pub(crate) policy: MergePolicy,
     copies: Vec<Copy>,
     /// Every state of every copy, oldest first.
     pub(crate) states: Vec<Object>,
-    /// Number of actors that were opened.
+    /// The number of actors created.
     opened: u64,
-    /// All dots that writes made.
+    /// The dots of all writes.
     pub(crate) made: BTreeSet<Dot>,
     /// All contexts that writes used, joined.
     pub(crate) used: VersionVector,
@@ -79,7 +79,7 @@ pub(crate) struct World {
 }
 
 impl Shape {
-    /// Generates histories of this kind. With `losses`, copies may lose states.
+    /// Generates histories of this kind. With `losses`, replicas may roll back.
     pub(crate) fn histories(self, losses: bool) -> impl Strategy<Value = Vec<Step>> {
         vec(self.step(losses), 1..40)
     }
@@ -114,22 +114,22 @@ impl Shape {
         prop_oneof![4 => write, 4 => merge, 1 => forget, losing => lose].boxed()
     }
 
-    fn merging(self, rules: Rules) -> Merging {
+    fn policy(self, rules: Rules) -> MergePolicy {
         let name = BucketName::new("history").expect("a valid name");
         let (kind, conflict, cancelled_bound) = match self {
             Self::Register => (Kind::Register, Conflict::Siblings, 64),
             Self::Latest => (Kind::Register, Conflict::LastWriteWins, 64),
             Self::Cart(bound) => (Kind::Cart, Conflict::Siblings, bound),
         };
-        Merging::of(&Bucket { conflict, cancelled_bound, ..Bucket::new(name, kind, 3) }, rules)
+        MergePolicy::of(&Bucket { conflict, cancelled_bound, ..Bucket::new(name, kind, 3) }, rules)
     }
 }
 
 impl World {
-    /// Carries out a history.
+    /// Returns the state after executing `history`.
     pub(crate) fn after(shape: Shape, rules: Rules, history: &[Step]) -> Self {
         let mut world = Self {
-            merging: shape.merging(rules),
+            policy: shape.policy(rules),
             copies: vec![Copy::default(); COPIES],
             states: vec![Object::new()],
             opened: 0,
@@ -145,19 +145,19 @@ impl World {
         world
     }
 
-    /// The present state of each copy.
+    /// Returns the current object of each replica.
     pub(crate) fn copies(&self) -> Vec<Object> {
         self.copies.iter().map(|copy| copy.object.clone()).collect()
     }
 
-    /// All copies, merged.
+    /// Returns the merge of all replicas.
     pub(crate) fn merged(&self) -> Object {
-        let merge = |all: Object, copy: &Copy| all.merge(&copy.object, self.merging);
+        let merge = |all: Object, copy: &Copy| all.merge(&copy.object, self.policy);
         self.copies.iter().fold(Object::new(), merge)
     }
 
     fn take_step(&mut self, step: &Step) {
-        let merging = self.merging;
+        let policy = self.policy;
         let (at, object) = match step {
             Step::Put { at, context, put_id, time_us } => {
                 let seen = context.map_or_else(VersionVector::default, |at| self.read_context(at));
@@ -165,7 +165,7 @@ impl World {
                 let dot = self.next_dot(*at);
                 let value = value(*put_id, *time_us);
                 self.puts.insert((value.time_us, value.put_id));
-                (*at, self.copies[*at].object.put(merging, &seen, dot, value))
+                (*at, self.copies[*at].object.put(policy, &seen, dot, value))
             }
             Step::Delete { at, context } => {
                 let seen = self.read_context(*context);
@@ -174,7 +174,7 @@ impl World {
             }
             Step::Change { at, cancel, add } => (*at, self.change(*at, cancel, *add)),
             Step::Merge { into, from } => {
-                (*into, self.copies[*into].object.merge(from.get(&self.states), merging))
+                (*into, self.copies[*into].object.merge(from.get(&self.states), policy))
             }
             Step::Forget { at } => {
                 self.copies[*at].own = None;
@@ -196,10 +196,10 @@ impl World {
     }
 
     fn change(&mut self, at: usize, cancel: &[u8], add: Option<u8>) -> Object {
-        let merging = self.merging;
+        let policy = self.policy;
         let cancel: Vec<AddId> = cancel.iter().map(|id| AddId((*id).into())).collect();
         self.cancelled.extend(&cancel);
-        let object = self.copies[at].object.change(merging, &cancel, None);
+        let object = self.copies[at].object.change(policy, &cancel, None);
         let Some(add_id) = add.map(|id| AddId(id.into())) else { return object };
         self.added.insert(add_id);
         if object.knows(add_id) {
@@ -208,14 +208,14 @@ impl World {
         let dot = self.next_dot(at);
         let sku = format!("sku{add_id}");
         let added = Addition { add_id, sku: sku.into(), quantity: 1 };
-        object.change(merging, &[], Some((dot, added)))
+        object.change(policy, &[], Some((dot, added)))
     }
 
     fn read_context(&self, state: Index) -> VersionVector {
         state.get(&self.states).seen().clone()
     }
 
-    /// Makes the copy's next dot (V1, V2), under its own actor or, if that is forgotten, a new one.
+    /// Allocates a replica's next dot (V1, V2), under a new actor if it has forgotten its own.
     fn next_dot(&mut self, at: usize) -> Dot {
         let dot = match self.copies[at].own {
             Some(own) => Dot { counter: own.counter + 1, ..own },
@@ -231,7 +231,7 @@ impl World {
     }
 }
 
-/// A value whose put_id follows from its bytes and its time, since a put_id names one value.
+/// Returns a value whose put id is derived from its content, so that equal ids imply equal values.
 fn value(put_id: u8, time_us: u8) -> Value {
     let bytes = Arc::from([put_id]);
     Value {

@@ -10,7 +10,7 @@ use cartwheel_protocol::{
     view::View,
 };
 
-/// A member in the only zone.
+/// Returns a member of weight 1. All members share one zone.
 pub(crate) fn member(id: u64) -> Member {
     Member {
         id: NodeId(id),
@@ -28,7 +28,7 @@ pub(crate) fn layout(nodes: impl IntoIterator<Item = u64>, partitions: u32) -> L
     Layout::form(members, partitions, Bucket::built_in()).expect("a layout")
 }
 
-/// The view that goes by the first layout of these nodes.
+/// Returns the view of the initial layout of `nodes`.
 pub(crate) fn view(nodes: impl IntoIterator<Item = u64>, partitions: u32) -> Arc<View> {
     Arc::new(View::new(Arc::new(layout(nodes, partitions))))
 }

@@ -1,4 +1,4 @@
-//! Storage that notes which records its scans return.
+//! A storage that logs the keys returned by its scans.
 
 use std::{cell::RefCell, collections::BTreeMap};
 
@@ -15,7 +15,6 @@ pub(crate) struct Listing {
 }
 
 impl Listing {
-    /// Storage that holds these records.
     pub(crate) fn of(records: BTreeMap<RecordKey, Record>) -> Self {
         Self { records, ..Self::default() }
     }

@@ -1,4 +1,4 @@
-//! Metadata of one key after many writes and restarts: what its record costs beside its content.
+//! A fixture that measures the metadata overhead of one key after many writes and restarts.
 
 use cartwheel_protocol::{
     Config,
@@ -16,35 +16,35 @@ use crate::support::requests::{add_milk, cancel, key, sloppy};
 
 const OWNERS: u64 = 3;
 
-/// The writes that a key gets.
+/// The write pattern applied to the key.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Workload {
-    /// Each put replaces what a read has just shown.
+    /// Read-modify-write: each put uses the context of a preceding read.
     Register,
-    /// Writes add an article to a cart and take it out again, by turns.
+    /// Writes alternately add an item to a cart and remove it.
     Cart,
 }
 
-/// The parts of a key's record at its first owner.
+/// The size breakdown of a key's record at its first owner.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Cost {
-    /// Entries of `seen`.
+    /// The number of version-vector entries.
     pub(crate) clock_entries: usize,
     /// Bytes of the context that a reader gets.
     pub(crate) context_bytes: usize,
     /// Bytes of the record in format 1.
     pub(crate) record_bytes: usize,
-    /// Bytes of values, articles and their quantities.
+    /// The payload size: values, SKUs and quantities.
     pub(crate) content_bytes: usize,
     /// Number of cancelled add_ids that are remembered.
     pub(crate) cancelled: usize,
 }
 
-/// The answer to a read.
-pub(crate) struct Shown {
+/// The result of a read.
+pub(crate) struct ReadResult {
     /// Number of values or additions.
     pub(crate) entries: usize,
-    /// The context that came with them.
+    /// The causal context.
     pub(crate) context: Context,
 }
 
@@ -53,12 +53,12 @@ pub(crate) struct WrittenKey {
     cluster: Replicas,
     key: Key,
     workload: Workload,
-    /// Number of writes until now.
+    /// The number of writes so far.
     writes: u64,
 }
 
 impl WrittenKey {
-    /// A key without a record, in a cluster that truncates clocks to `clock_entries`, if any.
+    /// Starts an empty cluster, which truncates version vectors to `clock_entries` if given.
     pub(crate) fn new(workload: Workload, clock_entries: Option<usize>) -> Self {
         let config = Config { clock_entries, ..Config::new(ClusterId(7)) };
         let cluster = Replicas::new(&Setup { nodes: OWNERS, config, ..Setup::default() });
@@ -76,14 +76,14 @@ impl WrittenKey {
         }
     }
 
-    /// Restarts one node without losing anything of its disk.
+    /// Restarts one node without losing unsynced writes.
     pub(crate) fn restart(&mut self, id: NodeId) {
         self.cluster.crash(id, usize::MAX);
         self.cluster.start(id);
         self.cluster.adopt(id);
     }
 
-    /// Carries out the next write through this owner.
+    /// Performs the next write, coordinated by `through`.
     pub(crate) fn write(&mut self, through: NodeId) {
         self.writes += 1;
         let id = u128::from(self.writes);
@@ -100,14 +100,14 @@ impl WrittenKey {
         assert!(matches!(response, Response::Written { .. }), "{response}");
     }
 
-    /// Carries out `count` writes, through each owner in turn.
+    /// Performs `count` writes, choosing coordinators round-robin.
     pub(crate) fn write_in_turn(&mut self, count: u64) {
         for number in 0..count {
             self.write(NodeId(1 + number % OWNERS));
         }
     }
 
-    /// Reaps everything that may go, except the add_ids of the newest `kept` writes.
+    /// Reaps all garbage except the add ids of the newest `kept` writes.
     pub(crate) fn reap(&mut self, kept: u64) {
         let bound = AddId(self.writes.saturating_sub(kept).into());
         self.cluster.reap(NodeId(1), Some(bound));
@@ -133,10 +133,10 @@ impl WrittenKey {
     }
 
     /// Reads the key through this owner.
-    pub(crate) fn read(&mut self, through: NodeId) -> Shown {
+    pub(crate) fn read(&mut self, through: NodeId) -> ReadResult {
         match self.request(through, Operation::Get) {
             Response::Found { object, context, .. } => {
-                Shown { entries: object.entries().len(), context }
+                ReadResult { entries: object.entries().len(), context }
             }
             other @ (Response::Held { .. } | Response::Written { .. } | Response::Refused(_)) => {
                 panic!("{other}")

@@ -1,4 +1,4 @@
-//! `membership`: nodes join, leave, are removed or replaced, and get other weights.
+//! `membership`: nodes join, leave, or are removed, replaced or reweighted.
 
 use std::slice::from_ref;
 
@@ -9,12 +9,12 @@ use crate::{
         Condition, Cost, Events, Nemesis, NodeNumber, ZoneNumber,
         describe::{Describe, node_names},
     },
-    schedule::{Drawn, MIN_MEMBERS, Planner},
+    schedule::{Generated, MIN_MEMBERS, Planner},
 };
 
-/// The most members by which a cluster grows.
+/// The maximum number of members above the initial cluster size.
 const MAX_GROWTH: usize = 2;
-/// The greatest weight that a member gets.
+/// The maximum weight of a member.
 const MAX_WEIGHT: u64 = 3;
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
@@ -27,17 +27,17 @@ pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     draw,
 };
 
-/// A fresh node joins. The cluster decides when it is a member; the end undoes nothing.
+/// A new node joins. The join completes asynchronously and is not undone when the fault ends.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Join {
-    /// The fresh node; its slot is new.
+    /// The new node, with a previously unused number.
     pub node: NodeNumber,
-    /// Its zone.
+    /// The new node's zone.
     pub zone: ZoneNumber,
 }
 
-/// A living member leaves. Its process ends in order when it has drained; the end undoes nothing.
+/// A live member is permanently decommissioned. It shuts down gracefully once it has drained.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Leave {
@@ -51,23 +51,23 @@ pub struct Leave {
 pub struct Remove {
     /// The member.
     pub node: NodeNumber,
-    /// Whether its process starts again at the end, with its old disk: it learns that it was
-    /// removed, and drains. If not, its disk is erased at the end and the cluster forgets it.
+    /// Whether the node restarts with its old disk when the fault ends, and then drains. Otherwise
+    /// its disk is erased and the cluster forgets it.
     pub returns: bool,
 }
 
-/// A member is killed, and a fresh node takes its seat. At the end the old disk is erased and the
-/// cluster forgets the old node.
+/// A member is killed and replaced by a new node. When the fault ends, the old disk is erased and
+/// the cluster forgets the old node.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Replace {
-    /// The member.
+    /// The member to replace.
     pub old: NodeNumber,
-    /// The fresh node; its slot is new.
+    /// The new node, with a previously unused number.
     pub new: NodeNumber,
 }
 
-/// A member gets another weight, for good.
+/// A member's weight is permanently changed.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Weight {
@@ -77,7 +77,7 @@ pub struct Weight {
     pub weight: u32,
 }
 
-/// The kinds of changes, as a schedule draws them: each comes up once before any comes up again.
+/// The kinds of membership change. A schedule tries to use each kind once before repeating any.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Change {
     Join,
@@ -87,7 +87,7 @@ pub(crate) enum Change {
     Weight,
 }
 
-fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Drawn> {
+fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Generated> {
     if planner.changes.is_empty() {
         planner.changes = vec![Change::Remove, Change::Weight];
         planner.rng.shuffle(&mut planner.changes);
@@ -102,52 +102,52 @@ fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Drawn> {
             return Some(drawn);
         }
     }
-    // None of those left has room now; they wait for their time.
+    // None of the remaining kinds is possible now; keep them for later.
     let other = *planner.rng.pick(&[Change::Join, Change::Leave, Change::Weight])?;
     draw_change(planner, other, at_ms)
 }
 
-fn draw_change(planner: &mut Planner<'_>, change: Change, at_ms: u64) -> Option<Drawn> {
-    let begins_with = planner.params.nodes;
-    let fewest = MIN_MEMBERS.max(begins_with.saturating_sub(1).min(MIN_MEMBERS + 1));
+fn draw_change(planner: &mut Planner<'_>, change: Change, at_ms: u64) -> Option<Generated> {
+    let initial = planner.params.nodes;
+    let min_members = MIN_MEMBERS.max(initial.saturating_sub(1).min(MIN_MEMBERS + 1));
     let members = planner.members.count();
-    let may_shrink = members > fewest;
+    let may_shrink = members > min_members;
     match change {
         Change::Join => {
             let zone = planner.members.emptiest_zone();
-            (members < begins_with + MAX_GROWTH).then(|| {
+            (members < initial + MAX_GROWTH).then(|| {
                 let node = planner.members.join(zone, at_ms);
-                Drawn::new(at_ms, Join { node, zone })
+                Generated::new(at_ms, Join { node, zone })
             })
         }
         Change::Leave => {
             let node = planner.pick_member(at_ms).filter(|_| may_shrink)?;
             planner.make_room_among(members - 1, 0, at_ms)?;
             planner.members.leave(node);
-            Some(Drawn::new(at_ms, Leave { node }))
+            Some(Generated::new(at_ms, Leave { node }))
         }
         Change::Weight => {
             let node = planner.pick_member(at_ms)?;
-            let present = planner.members.weight(node)?;
-            // One of the other weights: the same again would change nothing.
+            let current = planner.members.weight(node)?;
+            // Skip the current weight, which would be a no-op.
             let drawn = planner.rng.between(1, MAX_WEIGHT - 1) as u32;
-            let weight = drawn + u32::from(drawn >= *present);
-            *present = weight;
-            Some(Drawn::new(at_ms, Weight { node, weight }))
+            let weight = drawn + u32::from(drawn >= *current);
+            *current = weight;
+            Some(Generated::new(at_ms, Weight { node, weight }))
         }
         Change::Remove => {
             let node = planner.pick_member(at_ms).filter(|_| may_shrink)?;
             planner.make_room_among(members - 1, 1, at_ms)?;
             let at_ms = planner.spend_disk(&NEMESIS, at_ms)?;
             planner.members.leave(node);
-            Some(Drawn::new(at_ms, Remove { node, returns: planner.rng.chance(0.5) }))
+            Some(Generated::new(at_ms, Remove { node, returns: planner.rng.chance(0.5) }))
         }
         Change::Replace => {
             let old = planner.pick_member(at_ms)?;
             planner.make_room(1, at_ms)?;
             let at_ms = planner.spend_disk(&NEMESIS, at_ms)?;
             let new = planner.members.replace(old, at_ms);
-            Some(Drawn::new(at_ms, Replace { old, new }))
+            Some(Generated::new(at_ms, Replace { old, new }))
         }
     }
 }

@@ -9,13 +9,13 @@ use crate::{
         Events, Nemesis, NodeNumber,
         describe::{Describe, node_names, spaced},
     },
-    schedule::{Drawn, Planner},
+    schedule::{Generated, Planner},
 };
 
-/// The least age of reaped additions, in seconds. A client that holds on to an
-/// addition for so long is refused it (rule T1), and clients give up much sooner.
+/// The minimum age of the cancelled additions to reap, in seconds. A retry of an addition this old
+/// is refused (rule T1), but clients time out much sooner.
 const OLDER_THAN_S: u32 = 10;
-/// The same as a duration.
+/// The minimum age of the cancelled additions that campaigns reap.
 pub const OLDER_THAN: Duration = Duration::from_secs(OLDER_THAN_S as u64);
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
@@ -28,24 +28,24 @@ pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     draw,
 };
 
-/// One node after the other carries through its reap rounds, as `cartwheel reap` has them do. At
-/// the end no further node begins; a run that has begun goes on.
+/// Runs garbage collection on one node at a time, like `cartwheel reap`. When the fault ends, the
+/// current node finishes and the remaining ones are skipped.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Reap {
     /// The nodes, in this order.
     pub nodes: Vec<NodeNumber>,
-    /// The least age of cancelled additions that are reaped, in seconds.
+    /// The minimum age of the cancelled additions to reap, in seconds.
     pub older_than_s: u32,
 }
 
-/// At most one at a time: runs at two nodes end each other's rounds.
-fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Drawn> {
-    if planner.is_under_way(&NEMESIS, at_ms) {
+/// Generates a reap unless one is active: concurrent reaps abort each other's rounds.
+fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Generated> {
+    if planner.has_active_fault(&NEMESIS, at_ms) {
         return None;
     }
     let nodes = planner.shuffled_members();
-    Some(Drawn::new(at_ms, Reap { nodes, older_than_s: OLDER_THAN_S }))
+    Some(Generated::new(at_ms, Reap { nodes, older_than_s: OLDER_THAN_S }))
 }
 
 impl Describe for Reap {

@@ -9,7 +9,7 @@ use crate::{
         ZoneNumber,
         describe::{Describe, link_map, node_names, spaced},
     },
-    schedule::{Drawn, Planner},
+    schedule::{Generated, Planner},
 };
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
@@ -22,32 +22,32 @@ pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     draw,
 };
 
-/// A zone and all other nodes do not hear each other.
+/// A zone is partitioned from all other nodes.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct ZoneCut {
-    /// The zone. For people: only `cut` counts.
+    /// The zone, for display only; `cut` defines the fault.
     pub zone: ZoneNumber,
-    /// The fate of existing connections.
+    /// The effect on open connections.
     pub connections: Connections,
-    /// The links that carry nothing.
+    /// The links that are cut.
     pub cut: Vec<Link>,
 }
 
-/// The processes of a zone are ended with SIGKILL, and started again at the end.
+/// All nodes of a zone are killed with SIGKILL, and restarted when the fault ends.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct ZoneKill {
-    /// The zone. For people: only `nodes` count.
+    /// The zone, for display only; `nodes` defines the fault.
     pub zone: ZoneNumber,
-    /// Its nodes.
+    /// The nodes to kill.
     pub nodes: Vec<NodeNumber>,
 }
 
-fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Drawn> {
+fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Generated> {
     if planner.rng.chance(0.5) {
         let (zone, nodes) = planner.pick_zone(at_ms)?;
-        return Some(Drawn::new(at_ms, ZoneKill { zone, nodes }));
+        return Some(Generated::new(at_ms, ZoneKill { zone, nodes }));
     }
     let mut zones = planner.members.zones();
     zones.retain(|(_, nodes)| !nodes.is_empty());
@@ -59,7 +59,7 @@ fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Drawn> {
     let mut cut: Vec<Link> =
         pairs.flat_map(|(from, to)| [Link { from, to }, Link { from: to, to: from }]).collect();
     cut.sort_unstable();
-    (!cut.is_empty()).then(|| Drawn::new(at_ms, ZoneCut { zone, connections, cut }))
+    (!cut.is_empty()).then(|| Generated::new(at_ms, ZoneCut { zone, connections, cut }))
 }
 
 impl Describe for ZoneCut {

@@ -8,7 +8,7 @@ use crate::{
         Cost, Events, Need, Nemesis, NodeNumber, ZoneNumber,
         describe::{Describe, node_names, spaced},
     },
-    schedule::{Drawn, Planner},
+    schedule::{Generated, Planner},
 };
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
@@ -25,17 +25,17 @@ pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
 #[derive(Clone, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct ZoneDestroy {
-    /// The zone. For people: only `nodes` count.
+    /// The zone, for display only; `nodes` defines the fault.
     pub zone: ZoneNumber,
-    /// Its nodes.
+    /// The nodes to wipe.
     pub nodes: Vec<NodeNumber>,
 }
 
-fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Drawn> {
+fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Generated> {
     let (zone, nodes) = planner.pick_zone(at_ms)?;
     let at_ms = planner.spend_disk(&NEMESIS, at_ms)?;
     nodes.iter().for_each(|node| planner.members.unsettle(*node, at_ms));
-    Some(Drawn::new(at_ms, ZoneDestroy { zone, nodes }))
+    Some(Generated::new(at_ms, ZoneDestroy { zone, nodes }))
 }
 
 impl Describe for ZoneDestroy {
@@ -52,7 +52,7 @@ impl Describe for ZoneDestroy {
         self.nodes.clone()
     }
 
-    /// Copies are spread over zones, so that a whole zone costs no more than one disk.
+    /// Replicas are spread over zones, so a whole zone counts as one lost disk.
     fn cost(&self) -> Cost<'_> {
         Cost { down: &self.nodes, disks: 1, is_permanent: true, ..Cost::default() }
     }

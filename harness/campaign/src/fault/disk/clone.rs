@@ -7,27 +7,27 @@ use crate::{
         Nemesis, NodeNumber,
         disk::lost_disk::{LostDisk, nemesis},
     },
-    schedule::{Drawn, Planner},
+    schedule::{Generated, Planner},
 };
 
 pub(in crate::fault) static NEMESIS: Nemesis =
     nemesis("clone", "start a copy of a running member's store at another address", draw);
 
-/// A store is copied while its node is stopped for a moment, and a process serves the copy at an
-/// address of its own until the end. What goes there is lost.
+/// A node is briefly stopped to copy its store, and a second process runs on the copy at another
+/// address until the fault ends. Any writes that the clone accepts are lost.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct CloneStore {
-    /// The node whose store it is.
+    /// The node to clone.
     pub node: NodeNumber,
 }
 
-/// Costs as much as a wiped disk: if the node ends meanwhile, the copy may take its place, and the
-/// node's own store is then behind.
-fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Drawn> {
+/// Counts as a lost disk: if the node stops meanwhile, the clone may take over, which leaves the
+/// original store outdated.
+fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Generated> {
     let (node, at_ms) = planner.pick_disk(&NEMESIS, at_ms)?;
     planner.members.unsettle(node, at_ms + *NEMESIS.lasts_ms.end());
-    Some(Drawn::new(at_ms, CloneStore { node }))
+    Some(Generated::new(at_ms, CloneStore { node }))
 }
 
 impl LostDisk for CloneStore {

@@ -1,4 +1,4 @@
-//! `corrupt`: files of a killed node are damaged before it starts again.
+//! `corrupt`: a node is killed, and its files are corrupted before it restarts.
 
 use std::{fmt, slice::from_ref};
 
@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     fault::{Condition, Cost, Events, Need, Nemesis, NodeNumber, describe::Describe},
-    schedule::{Drawn, Planner},
+    schedule::{Generated, Planner},
 };
 
-/// The most bits that are flipped on a damaged disk.
+/// The maximum number of bit flips per fault.
 const MAX_FLIPS: u64 = 32;
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
@@ -23,50 +23,50 @@ pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     draw,
 };
 
-/// A process is killed and its files damaged; it starts again at the end. The node may repair its
-/// store, set it aside or refuse it. If it comes up as another node or not at all, it is replaced.
+/// A node is killed, its files are corrupted, and it restarts when the fault ends. It may repair,
+/// set aside or reject its store. If it fails to start or gets a new id, it is replaced.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Corrupt {
-    /// The node whose disk it is.
+    /// The node whose files are corrupted.
     pub node: NodeNumber,
-    /// What is done to its files.
-    pub damage: Damage,
+    /// The corruption to apply.
+    pub damage: Corruption,
 }
 
-/// One piece of damage. Positions are in parts per million of all written bytes of the directory,
-/// its files in the order of their paths, so that damage can be planned before there is a file.
-/// Zeros at the end of a file were allocated in advance and do not count as written.
+/// A corruption of a data directory. Positions are in parts per million of all written bytes, with
+/// files in path order, so that they can be planned before the files exist. Trailing zeros in a
+/// file are preallocated space and do not count as written.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case", tag = "how", deny_unknown_fields)]
-pub enum Damage {
-    /// One bit is flipped at each position, in the first byte from there on that is not zero.
+pub enum Corruption {
+    /// Flips one bit in the first non-zero byte at or after each position.
     Flip {
         /// The positions.
         at_ppm: Vec<u32>,
         /// The bit, 0 to 7.
         bit: u8,
     },
-    /// The file at the position ends there.
+    /// Truncates the file that contains the position.
     Truncate {
         /// The position.
         at_ppm: u32,
     },
 }
 
-/// Costs as much as a wiped disk, because a damaged one may be set aside.
-fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Drawn> {
+/// Counts as a lost disk, because the node may have to discard a corrupt store.
+fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Generated> {
     let (node, at_ms) = planner.pick_disk(&NEMESIS, at_ms)?;
     planner.members.unsettle(node, at_ms);
     let rng = &mut planner.rng;
     let damage = if rng.chance(0.75) {
         let flips = rng.between(1, MAX_FLIPS);
         let at_ppm = (0..flips).map(|_| rng.below(1_000_000) as u32).collect();
-        Damage::Flip { at_ppm, bit: rng.below(8) as u8 }
+        Corruption::Flip { at_ppm, bit: rng.below(8) as u8 }
     } else {
-        Damage::Truncate { at_ppm: rng.below(1_000_000) as u32 }
+        Corruption::Truncate { at_ppm: rng.below(1_000_000) as u32 }
     };
-    Some(Drawn::new(at_ms, Corrupt { node, damage }))
+    Some(Generated::new(at_ms, Corrupt { node, damage }))
 }
 
 impl Describe for Corrupt {
@@ -92,8 +92,8 @@ impl Describe for Corrupt {
     }
 }
 
-impl fmt::Display for Damage {
-    /// `flip 3 bits`, `truncate`.
+impl fmt::Display for Corruption {
+    /// Formats as `flip 3 bits` or `truncate`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Flip { at_ppm, .. } => write!(f, "flip {} bits", at_ppm.len()),

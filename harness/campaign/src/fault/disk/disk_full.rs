@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     fault::{Condition, Events, Need, Nemesis, NodeNumber, describe::Describe},
-    schedule::{Drawn, Planner, max_nodes_down},
+    schedule::{Generated, Planner, max_nodes_down},
 };
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
@@ -15,28 +15,28 @@ pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     needs: &[Need::OwnDisks],
     costs_disks: false,
     restarts_nodes: true,
-    // Nodes measure their disks once a second.
+    // Nodes check their free space only once per second.
     lasts_ms: 2_000..=8_000,
     draw,
 };
 
-/// A disk has less free space than its node keeps in reserve, and has it back at the end.
+/// A node's free disk space drops below its reserve until the fault ends.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct DiskFull {
-    /// The node whose disk it is.
+    /// The node whose disk is filled.
     pub node: NodeNumber,
 }
 
-/// Fewer than half of the disks are full at any moment: the others are to take writes.
-fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Drawn> {
+/// Keeps fewer than half of the disks full at once, so that the others can accept writes.
+fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Generated> {
     let fills = planner.active(at_ms).filter(|fault| *fault.nemesis() == NEMESIS);
     let full: Vec<NodeNumber> = fills.flat_map(|fault| fault.nodes()).collect();
     let mut members = planner.members.all();
     members.retain(|member| !full.contains(member));
     let has_room = full.len() < max_nodes_down(planner.members.count());
     let node = *planner.rng.pick(&members).filter(|_| has_room)?;
-    Some(Drawn::new(at_ms, DiskFull { node }))
+    Some(Generated::new(at_ms, DiskFull { node }))
 }
 
 impl Describe for DiskFull {

@@ -4,26 +4,26 @@ use std::slice::from_ref;
 
 use crate::{
     fault::{Cost, Events, Need, Nemesis, NodeNumber, describe::Describe},
-    schedule::{Drawn, Planner},
+    schedule::{Generated, Planner},
 };
 
-/// A fault that costs a member its disk. Its file implements this in place of [`Describe`].
+/// A fault that loses one member's disk. Implementors get a blanket [`Describe`] implementation.
 pub(super) trait LostDisk {
-    /// The names of the events at its beginning and at its end.
+    /// The names of the start and end events.
     const EVENTS: [&str; 2];
 
-    /// The member whose disk it is.
+    /// Returns the member that loses its disk.
     fn node(&self) -> &NodeNumber;
 
-    /// The fault in one line, for people.
+    /// Returns a one-line description.
     fn text(&self) -> String;
 }
 
-/// The nemesis that draws such faults.
+/// Builds the nemesis for a [`LostDisk`] fault.
 pub(super) const fn nemesis(
     name: &'static str,
     about: &'static str,
-    draw: fn(&mut Planner<'_>, u64) -> Option<Drawn>,
+    draw: fn(&mut Planner<'_>, u64) -> Option<Generated>,
 ) -> Nemesis {
     Nemesis {
         name,

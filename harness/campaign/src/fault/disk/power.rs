@@ -12,7 +12,7 @@ use crate::{
         Condition, Cost, Events, Need, Nemesis, NodeNumber,
         describe::{Describe, node_names, spaced},
     },
-    schedule::{Drawn, Planner, max_nodes_down},
+    schedule::{Generated, Planner, max_nodes_down},
 };
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
@@ -34,7 +34,7 @@ pub struct Power {
 }
 
 /// The first power loss of a schedule hits all nodes, so that even a short campaign has one.
-fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Drawn> {
+fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Generated> {
     let nodes = if planner.last_of(&NEMESIS).is_none() || planner.rng.chance(0.25) {
         // Ends every other fault that keeps a node down.
         planner.make_room(max_nodes_down(planner.members.count()), at_ms)?;
@@ -44,7 +44,7 @@ fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Drawn> {
     } else {
         vec![planner.pick_node(at_ms)?]
     };
-    Some(Drawn::new(at_ms, Power { nodes }))
+    Some(Generated::new(at_ms, Power { nodes }))
 }
 
 impl Describe for Power {

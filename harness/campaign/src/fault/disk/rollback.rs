@@ -1,4 +1,4 @@
-//! `rollback`: an older copy of a member's store is put back.
+//! `rollback`: a member's store is replaced with an older snapshot.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,26 +7,26 @@ use crate::{
         Nemesis, NodeNumber,
         disk::lost_disk::{LostDisk, nemesis},
     },
-    schedule::{Drawn, Planner},
+    schedule::{Generated, Planner},
 };
 
 pub(in crate::fault) static NEMESIS: Nemesis =
     nemesis("rollback", "replace a node's store with an older copy", draw);
 
-/// A store is copied while its node is stopped for a moment. At the end the node is killed, the
-/// copy takes the place of the store, and the node starts: it has forgotten what it acknowledged
-/// since. A node that refuses its store, or comes up as another one, is replaced.
+/// A node is briefly stopped to snapshot its store. When the fault ends, the node is killed and
+/// restarted from the snapshot, losing the writes that it acknowledged since. If it rejects the
+/// store or gets a new id, it is replaced.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Rollback {
-    /// The node whose disk it is.
+    /// The node to roll back.
     pub node: NodeNumber,
 }
 
-fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Drawn> {
+fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Generated> {
     let (node, at_ms) = planner.pick_disk(&NEMESIS, at_ms)?;
     planner.members.unsettle(node, at_ms + *NEMESIS.lasts_ms.end());
-    Some(Drawn::new(at_ms, Rollback { node }))
+    Some(Generated::new(at_ms, Rollback { node }))
 }
 
 impl LostDisk for Rollback {

@@ -1,4 +1,4 @@
-//! `wipe`: a disk is erased, and another node starts in its slot.
+//! `wipe`: a disk is erased, and a new node starts under the same name.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,51 +7,50 @@ use crate::{
         Nemesis, NodeNumber,
         disk::lost_disk::{LostDisk, nemesis},
     },
-    schedule::{Drawn, MIN_MEMBERS, Planner},
+    schedule::{Generated, MIN_MEMBERS, Planner},
 };
 
-/// How long a node is silent before one that was wiped takes its seat by itself, in milliseconds:
-/// with the defaults of `serve`, and a little longer.
-const SILENT_FOR_MS: u64 = 12_000;
+/// The time until a wiped node automatically replaces its former identity, in milliseconds:
+/// slightly more than with the defaults of `serve`.
+const AUTO_REPLACE_AFTER_MS: u64 = 12_000;
 
 pub(in crate::fault) static NEMESIS: Nemesis = nemesis("wipe", "erase a node's disk", draw);
 
-/// A process is killed and its disk erased. A new store starts under the old name and address, and
-/// becomes a member in the given way. The end undoes nothing.
+/// A node is killed and its disk permanently erased. A new node starts under the same name and
+/// address, and joins as `way` specifies.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Wipe {
-    /// The node whose disk it is.
+    /// The node to wipe.
     pub node: NodeNumber,
-    /// The way in which the new node becomes a member.
+    /// How the new node joins.
     pub way: Rejoin,
 }
 
-/// The ways in which a node with an empty disk becomes a member.
+/// How a wiped node rejoins the cluster.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Rejoin {
-    /// An operator has it replace the node that was on the disk.
+    /// An operator replaces the old node with the new one.
     Replace,
-    /// It replaces the node that was on the disk by itself, once that one has been silent for long
-    /// enough.
+    /// The new node replaces the old one automatically, once that has been unreachable long enough.
     ByItself,
-    /// The node that was on the disk is removed and forgotten, and the new one joins.
+    /// The old node is removed and forgotten, and the new one joins.
     Join,
 }
 
-fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Drawn> {
+fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Generated> {
     let (node, at_ms) = planner.pick_disk(&NEMESIS, at_ms)?;
-    // With as few members as owners none can be missed while another joins.
+    // Removing the old node first needs more members than the replication factor.
     let can_join = planner.members.count() > MIN_MEMBERS && planner.rng.chance(0.4);
     let way = match (can_join, planner.rng.chance(0.5)) {
         (true, _) => Rejoin::Join,
         (false, true) => Rejoin::ByItself,
         (false, false) => Rejoin::Replace,
     };
-    let waits_ms = if way == Rejoin::ByItself { SILENT_FOR_MS } else { 0 };
+    let waits_ms = if way == Rejoin::ByItself { AUTO_REPLACE_AFTER_MS } else { 0 };
     planner.members.unsettle(node, at_ms + waits_ms);
-    Some(Drawn::new(at_ms, Wipe { node, way }))
+    Some(Generated::new(at_ms, Wipe { node, way }))
 }
 
 impl LostDisk for Wipe {
@@ -65,7 +64,7 @@ impl LostDisk for Wipe {
         let way = match self.way {
             Rejoin::Replace => "replaced",
             Rejoin::ByItself => "replaced by itself",
-            Rejoin::Join => "joining anew",
+            Rejoin::Join => "rejoining",
         };
         format!("wipe {}, {way}", self.node)
     }

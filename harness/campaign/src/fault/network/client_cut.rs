@@ -7,7 +7,7 @@ use crate::{
         Condition, Events, Need, Nemesis, NodeNumber,
         describe::{Describe, node_names, spaced},
     },
-    schedule::{Drawn, Planner},
+    schedule::{Generated, Planner},
 };
 
 /// The probability that a cut separates the clients from all nodes instead of one.
@@ -31,15 +31,15 @@ pub struct ClientCut {
     pub nodes: Vec<NodeNumber>,
 }
 
-fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Drawn> {
-    if planner.is_under_way(&NEMESIS, at_ms) {
+fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Generated> {
+    if planner.has_active_fault(&NEMESIS, at_ms) {
         return None;
     }
     let mut nodes = planner.members.all();
     if !planner.rng.chance(ALL_NODES) {
         nodes = vec![*planner.rng.pick(&nodes)?];
     }
-    Some(Drawn::new(at_ms, ClientCut { nodes }))
+    Some(Generated::new(at_ms, ClientCut { nodes }))
 }
 
 impl Describe for ClientCut {

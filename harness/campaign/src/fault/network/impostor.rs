@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     fault::{Condition, Cost, Events, Need, Nemesis, NodeNumber, describe::Describe},
-    schedule::{Drawn, Planner},
+    schedule::{Generated, Planner},
 };
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
@@ -19,21 +19,21 @@ pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     draw,
 };
 
-/// A process is ended with SIGKILL, and a node of another cluster listens where it did. What goes
-/// into that cluster is lost. At the end the other cluster is gone and the process starts again.
+/// A member is killed, and a node of another cluster listens on its address. Any writes sent there
+/// are lost. When the fault ends, the impostor is removed and the member restarts.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Impostor {
-    /// The member whose address it is.
+    /// The member whose address is taken over.
     pub node: NodeNumber,
 }
 
-/// At most one at a time: each is a cluster of its own.
-fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Drawn> {
-    if planner.is_under_way(&NEMESIS, at_ms) {
+/// Generates an impostor unless one is active, because each needs a separate cluster.
+fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Generated> {
+    if planner.has_active_fault(&NEMESIS, at_ms) {
         return None;
     }
-    Some(Drawn::new(at_ms, Impostor { node: planner.pick_node(at_ms)? }))
+    Some(Generated::new(at_ms, Impostor { node: planner.pick_node(at_ms)? }))
 }
 
 impl Describe for Impostor {

@@ -7,12 +7,12 @@ use crate::{
         Condition, Events, Link, LinkFault, Need, Nemesis, NodeNumber, Shape,
         describe::{Describe, link_map, spaced},
     },
-    schedule::{Drawn, Planner},
+    schedule::{Generated, Planner},
 };
 
-/// The lowest loss rate that is drawn, in percent.
+/// The minimum loss rate, in percent.
 const MIN_PERCENT: u64 = 5;
-/// The highest loss rate that is drawn, in percent. TCP hardly makes progress at this rate.
+/// The maximum loss rate, in percent. TCP hardly makes progress at this rate.
 const MAX_PERCENT: u64 = 50;
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
@@ -35,13 +35,13 @@ pub struct Loss {
     pub links: Vec<Link>,
 }
 
-fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Drawn> {
+fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Generated> {
     let members = planner.members.all();
     let shapes = [Shape::Halves, Shape::Isolate, Shape::OneWay];
     let shape = *planner.rng.pick(&shapes).filter(|_| members.len() > 1)?;
     let links = shape.cut(&members, &mut planner.rng);
     let percent = planner.rng.between(MIN_PERCENT, MAX_PERCENT) as u8;
-    Some(Drawn::new(at_ms, Loss { percent, links }))
+    Some(Generated::new(at_ms, Loss { percent, links }))
 }
 
 impl Describe for Loss {

@@ -1,4 +1,4 @@
-//! `partition`: links between nodes carry nothing.
+//! `partition`: links between nodes are cut.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,7 +7,7 @@ use crate::{
         Condition, Connections, Events, Link, LinkFault, Need, Nemesis, NodeNumber, Shape,
         describe::{Describe, link_map, spaced},
     },
-    schedule::{Drawn, Planner},
+    schedule::{Generated, Planner},
 };
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
@@ -23,26 +23,26 @@ pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
 /// The maximum number of nodes that a label lists.
 const MAX_LISTED: usize = 7;
 
-/// Some links carry nothing.
+/// A network partition.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Partition {
-    /// How the links were chosen. For people: only `cut` counts.
+    /// The shape, for display only; `cut` defines the fault.
     pub shape: Shape,
-    /// The fate of existing connections.
+    /// The effect on open connections.
     pub connections: Connections,
-    /// The links that carry nothing.
+    /// The links that are cut.
     pub cut: Vec<Link>,
 }
 
-fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Drawn> {
+fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Generated> {
     let members = planner.members.all();
     let shape = *planner.rng.pick(&Shape::possible(members.len()))?;
-    // To refuse connections takes both directions.
+    // A reset affects both directions, so a one-way partition can only stall.
     let stalls = planner.rng.chance(0.5) || shape == Shape::OneWay;
     let connections = if stalls { Connections::Stall } else { Connections::Reset };
     let cut = shape.cut(&members, &mut planner.rng);
-    Some(Drawn::new(at_ms, Partition { shape, connections, cut }))
+    Some(Generated::new(at_ms, Partition { shape, connections, cut }))
 }
 
 impl Describe for Partition {

@@ -7,7 +7,7 @@ use crate::{
         Cost, Events, Need, Nemesis, NodeNumber,
         describe::{Describe, node_names, spaced},
     },
-    schedule::{Drawn, Planner},
+    schedule::{Generated, Planner},
 };
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
@@ -16,29 +16,29 @@ pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     needs: &[Need::Links],
     costs_disks: false,
     restarts_nodes: true,
-    // Nothing is undone at the end.
+    // The nodes keep their new addresses when the fault ends.
     lasts_ms: 2_000..=4_000,
     draw,
 };
 
-/// Nodes are killed together, and start at once at new addresses, of which all others are told as
-/// seeds. Whoever is down for another fault starts there later. The end undoes nothing.
+/// Nodes are killed together and immediately restarted at new, permanent addresses, which become
+/// the seeds of the other nodes. A node that another fault keeps down moves when it restarts.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Readdress {
-    /// The nodes.
+    /// The nodes to move.
     pub nodes: Vec<NodeNumber>,
 }
 
-/// One node and all nodes take turns.
-fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Drawn> {
-    if planner.is_under_way(&NEMESIS, at_ms) {
+/// Alternates between moving one node and moving all nodes.
+fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Generated> {
+    if planner.has_active_fault(&NEMESIS, at_ms) {
         return None;
     }
     planner.make_room(1, at_ms)?;
     let was_one = planner.last_of(&NEMESIS).is_some_and(|last| last.nodes().len() == 1);
     let nodes = if was_one { planner.shuffled_members() } else { vec![planner.pick_node(at_ms)?] };
-    Some(Drawn::new(at_ms, Readdress { nodes }))
+    Some(Generated::new(at_ms, Readdress { nodes }))
 }
 
 impl Describe for Readdress {
@@ -54,7 +54,7 @@ impl Describe for Readdress {
         self.nodes.clone()
     }
 
-    /// All nodes are down only for the moment that a restart takes.
+    /// Counts as one node down, because the nodes restart immediately.
     fn cost(&self) -> Cost<'_> {
         Cost { down_in_turn: 1, ..Cost::default() }
     }

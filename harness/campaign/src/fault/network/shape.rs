@@ -7,47 +7,50 @@ use crate::{
     rng::Rng,
 };
 
-/// The shape of a partition: which nodes hear which.
+/// The topology of a network partition.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Shape {
-    /// Two groups of (nearly) equal size that do not hear each other.
+    /// Two groups of nearly equal size that cannot reach each other.
     Halves,
-    /// The nodes stand in a circle and hear only their neighbours. Needs four nodes.
+    /// Each node reaches only its neighbours in a ring. Needs four nodes.
     Ring,
-    /// Two halves and one node that hears both. Needs three nodes.
+    /// Two halves, and one node that reaches both. Needs three nodes.
     Bridge,
-    /// One node alone.
+    /// One node is cut off from all others.
     Isolate,
-    /// One group hears the other, which does not hear the first.
+    /// Traffic between two groups is blocked in one direction only.
     OneWay,
 }
 
-/// The fate of the connections over a link that is cut.
+/// The effect of a cut link on its open connections.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Connections {
-    /// They stay half-open and silent, as if packets were dropped. What was sent arrives when the
-    /// link heals.
+    /// Connections hang, as if packets were dropped. Buffered data arrives when the link heals.
     Stall,
-    /// They are closed at both ends, and new ones are refused.
+    /// Connections are closed at both ends, and new ones are refused.
     Reset,
 }
 
 impl Shape {
     /// The shapes that are possible with this number of nodes.
     pub fn possible(nodes: usize) -> Vec<Self> {
-        let least = [
+        let min_nodes = [
             (Self::Halves, 2),
             (Self::Ring, 4),
             (Self::Bridge, 3),
             (Self::Isolate, 2),
             (Self::OneWay, 2),
         ];
-        least.into_iter().filter(|(_, least)| nodes >= *least).map(|(shape, _)| shape).collect()
+        min_nodes
+            .into_iter()
+            .filter(|(_, min_nodes)| nodes >= *min_nodes)
+            .map(|(shape, _)| shape)
+            .collect()
     }
 
-    /// The links that it cuts among these nodes, after they were shuffled.
+    /// Assigns the nodes to random positions in the shape, and returns the links to cut.
     pub fn cut(self, among: &[NodeNumber], rng: &mut Rng) -> Vec<Link> {
         let mut order = among.to_vec();
         let nodes = among.len();
@@ -103,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn every_shape_cuts_what_its_name_says() {
+    fn every_shape_cuts_the_expected_links() {
         for nodes in 4..8 {
             let all: BTreeSet<_> = (0..nodes).collect();
             let halves = cut(Shape::Halves, nodes);

@@ -1,4 +1,4 @@
-//! `slow`: links between nodes delay and throttle what they carry.
+//! `slow`: links between nodes get extra latency and limited bandwidth.
 
 use std::time::Duration;
 
@@ -9,10 +9,10 @@ use crate::{
         Condition, Events, Link, LinkFault, Need, Nemesis, NodeNumber, Shape,
         describe::{Describe, link_map, spaced},
     },
-    schedule::{Drawn, Planner},
+    schedule::{Generated, Planner},
 };
 
-/// The longest delay, in milliseconds: longer than a node waits before it asks a fallback.
+/// The maximum delay, in milliseconds. It exceeds the timeout after which a fallback is used.
 const MAX_DELAY_MS: u64 = 300;
 /// The lowest throughput limit, in bytes per second: less than nodes send each other under load.
 const MIN_BYTES_PER_S: u64 = 64 << 10;
@@ -41,7 +41,7 @@ pub struct Slow {
     pub links: Vec<Link>,
 }
 
-fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Drawn> {
+fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Generated> {
     let members = planner.members.all();
     let shapes = [Shape::Halves, Shape::Isolate, Shape::OneWay];
     let shape = *planner.rng.pick(&shapes).filter(|_| members.len() > 1)?;
@@ -49,7 +49,7 @@ fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Drawn> {
     let delay_ms = planner.rng.between(1, MAX_DELAY_MS) as u32;
     let is_throttled = planner.rng.chance(0.5);
     let bytes_per_s = is_throttled.then(|| planner.rng.between(MIN_BYTES_PER_S, MAX_BYTES_PER_S));
-    Some(Drawn::new(at_ms, Slow { delay_ms, bytes_per_s, links }))
+    Some(Generated::new(at_ms, Slow { delay_ms, bytes_per_s, links }))
 }
 
 impl Describe for Slow {

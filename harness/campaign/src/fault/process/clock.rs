@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 use crate::{
     fault::{Condition, Cost, Events, Nemesis, NodeNumber, describe::Describe},
     rng::Rng,
-    schedule::{Drawn, Planner},
+    schedule::{Generated, Planner},
 };
 
-/// The most days by which a clock is wrong.
+/// The maximum clock skew, in days.
 const MAX_DAYS: u64 = 30;
 const DAY_S: i64 = 86_400;
 
@@ -23,29 +23,29 @@ pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     draw,
 };
 
-/// Wall clocks are wrong: a node's, which restarts with it, those of some clients, and that of the
-/// operator who has all members reap meanwhile. Each is ahead, or behind if negative.
+/// Skews the wall clocks of one node (by restarting it), of some clients, and of an operator who
+/// runs garbage collection meanwhile. Positive offsets are ahead of the true time.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Clock {
-    /// The node.
+    /// The node whose clock is skewed.
     pub node: NodeNumber,
-    /// How far the node's clock is ahead, in seconds.
+    /// The node's clock offset, in seconds.
     pub node_s: i64,
-    /// How far those of some clients are ahead, in seconds.
+    /// The affected clients' clock offset, in seconds.
     pub clients_s: i64,
-    /// How far the operator's is ahead, in seconds.
+    /// The operator's clock offset, in seconds.
     pub operator_s: i64,
 }
 
-/// At most one at a time: its reap runs would end another's rounds.
-fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Drawn> {
-    if planner.is_under_way(&NEMESIS, at_ms) {
+/// Generates a clock fault unless one is active: their reaps would abort each other's rounds.
+fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Generated> {
+    if planner.has_active_fault(&NEMESIS, at_ms) {
         return None;
     }
     let node = planner.pick_node(at_ms)?;
     let [node_s, clients_s, operator_s] = std::array::from_fn(|_| days(&mut planner.rng) * DAY_S);
-    Some(Drawn::new(at_ms, Clock { node, node_s, clients_s, operator_s }))
+    Some(Generated::new(at_ms, Clock { node, node_s, clients_s, operator_s }))
 }
 
 fn days(rng: &mut Rng) -> i64 {
@@ -76,7 +76,7 @@ impl Describe for Clock {
     }
 
     fn cost(&self) -> Cost<'_> {
-        // It is down for two moments, as in a rolling restart.
+        // The node restarts briefly at the start and at the end of the fault.
         Cost { down_in_turn: 1, ..Cost::default() }
     }
 

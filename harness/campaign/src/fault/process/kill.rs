@@ -1,4 +1,4 @@
-//! `kill`: a process is ended with SIGKILL, and started again when the fault ends.
+//! `kill`: a node is killed with SIGKILL, and restarted when the fault ends.
 
 use std::slice::from_ref;
 
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     fault::{Condition, Cost, Events, Nemesis, NodeNumber, describe::Describe},
-    schedule::Drawn,
+    schedule::Generated,
 };
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
@@ -15,16 +15,16 @@ pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     needs: &[],
     costs_disks: false,
     restarts_nodes: true,
-    // Mostly short, sometimes long enough for fallbacks to take over for good.
+    // Mostly short, but sometimes long enough for fallbacks to take over completely.
     lasts_ms: 300..=4_000,
-    draw: |planner, at_ms| Some(Drawn::new(at_ms, Kill { node: planner.pick_node(at_ms)? })),
+    draw: |planner, at_ms| Some(Generated::new(at_ms, Kill { node: planner.pick_node(at_ms)? })),
 };
 
-/// A process is ended with SIGKILL, and started again at the end.
+/// A node is killed with SIGKILL, and restarted when the fault ends.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Kill {
-    /// The node whose process it is.
+    /// The node to kill.
     pub node: NodeNumber,
 }
 

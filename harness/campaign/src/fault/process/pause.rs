@@ -1,4 +1,4 @@
-//! `pause`: a process is stopped with SIGSTOP, and goes on when the fault ends.
+//! `pause`: a process is stopped with SIGSTOP, and resumed when the fault ends.
 
 use std::slice::from_ref;
 
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     fault::{Condition, Cost, Events, Nemesis, NodeNumber, describe::Describe},
-    schedule::Drawn,
+    schedule::Generated,
 };
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
@@ -16,14 +16,14 @@ pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     costs_disks: false,
     restarts_nodes: false,
     lasts_ms: 300..=5_000,
-    draw: |planner, at_ms| Some(Drawn::new(at_ms, Pause { node: planner.pick_node(at_ms)? })),
+    draw: |planner, at_ms| Some(Generated::new(at_ms, Pause { node: planner.pick_node(at_ms)? })),
 };
 
-/// A process is stopped with SIGSTOP, and goes on at the end.
+/// A process is stopped with SIGSTOP, and resumed when the fault ends.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Pause {
-    /// The node whose process it is.
+    /// The node to pause.
     pub node: NodeNumber,
 }
 

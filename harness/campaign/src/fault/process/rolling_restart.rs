@@ -1,4 +1,4 @@
-//! `rolling-restart`: nodes restart in order, one after the other.
+//! `rolling-restart`: nodes restart gracefully, one at a time.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,7 +7,7 @@ use crate::{
         Cost, Events, Nemesis, NodeNumber,
         describe::{Describe, node_names, spaced},
     },
-    schedule::{Drawn, Planner},
+    schedule::{Generated, Planner},
 };
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
@@ -20,7 +20,7 @@ pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     draw,
 };
 
-/// One node after the other is stopped in order and started again, each when the one before serves.
+/// Nodes restart gracefully, each once the previous one is serving again.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct RollingRestart {
@@ -28,12 +28,12 @@ pub struct RollingRestart {
     pub nodes: Vec<NodeNumber>,
 }
 
-fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Drawn> {
-    if planner.is_under_way(&NEMESIS, at_ms) {
+fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Generated> {
+    if planner.has_active_fault(&NEMESIS, at_ms) {
         return None;
     }
     planner.make_room(1, at_ms)?;
-    Some(Drawn::new(at_ms, RollingRestart { nodes: planner.shuffled_members() }))
+    Some(Generated::new(at_ms, RollingRestart { nodes: planner.shuffled_members() }))
 }
 
 impl Describe for RollingRestart {

@@ -9,7 +9,7 @@ use crate::{
         Cost, Events, Fault, Need, Nemesis, NodeNumber,
         describe::{Describe, node_names, spaced},
     },
-    schedule::{Drawn, Planner},
+    schedule::{Generated, Planner},
 };
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
@@ -40,16 +40,16 @@ pub enum Build {
 #[derive(Clone, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Upgrade {
-    /// The binary that they restart on.
+    /// The target binary.
     pub to: Build,
     /// The nodes, in this order.
     pub nodes: Vec<NodeNumber>,
 }
 
-/// Upgrades and downgrades alternate. Other faults often end a roll early to stay within the fault
-/// budget, so the direction changes only when the rolls in it have had time for all nodes.
-fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Drawn> {
-    if planner.is_under_way(&NEMESIS, at_ms) {
+/// Alternates upgrades and downgrades. Other faults often end a rollout early to stay within the
+/// fault budget, so the direction changes only once there has been enough time for all nodes.
+fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Generated> {
+    if planner.has_active_fault(&NEMESIS, at_ms) {
         return None;
     }
     planner.make_room(1, at_ms)?;
@@ -63,7 +63,7 @@ fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Drawn> {
             rolled_ms = 0;
         }
     }
-    Some(Drawn::new(at_ms, Upgrade { to, nodes: planner.shuffled_members() }))
+    Some(Generated::new(at_ms, Upgrade { to, nodes: planner.shuffled_members() }))
 }
 
 impl Describe for Upgrade {

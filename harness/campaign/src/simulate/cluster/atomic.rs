@@ -17,7 +17,7 @@ use cartwheel_simulator::{
 
 use super::{SimulatedCluster, key_of};
 use crate::{
-    cluster::{Answer, AtomicAction, Call, CallError, Cluster as _},
+    cluster::{AtomicAction, Call, CallError, CallResponse, Cluster as _},
     rng::Rng,
 };
 
@@ -47,7 +47,7 @@ impl SimulatedCluster {
         &self,
         call: &Call,
         action: AtomicAction,
-    ) -> Result<Answer, CallError> {
+    ) -> Result<CallResponse, CallError> {
         let mut rng = self.simulation_mut().proposer_rng();
         let is_read = action == AtomicAction::Read;
         let start = if is_read { Proposer::read } else { Proposer::update };
@@ -60,9 +60,11 @@ impl SimulatedCluster {
             Err(CallError::new(definite, message))
         };
         match atomic::drive(register, proposer, change, call.timeout).await {
-            Ok(read) if is_read => AtomicAction::decode(read.value.as_deref()).map(Answer::Value),
-            Ok(_) => Ok(Answer::Written),
-            Err(atomic::Failure::Aborted(_)) => Ok(Answer::ConditionFailed),
+            Ok(read) if is_read => {
+                AtomicAction::decode(read.value.as_deref()).map(CallResponse::Value)
+            }
+            Ok(_) => Ok(CallResponse::Written),
+            Err(atomic::Failure::Aborted(_)) => Ok(CallResponse::ConditionFailed),
             Err(atomic::Failure::Unavailable(cause)) => failed(true, cause),
             Err(atomic::Failure::Rejected(cause)) => failed(true, Some(cause)),
             Err(atomic::Failure::Unknown(cause)) => failed(false, cause),

@@ -13,7 +13,7 @@ use crate::{cluster::Cluster as _, fault::NodeNumber};
 /// The time between two attempts to stage a change.
 const STAGE_EVERY: Duration = Duration::from_secs(1);
 
-/// All changes that were begun and are not completed.
+/// The pending membership changes, and counts of the completed ones.
 #[derive(Default)]
 pub(super) struct Changes {
     pending: Vec<Change>,
@@ -22,33 +22,33 @@ pub(super) struct Changes {
 
 struct Change {
     command: Command,
-    /// The id under which it was staged last.
+    /// The id of the latest staging attempt, if it was accepted.
     id: Option<u128>,
     tried: Option<Duration>,
-    /// The name under which its completion is counted.
+    /// The counter to increment on completion.
     counts_as: Option<&'static str>,
-    /// Whether the node that it makes a member stages it by itself.
-    is_of_node: bool,
+    /// Whether the joining node stages the change itself.
+    is_self_staged: bool,
     refused: String,
 }
 
 impl Changes {
-    /// Begins a change, which an operator stages.
+    /// Queues a change for the simulated operator to stage.
     pub(super) fn begin(&mut self, command: Command, counts_as: Option<&'static str>) {
         self.add(command, counts_as, false);
     }
 
-    /// Follows a change that the node which it makes a member stages by itself.
+    /// Tracks a change that the joining node stages itself.
     pub(super) fn expect(&mut self, command: Command, counts_as: &'static str) {
         self.add(command, Some(counts_as), true);
     }
 
-    fn add(&mut self, command: Command, counts_as: Option<&'static str>, is_of_node: bool) {
+    fn add(&mut self, command: Command, counts_as: Option<&'static str>, is_self_staged: bool) {
         if self.pending.iter().all(|change| change.command != command) {
             let id = None;
             let tried = None;
             let refused = String::new();
-            self.pending.push(Change { command, id, tried, counts_as, is_of_node, refused });
+            self.pending.push(Change { command, id, tried, counts_as, is_self_staged, refused });
         }
     }
 
@@ -57,14 +57,14 @@ impl Changes {
         &self.completed
     }
 
-    /// The number of pending changes that take a member away.
+    /// Returns the number of pending changes that remove a member.
     pub(super) fn shrinking(&self) -> usize {
         let shrinks =
             |change: &&Change| matches!(change.command, Command::Leave(_) | Command::Remove(_));
         self.pending.iter().filter(shrinks).count()
     }
 
-    /// The changes that are not completed yet, in sentences.
+    /// Describes each pending change.
     pub(super) fn waits_for(&self) -> Vec<String> {
         let sentence = |Change { command, refused, .. }: &Change| match refused.as_str() {
             "" => format!("not yet done: {command}"),
@@ -87,7 +87,7 @@ impl Changes {
 }
 
 impl SimulatedCluster {
-    /// Learns who is a member, stages the changes that are due, and ends nodes that have drained.
+    /// Refreshes the member list, stages pending changes, and stops drained nodes.
     pub(super) fn poll_members(&self) {
         let Some(view) = self.simulation().newest_view().cloned() else { return };
         let members: Vec<NodeNumber> = {
@@ -108,19 +108,20 @@ impl SimulatedCluster {
         self.end_former_members(&view);
     }
 
-    /// Stages a change that no node knows: it is new, was given up, or was lost with its taker.
+    /// Stages a pending change that no node knows of, because it is new, was abandoned, or was lost
+    /// in a crash.
     fn maybe_stage(&self, at: usize, view: &View, now: Duration) {
         let command = {
             let mut state = self.state();
             let change = &mut state.changes.pending[at];
-            // Only a former member can be forgotten: it is one once it was removed or replaced.
+            // A node can be forgotten only after it has been removed or replaced.
             let is_early = matches!(
                 change.command,
                 Command::Forget(node) if view.layout().member(node).is_some()
             );
             let is_known = change.id.is_some_and(|id| self.simulation().knows_change(id));
             let was_tried = change.tried.is_some_and(|tried| now < tried + STAGE_EVERY);
-            if change.is_of_node || is_early || is_known || was_tried {
+            if change.is_self_staged || is_early || is_known || was_tried {
                 return;
             }
             change.tried = Some(now);
@@ -136,7 +137,7 @@ impl SimulatedCluster {
         };
     }
 
-    /// Ends the processes of former members that have drained, or cannot because their disks hang.
+    /// Stops former members that have drained, or that cannot drain because their disks hang.
     fn end_former_members(&self, view: &View) {
         let roles = self.state().roles.clone();
         for (node, role) in roles {
@@ -152,7 +153,7 @@ impl SimulatedCluster {
     }
 }
 
-/// Stages a change through the first node that takes it.
+/// Stages a change on the first member that accepts it.
 fn stage(simulation: &mut Simulation, id: u128, command: &Command) -> Result<(), String> {
     let mut refused = "no node runs".to_owned();
     for host in 0..simulation.hosts() {
@@ -170,7 +171,7 @@ fn stage(simulation: &mut Simulation, id: u128, command: &Command) -> Result<(),
     Err(refused)
 }
 
-/// Whether a layout that is alone is as a command wants it, or the command's member is gone.
+/// Whether no change is in progress, and the layout reflects `command` or lacks its member.
 fn is_fulfilled(view: &View, command: &Command) -> bool {
     let layout = view.layout();
     view.next().is_none()

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use cartwheel_checker::cart::Item;
 use cartwheel_simulator::{
-    Answer as NodeAnswer,
+    RequestOutcome,
     protocol::{
         id::{AddId, PutId},
         key::Key,
@@ -20,23 +20,23 @@ use uuid::Uuid;
 
 use super::{SimulatedCluster, key_of};
 use crate::{
-    cluster::{Action, Answer, Call, CallError, Cluster as _, OwnCopy},
+    cluster::{Action, Call, CallError, CallResponse, Cluster as _, LocalCopy},
     fault::NodeNumber,
     workload::CART_BUCKET,
 };
 
 /// A node that failed is tried last for this long.
-const FAILURE_COUNTS_FOR: Duration = Duration::from_secs(1);
+const FAILURE_PENALTY: Duration = Duration::from_secs(1);
 /// The layout is fetched again after this time.
 const DIRECTORY_MAX_AGE: Duration = Duration::from_secs(3);
-/// One of so many writes is tried with another key's context first.
+/// About one in this many writes is first sent with another key's context.
 const FOREIGN_EVERY: u128 = 50;
-/// The longest pause between two rounds.
-const MAX_PAUSE: Duration = Duration::from_millis(200);
+/// The maximum backoff between passes over the candidate nodes.
+const MAX_BACKOFF: Duration = Duration::from_millis(200);
 
 impl SimulatedCluster {
     /// Executes one operation as the client library does.
-    pub(super) async fn execute(&self, call: Call) -> Result<Answer, CallError> {
+    pub(super) async fn execute(&self, call: Call) -> Result<CallResponse, CallError> {
         if let Action::Atomic(action) = call.action {
             return Box::pin(self.execute_atomic(&call, action)).await;
         }
@@ -57,19 +57,19 @@ impl SimulatedCluster {
                 state.seen.insert(key, context.clone());
                 state.contexts.push(context);
                 let context = (state.contexts.len() - 1).to_le_bytes().to_vec();
-                answer(&object, is_cart, Some(context), None)
+                to_call_response(&object, is_cart, Some(context), None)
             }
             Response::Held { object, owes } => {
                 let digest = object.digest(&key).to_string();
-                let copy = OwnCopy { digest, is_stored: owes > 0 || !object.is_new(), owes };
-                answer(&object, is_cart, None, Some(copy))
+                let copy = LocalCopy { digest, is_stored: owes > 0 || !object.is_new(), owes };
+                to_call_response(&object, is_cart, None, Some(copy))
             }
-            Response::Written { .. } => Answer::Written,
+            Response::Written { .. } => CallResponse::Written,
             Response::Refused(refusal) => return Err(failed(Failure::Refused(refusal))),
         })
     }
 
-    /// Sends the same request with another key's context now and then. It must be refused (V7).
+    /// Occasionally sends the request with another key's context, which must be refused (rule V7).
     async fn try_foreign_context(
         &self,
         request: &Request,
@@ -97,14 +97,15 @@ impl SimulatedCluster {
         };
         if foreign.is_some() {
             *context = foreign;
-            // The cluster itself checks the answer.
+            // The simulator's ledger checks the response.
             let _: Result<Response, Failure> = self.attempt(request, node, true, timeout).await;
         }
     }
 
     fn operation(&self, key: &Key, action: Action) -> Result<Operation, CallError> {
         let id = |text: &String| {
-            parse_add_id(text).ok_or_else(|| CallError::new(true, format!("{text} is no add_id")))
+            parse_add_id(text)
+                .ok_or_else(|| CallError::new(true, format!("{text} is not a valid add_id")))
         };
         Ok(match action {
             Action::Read => Operation::Get,
@@ -116,7 +117,7 @@ impl SimulatedCluster {
                     Ok(Addition { add_id: id(&add_id)?, sku: sku.into(), quantity })
                 };
                 let add = add.map(addition).transpose()?.as_slice().into();
-                // It is checked, and must make no difference (rule V4).
+                // Nodes validate the context, but it must not affect the result (rule V4).
                 let context = self.state().seen.get(key).cloned();
                 Operation::Change { cancel, add, context }
             }
@@ -124,7 +125,7 @@ impl SimulatedCluster {
                 let place =
                     context.and_then(|bytes| bytes.try_into().ok()).map(usize::from_le_bytes);
                 let context = place.and_then(|place| self.state().contexts.get(place).cloned());
-                // An empty cart is deleted, so that there are tombstones.
+                // Delete an empty cart, to exercise tombstones.
                 if value.is_empty() {
                     return Ok(Operation::Delete { context });
                 }
@@ -135,7 +136,7 @@ impl SimulatedCluster {
         })
     }
 
-    /// Asks one node after the other, and beside each other where the operation may be repeated.
+    /// Sends a request with failover and backoff, and hedges it if the operation is safe to repeat.
     pub(super) async fn attempt(
         &self,
         request: Request,
@@ -145,9 +146,9 @@ impl SimulatedCluster {
     ) -> Result<Response, Failure> {
         let mut hedge_delay = HEDGE_DELAY;
         let deadline = self.now() + timeout;
-        let mut pause = Duration::from_millis(5);
+        let mut backoff = Duration::from_millis(5);
         let mut outcome = Outcome::new(&request, only && node.is_some());
-        let mut asked = FuturesUnordered::new();
+        let mut in_flight = FuturesUnordered::new();
         while self.now() < deadline {
             for host in self.candidates(&request.key, node, only) {
                 let left = deadline.saturating_sub(self.now());
@@ -156,10 +157,10 @@ impl SimulatedCluster {
                 }
                 let timeout_ms = left.as_millis().max(1) as u32;
                 let reply = self.ask(host.0, Request { timeout_ms, ..request.clone() });
-                asked.push(reply.map(move |reply| (host, reply)));
+                in_flight.push(reply.map(move |reply| (host, reply)));
                 let until =
                     if outcome.may_repeat() { self.now() + hedge_delay } else { deadline + GRACE };
-                match self.by(until, asked.next()).await {
+                match self.by(until, in_flight.next()).await {
                     Some(Some((host, reply))) => {
                         self.note_attempt(host, &reply);
                         if let Some(end) = record(&mut outcome, host, reply) {
@@ -174,11 +175,11 @@ impl SimulatedCluster {
             if only {
                 break;
             }
-            self.sleep((self.now() + pause).min(deadline)).await;
-            pause = (pause * 2).min(MAX_PAUSE);
+            self.sleep((self.now() + backoff).min(deadline)).await;
+            backoff = (backoff * 2).min(MAX_BACKOFF);
             hedge_delay = (hedge_delay * 2).min(timeout);
         }
-        while let Some(Some((host, reply))) = self.by(deadline + GRACE, asked.next()).await {
+        while let Some(Some((host, reply))) = self.by(deadline + GRACE, in_flight.next()).await {
             if let Some(end) = record(&mut outcome, host, reply) {
                 return end;
             }
@@ -206,7 +207,7 @@ impl SimulatedCluster {
         }
         let state = self.state();
         let has_failed = |host: &NodeNumber| {
-            state.failed.get(host).is_some_and(|at| now < *at + FAILURE_COUNTS_FOR)
+            state.failed.get(host).is_some_and(|at| now < *at + FAILURE_PENALTY)
         };
         candidates.sort_by_key(has_failed);
         if let Some(first) = node {
@@ -216,7 +217,7 @@ impl SimulatedCluster {
         candidates
     }
 
-    /// The layout as clients know it.
+    /// Returns the clients' cached view, refreshing it when it has expired.
     fn directory(&self) -> Option<Arc<View>> {
         let newest = self.simulation().newest_view().cloned();
         let now = self.now();
@@ -228,11 +229,13 @@ impl SimulatedCluster {
         state.directory.as_ref().map(|(_, view)| view.clone())
     }
 
-    fn note_attempt(&self, host: NodeNumber, reply: &NodeAnswer) {
+    fn note_attempt(&self, host: NodeNumber, reply: &RequestOutcome) {
         let now = self.now();
         match reply {
-            NodeAnswer::Response(_) => self.state().failed.remove(&host),
-            NodeAnswer::Refused | NodeAnswer::Closed => self.state().failed.insert(host, now),
+            RequestOutcome::Response(_) => self.state().failed.remove(&host),
+            RequestOutcome::Refused | RequestOutcome::Closed => {
+                self.state().failed.insert(host, now)
+            }
         };
     }
 }
@@ -240,12 +243,12 @@ impl SimulatedCluster {
 fn record(
     outcome: &mut Outcome,
     host: NodeNumber,
-    reply: NodeAnswer,
+    reply: RequestOutcome,
 ) -> Option<Result<Response, Failure>> {
     match reply {
-        NodeAnswer::Response(response) => outcome.record_response(response),
-        NodeAnswer::Refused => outcome.record_not_sent(format!("{host} does not run")),
-        NodeAnswer::Closed => outcome.record_silence(format!("{host} has ended")),
+        RequestOutcome::Response(response) => outcome.record_response(response),
+        RequestOutcome::Refused => outcome.record_not_sent(format!("{host} is not running")),
+        RequestOutcome::Closed => outcome.record_silence(format!("{host} closed the connection")),
     }
 }
 
@@ -257,25 +260,25 @@ fn failed(failure: Failure) -> CallError {
     error
 }
 
-/// Parses an add_id as histories write it: a UUID.
+/// Parses an `add_id` from its UUID form in a history.
 pub(crate) fn parse_add_id(text: &str) -> Option<AddId> {
     Uuid::parse_str(text).ok().map(|uuid| AddId(uuid.as_u128()))
 }
 
-fn answer(
+fn to_call_response(
     object: &Object,
     is_cart: bool,
     context: Option<Vec<u8>>,
-    copy: Option<OwnCopy>,
-) -> Answer {
+    copy: Option<LocalCopy>,
+) -> CallResponse {
     if !is_cart {
         let values = object.values().iter().map(|value| value.bytes.to_vec()).collect();
-        return Answer::Register { values, context, copy };
+        return CallResponse::Register { values, context, copy };
     }
     let item = |addition: &&Addition| Item {
         add_id: Uuid::from_u128(addition.add_id.0).to_string(),
         sku: String::from(&*addition.sku),
         quantity: addition.quantity,
     };
-    Answer::Cart { items: object.additions().iter().map(item).collect(), copy }
+    CallResponse::Cart { items: object.additions().iter().map(item).collect(), copy }
 }

@@ -1,5 +1,5 @@
-//! Faults on a simulated cluster. Conditions are enforced for all active faults together, as on
-//! processes.
+//! Fault injection for simulated clusters. As with real processes, the conditions of all active
+//! faults are enforced together.
 
 use std::{slice::from_ref, time::Duration};
 
@@ -15,14 +15,14 @@ use crate::{
         rolling::{Job, Next, Rolling},
     },
     fault::{
-        Clock, Condition, Connections, Damage, Fault, NodeNumber, Rejoin, Remove, Replace,
+        Clock, Condition, Connections, Corruption, Fault, NodeNumber, Rejoin, Remove, Replace,
         ZoneNumber,
     },
     schedule::MIN_MEMBERS,
 };
 
 impl Fault {
-    /// The member that this fault removes or replaces for good.
+    /// Returns the member that this fault permanently removes or replaces.
     pub(in crate::simulate) fn taken_out(&self) -> Option<NodeNumber> {
         let (Self::Remove(Remove { node, returns: false })
         | Self::Replace(Replace { old: node, .. })) = self
@@ -34,8 +34,7 @@ impl Fault {
 }
 
 impl SimulatedCluster {
-    /// Begins a fault. Returns whether it changed anything: it is left out where the cluster lacks
-    /// what it needs.
+    /// Starts a fault, unless its preconditions are not met. Returns whether it had any effect.
     pub(super) fn begin_fault(&self, id: usize, fault: &Fault) -> bool {
         if !self.can_begin(fault) {
             return false;
@@ -78,16 +77,16 @@ impl SimulatedCluster {
             }
             Fault::Wipe(wipe) => self.wipe(wipe.node, wipe.way),
             Fault::ZoneDestroy(zone) => {
-                // All are gone before any comes back.
+                // Crash all nodes before restarting any.
                 zone.nodes.iter().for_each(|node| self.simulation_mut().crash(node.0));
                 zone.nodes.iter().for_each(|node| self.wipe(*node, Rejoin::Replace));
             }
             Fault::Corrupt(corrupt) => {
                 let (at_ppm, to_end) = match &corrupt.damage {
-                    Damage::Flip { at_ppm, .. } => (at_ppm.as_slice(), false),
-                    Damage::Truncate { at_ppm } => (from_ref(at_ppm), true),
+                    Corruption::Flip { at_ppm, .. } => (at_ppm.as_slice(), false),
+                    Corruption::Truncate { at_ppm } => (from_ref(at_ppm), true),
                 };
-                return self.simulation_mut().damage(corrupt.node.0, at_ppm, to_end) > 0;
+                return self.simulation_mut().corrupt(corrupt.node.0, at_ppm, to_end) > 0;
             }
             Fault::Reap(reap) => {
                 let older_than = Duration::from_secs(reap.older_than_s.into());
@@ -110,7 +109,7 @@ impl SimulatedCluster {
         true
     }
 
-    /// Ends a fault, if it was begun.
+    /// Ends a fault, if it is active.
     pub(super) fn end_fault(&self, id: usize) {
         let ways = self.simulation().counts().ways;
         let fault = {
@@ -146,7 +145,7 @@ impl SimulatedCluster {
         self.enforce();
     }
 
-    /// Hangs the disk of a node that a fault takes out for good, if the adversary does that.
+    /// Hangs the disk of a permanently removed node, if the adversary is configured to.
     fn maybe_hang(&self, fault: &Fault) {
         if let Some(node) = fault.taken_out().filter(|_| self.simulation().hangs_disks()) {
             self.state().roles.insert(node, Role::Hangs);
@@ -154,7 +153,7 @@ impl SimulatedCluster {
         }
     }
 
-    /// Whether the cluster has what a fault needs to begin.
+    /// Whether the cluster meets the preconditions of a fault.
     fn can_begin(&self, fault: &Fault) -> bool {
         let cost = fault.cost();
         let shrinks = cost.leaves.is_some() && cost.joins.is_none();
@@ -173,15 +172,15 @@ impl SimulatedCluster {
             && !matches!(fault, Fault::ZoneDestroy(zone) if !self.keeps_a_majority(&zone.nodes))
     }
 
-    /// Whether the members that survive the loss of these nodes can decree their replacement. The
-    /// schedule counts joins that may not have finished.
+    /// Whether a majority survives the loss of these nodes and can decide their replacement. The
+    /// planner cannot guarantee this, because it counts joins that may not have finished.
     fn keeps_a_majority(&self, lost: &[NodeNumber]) -> bool {
         let members = self.members().len();
         2 * lost.len() + self.state().changes.shrinking() < members
     }
 
-    /// Puts all nodes, links and disks into the state that the active faults together demand.
-    /// Returns whether that changed any process.
+    /// Applies the combined conditions of all active faults to the nodes, links and disks. Returns
+    /// whether a process was started or killed, or any other condition is in effect.
     fn enforce(&self) -> bool {
         let faults: Vec<Fault> = self.state().active.values().cloned().collect();
         let any = |is_such: &dyn Fn(Condition<'_>) -> bool| {
@@ -232,7 +231,8 @@ impl SimulatedCluster {
         }
     }
 
-    /// How far a clock is ahead because of all faults that are active, in milliseconds.
+    /// Returns the total skew, over all active faults, of the clock that `of` selects, in
+    /// milliseconds.
     pub(super) fn wrong_clock_ms(&self, of: impl Fn(&Clock) -> i64) -> i64 {
         let state = self.state();
         let clocks = state.active.values().filter_map(|fault| fault.condition().clocks);
@@ -267,14 +267,14 @@ impl SimulatedCluster {
         self.state().changes.expect(join, "joins-completed");
     }
 
-    /// Has the node at a host take another node's seat; the other one is forgotten.
+    /// Queues the changes that replace `old` with the node on `new` and then forget `old`.
     fn replace(&self, old: cartwheel_simulator::protocol::id::NodeId, new: NodeNumber) {
         let new = self.simulation().member(new.0).clone();
         self.begin_change(Command::Replace { old, new }, "replaces-completed");
         self.state().changes.begin(Command::Forget(old), None);
     }
 
-    /// Loses a disk, and starts another node there, which becomes a member in the given way.
+    /// Wipes a node's disk, and restarts it as a new node that joins as `way` specifies.
     fn wipe(&self, node: NodeNumber, way: Rejoin) {
         let old = self.id(node);
         let new = {
@@ -303,7 +303,7 @@ impl SimulatedCluster {
         self.enforce();
     }
 
-    /// Gives up a removed node that does not come back: the cluster forgets it.
+    /// Permanently shuts down a removed node, and queues a `Forget` command for it.
     pub(super) fn give_up(&self, node: NodeNumber) {
         let id = self.id(node);
         self.state().roles.insert(node, Role::Over);
@@ -312,7 +312,7 @@ impl SimulatedCluster {
         self.state().changes.begin(Command::Forget(id), None);
     }
 
-    /// Puts an earlier state of a disk back. A node that others know to be behind is replaced.
+    /// Rolls a disk back to its snapshot. If peers detect the rollback, the node is replaced.
     fn roll_back(&self, node: NodeNumber) {
         self.simulation_mut().crash(node.0);
         if self.simulation_mut().restore_disk(node.0) {
@@ -320,8 +320,8 @@ impl SimulatedCluster {
         }
     }
 
-    /// Has each copied store ask whether it may serve. One that may takes its node's place, at an
-    /// address of its own.
+    /// Checks whether each cloned store may serve. If so, the clone takes over from the original
+    /// node at a new address.
     pub(super) fn poll_copies(&self) {
         let copied = |fault: &Fault| {
             let Fault::CloneStore(clone) = fault else { return None };
@@ -336,7 +336,7 @@ impl SimulatedCluster {
         }
     }
 
-    /// Restarts nodes at new addresses, which all others are told as seeds.
+    /// Restarts nodes at new addresses, which their peers learn as seeds.
     fn readdress(&self, nodes: &[NodeNumber]) {
         for node in nodes {
             self.simulation_mut().crash(node.0);
@@ -350,7 +350,7 @@ impl SimulatedCluster {
         self.poll_rolling();
     }
 
-    /// Has the node reap whose turn it is.
+    /// Starts periodic garbage collection on the next member when it is due.
     pub(super) fn poll_reaping(&self) {
         let now = self.now();
         let (members, due) = {
@@ -370,7 +370,7 @@ impl SimulatedCluster {
         }
     }
 
-    /// Moves on every rolling job: the next node begins when the one before is done.
+    /// Advances every rolling job to its next node once the current one has finished.
     pub(super) fn poll_rolling(&self) {
         let now = self.now();
         let ids: Vec<usize> = self.state().rolling.keys().copied().collect();

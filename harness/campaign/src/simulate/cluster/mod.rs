@@ -18,7 +18,7 @@ use std::{
 
 use anyhow::Context as _;
 use cartwheel_simulator::{
-    Cluster as Simulation, Subject, WAYS,
+    Cluster as Simulation, REPLICATION_PATHS, Subject,
     protocol::{bucket::BucketName, context::Context, key::Key, view::View},
 };
 use futures::future::LocalBoxFuture;
@@ -27,15 +27,15 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::client::parse_add_id;
 use self::{atomic::ProposerTrace, changes::Changes, time::Waiting};
 use crate::{
-    cluster::{Answer, Call, CallError, Cluster, rolling::Rolling},
+    cluster::{Call, CallError, CallResponse, Cluster, rolling::Rolling},
     fault::{Fault, NodeNumber},
 };
 
 /// The name of the second bucket, which may hold half of the carts.
 pub(super) const OTHER_BUCKET: &str = "other";
-/// The time within which every node that is to run must answer.
-const READY_WITHIN: Duration = Duration::from_secs(60);
-/// The time between two looks at what is waited for.
+/// The timeout for all members to be running.
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
+/// The polling interval while waiting for a condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A simulated cluster with its clients and its faults.
@@ -50,68 +50,68 @@ pub struct SimulatedCluster {
     proposer_config: cartwheel_atomic::Config,
 }
 
-/// Reap rounds that nodes begin in their turn, beside those of faults.
+/// Periodic garbage collection, round-robin over the members and independent of the `reap` nemesis.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Reaping {
-    /// The time from one node's turn to the next one's, in milliseconds.
+    /// The interval between the starts on consecutive nodes, in milliseconds.
     pub every_ms: u64,
-    /// The least age of cancelled additions that are reaped, in milliseconds.
+    /// The minimum age of the cancelled additions to reap, in milliseconds.
     pub older_than_ms: u64,
 }
 
-/// How many copies took each way to a node while a nemesis was at work, by its name.
-pub type Covered = BTreeMap<&'static str, [u64; WAYS.len()]>;
+/// For each nemesis, the number of deliveries on each replication path during its faults.
+pub type Covered = BTreeMap<&'static str, [u64; REPLICATION_PATHS.len()]>;
 
-/// The moment, in microseconds, at which the first fault of a nemesis began during which a copy
-/// took this way, by the place of the way in [`WAYS`].
+/// For each nemesis and replication path (an index into [`REPLICATION_PATHS`]), the start time in
+/// microseconds of the first fault during which that path was used.
 pub type Moments = BTreeMap<(&'static str, usize), u64>;
 
-/// What the harness knows of the cluster.
+/// The campaign's bookkeeping for the cluster and its clients.
 #[derive(Default)]
 struct State {
-    /// Faults that have begun and not ended, by their numbers in the schedule.
+    /// The active faults, by schedule index.
     active: BTreeMap<usize, Fault>,
-    /// When each active fault began, and the copies that had reached nodes by then.
-    ways_before: BTreeMap<usize, (u64, [u64; WAYS.len()])>,
+    /// Each active fault's start time, and the replication path counters at that time.
+    ways_before: BTreeMap<usize, (u64, [u64; REPLICATION_PATHS.len()])>,
     covered: Covered,
     moments: Moments,
-    /// Rolling jobs, by the numbers of their faults.
+    /// The rolling jobs, by the schedule index of their faults.
     rolling: BTreeMap<usize, Rolling>,
     changes: Changes,
-    /// The schedule of reaping, until the cluster heals, and the number of turns so far.
+    /// The periodic reap schedule and its number of elapsed periods; cleared on healing.
     reaping: Option<(Reaping, u64)>,
     /// The hosts that have ever had a node.
     used: BTreeSet<usize>,
-    /// What becomes of nodes that do not serve.
+    /// The states of nodes that are leaving or have left.
     roles: BTreeMap<NodeNumber, Role>,
     members: Vec<NodeNumber>,
-    /// The layout as clients know it, and since when.
+    /// The clients' cached view, with the time at which it was fetched.
     directory: Option<(Duration, Arc<View>)>,
-    /// When a node last failed a client.
+    /// The time of each node's last connection failure.
     failed: BTreeMap<NodeNumber, Duration>,
-    /// Contexts that clients have; they know them by their places here.
+    /// The contexts returned to clients, which refer to them by index.
     contexts: Vec<Context>,
     /// The context of the last read of each key.
     seen: BTreeMap<Key, Context>,
-    /// The number of ids that were given out.
+    /// The last allocated id.
     ids: u128,
     proposer_trace: Option<ProposerTrace>,
 }
 
-/// What becomes of a node that does not serve.
+/// The state of a node that is leaving or has left.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Role {
-    /// It hands off what it holds, and ends then.
+    /// The node hands off its data and then stops.
     Drains,
-    /// It runs with a hung disk until it is no member any more, and is given up then.
+    /// The node runs with a hung disk until it has been removed from the layout.
     Hangs,
-    /// It is gone.
+    /// The node has stopped permanently.
     Over,
 }
 
 impl SimulatedCluster {
-    /// Takes a cluster that was just bootstrapped.
+    /// Wraps a freshly bootstrapped simulation.
     pub fn new(simulation: Simulation) -> Self {
         let members = (0..simulation.hosts()).map(NodeNumber).collect();
         let used = (0..simulation.hosts()).collect();
@@ -131,7 +131,7 @@ impl SimulatedCluster {
         self.sends_probes = false;
     }
 
-    /// Says whether the client stores half of the carts in [`OTHER_BUCKET`].
+    /// Sets whether the client stores half of the carts in [`OTHER_BUCKET`].
     pub(super) fn set_uses_other(&mut self, uses_other: bool) {
         self.uses_other = uses_other;
     }
@@ -152,22 +152,22 @@ impl SimulatedCluster {
         self.state().proposer_trace.iter().flat_map(|trace| &trace.steps).cloned().collect()
     }
 
-    /// Has nodes reap by this schedule.
+    /// Sets the schedule of periodic garbage collection.
     pub fn set_reaping(&self, reaping: Option<Reaping>) {
         self.state().reaping = reaping.map(|reaping| (reaping, 0));
     }
 
-    /// What faults and the ways of copies had to do with each other.
+    /// Returns which replication paths were used during each nemesis's faults.
     pub fn covered(&self) -> Covered {
         self.state().covered.clone()
     }
 
-    /// When they first met.
+    /// Returns when each nemesis first coincided with each replication path.
     pub fn moments(&self) -> Moments {
         self.state().moments.clone()
     }
 
-    /// The cluster itself.
+    /// Returns the underlying simulation.
     pub fn simulation(&self) -> Ref<'_, Simulation> {
         self.simulation.borrow()
     }
@@ -180,21 +180,21 @@ impl SimulatedCluster {
         self.state.borrow_mut()
     }
 
-    /// A new id, for a change or a put.
+    /// Allocates an id for a change or a put.
     fn new_id(&self) -> u128 {
         let mut state = self.state();
         state.ids += 1;
         state.ids
     }
 
-    /// The hosts that are to run unless a fault keeps them from it.
+    /// Returns the hosts that should be running in the absence of faults.
     fn in_use(&self) -> Vec<usize> {
         let state = self.state();
         let is_over = |host: &usize| state.roles.get(&NodeNumber(*host)) == Some(&Role::Over);
         state.used.iter().copied().filter(|host| !is_over(host)).collect()
     }
 
-    /// What keeps the cluster from being settled.
+    /// Returns the reasons why the cluster is not settled.
     fn waits_for(&self) -> Vec<String> {
         let mut waits = self.state().changes.waits_for();
         if waits.is_empty() {
@@ -221,7 +221,7 @@ impl Cluster for SimulatedCluster {
         self.wrong_clock_ms(|clock| clock.clients_s)
     }
 
-    fn call(&self, call: Call) -> LocalBoxFuture<'_, Result<Answer, CallError>> {
+    fn call(&self, call: Call) -> LocalBoxFuture<'_, Result<CallResponse, CallError>> {
         Box::pin(self.execute(call))
     }
 
@@ -252,13 +252,13 @@ impl Cluster for SimulatedCluster {
 
     fn unsettled<'a>(
         &'a self,
-        within: Duration,
+        timeout: Duration,
         on_wait: &'a mut dyn FnMut(&[String]),
     ) -> LocalBoxFuture<'a, Vec<String>> {
         Box::pin(async move {
-            let deadline = self.now() + within;
+            let deadline = self.now() + timeout;
             self.simulation_mut().pause_adversary();
-            // Runs that begin on a schedule can overlap for ever.
+            // Suspend periodic reaping: overlapping runs could keep the cluster busy forever.
             let reaping = self.state().reaping.take();
             loop {
                 let waits = self.waits_for();
@@ -295,14 +295,14 @@ impl Cluster for SimulatedCluster {
 
     fn ready(&self) -> LocalBoxFuture<'_, anyhow::Result<()>> {
         Box::pin(async move {
-            let deadline = self.now() + READY_WITHIN;
+            let deadline = self.now() + READY_TIMEOUT;
             loop {
                 let down = self.in_use().into_iter().find(|host| {
                     let is_member = self.state().members.contains(&NodeNumber(*host));
                     is_member && !self.simulation().is_up(*host)
                 });
                 let Some(host) = down else { return Ok(()) };
-                anyhow::ensure!(self.now() < deadline, "{} does not run", NodeNumber(host));
+                anyhow::ensure!(self.now() < deadline, "{} is not running", NodeNumber(host));
                 self.sleep(self.now() + POLL_INTERVAL).await;
             }
         })
@@ -324,8 +324,8 @@ impl Cluster for SimulatedCluster {
         })
     }
 
-    fn mishaps(&self) -> Vec<String> {
-        self.simulation().mishaps().to_vec()
+    fn unexpected_errors(&self) -> Vec<String> {
+        self.simulation().unexpected_errors().to_vec()
     }
 }
 
@@ -333,7 +333,7 @@ impl Cluster for SimulatedCluster {
 pub(super) fn key_of(bucket: &str, key: &str, uses_other: bool) -> Key {
     let is_other = uses_other && key.ends_with(['1', '3', '5', '7', '9']);
     let bucket = if is_other { OTHER_BUCKET } else { bucket };
-    let bucket = BucketName::new(bucket).expect("workloads name their buckets rightly");
+    let bucket = BucketName::new(bucket).expect("workloads use valid bucket names");
     Key::new(bucket, key.as_bytes())
 }
 

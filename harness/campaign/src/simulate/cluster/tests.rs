@@ -23,7 +23,7 @@ fn read(key: &str) -> Call {
 }
 
 #[test]
-fn time_passes_only_where_something_waits() {
+fn sleep_advances_virtual_time_exactly() {
     let cluster = cluster(1);
     let slept = cluster.run(async {
         let began = cluster.now();
@@ -34,14 +34,14 @@ fn time_passes_only_where_something_waits() {
 }
 
 #[test]
-fn a_client_finds_another_node_when_its_own_is_down() {
+fn client_fails_over_unless_pinned() {
     let cluster = cluster(2);
-    let answer = cluster.run(async {
+    let response = cluster.run(async {
         let owner = cluster.owners("carts", "c").await.expect("a layout")[0];
         cluster.simulation_mut().crash(owner.0);
         let pinned_clients = Call { node: Some(owner), only: true, ..read("c") };
         assert!(cluster.call(pinned_clients).await.is_err_and(|error| error.definite));
         cluster.call(read("c")).await
     });
-    assert_eq!(answer, Some(Ok(Answer::Cart { items: Vec::new(), copy: None })));
+    assert_eq!(response, Some(Ok(CallResponse::Cart { items: Vec::new(), copy: None })));
 }

@@ -12,47 +12,47 @@ use std::{
     time::Duration,
 };
 
-use cartwheel_simulator::{Answer, protocol::request::Request};
+use cartwheel_simulator::{RequestOutcome, protocol::request::Request};
 use futures::future::{Either, select};
 
 use super::SimulatedCluster;
 
-/// The time for which events happen while nothing is waited for.
+/// How far the simulation advances at a time when no timer is pending.
 const IDLE: Duration = Duration::from_secs(1);
 
-/// What futures wait for.
+/// The timers and responses that futures are waiting for.
 #[derive(Default)]
 pub(super) struct Waiting {
-    /// Moments, in microseconds, each with a number of its own.
-    moments: BTreeMap<(u64, u64), Waker>,
-    numbers: u64,
-    /// Answers to requests, by number.
-    answers: BTreeMap<u64, Awaited>,
+    /// Pending timers, keyed by deadline in microseconds and a unique number.
+    timers: BTreeMap<(u64, u64), Waker>,
+    last_timer: u64,
+    /// Pending responses, by request number.
+    responses: BTreeMap<u64, Awaited>,
 }
 
-/// An answer that a future waits for.
+/// A response that a future is waiting for.
 #[derive(Default)]
 struct Awaited {
-    answer: Option<Answer>,
+    outcome: Option<RequestOutcome>,
     waker: Option<Waker>,
 }
 
-/// Waits until a moment.
+/// A future that completes at a virtual time.
 pub(super) struct Sleep<'a> {
     cluster: &'a SimulatedCluster,
     at_us: u64,
-    /// Its place among the moments, once it was polled.
+    /// The timer's number, assigned at the first poll.
     number: Option<u64>,
 }
 
-/// Waits for a node's answer. Dropped before that, it ends the request if that is a read.
+/// A future for a node's response. Dropping it early cancels the request if that is a read.
 pub(super) struct Reply<'a> {
     cluster: &'a SimulatedCluster,
     host: usize,
     number: u64,
 }
 
-/// Notes that the campaign can go on.
+/// A waker that flags the campaign's future as ready to poll.
 struct Woken(AtomicBool);
 
 impl Wake for Woken {
@@ -62,8 +62,8 @@ impl Wake for Woken {
 }
 
 impl SimulatedCluster {
-    /// Runs work to its end, and the cluster meanwhile. Returns `None` if the cluster violates a
-    /// property before that.
+    /// Runs `work` to completion while advancing the simulation. Returns `None` if a property is
+    /// violated first.
     pub fn run<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let woken = Arc::new(Woken(AtomicBool::new(true)));
         let waker = Waker::from(woken.clone());
@@ -81,24 +81,24 @@ impl SimulatedCluster {
         }
     }
 
-    /// Lets events happen until something has come that is waited for.
+    /// Advances the simulation until a timer expires or a response arrives, and wakes the futures.
     fn advance(&self) {
-        let next = self.waiting.borrow().moments.first_key_value().map(|((at_us, _), _)| *at_us);
-        let (answers, now_us) = {
+        let next = self.waiting.borrow().timers.first_key_value().map(|((at_us, _), _)| *at_us);
+        let (responses, now_us) = {
             let mut simulation = self.simulation_mut();
             let idle = simulation.now_us() + IDLE.as_micros() as u64;
             simulation.run_until(next.unwrap_or(idle));
-            (simulation.take_answers(), simulation.now_us())
+            (simulation.take_outcomes(), simulation.now_us())
         };
         let mut waiting = self.waiting.borrow_mut();
-        for (number, answer) in answers {
-            // Nobody may wait for it any more.
-            if let Some(awaited) = waiting.answers.get_mut(&number) {
-                awaited.answer = Some(answer);
+        for (number, outcome) in responses {
+            // The future may have been dropped.
+            if let Some(awaited) = waiting.responses.get_mut(&number) {
+                awaited.outcome = Some(outcome);
                 awaited.waker.take().into_iter().for_each(Waker::wake);
             }
         }
-        while let Some(next) = waiting.moments.first_entry() {
+        while let Some(next) = waiting.timers.first_entry() {
             if next.key().0 > now_us {
                 break;
             }
@@ -111,7 +111,7 @@ impl SimulatedCluster {
         Sleep { cluster: self, at_us: at.as_micros() as u64, number: None }
     }
 
-    /// Waits for `work`, but not after the deadline.
+    /// Waits for `work`, or returns `None` at the deadline.
     pub(super) async fn by<T>(
         &self,
         deadline: Duration,
@@ -126,7 +126,7 @@ impl SimulatedCluster {
     /// Sends a request to a node.
     pub(super) fn ask(&self, host: usize, request: Request) -> Reply<'_> {
         let number = self.simulation_mut().request(host, request);
-        self.waiting.borrow_mut().answers.insert(number, Awaited::default());
+        self.waiting.borrow_mut().responses.insert(number, Awaited::default());
         Reply { cluster: self, host, number }
     }
 }
@@ -140,10 +140,10 @@ impl Future for Sleep<'_> {
         }
         let mut waiting = self.cluster.waiting.borrow_mut();
         let number = self.number.unwrap_or_else(|| {
-            waiting.numbers += 1;
-            waiting.numbers
+            waiting.last_timer += 1;
+            waiting.last_timer
         });
-        waiting.moments.insert((self.at_us, number), context.waker().clone());
+        waiting.timers.insert((self.at_us, number), context.waker().clone());
         drop(waiting);
         self.number = Some(number);
         Poll::Pending
@@ -153,19 +153,19 @@ impl Future for Sleep<'_> {
 impl Drop for Sleep<'_> {
     fn drop(&mut self) {
         if let Some(number) = self.number {
-            self.cluster.waiting.borrow_mut().moments.remove(&(self.at_us, number));
+            self.cluster.waiting.borrow_mut().timers.remove(&(self.at_us, number));
         }
     }
 }
 
 impl Future for Reply<'_> {
-    type Output = Answer;
+    type Output = RequestOutcome;
 
-    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Answer> {
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<RequestOutcome> {
         let mut waiting = self.cluster.waiting.borrow_mut();
-        let awaited = waiting.answers.entry(self.number).or_default();
-        match awaited.answer.take() {
-            Some(answer) => Poll::Ready(answer),
+        let awaited = waiting.responses.entry(self.number).or_default();
+        match awaited.outcome.take() {
+            Some(outcome) => Poll::Ready(outcome),
             None => {
                 awaited.waker = Some(context.waker().clone());
                 Poll::Pending
@@ -176,7 +176,7 @@ impl Future for Reply<'_> {
 
 impl Drop for Reply<'_> {
     fn drop(&mut self) {
-        self.cluster.waiting.borrow_mut().answers.remove(&self.number);
+        self.cluster.waiting.borrow_mut().responses.remove(&self.number);
         self.cluster.simulation_mut().abandon(self.host, self.number);
     }
 }

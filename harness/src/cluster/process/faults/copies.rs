@@ -23,7 +23,7 @@ impl ProcessCluster {
         {
             let mut slots = self.slots.lock().await;
             let slot = slots.get_mut(&number).context("there is no such slot")?;
-            self.maybe_mishap(slot)?;
+            self.poll_unexpected_exit(slot)?;
             slot.process.kill().await?;
             let copy = copy_of(&slot.data);
             erase(&copy)?;
@@ -41,7 +41,7 @@ impl ProcessCluster {
             let Some(slot) = slots.get_mut(&number).filter(|slot| slot.is_in_use()) else {
                 return Ok(());
             };
-            self.maybe_mishap(slot)?;
+            self.poll_unexpected_exit(slot)?;
             slot.process.kill().await?;
             erase(&slot.data)?;
             let copy = copy_of(&slot.data);
@@ -56,7 +56,7 @@ impl ProcessCluster {
     /// an address of its own.
     pub(super) async fn start_clone(&self, number: NodeNumber) -> anyhow::Result<()> {
         self.copy_store(number).await?;
-        // Not until it is connected to all: other faults may be under way.
+        // Not until it is connected to all: other faults may be in progress.
         self.wait_until_it_answers(number, Instant::now() + READY_WITHIN).await?;
         let id = NodeId(self.node_id(number)?).to_string();
         let (listen, reserved) = reserve().context("there is no free port")?;

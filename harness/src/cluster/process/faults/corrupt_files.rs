@@ -6,29 +6,29 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::fault::Damage;
+use crate::fault::Corruption;
 
 /// The parts of the whole in which positions count.
 const MILLION: u64 = 1_000_000;
 /// The number of bytes that are read at once.
 const CHUNK: usize = 64 << 10;
 
-/// Damages the files in a directory. Returns what was done, in words: nothing if no byte was
+/// Corrupts the files in a directory. Returns what was done, in words: nothing if no byte was
 /// written.
 ///
 /// # Errors
 /// A file cannot be read or written.
-pub(super) fn apply(damage: &Damage, dir: &Path) -> io::Result<Vec<String>> {
+pub(super) fn apply(damage: &Corruption, dir: &Path) -> io::Result<Vec<String>> {
     let mut files = Vec::new();
     collect(dir, &mut files)?;
     files.sort_unstable();
     match damage {
-        Damage::Flip { at_ppm, bit } => {
+        Corruption::Flip { at_ppm, bit } => {
             let offsets = at_ppm.iter().filter_map(|at| locate(&files, *at));
             let flipped = offsets.map(|(path, offset)| flip(path, offset, *bit));
             flipped.filter_map(Result::transpose).collect()
         }
-        Damage::Truncate { at_ppm } => {
+        Corruption::Truncate { at_ppm } => {
             let Some((path, length)) = locate(&files, *at_ppm) else { return Ok(Vec::new()) };
             File::options().write(true).open(path)?.set_len(length)?;
             Ok(vec![format!("{} cut off at {length}", path.display())])
@@ -144,7 +144,7 @@ mod tests {
             (300_000, 0, "b/z flipped bit 0 of byte 50"),
             (1_000_000, 9, "b/z flipped bit 1 of byte 50"),
         ] {
-            let damage = Damage::Flip { at_ppm: vec![at_ppm], bit };
+            let damage = Corruption::Flip { at_ppm: vec![at_ppm], bit };
             let done = apply(&damage, dir.path()).expect("it can be written");
             assert!(done.len() == 1 && done[0].ends_with(said), "{done:?}");
         }
@@ -156,18 +156,20 @@ mod tests {
     #[test]
     fn a_file_is_cut_off_and_the_others_stay() {
         let dir = dir();
-        apply(&Damage::Truncate { at_ppm: 300_000 }, dir.path()).expect("it can be written");
+        apply(&Corruption::Truncate { at_ppm: 300_000 }, dir.path()).expect("it can be written");
         assert_eq!((read(&dir, "a").len(), read(&dir, "b/z").len()), (10, 8));
     }
 
     #[test]
     fn empty_and_zeroed_files_are_left_alone() {
         let empty = tempfile::tempdir().expect("a folder");
-        for damage in [Damage::Truncate { at_ppm: 7 }, Damage::Flip { at_ppm: vec![7], bit: 1 }] {
+        for damage in
+            [Corruption::Truncate { at_ppm: 7 }, Corruption::Flip { at_ppm: vec![7], bit: 1 }]
+        {
             assert_eq!(apply(&damage, empty.path()).expect("nothing to read"), [""; 0]);
         }
         fs::write(empty.path().join("z"), [0; 10]).expect("a file");
-        let flip = Damage::Flip { at_ppm: vec![0, 500_000], bit: 1 };
+        let flip = Corruption::Flip { at_ppm: vec![0, 500_000], bit: 1 };
         assert_eq!(apply(&flip, empty.path()).expect("zeros are read"), [""; 0]);
     }
 }

@@ -12,12 +12,16 @@ use cartwheel_client::{NodeId, members::Members};
 
 use crate::{
     cluster::process::{NodeSlot, Origin, Prepared, ProcessCluster, Role, changes::NodeRun},
-    fault::{Damage, NodeNumber, Rejoin},
+    fault::{Corruption, NodeNumber, Rejoin},
 };
 
 impl ProcessCluster {
-    /// Damages the store of a node that is down. Returns whether there was anything to damage.
-    pub(super) async fn damage(&self, number: NodeNumber, damage: &Damage) -> anyhow::Result<bool> {
+    /// Corrupts the store of a node that is down. Returns whether there was anything to corrupt.
+    pub(super) async fn damage(
+        &self,
+        number: NodeNumber,
+        damage: &Corruption,
+    ) -> anyhow::Result<bool> {
         let mut slots = self.slots.lock().await;
         let slot = slots.get_mut(&number).context("there is no such slot")?;
         let done = super::corrupt_files::apply(damage, &slot.data)
@@ -46,13 +50,13 @@ impl ProcessCluster {
     }
 
     /// Finds out what has become of nodes with damaged stores. Those that ended are replaced.
-    pub(crate) async fn poll_damaged(&self) -> anyhow::Result<()> {
+    pub(crate) async fn poll_corrupted(&self) -> anyhow::Result<()> {
         let mut found = Vec::new();
         for slot in self.slots.lock().await.values_mut() {
             if !slot.damaged || !slot.is_in_use() {
                 continue;
             }
-            let refused = slot.process.maybe_mishap()?;
+            let refused = slot.process.poll_unexpected_exit()?;
             // The fault of a node that is down has still to end.
             if refused.is_some() || slot.is_running() {
                 found.push((slot.number, slot.address, refused));
@@ -61,7 +65,7 @@ impl ProcessCluster {
         for (number, address, refused) in found {
             if let Some(why) = refused {
                 if is_bug(&why) {
-                    self.note_mishap(why);
+                    self.record_unexpected_error(why);
                 } else {
                     tracing::info!("the damaged store of {number} is refused: {why}");
                 }
@@ -118,6 +122,6 @@ mod tests {
     fn corruption_excuses_only_read_panics() {
         assert!(is_bug("reason=\"shard 0 panicked: index out of bounds\""));
         assert!(!is_bug("reason=\"shard 0 panicked: the store cannot be read: page 7\""));
-        assert!(!is_bug("reason=\"others know a newer run of this very node\""));
+        assert!(!is_bug("reason=\"peers have seen a newer incarnation of this node\""));
     }
 }

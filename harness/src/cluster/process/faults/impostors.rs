@@ -41,8 +41,8 @@ impl ProcessCluster {
         let deadline = Instant::now() + READY_WITHIN;
         while let Err(why) = takes_writes(&address.to_string()).await {
             for process in &mut processes {
-                if let Some(mishap) = process.maybe_mishap()? {
-                    bail!("the impostor at {number}: {mishap}");
+                if let Some(error) = process.poll_unexpected_exit()? {
+                    bail!("the impostor at {number}: {error}");
                 }
             }
             if Instant::now() >= deadline {

@@ -214,7 +214,7 @@ impl ProcessCluster {
             return Ok(false);
         };
         let mut changed = false;
-        let has_ended = self.maybe_mishap(slot)?.is_some();
+        let has_ended = self.poll_unexpected_exit(slot)?.is_some();
         let process = &mut slot.process;
         if has_ended {
             if !down {
@@ -246,7 +246,7 @@ impl ProcessCluster {
             if !slot.process.set_clock(ahead_ms) {
                 return Ok(false);
             }
-            self.maybe_mishap(slot)?;
+            self.poll_unexpected_exit(slot)?;
             slot.process.kill().await?;
         }
         self.enforce_on_process(number).await?;
@@ -319,7 +319,7 @@ impl ProcessCluster {
     pub(crate) async fn kill(&self, number: NodeNumber) -> anyhow::Result<()> {
         let mut slots = self.slots.lock().await;
         let Some(slot) = slots.get_mut(&number) else { return Ok(()) };
-        self.maybe_mishap(slot)?;
+        self.poll_unexpected_exit(slot)?;
         slot.process.kill().await
     }
 }

@@ -3,7 +3,7 @@
 use std::{io, net::SocketAddr, path::Path};
 
 use anyhow::Context as _;
-use cartwheel_client::{members::StagedChange, service::Seat};
+use cartwheel_client::{members::StagedChange, service::MemberEntry};
 
 use crate::{
     cluster::process::{NodeSlot, Origin, Prepared, ProcessCluster, Role},
@@ -114,10 +114,10 @@ impl ProcessCluster {
     }
 
     /// The seat of the node in a slot, as a layout lists it.
-    pub(super) async fn seat(&self, number: NodeNumber) -> anyhow::Result<Seat> {
+    pub(super) async fn seat(&self, number: NodeNumber) -> anyhow::Result<MemberEntry> {
         let slots = self.slots.lock().await;
         let slot = slots.get(&number).context("there is no such slot")?;
-        Ok(Seat {
+        Ok(MemberEntry {
             node: self.node_id(number)?,
             name: number.to_string(),
             address: slot.address.to_string(),

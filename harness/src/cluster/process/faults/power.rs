@@ -22,7 +22,7 @@ impl ProcessCluster {
         let mut hit: Vec<_> = slots.values_mut().filter(is_hit).collect();
         // The nodes are stopped first: without power they could not react to I/O errors.
         for slot in &mut hit {
-            self.maybe_mishap(slot)?;
+            self.poll_unexpected_exit(slot)?;
             slot.process.pause(true).await?;
         }
         for slot in &mut hit {

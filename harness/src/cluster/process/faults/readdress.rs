@@ -27,7 +27,7 @@ impl ProcessCluster {
                 let Some(slot) = slots.get_mut(number).filter(|slot| serves(slot)) else {
                     continue;
                 };
-                self.maybe_mishap(slot)?;
+                self.poll_unexpected_exit(slot)?;
                 slot.process.kill().await?;
                 self.move_slot(slot).await?;
                 moved.push(*number);

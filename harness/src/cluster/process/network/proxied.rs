@@ -28,7 +28,7 @@ fn identify(roster: Arc<Roster>) -> Identify {
     Arc::new(move |bytes| match first_frame(bytes) {
         Ok(None) => Dialer::Undecided,
         Ok(Some(frame)) => match Hello::decode(frame).map(|hello| hello.kind) {
-            Ok(Kind::Peer { node, address, .. } | Kind::Inquiry { node, address, .. }) => {
+            Ok(Kind::Peer { node, address, .. } | Kind::IdentityQuery { node, address, .. }) => {
                 let slot = roster.slot_of_peer(node.0, &address);
                 slot.map_or(Dialer::Other, Dialer::Node)
             }

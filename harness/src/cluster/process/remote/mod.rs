@@ -166,7 +166,10 @@ impl ProcessCluster {
             let fetched =
                 tokio::try_join!(host.download(STORE, &slot.data), host.download(TRACE, &trace));
             if let Err(error) = fetched {
-                self.note_mishap(format!("cannot fetch the files of {}: {error:#}", slot.number));
+                self.record_unexpected_error(format!(
+                    "cannot fetch the files of {}: {error:#}",
+                    slot.number
+                ));
             }
         });
         join_all(downloads).await;

@@ -1,5 +1,5 @@
-//! Checks of membership changes: a node keeps what it has accepted, a view keeps the nodes that may
-//! hold data, and the failure detector follows a node's own observations.
+//! Checks of membership changes: a node keeps the changes that it has accepted, a view keeps the
+//! nodes that may hold data, and the failure detector follows a node's own observations.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -18,15 +18,15 @@ use crate::cluster::Cluster;
 pub(crate) struct Listings {
     /// The outcome of the latest decree.
     latest: Option<Arc<View>>,
-    /// The nodes that a view has listed and a later one has not.
+    /// The nodes that have been dropped from the view.
     forgotten: BTreeSet<NodeId>,
 }
 
 impl Cluster {
-    /// Checks that a decree unlists a node only by finishing a change that forgets it.
+    /// Checks that a node is dropped from the view only by a finished `Forget` command.
     pub(crate) fn check_listed(&mut self, view: &Arc<View>) {
         let latest = &mut self.listings.latest;
-        if latest.as_ref().is_some_and(|latest| latest.id().era() >= view.id().era()) {
+        if latest.as_ref().is_some_and(|latest| latest.id().epoch() >= view.id().epoch()) {
             return;
         }
         let Some(before) = latest.replace(view.clone()) else { return };
@@ -44,7 +44,7 @@ impl Cluster {
         }
     }
 
-    /// Notes a change that a node is about to accept from an operator.
+    /// Records a change that a node is about to accept from an operator.
     pub(crate) fn note_accepted(&mut self, host: usize, input: &MemberInput) {
         if let MemberInput::Stage(staged) = input
             && let Some(process) = &mut self.hosts[host].process
@@ -54,7 +54,7 @@ impl Cluster {
         }
     }
 
-    /// Checks that a node drops an accepted change only when nothing is left to do for it.
+    /// Checks that a node drops an accepted change only if it is settled, expired or redundant.
     pub(crate) fn check_accepted(&mut self, host: usize) {
         let node = self.hosts[host].id();
         let Some(process) = &mut self.hosts[host].process else { return };
@@ -73,12 +73,12 @@ impl Cluster {
         }
     }
 
-    /// Checks a node's opinion of a peer right after its own observation of that peer.
+    /// Checks that a node's failure detector agrees with the evidence that it has just handled.
     pub(crate) fn check_suspicion(&mut self, host: usize, evidence: Evidence) {
         let Some(process) = &self.hosts[host].process else { return };
         let (peer, has_failed) = match evidence {
             Evidence::Silent(peer) | Evidence::Closed(peer) => (peer, true),
-            Evidence::Answered(peer) | Evidence::Opened(peer) => (peer, false),
+            Evidence::Responded(peer) | Evidence::Opened(peer) => (peer, false),
         };
         if process.membership.suspected().contains(&peer) != has_failed {
             let node = self.hosts[host].id();
@@ -94,23 +94,23 @@ impl Cluster {
 }
 
 impl Listings {
-    /// Whether a node with this view has nothing left to do for a change.
+    /// Whether a staged change is settled, expired or redundant in `view`.
     fn is_complete(&self, view: &View, staged: &Staged) -> bool {
         let settled = &view.change().settled;
         let may_have_expired = settled.len() >= Change::MAX_SETTLED
             && view.layout().number().saturating_sub(staged.base) >= Staged::TOO_OLD;
-        let is_needless = match &staged.change {
+        let is_redundant = match &staged.change {
             StagedChange::Withdraw(id) => settled.contains(id),
-            // The change under way may be finished or aborted, so both layouts count.
+            // The change in progress may finish or be aborted, so check both layouts.
             StagedChange::Change { command, .. } => {
-                view.layouts().all(|layout| self.is_needless(layout, command))
+                view.layouts().all(|layout| self.is_redundant(layout, command))
             }
         };
-        settled.contains(&staged.id) || may_have_expired || is_needless
+        settled.contains(&staged.id) || may_have_expired || is_redundant
     }
 
-    /// Whether a layout already is as a command requests, or the command's node has left for good.
-    fn is_needless(&self, layout: &Layout, command: &Command) -> bool {
+    /// Whether `command` would have no effect on `layout`, or its node has permanently left.
+    fn is_redundant(&self, layout: &Layout, command: &Command) -> bool {
         let has_left = |node: &NodeId| {
             self.forgotten.contains(node) || layout.draining().iter().any(|of| of.id == *node)
         };

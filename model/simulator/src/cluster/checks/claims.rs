@@ -21,12 +21,12 @@ use crate::{
     host::{Shard, Write},
 };
 
-/// One of so many steps that write is followed by a backup of the partition that it wrote to.
+/// One in this many writing steps also checks the backup pages of the written partition.
 const BACKUP_ONE_IN: u64 = 64;
 
 impl Cluster {
-    /// Checks the claims that a shard's last step makes about its own storage, and now and then the
-    /// shard's backup pages (rule I5).
+    /// Checks the claims of a shard's last step against its storage, and periodically checks its
+    /// backup pages too (rule I5).
     pub(crate) fn check_step(
         &mut self,
         host: usize,
@@ -67,8 +67,8 @@ impl Cluster {
         Err(Violation { property: Property::DrainedIsEmpty, about: None, why })
     }
 
-    /// Checks that a shard which has caught up durably holds the strict writes of earlier eras
-    /// (rule L3).
+    /// Checks that a shard that reports it has caught up durably stores the strict writes of
+    /// earlier epochs (rule L3).
     pub(crate) fn check_caught_up(&self, host: usize, shard: u16) -> Result<(), Violation> {
         let at = &self.hosts[host];
         let Some(process) = &at.process else { return Ok(()) };
@@ -78,26 +78,27 @@ impl Cluster {
             shard_of(key.partition, process.shards.len() as u16) == shard
                 && n.is_some_and(|n| view.must_catch_up(at.id(), key.partition, n))
         };
-        let is_due = |written: ViewId| written.era() < view.id().era();
+        let is_due = |written: ViewId| written.epoch() < view.id().epoch();
         let claim = || format!("{} has caught up in {} on a disk", at.member.name, view.id());
         let mut keys = self.ledger.strict_keys().filter(is_claimed);
         keys.try_for_each(|key| self.ledger.claimed(key, at.disk.durable(key), is_due, claim))
     }
 
-    /// Checks a record whose mark has gone (rule W1): it holds the strict writes that may have
-    /// counted the damaged copy, and so many owners have left their views that no more can follow.
+    /// Checks a record whose corruption mark was just cleared (rule W1). It must include every
+    /// strict write that may have counted the corrupt copy, and enough owners must be in a newer
+    /// view that no further such write can reach its quorum.
     pub(crate) fn check_repaired(
         &self,
         host: usize,
         key: &RecordKey,
         before: &Stored,
     ) -> Result<(), Violation> {
-        let Stored::Found(Record { damaged: Some(found), .. }) = before else { return Ok(()) };
+        let Stored::Found(Record { corrupt: Some(found), .. }) = before else { return Ok(()) };
         let at = &self.hosts[host];
         let Some(view) = at.view_of(key.partition) else { return Ok(()) };
         let Some(bucket) = view.bucket(&key.key.bucket) else { return Ok(()) };
         let after = at.disk.record(key);
-        let is_marked = matches!(after, Stored::Found(Record { damaged: Some(_), .. }));
+        let is_marked = matches!(after, Stored::Found(Record { corrupt: Some(_), .. }));
         if is_marked || !view.owns(at.id(), key.partition, bucket.n) {
             return Ok(());
         }
@@ -107,34 +108,34 @@ impl Cluster {
         let owners = view.owners(key.partition, bucket.n);
         let others = owners.iter().filter(|node| **node != at.id());
         let is_behind = |node: &&NodeId| self.adopted.get(node) <= Some(found);
-        let behind = others.filter(|node| !view.names_lost(**node)).filter(is_behind).count();
-        // What the damaged copy has answered before counts too, unless its node is an owner to be.
+        let behind = others.filter(|node| !view.is_declared_lost(**node)).filter(is_behind).count();
+        // An earlier acknowledgement from the corrupt replica may count too, unless its node is an
+        // owner only in the next layout.
         let may_count = behind + usize::from(owners.contains(&at.id()));
         if behind == 0 || may_count < usize::from(bucket.strict_w) {
             return Ok(());
         }
         let key = &key.key;
-        let why =
-            format!("{name} has recovered {key} while {behind} owners are not beyond {found}");
+        let why = format!("{name} repaired {key} while {behind} owners are in {found} or older");
         Err(Violation { property: Property::QuorumsShareAView, about: None, why })
     }
 
-    /// Checks that a quorum of each layout has come to the view in which a coordinator acknowledges
+    /// Checks that a quorum of each layout has adopted the view in which a coordinator acknowledges
     /// a strict write (rule L2).
     pub(crate) fn check_strict_quorum(&self, host: usize, write: &Write) -> Result<(), Violation> {
         let at = &self.hosts[host];
         let partition = write.key.partition;
         let Some(view) = at.view_of(partition) else { return Ok(()) };
-        let has_come = |node: &&NodeId| self.adopted.get(node) >= Some(&view.id());
+        let has_adopted = |node: &&NodeId| self.adopted.get(node) >= Some(&view.id());
         let layouts = [Some(view.owners(partition, write.n)), view.next_owners(partition, write.n)];
-        let counts = layouts.into_iter().flatten().map(|of| of.iter().filter(has_come).count());
+        let counts = layouts.into_iter().flatten().map(|of| of.iter().filter(has_adopted).count());
         let Some(count) = counts.min().filter(|count| *count < usize::from(write.quorum)) else {
             return Ok(());
         };
         let name = &at.member.name;
         let key = &write.key.key;
         let view = view.id();
-        let why = format!("{name} acknowledges {key} in {view}, to which {count} owners have come");
+        let why = format!("{name} acknowledged {key} in {view}, adopted by only {count} owners");
         Err(Violation { property: Property::QuorumsShareAView, about: None, why })
     }
 }

@@ -1,13 +1,13 @@
-//! Identity checks (rule I3): a store may serve if and only if its node does not answer and it
-//! lacks nothing that an answering peer was told.
+//! Identity checks (rule I3): a store may serve if and only if no other process responds as its
+//! node, and the store has all the commits that reachable peers know of.
 //!
-//! The simulator keeps its own record of each store's progress and of what peers were told, so the
-//! expected verdict does not depend on the core's lists of runs.
+//! The simulator separately tracks each store's progress and each peer's knowledge of it, so the
+//! expected verdict does not depend on the core's incarnation history.
 
 use cartwheel_properties::{Property, Violation};
 use cartwheel_protocol::{
     id::Incarnation,
-    membership::{Claim, Testimony, judge},
+    membership::{Claim, IdentityResponse, judge},
 };
 
 use crate::{cluster::Cluster, disk::Disk, host::Host};
@@ -22,12 +22,14 @@ impl Cluster {
         let violation =
             |why| Violation { property: Property::OnlyCurrentStoresServe, about: None, why };
         let past = store.past.begin(Incarnation(u64::MAX), store.commits);
-        let knows_more = |peer: &Host| peer.disk.told.get(&at.id()) > Some(&store.progress());
+        let knows_more =
+            |peer: &Host| peer.disk.peer_progress.get(&at.id()) > Some(&store.progress());
         let mut heard = Vec::new();
         let mut is_behind = false;
-        for (index, peer) in self.hosts.iter().enumerate().filter(|(_, peer)| peer.answers()) {
+        for (index, peer) in self.hosts.iter().enumerate().filter(|(_, peer)| peer.is_responsive())
+        {
             let knows = peer.disk.known.last(at.id()).cloned();
-            heard.push(Testimony { from: self.sighting(index), waits: false, knows });
+            heard.push(IdentityResponse { from: self.announcement(index), waits: false, knows });
             is_behind |= knows_more(peer);
             let handshake = peer.disk.known.clone().take(at.id(), &at.member.address, &past, rules);
             if handshake.is_ok() == knows_more(peer) {
@@ -45,7 +47,7 @@ impl Cluster {
             Claim::Behind(_) => "behind",
             Claim::Free => "free to serve",
         };
-        let truth = match (at.answers(), is_behind) {
+        let truth = match (at.is_responsive(), is_behind) {
             (true, _) => "in use",
             (false, true) => "behind",
             (false, false) => "free to serve",

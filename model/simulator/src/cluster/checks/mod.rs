@@ -29,7 +29,7 @@ pub(crate) use self::{changes::Listings, quorums::Probes, rounds::Rounds, views:
 use super::{Cluster, entry_trace::shows};
 use crate::host::{Host, Write, with_node_names};
 
-/// The disks of a cluster, or only those of nodes that run.
+/// The disks of a cluster. With `must_run`, only copies on running nodes are counted.
 pub(crate) struct Disks<'a> {
     pub(crate) hosts: &'a [Host],
     pub(crate) must_run: bool,
@@ -49,16 +49,15 @@ impl Copies for Disks<'_> {
         }
     }
 
-    /// As the model has it: such a read is answered by owners that go by one view, and here only
-    /// views of a single layout are looked at.
+    /// As in the model, a read quorum consists of owners in the same view. Joint views are skipped.
     fn may_miss(&self, key: &RecordKey, has: &dyn Fn(&Object) -> bool) -> bool {
         let mut lacking: Vec<(ViewId, usize)> = Vec::new();
         for host in self.hosts {
             let Some(view) = host.view_of(key.partition) else { continue };
             let lacks = match host.disk.record(key) {
                 Stored::Absent => true,
-                Stored::Found(record) => record.damaged.is_none() && !has(&record.object),
-                Stored::Damaged => false,
+                Stored::Found(record) => record.corrupt.is_none() && !has(&record.object),
+                Stored::Corrupt => false,
             };
             let Some(bucket) = view.bucket(&key.key.bucket).filter(|_| lacks) else { continue };
             if view.next().is_none() && view.owns(host.id(), key.partition, bucket.n) {
@@ -75,27 +74,27 @@ impl Copies for Disks<'_> {
 fn object_of(stored: &Stored) -> Option<&Object> {
     match stored {
         Stored::Found(record) => Some(&record.object).filter(|object| **object != Object::new()),
-        Stored::Absent | Stored::Damaged => None,
+        Stored::Absent | Stored::Corrupt => None,
     }
 }
 
 impl Cluster {
-    /// The first broken property. Nothing happens after it.
+    /// Returns the first property violation. The simulation stops there.
     pub fn violation(&self) -> Option<&Violation> {
         self.violation.as_ref()
     }
 
-    /// Notes that the cluster is quiet: disks that are lost from now on count anew. What only holds
-    /// in a quiet cluster is checked.
+    /// Records that the cluster is quiet, which resets the count of lost disks, and checks
+    /// convergence.
     pub fn note_quiet(&mut self) {
-        // Nodes that have left hold nothing that counts.
+        // Ignore the disks of nodes that have left.
         let disks = Disks { hosts: &self.hosts, must_run: true };
         let checked = self.ledger.quiet(&disks);
         let checked = checked.and_then(|()| self.check_owners()).and_then(|()| self.check_trees());
         self.record_violation(checked);
     }
 
-    /// Checks that all owners hold the same: their trees are equal.
+    /// Checks that all owners store the same objects, as their equal Merkle trees imply.
     fn check_owners(&self) -> Result<(), Violation> {
         let Some(view) = self.newest_view() else { return Ok(()) };
         let mut first: BTreeMap<&RecordKey, (NodeId, &Stored, usize)> = BTreeMap::new();
@@ -115,20 +114,20 @@ impl Cluster {
             for (key, stored) in host.disk.records().iter().filter(|(_, of)| !is_empty(of)) {
                 let n = view.bucket(&key.key.bucket).map_or(0, |bucket| bucket.n);
                 if view.owns(host.id(), key.partition, n) && differs(key, host.id(), stored) {
-                    return Err(violation(key, format!("another one at {}", host.id())));
+                    return Err(violation(key, format!("different at {}", host.id())));
                 }
             }
         }
         for (key, (node, _, owners)) in first {
             let n = view.bucket(&key.key.bucket).map_or(0, |bucket| bucket.n);
             if owners < view.owners(key.partition, n).len() {
-                return Err(violation(key, format!("at {node}, and not at every owner")));
+                return Err(violation(key, format!("stored at {node}, but not at every owner")));
             }
         }
         Ok(())
     }
 
-    /// Checks that every tree is that of the records which it covers.
+    /// Checks that every Merkle root matches the stored records.
     fn check_trees(&self) -> Result<(), Violation> {
         let Some(view) = self.newest_view() else { return Ok(()) };
         for host in &self.hosts {
@@ -146,7 +145,7 @@ impl Cluster {
                     return Err(Violation {
                         property: Property::EqualTreesMeanEqualCopies,
                         about: Some((from, 0)),
-                        why: format!("at {} not what its tree {tree} says", host.id()),
+                        why: format!("inconsistent with the Merkle tree {tree} at {}", host.id()),
                     });
                 }
             }
@@ -154,7 +153,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Notes the request that a node has taken last.
+    /// Records the request that a node has just received, for later checks.
     pub(crate) fn check_request(&mut self, host: usize, number: u64, request: &Request) {
         let buckets = &self.settings.buckets;
         if let Some(bucket) = buckets.iter().find(|bucket| bucket.name == request.key.bucket) {
@@ -176,11 +175,11 @@ impl Cluster {
     pub(crate) fn check_response(&mut self, number: u64, response: &Response) {
         let counted = self.ledger.check_holders(number, response);
         let disks = Disks { hosts: &self.hosts, must_run: false };
-        let checked = self.ledger.answered(number, response, &disks).and(counted);
+        let checked = self.ledger.responded(number, response, &disks).and(counted);
         self.record_violation(checked);
     }
 
-    /// Checks what the last step at a host has written.
+    /// Checks the records written by the last step on `host`.
     pub(crate) fn check_written(&mut self, host: usize) {
         let disks = Disks { hosts: &self.hosts, must_run: false };
         let mut checked = Ok(());
@@ -192,7 +191,7 @@ impl Cluster {
         self.record_violation(checked);
     }
 
-    /// Checks that no disk holds an entry whose removal the last step at a host has forgotten.
+    /// Checks that no member or draining node stores an entry whose tombstone `host` just reaped.
     pub(crate) fn check_reaped(&mut self, host: usize) {
         let mut checked = Ok(());
         for (key, before, _) in self.hosts[host].disk.written() {

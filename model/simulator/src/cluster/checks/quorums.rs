@@ -12,7 +12,7 @@ use std::{
 
 use cartwheel_properties::{Property, Violation};
 use cartwheel_protocol::{
-    Effect, Input, Replica, Ticket, Timer,
+    Effect, Input, Replica, SyncToken, Timer,
     id::{Incarnation, NodeId, RequestId},
     key::RecordKey,
     record::Record,
@@ -22,22 +22,22 @@ use cartwheel_protocol::{
 
 use crate::{
     cluster::Cluster,
-    host::{Barrier, Process},
+    host::{PendingSync, Process},
 };
 
-/// The least time between two probes that time-outs cause, in microseconds.
+/// The minimum interval between probes triggered by timeouts, in microseconds.
 const PROBE_GAP_US: u64 = 500_000;
 
 /// The schedule of probes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Probes {
-    /// The writes to probe after the present event: the host, and the number in its run.
+    /// The writes to probe after the current event, as host and per-process request number.
     due: Vec<(usize, u64)>,
     next_us: u64,
 }
 
 impl Cluster {
-    /// Plans a probe of a write whose owners were silent, now and then.
+    /// Schedules a probe of a write whose fallback timer has fired, subject to a rate limit.
     pub(crate) fn maybe_plan_probe(&mut self, host: usize, timer: Timer) {
         if let Timer::Fallback(id) = timer
             && self.now_us >= self.probes.next_us
@@ -46,16 +46,16 @@ impl Cluster {
         }
     }
 
-    /// Plans probes of the writes that wait at a node which has come to another layout.
+    /// Schedules probes of the pending writes of a node that has adopted a new layout.
     pub(crate) fn plan_probes(&mut self, host: usize, view: &View) {
         let node = self.hosts[host].id();
         let Some(process) = &mut self.hosts[host].process else { return };
-        // A sloppy write may keep the slots of the older layout, whose zones were others.
+        // Skip zone-spread writes: they may keep the slots of the old layout, whose zones differ.
         process.writes.retain(|_, write| write.has_slot(node, view) && !write.by_zone);
         self.probes.due.extend(process.writes.keys().map(|number| (host, *number)));
     }
 
-    /// Runs the probes that are due. No input may wait for a shard.
+    /// Runs the scheduled probes. All queued shard inputs must have been handled.
     pub(crate) fn run_probes(&mut self) {
         while let Some((host, number)) = self.probes.due.pop() {
             if let Some(checked) = self.probe(host, number) {
@@ -90,8 +90,8 @@ impl Cluster {
     }
 }
 
-/// Plays a write to its end between a clone of its coordinator and one peer, which `nodes` names in
-/// this order. Both have empty stores: the write carries its object.
+/// Runs a write between a clone of its coordinator and one peer, and returns whether it succeeds.
+/// `nodes` is `[coordinator, peer]`. Empty stores suffice because the write carries its object.
 fn is_acknowledged(
     process: &Process,
     shard: u16,
@@ -101,20 +101,20 @@ fn is_acknowledged(
     view: &Arc<View>,
 ) -> bool {
     let is_probed = |id: &RequestId| id.number == number && id.caller == id.coordinator;
-    let is_its = |timer: &Timer| matches!(timer, Timer::Fallback(id) if is_probed(id));
+    let is_probed_timer = |timer: &Timer| matches!(timer, Timer::Fallback(id) if is_probed(id));
     let coordinator = &process.shards[usize::from(shard)];
-    let mut timer = coordinator.timers.keys().copied().find(is_its);
+    let mut timer = coordinator.timers.keys().copied().find(is_probed_timer);
     let mut replicas = [coordinator.replica.clone(), peer];
     let mut stores: [BTreeMap<RecordKey, Record>; 2] = Default::default();
     let mut inputs = VecDeque::from([(1, Input::View(view.clone()))]);
-    for (_, barrier) in &process.barriers {
-        if let Barrier::Shard(_, ticket @ Ticket::Coordinated(id, _)) = barrier
+    for (_, pending_sync) in &process.pending_syncs {
+        if let PendingSync::Shard(_, token @ SyncToken::Coordinated(id, _)) = pending_sync
             && is_probed(id)
         {
-            inputs.push_back((0, Input::Synced(ticket.clone())));
+            inputs.push_back((0, Input::Synced(token.clone())));
         }
     }
-    // Each time-out asks at least one more fallback, and then all of them again.
+    // Each timeout tries at least one more fallback, and retries all of them once none is left.
     for _ in 0..2 * view.listed().len() {
         inputs.extend(timer.take().map(|timer| (0, Input::Timeout(timer))));
         while let Some((at, input)) = inputs.pop_front() {
@@ -128,8 +128,10 @@ fn is_acknowledged(
                     Effect::Send { to, message } if to == nodes[1 - at] => {
                         inputs.push_back((1 - at, Input::Message { from: nodes[at], message }));
                     }
-                    Effect::Sync(ticket) => inputs.push_back((at, Input::Synced(ticket))),
-                    Effect::SetTimer { timer: set, .. } if is_its(&set) => timer = Some(set),
+                    Effect::Sync(token) => inputs.push_back((at, Input::Synced(token))),
+                    Effect::SetTimer { timer: set, .. } if is_probed_timer(&set) => {
+                        timer = Some(set)
+                    }
                     Effect::Reply { .. }
                     | Effect::Send { .. }
                     | Effect::SetTimer { .. }

@@ -1,5 +1,6 @@
-//! Checks of reap rounds (rule T1). The simulator judges each node's disk itself when the node
-//! first comes to a round's view, and compares verdicts and what is reaped with that.
+//! Checks of reap rounds (rule T1). When a node first adopts a round's view, the simulator
+//! independently decides whether the node is *fit*: an owner stores exactly the round's versions,
+//! and a non-owner has no copy. The node's verdicts and reaped records are checked against that.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,30 +18,30 @@ use cartwheel_protocol::{
 
 use crate::{cluster::Cluster, disk::Disk, event::Run, host::Host};
 
-/// The fitness of nodes in all rounds so far.
+/// The expected verdict of each node in every reap round so far.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Rounds {
     judged: BTreeMap<(ViewId, NodeId), bool>,
-    /// Fit nodes that a crash would make unfit, with the step that their disks must sync.
+    /// Nodes that are fit only because of unsynced writes, with the step that must be synced.
     unsynced: Vec<(ViewId, Run, u64)>,
-    /// The objects of rounds in which all nodes were fit.
+    /// The digests of objects that may be reaped, because all nodes were fit in their round.
     cleared: BTreeSet<Digest>,
 }
 
 impl Rounds {
-    /// Whether a node was not fit when it came to the round of this view.
+    /// Whether `node` was unfit when it adopted the reap round of `view`.
     pub(crate) fn was_unfit(&self, view: ViewId, node: NodeId) -> bool {
         self.judged.get(&(view, node)) == Some(&false)
     }
 
-    /// Notes that a run's writes up to a step are durable.
+    /// Records that a process's writes up to `step` are durable.
     pub(crate) fn synced(&mut self, run: Run, step: u64) {
         self.unsynced.retain(|(_, of, needed)| *of != run || *needed > step);
     }
 }
 
 impl Cluster {
-    /// Judges the disk of a shard that is about to adopt a view, if that begins a round.
+    /// Computes the expected verdict of a shard that is about to adopt the view of a reap round.
     pub(crate) fn judge_disk(&mut self, host: usize, shard: u16, view: &View) {
         let at = &self.hosts[host];
         let rounds = &mut self.rounds;
@@ -67,23 +68,23 @@ impl Cluster {
         }
     }
 
-    /// Checks a node's message that it is fit in a view.
+    /// Checks a node's claim that it is fit for the reap round of `view`.
     pub(crate) fn check_fit(&self, run: Run, view: ViewId) -> Result<(), Violation> {
         let at = &self.hosts[run.host];
-        let but = if self.rounds.judged.get(&(view, at.id())) != Some(&true) {
-            "it was not when it came to that view"
+        let reason = if self.rounds.judged.get(&(view, at.id())) != Some(&true) {
+            "it was unfit when it adopted that view"
         } else if self.rounds.unsynced.iter().any(|(round, of, _)| (*round, *of) == (view, run)) {
-            "what it has judged is not on disk"
+            "its verdict depends on unsynced writes"
         } else if prunes_live_actor(at, view) {
-            "the round prunes a vector-clock entry of its present run"
+            "the round prunes a vector-clock entry of its current incarnation"
         } else {
             return Ok(());
         };
-        let why = format!("{} says that it is fit in {view}, but {but}", at.member.name);
+        let why = format!("{} says that it is fit in {view}, but {reason}", at.member.name);
         Err(Violation { property: Property::VerdictsAreTrue, about: None, why })
     }
 
-    /// Checks that all nodes were fit in a round about a record that is reaped.
+    /// Checks that a reaped record was part of a round in which all nodes were fit.
     pub(crate) fn check_cleared(&self, key: &RecordKey, before: &Stored) -> Result<(), Violation> {
         let Stored::Found(record) = before else { return Ok(()) };
         if self.rounds.cleared.contains(&record.object.digest(&key.key)) {
@@ -106,12 +107,12 @@ fn prunes_live_actor(host: &Host, round: ViewId) -> bool {
     })
 }
 
-/// Whether an owner holds exactly the object that a page names, or another node nothing readable.
+/// Whether an owner stores exactly the version in `item`, or a non-owner has no readable copy.
 fn is_fit(stored: &Stored, item: &Reapable, owns: bool) -> bool {
     match stored {
-        Stored::Absent | Stored::Damaged => !owns,
-        Stored::Found(Record { object, damaged, .. }) => {
-            owns && damaged.is_none() && object.digest(&item.key) == item.digest
+        Stored::Absent | Stored::Corrupt => !owns,
+        Stored::Found(Record { object, corrupt, .. }) => {
+            owns && corrupt.is_none() && object.digest(&item.key) == item.digest
         }
     }
 }

@@ -7,18 +7,18 @@ use cartwheel_properties::{
 };
 use cartwheel_protocol::{
     id::NodeId,
-    membership::{MemberMessage, Saved},
+    membership::{MemberMessage, PersistentState},
     view::{View, ViewId},
 };
 
 use super::Disks;
 use crate::cluster::Cluster;
 
-/// What a node knows of the others.
+/// A node's gossip state, by peer.
 pub(crate) type Known = std::collections::BTreeMap<NodeId, KnownRow>;
 
 impl Cluster {
-    /// Checks a view that a node gives to its shards.
+    /// Checks a view that a node installs in its shards.
     pub(crate) fn check_view(&mut self, host: usize, view: &View) {
         let node = self.hosts[host].id();
         let now_ms = self.wall_clock_ms();
@@ -34,7 +34,7 @@ impl Cluster {
         self.note_decrees();
     }
 
-    /// The view by which a node goes, or went before it ended.
+    /// Returns a node's current view, or its last one if the node is down.
     fn seen_by(&self, node: NodeId) -> Option<ViewId> {
         let host = &self.hosts[self.host_of(node)?];
         let saved = || host.disk.saved().map(|saved| saved.view.id());
@@ -42,18 +42,18 @@ impl Cluster {
         host.adopted.or(given.map(|view| view.id())).or_else(saved)
     }
 
-    /// Notes that a shard has caught up in a view. The node has when all its shards have.
+    /// Records that a shard has caught up in `view`. A node has caught up once all its shards have.
     pub(crate) fn shard_caught_up(&mut self, host: usize, shard: u16, view: ViewId) {
         let node = self.hosts[host].id();
         let Some(process) = &mut self.hosts[host].process else { return };
-        process.shards[usize::from(shard)].caught_up = Some(view.era());
-        if process.shards.iter().all(|shard| shard.caught_up == Some(view.era())) {
+        process.shards[usize::from(shard)].caught_up = Some(view.epoch());
+        if process.shards.iter().all(|shard| shard.caught_up == Some(view.epoch())) {
             self.decrees.shard_caught_up(node, view);
         }
     }
 
-    /// Checks what a member saves.
-    pub(crate) fn check_save(&mut self, host: usize, saved: &Saved) {
+    /// Checks the state that a member is about to persist against its previous state.
+    pub(crate) fn check_save(&mut self, host: usize, saved: &PersistentState) {
         let before = self.hosts[host].disk.saved();
         if let Some(before) = before
             && let Some(property) = violated_by(&before, saved)
@@ -63,7 +63,7 @@ impl Cluster {
         }
     }
 
-    /// What a node knows before it takes in what may tell it more.
+    /// Returns a snapshot of a node's gossip state if `message` is a gossip response.
     pub(crate) fn known_before(&self, host: usize, message: &MemberMessage) -> Option<Known> {
         let is_gossip = matches!(message, MemberMessage::GossipOk { .. });
         is_gossip.then(|| self.known(host)).flatten()
@@ -73,7 +73,7 @@ impl Cluster {
         Some(known_rows(self.hosts[host].process.as_ref()?.membership.rows()))
     }
 
-    /// Checks that a node has not forgotten what it knew.
+    /// Checks that a node's gossip state has not regressed since `before`.
     pub(crate) fn check_known(&mut self, host: usize, before: &Known) {
         let node = self.hosts[host].id();
         if let Some(why) = self.known(host).and_then(|now| lost_knowledge(node, &now, before)) {
@@ -82,7 +82,7 @@ impl Cluster {
         }
     }
 
-    /// Notes the view that a shard is about to adopt. Returns whether its layouts are others.
+    /// Records the view that a shard is about to adopt. Returns whether its epoch changes.
     pub(crate) fn note_view(&mut self, host: usize, shard: u16, view: &Arc<View>) -> bool {
         self.judge_disk(host, shard, view);
         self.ledger.adopted(view.id());
@@ -93,10 +93,10 @@ impl Cluster {
         if shard == 0 && before.as_ref().is_some_and(|of| of.id().layout != view.id().layout) {
             self.plan_probes(host, view);
         }
-        before.is_none_or(|before| before.id().era() != view.id().era())
+        before.is_none_or(|before| before.id().epoch() != view.id().epoch())
     }
 
-    /// Checks strict reads after a shard has come to a view.
+    /// Checks strict reads after a shard has adopted a view.
     pub(crate) fn check_reads(&mut self, has_other_layouts: bool) {
         let disks = Disks { hosts: &self.hosts, must_run: false };
         let checked = self.ledger.viewed(has_other_layouts, &disks);

@@ -11,14 +11,14 @@ use std::{
 };
 
 use cartwheel_protocol::{
-    Fact,
+    Report,
     bucket::{Bucket, BucketName, Kind},
     id::NodeId,
     key::Partitions,
     layout::{Command, Member},
     membership::{
-        Evidence, MemberEffect, MemberInput, MemberMessage, Membership, Saved, Staged,
-        StagedChange, Status, who_must_catch_up,
+        Evidence, MemberEffect, MemberInput, MemberMessage, Membership, PersistentState, Staged,
+        StagedChange, Status, nodes_to_catch_up,
     },
     rules::Rules,
     view::{View, ViewId},
@@ -32,15 +32,15 @@ use crate::{
     host::member,
 };
 
-/// The number of last lines that a failure tells of its story.
-const STORY_LINES: usize = 30;
+/// The number of log lines that a failure message includes.
+const LOG_LINES: usize = 30;
 
 /// A network that loses nothing.
 pub const SOUND: Network = network(0, 0, 5);
 /// A network that loses, duplicates and reorders many messages.
 pub const ROUGH: Network = network(20, 10, 120);
 
-/// A cluster of memberships that gossip ten times a second. Nodes go by their numbers.
+/// A cluster of membership state machines that gossip every 100 ms. Nodes are addressed by number.
 #[derive(Clone, Debug)]
 pub struct Members {
     /// Random numbers for the test and the stubs.
@@ -50,15 +50,15 @@ pub struct Members {
     cluster: Cluster,
     /// The number of zones over which the nodes are spread.
     zones: u64,
-    /// Every node that was started, with what it knew after the last gossip of its run.
+    /// Every node that was started, with its gossip state after its latest gossip response.
     nodes: BTreeMap<u64, Known>,
-    /// The reports that stubs will make: time in microseconds, node, view and fact.
-    reports: BTreeSet<(u64, u64, ViewId, Fact)>,
-    story: Vec<String>,
+    /// The stubs' scheduled reports, as time in microseconds, node, view and report.
+    reports: BTreeSet<(u64, u64, ViewId, Report)>,
+    log: Vec<String>,
 }
 
 impl Members {
-    /// A cluster of the nodes 1 to `members` in layout 1, on a sound network.
+    /// Starts a cluster of nodes 1 to `members` in layout 1, on a reliable network.
     pub fn new(seed: u64, rules: Rules, members: u64, bucket: Bucket) -> Self {
         Self::with_zones(seed, rules, members, bucket, 1)
     }
@@ -76,21 +76,22 @@ impl Members {
         };
         (settings.core.rules, settings.disk.sync_us) = (rules, Span::new(1_000, 8_000));
         let cluster = Cluster::bootstrap(settings, Part::Membership(Vec::new())).expect("it forms");
-        let (stuck, nodes, reports, story) = Default::default();
-        let mut all = Self { random: Rng::new(seed), stuck, cluster, zones, nodes, reports, story };
+        let (stuck, nodes, reports, log) = Default::default();
+        let mut all = Self { random: Rng::new(seed), stuck, cluster, zones, nodes, reports, log };
         all.cluster.set_seeds(Vec::new());
         (1..=members).for_each(|node| all.start(node));
-        // The nodes connect.
+        // Let the nodes connect.
         all.cluster.run_until(1);
         all
     }
 
-    /// Starts a node with an empty disk that is to join.
+    /// Starts a joining node with an empty disk.
     pub fn add_joiner(&mut self, node: u64, seeds: &[u64]) {
         self.add_as(self.member(node), seeds);
     }
 
-    /// Starts a node with an empty disk, at its own address, that asks to join as this member.
+    /// Starts a node with an empty disk that requests to join as `member`. It listens on its host's
+    /// address, regardless of `member.address`.
     pub fn add_as(&mut self, member: Member, seeds: &[u64]) {
         let node = member.id.0;
         self.cluster.add_host(host(node), (node % self.zones) as usize);
@@ -100,7 +101,7 @@ impl Members {
         self.start(node);
     }
 
-    /// Names the nodes whose addresses a node is started with.
+    /// Sets a node's seeds.
     pub fn set_seeds(&mut self, node: u64, seeds: &[u64]) {
         self.cluster.hosts[host(node)].seeds = seeds.iter().copied().map(host).collect();
     }
@@ -125,14 +126,14 @@ impl Members {
         self.take_effects();
     }
 
-    /// Starts a node that is down at another address than before.
+    /// Restarts a stopped node at a new address.
     pub fn start_elsewhere(&mut self, node: u64) {
         self.note(node, "gets another address");
         self.cluster.move_host(host(node));
         self.start(node);
     }
 
-    /// Ends a process. Any prefix of its unsynced saves survives.
+    /// Kills a process. A random prefix of its unsynced writes survives.
     pub fn crash(&mut self, node: u64) {
         self.note(node, "crashes");
         self.reports.retain(|(_, of, ..)| *of != node);
@@ -143,7 +144,7 @@ impl Members {
     pub fn cut(&mut self, side: &[u64]) {
         let names: String = side.iter().map(|node| format!(" n{node}")).collect();
         let names = if side.is_empty() { " nobody" } else { &names };
-        self.story.push(format!("{:>7} ms  cut off now:{names}", self.cluster.now_us / 1_000));
+        self.log.push(format!("{:>7} ms  cut off now:{names}", self.cluster.now_us / 1_000));
         for from in self.nodes.keys() {
             for to in self.nodes.keys() {
                 let cut = (side.contains(from) != side.contains(to)).then_some(Cut::Drops);
@@ -157,59 +158,59 @@ impl Members {
         self.cut(&[]);
     }
 
-    /// Stages a change at a node, without the checks that an operator's command passes.
+    /// Stages a change on a node, bypassing the validation of operator commands.
     pub fn stage(&mut self, node: u64, staged: Staged) {
         self.note(node, format_args!("stages {staged}"));
         self.step(node, MemberInput::Stage(staged));
     }
 
-    /// Gives a node evidence of a peer.
+    /// Passes `evidence` to a node's failure detector.
     pub fn notice(&mut self, node: u64, evidence: Evidence) {
         self.note(node, format_args!("notices: {evidence}"));
         self.step(node, MemberInput::Evidence(evidence));
     }
 
-    /// Has a node's shard report a fact.
-    pub fn report(&mut self, node: u64, fact: Fact) {
-        if let Fact::Adopted(view) = fact {
+    /// Passes a report from a node's stub shard to its membership.
+    pub fn report(&mut self, node: u64, report: Report) {
+        if let Report::Adopted(view) = report {
             let adopted = &mut self.cluster.hosts[host(node)].adopted;
             *adopted = Some(view).max(*adopted);
         } else {
-            self.note(node, format_args!("hears from its shard: {fact}"));
+            self.note(node, format_args!("hears from its shard: {report}"));
         }
-        self.cluster.report(host(node), 0, fact);
+        self.cluster.report(host(node), 0, report);
         self.take_effects();
     }
 
-    /// Lets events happen until `holds`. Fails with the story at a violation, or after
-    /// `at_most_ms`: then it names `what` it waited for.
+    /// Runs until `holds` returns true. Fails with the event log on a violation or after
+    /// `timeout_ms`. `what` describes the condition in the timeout message.
     pub fn wait(
         &mut self,
-        at_most_ms: u64,
+        timeout_ms: u64,
         what: &str,
         holds: impl Fn(&Self) -> bool,
     ) -> Result<(), String> {
-        let until_us = self.cluster.now_us + at_most_ms * 1_000;
+        let until_us = self.cluster.now_us + timeout_ms * 1_000;
         while !holds(self) {
             self.result()?;
             if !self.tick(until_us) {
-                return Err(self.failure(format!("never within {at_most_ms} ms: {what}")));
+                return Err(self.failure(format!("timed out after {timeout_ms} ms: {what}")));
             }
         }
         self.result()
     }
 
-    /// Lets events happen for a time. Fails with the story at a violation.
+    /// Runs for `for_ms`. Fails with the event log on a violation.
     pub fn run(&mut self, for_ms: u64) -> Result<(), String> {
         let until_us = self.cluster.now_us + for_ms * 1_000;
         while self.result().is_ok() && self.tick(until_us) {}
         self.result()
     }
 
-    /// Fails with the story if a property was violated, or something happened that never should.
+    /// Fails with the event log if a property was violated or an unexpected error occurred.
     pub fn result(&self) -> Result<(), String> {
         let violation = self.cluster.violation().map(|why| format!("{}: {why}", why.property));
-        let why = violation.or_else(|| self.cluster.mishaps().first().cloned());
+        let why = violation.or_else(|| self.cluster.unexpected_errors().first().cloned());
         why.map_or(Ok(()), |why| Err(self.failure(why)))
     }
 
@@ -223,7 +224,7 @@ impl Members {
         self.nodes.keys().copied()
     }
 
-    /// A node as it is at its first start.
+    /// Returns a node's initial member record.
     pub fn member(&self, node: u64) -> Member {
         member(host(node), 0, (node % self.zones) as usize)
     }
@@ -233,50 +234,50 @@ impl Members {
         self.cluster.is_up(host(node))
     }
 
-    /// The membership of a node that runs.
+    /// Returns the membership state machine of a running node.
     pub fn membership(&self, node: u64) -> &Membership {
         self.running(node).expect("the node runs")
     }
 
-    /// The state that a node has saved last.
-    pub fn saved(&self, node: u64) -> Option<Arc<Saved>> {
+    /// Returns the state that a node last persisted.
+    pub fn saved(&self, node: u64) -> Option<Arc<PersistentState>> {
         self.cluster.hosts[host(node)].disk.saved()
     }
 
-    /// The view that a node goes by.
+    /// Returns a node's current view.
     pub fn view(&self, node: u64) -> Option<&Arc<View>> {
         self.running(node)?.view()
     }
 
-    /// The id of the view that a node goes by.
+    /// Returns the id of a node's current view.
     pub fn view_id(&self, node: u64) -> Option<ViewId> {
         self.view(node).map(|view| view.id())
     }
 
-    /// Whether all running nodes that the newest view lists go by it, it is single, and no change
-    /// is staged.
+    /// Whether no change is staged or in progress, and every running node listed in the newest view
+    /// has adopted it.
     pub fn is_settled(&self) -> bool {
         let Some(newest) = self.cluster.newest_view() else { return false };
         newest.next().is_none()
             && self.nodes().filter_map(|id| Some((id, self.running(id)?))).all(|(id, node)| {
-                let goes_by_it = node.view().is_some_and(|view| view.id() == newest.id());
-                (goes_by_it || !newest.lists(NodeId(id))) && node.staged().next().is_none()
+                let has_adopted = node.view().is_some_and(|view| view.id() == newest.id());
+                (has_adopted || !newest.lists(NodeId(id))) && node.staged().next().is_none()
             })
     }
 
-    /// The members of the layout that a node goes by.
+    /// Returns the members of a node's current layout.
     pub fn members(&self, node: u64) -> BTreeSet<u64> {
         let layout = self.view(node).expect("it has a view").layout();
         layout.members().iter().map(|member| member.id.0).collect()
     }
 
-    /// Whether a node goes by a single layout of which it is a member.
+    /// Whether a node is a member in its own view, with no change in progress.
     pub fn is_member(&self, node: u64) -> bool {
         let by = self.view(node).filter(|view| view.next().is_none());
         by.is_some_and(|view| view.layout().member(NodeId(node)).is_some())
     }
 
-    /// The status of a node, as `of` knows it.
+    /// Returns the status of `node` in the gossip state of node `of`.
     pub fn status(&self, of: u64, node: u64) -> Option<Status> {
         let mut rows = self.running(of)?.rows();
         rows.find(|row| row.node == NodeId(node)).map(|row| row.status)
@@ -291,15 +292,15 @@ impl Members {
         self.take_effects();
     }
 
-    /// Lets the next event or report happen. Returns whether there was one up to this time.
+    /// Handles the next event or stub report. Returns `false` if none is due by `until_us`.
     fn tick(&mut self, until_us: u64) -> bool {
         let due_us = self.reports.first().map(|(at_us, ..)| *at_us).filter(|at| *at <= until_us);
         let Some(event) = self.cluster.advance(due_us.unwrap_or(until_us)) else {
             let due = due_us.and_then(|_| self.reports.pop_first());
-            let Some((_, node, view, fact)) = due else { return false };
+            let Some((_, node, view, report)) = due else { return false };
             // A stub that was given a newer view meanwhile does not report on the older one.
             if self.view_id(node) == Some(view) {
-                self.report(node, fact);
+                self.report(node, report);
             }
             return true;
         };
@@ -307,7 +308,7 @@ impl Members {
             if matches!(**message, MemberMessage::GossipOk { .. }));
         let learner = event.receiver().0.filter(|_| is_gossip);
         self.cluster.handle(event);
-        // The cluster checks that gossip forgets nothing. Here the steps in between count too.
+        // The cluster checks monotonicity only across a gossip step. Check the steps between too.
         if let Some(host) = learner
             && let Some(known) = self.cluster.known(host)
         {
@@ -318,7 +319,7 @@ impl Members {
         true
     }
 
-    /// Takes the effects of the last action: views go to the stubs, and votes into the story.
+    /// Handles the effects of the last action: passes views to the stubs and logs votes.
     fn take_effects(&mut self) {
         self.cluster.settle();
         let Part::Membership(seen) = &mut self.cluster.part else { unreachable!("members run") };
@@ -337,26 +338,26 @@ impl Members {
 
     fn give_to_stub(&mut self, node: u64, view: &View) {
         let id = view.id();
-        self.note(node, format_args!("goes by {id}"));
+        self.note(node, format_args!("adopts {id}"));
         let at_us = self.cluster.now_us + self.random.between(1_000, 40_000);
-        self.reports.insert((at_us, node, id, Fact::Adopted(id)));
-        let fact = if who_must_catch_up(view).contains(&NodeId(node)) {
-            Fact::CaughtUp(id)
+        self.reports.insert((at_us, node, id, Report::Adopted(id)));
+        let report = if nodes_to_catch_up(view).contains(&NodeId(node)) {
+            Report::CaughtUp(id)
         } else if view.lists(NodeId(node)) && !view.is_member(NodeId(node)) {
-            Fact::Drained(id)
+            Report::Drained(id)
         } else {
             return;
         };
         if !self.stuck.contains(&node) {
-            self.reports.insert((at_us + self.random.between(10_000, 210_000), node, id, fact));
+            self.reports.insert((at_us + self.random.between(10_000, 210_000), node, id, report));
         }
     }
 
     fn note(&mut self, node: u64, what: impl Display) {
-        self.story.push(format!("{:>7} ms  n{node} {what}", self.cluster.now_us / 1_000));
+        self.log.push(format!("{:>7} ms  n{node} {what}", self.cluster.now_us / 1_000));
     }
 
-    /// The reason of a failure, the end of the story, and the state of every node.
+    /// Formats a failure: the reason, the tail of the event log, and the state of every node.
     fn failure(&self, why: String) -> String {
         let line = |id: u64| {
             let Some(membership) = self.running(id) else { return format!("n{id} is down") };
@@ -370,34 +371,35 @@ impl Members {
                 membership.suspected().iter().map(|n| n.to_string()).collect();
             format!("n{id} {view} staged {staged:?} suspects {suspected:?}")
         };
-        let story = self.story[self.story.len().saturating_sub(STORY_LINES)..].join("\n");
+        let log = self.log[self.log.len().saturating_sub(LOG_LINES)..].join("\n");
         let nodes: Vec<String> = self.nodes().map(line).collect();
-        format!("{why}\n{story}\nat {} ms:\n{}", self.cluster.now_us / 1_000, nodes.join("\n"))
+        format!("{why}\n{log}\nat {} ms:\n{}", self.cluster.now_us / 1_000, nodes.join("\n"))
     }
 }
 
-/// A network that loses and duplicates so many messages in a hundred, with this longest delay.
+/// Returns a network that drops `lost` percent of messages, duplicates `twice` percent, and delays
+/// each by up to `delay_ms`.
 pub const fn network(lost: u64, twice: u64, delay_ms: u64) -> Network {
     let delay_us = Span::new(1_000, delay_ms * 1_000);
     Network { delay_us, lost_ppm: lost * 10_000, twice_ppm: twice * 10_000, ..Network::SOUND }
 }
 
-/// A bucket of three owners with these strict quorums.
+/// Returns a bucket with N = 3 and the given strict quorums.
 pub fn bucket(strict_r: u8, strict_w: u8) -> Bucket {
     let name = BucketName::new("default").expect("a valid name");
     Bucket { strict_r, strict_w, ..Bucket::new(name, Kind::Register, 3) }
 }
 
-/// A change that is staged on the layout `base`. It accepts no loss, but may shrink the cluster
-/// below its quorums.
+/// Returns a change staged on layout `base`. It does not accept data loss, but may shrink the
+/// cluster below its quorums.
 pub fn change(id: u128, base: u64, command: Command) -> Staged {
     Staged { id, base, change: StagedChange::Change { command, accept_loss: false, force: true } }
 }
 
-/// Plays a story with many seeds, and panics at the first with which it fails.
-pub fn with_seeds(seeds: Range<u64>, story: impl Fn(u64, Rules) -> Result<(), String>) {
+/// Runs `test` with each seed, and panics on the first failure.
+pub fn with_seeds(seeds: Range<u64>, test: impl Fn(u64, Rules) -> Result<(), String>) {
     for seed in seeds {
-        if let Err(why) = story(seed, Rules::sound()) {
+        if let Err(why) = test(seed, Rules::sound()) {
             panic!("seed {seed}: {why}");
         }
     }

@@ -16,7 +16,7 @@ pub use setup::Setup;
 
 use super::Cluster;
 
-/// The part of every node that runs. A half keeps its effects until the script has seen them.
+/// Which state machines of each node run. The partial modes buffer their effects for the script.
 #[derive(Clone, Debug)]
 pub(super) enum Part {
     Whole,
@@ -25,8 +25,8 @@ pub(super) enum Part {
 }
 
 impl Cluster {
-    /// Whether a false claim or a wrong save is a violation. A script's mutant goes on after one,
-    /// so that its test shows that the walk reaches the harm itself, such as a lost write.
+    /// Whether claims and persisted state are checked. Scripted mutants skip these checks, so that
+    /// their tests can show the resulting harm, such as a lost write.
     pub(super) fn checks_claims(&self) -> bool {
         matches!(self.part, Part::Whole) || self.settings.core.rules == Rules::sound()
     }

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use cartwheel_protocol::{
-    Config, Effect, Fact, Input, Message, Replica, Timer,
+    Config, Effect, Input, Message, Replica, Report, Timer,
     id::{AddId, Incarnation, NodeId},
     key::RecordKey,
     layout::Command,
@@ -21,36 +21,36 @@ use crate::{
     host::{Host, Process},
 };
 
-/// A cluster of nodes with one shard each, in which nothing happens by itself. Each action returns
-/// its effects. A script may break the promise on purpose, so violated properties stop nothing.
+/// A manually driven cluster with one shard per node. Each action returns its effects. Violations
+/// do not stop it, because a script may exceed the fault budget on purpose.
 #[derive(Clone, Debug)]
 pub struct Replicas {
     /// The newest view that was decided.
     pub view: Arc<View>,
-    /// The messages that wait to be delivered by hand, oldest first.
+    /// The in-flight messages for the test to deliver, oldest first.
     pub net: Vec<Flight>,
     /// Every reply to a client, by request number.
     pub replies: BTreeMap<u64, Response>,
     cluster: Cluster,
     nodes: BTreeMap<NodeId, Node>,
-    /// Whether links carry the messages, and the queue of events is in use.
+    /// Whether messages travel through the simulated links and event queue instead of `net`.
     is_timed: bool,
 }
 
-/// The script's notes on one node.
+/// Per-node state of the script.
 #[derive(Clone, Debug, Default)]
 struct Node {
-    /// The last view that the node went by. A restarted node comes back with it.
+    /// The last view that the node adopted, which it reloads after a restart.
     view: Option<Arc<View>>,
     wanted_round: Option<WantedRound>,
-    /// The process, while the node is silent.
+    /// The suspended process, while the node is unresponsive.
     silenced: Option<Process>,
 }
 
-/// A reap round that a node asks its Membership for.
+/// A reap round that a shard has requested from membership.
 #[derive(Clone, Debug)]
 struct WantedRound {
-    /// The view that must be raised for it.
+    /// The view that must be bumped to start the round.
     view: ViewId,
     page: Arc<ReapPage>,
     floor: Option<AddId>,
@@ -83,7 +83,7 @@ impl Replicas {
         Self::bootstrap(Arc::new(setup.view()), settings, false)
     }
 
-    /// Starts a cluster that goes on by [`Self::tick`]. Each message and each sync takes this long.
+    /// Starts a cluster driven by [`Self::tick`]. Each message and each fsync takes `latency_ms`.
     pub fn timed(view: Arc<View>, core: Config, latency_ms: u64) -> Self {
         let mut settings = Settings { core, ..Settings::new(0, 1) };
         let latency = Span::new(latency_ms * 1_000, latency_ms * 1_000);
@@ -103,8 +103,8 @@ impl Replicas {
         replicas
     }
 
-    /// Has the members decide on a change, or on an amendment of the one under way. Joiners are
-    /// started without a view.
+    /// Decides a membership change, or amends the one in progress. Joining nodes are started
+    /// without a view.
     pub fn change(&mut self, commands: &[Command], lost: &[NodeId]) -> Result<(), String> {
         let next = self.view.layout().step(commands, !lost.is_empty());
         let next = Arc::new(next.map_err(|error| error.to_string())?);
@@ -120,25 +120,25 @@ impl Replicas {
         Ok(())
     }
 
-    /// Has the members decide that the change is done.
+    /// Finishes the membership change in progress.
     pub fn finish(&mut self) -> Result<(), String> {
         let finished = self.view.finished().ok_or("there is no change to finish")?;
         self.view = Arc::new(finished);
         Ok(())
     }
 
-    /// Has a node raise the newest view and adopt it. If the node wants a reap round, the raised
-    /// view begins it.
-    pub fn raise(&mut self, id: NodeId) -> Vec<NodeEffect> {
+    /// Bumps the newest view and installs it on node `id`. If the node has requested a reap round,
+    /// the new view starts that round.
+    pub fn bump(&mut self, id: NodeId) -> Vec<NodeEffect> {
         let wanted = self.nodes[&id].wanted_round.clone();
         self.view = Arc::new(match wanted.filter(|round| round.view == self.view.id()) {
             Some(WantedRound { page, floor, .. }) => self.view.reaping(id, page, floor),
-            None => self.view.raised(id),
+            None => self.view.bumped(id),
         });
         self.adopt(id)
     }
 
-    /// Has a node run all the reap rounds that it can, with every node taking part.
+    /// Runs garbage collection on node `id` to completion, with every node participating.
     pub fn reap(&mut self, id: NodeId, bound: Option<AddId>) {
         self.step(id, Input::Reap { bound });
         for _ in 0..1_000 {
@@ -147,7 +147,7 @@ impl Replicas {
                 return;
             }
             if node.wanted_round.as_ref().is_some_and(|round| round.view == self.view.id()) {
-                self.raise(id);
+                self.bump(id);
                 for other in self.ids().into_iter().filter(|other| *other != id) {
                     self.adopt(other);
                 }
@@ -159,19 +159,19 @@ impl Replicas {
         panic!("the reap rounds of {id} do not end");
     }
 
-    /// Loses a node together with its disk.
+    /// Crashes a node and wipes its disk.
     pub fn wipe(&mut self, id: NodeId) {
         self.crash(id, 0);
         self.host_mut(id).disk = Disk::default();
         *self.node_mut(id) = Node::default();
     }
 
-    /// Replaces a record on a node's disk, unnoticed by its process.
-    pub fn spoil(&mut self, id: NodeId, key: &RecordKey, stored: Stored) {
+    /// Overwrites a record on a node's disk without notifying its process.
+    pub fn overwrite(&mut self, id: NodeId, key: &RecordKey, stored: Stored) {
         self.host_mut(id).disk.set(key.clone(), stored);
     }
 
-    /// Makes a node miss all inputs, or lets it go on where it was.
+    /// Makes a node drop all inputs, or resumes it with its state intact.
     pub fn set_silent(&mut self, id: NodeId, is_silent: bool) {
         let process = self.host_mut(id).process.take().or(self.node_mut(id).silenced.take());
         if is_silent {
@@ -181,13 +181,13 @@ impl Replicas {
         }
     }
 
-    /// Lets a node take one step. A node that is down does nothing.
+    /// Passes one input to a node. A stopped node ignores it.
     pub fn step(&mut self, id: NodeId, input: Input) -> Vec<NodeEffect> {
         self.cluster.step_shard(host(id.0), 0, input);
         self.take_effects()
     }
 
-    /// Lets the next event of a timed cluster happen; `None` if there is none up to this time.
+    /// Handles the next event of a timed cluster; `None` if no event is due by `until_ms`.
     pub fn tick(&mut self, until_ms: u64) -> Option<Vec<NodeEffect>> {
         let event = self.cluster.advance(until_ms * 1_000)?;
         self.cluster.handle(event);
@@ -201,13 +201,13 @@ impl Replicas {
         number
     }
 
-    /// Returns a new number for a request.
+    /// Allocates a request number.
     pub fn next_request(&mut self) -> u64 {
         self.cluster.requests += 1;
         self.cluster.requests
     }
 
-    /// Sends a client's request under this number, which must be unique among those of the process.
+    /// Sends a client request with the given number, which must be unique within the process.
     pub fn request_as(&mut self, number: u64, id: NodeId, request: Request) -> Vec<NodeEffect> {
         self.process_mut(id).requests.insert(number, (number, 0));
         self.step(id, Input::Request { number, request })
@@ -218,7 +218,7 @@ impl Replicas {
         self.step(to, Input::Message { from, message })
     }
 
-    /// Makes a node's writes durable, and hands back the tickets that waited for that.
+    /// Completes an fsync on a node and delivers the waiting sync tokens.
     pub fn sync(&mut self, id: NodeId) -> Vec<NodeEffect> {
         let Host { process: Some(process), disk, .. } = self.host(id) else { return Vec::new() };
         self.cluster.synced(process.run, disk.step());
@@ -233,15 +233,14 @@ impl Replicas {
         self.step(id, Input::Timeout(timer))
     }
 
-    /// Ends a process. Of the steps that its disk had not synced, the first `keep` survive.
-    /// Returns the number of steps that are lost.
+    /// Kills a process, keeping its first `keep` unsynced steps. Returns the number of lost steps.
     pub fn crash(&mut self, id: NodeId, keep: usize) -> u64 {
         self.node_mut(id).wanted_round = None;
         self.host_mut(id).process = None;
         self.host_mut(id).disk.crash(|_| keep as u64)
     }
 
-    /// Starts a process without a view. Incarnations count the starts in the whole cluster.
+    /// Starts a process without a view. Incarnations are numbered cluster-wide.
     pub fn start(&mut self, id: NodeId) {
         self.nodes.entry(id).or_default();
         self.cluster.add_host(host(id.0), 0);
@@ -254,25 +253,25 @@ impl Replicas {
         }
     }
 
-    /// Gives a node the newest view.
+    /// Installs the newest view on a node.
     pub fn adopt(&mut self, id: NodeId) -> Vec<NodeEffect> {
         let newest = self.view.clone();
         self.node_mut(id).view = Some(newest.clone());
         self.step(id, Input::View(newest))
     }
 
-    /// Gives a restarted node the view that it went by before.
+    /// Reinstalls the view that a restarted node had before its crash.
     pub fn adopt_own(&mut self, id: NodeId) -> Vec<NodeEffect> {
         let own = self.nodes[&id].view.clone();
         own.map_or_else(Vec::new, |view| self.step(id, Input::View(view)))
     }
 
-    /// Delivers and syncs until no message is in flight and no ticket waits.
+    /// Delivers messages and completes fsyncs until none is pending.
     pub fn run_until_idle(&mut self) -> Vec<NodeEffect> {
         let mut effects = Vec::new();
         for _ in 0..10_000 {
             let mut processes = self.cluster.hosts.iter().flat_map(|host| &host.process);
-            if self.net.is_empty() && processes.all(|process| process.barriers.is_empty()) {
+            if self.net.is_empty() && processes.all(|process| process.pending_syncs.is_empty()) {
                 return effects;
             }
             for flight in std::mem::take(&mut self.net) {
@@ -315,19 +314,19 @@ impl Replicas {
         Some(&self.host(id).process.as_ref()?.shards[0].replica)
     }
 
-    /// The timers that a node has set, in their order.
+    /// Returns a node's pending timers, sorted.
     pub fn timers(&self, id: NodeId) -> impl Iterator<Item = Timer> {
         self.host(id).process.iter().flat_map(|process| process.shards[0].timers.keys().copied())
     }
 
-    /// Takes the effects of the last action, and notes those that the script acts on later.
+    /// Returns the effects of the last action, and records its replies, messages and reap requests.
     fn take_effects(&mut self) -> Vec<NodeEffect> {
         let Part::Shards(seen) = &mut self.cluster.part else { unreachable!("shards run") };
         let effects = std::mem::take(seen);
         for NodeEffect { node, effect } in effects.iter().cloned() {
             if let Effect::Reply { number, response } = effect {
                 self.replies.insert(number, response);
-            } else if let Effect::Report(Fact::Reap { view, page, floor }) = effect {
+            } else if let Effect::Report(Report::Reap { view, page, floor }) = effect {
                 self.node_mut(node).wanted_round = Some(WantedRound { view, page, floor });
             } else if let (Effect::Send { to, message }, false) = (effect, self.is_timed) {
                 self.net.push(Flight { from: node, to, message });

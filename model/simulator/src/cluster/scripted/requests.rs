@@ -1,4 +1,4 @@
-//! Keys and client requests as tests need them.
+//! Constructors of keys and client requests for tests.
 
 use std::sync::Arc;
 
@@ -10,28 +10,28 @@ use cartwheel_protocol::{
     request::{Operation, Request},
 };
 
-/// A key by its bucket and its name.
+/// Returns the key `name` in `bucket`.
 pub fn key(bucket: &str, name: impl AsRef<[u8]>) -> Key {
     Key::new(BucketName::new(bucket).expect("a valid name"), name.as_ref())
 }
 
-/// A put whose client has read nothing.
+/// Returns a put without a context.
 pub fn put(put_id: u128, value: impl Into<Arc<[u8]>>) -> Operation {
     Operation::Put { context: None, put_id: PutId(put_id), time_us: 0, value: value.into() }
 }
 
-/// Adds one milk to a cart.
+/// Returns an operation that adds one unit of "milk" to a cart.
 pub fn add_milk(add_id: u128) -> Operation {
     let add = [Addition { add_id: AddId(add_id), sku: "milk".into(), quantity: 1 }].into();
     Operation::Change { cancel: [].into(), add, context: None }
 }
 
-/// Takes an addition out of a cart.
+/// Returns an operation that removes an addition from a cart.
 pub fn cancel(add_id: u128) -> Operation {
     Operation::Change { cancel: [AddId(add_id)].into(), add: [].into(), context: None }
 }
 
-/// A sloppy request with the quorum of its bucket.
+/// Returns a sloppy request with the bucket's default quorum.
 pub fn sloppy(key: Key, operation: Operation) -> Request {
     Request { key, operation, quorum: None, strict: false, timeout_ms: 1_000 }
 }

@@ -1,4 +1,4 @@
-//! Settings of a small cluster, and the view that follows from them.
+//! The configuration and initial view of a scripted cluster.
 
 use std::sync::Arc;
 
@@ -11,16 +11,16 @@ use cartwheel_protocol::{
     view::View,
 };
 
-/// What varies between clusters.
+/// The configuration of a scripted cluster.
 #[derive(Clone, Debug)]
 pub struct Setup {
     /// Number of nodes.
     pub nodes: u64,
-    /// Owners of each key.
+    /// The replication factor.
     pub n: u8,
-    /// The limit of `cancelled` in every bucket.
+    /// The maximum number of cancelled add ids that a cart keeps.
     pub cancelled_bound: u32,
-    /// Zones, which the nodes are assigned to in turn.
+    /// The zones, to which nodes are assigned round-robin.
     pub zones: Vec<String>,
     /// Whether copies are spread over zones.
     pub spread: Spread,
@@ -51,9 +51,9 @@ impl Default for Setup {
 }
 
 impl Setup {
-    /// The first view: n1, n2 and so on own the only partition, and the remaining nodes are
-    /// fallbacks. Hashes of ids decide who owns what, so strangers form the layout first, and each
-    /// is then replaced by the node that belongs at its position of the preference list.
+    /// Returns the initial view: n1, n2 and so on own the only partition, and the remaining nodes
+    /// are fallbacks. Ownership depends on hashes of node ids, so the layout is formed from
+    /// placeholders, which are then replaced in preference-list order.
     pub fn view(&self) -> View {
         let member = |id: u64, zone: &Zone| Member {
             id: NodeId(id),
@@ -63,18 +63,18 @@ impl Setup {
             weight: 1,
         };
         let zone = |at: u64| Zone(self.zones[at as usize % self.zones.len()].as_str().into());
-        let strangers = (0..self.nodes).map(|at| member(0x1000 + at, &zone(at)));
+        let placeholders = (0..self.nodes).map(|at| member(0x1000 + at, &zone(at)));
         let one = Partitions::new(1).expect("one is a power of two");
-        let formed = Layout::form(strangers, one, self.buckets()).expect("a valid layout");
+        let formed = Layout::form(placeholders, one, self.buckets()).expect("a valid layout");
         let partition = one.iter().next().expect("there is one partition");
-        let seats = formed.preference_list(partition, self.n);
-        let replace = seats.into_iter().zip(1..).map(|(old, id)| {
+        let preferred = formed.preference_list(partition, self.n);
+        let replace = preferred.into_iter().zip(1..).map(|(old, id)| {
             let zone = &formed.member(old).expect("a member").zone;
             Command::Replace { old, new: member(id, zone) }
         });
-        let forgotten = formed.members().iter().map(|stranger| Command::Forget(stranger.id));
+        let forgotten = formed.members().iter().map(|placeholder| Command::Forget(placeholder.id));
         let commands: Vec<Command> = replace.chain(forgotten).collect();
-        View::new(Arc::new(formed.step(&commands, false).expect("the seats are inherited")))
+        View::new(Arc::new(formed.step(&commands, false).expect("the replacements are valid")))
     }
 
     /// The buckets `default`, `carts` and `latest` (last write wins), all with the same `n`.

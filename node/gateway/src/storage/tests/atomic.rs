@@ -16,11 +16,11 @@ const HOUR_MICROS: u64 = 3_600_000_000;
 pub(super) struct Registers {
     values: BTreeMap<Vec<u8>, Vec<u8>>,
     rounds: usize,
-    mishaps: VecDeque<Mishap>,
+    injected_faults: VecDeque<InjectedFault>,
 }
 
 /// What happens to an update.
-enum Mishap {
+enum InjectedFault {
     NoQuorum,
     /// The value is decided, but the proposer does not learn that.
     Unknown,
@@ -41,21 +41,21 @@ impl Registers {
         mut change: impl FnMut(Option<&[u8]>) -> Update,
     ) -> std::result::Result<Option<Vec<u8>>, AtomicError> {
         self.rounds += 1;
-        let mishap = self.mishaps.pop_front();
-        match mishap {
-            Some(Mishap::NoQuorum) => return Err(AtomicError::Unavailable(UNAVAILABLE)),
-            Some(Mishap::FirstProposalLoses) => drop(change(None)),
-            Some(Mishap::Unknown | Mishap::SecondProposalLoses) | None => {}
+        let injected_fault = self.injected_faults.pop_front();
+        match injected_fault {
+            Some(InjectedFault::NoQuorum) => return Err(AtomicError::Unavailable(UNAVAILABLE)),
+            Some(InjectedFault::FirstProposalLoses) => drop(change(None)),
+            Some(InjectedFault::Unknown | InjectedFault::SecondProposalLoses) | None => {}
         }
         let Update::Set(value) = change(self.get(key).as_deref()) else {
             return Err(AtomicError::ConditionFailed(Default::default()));
         };
         assert!(value.len() <= Atomic::MAX_VALUE, "{} bytes", value.len());
         self.values.insert(key.to_vec(), value.clone());
-        match mishap {
-            Some(Mishap::Unknown) => return Err(AtomicError::Unknown(Error::Contended)),
-            Some(Mishap::SecondProposalLoses) => drop(change(None)),
-            Some(Mishap::NoQuorum | Mishap::FirstProposalLoses) | None => {}
+        match injected_fault {
+            Some(InjectedFault::Unknown) => return Err(AtomicError::Unknown(Error::Contended)),
+            Some(InjectedFault::SecondProposalLoses) => drop(change(None)),
+            Some(InjectedFault::NoQuorum | InjectedFault::FirstProposalLoses) | None => {}
         }
         Ok(Some(value))
     }
@@ -83,8 +83,8 @@ impl Fixture {
         std::mem::take(&mut self.state().atomic.rounds)
     }
 
-    fn plan(&self, mishap: Mishap) {
-        self.state().atomic.mishaps.push_back(mishap);
+    fn plan(&self, injected_fault: InjectedFault) {
+        self.state().atomic.injected_faults.push_back(injected_fault);
     }
 
     async fn one(&self, write: &Arc<ItemWrite>) -> Result<Written> {
@@ -170,7 +170,7 @@ async fn each_write_of_a_round_sees_the_earlier_ones_and_has_its_own_result() {
 async fn a_failed_condition_is_reported_only_after_a_round_and_is_final() {
     let store = Fixture::atomic(false);
     let write = [only_if("n = :one", store.update("ADD n :one"))];
-    store.plan(Mishap::NoQuorum);
+    store.plan(InjectedFault::NoQuorum);
     assert_eq!(store.errors(&write).await, [Some(Kind::Internal)]);
     assert_eq!(store.errors(&write).await, [Some(Kind::ConditionalCheckFailed)]);
     // A delayed attempt arrives when the condition holds.
@@ -181,10 +181,10 @@ async fn a_failed_condition_is_reported_only_after_a_round_and_is_final() {
 
 #[tokio::test]
 async fn results_are_those_of_the_proposal_that_was_decided() {
-    for mishap in [Mishap::FirstProposalLoses, Mishap::SecondProposalLoses] {
+    for injected_fault in [InjectedFault::FirstProposalLoses, InjectedFault::SecondProposalLoses] {
         let store = Fixture::atomic(false);
         store.run(&store.increments(5)).await;
-        store.plan(mishap);
+        store.plan(injected_fault);
         assert_eq!(count(&store.one(&store.update("ADD n :one")).await.expect("a write").new), "6");
     }
 }
@@ -193,7 +193,7 @@ async fn results_are_those_of_the_proposal_that_was_decided() {
 async fn a_retry_takes_effect_once_and_gets_the_first_response() {
     let store = Fixture::atomic(false);
     let write = returning(ReturnValues::UpdatedNew, store.update("ADD n :one"));
-    store.plan(Mishap::Unknown);
+    store.plan(InjectedFault::Unknown);
     let unknown = store.one(&write).await.expect_err("the outcome is unknown");
     assert_eq!(unknown.kind, Kind::Internal);
     for writes in store.increments(MAX_RECEIPTS - 2).chunks(MAX_WAITING) {
@@ -220,7 +220,7 @@ async fn a_retry_whose_response_was_dropped_is_neither_applied_nor_refused() {
 async fn a_batch_does_not_list_an_unknown_outcome_as_unprocessed() {
     let store = Fixture::atomic(false);
     let writes = ["one", "two"].map(|id| store.put_at(&store.key(id, 0), json!({})));
-    store.plan(Mishap::Unknown);
+    store.plan(InjectedFault::Unknown);
     let errors = store.run(&writes).await.into_iter().map(Result::err);
     assert_eq!(unprocessed(&writes, errors).map_err(|error| error.kind), Err(Kind::Internal));
 }

@@ -1,0 +1,192 @@
+//! Chunking: how a large value is split into several entries of an engine's tree.
+//!
+//! sled stores a value that is too large for its log in a separate file, which it never fsyncs, and
+//! fjall holds several copies of an entry while it writes or compacts it. Entries must therefore
+//! stay small, and values of [`CHUNK_THRESHOLD_BYTES`] or more are split into chunks. The
+//! upper-case names below are [`Tags`].
+//!
+//! ```text
+//! 0x00 key                                 → INLINE value           a small value
+//!                                          → CHUNKED length, sides  a chunked value (u64, bits)
+//! CHUNKS length of key, key, number, side  → bytes of the value     a chunk (u16, u32, u8)
+//! 0x03 key                                 → nothing                an orphan marker
+//! ```
+//!
+//! Numbers are big-endian. The entries with the prefix 0x00 are the *heads*, which sort by key.
+//!
+//! While sled applies a batch it frees no pages, neither replaced nor evicted ones: a batch with a
+//! 60 MiB value used ten times that much memory. Chunks are therefore written in small batches
+//! before the head that references them, and removed after that head is replaced. To allow this,
+//! each chunk is double-buffered: it has two *sides*, and one bit in the head selects the current
+//! one. Unchanged chunks stay in place, so appending to an object does not rewrite all of it. A
+//! crash can leave *orphaned* chunks, which no head references. An orphan marker tells recovery to
+//! look for them.
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+
+use super::EngineError;
+
+/// Size at which a value is chunked, in bytes. A leaf of sled's tree has at most 17 entries, and
+/// must stay under a quarter of a segment.
+const CHUNK_THRESHOLD_BYTES: usize = 64 * 1024;
+
+/// Chunk size, in bytes. Each of sled's 256 cache shards checks its size only once per 64 accesses,
+/// so with 64 KiB chunks the cache exceeded its limit by half a GiB.
+const CHUNK_BYTES: usize = 16 * 1024;
+
+/// Number of chunks that are written or removed in one batch.
+pub(super) const BATCH_CHUNKS: usize = 32;
+
+/// Maximum key length, in bytes: fjall allows 65,535, and a chunk's entry key adds eight.
+pub(super) const MAX_KEY_BYTES: usize = u16::MAX as usize - 8;
+
+/// Key prefix of heads.
+const HEADS: u8 = 0;
+/// Key prefix of orphan markers, which flag keys that may have orphaned chunks.
+const ORPHANS: u8 = 3;
+
+/// The engine-specific prefixes that distinguish the kinds of entry.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) struct Tags {
+    /// Key prefix of chunks: 1 or 2. The engine uses the other prefix for its own entries.
+    pub(super) chunks: u8,
+    /// Value prefix of a head that stores its value inline. It may be empty.
+    pub(super) inline: &'static [u8],
+    /// Value prefix of a head that references chunks.
+    pub(super) chunked: &'static [u8],
+}
+
+/// The main entry of a key, which either stores the value or references its chunks.
+pub(super) enum Head {
+    /// A value that is stored in the head itself.
+    Inline(Bytes),
+    /// A value that is stored in chunks.
+    Chunked(ChunkIndex),
+}
+
+/// Locates the chunks of one value.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(super) struct ChunkIndex {
+    tags: Tags,
+    /// Length of the value.
+    length: usize,
+    /// Bitmap with the current side of each chunk, least significant bit first.
+    sides: Vec<u8>,
+}
+
+impl Tags {
+    /// Returns whether `value` is too large to store inline, or would be misread as a chunked head.
+    pub(super) fn must_chunk(self, value: &[u8]) -> bool {
+        value.len() >= CHUNK_THRESHOLD_BYTES
+            || (self.inline.is_empty() && value.starts_with(self.chunked))
+    }
+
+    /// Prefix of the entry keys of all chunks of `key`, which is at most [`MAX_KEY_BYTES`] long.
+    pub(super) fn chunks_of(self, key: &[u8]) -> Vec<u8> {
+        let length = u16::try_from(key.len()).expect("the engine refuses longer keys");
+        [&[self.chunks], length.to_be_bytes().as_slice(), key].concat()
+    }
+}
+
+impl Head {
+    /// Parses a head.
+    pub(super) fn parse(tags: Tags, mut entry: Bytes) -> Result<Self, EngineError> {
+        let corrupt = || EngineError::Corrupt("an entry has an unknown tag".into());
+        if let Some(rest) = entry.strip_prefix(tags.chunked) {
+            let (length, sides) = rest.split_first_chunk().ok_or_else(corrupt)?;
+            let length = usize::try_from(u64::from_be_bytes(*length)).map_err(|_| corrupt())?;
+            let index = ChunkIndex { tags, length, sides: sides.to_vec() };
+            let is_valid = sides.len() == length.div_ceil(CHUNK_BYTES).div_ceil(8);
+            return if is_valid { Ok(Self::Chunked(index)) } else { Err(corrupt()) };
+        }
+        if !entry.starts_with(tags.inline) {
+            return Err(corrupt());
+        }
+        entry.advance(tags.inline.len());
+        Ok(Self::Inline(entry))
+    }
+}
+
+impl ChunkIndex {
+    /// Creates the index for a value of `length` bytes, starting from the sides of `replaced`.
+    pub(super) fn new(tags: Tags, length: usize, replaced: Option<&Self>) -> Self {
+        let mut sides = replaced.map_or_else(Vec::new, |replaced| replaced.sides.clone());
+        sides.resize(length.div_ceil(CHUNK_BYTES).div_ceil(8), 0);
+        Self { tags, length, sides }
+    }
+
+    /// Encodes this index as a head.
+    pub(super) fn head(&self) -> Vec<u8> {
+        [self.tags.chunked, (self.length as u64).to_be_bytes().as_slice(), &self.sides].concat()
+    }
+
+    /// Number of chunks.
+    pub(super) fn count(&self) -> u32 {
+        u32::try_from(self.length.div_ceil(CHUNK_BYTES)).unwrap_or(u32::MAX)
+    }
+
+    /// Switches a chunk to its other side.
+    pub(super) fn flip_side(&mut self, number: u32) {
+        self.sides[number as usize / 8] ^= 1 << (number % 8);
+    }
+
+    /// Returns the entry key of chunk `number` of `key`.
+    pub(super) fn chunk_key(&self, key: &[u8], number: u32) -> Vec<u8> {
+        let side = self.sides.get(number as usize / 8).map_or(0, |bits| bits >> (number % 8) & 1);
+        [self.tags.chunks_of(key).as_slice(), &number.to_be_bytes(), &[side]].concat()
+    }
+
+    /// Returns whether `chunk_key` is one of the current chunks of `key`.
+    pub(super) fn references(&self, key: &[u8], chunk_key: &[u8]) -> bool {
+        let number = chunk_key.get(self.tags.chunks_of(key).len()..).and_then(<[u8]>::first_chunk);
+        let number = number.map(|number| u32::from_be_bytes(*number));
+        number.is_some_and(|n| n < self.count() && self.chunk_key(key, n) == chunk_key)
+    }
+
+    /// Reassembles the value of `key`, calling `chunk` to read each chunk.
+    pub(super) fn assemble(
+        &self,
+        key: &[u8],
+        mut chunk: impl FnMut(&[u8]) -> Result<Option<Bytes>, EngineError>,
+    ) -> Result<Bytes, EngineError> {
+        let mut value = BytesMut::with_capacity(self.length);
+        for number in 0..self.count() {
+            let corrupt = || EngineError::Corrupt(format!("chunk {number} of a value is missing"));
+            let bytes = chunk(&self.chunk_key(key, number))?.ok_or_else(corrupt)?;
+            value.put_slice(bytes.as_ref());
+        }
+        if value.len() != self.length {
+            return Err(EngineError::Corrupt(format!(
+                "a value of {} bytes has {} in its chunks",
+                self.length,
+                value.len()
+            )));
+        }
+        Ok(value.freeze())
+    }
+}
+
+/// Splits a value into chunks.
+pub(super) fn split(value: &[u8]) -> std::slice::Chunks<'_, u8> {
+    value.chunks(CHUNK_BYTES)
+}
+
+/// Returns the entry key of the head of `key`.
+pub(super) fn head_key(key: &[u8]) -> Vec<u8> {
+    [&[HEADS], key].concat()
+}
+
+/// Returns the entry key of the orphan marker of `key`.
+pub(super) fn orphan_marker_key(key: &[u8]) -> Vec<u8> {
+    [&[ORPHANS], key].concat()
+}
+
+/// Returns the exclusive upper bound of the heads' key range.
+pub(super) fn end_of_heads() -> Vec<u8> {
+    vec![HEADS + 1]
+}
+
+/// Strips the prefix from the entry key of a head or an orphan marker.
+pub(super) fn key_of(entry_key: &[u8]) -> &[u8] {
+    entry_key.get(1..).unwrap_or_default()
+}
