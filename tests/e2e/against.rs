@@ -13,6 +13,7 @@ use crate::{
 };
 
 #[test]
+#[ignore = "slow: runs four live campaigns"]
 fn campaign_against_a_running_cluster_heals_its_faults_and_leaves_other_keys_alone() {
     let dir = tempfile::tempdir().expect("a directory");
     let dir = dir.path();

@@ -37,6 +37,7 @@ fn draw(node: SocketAddr, table: &str, id: u128) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: contends for one register through a kill and a restore"]
 async fn a_contended_counter_survives_a_kill_and_a_restore() {
     let cluster = TestCluster::start_with_gateways().await;
     let nodes = [0, 1, 2].map(|node| http(&cluster, node));

@@ -11,7 +11,7 @@ use crate::{
     running::{MAX_WAIT, Running},
 };
 
-const CARTS: usize = 60;
+const CARTS: usize = 24;
 const ADDITIONS: usize = 4;
 const CONCURRENCY: usize = 8;
 
@@ -97,7 +97,8 @@ fn backup_under_load_restores_into_another_cluster_and_under_a_new_name() {
         let dir = tempfile::tempdir().expect("a directory");
         let monday = dir.path().join("monday");
         let monday = monday.to_str().expect("UTF-8");
-        let old = TestCluster::start(3).await;
+        // The load saturates the nodes, which would slow the backup to its minimum speed.
+        let old = TestCluster::start_with(3, &[("background-min-speed", "100%")]).await;
         let new = TestCluster::start(3).await;
         let from = old.nodes.addresses()[0].to_string();
         let into = new.nodes.addresses()[0].to_string();

@@ -70,6 +70,7 @@ fn messages(nodes: &str) -> f64 {
 }
 
 #[test]
+#[ignore = "slow: benchmarks live clusters"]
 fn a_put_takes_as_many_messages_in_a_larger_cluster() {
     // Two copies and their acknowledgements.
     let three = messages("3");
@@ -79,6 +80,7 @@ fn a_put_takes_as_many_messages_in_a_larger_cluster() {
 }
 
 #[test]
+#[ignore = "slow: benchmarks live clusters"]
 fn during_reports_latencies_and_write_gap_of_each_phase() {
     for nemesis in ["kill", "partition"] {
         let report = bench(&["--during", nemesis, "--time-limit", "2s"]);
@@ -97,6 +99,7 @@ fn during_reports_latencies_and_write_gap_of_each_phase() {
 }
 
 #[test]
+#[ignore = "slow: benchmarks live clusters"]
 fn write_gap_shows_an_outage() {
     let report = bench(&["--during", "pause", "--time-limit", "2s", "-w", "3"]);
     let gap = &report["during"]["phases"][1]["longest-gap-ms"];

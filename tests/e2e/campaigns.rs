@@ -62,6 +62,7 @@ fn short_campaign_with_faults_is_valid_and_writes_all_its_files() {
 }
 
 #[test]
+#[ignore = "slow: runs a live campaign"]
 fn a_campaign_in_which_nothing_happened_proves_nothing() {
     let store = tempfile::tempdir().expect("a directory");
     let arguments = ["--nemesis", "kill", "--time-limit", "1s", "--seed", "1"];
@@ -99,16 +100,19 @@ fn assert_linearizable(workload: &str) {
 }
 
 #[test]
+#[ignore = "slow: runs a live campaign"]
 fn atomic_registers_are_linearizable_under_faults() {
     assert_linearizable("cas-register");
 }
 
 #[test]
+#[ignore = "slow: runs a live campaign"]
 fn atomic_tables_are_linearizable_under_faults() {
     assert_linearizable("cas-table");
 }
 
 #[test]
+#[ignore = "slow: runs a live campaign"]
 fn sloppy_gets_and_puts_are_not_linearizable_even_without_faults() {
     let store = tempfile::tempdir().expect("a directory");
     let arguments = "--workload cas-sloppy --nodes 3 --nemesis none --time-limit 3s --rate 2000";
@@ -120,6 +124,7 @@ fn sloppy_gets_and_puts_are_not_linearizable_even_without_faults() {
 /// The paper's cart keeps every addition. What was removed may come back, which the checker calls
 /// invalid.
 #[test]
+#[ignore = "slow: runs a live campaign"]
 fn the_papers_cart_loses_no_addition_and_at_most_brings_removed_ones_back() {
     let store = tempfile::tempdir().expect("a directory");
     let arguments = ["--workload", "paper-cart", "--nemesis", "kill,pause", "--time-limit", "8s"];

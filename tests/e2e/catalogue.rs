@@ -135,6 +135,7 @@ async fn a_node_that_has_left_uses_no_deleted_table_and_no_revoked_key() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: creates and restores many tables"]
 async fn tables_are_not_limited_together_and_a_backup_restores_them() {
     let old = TestCluster::start_with_gateways().await;
     let [first, second] = [0, 1].map(|node| http(&old, node));

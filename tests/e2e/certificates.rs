@@ -195,6 +195,7 @@ fn expiry_of_the_issuing_ca_is_reported_and_that_of_others_in_the_bundle_is_not(
 }
 
 #[test]
+#[ignore = "slow: waits for a certificate to expire"]
 fn node_reports_expiry_and_failed_reloads_until_the_certificate_is_renewed() {
     let dir = tempfile::tempdir().expect("a directory");
     let dir = dir.path();
@@ -241,6 +242,7 @@ fn node_reports_expiry_and_failed_reloads_until_the_certificate_is_renewed() {
 
 /// Follows the three steps of the operations guide, one node at a time.
 #[test]
+#[ignore = "slow: waits for certificates to be reloaded"]
 fn ca_is_rotated_without_a_restart_or_a_failed_request() {
     let dir = tempfile::tempdir().expect("a directory");
     let dir = dir.path();

@@ -21,7 +21,7 @@ use crate::running::eventually;
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Far fewer partitions than the default: with that many, the background work of unoptimized nodes
 /// starves the requests of other tests.
-const PARTITIONS: u32 = 64;
+const PARTITIONS: u32 = 16;
 
 /// Nodes that end with the test, in a directory that goes with it.
 pub(crate) struct TestCluster {
@@ -37,10 +37,15 @@ impl TestCluster {
 
     /// The same for nodes that are dealt out to zones in turn.
     pub(crate) async fn start_in_zones(nodes: usize, zones: usize) -> Self {
-        Self::start_as(nodes, &[], |spec| spec.zones = zones).await
+        Self::start_as(nodes, &[], |spec| {
+            spec.zones = zones;
+            // Balance can only be judged with several partitions per node.
+            spec.partitions = Some(4 * PARTITIONS);
+        })
+        .await
     }
 
-    /// Three nodes with HTTP ports, and few partitions.
+    /// Three nodes with HTTP ports.
     pub(crate) async fn start_with_gateways() -> Self {
         Self::start_with_gateways_and(&[]).await
     }
@@ -48,7 +53,7 @@ impl TestCluster {
     /// The same with further options of `serve`.
     pub(crate) async fn start_with_gateways_and(options: &[(&str, &str)]) -> Self {
         let options = [&[("http", "127.0.0.1:0")], options].concat();
-        Self::start_as(3, &options, |spec| spec.partitions = Some(16)).await
+        Self::start_with(3, &options).await
     }
 
     /// The same with these options of `serve`, without dashes, and their values.

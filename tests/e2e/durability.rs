@@ -1,13 +1,9 @@
 //! Durability: acknowledged additions survive the death of all processes at once.
 
-use std::{
-    cell::{Cell, RefCell},
-    collections::BTreeMap,
-    time::Duration,
-};
+use std::{cell::RefCell, collections::BTreeMap, pin::pin, time::Duration};
 
 use cartwheel_harness::cluster::Cluster;
-use futures::future::join_all;
+use futures::future::{join_all, select};
 use tokio::sync::watch;
 
 use crate::cluster::{TestCluster, add_id, run};
@@ -25,12 +21,9 @@ fn killing_all_nodes_at_once_under_load_loses_nothing_acknowledged() {
         let cluster = TestCluster::start(NODES).await;
         let acknowledged = RefCell::new(BTreeMap::<String, Vec<String>>::new());
         for round in 0..ROUNDS {
-            let load = load_until_killed(&cluster, &acknowledged, round);
+            let load = restart_under_load(&cluster, &acknowledged, round);
             let done = tokio::time::timeout(ROUND_WITHIN, load).await;
             done.unwrap_or_else(|_| panic!("round {round} had too few acknowledgements"));
-            for node in 0..NODES {
-                cluster.restart(node).await;
-            }
             cluster.nodes.ready().await.expect("all nodes answer again");
             let so_far = acknowledged.borrow().clone();
             for (cart, ids) in &so_far {
@@ -45,18 +38,16 @@ fn killing_all_nodes_at_once_under_load_loses_nothing_acknowledged() {
     });
 }
 
-/// Writers add to carts of their own until all nodes are dead. The nodes are killed in the middle
-/// of it.
-async fn load_until_killed(
+/// Kills and restarts all nodes while each writer adds to its own cart.
+async fn restart_under_load(
     cluster: &TestCluster,
     acknowledged: &RefCell<BTreeMap<String, Vec<String>>>,
     round: usize,
 ) {
     let (count, mut counted) = watch::channel(0);
-    let dead = Cell::new(false);
     let writer = async |writer: usize| {
         let cart = format!("cart-{round}-{writer}");
-        while !dead.get() {
+        loop {
             let id = add_id();
             if cluster.add(None, &cart, &id, Some(2)).await.is_ok() {
                 acknowledged.borrow_mut().entry(cart.clone()).or_default().push(id);
@@ -68,7 +59,10 @@ async fn load_until_killed(
         let enough = counted.wait_for(|count| *count >= ACKNOWLEDGED_PER_ROUND).await;
         drop(enough.expect("the writers count"));
         join_all((0..NODES).map(|node| cluster.kill(node))).await;
-        dead.set(true);
+        // The writers go on until the restart, so that acknowledgements in transit are recorded.
+        for node in 0..NODES {
+            cluster.restart(node).await;
+        }
     };
-    tokio::join!(join_all((0..WRITERS).map(writer)), killer);
+    select(join_all((0..WRITERS).map(writer)), pin!(killer)).await;
 }

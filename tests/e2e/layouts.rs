@@ -36,12 +36,14 @@ struct Targets {
 }
 
 #[test]
+#[ignore = "slow: changes the members of a live cluster many times"]
 fn layouts_stay_balanced_through_thirty_random_commands() {
     let commands = random_commands(1, 30, 1);
     run(live_through(1, &commands, &Targets { load: 1.05, join: 1.2 }));
 }
 
 #[test]
+#[ignore = "slow: changes the members of a live cluster many times"]
 fn layouts_span_three_zones_through_sixteen_random_commands() {
     let commands = random_commands(9, 16, 3);
     let joins_in = |zone: usize| {

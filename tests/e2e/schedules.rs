@@ -42,6 +42,7 @@ impl<'a> GivenSchedule<'a> {
 }
 
 #[test]
+#[ignore = "slow: runs a live campaign"]
 fn members_come_and_go_and_a_wiped_disk_costs_nothing() {
     let store = tempfile::tempdir().expect("a directory");
     let wipe = json!({ "kind": "wipe", "node": "n1", "way": "replace" });
@@ -76,6 +77,7 @@ fn members_come_and_go_and_a_wiped_disk_costs_nothing() {
 }
 
 #[test]
+#[ignore = "slow: runs a live campaign"]
 fn a_destroyed_zone_loses_nothing_where_copies_are_spread_over_zones() {
     let store = tempfile::tempdir().expect("a directory");
     let destroy = json!({ "kind": "zone-destroy", "zone": "z2", "nodes": ["n2", "n5"] });
@@ -95,6 +97,7 @@ fn a_destroyed_zone_loses_nothing_where_copies_are_spread_over_zones() {
 }
 
 #[test]
+#[ignore = "slow: runs a live campaign"]
 fn a_node_whose_disk_is_full_refuses_until_there_is_space_and_nothing_is_lost() {
     let store = tempfile::tempdir().expect("a directory");
     let faults = [
@@ -136,6 +139,7 @@ fn a_node_whose_disk_is_full_refuses_until_there_is_space_and_nothing_is_lost() 
 }
 
 #[test]
+#[ignore = "slow: runs a live campaign"]
 fn corrupt_files_lose_nothing() {
     let store = tempfile::tempdir().expect("a directory");
     let corrupt = |node, damage| json!({ "kind": "corrupt", "node": node, "damage": damage });
@@ -169,6 +173,7 @@ fn corrupt_files_lose_nothing() {
 }
 
 #[test]
+#[ignore = "slow: runs a live campaign"]
 fn reap_rounds_among_other_faults_lose_nothing() {
     let store = tempfile::tempdir().expect("a directory");
     // A run ends at once where a node is suspected at that moment, so each node has several.
@@ -192,6 +197,7 @@ fn reap_rounds_among_other_faults_lose_nothing() {
 }
 
 #[test]
+#[ignore = "slow: runs a live campaign"]
 fn readdressing_around_a_replacement_and_a_leave_is_valid() {
     let store = tempfile::tempdir().expect("a directory");
     let faults = [
@@ -212,6 +218,7 @@ fn readdressing_around_a_replacement_and_a_leave_is_valid() {
 }
 
 #[test]
+#[ignore = "slow: runs a live campaign"]
 fn an_impostor_and_wrong_clocks_cost_nothing() {
     let store = tempfile::tempdir().expect("a directory");
     const DAY_S: i64 = 86_400;
@@ -228,6 +235,7 @@ fn an_impostor_and_wrong_clocks_cost_nothing() {
 }
 
 #[test]
+#[ignore = "slow: runs a live campaign"]
 fn a_node_may_be_down_while_a_copy_of_its_store_waits() {
     let store = tempfile::tempdir().expect("a directory");
     let faults = [

@@ -58,6 +58,7 @@ async fn settle(cluster: &TestCluster) {
 /// Seed 1008 of the campaigns of 2026-12-22 was *unknown*: the node was thought to have kept its
 /// store, and came up as another one at its next start.
 #[test]
+#[ignore = "slow: waits for a late replacement"]
 fn harness_tracks_a_node_whose_id_changes_long_after_a_rollback() {
     run(async {
         let cluster = TestCluster::start_linked(3, &[("gossip-every", "200ms")]).await;

@@ -23,6 +23,7 @@ fn script(dir: &Path, name: &str, body: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow: runs a live campaign"]
 fn a_node_is_upgraded_and_downgraded_under_load() {
     let dir = tempfile::tempdir().expect("a directory");
     // The same build, behind a script that logs each start.

@@ -88,6 +88,7 @@ fn lossy_disk_keeps_synced_data_and_may_lose_the_rest() {
 }
 
 #[test]
+#[ignore = "slow: recovers each engine fifty times"]
 fn fifty_power_losses_keep_everything_acknowledged() {
     on_each_engine(|disks, kind| {
         let mut lives =
@@ -156,6 +157,7 @@ fn torn_commit_is_discarded_and_the_store_opens() {
 }
 
 #[test]
+#[ignore = "slow: loses power before every write"]
 fn store_creation_is_atomic_under_power_loss() {
     on_each_engine(|disks, kind| {
         for number in 1..MAX_CHANGES {

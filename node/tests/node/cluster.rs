@@ -17,7 +17,7 @@ use cartwheel_protocol::{
     bucket::{Bucket, BucketName},
     format::{self, Formats},
     id::{AddId, ClusterId, PutId, Zone},
-    key::Key,
+    key::{Key, Partitions},
     layout::Member,
     object::Addition,
     request::{Operation, Request, Response},
@@ -37,6 +37,9 @@ use tokio::{
 
 /// Timeout for every wait in a test.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
+/// Few partitions keep the background work of unoptimized nodes short. Benchmarks use the default.
+pub(crate) const PARTITIONS: u32 =
+    if cfg!(debug_assertions) { 64 } else { Partitions::DEFAULT.count() };
 
 /// A cluster whose nodes can be started and stopped individually.
 pub(crate) struct Cluster {
@@ -85,7 +88,9 @@ impl Cluster {
             configs.push(config);
             reserved.push(socket);
         }
-        let file = ClusterFile { buckets, ..ClusterFile::new(ClusterId(0xc1), members) };
+        let partitions = Partitions::new(PARTITIONS).expect("a power of two");
+        let file =
+            ClusterFile { partitions, buckets, ..ClusterFile::new(ClusterId(0xc1), members) };
         file.write(&cluster).expect("a cluster file");
         let mut this = Self { dir, configs, nodes: Vec::new(), reserved };
         for config in &this.configs {

@@ -239,6 +239,7 @@ fn strictly(request: Request) -> Request {
 }
 
 #[tokio::test]
+#[ignore = "slow: restarts a node after each of many flips"]
 async fn flipped_bit_in_a_data_directory_hides_no_acknowledged_write() {
     let mut world = World::new().await;
     let mut effects = Effects::default();

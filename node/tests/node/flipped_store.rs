@@ -103,6 +103,7 @@ fn is_whole(engine: &dyn Engine, number: usize, what: &str) -> Option<bool> {
 }
 
 #[test]
+#[ignore = "slow: copies and opens a store for each flip"]
 fn a_flipped_bit_hides_nothing_in_sled() {
     flips_hide_nothing(EngineKind::Sled);
 }

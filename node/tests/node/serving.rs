@@ -217,7 +217,7 @@ async fn edited_cluster_file_is_refused_until_it_is_restored() {
     let text = std::fs::read_to_string(&file).expect("the cluster file");
     let outsider = "  { id = \"n9\", name = \"n9\", address = \"127.0.0.1:9\" },\n]";
     for edited in [
-        text.replace("partitions = 1024", "partitions = 2048"),
+        text.replace(&format!("partitions = {}", crate::cluster::PARTITIONS), "partitions = 2048"),
         text.replace("weight = 1", "weight = 2"),
         text.replace("\n]", &format!("\n{outsider}")),
     ] {

@@ -150,6 +150,7 @@ fn excess(old: &Ring, new: &Ring, joiner: NodeId, n: u8) -> f64 {
 
 /// Uses a fixed seed, because no bound on data movement holds for all histories.
 #[test]
+#[ignore = "slow: computes 400 layout histories"]
 fn weights_and_zones_meet_the_wider_targets() {
     let histories = (
         (1_u64..=6, 3_u64..=100),

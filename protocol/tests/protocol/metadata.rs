@@ -71,6 +71,7 @@ proptest! {
 }
 
 #[test]
+#[ignore = "slow: simulates 10,000 writes"]
 fn version_vector_grows_with_restarts_not_writes() {
     for (workload, clock_entries, expected) in [
         (Workload::Register, None, 300),

@@ -124,7 +124,8 @@ fn zone_faults_hit_exactly_one_whole_zone() {
 #[test]
 fn a_zero_budget_loses_no_disk() {
     for seed in 0..200 {
-        let schedule = Schedule::generate(seed, &ScheduleParams { may_lose: 0, ..long_params(5) });
+        // `generate` would draw ever denser schedules in search of a wipe.
+        let schedule = Schedule::draw(seed, 0, &ScheduleParams { may_lose: 0, ..long_params(5) });
         assert!(
             schedule.faults.iter().all(|planned| planned.fault.cost().disks == 0),
             "seed {seed}"

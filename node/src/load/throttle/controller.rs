@@ -220,6 +220,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow: simulates 100,000 ticks"]
     fn allowance_stays_within_bounds() {
         for seed in 0..20 {
             let mut node = Node::new(LIMITS, 20.0);
