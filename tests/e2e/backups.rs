@@ -11,7 +11,7 @@ use crate::{
     running::{MAX_WAIT, Running},
 };
 
-const CARTS: usize = 24;
+const CARTS: usize = 60;
 const ADDITIONS: usize = 4;
 const CONCURRENCY: usize = 8;
 
@@ -97,8 +97,7 @@ fn backup_under_load_restores_into_another_cluster_and_under_a_new_name() {
         let dir = tempfile::tempdir().expect("a directory");
         let monday = dir.path().join("monday");
         let monday = monday.to_str().expect("UTF-8");
-        // The load saturates the nodes, which would slow the backup to its minimum speed.
-        let old = TestCluster::start_with(3, &[("background-min-speed", "100%")]).await;
+        let old = TestCluster::start(3).await;
         let new = TestCluster::start(3).await;
         let from = old.nodes.addresses()[0].to_string();
         let into = new.nodes.addresses()[0].to_string();
@@ -112,13 +111,15 @@ fn backup_under_load_restores_into_another_cluster_and_under_a_new_name() {
 
         begin_to_restore(&new_client, monday, &into, dir.path()).await;
         let began = Instant::now();
-        // A node that has not heard of the new layout still takes it.
-        let add = ["cart", "add", "ann", "milk", "--node", &into, "--timeout", "60s"];
-        while cartwheel(&add).0 == 0 {
-            assert!(began.elapsed() < MAX_WAIT, "clients are not refused");
+        // A node that lacks the new layout still accepts writes.
+        let add = ["cart", "add", "ann", "milk", "--node", &into, "--timeout", "1s"];
+        loop {
+            let (code, said) = cartwheel(&add);
+            if code == 1 && said.contains("closed until a restore") {
+                break;
+            }
+            assert!(began.elapsed() < MAX_WAIT, "clients are not refused: {code}: {said}");
         }
-        let (code, said) = cartwheel(&add);
-        assert!(code == 1 && said.contains("closed until a restore"), "{code}: {said}");
         let (code, said) = cartwheel(&["restore", monday, "--node", &into]);
         assert_eq!(code, 0, "{said}");
         let mut expected = before.clone();
