@@ -1,7 +1,7 @@
 //! Mutants: each is caught by the property that the table declares, in a preset in which all
 //! properties hold without it.
 //!
-//! With CARTWHEEL_REGENERATE=1 the shortest traces are written to `tests/replays`. Read them before
+//! With UPDATE_GOLDENFILES=1 the shortest traces are written to `tests/replays`. Read them before
 //! you commit them.
 
 use std::{fs, path::Path};
@@ -41,7 +41,7 @@ fn regenerate(entry: &Caught, report: &Report) {
 
 #[test]
 fn every_mutant_is_caught_as_declared() {
-    let regenerates = std::env::var_os("CARTWHEEL_REGENERATE").is_some();
+    let regenerates = std::env::var_os("UPDATE_GOLDENFILES").is_some();
     let caught = |entry: &Caught| {
         let report = nearest(&entry.preset().plan, Rules::without(entry.mutant));
         if regenerates {
