@@ -12,16 +12,13 @@ use crate::{
 
 /// Runs the campaign, which prints its progress and verdict.
 pub(crate) fn run(args: &CampaignArgs) -> Result<Exit, Failure> {
-    if let Some(path) = &args.schedule {
-        path.metadata().map_err(|error| Failure::unreadable(path, &error))?;
-    }
     for address in &args.running.against {
         let invalid = |why| format!("invalid value '{address}' for --against: {why}");
         parse_address(address).map_err(|why| Failure::arguments(invalid(why)))?;
     }
     serve::check_node_options(&args.node_options())?;
     let args = args.clone().with_command_line(std::env::args_os()).map_err(Failure::arguments)?;
-    let outcome = campaign::run_series(&args, &binary::path()?);
+    let outcome = campaign::run(&args, &binary::path()?);
     let exit = Exit::of_code(outcome.exit_code);
     match outcome.error {
         Some(error) => Err(Failure::new(exit, error)),

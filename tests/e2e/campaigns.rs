@@ -186,7 +186,50 @@ fn ctrl_c_after_a_verdict_ends_the_series() {
     series.until("cart workload");
     let (said, code) = series.interrupt();
     assert_eq!(code, Some(2), "{said}");
-    assert!(!said.contains("seed 3\n"), "{said}");
+    assert!(!said.contains("\nseed 3\n"), "{said}");
+}
+
+/// Runs simulated campaigns that lose additions with or without their faults.
+fn fail_in_the_simulator(store: &Path, seeds: &str) {
+    let flags = "campaign --on simulator --workload lww-cart --nodes 3 --carts 1 --rate 100 \
+        --time-limit 3s --nemesis pause --fault-every 500ms --store";
+    let at = store.to_str().expect("a name of letters");
+    let (code, said) = cartwheel(&flags.split(' ').chain([at, seeds]).collect::<Vec<_>>());
+    assert_eq!(code, 1, "{said}");
+}
+
+#[test]
+fn series_writes_one_junit_file_and_one_summary() {
+    let store = tempfile::tempdir().expect("a directory");
+    fail_in_the_simulator(store.path(), "--seeds=1..3");
+    for (name, failure) in [("junit.xml", "<failure"), ("summary.md", "0 of 2 seeds valid")] {
+        let text = fs::read_to_string(store.path().join("latest").join(name)).expect(name);
+        for part in [", seed 1", ", seed 2", failure] {
+            assert!(text.contains(part), "{part} is missing:\n{text}");
+        }
+    }
+}
+
+#[test]
+fn shrinking_reruns_with_the_same_flags_and_counts_only_the_same_failure() {
+    let store = tempfile::tempdir().expect("a directory");
+    let latest = store.path().join("latest");
+    let shrink = |dir: &Path| cartwheel(&["campaign", "--shrink", dir.to_str().expect("UTF-8")]);
+    assert_eq!(shrink(&latest).0, 254, "there is no campaign yet");
+
+    fail_in_the_simulator(store.path(), "--seed=1");
+    let (code, said) = shrink(&latest);
+    assert!(!said.contains("shrinking 0 faults"), "{said}");
+    assert!(code == 1 && said.contains("0 faults in 3 s, failed in 3 of 3 runs"), "{said}");
+
+    let smallest = latest.join("shrink/latest");
+    let file = smallest.join("failure.json");
+    let mut failure: Value =
+        serde_json::from_slice(&fs::read(&file).expect("a file")).expect("JSON");
+    failure["violated"][0] = "another property".into();
+    fs::write(&file, failure.to_string()).expect("written");
+    let (code, said) = shrink(&smallest);
+    assert!(code == 2 && said.contains("violated only") && said.contains("not recur"), "{said}");
 }
 
 #[test]

@@ -56,7 +56,7 @@ fn members_come_and_go_and_a_wiped_disk_costs_nothing() {
     ];
     let schedule =
         GivenSchedule { quiet_at_ms: &[11_000], ..GivenSchedule::new(&faults) }.write(store.path());
-    let arguments = ["--time-limit", "20s", "--nodes", "5", "--schedule", &schedule];
+    let arguments = ["--schedule", &schedule];
     let (code, results, said) =
         campaign(store.path(), &[&arguments[..], &RELAXED_TIMEOUTS].concat());
     assert_eq!((code, &results["valid?"]), (0, &Value::Bool(true)), "{said}");
@@ -86,8 +86,7 @@ fn a_destroyed_zone_loses_nothing_where_copies_are_spread_over_zones() {
     let plan =
         GivenSchedule { nodes: 6, zones: 3, quiet_at_ms: &[14_000], ..GivenSchedule::new(&faults) };
     let schedule = plan.write(store.path());
-    let arguments =
-        ["--time-limit", "20s", "--nodes", "6", "--zones", "3", "--schedule", &schedule];
+    let arguments = ["--schedule", &schedule];
     let (code, results, said) =
         campaign(store.path(), &[&arguments[..], &RELAXED_TIMEOUTS].concat());
     assert_eq!((code, &results["valid?"]), (0, &Value::Bool(true)), "{said}");
@@ -107,7 +106,7 @@ fn a_node_whose_disk_is_full_refuses_until_there_is_space_and_nothing_is_lost() 
     ];
     let schedule = GivenSchedule::new(&faults).write(store.path());
     let output = assert_cmd::Command::new(env!("CARGO_BIN_EXE_cartwheel"))
-        .args(["campaign", "--time-limit", "20s", "--schedule", &schedule, "--keep-data"])
+        .args(["campaign", "--schedule", &schedule, "--keep-data"])
         .args(RELAXED_TIMEOUTS)
         .arg("--store")
         .arg(store.path())
@@ -154,8 +153,7 @@ fn corrupt_files_lose_nothing() {
         GivenSchedule { time_limit_s: 12, quiet_at_ms: &[6_000], ..GivenSchedule::new(&faults) };
     let schedule = plan.write(store.path());
     // A node can go on with damage in sled's files. In fjall's it costs the store, as a wipe does.
-    let arguments =
-        ["--time-limit", "12s", "--schedule", &schedule, "--node-option", "engine=sled"];
+    let arguments = ["--schedule", &schedule, "--node-option", "engine=sled"];
     let (code, results, said) =
         campaign(store.path(), &[&arguments[..], &RELAXED_TIMEOUTS].concat());
     assert_eq!((code, &results["valid?"]), (0, &Value::Bool(true)), "{said}");
@@ -183,7 +181,7 @@ fn reap_rounds_among_other_faults_lose_nothing() {
     let faults = [(1_000, 700, kill), (4_500, 24_500, reap)];
     let schedule = GivenSchedule { time_limit_s: 30, ..GivenSchedule::new(&faults) };
     let schedule = schedule.write(store.path());
-    let arguments = ["--time-limit", "30s", "--nodes", "5", "--schedule", &schedule];
+    let arguments = ["--schedule", &schedule];
     // On a busy machine rounds would yield to requests until the campaign is over, and slow nodes
     // would be suspected.
     let patient = ["--node-option", "background-min-speed=100%"];
@@ -208,7 +206,7 @@ fn readdressing_around_a_replacement_and_a_leave_is_valid() {
     ];
     let schedule =
         GivenSchedule { quiet_at_ms: &[6_000], ..GivenSchedule::new(&faults) }.write(store.path());
-    let arguments = ["--time-limit", "20s", "--nodes", "5", "--schedule", &schedule];
+    let arguments = ["--schedule", &schedule];
     let (code, results, said) =
         campaign(store.path(), &[&arguments[..], &RELAXED_TIMEOUTS].concat());
     assert_eq!((code, &results["valid?"]), (0, &Value::Bool(true)), "{said}");
@@ -226,7 +224,7 @@ fn an_impostor_and_wrong_clocks_cost_nothing() {
         "clients_s": -2 * DAY_S, "operator_s": 9 * DAY_S });
     let faults = [(500, 3_000, json!({ "kind": "impostor", "node": "n2" })), (4_000, 4_000, clock)];
     let schedule = GivenSchedule::new(&faults).write(store.path());
-    let arguments = ["--time-limit", "20s", "--nodes", "5", "--schedule", &schedule];
+    let arguments = ["--schedule", &schedule];
     let (code, results, said) =
         campaign(store.path(), &[&arguments[..], &RELAXED_TIMEOUTS].concat());
     assert_eq!((code, &results["valid?"]), (0, &Value::Bool(true)), "{said}");
@@ -244,7 +242,7 @@ fn a_node_may_be_down_while_a_copy_of_its_store_waits() {
     ];
     let schedule = GivenSchedule { time_limit_s: 12, ..GivenSchedule::new(&faults) };
     let schedule = schedule.write(store.path());
-    let arguments = ["--time-limit", "12s", "--nodes", "5", "--schedule", &schedule];
+    let arguments = ["--schedule", &schedule];
     let (code, results, said) =
         campaign(store.path(), &[&arguments[..], &RELAXED_TIMEOUTS].concat());
     assert_eq!((code, &results["valid?"]), (0, &Value::Bool(true)), "{said}");
@@ -259,7 +257,7 @@ fn a_schedule_that_loses_more_than_is_promised_is_refused() {
     let faults = [(500, 2_000, wipe("n1")), (4_000, 2_000, wipe("n2"))];
     let schedule = GivenSchedule::new(&faults).write(store.path());
     let output = assert_cmd::Command::new(env!("CARGO_BIN_EXE_cartwheel"))
-        .args(["campaign", "--time-limit", "20s", "--schedule", &schedule, "--store"])
+        .args(["campaign", "--schedule", &schedule, "--store"])
         .arg(store.path())
         .timeout(std::time::Duration::from_secs(60))
         .output()

@@ -1,6 +1,11 @@
 //! `campaign --target` on a toy store, whose nodes share a directory with a file for each cart.
 
-use std::{fs, io::Write as _, path::Path};
+use std::{
+    fs,
+    io::Write as _,
+    os::unix::fs::{MetadataExt as _, PermissionsExt as _},
+    path::Path,
+};
 
 use crate::command::cartwheel;
 
@@ -63,7 +68,7 @@ fn durable_store_is_valid_in_what_can_be_judged() {
     let Some((code, said)) = campaign(dir.path(), &TARGET.replace("RESTART", ":")) else { return };
     assert_eq!(code, 0, "{said}");
     assert!(said.contains("3 nodes of toy") && said.contains("not judged"), "{said}");
-    assert_eq!(said.matches('✓').count(), 3, "{said}");
+    assert_eq!(said.matches('✓').count(), 4, "{said}");
     assert!(dir.path().join("store/latest/nodes/n2-up.txt").exists());
 }
 
@@ -89,4 +94,23 @@ fn store_that_does_not_start_is_refused() {
     let target = TARGET.replace("RESTART", "touch $TARGET_DIR/pids; exit 3");
     let Some((code, said)) = campaign(dir.path(), &target) else { return };
     assert!(code == 254 && said.contains("toy did not start"), "{said}");
+}
+
+#[test]
+fn commands_run_as_the_user_or_the_error_says_why_not() {
+    for (user, mode, as_root, otherwise) in [
+        ("nobody", 0o755, "running as nobody", "needs root"),
+        ("nobody", 0o700, "choose a --store", "needs root"),
+        ("no-such-user", 0o755, "must be an account", "must be an account"),
+    ] {
+        // Unlike `TMPDIR`, this directory is open to every user.
+        let dir = tempfile::tempdir_in("/tmp").expect("a directory");
+        fs::set_permissions(&dir, fs::Permissions::from_mode(mode)).expect("permissions");
+        fs::write(dir.path().join("pids"), "").expect("a file");
+        let is_root = fs::metadata(&dir).expect("an owner").uid() == 0;
+        let target = TARGET.replace("RESTART", "touch data; echo running as $(id -un); exit 3");
+        let target = format!("user = '{user}'{target}");
+        let Some((code, said)) = campaign(dir.path(), &target) else { return };
+        assert!(code == 254 && said.contains(if is_root { as_root } else { otherwise }), "{said}");
+    }
 }

@@ -14,20 +14,24 @@ pub mod writable;
 
 use std::{path::Path, str::FromStr};
 
-use crate::{format::read_history, history::Event, verdict::Verdict};
-
-/// The number of unavailable owners that a quorum tolerates with N=3 and W=2.
-const MAY_MISS: usize = 1;
+use crate::{
+    format::read_history,
+    history::{Event, Value},
+    verdict::Verdict,
+};
 
 /// Selects a checker.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Checker {
     /// The [`cart`] checker.
     Cart,
     /// The [`items`] checker.
     Items,
     /// The [`cas_register`] checker.
-    CasRegister,
+    CasRegister {
+        /// The value of every register before its first write; nil for a missing key.
+        initial: Value,
+    },
     /// The [`writable`] checker, for quorums that tolerate one unavailable owner.
     Writable,
     /// Jepsen's [`set`] checker.
@@ -58,7 +62,7 @@ impl Checker {
     ///
     /// # Errors
     /// Fails if the results cannot be serialized to JSON, which would be a bug in the checker.
-    pub fn check_file(self, path: impl AsRef<Path>) -> serde_json::Result<Judgement> {
+    pub fn check_file(&self, path: impl AsRef<Path>) -> serde_json::Result<Judgement> {
         let path = path.as_ref();
         match self {
             Self::Cart => {
@@ -73,14 +77,14 @@ impl Checker {
                 let results = serde_json::to_value(results)?;
                 Ok(Judgement { verdict, results, duplicates: None })
             }
-            Self::CasRegister => {
-                let results = cas_register::check_file(path);
+            Self::CasRegister { initial } => {
+                let results = cas_register::check_file(path, initial);
                 let verdict = results.valid;
                 let results = serde_json::to_value(results)?;
                 Ok(Judgement { verdict, results, duplicates: None })
             }
             Self::Writable => check_events(path, |events| {
-                let results = writable::check(events, MAY_MISS);
+                let results = writable::check(events, &writable::Quorums::DEFAULT);
                 let verdict = results.verdict();
                 let mut results = serde_json::to_value(results)?;
                 results["valid?"] = serde_json::to_value(verdict)?;
@@ -91,7 +95,7 @@ impl Checker {
                 element_report(events, results.valid, serde_json::to_value(results)?)
             }),
             Self::SetFull(options) => check_events(path, |events| {
-                let results = set_full::check(events, options);
+                let results = set_full::check(events, *options);
                 element_report(events, results.valid, serde_json::to_value(results)?)
             }),
         }
@@ -129,7 +133,7 @@ impl FromStr for Checker {
         match name {
             "cart" => Ok(Self::Cart),
             "items" => Ok(Self::Items),
-            "cas-register" => Ok(Self::CasRegister),
+            "cas-register" => Ok(Self::CasRegister { initial: Value::Nil }),
             "writable" => Ok(Self::Writable),
             "set" => Ok(Self::Set),
             "set-full" => Ok(Self::SetFull(set_full::Options { linearizable: false })),

@@ -1,18 +1,18 @@
-//! The parser for one line of a JSON history.
+//! The parsers for JSON histories: for one line, and for an array of events.
 //!
 //! The caller chooses the type of the event's `value`, which is deserialized in the same pass as
 //! the other keys.
 
-use std::{borrow::Cow, fmt, marker::PhantomData};
+use std::{borrow::Cow, fmt, io, marker::PhantomData};
 
 use serde::{
     Deserialize,
-    de::{DeserializeSeed, Deserializer, Error, MapAccess, Visitor},
+    de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor},
 };
 
 use crate::{
-    format::draft::Draft,
-    history::{EventType, Value},
+    format::{draft::Draft, error::ReadError},
+    history::{Event, EventType, Value},
 };
 
 /// A type into which an event's `value` can be deserialized.
@@ -68,12 +68,31 @@ fn read<'a, V: EventValue<'a>>(
     keys: Keys,
 ) -> serde_json::Result<Option<V>> {
     let mut json = serde_json::Deserializer::from_str(line);
-    let value = json.deserialize_map(LineVisitor { event, keys, value: PhantomData })?;
+    let value = json.deserialize_map(EventVisitor { event, keys, value: PhantomData })?;
     json.end()?;
     Ok(value)
 }
 
-/// Formats a JSON error without serde's line number, which is always 1.
+/// Parses a history that is one array of events.
+///
+/// # Errors
+/// Fails with the line number if the text is not JSON or an element is not a valid event.
+pub(crate) fn read_array(reader: impl io::Read) -> Result<Vec<Event>, ReadError> {
+    let mut json = serde_json::Deserializer::from_reader(reader);
+    let events = json.deserialize_seq(ArrayVisitor).and_then(|events| json.end().map(|()| events));
+    events.map_err(|error| {
+        let line = error.line() as u64;
+        if error.is_io() {
+            ReadError::Io(error.into())
+        } else if error.is_eof() {
+            ReadError::Malformed { line, reason: "the file ends inside the array".to_owned() }
+        } else {
+            ReadError::Malformed { line, reason: reason(&error) }
+        }
+    })
+}
+
+/// Formats a JSON error without serde's line number.
 fn reason(error: &serde_json::Error) -> String {
     let message = error.to_string();
     let column = error.column();
@@ -97,7 +116,7 @@ impl From<String> for Text<'_> {
 }
 
 /// Reads an event, and returns its value if there is one.
-struct LineVisitor<'e, 'a, V> {
+struct EventVisitor<'e, 'a, V> {
     event: &'e mut Draft<'a>,
     keys: Keys,
     value: PhantomData<V>,
@@ -111,7 +130,7 @@ enum Keys {
     Any,
 }
 
-impl<'de, V: EventValue<'de>> Visitor<'de> for LineVisitor<'_, 'de, V> {
+impl<'de, V: EventValue<'de>> Visitor<'de> for EventVisitor<'_, 'de, V> {
     type Value = Option<V>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -149,5 +168,40 @@ impl<'de, V: EventValue<'de>> DeserializeSeed<'de> for ValueSeed<'_, '_, V> {
 
     fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<V, D::Error> {
         V::read(self.0, json)
+    }
+}
+
+/// Reads an array of events.
+struct ArrayVisitor;
+
+impl<'de> Visitor<'de> for ArrayVisitor {
+    type Value = Vec<Event>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an array of events")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut array: A) -> Result<Vec<Event>, A::Error> {
+        let mut events = Vec::new();
+        while let Some(event) = array.next_element_seed(EventSeed(events.len() as u64))? {
+            events.push(event);
+        }
+        Ok(events)
+    }
+}
+
+/// Deserializes the event at this position of an array.
+struct EventSeed(u64);
+
+impl<'de> DeserializeSeed<'de> for EventSeed {
+    type Value = Event;
+
+    fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<Event, D::Error> {
+        let mut event = Draft::new(self.0);
+        let visitor = EventVisitor { event: &mut event, keys: Keys::Any, value: PhantomData };
+        let value: Option<Value> = json.deserialize_map(visitor)?;
+        event.into_event(value.unwrap_or_default()).map_err(|reason| {
+            D::Error::custom(format!("element {} of the array: {reason}", self.0))
+        })
     }
 }

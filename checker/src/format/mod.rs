@@ -1,7 +1,7 @@
-//! History file formats: JSON lines (Cartwheel's) and EDN (Jepsen's).
+//! History file formats: JSON lines (Cartwheel's), a JSON array, and EDN (Jepsen's).
 //!
 //! The format is detected from the file extension or, failing that, from the first bytes. JSON
-//! lines are streamed; an EDN file is read into memory. Both parsers build events through a
+//! lines are streamed; other files are read into memory. All parsers build events through a
 //! [`Draft`](draft::Draft), so they accept the same keys and report the same errors.
 
 pub(crate) mod draft;
@@ -23,32 +23,32 @@ use crate::history::Event;
 pub enum Format {
     /// One JSON object per line: Cartwheel's native format.
     JsonLines,
+    /// One JSON array of objects.
+    JsonArray,
     /// EDN maps, one per line or all in one vector, as used by Jepsen, Knossos and elle-cli.
     Edn,
 }
 
 impl Format {
-    /// Detects a file's format from its extension (`jsonl`, `ndjson`, `json` or `edn`), or else
-    /// from its first bytes.
+    /// Detects a file's format from its extension (`jsonl`, `ndjson`, `json` or `edn`) and its
+    /// first bytes. Without such an extension, JSON is recognized by its first quoted key.
     pub fn of(path: &Path, beginning: &[u8]) -> Self {
-        match path.extension().and_then(|extension| extension.to_str()) {
-            Some("jsonl" | "ndjson" | "json") => Self::JsonLines,
-            Some("edn") => Self::Edn,
-            Some(_) | None => Self::by_contents(beginning),
-        }
-    }
-
-    /// A JSON history begins with `{"` (or is empty); everything else can only be EDN.
-    fn by_contents(beginning: &[u8]) -> Self {
-        let mut visible = beginning.iter().filter(|byte| !byte.is_ascii_whitespace());
-        match (visible.next(), visible.next()) {
-            (None, _) | (Some(b'{'), Some(b'"')) => Self::JsonLines,
-            (Some(_), _) => Self::Edn,
+        let visible = beginning.iter().copied().filter(|byte| !byte.is_ascii_whitespace());
+        let visible: Vec<_> = visible.take(3).collect();
+        let is_json = match path.extension().and_then(|extension| extension.to_str()) {
+            Some("jsonl" | "ndjson" | "json") => true,
+            Some("edn") => false,
+            Some(_) | None => matches!(visible[..], [] | [b'{', b'"', ..] | [b'[', b'{', b'"']),
+        };
+        match (is_json, visible.first()) {
+            (true, Some(b'[')) => Self::JsonArray,
+            (true, _) => Self::JsonLines,
+            (false, _) => Self::Edn,
         }
     }
 }
 
-/// Reads a history file of either format into memory.
+/// Reads a history file of any format into memory.
 ///
 /// # Errors
 /// Fails if the file cannot be read or contains a malformed event.
@@ -56,6 +56,7 @@ pub fn read_history(path: impl AsRef<Path>) -> Result<Vec<Event>, ReadError> {
     let (format, mut reader) = open(path.as_ref())?;
     match format {
         Format::JsonLines => JsonLines::new(reader).collect(),
+        Format::JsonArray => json::read_array(reader),
         Format::Edn => {
             let mut bytes = Vec::new();
             reader.read_to_end(&mut bytes)?;

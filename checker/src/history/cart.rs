@@ -9,12 +9,15 @@
 //!
 //! In EDN the names are keywords.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use crate::history::{
     event::{Event, EventType, Process},
     value::Value,
 };
+
+/// The first element of the error that [`down_since`] returns.
+const DOWN_SINCE: &str = "down-since";
 
 /// One cart addition, as an `add` submits it and a read returns it.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
@@ -191,6 +194,19 @@ impl From<Item> for Value {
             (Self::key("quantity".into()), Self::Int(item.quantity.into())),
         ]))
     }
+}
+
+/// Returns the `error` of a final read whose node has been down since `time`, and so cannot hold
+/// any later addition.
+pub fn down_since(time: Duration) -> Value {
+    let time_ns = i64::try_from(time.as_nanos()).unwrap_or(i64::MAX);
+    Value::Vector(vec![DOWN_SINCE.into(), Value::Int(time_ns)])
+}
+
+/// Returns the time in nanoseconds of an error that [`down_since`] made.
+pub(crate) fn parse_down_since(error: &Value) -> Option<i64> {
+    let [name, Value::Int(time_ns)] = error.elements()?[..] else { return None };
+    (name.name() == Some(DOWN_SINCE)).then_some(*time_ns)
 }
 
 fn ids_value(add_ids: Vec<String>) -> Value {

@@ -183,6 +183,11 @@ impl Event {
         self
     }
 
+    /// Returns the value of a key in [`Event::extras`].
+    pub(crate) fn extra(&self, key: &str) -> Option<&Value> {
+        self.extras.iter().find(|(name, _)| name == key).map(|(_, value)| value)
+    }
+
     /// Returns the fields that are written after `value`: recognized ones first, then the extras.
     pub(crate) fn trailing(&self) -> impl Iterator<Item = (&str, Value)> {
         let flag = |name, set: bool| set.then_some((name, Value::Bool(true)));

@@ -111,6 +111,14 @@ impl Value {
         }
     }
 
+    /// Returns whether the value is not a collection, ignoring any tag.
+    pub fn is_scalar(&self) -> bool {
+        if let Self::Tagged(_, inner) = self {
+            return inner.is_scalar();
+        }
+        !matches!(self, Self::Vector(_) | Self::Set(_) | Self::Map(_))
+    }
+
     /// Converts a JSON object key to a keyword if it is a valid one, and otherwise to a string.
     pub(crate) fn key(name: String) -> Self {
         if is_keyword(&name) { Self::Keyword(name) } else { Self::Text(name) }

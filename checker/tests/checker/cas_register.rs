@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use cartwheel_checker::{
     Checker, Event,
     EventType::{self, Fail, Info, Invoke, Ok},
-    HistoryWriter,
+    HistoryWriter, Value,
     Verdict::{self, Invalid, Unknown, Valid},
     cas_register::{self, CONDITION_FAILED, Outcome, Request, Results},
     write_edn,
@@ -28,11 +28,11 @@ fn read(value: impl Into<Option<i64>>) -> Request {
 }
 
 fn write(value: i64) -> Request {
-    Request::Write(value)
+    Request::Write(Some(value))
 }
 
 fn cas(old: impl Into<Option<i64>>, new: i64) -> Request {
-    Request::Cas { old: old.into(), new }
+    Request::Cas { old: old.into(), new: Some(new) }
 }
 
 fn ok(request: Request, from: i64, to: i64) -> Call {
@@ -158,7 +158,7 @@ fn a_violation_shows_the_writes_of_the_values_concerned() {
     steps.extend([(read(1), OK), (read(4), OK)]);
     let violation = &check(&sequence(&steps)).violations[0];
     assert_eq!(violation.operation.process, 14);
-    assert_eq!(violation.possible_values, [Some(2), Some(3)]);
+    assert_eq!(violation.possible_values, [2.into(), 3.into()]);
     let context: Vec<_> = violation.context.iter().map(|operation| operation.process).collect();
     assert_eq!(context, [0, 2, 3, 10, 11, 12, 13]);
 }
@@ -185,7 +185,11 @@ fn a_malformed_history_is_unknown_and_the_error_names_the_event() {
         (write(1).to_event(Ok, 0, 1), "it differs from the invocation of process 0"),
         (read(1).to_event(Fail, 0, 0), "it differs from the invocation of process 0"),
         (raw("add"), "f is add, not read, write or cas"),
-        (raw("cas"), "the value of a cas is [0 1], not [key, [integer or null, integer]]"),
+        (raw("cas"), "the value [0 1] has no key, unlike the earlier ones"),
+        (
+            Event { f: "write".to_owned(), ..cas(1, 2).to_event(Invoke, 1, 0) },
+            "the value of a write is [0 [1 2]], not scalar or [key, scalar]",
+        ),
     ] {
         let results = cas_register::check(&[invoke.clone(), event.at(1, 0)]);
         assert_eq!((results.valid, results.error), (Unknown, Some(format!("event 1: {why}"))));
@@ -236,6 +240,43 @@ fn both_file_formats_give_the_same_results() {
     }
 }
 
+/// Returns the verdict on the text of a history file.
+fn verdict_on_text(text: &str, initial: &Value) -> Verdict {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(&file, text).expect("a history");
+    cas_register::check_file(&file, initial).valid
+}
+
+#[test]
+fn a_register_without_a_key_holds_any_scalar() {
+    let history = "({:process 0, :type :invoke, :f :write, :value 7}
+                    {:process 0, :type :info, :f :write, :value :timed-out}
+                    {:process :nemesis, :type :info, :f :stop}
+                    {:process 1, :type :invoke, :f :cas, :value [7 NEW]}
+                    {:process 1, :type :ok, :f :cas, :value [7 NEW]}
+                    {:process 2, :type :invoke, :f :read}
+                    {:process 2, :type :ok, :f :read, :value READ})";
+    let scalars = ["nil", "true", "1", "1.5", r#""1""#, r#""a""#, ":a", r#"#id "a""#];
+    for new in scalars {
+        for read in scalars {
+            let text = history.replace("NEW", new).replace("READ", read);
+            let expected = if read == new { Valid } else { Invalid };
+            assert_eq!(verdict_on_text(&text, &Value::Nil), expected, "{text}");
+        }
+    }
+}
+
+#[test]
+fn every_register_starts_with_the_initial_value() {
+    let history = r#"[{"process": 0, "type": "invoke", "f": "cas", "value": ["x", ["", "a"]]},
+                      {"process": 0, "type": "ok", "f": "cas", "value": ["x", ["", "a"]]},
+                      {"process": 0, "type": "invoke", "f": "read", "value": ["y", null]},
+                      {"process": 0, "type": "ok", "f": "read", "value": ["y", ""]}]"#;
+    assert_eq!(verdict_on_text(history, &"".into()), Valid);
+    assert_eq!(verdict_on_text(history, &Value::Nil), Invalid);
+    assert_eq!(verdict_on_text(history, &"b".into()), Invalid);
+}
+
 /// Simulates a correct register with `values` different values. Each operation overlaps with about
 /// `overlap` others, and one in five has an unknown outcome.
 fn simulate(rng: &mut StdRng, count: i64, values: i64, overlap: i64) -> Vec<Call> {
@@ -253,7 +294,7 @@ fn simulate(rng: &mut StdRng, count: i64, values: i64, overlap: i64) -> Vec<Call
             _ => (OK, true),
         };
         if takes_effect && !is_refused {
-            register = request.written().or(register);
+            register = request.written().copied().unwrap_or(register);
         }
         // The last term makes all times distinct.
         let from = 2 * count * (at - rng.random_range(1..=overlap)) + 2 * at;
@@ -274,13 +315,13 @@ fn long_histories_with_many_unknown_outcomes_are_decided() {
 
 /// Tries every order of the calls that began before `now`. Returns the final values of the orders
 /// that contain every definite call that completed before `now`.
-fn brute_force(calls: &[Call], value: Option<i64>, now: i64) -> BTreeSet<Option<i64>> {
+fn brute_force(calls: &[Call], value: Option<i64>, now: i64) -> BTreeSet<Value> {
     let is_due = |call: &Call, time: i64| {
         matches!(call.outcome, Outcome::Ok | Outcome::ConditionFailed) && call.to < time
     };
     let mut values = BTreeSet::new();
     if !calls.iter().any(|call| is_due(call, now)) {
-        values.insert(value);
+        values.insert(value.map_or(Value::Nil, Value::Int));
     }
     for (at, call) in calls.iter().enumerate() {
         if call.from >= now || calls.iter().any(|other| is_due(other, call.from)) {
@@ -288,8 +329,8 @@ fn brute_force(calls: &[Call], value: Option<i64>, now: i64) -> BTreeSet<Option<
         }
         let next = match (call.request, call.outcome) {
             (Request::Read(read), OK) if read == value => value,
-            (Request::Write(new), OK | Outcome::Info) => Some(new),
-            (Request::Cas { old, new }, OK | Outcome::Info) if old == value => Some(new),
+            (Request::Write(new), OK | Outcome::Info) => new,
+            (Request::Cas { old, new }, OK | Outcome::Info) if old == value => new,
             (Request::Cas { old, .. }, Outcome::ConditionFailed) if old != value => value,
             _ => continue,
         };
@@ -316,7 +357,7 @@ proptest! {
         let expected = first.map(|at| (at as u64, brute_force(&calls, None, calls[at].to)));
         let results = check(&calls);
         let found = results.violations.first().map(|violation| {
-            (violation.operation.process, violation.possible_values.iter().copied().collect())
+            (violation.operation.process, violation.possible_values.iter().cloned().collect())
         });
         prop_assert_eq!(found, expected, "{:?}", calls);
         prop_assert_eq!(results.undecided_keys, []);

@@ -149,6 +149,14 @@ proptest! {
     }
 
     #[test]
+    fn json_array_is_read_as_it_was_written(events in prop::collection::vec(event(value()), 0..5)) {
+        let array = serde_json::to_vec_pretty(&events).expect("JSON");
+        for name in ["h", "h.json"] {
+            prop_assert_eq!(&read(name, &array).expect("an array"), &events);
+        }
+    }
+
+    #[test]
     fn edn_is_read_as_it_was_written(events in prop::collection::vec(event(edn_value()), 0..5)) {
         let edn = as_edn(&events);
         let lines = edn.iter().filter(|byte| **byte == b'\n').count();
@@ -193,6 +201,9 @@ fn parse_error_names_the_first_bad_line() {
             "{:type :ok :process 0 :f :add}\n}".into(),
             "line 2: not EDN: UnmatchedDelimiter",
         ),
+        ("h.json", format!("[{good},\n{good}"), "line 2: the file ends inside the array"),
+        ("h.json", format!("[{good},\n{{}}]"), "line 2: element 1 of the array: the event has no"),
+        ("h.json", format!("[{good}]\n[{good}]"), "line 2: trailing characters"),
         ("h", "what is this".into(), "line 1: not an event"),
     ];
     for (name, contents, reason) in cases {

@@ -148,7 +148,7 @@ proptest! {
         );
         let results = cart::check(&history);
         prop_assert_eq!(results.valid, Verdict::Invalid);
-        prop_assert_eq!(results.diverged_count, 1);
+        prop_assert_eq!(results.diverged_count, Some(1));
         prop_assert!(results.diverged[0].differing.contains_key(&add_id));
         prop_assert!(results.lost.is_empty());
     }
@@ -276,7 +276,7 @@ fn check_time_is_linear_when_every_addition_is_lost() {
         let history = lossy(writes);
         let tries = (0..4).map(|_| {
             let start = cpu_time();
-            assert_eq!(cart::check(&history).lost_count, writes);
+            assert_eq!(cart::check(&history).lost_count, Some(writes));
             cpu_time() - start
         });
         tries.min().expect("some tries")

@@ -13,8 +13,9 @@ use cartwheel_checker::{
 };
 
 /// The anomaly in the bad history of each pair: its class, and the addition or cart.
-const INVALID: [(&str, &str, &str); 19] = [
+const INVALID: [(&str, &str, &str); 21] = [
     ("lost", "lost", "a2"),
+    ("lost-dead-node", "lost", "a2"),
     ("lost-cancel", "lost", "a1"),
     ("lost-change", "lost", "a2"),
     ("resurrected", "resurrected", "a1"),
@@ -25,6 +26,7 @@ const INVALID: [(&str, &str, &str); 19] = [
     ("duplicated", "duplicated", "a1"),
     ("denied", "denied", "a2"),
     ("diverged", "diverged", "c1"),
+    ("diverged-removal", "diverged", "c1"),
     ("diverged-beneath", "diverged", "c1"),
     ("stale-strict", "stale-strict", "a1"),
     ("stale-strict-later", "stale-strict", "a1"),
@@ -161,6 +163,30 @@ fn permitted_anomalies_are_reported() {
 
     let lingering = check("resurrected-strict-ok");
     assert_eq!(lingering.stale, ["a1"], "visible after a sloppy cancellation, before quiet");
+}
+
+#[test]
+fn only_additions_that_could_be_judged_are_counted() {
+    let counts = |name| {
+        let results = check(name);
+        (results.due_count, results.lost_count, results.unknown_count)
+    };
+    assert_eq!(counts("lost-dead-node-bad"), (2, Some(1), 1), "the dead node may hold a1");
+    assert_eq!(counts("diverged-removal-ok"), (0, Some(0), 0), "a1 was removed");
+    assert_eq!(check("unread-bad").lost_count, None);
+}
+
+#[test]
+fn stale_reads_are_invalid_if_fresh_reads_are_required() {
+    for (name, verdict) in [
+        ("lost-ok", Verdict::Valid),
+        ("stale-strict-ok", Verdict::Invalid),
+        ("resurrected-strict-ok", Verdict::Invalid),
+    ] {
+        let mut results = check(name);
+        results.require_fresh_reads();
+        assert_eq!(results.valid, verdict, "{name}");
+    }
 }
 
 #[test]

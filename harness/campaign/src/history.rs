@@ -15,10 +15,10 @@ use cartwheel_checker::{
     cart::{self, CartValue},
     cas_register,
     items::Request,
-    writable::{STALL, Stall},
+    writable::{ERROR_KIND, ErrorKind, PINNED, STALL, Stall, VIA},
 };
 
-use crate::fault::Fault;
+use crate::fault::{Fault, NodeNumber};
 
 /// Records the history and keeps the summary that the driver needs. Shared by all clients.
 #[derive(Debug)]
@@ -34,6 +34,8 @@ struct Log {
     next_index: u64,
     carts: BTreeMap<String, Additions>,
     acknowledged: u64,
+    attempted_reads: u64,
+    successful_reads: u64,
     /// The faults that took effect, by their number in the schedule.
     faults: BTreeMap<usize, FaultInterval>,
     stalls: Vec<Stall>,
@@ -85,12 +87,16 @@ struct Additions {
 }
 
 /// The metadata shared by all events of one client operation.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Invocation {
     /// The client's process.
     pub process: u64,
     /// The target node; `None` if the client library chooses.
     pub node: Option<String>,
+    /// Whether the client never fails over from that node.
+    pub pinned: bool,
+    /// The nodes that a register put can go through, if they are known.
+    pub via: Option<Vec<NodeNumber>>,
     /// Whether the operation uses a strict quorum.
     pub strict: bool,
     /// Whether the operation is a read of the final phase.
@@ -99,6 +105,8 @@ pub struct Invocation {
     pub local: bool,
     /// The digest of the local copy, once it has been read.
     pub digest: Option<String>,
+    /// The kind of error, once the operation has failed.
+    pub error_kind: Option<ErrorKind>,
 }
 
 /// An acknowledged addition that no client has tried to cancel.
@@ -142,6 +150,8 @@ impl Recorder {
             next_index: 0,
             carts: BTreeMap::new(),
             acknowledged: 0,
+            attempted_reads: 0,
+            successful_reads: 0,
             faults: BTreeMap::new(),
             stalls: Vec::new(),
         };
@@ -196,6 +206,15 @@ impl Recorder {
     ) {
         let event_type = if definite { EventType::Fail } else { EventType::Info };
         let event = invocation.event(event_type, &value).with_error(why);
+        self.log().append(now, event, Some(value));
+    }
+
+    /// Records the invocation and the failure of a read from a node that does not answer.
+    pub fn unanswered_read(&self, now: Duration, invocation: &Invocation, cart: &str, why: Value) {
+        let value = CartValue::Read { cart: cart.to_owned(), items: None };
+        self.invoke(now, invocation, value.clone());
+        let mut event = invocation.event(EventType::Fail, &value);
+        event.error = Some(why);
         self.log().append(now, event, Some(value));
     }
 
@@ -282,6 +301,12 @@ impl Recorder {
         self.log().acknowledged
     }
 
+    /// Whether reads have been attempted, and none has succeeded.
+    pub fn have_all_reads_failed(&self) -> bool {
+        let log = self.log();
+        log.attempted_reads > 0 && log.successful_reads == 0
+    }
+
     /// Flushes and fsyncs the history file.
     ///
     /// # Errors
@@ -319,6 +344,10 @@ impl Log {
         }
         let time = i64::try_from(now.as_nanos()).unwrap_or(i64::MAX);
         let event = event.at(self.next_index, time);
+        if event.f == "read" {
+            self.attempted_reads += u64::from(event.event_type == EventType::Invoke);
+            self.successful_reads += u64::from(event.event_type == EventType::Ok);
+        }
         let appended = match &mut self.sink {
             Sink::File(writer) => {
                 writer.append(&with_value(event, value)).and_then(|()| writer.flush())
@@ -338,10 +367,7 @@ impl Log {
 impl Invocation {
     /// Returns the defaults for `process`: a sloppy quorum, with routing by the client library.
     pub fn by(process: u64) -> Self {
-        let strict = false;
-        let final_read = false;
-        let local = false;
-        Self { process, node: None, strict, final_read, local, digest: None }
+        Self { process, ..Self::default() }
     }
 
     fn event(&self, event_type: EventType, value: &CartValue) -> Event {
@@ -355,6 +381,16 @@ impl Invocation {
         event.final_read = self.final_read;
         event.local = self.local;
         event.digest.clone_from(&self.digest);
+        if self.pinned {
+            event.extras.push((PINNED.to_owned(), true.into()));
+        }
+        if let Some(via) = &self.via {
+            let names = via.iter().map(|node| node.to_string().into());
+            event.extras.push((VIA.to_owned(), Value::Vector(names.collect())));
+        }
+        if let Some(kind) = self.error_kind {
+            event.extras.push((ERROR_KIND.to_owned(), kind.name().into()));
+        }
         event
     }
 }
@@ -423,7 +459,7 @@ mod tests {
                 );
                 assert_eq!(recorder.acknowledged(), 0);
             });
-            assert_eq!((results.lost_count, results.acknowledged_count), (0, 0));
+            assert_eq!((results.lost_count, results.acknowledged_count), (Some(0), 0));
         }
     }
 

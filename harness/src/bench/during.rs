@@ -94,9 +94,11 @@ pub(super) fn draw(args: &BenchArgs, nemesis: &'static Nemesis) -> anyhow::Resul
     let pace = ScheduleParams {
         nodes: args.nodes.into(),
         zones: 1,
-        time_limit_ms: 60_000,
+        // A long schedule would always open with the same shape of partition.
+        time_limit_ms: 30_000,
         nemeses: vec![nemesis],
         fault_every_ms: 1_000,
+        fault_for_ms: None,
         may_lose: 1,
     };
     let first = Schedule::generate(args.seed, &pace).faults.into_iter().next();

@@ -10,7 +10,7 @@ use std::{
 };
 
 use anyhow::{Context as _, ensure};
-use cartwheel_campaign::driver::{Against, CampaignPlan, Totals};
+use cartwheel_campaign::driver::{Against, CampaignPlan, PROBE_CART, Totals};
 use cartwheel_checker::Verdict;
 use cartwheel_client::{Tls, service::BucketEntry};
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
@@ -83,7 +83,8 @@ pub(super) async fn run(
     });
     unhealed.iter().for_each(|why| say(why));
     let run = run.unwrap_or_else(|panic| resume_unwind(panic));
-    let carts = recorder.carts();
+    let mut carts = recorder.carts();
+    carts.push(PROBE_CART.to_owned());
     let faults = recorder.faults();
     recorder.finish().with_context(|| history.display().to_string())?;
 
@@ -196,6 +197,8 @@ fn adapt(
         return Err(bad("--w", w, allowed).into());
     }
     Ok(CampaignPlan {
+        // A round of anti-entropy takes as long as the cluster's other data demands.
+        repair_interval: None,
         n: bucket.n,
         r: plan.r.or(Some(bucket.r)),
         w: plan.w.or(Some(bucket.w)),
@@ -286,7 +289,9 @@ mod tests {
         };
         let adapted = |flags, bucket, nodes| {
             let plan = parse(flags).expect("valid flags").plan(1).expect("a plan");
-            adapt(&plan, &bucket, nodes, Vec::new()).map(|plan| plan.may_miss()).ok()
+            adapt(&plan, &bucket, nodes, Vec::new())
+                .map(|plan| plan.quorums(plan.timeout)?.may_miss)
+                .ok()
         };
         assert_eq!(adapted("--against a:1", bucket(5, 3), 7), Some(Some(2)));
         assert_eq!(adapted("--against a:1", bucket(3, 3), 7), Some(Some(0)));

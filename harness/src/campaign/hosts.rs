@@ -8,13 +8,9 @@ use cartwheel_checker::Verdict;
 use super::{BadArguments, CampaignArgs};
 use crate::{
     cluster::process::{Leases, NetworkKind},
-    fault::Nemesis,
     progress::say,
     report::counted,
 };
-
-/// The nemeses that work on remote hosts.
-const NEMESES: [&str; 4] = ["kill", "pause", "partition", "loss"];
 
 impl CampaignArgs {
     /// Returns the arguments with what `--hosts` implies: a node for each host, TLS and nftables.
@@ -23,20 +19,14 @@ impl CampaignArgs {
         Self { nodes: hosts.count(), network: NetworkKind::Kernel, ..self.clone() }
     }
 
-    /// Checks that the workload and these nemeses work on remote hosts, if there are any.
-    pub(super) fn check_hosts(&self, nemeses: &[&Nemesis]) -> Result<(), BadArguments> {
-        let unsupported = nemeses.iter().find(|nemesis| !NEMESES.contains(&nemesis.name));
-        let (field, value, allowed) = if self.hosts.is_none() {
+    /// Checks that the workload works on remote hosts, if there are any.
+    pub(super) fn check_hosts(&self) -> Result<(), BadArguments> {
+        if self.hosts.is_none() || !self.workload.uses_gateways() {
             return Ok(());
-        } else if let Some(nemesis) = unsupported {
-            ("--nemesis", nemesis.name, format!("{} or none with --hosts", NEMESES.join(", ")))
-        } else if self.workload.uses_gateways() {
-            let why = "the harness's DynamoDB client does not support TLS";
-            ("--workload", self.workload.name(), format!("another one with --hosts, because {why}"))
-        } else {
-            return Ok(());
-        };
-        Err(BadArguments::Field { field, value: value.to_owned(), allowed })
+        }
+        let why = "the harness's DynamoDB client does not support TLS";
+        let allowed = format!("another one with --hosts, because {why}");
+        Err(BadArguments::Field { field: "--workload", value: self.workload.to_string(), allowed })
     }
 }
 

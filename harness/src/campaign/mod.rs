@@ -13,6 +13,7 @@ mod items;
 mod key_traces;
 mod network;
 mod series;
+mod shrink;
 mod simulated;
 mod store;
 mod target;
@@ -28,11 +29,10 @@ use cartwheel_campaign::driver::{
     AdditionTraces, Against, Binaries, Campaign, CampaignPlan, FinalPhase, Findings, Gate, Results,
     Run, Totals, Versions,
 };
-use cartwheel_checker::{Verdict, cart, cas_register, writable};
+use cartwheel_checker::{Value, Verdict, cart, cas_register, writable};
 
 pub use args::{Backend, BadArguments, CampaignArgs, Nemeses, against::AgainstArgs};
 pub use cartwheel_campaign::driver::Stop;
-pub use series::run_series;
 pub use store::RunDir;
 
 use self::{items::ItemClient, target::Target};
@@ -68,16 +68,35 @@ pub struct Outcome {
     pub dir: Option<PathBuf>,
 }
 
-/// Runs a campaign on nodes that are processes of `binary`, and prints progress and verdict. It
-/// must be called from the main thread, outside any async runtime.
+impl Outcome {
+    fn without_results(exit_code: u8, error: String) -> Self {
+        Self { exit_code, error: Some(error), totals: None, dir: None }
+    }
+
+    fn of_error(error: &anyhow::Error) -> Self {
+        let exit_code = if error.is::<BadArguments>() { BAD_ARGUMENTS } else { CRASHED };
+        Self::without_results(exit_code, format!("{error:#}"))
+    }
+}
+
+/// Runs one campaign, the series of `--seeds` or the reruns of `--shrink`, on nodes that are
+/// processes of `binary`. It must be called from the main thread, outside any async runtime.
 pub fn run(args: &CampaignArgs, binary: &Path) -> Outcome {
-    let failed = |exit_code, error: String| Outcome {
-        exit_code,
-        error: Some(error),
-        totals: None,
-        dir: None,
+    let outcome = match (&args.shrink, &args.seeds) {
+        (Some(dir), _) => shrink::run(args, dir, binary),
+        (None, Some(seeds)) => series::run(args, seeds, binary),
+        (None, None) => Ok(run_one(args, binary)),
     };
-    let args = &args.with_hosts_applied();
+    outcome.unwrap_or_else(|error| Outcome::of_error(&error))
+}
+
+/// Runs one campaign, and prints its progress and verdict.
+fn run_one(args: &CampaignArgs, binary: &Path) -> Outcome {
+    let failed = Outcome::without_results;
+    let args = &match args.with_schedule_applied() {
+        Ok(args) => args.with_hosts_applied(),
+        Err(error) => return failed(BAD_ARGUMENTS, error.to_string()),
+    };
     let seed = args.seed();
     say(&format!("seed {seed}"));
     let target = match Target::of(args) {
@@ -129,8 +148,7 @@ pub fn run(args: &CampaignArgs, binary: &Path) -> Outcome {
             totals: Some(totals),
             dir: Some(dir),
         },
-        Ok(Err(error)) if error.is::<BadArguments>() => failed(BAD_ARGUMENTS, error.to_string()),
-        Ok(Err(error)) => failed(CRASHED, format!("{error:#}")),
+        Ok(Err(error)) => Outcome::of_error(&error),
         Err(_) => failed(CRASHED, "the campaign panicked (see above)".to_owned()),
     }
 }
@@ -289,6 +307,8 @@ struct Observations<'a> {
     against: Option<Against>,
     /// The name of the store, if it is not Cartwheel.
     target: Option<String>,
+    /// Whether that store promises that no read is stale.
+    fresh_reads: bool,
 }
 
 /// Checks the history on disk, writes the reports and prints the verdict.
@@ -306,16 +326,25 @@ fn check_history(
         return publish(args, dir, &results, &judged.faults);
     }
     if plan.workload.is_cas() {
-        let check = cas_register::check_file(&history);
+        let check = cas_register::check_file(&history, &Value::Nil);
         let mut results = Results::new(plan, run, findings(args, plan, dir, check, &judged));
         results.against = judged.against;
         results.target = judged.target;
         return publish(args, dir, &results, &judged.faults);
     }
     let mut found = findings(args, plan, dir, cart::check_file(&history), &judged);
+    if judged.fresh_reads {
+        found.check.require_fresh_reads();
+    }
     let are_faults_known = judged.against.as_ref().is_none_or(|against| against.are_faults_known);
-    let may_miss = plan.may_miss().filter(|_| are_faults_known && judged.target.is_none());
-    let always_writable = may_miss.map(|may_miss| writable::check_file(&history, may_miss));
+    let mut quorums = plan
+        .quorums(args.fallback_after()?)
+        .filter(|_| are_faults_known && judged.target.is_none());
+    if let Some(quorums) = quorums.as_mut().filter(|_| judged.against.is_some()) {
+        // The plan knows neither the zones nor the timers of a cluster that already runs.
+        quorums.sloppy = None;
+    }
+    let always_writable = quorums.map(|quorums| writable::check_file(&history, &quorums));
     found.always_writable = always_writable.transpose()?;
     if let Some((nodes, epoch)) = judged.key_traces {
         found.lives = key_traces::of_anomalies(&found.check, nodes, epoch);
@@ -324,6 +353,7 @@ fn check_history(
     results.against = judged.against;
     results.target = judged.target;
     if judged.key_traces.is_some()
+        && !args.skip_simulator
         && args.network == NetworkKind::Proxy
         && results.check.valid == Verdict::Invalid
     {
@@ -361,7 +391,7 @@ fn publish<C: Explained>(
     results: &Results<C>,
     faults: &[FaultInterval],
 ) -> anyhow::Result<Totals> {
-    let summary = report::write(dir, results, args.on, faults)?;
+    let summary = report::write(dir, results, args, faults)?;
     dir.write_edn()?;
     say("");
     summary.print(args.verbose);

@@ -1,43 +1,72 @@
-//! Series of campaigns: one for each seed in `--seeds`, followed by a summary table.
+//! Series of campaigns: one for each seed in `--seeds`, with one summary and one JUnit file.
 
-use std::{fmt::Write as _, path::Path};
+use std::{fs, path::Path};
 
+use anyhow::Context as _;
 use cartwheel_campaign::{driver::Totals, simulate::SeedRange};
 
-use super::{BAD_ARGUMENTS, CRASHED, CampaignArgs, Outcome, run};
-use crate::{progress::say, report::relative, runtime};
+use super::{BAD_ARGUMENTS, CRASHED, CampaignArgs, Outcome, RunDir, run_one};
+use crate::{
+    progress::say,
+    report::{counted, junit, relative},
+    runtime,
+};
 
 /// Exit code: the verdict is unknown.
 const UNKNOWN: u8 = 2;
 
-/// Runs a campaign for each seed that the arguments name, and prints a table at the end; without
-/// such seeds it is [`run`]. The outcome is the worst of all, with the directory of that campaign.
-/// A series that is interrupted before its last seed is unknown at best.
-pub fn run_series(args: &CampaignArgs, binary: &Path) -> Outcome {
-    let Some(SeedRange(seeds)) = args.seeds.clone() else { return run(args, binary) };
-    let mut table = String::from("\nseed  verdict  acknowledged  lost  directory");
-    let mut worst = None;
-    for seed in seeds {
+/// Runs a campaign for each seed, and prints a table at the end. The outcome is the first of the
+/// worst. A series that is interrupted before its last seed is unknown at best.
+pub(super) fn run(
+    args: &CampaignArgs,
+    seeds: &SeedRange,
+    binary: &Path,
+) -> anyhow::Result<Outcome> {
+    let mut outcomes = Vec::new();
+    for seed in seeds.0.clone() {
         if runtime::was_interrupted() {
-            let error = Some(format!("interrupted before seed {seed}"));
-            let skipped = Outcome { exit_code: UNKNOWN, error, totals: None, dir: None };
-            worst = Some(worse(worst, skipped));
+            let why = format!("interrupted before seed {seed}");
+            outcomes.push((seed, Outcome::without_results(UNKNOWN, why)));
             break;
         }
         let args = CampaignArgs { seed: Some(seed), seeds: None, ..args.clone() };
-        let outcome = run(&args, binary);
+        let outcome = run_one(&args, binary);
         let is_refused = outcome.exit_code == BAD_ARGUMENTS;
-        if is_refused && worst.is_none() {
-            return outcome;
+        if is_refused && outcomes.is_empty() {
+            return Ok(outcome);
         }
-        let _ = write!(table, "\n{}", row(seed, &outcome));
-        worst = Some(worse(worst, outcome));
+        outcomes.push((seed, outcome));
         if is_refused {
             break;
         }
     }
-    say(&table);
-    worst.expect("a range of seeds is not empty")
+    say(&format!("\n{}", table(&outcomes)));
+    let dir = RunDir::create(&args.store, "series")?;
+    dir.write("junit.xml", &junit::render_series(&outcomes)?)?;
+    dir.write("summary.md", &summary(&outcomes)?)?;
+    say(&format!("\nsummary.md and junit.xml are in {}", relative(dir.path()).display()));
+    let latest_first = outcomes.into_iter().rev().map(|(_, outcome)| outcome);
+    latest_first.max_by_key(severity).context("the range of seeds is empty")
+}
+
+/// Returns the table in Markdown, followed by the summaries of the campaigns that are not valid.
+fn summary(outcomes: &[(u64, Outcome)]) -> anyhow::Result<String> {
+    let (valid, others): (Vec<_>, Vec<_>) =
+        outcomes.iter().map(|(_, outcome)| outcome).partition(|outcome| outcome.exit_code == 0);
+    let seeds = counted(outcomes.len() as u64, "seed");
+    let table = table(outcomes);
+    let mut text = format!("## {} of {seeds} valid\n\n```text\n{table}\n```\n", valid.len());
+    for dir in others.iter().filter_map(|outcome| outcome.dir.as_ref()) {
+        let path = dir.join("summary.md");
+        text.push('\n');
+        text += &fs::read_to_string(&path).with_context(|| path.display().to_string())?;
+    }
+    Ok(text)
+}
+
+fn table(outcomes: &[(u64, Outcome)]) -> String {
+    let rows: Vec<_> = outcomes.iter().map(|(seed, outcome)| row(*seed, outcome)).collect();
+    format!("seed  verdict  acknowledged  lost  directory\n{}", rows.join("\n"))
 }
 
 fn row(seed: u64, outcome: &Outcome) -> String {
@@ -53,11 +82,6 @@ fn row(seed: u64, outcome: &Outcome) -> String {
     }
 }
 
-/// Returns the worse of two outcomes, or the earlier one if they are equally bad.
-fn worse(earlier: Option<Outcome>, later: Outcome) -> Outcome {
-    earlier.filter(|earlier| severity(earlier) >= severity(&later)).unwrap_or(later)
-}
-
 /// How bad an outcome is: a broken promise is worse than a campaign that says nothing.
 fn severity(outcome: &Outcome) -> u8 {
     match outcome.exit_code {
@@ -71,6 +95,15 @@ fn severity(outcome: &Outcome) -> u8 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn seed_without_a_verdict_is_an_error_in_both_reports() {
+        let outcomes = [(7, Outcome::without_results(CRASHED, "no disk".to_owned()))];
+        let xml = junit::render_series(&outcomes).expect("XML");
+        assert!(xml.contains(r#"<error message="no disk""#), "{xml}");
+        let text = summary(&outcomes).expect("Markdown");
+        assert!(text.contains("0 of 1 seed valid") && text.contains("no disk"), "{text}");
+    }
 
     #[test]
     fn invalid_is_the_worst_outcome() {

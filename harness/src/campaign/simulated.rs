@@ -11,7 +11,7 @@ use cartwheel_campaign::{
     driver::{Campaign, CampaignPlan, FinalPhase, Gate, Run, Stop, Totals},
     simulate::SimulatedCluster,
 };
-use cartwheel_checker::{Verdict, cas_register};
+use cartwheel_checker::{Verdict, cas_register, writable};
 use cartwheel_simulator::{
     Cluster as Simulation, Settings,
     protocol::rules::{Mutant, Rules},
@@ -106,6 +106,11 @@ fn fails(args: &CampaignArgs, seed: u64) -> anyhow::Result<bool> {
     } else {
         history.check().valid
     };
+    if let Some(quorums) = plan.quorums(args.fallback_after()?)
+        && writable::check(history.outline(), &quorums).verdict() == Verdict::Invalid
+    {
+        return Ok(true);
+    }
     let misses_sla =
         plan.sla.is_some_and(|sla| sla.judge(&played.run.samples).valid == Verdict::Invalid);
     Ok(played.violation.is_some() || misses_sla || verdict == Verdict::Invalid)

@@ -59,9 +59,15 @@ impl RunDir {
     /// # Errors
     /// The file cannot be written.
     pub fn write_json(&self, name: &str, value: &impl Serialize) -> anyhow::Result<()> {
+        self.write(name, &(serde_json::to_string_pretty(value)? + "\n"))
+    }
+
+    /// Writes a text file.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn write(&self, name: &str, text: &str) -> anyhow::Result<()> {
         let path = self.join(name);
-        let mut text = serde_json::to_string_pretty(value)?;
-        text.push('\n');
         fs::write(&path, text).with_context(|| path.display().to_string())
     }
 

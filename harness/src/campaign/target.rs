@@ -17,9 +17,8 @@ use crate::{
     cluster::{
         Cluster as _,
         process::{Disk, DiskKind, NetworkKind},
-        third_party::{NEMESES, TargetCluster, TargetFile},
+        third_party::{TargetCluster, TargetFile},
     },
-    fault::Nemesis,
     history::Recorder,
     progress::say,
     report::{counted, relative},
@@ -42,7 +41,6 @@ impl Target {
     /// The file cannot be used, or a flag's value does not work for another store.
     pub(super) fn of(args: &CampaignArgs) -> Result<Option<Self>, BadArguments> {
         let Some(path) = args.target.clone() else { return Ok(None) };
-        check_nemeses("--nemesis", &args.nemesis.0)?;
         let file = TargetFile::read(&path).map_err(|why| BadArguments::Field {
             field: "--target",
             value: path.display().to_string(),
@@ -58,7 +56,8 @@ impl Target {
             let value = args.workload.to_string();
             return Err(BadArguments::Field { field: "--workload", value, allowed });
         }
-        let nodes = file.nodes.filter(|_| !args.typed.contains("--nodes")).unwrap_or(args.nodes);
+        let has_nodes = args.typed.contains("--nodes") || args.schedule.is_some();
+        let nodes = file.nodes.filter(|_| !has_nodes).unwrap_or(args.nodes);
         // The plan needs a write quorum that fits the cluster, although no adapter sees it.
         let w = (nodes == 1).then_some(1);
         let args = CampaignArgs { nodes, w, network: NetworkKind::Kernel, ..args.clone() };
@@ -68,14 +67,14 @@ impl Target {
     /// Runs the campaign.
     ///
     /// # Errors
-    /// [`BadArguments`] if the schedule has unsupported faults, the store does not start or does
-    /// not use its disks, or the adapter misbehaves. Any other error if the harness fails.
+    /// [`BadArguments`] if the store does not start or does not use its disks, or the adapter
+    /// misbehaves. Any other error if the harness fails.
     pub(super) async fn run(&self, plan: &CampaignPlan) -> anyhow::Result<(Totals, PathBuf)> {
         let Self { file, args, .. } = self;
         let nemeses = plan.schedule.nemeses();
-        check_nemeses("--schedule", &nemeses)?;
         let mix = Mix { changes: 0.0, strict: 0.0, ..plan.mix };
-        let plan = CampaignPlan { mix, ..plan.clone() };
+        let repair_interval = Some(file.repair_interval);
+        let plan = CampaignPlan { mix, repair_interval, ..plan.clone() };
         let stop = Stop::default();
         tokio::spawn(runtime::request_on_interrupt(stop.clone()));
         let dir = RunDir::create(&args.store, args.workload.name())?;
@@ -114,12 +113,19 @@ impl Target {
         let report = cluster.network_report();
         network::discount_idle_faults(&report, &mut run, &mut faults);
         dir.write_json("network.json", &report)?;
-        for line in network::describe(&report).into_iter().chain(cluster.adapter_restarts()) {
+        let lines = network::describe(&report).into_iter().chain(cluster.leader_summary());
+        for line in lines.chain(cluster.adapter_restarts()) {
             say(&line);
         }
         let unexpected_errors = cluster.unexpected_errors();
         let target = Some(file.name.clone());
-        let judged = Observations { faults, unexpected_errors, target, ..Observations::default() };
+        let judged = Observations {
+            faults,
+            unexpected_errors,
+            target,
+            fresh_reads: file.fresh_reads,
+            ..Observations::default()
+        };
         let totals = check_history(args, &plan, &dir, run, judged)?;
         let disks = cluster.into_disks();
         if totals.verdict == Verdict::Valid && !args.keep_data {
@@ -138,7 +144,8 @@ impl Target {
         let name = &self.file.name;
         let started = cluster.start().await;
         started.map_err(|why| BadArguments::Unusable(format!("{name} did not start: {why:#}")))?;
-        let tried = cluster.try_adapter(self.args.workload, self.args.timeout).await;
+        let tried =
+            cluster.try_adapter(self.args.workload, self.args.concurrency, self.args.timeout).await;
         tried.map_err(|why| BadArguments::Field {
             field: "--target",
             value: self.path.display().to_string(),
@@ -155,19 +162,12 @@ impl Target {
     }
 }
 
-fn check_nemeses(field: &'static str, nemeses: &[&Nemesis]) -> Result<(), BadArguments> {
-    let Some(nemesis) = nemeses.iter().find(|nemesis| !NEMESES.contains(&nemesis.name)) else {
-        return Ok(());
-    };
-    let allowed = format!("only {} with --target", NEMESES.join(", "));
-    Err(BadArguments::Field { field, value: nemesis.to_string(), allowed })
-}
-
 #[cfg(test)]
 mod tests {
     use clap::{Args as _, Command, FromArgMatches as _};
 
     use super::*;
+    use crate::cluster::third_party::NEMESES;
 
     /// Parses flags, in which `FILE` is a target of three nodes.
     fn resolve(flags: &str) -> anyhow::Result<CampaignArgs> {
@@ -179,7 +179,9 @@ mod tests {
         let matches = command.try_get_matches_from(line.split(' ').skip(1))?;
         let args = CampaignArgs::from_arg_matches(&matches)?;
         let args = args.with_command_line(line.split(' ').map(Into::into))?;
-        Ok(Target::of(&args)?.map_or(args, |target| target.args))
+        let args = Target::of(&args)?.map_or(args, |target| target.args);
+        args.plan(1)?;
+        Ok(args)
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use cartwheel_campaign::driver::AdditionTraces;
 use cartwheel_checker::{
+    Value,
     cas_register::{self, Operation, Outcome, Request, Violation},
     writable::Writable,
 };
@@ -69,8 +70,8 @@ impl Explained for cas_register::Results {
 
 fn story(violation: &Violation) -> Story {
     let Violation { key, operation, .. } = violation;
-    let result = match (operation.request, operation.outcome) {
-        (Request::Read(value), _) => format!("read returned {}", content(value)),
+    let result = match (&operation.request, operation.outcome) {
+        (Request::Read(value), _) => format!("read returned {value}"),
         (request, Outcome::Ok) => format!("{request} succeeded"),
         (request, _) => format!("{request} failed its condition"),
     };
@@ -78,8 +79,10 @@ fn story(violation: &Violation) -> Story {
     let time = operation.completed.map(|completed| completed.time_ns).filter(|time| *time >= 0);
     let time = time.map(|time| format!(" ({})", seconds(time))).unwrap_or_default();
     let values = possible_values(violation);
+    let register =
+        if *key == Value::Nil { "the register".to_owned() } else { format!("key {key}") };
     let text = format!(
-        "client {}'s {result}{node}{time}, but key {key} could only hold {values}.",
+        "client {}'s {result}{node}{time}, but {register} could only hold {values}.",
         operation.process
     );
     let mut operations: Vec<_> = violation.context.iter().chain([operation]).collect();
@@ -123,15 +126,11 @@ fn bar(operation: &Operation, is_violation: bool) -> lanes::Bar {
 /// Lists the values that the register could hold: `nil, 1 or 2`.
 fn possible_values(violation: &Violation) -> String {
     let all = &violation.possible_values;
-    let mut values: Vec<_> = all.iter().copied().map(content).collect();
+    let mut values: Vec<_> = all.iter().map(Value::to_string).collect();
     if all.len() > MAX_VALUES {
         values.truncate(MAX_VALUES - 1);
         values.push(format!("{} other values", all.len() - values.len()));
     }
     let last = values.pop().unwrap_or_default();
     if values.is_empty() { last } else { format!("{} or {last}", values.join(", ")) }
-}
-
-fn content(value: Option<i64>) -> String {
-    value.map_or_else(|| "nil".to_owned(), |value| value.to_string())
 }

@@ -2,17 +2,19 @@
 //! operations that each property was checked on.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     fs::File,
     io::{BufRead as _, BufReader},
     path::Path,
 };
 
+use cartwheel_campaign::driver::Totals;
 use cartwheel_checker::{
     Event, EventType, Format, JsonLines, Process, Value,
     cart::{CartValue, Item},
     cas_register::CONDITION_FAILED,
-    read_history, writable,
+    read_history,
+    writable::{self, ClientKind},
 };
 
 /// Nemesis events that are not faults.
@@ -29,13 +31,19 @@ pub(crate) struct History {
     pub(super) removals: u64,
     strict_writes: u64,
     strict_reads: u64,
-    strict_final_reads: u64,
-    /// The replicas whose local copy was read at the end, by cart.
-    replicas: BTreeMap<String, BTreeSet<String>>,
     /// The sorted latencies of successful operations, without the final reads.
     latencies_ms: Vec<f64>,
+    /// The completed cart writes before the final phase, by kind of client.
+    pub(super) writes: BTreeMap<ClientKind, Writes>,
     /// The number of nemesis events, by name.
     nemesis: BTreeMap<String, u64>,
+}
+
+/// Counts of writes.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Writes {
+    pub(super) attempted: u64,
+    pub(super) ok: u64,
 }
 
 /// One operation of a client.
@@ -43,6 +51,7 @@ pub(crate) struct History {
 pub(super) struct Operation {
     /// The client's process number.
     pub(super) client: u64,
+    kind: ClientKind,
     pub(super) invoked: Moment,
     pub(super) completed: Moment,
     /// `Info` if it never completed. A failed condition is an answer, and counts as `Ok`.
@@ -75,7 +84,7 @@ impl History {
                 let history = Self::new(events, keep);
                 failed.map_or(Ok(history), |error| Err(error.into()))
             }
-            Format::Edn => Ok(Self::new(read_history(path)?, keep)),
+            Format::JsonArray | Format::Edn => Ok(Self::new(read_history(path)?, keep)),
         }
     }
 
@@ -106,6 +115,11 @@ impl History {
     }
 
     fn count(&mut self, operation: &Operation) {
+        if operation.value.is_some() && !operation.is_read() && !operation.is_final {
+            let writes = self.writes.entry(operation.kind).or_default();
+            writes.attempted += 1;
+            writes.ok += u64::from(operation.is_ok());
+        }
         if !operation.is_ok() {
             return;
         }
@@ -118,26 +132,25 @@ impl History {
             return;
         }
         self.reads += 1;
-        match (operation.is_local, operation.is_strict, operation.is_final) {
-            (true, _, true) => {
-                let replicas = self.replicas.entry(operation.cart().to_owned()).or_default();
-                replicas.extend(operation.node.clone());
-            }
-            (false, true, true) => self.strict_final_reads += 1,
-            (false, true, false) => self.strict_reads += 1,
-            _ => {}
-        }
+        self.strict_reads += u64::from(operation.is_strict && !operation.is_final);
     }
 
-    /// The strict reads that could have been stale: before the final phase, they only have to
-    /// return strict writes.
+    /// The strict reads under load that could have been stale. They only have to return strict
+    /// writes.
     pub(super) fn strict_reads(&self) -> u64 {
-        self.strict_final_reads + if self.strict_writes > 0 { self.strict_reads } else { 0 }
+        if self.strict_writes > 0 { self.strict_reads } else { 0 }
     }
 
-    /// The number of carts of which at least two replicas were read at the end.
-    pub(super) fn compared_carts(&self) -> u64 {
-        self.replicas.values().filter(|replicas| replicas.len() > 1).count() as u64
+    /// Returns the writes behind the headline figure of availability, and a noun for one: the cart
+    /// writes of sloppy clients that may fail over or, if there are none, all of `totals`.
+    pub(super) fn headline_writes(&self, totals: &Totals) -> (Writes, &'static str) {
+        match self.writes.get(&ClientKind::Failover) {
+            Some(writes) if self.writes.contains_key(&ClientKind::Strict) => {
+                (*writes, "sloppy write")
+            }
+            Some(writes) => (*writes, "write"),
+            None => (Writes { attempted: totals.writes, ok: totals.ok_writes }, "write"),
+        }
     }
 
     /// A quantile of the latency of successful operations.
@@ -159,6 +172,7 @@ impl Operation {
         let invoked = Moment { index: event.index, time_ns: event.time };
         Self {
             client,
+            kind: ClientKind::of(&event),
             invoked,
             completed: invoked,
             outcome: EventType::Info,

@@ -32,9 +32,14 @@ impl Explained for items::Results {
         let property = |(classes, claim, noun): (&[Class], &'static str, &'static str)| {
             let found = classes.iter().map(|class| (*class, self.tally(*class).found));
             let found: Vec<_> = found.filter(|(_, count)| *count > 0).collect();
+            let mut checked = self.tally(classes[0]).checked;
+            if classes == [Class::Lost] && self.error.is_some() {
+                // Additions without a final read are unknown, which is worse than not exercised.
+                checked = self.acknowledged_count;
+            }
             let evidence = Evidence {
                 violations: found.iter().map(|(_, count)| count).sum(),
-                checked: self.tally(classes[0]).checked,
+                checked,
                 noun,
                 is_conclusive: self.error.is_none(),
             };

@@ -7,9 +7,10 @@
 mod cas_register;
 mod chart;
 mod diagram;
+mod failure;
 mod history;
 mod items;
-mod junit;
+pub(crate) mod junit;
 mod lanes;
 mod markdown;
 mod page;
@@ -21,21 +22,21 @@ mod words;
 
 use std::fs;
 
-use anyhow::Context as _;
 use cartwheel_campaign::{
     driver::{AdditionTraces, Check, Results},
     history::FaultInterval,
 };
-use cartwheel_checker::{cart, writable::Writable};
+use cartwheel_checker::{Verdict, cart, writable::Writable};
 use serde::Serialize;
 
+pub(crate) use failure::Failure;
 pub use summary::Summary;
 pub(crate) use words::{counted, relative};
 
 use self::{
     history::History, property::Property, statistics::Statistics, story::Story, summary::Row,
 };
-use crate::campaign::{Backend, RunDir};
+use crate::campaign::{Backend, CampaignArgs, RunDir};
 
 /// The results of a workload's checker, as reports explain them. `writable` has the results of the
 /// availability checker, which are empty if it did not run.
@@ -65,6 +66,11 @@ pub(crate) trait Explained: Check {
         Vec::new()
     }
 
+    /// Whether any stale read makes the verdict invalid.
+    fn requires_fresh_reads(&self) -> bool {
+        false
+    }
+
     /// The longest time without an acknowledged write, if the checker measures it.
     fn longest_write_gap_ms(&self) -> Option<f64> {
         None
@@ -87,7 +93,12 @@ impl Explained for cart::Results {
     fn properties(&self, history: &History, writable: &Writable) -> Vec<Property> {
         let Writable { refused_count, judged_count, .. } = *writable;
         let mut properties = property::of_carts(self, history);
-        properties.push(property::writable(refused_count, judged_count, self.error.is_none()));
+        let mut available = property::writable(refused_count, judged_count, self.error.is_none());
+        if available.status == property::Status::Holds && writable.sloppy_count > 0 {
+            let percent = 100 * writable.sloppy_judged_count / writable.sloppy_count;
+            available.sentence += &format!(", including {percent}% of the sloppy writes");
+        }
+        properties.push(available);
         properties
     }
 
@@ -106,6 +117,10 @@ impl Explained for cart::Results {
 
     fn longest_write_gap_ms(&self) -> Option<f64> {
         self.availability.longest_gap_ms
+    }
+
+    fn requires_fresh_reads(&self) -> bool {
+        self.fresh_reads
     }
 
     fn details(&self, history: &History) -> Vec<Row> {
@@ -130,30 +145,30 @@ struct ResultsFile<'a, C> {
 }
 
 /// Writes `results.json`, `report.html`, `junit.xml` and `summary.md` into a campaign's directory,
-/// which contains its history. Returns the summary to print.
+/// which contains its history, and `failure.json` if it is invalid. Returns the summary to print.
 ///
 /// # Errors
 /// The history cannot be read, or a file cannot be written.
 pub(crate) fn write(
     dir: &RunDir,
     results: &Results<impl Explained>,
-    backend: Backend,
+    args: &CampaignArgs,
     faults: &[FaultInterval],
 ) -> anyhow::Result<Summary> {
     let history = History::read(&dir.join("history.jsonl"), |_| true)?;
     let statistics = Statistics::new(&results.check, &history);
     dir.write_json("results.json", &ResultsFile { results, statistics: &statistics })?;
-    let campaign = Finished { results, backend, faults, history: &history };
+    let campaign = Finished { results, backend: args.on, faults, history: &history };
     let page = dir.join("report.html");
     let mut summary = Summary::of_campaign(&campaign, &relative(&page));
     summary.details.splice(0..0, statistics.details());
-    fs::write(&page, page::render(&campaign, &summary, &logs(dir)))
-        .with_context(|| page.display().to_string())?;
-    let xml = dir.join("junit.xml");
-    fs::write(&xml, junit::render(results, &summary.properties)?)
-        .with_context(|| xml.display().to_string())?;
-    let text = dir.join("summary.md");
-    fs::write(&text, markdown::render(&summary)).with_context(|| text.display().to_string())?;
+    dir.write("report.html", &page::render(&campaign, &summary, &logs(dir)))?;
+    dir.write("junit.xml", &junit::render(results, &summary.properties)?)?;
+    dir.write("summary.md", &markdown::render(&summary))?;
+    if summary.verdict == Verdict::Invalid {
+        let failure = Failure::new(&campaign, &summary, args.flags_beside_schedule());
+        dir.write_json(Failure::FILE, &failure)?;
+    }
     Ok(summary)
 }
 

@@ -81,12 +81,14 @@ fn totals(campaign: &Finished<'_, impl Explained>) -> String {
         (0, Some(_)) => ("unknown", unknown()),
         (failures, _) => ("invalid", thousands(failures)),
     };
-    let available = (check.writes > 0).then(|| percent(check.ok_writes, check.writes));
+    let (writes, noun) = campaign.history.headline_writes(&check);
+    let available = (writes.attempted > 0).then(|| percent(writes.ok, writes.attempted));
+    let of_writes = format!("of {noun}s acknowledged");
     let totals = [
         ("", thousands(check.acknowledged), acknowledged),
         (class, failures, failure),
         ("", campaign.faults.len().to_string(), "faults injected"),
-        ("", available.unwrap_or_else(unknown), "of writes acknowledged"),
+        ("", available.unwrap_or_else(unknown), of_writes.as_str()),
         ("", campaign.history.latency_ms(0.999).map_or_else(unknown, millis), "p99.9 latency"),
     ];
     let tile = |(class, value, name)| {
@@ -100,7 +102,7 @@ fn property(property: &Property) -> String {
         Status::Holds => "valid",
         Status::Violated => "invalid",
         Status::Unknown => "unknown",
-        Status::NotChecked => "unchecked",
+        Status::NotExercised => "unchecked",
     };
     let mark = property.status.mark();
     format!(r#"<li class="{class}"><b>{mark}</b><span>{}</span></li>"#, escape(&property.sentence))

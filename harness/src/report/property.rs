@@ -27,7 +27,7 @@ pub(super) enum Status {
     /// No violation was found, but the history is inconclusive.
     Unknown,
     /// Nothing in the history exercised the property, or its checker did not run.
-    NotChecked,
+    NotExercised,
 }
 
 /// The counts that decide a property's status.
@@ -46,7 +46,7 @@ impl Status {
             Self::Holds => "✓",
             Self::Violated => "✗",
             Self::Unknown => "?",
-            Self::NotChecked => "-",
+            Self::NotExercised => "-",
         }
     }
 }
@@ -57,7 +57,7 @@ impl Property {
         let (status, sentence) = if violations > 0 {
             (Status::Violated, violation)
         } else if checked == 0 {
-            (Status::NotChecked, format!("{claim}: not checked"))
+            (Status::NotExercised, format!("{claim}: not exercised"))
         } else if !is_conclusive {
             (Status::Unknown, format!("{claim}: unknown"))
         } else if claim.contains(noun) {
@@ -78,8 +78,33 @@ pub(super) fn of_carts(check: &cart::Results, history: &History) -> Vec<Property
     let invalid_items = [(check.duplicated_count, "duplicate item"), (invented, "phantom item")];
     let invalid_items = invalid_items.iter().filter(|(count, _)| *count > 0);
     let invalid_items: Vec<_> = invalid_items.map(|(count, noun)| counted(*count, noun)).collect();
+    let mut kept = not_lost(check.lost.len() as u64, check.due_count, is_conclusive);
+    if check.unknown_count > 0 {
+        let unknown = thousands(check.unknown_count);
+        kept.sentence += &if check.lost.is_empty() {
+            format!(" for {unknown} of {}", thousands(check.due_count))
+        } else {
+            format!(", and possibly {unknown} more")
+        };
+    }
+    let fresh = if check.fresh_reads {
+        Property::new(
+            "no read was stale",
+            evidence(check.stale_count, history.reads, "read"),
+            format!("reads were stale for {}", counted(check.stale_count, "item")),
+        )
+    } else {
+        Property::new(
+            "no strict read was stale",
+            evidence(check.stale_strict_count, history.strict_reads(), "read"),
+            format!("strict reads missed {}", counted(check.stale_strict_count, "addition")),
+        )
+    };
+    let diverged = check.diverged.len() as u64;
+    // Replicas that could not be compared are unknown, which is worse than not exercised.
+    let compared = if is_conclusive { check.compared_count } else { check.cart_count };
     vec![
-        not_lost(check.lost_count, check.acknowledged_count, is_conclusive),
+        kept,
         Property::new(
             "no removed item came back",
             evidence(check.resurrected_count, history.removals, "removal"),
@@ -90,15 +115,11 @@ pub(super) fn of_carts(check: &cart::Results, history: &History) -> Vec<Property
             evidence(check.duplicated_count + invented, history.reads, "read"),
             format!("reads returned {}", invalid_items.join(" and ")),
         ),
-        Property::new(
-            "no strict read was stale",
-            evidence(check.stale_strict_count, history.strict_reads(), "read"),
-            format!("strict reads missed {}", counted(check.stale_strict_count, "addition")),
-        ),
+        fresh,
         Property::new(
             "all replicas converged",
-            evidence(check.diverged_count, history.compared_carts(), "cart"),
-            format!("the replicas of {} diverged", counted(check.diverged_count, "cart")),
+            evidence(diverged, compared, "cart"),
+            format!("the replicas of {} diverged", counted(diverged, "cart")),
         ),
     ]
 }
@@ -137,14 +158,14 @@ pub(super) fn invariants(is_violated: bool, is_conclusive: bool) -> Property {
 }
 
 /// The properties of `writable` or of a set checker, from its results under Jepsen's keys.
-pub(super) fn of_judgement(checker: Checker, judgement: &Judgement) -> Vec<Property> {
+pub(super) fn of_judgement(checker: &Checker, judgement: &Judgement) -> Vec<Property> {
     let results = &judgement.results;
     let count = |key: &str| results[key].as_u64().unwrap_or(0);
     let is_conclusive = judgement.verdict != Verdict::Unknown && results["error"].is_null();
     let evidence =
         |violations, checked| Evidence { violations, checked, noun: "element", is_conclusive };
     let lost = count("lost-count");
-    if checker == Checker::Writable {
+    if *checker == Checker::Writable {
         return vec![writable(count("refused-count"), count("judged-count"), is_conclusive)];
     }
     let Checker::SetFull(options) = checker else {

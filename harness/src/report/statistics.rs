@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use cartwheel_campaign::{driver::SlaResults, workload::VersionCounts};
-use cartwheel_checker::{EventType, Verdict};
+use cartwheel_checker::{EventType, Verdict, writable::ClientKind};
 use serde::Serialize;
 
 use super::{
@@ -23,8 +23,11 @@ pub(super) struct Statistics {
     lost_count: Option<u64>,
     /// The cart items whose removal was acknowledged.
     removed_count: Option<u64>,
-    /// The fraction of writes that were acknowledged.
+    /// The fraction of writes that were acknowledged. For carts, it covers the sloppy clients that
+    /// may fail over.
     write_availability: Option<f64>,
+    strict_write_availability: Option<f64>,
+    pinned_write_availability: Option<f64>,
     /// The fraction of cart reads that succeeded.
     read_availability: Option<f64>,
     longest_write_gap_ms: Option<f64>,
@@ -84,11 +87,16 @@ impl Statistics {
         let removed = all.filter(|addition| addition.removal_acknowledged.is_some());
         let is_cart_write = |it: &&Operation| !it.is_read() && !it.cart().is_empty();
         let fraction = |part: u64, whole: u64| (whole > 0).then(|| part as f64 / whole as f64);
+        let (writes, _) = history.headline_writes(&totals);
+        let availability =
+            |kind| history.writes.get(&kind).and_then(|of| fraction(of.ok, of.attempted));
         Self {
             acknowledged_count: totals.acknowledged,
             lost_count: totals.lost,
             removed_count: (!additions.is_empty()).then(|| removed.count() as u64),
-            write_availability: fraction(totals.ok_writes, totals.writes),
+            write_availability: fraction(writes.ok, writes.attempted),
+            strict_write_availability: availability(ClientKind::Strict),
+            pinned_write_availability: availability(ClientKind::Pinned),
             read_availability: fraction(reads.ok, reads.attempted),
             longest_write_gap_ms: check.longest_write_gap_ms(),
             stale_read_fraction: fraction(reads.stale, reads.ok),

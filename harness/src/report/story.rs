@@ -100,6 +100,7 @@ pub(super) fn times_ns(check: &cart::Results, refused: &[Refused], history: &His
     let added = [&check.lost, &check.stale_strict, &check.duplicated, &check.denied];
     let diverged = check.diverged.iter().flat_map(|cart| cart.differing.keys());
     let mut added: BTreeSet<_> = added.into_iter().flatten().chain(diverged).collect();
+    added.extend(check.stale.iter().filter(|_| check.fresh_reads));
     let mut removed: BTreeSet<_> = check.resurrected.iter().collect();
     let mut returned: BTreeSet<_> = check.phantom.iter().collect();
     let mut times = Vec::new();
@@ -151,6 +152,9 @@ impl<'a> Addition<'a> {
             Class::Duplicated => ("duplicate", format!("{item} appeared twice in {read}.")),
             Class::Denied => {
                 ("phantom", format!("{item} was reported as failed, but {read} returned it."))
+            }
+            Class::Stale if proof.is_some_and(|read| self.is_returned_by(read)) => {
+                ("stale read", format!("{item} was removed{promised}, but {read} returned it."))
             }
             Class::StaleStrict | Class::Stale | Class::ReadYourWrites | Class::MonotonicReads => {
                 ("stale read", format!("{item} was acknowledged{promised}, but {read} missed it."))

@@ -8,11 +8,14 @@ use std::{
 };
 
 use cartwheel_campaign::driver::{AdditionTraces, Check, Results};
-use cartwheel_checker::{Checker, Verdict, cart, cas_register, items, writable::Writable};
+use cartwheel_checker::{
+    Checker, Verdict, cart, cas_register, items,
+    writable::{ClientKind, Writable},
+};
 
 use super::{
     Explained, Finished,
-    history::History,
+    history::{History, Writes},
     property::{self, Property, Status},
     statistics,
     story::{self, Story},
@@ -51,15 +54,15 @@ impl Summary {
     ///
     /// # Errors
     /// The checker's results cannot be represented as JSON.
-    pub fn of_file(checker: Checker, path: &Path) -> serde_json::Result<Self> {
-        if checker == Checker::Cart {
+    pub fn of_file(checker: &Checker, path: &Path) -> serde_json::Result<Self> {
+        if *checker == Checker::Cart {
             return Ok(Self::of_cart_file(path));
         }
-        if checker == Checker::Items {
+        if *checker == Checker::Items {
             return Ok(Self::of_check(&items::check_file(path), path));
         }
-        if checker == Checker::CasRegister {
-            return Ok(Self::of_check(&cas_register::check_file(path), path));
+        if let Checker::CasRegister { initial } = checker {
+            return Ok(Self::of_check(&cas_register::check_file(path, initial), path));
         }
         let judgement = checker.check_file(path)?;
         let error = judgement.results["error"].as_str();
@@ -89,7 +92,7 @@ impl Summary {
         }
         let examples = story::examples(&check).into_iter().map(|anomaly| anomaly.cart.as_str());
         let carts: BTreeSet<_> = examples.chain(check.diverged.iter().map(|d| &*d.cart)).collect();
-        // If the file cannot be read a second time, properties without counts are "not checked".
+        // If the file cannot be read a second time, properties without counts are "not exercised".
         let history = History::read(path, |operation| carts.contains(operation.cart()));
         let history = history.unwrap_or_default();
         summary.properties = property::of_carts(&check, &history);
@@ -137,6 +140,7 @@ impl Summary {
         }
         summary.stories = check.stories(history, &writable, &results.lives);
         summary.reasons.extend(not_judged(&writable));
+        summary.reasons.extend(lacking(results));
         let untested = check.never_succeeded();
         if !untested.is_empty() {
             summary.reasons.push(("not tested", untested.join(", ")));
@@ -149,10 +153,11 @@ impl Summary {
             summary.reasons.push(("note", text.to_owned()));
         }
         if is_cart && let Some(name) = &results.target {
-            let text = format!(
-                "stale reads, failed writes and individual replicas: the harness does not know \
-                 what {name} promises or where it stores a cart"
-            );
+            let text = if check.requires_fresh_reads() {
+                format!("failed writes: the harness does not know when {name} must be available")
+            } else {
+                format!("failed writes, and stale reads: {name} does not declare `fresh_reads`")
+            };
             summary.reasons.push(("not judged", text));
         }
 
@@ -202,7 +207,7 @@ impl Summary {
                 Status::Holds => "1;32",
                 Status::Violated => "1;31",
                 Status::Unknown => "1;33",
-                Status::NotChecked => "2",
+                Status::NotExercised => "2",
             };
             if colour { format!("\u{1b}[{code}m{text}\u{1b}[0m") } else { text.to_owned() }
         };
@@ -274,6 +279,16 @@ fn subject(results: &Results<impl Check>, backend: Backend) -> String {
     format!("{workload} workload, {nodes}, {time_limit_s} s, seed {seed}{mutant}")
 }
 
+/// Reports how many acknowledged additions each node lacks, if the carts did not converge.
+fn lacking(results: &Results<impl Check>) -> Option<Row> {
+    let nodes = results.lacking.iter().map(|(node, count)| match count {
+        Some(count) => format!("{node} lacks {}", thousands(*count)),
+        None => format!("{node} did not answer"),
+    });
+    let nodes: Vec<_> = nodes.collect();
+    (!nodes.is_empty()).then(|| ("additions", nodes.join(", ")))
+}
+
 /// Formats counts by name: `3 kill, 2 pause`.
 fn list(counts: &BTreeMap<&str, u64>) -> String {
     let counts: Vec<_> = counts.iter().map(|(name, count)| format!("{count} {name}")).collect();
@@ -289,12 +304,23 @@ fn not_judged(writable: &Writable) -> Option<Row> {
     (count > 0).then_some(("not judged", text))
 }
 
+/// Reports the share of acknowledged writes. For carts, the headline figure is that of the sloppy
+/// clients that may fail over, and the other kinds follow. The latency is that of all clients.
 fn availability(check: &impl Check, history: &History) -> Option<Row> {
-    let totals = check.totals();
-    let share = percent(totals.ok_writes, totals.writes);
-    let mut text = format!("{share} of {} acknowledged", counted(totals.writes, "write"));
+    let (headline, noun) = history.headline_writes(&check.totals());
+    let share = |writes: &Writes| percent(writes.ok, writes.attempted);
+    let others: Vec<_> = [(ClientKind::Strict, "strict"), (ClientKind::Pinned, "pinned")]
+        .iter()
+        .filter_map(|(kind, name)| Some(format!("{name} {}", share(history.writes.get(kind)?))))
+        .collect();
+    let rest = if others.is_empty() {
+        "acknowledged".to_owned()
+    } else {
+        format!("({})", others.join(", "))
+    };
+    let mut text = format!("{} of {} {rest}", share(&headline), counted(headline.attempted, noun));
     text.extend(history.latency_ms(0.999).map(|ms| format!(", p99.9 latency {}", millis(ms))));
-    (totals.writes > 0).then_some(("availability", text))
+    (headline.attempted > 0).then_some(("availability", text))
 }
 
 /// Returns a row for each kind of request, with its counts by outcome.

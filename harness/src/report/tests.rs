@@ -92,11 +92,11 @@ fn only_properties_that_were_exercised_get_a_tick() {
     let (summary, _) = report(&events, &results(&events, &[]), Backend::Processes);
     let expected = [
         "  ✓ no acknowledged addition was lost: 2 checked",
-        "  - no removed item came back: not checked",
+        "  - no removed item came back: not exercised",
         "  ✓ no read had a duplicate or phantom item: 13 checked",
-        "  - no strict read was stale: not checked",
-        "  - all replicas converged: not checked",
-        "  - no write failed while a quorum was healthy: not checked",
+        "  - no strict read was stale: not exercised",
+        "  - all replicas converged: not exercised",
+        "  - no write failed while a quorum was healthy: not exercised",
         "  faults        1 kill",
         "  availability  100% of 2 writes acknowledged, p99.9 latency 2,000 ms",
         "  report        report.html",
@@ -230,7 +230,7 @@ fn marks_agree_with_the_verdict_on_all_histories_of_the_checker() {
     });
     for (checker, path) in carts.chain(sets) {
         let checker: Checker = checker.parse().expect("a checker");
-        let summary = Summary::of_file(checker, &path).expect("results");
+        let summary = Summary::of_file(&checker, &path).expect("results");
         let lines = summary.lines(false, false);
         let has = |status| summary.properties.iter().any(|property| property.status == status);
         let is_invalid = summary.verdict == Verdict::Invalid;
@@ -268,7 +268,7 @@ fn an_items_campaign_explains_its_anomalies_and_names_what_it_did_not_test() {
     for part in [
         "INVALID",
         "✗ final reads missed 1 acknowledged addition",
-        "- no revoked access key was accepted: not checked",
+        "- no revoked access key was accepted: not exercised",
         "not tested    add-to-number, append,",
         story,
     ] {
@@ -304,9 +304,9 @@ fn a_missed_sla_is_shown_in_the_summary_the_page_and_junit() {
 fn a_register_campaign_explains_and_draws_its_first_violation() {
     use cas_register::Request::{Cas, Read, Write};
     let steps = [
-        (0, Write(1), EventType::Ok),
-        (1, Cas { old: Some(1), new: 2 }, EventType::Ok),
-        (2, Write(3), EventType::Info),
+        (0, Write(Some(1)), EventType::Ok),
+        (1, Cas { old: Some(1), new: Some(2) }, EventType::Ok),
+        (2, Write(Some(3)), EventType::Info),
         (0, Read(Some(1)), EventType::Ok),
     ];
     let pair = |(process, request, outcome): (u64, cas_register::Request, EventType)| {
@@ -338,7 +338,7 @@ fn a_register_campaign_explains_and_draws_its_first_violation() {
 
 #[test]
 fn a_failed_condition_counts_as_available() {
-    let cas = cas_register::Request::Cas { old: Some(1), new: 2 };
+    let cas = cas_register::Request::Cas { old: Some(1), new: Some(2) };
     let events = [
         cas.to_event(EventType::Invoke, 0, 7).at(0, 0),
         cas.to_event(EventType::Fail, 0, 7).with_error(CONDITION_FAILED).at(1, 2_000_000),
@@ -347,4 +347,18 @@ fn a_failed_condition_counts_as_available() {
     let (summary, _) = report(&events, &results, Backend::Processes);
     let expected = "100% of 1 write acknowledged, p99.9 latency 2.0 ms".to_owned();
     assert!(summary.facts.contains(&("availability", expected)), "{:?}", summary.facts);
+}
+
+#[test]
+fn availability_is_reported_by_kind_of_client() {
+    let mut events = events(false);
+    let cancel = CartValue::Cancel { cart: "<c>".into(), add_ids: vec!["b".into()] };
+    for event_type in [EventType::Invoke, EventType::Fail] {
+        let mut pinned = Event::cart(event_type, 5, cancel.clone());
+        pinned.extras.push(("pinned".to_owned(), true.into()));
+        events.extend([pinned, Event::cart(event_type, 6, cancel.clone()).with_strict(true)]);
+    }
+    let (summary, _) = report(&events, &results(&events, &[]), Backend::Processes);
+    let text = summary.lines(false, false).join("\n");
+    assert!(text.contains("100% of 2 sloppy writes (strict 0.00%, pinned 0.00%)"), "{text}");
 }

@@ -17,6 +17,8 @@ pub(crate) struct Addition {
     pub(crate) open_cancels: u32,
     /// The number of the last read that returned this addition.
     pub(crate) returned_in: u32,
+    /// When the first attempt was invoked.
+    pub(crate) attempted: Moment,
     /// When the addition was first acknowledged: by any write, and by a strict write.
     pub(crate) acknowledged: Moment,
     pub(crate) acknowledged_strictly: Moment,
@@ -33,6 +35,8 @@ pub(crate) struct Addition {
     pub(crate) duplicated: bool,
     pub(crate) phantom: bool,
     pub(crate) resurrected: bool,
+    /// Whether a strict read is among those that resurrected the addition.
+    pub(crate) resurrected_strictly: bool,
     pub(crate) stale_strict: bool,
     /// Whether a read-your-writes or a monotonic-reads violation has been recorded, respectively.
     pub(crate) own_write_missed: bool,
@@ -71,6 +75,7 @@ impl Addition {
             failed_attempts: 0,
             open_cancels: 0,
             returned_in: 0,
+            attempted: Moment::NEVER,
             acknowledged: Moment::NEVER,
             acknowledged_strictly: Moment::NEVER,
             cancelled: Moment::NEVER,
@@ -83,6 +88,7 @@ impl Addition {
             duplicated: false,
             phantom: false,
             resurrected: false,
+            resurrected_strictly: false,
             stale_strict: false,
             own_write_missed: false,
             missed_again: false,

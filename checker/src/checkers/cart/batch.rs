@@ -7,7 +7,10 @@ use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128};
 use super::argument::{Argument, Item, Object};
 use crate::{
     format::draft::{Draft, Subject},
-    history::{EventType, Process, cart::CartOperation},
+    history::{
+        EventType, Process,
+        cart::{CartOperation, parse_down_since},
+    },
 };
 
 /// Operations in the order of the history.
@@ -34,6 +37,8 @@ pub(crate) struct Operation {
     pub(crate) local: bool,
     pub(crate) node: Option<Span>,
     pub(crate) digest: Option<Span>,
+    /// The time since which the node has been down, if the error says so.
+    pub(crate) down_since: Option<i64>,
     /// Empty in all completions except those of successful reads.
     pub(crate) argument: ArgumentSpans,
 }
@@ -135,6 +140,7 @@ impl Batch {
             local: event.local,
             node: event.node.as_deref().map(|node| self.push_text(node)),
             digest: event.digest.as_deref().map(|digest| self.push_text(digest)),
+            down_since: event.error.as_ref().and_then(parse_down_since),
             argument: argument.map(|argument| self.push_argument(&argument)).unwrap_or_default(),
         };
         self.operations.push(operation);

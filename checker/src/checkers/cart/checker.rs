@@ -102,7 +102,7 @@ impl CartChecker {
         let (state, mut recorder) = self.cart_and_recorder(cart);
         // A write attempts one addition at most.
         let add = batch.items(items).first();
-        let add = add.map(|item| state.attempt(batch, item)).transpose()?;
+        let add = add.map(|item| state.attempt(batch, item, invoked)).transpose()?;
         let cancel = state.begin_cancel(batch, batch.items(cancel), &mut recorder);
         if event.operation != CartOperation::Read {
             self.gaps.begin(event.time);
@@ -177,11 +177,12 @@ impl CartChecker {
     /// Tracks failed final reads. Each makes the verdict unknown until a retry succeeds.
     fn track_final_read(&mut self, batch: &Batch, event: &Operation, pending: &Pending) {
         let node = event.node.map(|node| self.node(batch.text(node)));
-        let read = FinalRead { node, local: pending.local || event.local };
+        let local = pending.local || event.local;
+        let strict = pending.strict || event.strict;
         let failed = &mut self.carts.list[pending.cart as usize].failed_final_reads;
-        failed.retain(|other| *other != read);
+        failed.retain(|other| (other.node, other.local) != (node, local));
         if event.event_type != EventType::Ok {
-            failed.push(read);
+            failed.push(FinalRead { node, local, strict, down_since: event.down_since });
         }
     }
 
@@ -204,7 +205,13 @@ impl CartChecker {
         let mut recorder = Recorder { timeline, found, cart: pending.cart };
         let returned = cart.read(batch, batch.items(items), read, &mut recorder);
         if !read.local {
+            let compared = (read.final_read && !read.strict).then(|| returned.clone());
             sessions.read(event.process, cart, read, returned, &mut recorder);
+            if let Some((node, mut returned)) = event.node.zip(compared) {
+                returned.sort_unstable();
+                let node = self.node(batch.text(node));
+                self.carts.list[pending.cart as usize].node_reads.insert(node, returned);
+            }
         } else if read.final_read {
             let node = event.node.ok_or("a local read names no node")?;
             let node = self.node(batch.text(node));
@@ -225,6 +232,11 @@ impl CartChecker {
         for slot in self.processes.slots() {
             if let ProcessState::Busy(pending) = slot {
                 self.counts[pending.operation as usize].info_count += 1;
+                if pending.final_read {
+                    let Pending { cart, local, strict, .. } = *pending;
+                    let read = FinalRead { node: None, local, strict, down_since: None };
+                    self.carts.list[cart as usize].failed_final_reads.push(read);
+                }
             }
         }
     }

@@ -4,7 +4,8 @@
 //! the main rules are:
 //!
 //! - An addition is *lost* if it was acknowledged, no cancellation of it succeeded or has an
-//!   unknown outcome, and a final read invoked after the acknowledgement does not return it.
+//!   unknown outcome, and a final read invoked after the acknowledgement does not return it. It is
+//!   *unknown* instead if a node whose final read failed might hold it.
 //! - A strict read must return every addition that a strict write acknowledged before the read was
 //!   invoked, unless a cancellation of it was invoked before the read completed.
 //! - Any other read that misses an addition, or returns a cancelled one, is *stale*. Eventual
@@ -14,8 +15,8 @@
 //!   is not yet acknowledged, and the next one may miss it.
 //!
 //! Events are ordered by their position in the history, not by their timestamps. A harness marks
-//! reads as final (`final?`) only after the cluster has converged. Without final reads the verdict
-//! is unknown.
+//! reads as final (`final?`) only when repair has ended. Without final reads the verdict is
+//! unknown.
 
 mod addition;
 mod argument;
@@ -35,7 +36,7 @@ use std::path::Path;
 pub use results::{Anomaly, Availability, Class, Diverged, OpCounts, Results};
 
 use self::{argument::Argument, batch::Batch, checker::CartChecker};
-pub use crate::history::cart::{CartValue, Item};
+pub use crate::history::cart::{CartValue, Item, down_since};
 use crate::{
     format::{self, Format, ReadError, draft::Draft},
     history::Event,
@@ -73,7 +74,7 @@ pub fn check_file(path: impl AsRef<Path>) -> Results {
     let results =
         format::open(path).map_err(ReadError::Io).and_then(|(format, reader)| match format {
             Format::JsonLines => stream::check(reader),
-            Format::Edn => Ok(check(&format::read_history(path)?)),
+            Format::JsonArray | Format::Edn => Ok(check(&format::read_history(path)?)),
         });
     results.unwrap_or_else(|error| Results::unreadable(error.to_string()))
 }

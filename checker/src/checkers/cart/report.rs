@@ -23,6 +23,7 @@ const MAX_NAMED: usize = 5;
 pub(crate) fn report(mut checker: CartChecker) -> Results {
     checker.finish();
     let mut found = std::mem::take(&mut checker.found);
+    found.retain(|finding| !is_unreplicated_removal(&checker, finding));
     let mut recovered = Vec::new();
     for (position, cart) in checker.carts.list.iter().enumerate() {
         for addition in 0..cart.additions.len() as u32 {
@@ -30,7 +31,7 @@ pub(crate) fn report(mut checker: CartChecker) -> Results {
             let mut add = |class, promised, read| {
                 found.push(Finding { class, cart: position as u32, addition, promised, read });
             };
-            if let Some(read) = cart.last_final_read.filter(|read| is_lost(state, *read)) {
+            if let Some(read) = proof_of_loss(&checker, cart, state) {
                 add(Class::Lost, state.acknowledged, read);
             } else if let Some((promised, read)) = state.stale {
                 add(Class::Stale, promised, read);
@@ -46,13 +47,38 @@ pub(crate) fn report(mut checker: CartChecker) -> Results {
     fill(checker, &found, recovered)
 }
 
-/// Returns whether an addition is lost: it was acknowledged before a final read, no final read
-/// returned it, and it cannot have been cancelled.
-fn is_lost(state: &Addition, last_final_read: Moment) -> bool {
-    state.acknowledged < last_final_read
-        && !state.in_final_read
-        && !state.maybe_cancelled
-        && state.open_cancels == 0
+/// Returns whether an addition was acknowledged, cannot have been cancelled, and is in no final
+/// read. It is then either lost or unknown.
+fn is_absent(state: &Addition) -> bool {
+    state.is_acknowledged() && state.is_due() && !state.in_final_read
+}
+
+/// Returns the final read that proves an addition lost: it began after the acknowledgement, and
+/// every node that could not be read was already down when the addition was first attempted.
+fn proof_of_loss(checker: &CartChecker, cart: &Cart, state: &Addition) -> Option<Moment> {
+    let read =
+        cart.last_final_read.filter(|read| is_absent(state) && state.acknowledged < *read)?;
+    let is_later = |time| checker.timeline.is_after(state.attempted, time);
+    cart.unread_nodes().all(|failed| failed.down_since.is_some_and(is_later)).then_some(read)
+}
+
+/// Returns whether a resurrection may be a removal that has not reached every replica. That is
+/// divergence if another replica lacks the item, and unknown if one could not be read.
+fn is_unreplicated_removal(checker: &CartChecker, finding: &Finding) -> bool {
+    let cart = &checker.carts.list[finding.cart as usize];
+    let state = &cart.additions[finding.addition as usize];
+    if finding.class != Class::Resurrected || state.resurrected_strictly {
+        return false;
+    }
+    let holders = cart.copies.iter().filter(|copy| copy.returned.contains(&finding.addition));
+    (1..cart.copies.len()).contains(&holders.count()) || cart.unread_nodes().next().is_some()
+}
+
+/// Returns whether the final reads show if a cart has converged. Reads that are not local can only
+/// show that it has.
+fn is_compared(cart: &Cart) -> bool {
+    let reads = || cart.node_reads.values();
+    cart.copies.len() > 1 || (reads().len() > 1 && reads().all(|it| Some(it) == reads().next()))
 }
 
 fn fill(mut checker: CartChecker, found: &[Finding], mut recovered: Vec<String>) -> Results {
@@ -76,13 +102,18 @@ fn fill(mut checker: CartChecker, found: &[Finding], mut recovered: Vec<String>)
         .into_iter()
         .all(Vec::is_empty)
         && diverged.is_empty();
+    let unknown_count = count(&checker, is_absent) - lost.len() as u64;
+    let compared_count = checker.carts.list.iter().filter(|cart| is_compared(cart)).count() as u64;
+    let is_all_compared = compared_count == checker.carts.list.len() as u64 && error.is_none();
     let conclusive = if error.is_none() { Verdict::Valid } else { Verdict::Unknown };
     Results {
         valid: Verdict::from_bool(sound).and(conclusive),
         error,
         attempt_count: count(&checker, |state| state.attempts > 0),
         acknowledged_count,
-        lost_count: lost.len() as u64,
+        due_count: count(&checker, |state| state.is_acknowledged() && state.is_due()),
+        unknown_count,
+        lost_count: (!lost.is_empty() || unknown_count == 0).then_some(lost.len() as u64),
         lost,
         resurrected_count: resurrected.len() as u64,
         resurrected,
@@ -94,10 +125,12 @@ fn fill(mut checker: CartChecker, found: &[Finding], mut recovered: Vec<String>)
         denied,
         recovered_count: recovered.len() as u64,
         recovered,
-        diverged_count: diverged.len() as u64,
+        compared_count,
+        diverged_count: (!diverged.is_empty() || is_all_compared).then_some(diverged.len() as u64),
         diverged,
         stale_strict_count: stale_strict.len() as u64,
         stale_strict,
+        fresh_reads: false,
         stale_count: stale.len() as u64,
         stale,
         read_your_writes_count: read_your_writes.len() as u64,

@@ -22,8 +22,12 @@ pub struct Results {
     pub attempt_count: u64,
     /// Additions that were acknowledged.
     pub acknowledged_count: u64,
-    /// The length of `lost`.
-    pub lost_count: u64,
+    /// Acknowledged additions that cannot have been cancelled. Only these can be lost.
+    pub due_count: u64,
+    /// Due additions that no final read returned, but that an unread node might hold.
+    pub unknown_count: u64,
+    /// The length of `lost`; `None` instead of 0 if any addition is unknown.
+    pub lost_count: Option<u64>,
     /// Acknowledged additions that no final read returned and that cannot have been cancelled.
     pub lost: Vec<String>,
     /// The length of `resurrected`.
@@ -47,19 +51,23 @@ pub struct Results {
     pub recovered_count: u64,
     /// Additions with an unknown outcome that a read returned. This is not a violation.
     pub recovered: Vec<String>,
-    /// The length of `diverged`.
-    pub diverged_count: u64,
-    /// Carts whose replicas still differed after the cluster reported convergence.
+    /// Carts whose final reads from several nodes show whether they converged.
+    pub compared_count: u64,
+    /// The length of `diverged`; `None` instead of 0 unless all carts were compared.
+    pub diverged_count: Option<u64>,
+    /// Carts whose replicas still differed after repair had ended.
     pub diverged: Vec<Diverged>,
     /// The length of `stale-strict`.
     pub stale_strict_count: u64,
     /// Additions that a strict read missed after a strict write had acknowledged them, or that a
     /// strict final read missed after any acknowledgement.
     pub stale_strict: Vec<String>,
+    /// Whether the store promises that no read is stale.
+    pub fresh_reads: bool,
     /// The length of `stale`.
     pub stale_count: u64,
     /// Additions that are not lost, but that a read missed after their acknowledgement or returned
-    /// after an acknowledged cancellation. They do not affect the verdict.
+    /// after an acknowledged cancellation. They affect the verdict only with `fresh_reads`.
     pub stale: Vec<String>,
     /// The length of `read-your-writes`.
     pub read_your_writes_count: u64,
@@ -71,7 +79,7 @@ pub struct Results {
     /// Additions that a process read once and then missed. They do not affect the verdict.
     pub monotonic_reads: Vec<String>,
     /// The longest time in milliseconds from an acknowledgement to the start of a read that did
-    /// not check_returned its effect; 0 if nothing was stale.
+    /// not show its effect; 0 if nothing was stale.
     pub worst_stale_latency_ms: u64,
     /// The eight stale additions with the longest staleness.
     pub worst_stale: Vec<Anomaly>,
@@ -191,6 +199,14 @@ pub struct OpCounts {
 }
 
 impl Results {
+    /// Makes stale reads violations, for a store which promises that every read reflects all writes
+    /// acknowledged before it began.
+    pub fn require_fresh_reads(&mut self) {
+        self.fresh_reads = true;
+        self.valid = self.valid.and(Verdict::from_bool(self.stale.is_empty()));
+        self.anomalies.extend(self.worst_stale.iter().cloned());
+    }
+
     /// Returns the results for an unreadable or malformed history.
     pub(crate) fn unreadable(error: String) -> Self {
         Self {
@@ -198,7 +214,9 @@ impl Results {
             error: Some(error),
             attempt_count: 0,
             acknowledged_count: 0,
-            lost_count: 0,
+            due_count: 0,
+            unknown_count: 0,
+            lost_count: None,
             lost: Vec::new(),
             resurrected_count: 0,
             resurrected: Vec::new(),
@@ -210,10 +228,12 @@ impl Results {
             denied: Vec::new(),
             recovered_count: 0,
             recovered: Vec::new(),
-            diverged_count: 0,
+            compared_count: 0,
+            diverged_count: None,
             diverged: Vec::new(),
             stale_strict_count: 0,
             stale_strict: Vec::new(),
+            fresh_reads: false,
             stale_count: 0,
             stale: Vec::new(),
             read_your_writes_count: 0,

@@ -66,7 +66,12 @@ impl Cart {
     ///
     /// # Errors
     /// Fails if the add_id was attempted before with another SKU or quantity.
-    pub(crate) fn attempt(&mut self, batch: &Batch, item: &NamedItem) -> Result<u32, String> {
+    pub(crate) fn attempt(
+        &mut self,
+        batch: &Batch,
+        item: &NamedItem,
+        invoked: Moment,
+    ) -> Result<u32, String> {
         let add_id = batch.text(item.add_id.text);
         let addition = self.intern(item.add_id.hash, add_id);
         let state = &mut self.additions[addition as usize];
@@ -74,6 +79,7 @@ impl Cart {
             return Err(format!("add_id {add_id} is reused with another sku or quantity"));
         }
         state.attempts += 1;
+        state.attempted = state.attempted.min(invoked);
         state.content_hash = item.content_hash;
         Ok(addition)
     }
@@ -225,6 +231,7 @@ impl Cart {
         };
         let cancelled = state.cancelled;
         if forbidden < read.invoked {
+            state.resurrected_strictly |= read.strict;
             if !std::mem::replace(&mut state.resurrected, true) {
                 recorder.record(Class::Resurrected, addition, forbidden, read.invoked);
             }

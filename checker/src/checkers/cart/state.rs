@@ -1,5 +1,7 @@
 //! The state of every cart seen so far. Cart names and add_ids are interned as indexes.
 
+use std::collections::BTreeMap;
+
 use hashbrown::HashTable;
 
 use super::{
@@ -32,6 +34,8 @@ pub(crate) struct Cart {
     pub(crate) last_final_read: Option<Moment>,
     /// Each owner's replica, from its last local final read.
     pub(crate) copies: Vec<LocalReplica>,
+    /// The sorted result of the last final read through each node, if neither strict nor local.
+    pub(crate) node_reads: BTreeMap<u32, Vec<u32>>,
 }
 
 /// A miss that may be excused by a cancellation in flight.
@@ -42,11 +46,15 @@ pub(crate) struct DeferredMiss {
     pub(crate) miss: Miss,
 }
 
-/// Identifies a final read by the contacted node and by whether it was a local read.
+/// A final read that did not succeed. A retry has the same `node` and `local`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct FinalRead {
     pub(crate) node: Option<u32>,
     pub(crate) local: bool,
+    /// Whether it was a strict quorum read, which any other node can answer as well.
+    pub(crate) strict: bool,
+    /// The time since which the node has been down, if that is known.
+    pub(crate) down_since: Option<i64>,
 }
 
 /// One owner's local replica of a cart.
@@ -74,6 +82,7 @@ impl Cart {
             failed_final_reads: Vec::new(),
             last_final_read: None,
             copies: Vec::new(),
+            node_reads: BTreeMap::new(),
         }
     }
 
@@ -91,6 +100,11 @@ impl Cart {
         additions.push(Addition::new(hash, names.len()));
         table.insert_unique(hash.short(), number, |n| additions[*n as usize].hash.short());
         number
+    }
+
+    /// Returns the failed final reads of nodes that may hold writes which no other read shows.
+    pub(crate) fn unread_nodes(&self) -> impl Iterator<Item = &FinalRead> {
+        self.failed_final_reads.iter().filter(|read| read.local || !read.strict)
     }
 
     /// Returns the add_id of the addition with this index.

@@ -31,6 +31,11 @@ impl Timeline {
         self.events.get(moment.0 as usize).map(|(index, _)| *index)
     }
 
+    /// Returns whether the event is known to be later than `time`.
+    pub(crate) fn is_after(&self, moment: Moment, time: i64) -> bool {
+        self.events.get(moment.0 as usize).is_some_and(|(_, at)| *at >= 0 && *at > time)
+    }
+
     /// Returns the nanoseconds between two moments, if both have timestamps.
     pub(crate) fn between(&self, from: Moment, to: Moment) -> Option<u64> {
         let (_, from) = self.events.get(from.0 as usize)?;

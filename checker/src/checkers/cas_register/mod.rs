@@ -1,8 +1,9 @@
 //! The `cas-register` checker: linearizability of reads, writes and compare-and-set operations.
 //!
-//! Each key is an independent register, which is missing at first. Its history is *linearizable*
-//! if every operation can be given one instant between its invocation and its completion, such that
-//! the results are those of executing the operations in the order of these instants.
+//! Each key is an independent register of scalars, and a history without keys has one register. A
+//! register's history is *linearizable* if every operation can be given one instant between its
+//! invocation and its completion, such that the results are those of executing the operations in
+//! the order of these instants.
 //!
 //! - A write or `cas` with an unknown outcome may take effect at any time after its invocation, or
 //!   never.
@@ -23,27 +24,33 @@ pub use results::{Results, Violation};
 pub use crate::history::cas_register::{CONDITION_FAILED, Request};
 use crate::{
     format::{self, Format, JsonLines, ReadError, read_history},
-    history::Event,
+    history::{Event, Value},
 };
 
-/// Checks the history of a `cas-register` workload.
+/// Checks the history of a `cas-register` workload whose keys are missing at first.
 ///
 /// If the history is malformed, the verdict is unknown and the result's `error` names the event.
 pub fn check(events: &[Event]) -> Results {
-    check_stream(events.iter().map(Ok))
+    check_stream(events.iter().map(Ok), &Value::Nil)
 }
 
-/// Checks a history file of either format. If the file cannot be read, the verdict is unknown.
-pub fn check_file(path: impl AsRef<Path>) -> Results {
+/// Checks a history file of any format, in which every register starts with the value `initial`.
+/// If the file cannot be read, the verdict is unknown.
+pub fn check_file(path: impl AsRef<Path>, initial: &Value) -> Results {
     let path = path.as_ref();
     let results = match format::open(path) {
-        Ok((Format::JsonLines, reader)) => Ok(check_stream(JsonLines::new(reader))),
-        Ok((Format::Edn, _)) => read_history(path).map(|events| check(&events)),
+        Ok((Format::JsonLines, reader)) => Ok(check_stream(JsonLines::new(reader), initial)),
+        Ok((Format::JsonArray | Format::Edn, _)) => {
+            read_history(path).map(|events| check_stream(events.iter().map(Ok), initial))
+        }
         Err(error) => Err(error.into()),
     };
     results.unwrap_or_else(|error| Results::unreadable(error.to_string()))
 }
 
-fn check_stream(events: impl Iterator<Item = Result<impl Borrow<Event>, ReadError>>) -> Results {
-    operations::by_key(events).map_or_else(Results::unreadable, |keys| Results::new(&keys))
+fn check_stream(
+    events: impl Iterator<Item = Result<impl Borrow<Event>, ReadError>>,
+    initial: &Value,
+) -> Results {
+    operations::by_key(events).map_or_else(Results::unreadable, |keys| Results::new(&keys, initial))
 }

@@ -20,7 +20,7 @@ pub struct Operation {
     pub process: u64,
     /// The request, with the result of a successful read. It is serialized as text: `cas 1→2`.
     #[serde(serialize_with = "as_text")]
-    pub request: Request,
+    pub request: Request<Value>,
     /// How the operation ended.
     pub outcome: Outcome,
     /// The last node that the client contacted.
@@ -62,6 +62,7 @@ pub(super) fn by_key(
 ) -> Result<Keys, String> {
     let mut keys = Keys::new();
     let mut open = BTreeMap::new();
+    let mut has_keys = None;
     for (position, event) in events.enumerate() {
         let event = event.map_err(|error| error.to_string())?;
         let event: &Event = event.borrow();
@@ -70,6 +71,12 @@ pub(super) fn by_key(
         let moment = Moment { position, time_ns: event.time };
         if event.event_type == EventType::Invoke {
             let (key, request) = Request::from_event(event).map_err(malformed)?;
+            let has_key = *key != Value::Nil;
+            if *has_keys.get_or_insert(has_key) != has_key {
+                let value = &event.value;
+                let has = if has_key { "has a key" } else { "has no key" };
+                return Err(malformed(format!("the value {value} {has}, unlike the earlier ones")));
+            }
             let operation = Operation {
                 process,
                 request,
@@ -130,7 +137,7 @@ impl Operation {
     }
 
     /// Returns the value that this operation wrote or may have written.
-    pub fn written(&self) -> Option<i64> {
+    pub fn written(&self) -> Option<&Value> {
         self.request.written().filter(|_| matches!(self.outcome, Outcome::Ok | Outcome::Info))
     }
 
@@ -141,17 +148,16 @@ impl Operation {
 }
 
 /// Describes the request: `read 1`, `write 2`, `cas nil→3`.
-impl fmt::Display for Request {
+impl fmt::Display for Request<Value> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let content = |content: Option<i64>| content.map_or(Value::Nil, Value::Int);
-        match *self {
-            Self::Read(value) => write!(f, "read {}", content(value)),
+        match self {
+            Self::Read(value) => write!(f, "read {value}"),
             Self::Write(value) => write!(f, "write {value}"),
-            Self::Cas { old, new } => write!(f, "cas {}→{new}", content(old)),
+            Self::Cas { old, new } => write!(f, "cas {old}→{new}"),
         }
     }
 }
 
-fn as_text<S: Serializer>(request: &Request, serializer: S) -> Result<S::Ok, S::Error> {
+fn as_text<S: Serializer>(request: &Request<Value>, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_str(request)
 }

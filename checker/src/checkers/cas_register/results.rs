@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 
 use super::{
-    Operation, Outcome, Request,
+    Operation, Outcome,
     operations::Keys,
     search::{self, Finding},
 };
@@ -52,14 +52,14 @@ pub struct Results {
 #[derive(Clone, Debug, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Violation {
-    /// The register's key.
+    /// The register's key; nil in a history without keys.
     pub key: Value,
     /// The earliest operation whose completion leaves no linearization. Operations that are open at
     /// that moment count with the outcome that they have later.
     pub operation: Operation,
-    /// The values that the register could hold at that moment, in ascending order. `None` is a
+    /// The values that the register could hold at that moment, in ascending order. Nil is a
     /// missing key.
-    pub possible_values: Vec<Option<i64>>,
+    pub possible_values: Vec<Value>,
     /// A few other operations on the key, in the order of their invocations: the latest ones before
     /// it, concurrent ones, and the latest writes of the values concerned.
     pub context: Vec<Operation>,
@@ -67,13 +67,13 @@ pub struct Violation {
 
 impl Results {
     /// Checks every key and computes the verdict.
-    pub(super) fn new(keys: &Keys) -> Self {
+    pub(super) fn new(keys: &Keys, initial: &Value) -> Self {
         let mut results = Self::empty();
         let mut undecided = None;
         for (key, operations) in keys {
             results.key_count += 1;
             operations.iter().for_each(|operation| results.count(operation));
-            match search::linearize(operations) {
+            match search::linearize(operations, initial) {
                 Finding::Linearizable => {}
                 Finding::Violation(index, values) => {
                     results.invalid_key_count += 1;
@@ -157,7 +157,7 @@ impl Results {
 fn context(
     operations: &[Operation],
     culprit: &Operation,
-    possible_values: &BTreeSet<Option<i64>>,
+    possible_values: &BTreeSet<Value>,
 ) -> Vec<Operation> {
     let others = operations.iter().filter(|other| *other != culprit && !culprit.precedes(other));
     let latest_first = others.rev();
@@ -174,10 +174,9 @@ fn context(
     let observations = concurrent.iter().filter(|other| !is_write(other));
     context.extend(observations.filter(|it| it.completed < culprit.completed).take(MAX_NEARBY));
 
-    let writer = |value: i64| latest_first.clone().find(|other| other.written() == Some(value));
-    let values = possible_values.iter().flatten().take(MAX_NEARBY);
-    context.extend(values.filter_map(|value| writer(*value)));
-    if let Request::Read(Some(value)) | Request::Cas { old: Some(value), .. } = culprit.request {
+    let writer = |value: &Value| latest_first.clone().find(|other| other.written() == Some(value));
+    context.extend(possible_values.iter().filter_map(writer).take(MAX_NEARBY));
+    if let Some(value) = culprit.request.expected() {
         let attempt = || latest_first.clone().find(|other| other.request.written() == Some(value));
         context.extend(writer(value).or_else(attempt));
     }

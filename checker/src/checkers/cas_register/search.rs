@@ -19,7 +19,12 @@ use std::{
     collections::{BTreeMap, BTreeSet, BinaryHeap, HashMap},
 };
 
-use super::{Operation, Outcome, Request};
+use super::{Operation, Outcome};
+use crate::history::Value;
+
+/// A request with each value replaced by its index in [`Search::values`], so that states are cheap
+/// to copy and compare.
+type Request = super::Request<usize>;
 
 /// The beam widths of successive searches.
 const WIDTHS: [usize; 4] = [2, 16, 128, 1_024];
@@ -36,7 +41,7 @@ const STEPS_PER_OPERATION: usize = 1_000;
 pub(super) enum Finding {
     Linearizable,
     /// The operation cannot take effect, because the register can only hold these values.
-    Violation(usize, BTreeSet<Option<i64>>),
+    Violation(usize, BTreeSet<Value>),
     /// The search reached a limit at the completion of this operation.
     Undecided(usize),
 }
@@ -47,7 +52,8 @@ struct State {
     /// The sum of the [`cost`] of `used`. States are explored in this order, so a state comes
     /// before those that it makes redundant.
     cost: usize,
-    value: Option<i64>,
+    /// The index of the register's value in [`Search::values`].
+    value: usize,
     /// The open definite operations that have not taken effect, in ascending order.
     pending: Vec<usize>,
     /// The writes with an unknown outcome that have taken effect, in ascending order.
@@ -56,6 +62,10 @@ struct State {
 
 struct Search<'a> {
     operations: &'a [Operation],
+    /// The request of each operation.
+    requests: &'a [Request],
+    /// All values that occur, in ascending order.
+    values: &'a [&'a Value],
     width: usize,
     /// Whether the beam has dropped no state.
     is_exhaustive: bool,
@@ -66,15 +76,27 @@ struct Search<'a> {
 }
 
 /// Searches for a linearization of one key's operations, which must be sorted by invocation.
-pub(super) fn linearize(operations: &[Operation]) -> Finding {
+pub(super) fn linearize(operations: &[Operation], initial: &Value) -> Finding {
+    let mut values = vec![initial];
+    for Operation { request, .. } in operations {
+        values.extend(request.expected());
+        values.extend(request.written());
+    }
+    values.sort_unstable();
+    values.dedup();
+    let index_of = |value: &Value| values.partition_point(|other| *other < value);
+    let requests: Vec<_> = operations.iter().map(|it| it.request.map(index_of)).collect();
+
     let mut finding = Finding::Linearizable;
     for width in WIDTHS {
         let mut search = Search {
             operations,
+            requests: &requests,
+            values: &values,
             width,
             is_exhaustive: true,
             steps_left: MAX_STEPS + STEPS_PER_OPERATION * operations.len(),
-            states: vec![State::default()],
+            states: vec![State { value: index_of(initial), ..State::default() }],
             unknown: BTreeMap::new(),
         };
         finding = search.run().err().unwrap_or(Finding::Linearizable);
@@ -106,14 +128,15 @@ impl Search<'_> {
 
     fn invoke(&mut self, index: usize) {
         let operation = &self.operations[index];
+        let request = self.requests[index];
         if operation.is_definite() {
             for state in &mut self.states {
-                if !observes(operation, state.value) {
+                if !observes(request, operation.outcome, state.value) {
                     state.pending.push(index);
                 }
             }
         } else if operation.written().is_some() {
-            *self.unknown.entry(operation.request).or_default() += 1;
+            *self.unknown.entry(request).or_default() += 1;
         }
     }
 
@@ -148,7 +171,8 @@ impl Search<'_> {
         if !self.states.is_empty() {
             Ok(())
         } else if self.is_exhaustive {
-            Err(Finding::Violation(index, seen.keys().map(|(value, _)| *value).collect()))
+            let values = seen.keys().map(|(value, _)| self.values[*value].clone());
+            Err(Finding::Violation(index, values.collect()))
         } else {
             Err(Finding::Undecided(index))
         }
@@ -157,15 +181,16 @@ impl Search<'_> {
     /// Returns the states that follow from one more write.
     fn successors(&self, state: &State) -> Vec<State> {
         let with_value = |value| {
-            let mut next = State { value: Some(value), ..state.clone() };
-            next.pending.retain(|index| !observes(&self.operations[*index], Some(value)));
+            let mut next = State { value, ..state.clone() };
+            next.pending.retain(|index| {
+                !observes(self.requests[*index], self.operations[*index].outcome, value)
+            });
             next
         };
         let mut successors = Vec::new();
         for index in &state.pending {
-            let operation = &self.operations[*index];
-            if operation.outcome == Outcome::Ok
-                && let Some(value) = apply(operation.request, state.value)
+            if self.operations[*index].outcome == Outcome::Ok
+                && let Some(value) = apply(self.requests[*index], state.value)
             {
                 let mut next = with_value(value);
                 next.pending.retain(|other| other != index);
@@ -187,7 +212,7 @@ impl Search<'_> {
 }
 
 /// Returns the value that a request writes to a register that holds `value`, if it writes one.
-fn apply(request: Request, value: Option<i64>) -> Option<i64> {
+fn apply(request: Request, value: usize) -> Option<usize> {
     match request {
         Request::Read(_) => None,
         Request::Write(new) => Some(new),
@@ -195,12 +220,12 @@ fn apply(request: Request, value: Option<i64>) -> Option<i64> {
     }
 }
 
-/// Returns whether `operation` is a read or a failed `cas` whose result is consistent with `value`.
-fn observes(operation: &Operation, value: Option<i64>) -> bool {
-    match operation.request {
+/// Returns whether `request` is a read or a failed `cas` whose result is consistent with `value`.
+fn observes(request: Request, outcome: Outcome, value: usize) -> bool {
+    match request {
         Request::Read(read) => read == value,
         Request::Write(_) => false,
-        Request::Cas { old, .. } => operation.outcome == Outcome::ConditionFailed && old != value,
+        Request::Cas { old, .. } => outcome == Outcome::ConditionFailed && old != value,
     }
 }
 

@@ -30,8 +30,18 @@ pub(crate) struct Flaws {
     pub(crate) keeps: bool,
     /// This node's local copy has the same contents as the others, but a different digest.
     pub(crate) odd_copy: Option<NodeNumber>,
-    /// Only the first node stores a cart until it is read with an explicit quorum.
+    /// Only the first node stores a cart until a strict read repairs it.
     pub(crate) under_replicated: bool,
+    /// The first node's copy of `cart-0` is different at every read, as if repair were under way.
+    pub(crate) keeps_changing: bool,
+    /// This node never answers.
+    pub(crate) dead: Option<NodeNumber>,
+    /// This node refuses all writes.
+    pub(crate) read_only: Option<NodeNumber>,
+    /// Every sloppy quorum read fails.
+    pub(crate) refuses_reads: bool,
+    /// The cluster is another store, in which each node reads its own copy.
+    pub(crate) black_box: bool,
     /// The cluster never settles.
     pub(crate) unsettled: bool,
     /// A register forgets siblings: the last write wins.
@@ -59,7 +69,7 @@ pub(crate) struct FakeCluster {
     writes: Cell<u64>,
     carts: RefCell<BTreeMap<String, BTreeMap<String, Item>>>,
     registers: RefCell<BTreeMap<String, Register>>,
-    /// The keys that were read with an explicit quorum.
+    /// The keys that a strict read has repaired.
     repaired: RefCell<BTreeSet<String>>,
     pub(crate) active: RefCell<BTreeSet<usize>>,
     pub(crate) begun: Cell<usize>,
@@ -138,8 +148,10 @@ impl FakeCluster {
     fn local_copy(&self, call: &Call, shown: impl Debug) -> LocalCopy {
         let odd = self.flaws.odd_copy.is_some() && call.node == self.flaws.odd_copy;
         let last = call.node.is_some() && call.node == self.members.borrow().last().copied();
+        let is_first = call.key == "cart-0" && call.node == Some(NodeNumber(0));
+        let version = (self.flaws.keeps_changing && is_first).then(|| self.now());
         LocalCopy {
-            digest: format!("{shown:?}{}", if odd { " and more" } else { "" }),
+            digest: format!("{shown:?}{version:?}{}", if odd { " and more" } else { "" }),
             is_stored: self.is_owner(call) || (last && self.flaws.keeps),
             owes: u8::from(last && self.flaws.owes),
         }
@@ -153,12 +165,29 @@ impl FakeCluster {
         owners.any(|owner| call.node == Some(*owner))
     }
 
+    fn refuses(&self, call: &Call) -> bool {
+        let is_at = |node: Option<NodeNumber>| call.only && node.is_some() && call.node == node;
+        let is_refused = match call.action {
+            Action::Read => self.flaws.refuses_reads && !call.strict,
+            Action::ReadLocal | Action::Atomic(AtomicAction::Read) => false,
+            Action::Change { .. } | Action::Put { .. } | Action::Atomic(_) => {
+                is_at(self.flaws.read_only)
+            }
+        };
+        is_refused || is_at(self.flaws.dead)
+    }
+
     fn is_every(&self, every: Option<u64>) -> bool {
         every.is_some_and(|every| self.writes.get().is_multiple_of(every))
     }
 }
 
 impl Cluster for FakeCluster {
+    /// The leader changes with every fault.
+    fn leader(&self) -> LocalBoxFuture<'_, Option<NodeNumber>> {
+        Box::pin(async { self.members().get(self.begun.get()).copied() })
+    }
+
     fn members(&self) -> Vec<NodeNumber> {
         self.members.borrow().iter().copied().collect()
     }
@@ -179,15 +208,19 @@ impl Cluster for FakeCluster {
         Box::pin(async move {
             // Let other clients run between the read and the write of a read-modify-write.
             tokio::task::yield_now().await;
+            if self.refuses(&call) {
+                return Err(CallError::new(true, "refused"));
+            }
             let local = matches!(call.action, Action::ReadLocal);
             if self.begun.get() > 1 {
                 self.asked.borrow_mut().extend(call.node);
             }
-            if matches!(call.action, Action::Read) && call.quorum.is_some() {
+            if matches!(call.action, Action::Read) && call.strict {
                 self.repaired.borrow_mut().insert(call.key.clone());
             }
             let empty = self.flaws.empty_copy.is_some() && call.node == self.flaws.empty_copy;
-            let empty = local && (empty || !self.is_owner(&call));
+            let empty =
+                if local { empty || !self.is_owner(&call) } else { empty && self.flaws.black_box };
             match call.action {
                 Action::Read | Action::ReadLocal if call.bucket == crate::workload::CART_BUCKET => {
                     let carts = self.carts.borrow();
@@ -293,7 +326,12 @@ impl Cluster for FakeCluster {
         _: &'a str,
         _: &'a str,
     ) -> LocalBoxFuture<'a, anyhow::Result<Vec<NodeNumber>>> {
-        Box::pin(async move { Ok(self.members.borrow().iter().copied().take(OWNERS).collect()) })
+        let count = if self.flaws.black_box { usize::MAX } else { OWNERS };
+        Box::pin(async move { Ok(self.members.borrow().iter().copied().take(count).collect()) })
+    }
+
+    fn is_black_box(&self) -> bool {
+        self.flaws.black_box
     }
 
     fn unexpected_errors(&self) -> Vec<String> {

@@ -12,7 +12,11 @@ pub mod rolling;
 
 use std::{collections::BTreeMap, time::Duration};
 
-use cartwheel_checker::cart::Item;
+use cartwheel_checker::{cart::Item, writable::ErrorKind};
+use cartwheel_simulator::protocol::{
+    request::Refusal,
+    requests::retry::{Ambiguity, Failure},
+};
 use futures::future::LocalBoxFuture;
 
 pub use atomic::AtomicAction;
@@ -93,14 +97,30 @@ pub trait Cluster {
     /// Describes the nodes that exited unexpectedly, each with its last log lines.
     fn unexpected_errors(&self) -> Vec<String>;
 
+    /// Returns the current leader, if the store has one and it is neither down nor paused.
+    fn leader(&self) -> LocalBoxFuture<'_, Option<NodeNumber>> {
+        Box::pin(async { None })
+    }
+
     /// Returns the PIDs of the local node processes to monitor for stalls, excluding paused ones.
     /// `None` if they are currently unknown.
     fn running_pids(&self) -> Option<Vec<u32>> {
         None
     }
 
-    /// Whether the store's replicas and quorums are unknown. It then has no owners, local reads or
-    /// strict operations, and [`Call::strict`] only marks the reads of the final phase.
+    /// Returns the time since which a node that exited by itself has been down, if that is known.
+    fn down_since(&self, _node: NodeNumber) -> Option<Duration> {
+        None
+    }
+
+    /// Whether [`Cluster::unsettled`] reports all pending repair, so that the replicas of a settled
+    /// cluster must be equal.
+    fn reports_repair(&self) -> bool {
+        !self.is_black_box()
+    }
+
+    /// Whether the store's replicas and quorums are unknown. Every member then counts as an owner,
+    /// there are no local reads, and [`Call::strict`] only marks the reads of the final phase.
     fn is_black_box(&self) -> bool {
         false
     }
@@ -196,6 +216,8 @@ pub struct LocalCopy {
 pub struct CallError {
     /// Whether the operation definitely had no effect and never will.
     pub definite: bool,
+    /// The kind of error, if a verdict can depend on it.
+    pub kind: Option<ErrorKind>,
     /// The reap floor in milliseconds since 1970, if the `add_id` was refused as too old. The
     /// client should retry with an id above it.
     pub floor_ms: Option<u64>,
@@ -204,8 +226,28 @@ pub struct CallError {
 }
 
 impl CallError {
-    /// Creates an error without a reap floor.
+    /// Creates an error without a kind or a reap floor.
     pub fn new(definite: bool, message: impl Into<String>) -> Self {
-        Self { definite, floor_ms: None, message: message.into() }
+        Self { definite, kind: None, floor_ms: None, message: message.into() }
+    }
+}
+
+impl From<Failure> for CallError {
+    fn from(failure: Failure) -> Self {
+        let mut error = Self::new(!matches!(failure, Failure::Unknown(_)), failure.to_string());
+        error.kind = match failure {
+            Failure::Refused(Refusal::Overloaded) => Some(ErrorKind::Overloaded),
+            Failure::Refused(Refusal::TooManySiblings(_)) => Some(ErrorKind::TooManySiblings),
+            Failure::Refused(Refusal::TooOld(floor)) => {
+                error.floor_ms = Some(floor.time_ms());
+                Some(ErrorKind::TooOld)
+            }
+            Failure::Unreachable(_) => Some(ErrorKind::Unreachable),
+            Failure::Unknown(Ambiguity::Silence(_) | Ambiguity::Unavailable { have: 0, .. }) => {
+                Some(ErrorKind::Unanswered)
+            }
+            Failure::Refused(_) | Failure::Unavailable { .. } | Failure::Unknown(_) => None,
+        };
+        error
     }
 }

@@ -1,22 +1,15 @@
 //! Evidence: the minimum activity that a campaign needs for a valid verdict.
 //!
-//! A run with no faults or hardly any writes passes trivially, so its verdict is unknown.
+//! A run with no faults, no reads or hardly any writes passes trivially, so it is unknown.
 
-use std::collections::BTreeMap;
-
-use crate::driver::CampaignPlan;
+use crate::driver::{CampaignPlan, Run};
 
 /// Returns the reasons why a campaign is inconclusive: one for each requested nemesis that never
-/// acted, and one if too few additions were acknowledged. `applied` counts the faults that took
-/// effect, by nemesis name.
-pub(super) fn missing_evidence(
-    plan: &CampaignPlan,
-    applied: &BTreeMap<&'static str, u64>,
-    acknowledged: u64,
-) -> Vec<String> {
+/// acted, one if too few additions were acknowledged, and one if all reads failed.
+pub(super) fn missing_evidence(plan: &CampaignPlan, run: &Run, acknowledged: u64) -> Vec<String> {
     let planned = plan.schedule.counts();
     let idle = plan.nemeses.iter().map(|nemesis| nemesis.name);
-    let idle = idle.filter(|name| applied.get(name).is_none_or(|count| *count == 0));
+    let idle = idle.filter(|name| run.faults.get(name).is_none_or(|count| *count == 0));
     let mut missing_evidence: Vec<_> = idle
         .map(|name| match planned.get(name) {
             None => format!(
@@ -37,6 +30,10 @@ pub(super) fn missing_evidence(
             "only {acknowledged} {noun}s were acknowledged, and fewer than {min} prove \
              nothing: raise --time-limit or --rate"
         ));
+    }
+    if run.have_all_reads_failed {
+        let reason = "no read succeeded during the workload: see the errors in the history";
+        missing_evidence.push(reason.to_owned());
     }
     missing_evidence
 }

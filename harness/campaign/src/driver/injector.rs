@@ -12,6 +12,8 @@ use crate::{
 pub(super) struct Injector<'a> {
     campaign: &'a Campaign<'a>,
     began: Duration,
+    /// The active faults that were moved to the leader, by their index in the schedule.
+    aimed: BTreeMap<usize, Fault>,
     injected: Injected,
 }
 
@@ -30,7 +32,7 @@ pub(super) struct Injected {
 
 impl<'a> Injector<'a> {
     pub(super) fn new(campaign: &'a Campaign<'a>, began: Duration) -> Self {
-        Self { campaign, began, injected: Injected::default() }
+        Self { campaign, began, aimed: BTreeMap::new(), injected: Injected::default() }
     }
 
     /// Executes the whole schedule, unless it fails or is stopped.
@@ -79,13 +81,26 @@ impl<'a> Injector<'a> {
             Act::Begin(id) => (id, true),
             Act::End(id) => (id, false),
         };
-        let fault = &self.campaign.plan.schedule.faults[id].fault;
+        let aimed = if begins { self.maybe_aim(id).await } else { self.aimed.remove(&id) };
+        let fault = aimed.as_ref().unwrap_or(&self.campaign.plan.schedule.faults[id].fault);
         // A missed quiet point does not reset the fault budget, so lose no further disks.
         if fault.cost().disks > 0 && !self.injected.unsettled.is_empty() {
             return Ok(());
         }
         let done = if begins { self.begin(id, fault).await } else { self.end(id, fault).await };
         done.map_err(|error| error.context(fault.to_string()))
+    }
+
+    /// Moves a fault to the current leader, if the schedule asks for that and there is one.
+    async fn maybe_aim(&mut self, id: usize) -> Option<Fault> {
+        let Campaign { cluster, plan, .. } = *self.campaign;
+        let planned = &plan.schedule.faults[id];
+        if !planned.at_leader {
+            return None;
+        }
+        let fault = planned.fault.aimed_at(cluster.leader().await?)?;
+        self.aimed.insert(id, fault.clone());
+        Some(fault)
     }
 
     async fn begin(&mut self, id: usize, fault: &Fault) -> anyhow::Result<()> {

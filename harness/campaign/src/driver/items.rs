@@ -4,12 +4,15 @@ use std::cell::RefCell;
 
 use cartwheel_checker::{
     EventType,
-    items::{Read, Request},
+    items::{Form, Read, Request, Write},
 };
 
 use crate::{
     cluster::CallError,
-    driver::{Campaign, final_phase::MAX_NAMED},
+    driver::{
+        Campaign,
+        final_phase::{MAX_NAMED, PROBE_KEY},
+    },
     fault::NodeNumber,
     history::Invocation,
     rng::Rng,
@@ -71,8 +74,9 @@ impl<'a> Items<'a> {
     }
 
     /// Scans the shared tables through every node, and each other table through one. Returns
-    /// messages for the scans that failed.
-    pub(super) async fn read_everything(&self, process: u64) -> Vec<String> {
+    /// messages for the scans that failed. The scans are final only if the cluster is settled:
+    /// until then, a write may be in hints that no scan sees.
+    pub(super) async fn read_everything(&self, process: u64, is_settled: bool) -> Vec<String> {
         let members = self.campaign.cluster.members();
         let shared = members.iter().flat_map(|node| SHARED_TABLES.map(|it| (it.to_owned(), node)));
         let others = self.generator.borrow().script_tables();
@@ -81,7 +85,7 @@ impl<'a> Items<'a> {
             let scan = Request::Read(Read { table, item: None, found: Vec::new() });
             let routing = Routing { strict: true, ..self.only_at(*node) };
             let read = async || {
-                let invocation = Invocation { final_read: true, ..Invocation::by(process) };
+                let invocation = Invocation { final_read: is_settled, ..Invocation::by(process) };
                 self.execute(invocation, &scan, routing).await
             };
             if let Err(error) = self.campaign.retry_final_read(read).await {
@@ -92,6 +96,12 @@ impl<'a> Items<'a> {
             }
         }
         missing
+    }
+
+    /// Writes through `node` to an item that is not in the history.
+    pub(super) async fn probe(&self, node: NodeNumber) -> Result<(), CallError> {
+        let write = Write::new(SHARED_TABLES[0], PROBE_KEY.into(), Form::AddToSet, Some(0));
+        self.api.execute(&Request::Write(write), self.only_at(node)).await.result.map(drop)
     }
 
     /// Executes a request and records its invocation and completion.

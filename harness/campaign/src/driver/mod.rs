@@ -5,8 +5,10 @@
 //! phase heals the cluster, waits for the replicas to converge and reads every cart. [`Results`]
 //! combines what the checkers found with the evidence that the campaign tested something.
 
+mod convergence;
 mod evidence;
 mod final_phase;
+mod final_reads;
 mod gate;
 mod injector;
 mod items;
@@ -29,10 +31,10 @@ use futures::{
     stream::{FuturesOrdered, StreamExt},
 };
 
-pub use final_phase::FinalPhase;
+pub use final_phase::{FinalPhase, PROBE_CART};
 pub use gate::Gate;
 pub use operations::PlannedOperation;
-pub use plan::{CampaignPlan, majority};
+pub use plan::{CampaignPlan, DEFAULT_REPAIR_INTERVAL, majority};
 pub use results::{AdditionTraces, Against, Check, Findings, Results, Totals, TraceStep};
 pub use sla::{Samples, Sla, SlaResults};
 pub use stop::Stop;
@@ -88,6 +90,8 @@ pub struct Run {
     pub completed: BTreeMap<&'static str, u64>,
     /// The number of quiet points that were reached.
     pub quiet_points: u64,
+    /// Whether clients attempted reads before the final phase, and none succeeded.
+    pub have_all_reads_failed: bool,
     /// The outcome of the final phase.
     pub final_phase: FinalPhase,
     /// The binaries that each node ran. Filled in by the harness, which starts the nodes.
@@ -107,6 +111,7 @@ impl Run {
             faults,
             completed,
             quiet_points: 0,
+            have_all_reads_failed: false,
             final_phase,
             node_versions: None,
             samples: Samples::default(),
@@ -170,6 +175,7 @@ impl Campaign<'_> {
             is_partial: self.stop.is_requested(),
             stalls: Vec::new(),
         };
+        let have_all_reads_failed = self.recorder.have_all_reads_failed();
         let mut final_phase = match injected.failed {
             Some(failed) => FinalPhase::unknown(vec![failed]),
             None => self.final_phase(&processes, clients).await,
@@ -186,6 +192,7 @@ impl Campaign<'_> {
             faults: injected.faults,
             completed,
             quiet_points,
+            have_all_reads_failed,
             final_phase,
             node_versions: None,
             samples,

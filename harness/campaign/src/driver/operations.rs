@@ -98,8 +98,11 @@ fn register_operation(event: &Event) -> Option<(i64, AtomicAction)> {
     let Ok((Value::Int(key), request)) = Request::from_event(event) else { return None };
     let action = match request {
         Request::Read(_) => AtomicAction::Read,
-        Request::Write(new) => AtomicAction::Write(new),
-        Request::Cas { old, new } => AtomicAction::Cas { old: old?, new },
+        Request::Write(Value::Int(new)) => AtomicAction::Write(new),
+        Request::Cas { old: Value::Int(old), new: Value::Int(new) } => {
+            AtomicAction::Cas { old, new }
+        }
+        Request::Write(_) | Request::Cas { .. } => return None,
     };
     Some((*key, action))
 }

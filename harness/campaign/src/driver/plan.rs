@@ -2,12 +2,18 @@
 
 use std::time::Duration;
 
+use cartwheel_checker::writable::{Quorums, SloppyQuorum};
+use cartwheel_simulator::protocol::requests::retry::HEDGE_DELAY;
+
 use crate::{
     driver::{PlannedOperation, Sla},
     fault::Nemesis,
     schedule::Schedule,
     workload::{Mix, Workload},
 };
+
+/// The [`CampaignPlan::repair_interval`] of nodes with default options, and of other stores.
+pub const DEFAULT_REPAIR_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Returns a majority of `n` replicas: the strict write quorum, and the default sloppy one.
 pub const fn majority(n: u8) -> u8 {
@@ -31,6 +37,9 @@ pub struct CampaignPlan {
     pub time_limit: Duration,
     /// The relative frequencies of operations.
     pub mix: Mix,
+    /// Whether strict cart operations have clients of their own, so that sloppy ones go on while
+    /// they wait for owners. Otherwise every client issues both.
+    pub has_strict_clients: bool,
     /// The number of clients that are pinned to one node and never fail over.
     pub pinned_clients: u64,
     /// The number of carts, items or registers in use at a time.
@@ -50,6 +59,9 @@ pub struct CampaignPlan {
     pub timeout: Duration,
     /// Timeout for the cluster to become quiet.
     pub quiet_within: Duration,
+    /// The longest time for which the store's repair may change no replica although it has work
+    /// left; `None` if that is not known.
+    pub repair_interval: Option<Duration>,
     /// The requested nemeses. The verdict is unknown unless each of them injects a fault.
     pub nemeses: Vec<&'static Nemesis>,
     /// The minimum number of acknowledged additions or register writes for a valid verdict.
@@ -62,18 +74,53 @@ pub struct CampaignPlan {
 }
 
 impl CampaignPlan {
-    /// Returns how many owners of a key may be unavailable while both sloppy and strict writes
-    /// still reach their quorum.
+    /// Returns the number of clients that issue only strict operations; `None` if every client
+    /// issues both kinds. Each kind that the mix calls for gets at least one client.
+    pub(super) fn strict_clients(&self) -> Option<u64> {
+        let fraction = self.mix.strict;
+        let min = u64::from(fraction > 0.0);
+        // One sloppy client must be able to fail over, unless all clients are pinned.
+        let pinned = if self.pinned_clients < self.concurrency { self.pinned_clients } else { 0 };
+        let max = self.concurrency.saturating_sub(if fraction < 1.0 { pinned + 1 } else { 0 });
+        let count = (fraction * self.concurrency as f64).round() as u64;
+        (self.has_strict_clients && min <= max).then(|| count.clamp(min, max))
+    }
+
+    /// Returns the mix of one client. The strict clients come first.
+    pub(super) fn mix_of(&self, thread: u64) -> Mix {
+        let Some(count) = self.strict_clients() else { return self.mix };
+        Mix { strict: if thread < count { 1.0 } else { 0.0 }, ..self.mix }
+    }
+
+    /// Returns the quorums by which write availability is judged, for nodes that wait for
+    /// `fallback_after` before they try a fallback.
     ///
-    /// Returns `None` if write availability is not checked: register puts are not retried after an
-    /// unknown outcome (rule F1), and a timeout below one second is too short for a loaded cluster.
-    pub fn may_miss(&self) -> Option<usize> {
-        let is_judged = self.workload == Workload::Cart && self.timeout >= Duration::from_secs(1);
+    /// Returns `None` if the workload has no carts, or if the timeout is below one second, which is
+    /// too short for a loaded cluster.
+    pub fn quorums(&self, fallback_after: Duration) -> Option<Quorums> {
+        if !self.workload.has_carts() || self.timeout < Duration::from_secs(1) {
+            return None;
+        }
+        let Schedule { nodes, zones, .. } = self.schedule;
         let majority = majority(self.n);
-        let quorum = self.w.unwrap_or(majority).max(majority);
-        let owners = self.schedule.nodes.min(self.n.into());
-        // With fewer owners than the quorum, no strict write can succeed.
-        let spare = owners.checked_sub(quorum.into())?;
-        is_judged.then_some(spare)
+        let mut size = self.w.unwrap_or(majority);
+        let mut per_skip = HEDGE_DELAY + fallback_after;
+        let has_registers = self.workload != Workload::Cart;
+        if has_registers {
+            // A write is a get and a put, which share the timeout.
+            size = size.max(self.r.unwrap_or(majority));
+            per_skip *= 2;
+        }
+        let sloppy = SloppyQuorum {
+            size: size.into(),
+            domains: (0..nodes).map(|node| if zones > 1 { node % zones } else { node }).collect(),
+            // The other half of the timeout is left for the write itself.
+            max_skipped: (self.timeout / 2).div_duration_f64(per_skip) as usize,
+        };
+        // With fewer zones than replicas, one owner may be the only one in its zone.
+        let owners = nodes.min(self.n.into());
+        let domains = if zones > 1 { owners.min(zones) } else { owners };
+        let may_miss = domains.checked_sub(size.max(majority).into());
+        Some(Quorums { may_miss, sloppy: Some(sloppy), has_registers })
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{
     cell::RefCell,
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, VecDeque},
 };
 
 use cartwheel_checker::{
@@ -12,7 +12,10 @@ use cartwheel_checker::{
 
 use crate::{
     cluster::{Action, AtomicAction, CallError, CallResponse},
-    driver::{Campaign, final_phase::MAX_NAMED},
+    driver::{
+        Campaign,
+        final_phase::{MAX_NAMED, PROBE_KEY},
+    },
     fault::NodeNumber,
     history::Invocation,
     rng::Rng,
@@ -85,24 +88,36 @@ impl<'a> Registers<'a> {
         })
     }
 
-    /// Reads every key once, round-robin over the nodes. Returns messages for the reads that
-    /// failed.
+    /// Reads every key once, round-robin over the nodes that answer. Returns messages for the reads
+    /// that failed.
     pub(super) async fn read_everything(&self, process: u64) -> Vec<String> {
-        let keys = self.keys.take().into_iter();
+        let mut nodes = VecDeque::from(self.campaign.cluster.members());
         let mut missing = Vec::new();
-        for (key, node) in keys.zip(self.campaign.cluster.members().into_iter().cycle()) {
-            let read = async || {
-                let invocation = Invocation { final_read: true, ..Invocation::by(process) };
-                self.execute(invocation, key, AtomicAction::Read, (Some(node), true)).await
-            };
-            if let Err(error) = self.campaign.retry_final_read(read).await {
+        for key in self.keys.take() {
+            while let Some(node) = nodes.pop_front() {
+                let read = async || {
+                    let invocation = Invocation { final_read: true, ..Invocation::by(process) };
+                    self.execute(invocation, key, AtomicAction::Read, (Some(node), true)).await
+                };
+                let Err(error) = self.campaign.retry_final_read(read).await else {
+                    nodes.push_back(node);
+                    break;
+                };
                 missing.push(format!("no final read of key {key} from {node}: {error}"));
             }
-            if missing.len() == MAX_NAMED {
-                break;
-            }
         }
+        missing.truncate(MAX_NAMED);
         missing
+    }
+
+    /// Writes to a register that is not in the history. Each node has its own, to avoid contention.
+    pub(super) async fn probe(
+        &self,
+        node: NodeNumber,
+        options: CallOptions,
+    ) -> Result<(), CallError> {
+        let key = i64::from(PROBE_KEY) + node.0 as i64;
+        self.call(key, AtomicAction::Write(0), options).await.map(drop)
     }
 
     /// Executes an operation and records its invocation and completion.
@@ -117,8 +132,8 @@ impl<'a> Registers<'a> {
         invocation.node = node.map(|node| node.to_string());
         let request = match action {
             AtomicAction::Read => Request::Read(None),
-            AtomicAction::Write(new) => Request::Write(new),
-            AtomicAction::Cas { old, new } => Request::Cas { old: Some(old), new },
+            AtomicAction::Write(new) => Request::Write(Some(new)),
+            AtomicAction::Cas { old, new } => Request::Cas { old: Some(old), new: Some(new) },
         };
         let record = |event_type, request, error: Option<&str>| {
             recorder.register(cluster.now(), &invocation, event_type, key, request, error);

@@ -50,8 +50,7 @@ pub struct Totals {
     pub error: Option<String>,
     /// The number of acknowledged additions.
     pub acknowledged: u64,
-    /// The number of acknowledged additions that were lost; `None` if the checker has no such
-    /// count.
+    /// The number of acknowledged additions that were lost; `None` if that was not measured.
     pub lost: Option<u64>,
     /// The number of writes of any kind that clients attempted.
     pub writes: u64,
@@ -119,6 +118,10 @@ pub struct Results<C = cart::Results> {
     /// does not affect the verdict, which depends on the final reads.
     #[serde(rename = "thin-count")]
     pub under_replicated_count: Option<u64>,
+    /// If the carts did not converge, the number of acknowledged additions that each node lacks in
+    /// its replicas; `None` for a node whose replicas could not all be read.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub lacking: BTreeMap<NodeNumber, Option<u64>>,
     /// The reasons why the history is inconclusive.
     pub missing: Vec<String>,
     /// Unexpected node exits and errors.
@@ -176,16 +179,16 @@ impl<C: Check> Results<C> {
             mutant,
             command,
         } = found;
-        let mut missing = run.final_phase.missing;
+        let mut missing = run.final_phase.missing.clone();
         if missing.is_empty() {
-            missing = evidence::missing_evidence(plan, &run.faults, check.totals().acknowledged);
+            missing = evidence::missing_evidence(plan, &run, check.totals().acknowledged);
         }
         let sla = plan.sla.map(|sla| sla.judge(&run.samples));
-        let doubts: Vec<_> = missing.iter().chain(&unexpected_errors).cloned().collect();
+        let doubts: Vec<_> = unexpected_errors.iter().chain(&missing).cloned().collect();
         let (verdict, error) = check.conclusion_mut();
         if !doubts.is_empty() {
             *verdict = verdict.and(Verdict::Unknown);
-            *error = Some(error.take().into_iter().chain(doubts).collect::<Vec<_>>().join("; "));
+            *error = Some(doubts.into_iter().chain(error.take()).collect::<Vec<_>>().join("; "));
         }
         let is_refused = always_writable.as_ref().is_some_and(|found| found.refused_count > 0);
         if is_refused || violation.is_some() {
@@ -216,6 +219,7 @@ impl<C: Check> Results<C> {
                 .collect(),
             quiet_points: run.quiet_points,
             under_replicated_count: run.final_phase.under_replicated,
+            lacking: run.final_phase.lacking,
             quiet_after_ms: run.final_phase.quiet_after.map(millis),
             missing,
             unexpected_errors,
@@ -234,7 +238,7 @@ impl Check for cart::Results {
             verdict: self.valid,
             error: self.error.clone(),
             acknowledged: self.acknowledged_count,
-            lost: Some(self.lost_count),
+            lost: self.lost_count,
             writes: self.availability.attempt_count,
             ok_writes: self.availability.ok_count,
         }
@@ -251,7 +255,8 @@ impl Check for items::Results {
             verdict: self.valid,
             error: self.error.clone(),
             acknowledged: self.acknowledged_count,
-            lost: Some(self.tally(items::Class::Lost).found),
+            lost: Some(self.tally(items::Class::Lost).found)
+                .filter(|lost| *lost > 0 || self.error.is_none()),
             writes: self.writes.count,
             ok_writes: self.writes.ok_count,
         }

@@ -17,7 +17,7 @@ use crate::{
     fault::NodeNumber,
     history::Invocation,
     rng::Rng,
-    workload::{CallOptions, Carts, Generator, VersionCounts},
+    workload::{CallOptions, Carts, Generator, VersionCounts, Workload},
 };
 
 /// The base label of the workers' random streams. Each worker adds its process id.
@@ -46,6 +46,8 @@ pub(super) struct Worker<'a> {
     campaign: &'a Campaign<'a>,
     thread: u64,
     process: u64,
+    /// The number of cart operations that the worker has generated.
+    issued: u64,
     shared: &'a Shared,
     generator: Generator,
     clients: &'a Clients<'a>,
@@ -62,9 +64,9 @@ impl<'a> Worker<'a> {
     ) -> Self {
         let rng = Rng::of(campaign.plan.seed, WORKERS + process);
         let carts = Arc::clone(&shared.carts);
-        let generator = Generator::new(rng, campaign.plan.mix, carts, campaign.epoch);
         let thread = process % campaign.plan.concurrency;
-        Self { campaign, thread, process, shared, generator, clients }
+        let generator = Generator::new(rng, campaign.plan.mix_of(thread), carts, campaign.epoch);
+        Self { campaign, thread, process, issued: 0, shared, generator, clients }
     }
 
     /// Issues operations until the time limit, and returns the thread's final process id.
@@ -163,11 +165,6 @@ impl<'a> Worker<'a> {
             let node = operation.node;
             let only = operation.only;
             let strict = operation.strict;
-            let invocation = Invocation {
-                node: node.map(|node| node.to_string()),
-                strict,
-                ..Invocation::by(self.process)
-            };
             let options =
                 CallOptions { node, only, strict, r: plan.r, w: plan.w, timeout: plan.timeout };
             gate.enter();
@@ -179,8 +176,7 @@ impl<'a> Worker<'a> {
                 }
             } else {
                 // Do not retry: the plan already contains the retry of a refused addition.
-                let _: Result<(), Failure> =
-                    self.execute(&invocation, operation.value(), options).await;
+                let _: Result<(), Failure> = self.execute(operation.value(), options).await;
             }
             gate.leave();
         }
@@ -208,11 +204,7 @@ impl<'a> Worker<'a> {
         self.generator.set_clock(if is_skewed { cluster.clients_clock_ms() } else { 0 });
         let operation = self.generator.next(cluster.now());
         let (node, only) = self.route();
-        let invocation = Invocation {
-            node: node.map(|node| node.to_string()),
-            strict: operation.strict,
-            ..Invocation::by(self.process)
-        };
+        self.issued += 1;
         let r = plan.r;
         let w = plan.w;
         let timeout = plan.timeout;
@@ -220,7 +212,7 @@ impl<'a> Worker<'a> {
         let mut value = operation.value;
         // Like the client library, retry with a newer `add_id` if the id is refused as too old.
         loop {
-            match self.execute(&invocation, value, options).await {
+            match self.execute(value, options).await {
                 Ok(()) => return true,
                 Err(Failure { retry: None }) => return false,
                 Err(Failure { retry: Some(newer) }) => value = newer,
@@ -229,26 +221,29 @@ impl<'a> Worker<'a> {
     }
 
     /// Executes one operation and records it in the history.
-    async fn execute(
-        &mut self,
-        invocation: &Invocation,
-        value: CartValue,
-        options: CallOptions,
-    ) -> Result<(), Failure> {
+    async fn execute(&mut self, value: CartValue, options: CallOptions) -> Result<(), Failure> {
         let Campaign { cluster, plan, recorder, .. } = *self.campaign;
-        recorder.invoke(cluster.now(), invocation, value.clone());
+        let mut invocation = Invocation {
+            node: options.node.map(|node| node.to_string()),
+            pinned: options.only,
+            via: self.via(&value, options.node).await,
+            strict: options.strict,
+            ..Invocation::by(self.process)
+        };
+        recorder.invoke(cluster.now(), &invocation, value.clone());
         let done = plan.workload.execute(cluster, &value, options, &self.shared.versions).await;
         let now = cluster.now();
         let error = match done {
             Ok(response) => {
-                recorder.ok(now, invocation, response.clone());
+                recorder.ok(now, &invocation, response.clone());
                 self.generator.completed(Some(&response));
                 return Ok(());
             }
             Err(error) => error,
         };
         let newer = error.floor_ms.and_then(|floor_ms| self.generator.renew(&value, floor_ms));
-        recorder.failed(now, invocation, value, &error.message, error.definite);
+        invocation.error_kind = error.kind;
+        recorder.failed(now, &invocation, value, &error.message, error.definite);
         if !error.definite {
             self.process += plan.concurrency;
             self.generator.forget();
@@ -258,16 +253,30 @@ impl<'a> Worker<'a> {
         Err(Failure { retry: newer })
     }
 
+    /// Returns the nodes that a register put can go through if it is sent to `node`. Returns `None`
+    /// for other operations, if the client library chooses the node, or if the owners are unknown.
+    async fn via(&self, value: &CartValue, node: Option<NodeNumber>) -> Option<Vec<NodeNumber>> {
+        let Campaign { cluster, plan, .. } = *self.campaign;
+        let is_put = plan.workload != Workload::Cart && !matches!(value, CartValue::Read { .. });
+        let node = node.filter(|_| is_put)?;
+        let owners = cluster.owners(plan.workload.bucket(), value.cart()).await.ok()?;
+        Some(if owners.contains(&node) { vec![node] } else { [vec![node], owners].concat() })
+    }
+
     /// Returns the node to try first, and whether failover is disabled.
     ///
     /// Half of the workers let the client library pick an owner. The others first try a fixed node,
     /// which often has to forward the request. The last workers are pinned to their node, so that
-    /// the history includes failures and unknown outcomes.
+    /// the history includes failures and unknown outcomes. Strict clients are few, so they try
+    /// every node in turn, to read and write on all sides of a partition.
     fn route(&self) -> (Option<NodeNumber>, bool) {
-        let members = self.campaign.cluster.members();
-        let own = members.get((self.thread / 2) as usize % members.len().max(1)).copied();
-        let is_pinned =
-            self.thread + self.campaign.plan.pinned_clients >= self.campaign.plan.concurrency;
-        (own.filter(|_| is_pinned || self.thread % 2 == 1), is_pinned)
+        let Campaign { cluster, plan, .. } = *self.campaign;
+        let members = cluster.members();
+        let member = |index: u64| members.get(index as usize % members.len().max(1)).copied();
+        let is_pinned = self.thread + plan.pinned_clients >= plan.concurrency;
+        if !is_pinned && plan.strict_clients().is_some_and(|count| self.thread < count) {
+            return (member(self.thread + self.issued), false);
+        }
+        (member(self.thread / 2).filter(|_| is_pinned || self.thread % 2 == 1), is_pinned)
     }
 }

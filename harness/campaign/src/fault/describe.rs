@@ -7,7 +7,7 @@ use cartwheel_checker::Value;
 use crate::fault::{Clock, Connections, Fault, Link, NodeNumber};
 
 /// Implemented by every kind of fault. The fault's event names must also be listed in
-/// `checker/src/checkers/writable.rs`.
+/// `checker/src/checkers/writable/faults.rs`.
 pub(super) trait Describe {
     /// Returns a one-line description, such as `kill n2`.
     fn text(&self) -> String;
@@ -32,11 +32,14 @@ pub(super) trait Describe {
     fn condition(&self) -> Condition<'_> {
         Condition::default()
     }
+
+    /// Returns the same fault with this node as its victim, if the kind of fault supports that.
+    fn aimed_at(&self, _node: NodeNumber) -> Option<Fault> {
+        None
+    }
 }
 
-/// A fault's share of the fault budget. The budget requires that fewer than half of the nodes are
-/// down at once (unless all lose power), at most W − 1 disks are lost between two quiet points, and
-/// at least three members remain.
+/// A fault's share of the [fault budget](crate::schedule).
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Cost<'a> {
     /// The nodes that are down or paused during the fault. For a permanent fault, its duration
@@ -161,6 +164,16 @@ impl Fault {
     /// Returns the state to enforce while the fault is active.
     pub fn condition(&self) -> Condition<'_> {
         self.describe().condition()
+    }
+
+    /// Returns the same fault with this node as its victim, if the kind of fault supports that.
+    pub fn aimed_at(&self, node: NodeNumber) -> Option<Self> {
+        self.describe().aimed_at(node)
+    }
+
+    /// Whether [`Self::aimed_at`] supports this fault.
+    pub(crate) fn can_aim(&self) -> bool {
+        self.aimed_at(NodeNumber(0)).is_some()
     }
 }
 

@@ -4,7 +4,7 @@
 //! has one file in a subdirectory and one row in the table below. The file defines its name and
 //! requirements, how its faults are generated, their share of the fault budget, and the
 //! [`Condition`] that holds while they are active. Each kind of cluster applies the faults in its
-//! own `faults` module. See *A new nemesis* in CONTRIBUTING.md.
+//! own `faults` module. See *Adding a nemesis* in CONTRIBUTING.md.
 
 #[macro_use]
 mod table;

@@ -24,7 +24,7 @@ pub struct Nemesis {
     pub costs_disks: bool,
     /// Whether its faults restart nodes or start new ones. In-memory nodes cannot be restarted.
     pub restarts_nodes: bool,
-    /// The range of fault durations, in milliseconds.
+    /// The usual range of fault durations, in milliseconds.
     pub lasts_ms: RangeInclusive<u64>,
     /// Generates a fault for the given time, in milliseconds since the workload started. Returns
     /// `None` if the fault budget does not allow one.
@@ -54,7 +54,9 @@ pub enum Need {
 
 impl Nemesis {
     /// The nemeses that `--nemesis` has by default.
-    pub const DEFAULT: [&'static Self; 3] = [&kill::NEMESIS, &pause::NEMESIS, &partition::NEMESIS];
+    pub const DEFAULT: [&'static Self; 3] = [Self::KILL, &pause::NEMESIS, Self::PARTITION];
+    pub(crate) const KILL: &'static Self = &kill::NEMESIS;
+    pub(crate) const PARTITION: &'static Self = &partition::NEMESIS;
 
     /// Whether the nemesis has this requirement.
     pub fn needs(&self, need: Need) -> bool {

@@ -83,6 +83,7 @@ fn a_downgrade_follows_when_the_upgrade_has_had_time_for_all_nodes() {
         time_limit_ms: 60_000,
         nemeses: vec![&super::process::kill::NEMESIS, &super::process::upgrade::NEMESIS],
         fault_every_ms: 3_000,
+        fault_for_ms: None,
         may_lose: 1,
     };
     for seed in 0..20 {
@@ -108,6 +109,7 @@ fn the_checker_knows_the_events_of_every_nemesis() {
             time_limit_ms,
             nemeses,
             fault_every_ms,
+            fault_for_ms: None,
             may_lose: 1,
         };
         let schedules = (0..20).map(|seed| Schedule::generate(seed, &params));
@@ -118,7 +120,7 @@ fn the_checker_knows_the_events_of_every_nemesis() {
             let is_known = is_known_fault(events.begin, events.end);
             assert!(
                 is_known,
-                "checker/src/checkers/writable.rs lacks {}, {}",
+                "checker/src/checkers/writable/faults.rs lacks {}, {}",
                 events.begin, events.end
             );
         }

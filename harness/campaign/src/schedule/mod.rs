@@ -4,9 +4,11 @@
 //! faults. Every schedule stays within the *fault budget*: fewer than half of the nodes are down or
 //! paused at once, at most W − 1 disks are lost between two quiet points, at least three members
 //! remain, and all faults end before the time limit. At a *quiet point* no fault is active, clients
-//! pause, and the campaign's clock stops until the replicas have converged. The budget has one
-//! exception: all nodes may lose power together.
+//! pause, and the campaign's clock stops until the replicas have converged. The budget has two
+//! exceptions, which lose no durable write: all nodes may lose power together, and a long schedule
+//! may kill a majority.
 
+mod leader;
 mod members;
 mod planner;
 mod single;
@@ -20,6 +22,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use planner::{Generated, Planner};
 
+use self::planner::Profile;
 use crate::fault::{Fault, NEMESES, Nemesis, NodeNumber};
 
 /// The minimum cluster size that a schedule leaves: the default replication factor.
@@ -38,6 +41,9 @@ pub struct ScheduleParams {
     pub nemeses: Vec<&'static Nemesis>,
     /// The mean interval between fault starts, in milliseconds.
     pub fault_every_ms: u64,
+    /// The duration of every fault whose nemesis costs no disks, in milliseconds. With `None`,
+    /// durations are random.
+    pub fault_for_ms: Option<u64>,
     /// How many disks (or zones) may be lost between two quiet points: w − 1.
     pub may_lose: usize,
 }
@@ -47,6 +53,8 @@ const MIN_INTERVAL_MS: u64 = 1_000;
 /// The maximum number of times that a schedule is regenerated because it omits a nemesis. Nemeses
 /// that destroy disks compete for a small budget, so including them all takes many attempts.
 const MAX_RETRIES: u64 = 60;
+/// The shortest time limit that has room for [`Profile::Long`], in milliseconds.
+const MIN_LONG_SCHEDULE_MS: u64 = 45_000;
 
 /// A list of faults, ordered by start time.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -82,6 +90,17 @@ pub struct Planned {
     pub for_ms: u64,
     /// The fault.
     pub fault: Fault,
+    /// Whether the fault is [moved](Fault::aimed_at) to the node that leads when it begins. It
+    /// stays as planned if the store has no leader.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub at_leader: bool,
+}
+
+impl Planned {
+    /// Plans a fault on the nodes that it names.
+    pub fn new(at_ms: u64, for_ms: u64, fault: Fault) -> Self {
+        Self { at_ms, for_ms, fault, at_leader: false }
+    }
 }
 
 /// A scheduled nemesis action.
@@ -168,6 +187,12 @@ pub enum ScheduleError {
         /// The number of members that are left.
         left: usize,
     },
+    /// A fault cannot be moved to the leader.
+    #[error("fault {number} has `at_leader`, which only kill, pause and partition support")]
+    CannotAim {
+        /// The fault's number, from 1.
+        number: usize,
+    },
     /// A fault is active at a quiet point.
     #[error("fault {number} is active at the quiet point at {at_ms} ms")]
     NotQuiet {
@@ -181,18 +206,31 @@ pub enum ScheduleError {
 impl Schedule {
     /// Generates a schedule deterministically from `seed` and `params`.
     ///
+    /// It has long faults if the time limit leaves room for them beside all the nemeses.
+    pub fn generate(seed: u64, params: &ScheduleParams) -> Self {
+        if params.time_limit_ms < MIN_LONG_SCHEDULE_MS || params.fault_for_ms.is_some() {
+            return Self::with_most_nemeses(seed, Profile::Short, params);
+        }
+        let long = Self::with_most_nemeses(seed, Profile::Long, params);
+        if long.nemeses().len() == params.nemeses.len() {
+            return long;
+        }
+        let short = Self::with_most_nemeses(seed, Profile::Short, params);
+        if long.nemeses().len() < short.nemeses().len() { short } else { long }
+    }
+
     /// If the first attempt omits a nemesis, retries with more frequent faults, up to one per
     /// second. Returns the first schedule that includes the most nemeses.
-    pub fn generate(seed: u64, params: &ScheduleParams) -> Self {
-        let mut schedule = Self::draw(seed, 0, params);
+    fn with_most_nemeses(seed: u64, profile: Profile, params: &ScheduleParams) -> Self {
+        let mut schedule = Self::draw(seed, 0, profile, params);
         let retries = if params.fault_every_ms / 2 >= MIN_INTERVAL_MS { MAX_RETRIES } else { 0 };
         for draw in 1..=retries {
             if schedule.nemeses().len() == params.nemeses.len() {
                 break;
             }
             let fault_every_ms = (params.fault_every_ms >> draw).max(MIN_INTERVAL_MS);
-            let denser =
-                Self::draw(seed, draw, &ScheduleParams { fault_every_ms, ..params.clone() });
+            let params = ScheduleParams { fault_every_ms, ..params.clone() };
+            let denser = Self::draw(seed, draw, profile, &params);
             if denser.nemeses().len() > schedule.nemeses().len() {
                 schedule = denser;
             }
@@ -200,8 +238,8 @@ impl Schedule {
         schedule
     }
 
-    fn draw(seed: u64, draw: u64, params: &ScheduleParams) -> Self {
-        let (faults, quiet_at_ms) = Planner::new(seed, draw, params).run();
+    fn draw(seed: u64, draw: u64, profile: Profile, params: &ScheduleParams) -> Self {
+        let (faults, quiet_at_ms) = Planner::new(seed, draw, profile, params).run();
         let ScheduleParams { nodes, zones, time_limit_ms, .. } = *params;
         Self { seed, nodes, zones, time_limit_ms, faults, quiet_at_ms }
     }
@@ -236,6 +274,9 @@ impl Schedule {
             let cost = planned.fault.cost();
             if let Some(node) = fault.nodes().into_iter().find(|node| !known.contains(node)) {
                 return Err(ScheduleError::NoSuchNode { number, node, nodes: known.len() });
+            }
+            if planned.at_leader && !fault.can_aim() {
+                return Err(ScheduleError::CannotAim { number });
             }
             if let Some(node) = cost.joins {
                 if !known.insert(node) {

@@ -1,10 +1,12 @@
 //! The planner: generates a schedule from a seed within the fault budget.
 //!
-//! The planner is independent of specific faults. It asks each [`Nemesis`] in turn for a fault, and
-//! manages the shared resources: healthy nodes, and the budgets of down nodes and lost disks.
+//! The planner asks each [`Nemesis`] in turn for a fault, and manages the shared resources: healthy
+//! nodes, and the budgets of down nodes and lost disks.
+
+use std::ops::RangeInclusive;
 
 use crate::{
-    fault::{Change, Fault, Nemesis, NodeNumber, ZoneNumber},
+    fault::{Change, Connections, Fault, Kill, Nemesis, NodeNumber, Partition, Shape, ZoneNumber},
     rng::Rng,
     schedule::{MIN_MEMBERS, Planned, ScheduleParams, max_nodes_down, members::PlannedMembers},
 };
@@ -23,11 +25,42 @@ const LOSS_FOR_MS: u64 = 7_000;
 /// The fault-free period after a quiet point, in milliseconds.
 const RESUME_MS: u64 = 200;
 
+/// The start of the opening isolation, in milliseconds.
+const ISOLATION_AT_MS: u64 = 2_000;
+/// The duration of the opening isolation, in milliseconds.
+const ISOLATION_MS: RangeInclusive<u64> = 16_000..=22_000;
+/// How long the opening isolation is the only fault, in milliseconds. This exceeds the timeout of
+/// common failure detectors, including ours.
+const ISOLATION_ALONE_MS: u64 = 12_000;
+/// The probability that a duration doubles, and that it then doubles again.
+const DOUBLING_CHANCE: f64 = 0.2;
+/// The maximum number of times that a duration doubles.
+const MAX_DOUBLINGS: usize = 3;
+/// The probability that a kill hits a majority.
+const OUTAGE_CHANCE: f64 = 0.1;
+/// How long a majority stays down, in milliseconds.
+const OUTAGE_MS: RangeInclusive<u64> = 2_000..=5_000;
+/// The fault-free period at the end of a long schedule, in milliseconds.
+const CALM_END_MS: u64 = 5_000;
+
+/// The overall form of a schedule.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Profile {
+    /// Faults are spread evenly over the time limit.
+    Short,
+    /// The schedule opens with a long isolation and ends without faults. In between, the durations
+    /// of the default nemeses have a long tail, and some kills hit a majority.
+    Long,
+}
+
 /// The state of schedule generation.
 pub(crate) struct Planner<'a> {
     pub(crate) rng: Rng,
     pub(crate) params: &'a ScheduleParams,
     pub(crate) members: PlannedMembers,
+    profile: Profile,
+    /// All faults end before this moment.
+    end_ms: u64,
     /// The nemeses not yet used in the current shuffled cycle.
     bag: Vec<&'static Nemesis>,
     /// The kinds of membership change not yet used in the current cycle.
@@ -58,11 +91,17 @@ impl Generated {
 }
 
 impl<'a> Planner<'a> {
-    pub(super) fn new(seed: u64, draw: u64, params: &'a ScheduleParams) -> Self {
+    pub(super) fn new(seed: u64, draw: u64, profile: Profile, params: &'a ScheduleParams) -> Self {
+        let end_ms = match profile {
+            Profile::Short => params.time_limit_ms,
+            Profile::Long => params.time_limit_ms - CALM_END_MS,
+        };
         Self {
             rng: Rng::of(seed, STREAM + draw),
             params,
             members: PlannedMembers::new(params.nodes, params.zones),
+            profile,
+            end_ms,
             bag: Vec::new(),
             changes: Vec::new(),
             faults: Vec::new(),
@@ -76,16 +115,25 @@ impl<'a> Planner<'a> {
 
     /// Generates all faults and quiet points.
     pub(super) fn run(mut self) -> (Vec<Planned>, Vec<u64>) {
-        let every = self.params.fault_every_ms.max(MIN_FAULT_MS);
+        let mut every = self.params.fault_every_ms.max(MIN_FAULT_MS);
         let room = self.params.time_limit_ms.saturating_sub(WARM_UP_MS);
         let periods = if self.params.nemeses.is_empty() { 0 } else { room / every };
+        let mut start_ms = WARM_UP_MS;
+        if self.profile == Profile::Long {
+            start_ms = self.maybe_plan_isolation().unwrap_or(WARM_UP_MS);
+            // The same number of faults must fit into less time.
+            every = every * (self.end_ms - start_ms) / room;
+        }
         for period in 0..periods {
-            let at_ms = WARM_UP_MS + period * every + self.rng.below(every / 2);
+            let at_ms = start_ms + period * every + self.rng.below(every / 2);
             if at_ms < self.calm_until_ms {
                 continue;
             }
             for _ in 0..self.params.nemeses.len() {
                 let Some(nemesis) = self.next_nemesis() else { break };
+                if self.maybe_plan_outage(nemesis, at_ms).is_some() {
+                    break;
+                }
                 let planned = self.maybe_plan(nemesis, at_ms);
                 // If a default nemesis does not fit the budget, the others rarely do.
                 let is_over = planned.is_some() || Nemesis::DEFAULT.contains(&nemesis);
@@ -98,6 +146,41 @@ impl<'a> Planner<'a> {
         (self.faults, self.quiet_at_ms)
     }
 
+    /// Plans the opening isolation, if partitions are enabled. Returns when other faults may begin.
+    ///
+    /// It comes first because a failover needs a healthy majority, and earlier faults can prevent
+    /// one long after they have ended: Redis Sentinel does not act for 30 s after a pause.
+    fn maybe_plan_isolation(&mut self) -> Option<u64> {
+        if !self.params.nemeses.contains(&Nemesis::PARTITION) || self.members.count() < 2 {
+            return None;
+        }
+        let cut = Shape::Isolate.cut(&self.members.all(), &mut self.rng);
+        // A reset would tell the node at once that it is isolated.
+        let fault = Partition { shape: Shape::Isolate, connections: Connections::Stall, cut };
+        let for_ms = self.uniform(&ISOLATION_MS);
+        self.faults.push(Planned::new(ISOLATION_AT_MS, for_ms, fault.into()));
+        Some(ISOLATION_AT_MS + ISOLATION_ALONE_MS)
+    }
+
+    /// Sometimes uses the turn of `kill` to kill a majority. No fault begins until it restarts.
+    fn maybe_plan_outage(&mut self, nemesis: &Nemesis, at_ms: u64) -> Option<()> {
+        let is_possible = self.profile == Profile::Long
+            && nemesis == Nemesis::KILL
+            && at_ms + OUTAGE_MS.end() < self.end_ms;
+        if !is_possible || !self.rng.chance(OUTAGE_CHANCE) {
+            return None;
+        }
+        let members = self.members.count();
+        // Ends every other fault that keeps a node down.
+        self.make_room(max_nodes_down(members), at_ms)?;
+        let for_ms = self.uniform(&OUTAGE_MS);
+        for node in self.shuffled_members().into_iter().take(members / 2 + 1) {
+            self.faults.push(Planned::new(at_ms, for_ms, Kill { node }.into()));
+        }
+        self.calm_until_ms = at_ms + for_ms + 1;
+        Some(())
+    }
+
     /// Returns the next nemesis. Each is used once before any repeats.
     fn next_nemesis(&mut self) -> Option<&'static Nemesis> {
         if self.bag.is_empty() {
@@ -108,15 +191,32 @@ impl<'a> Planner<'a> {
     }
 
     fn maybe_plan(&mut self, nemesis: &Nemesis, at_ms: u64) -> Option<Planned> {
-        if at_ms + 1 + MIN_FAULT_MS > self.params.time_limit_ms {
+        let fixed_ms = self.params.fault_for_ms.filter(|_| !nemesis.costs_disks);
+        if at_ms + 1 + fixed_ms.unwrap_or(MIN_FAULT_MS) > self.end_ms {
+            return None;
+        }
+        // Long partitions would otherwise pile up until every link is cut.
+        if fixed_ms.is_some() && self.has_active_fault(nemesis, at_ms) {
             return None;
         }
         let Generated { at_ms, fault } = (nemesis.draw)(self, at_ms)?;
-        let left = self.params.time_limit_ms.saturating_sub(at_ms + 1);
-        let shortest = *nemesis.lasts_ms.start();
-        let longest = *nemesis.lasts_ms.end();
-        let for_ms = self.rng.between(shortest, longest).min(left);
-        (for_ms >= MIN_FAULT_MS).then_some(Planned { at_ms, for_ms, fault })
+        let left = self.end_ms.saturating_sub(at_ms + 1);
+        let for_ms = fixed_ms.unwrap_or_else(|| self.duration_ms(nemesis)).min(left);
+        (for_ms >= MIN_FAULT_MS).then(|| Planned::new(at_ms, for_ms, fault))
+    }
+
+    /// Draws the duration of a fault.
+    fn duration_ms(&mut self, nemesis: &Nemesis) -> u64 {
+        let usual_ms = self.uniform(&nemesis.lasts_ms);
+        if self.profile == Profile::Short || !Nemesis::DEFAULT.contains(&nemesis) {
+            return usual_ms;
+        }
+        let doublings = (0..MAX_DOUBLINGS).take_while(|_| self.rng.chance(DOUBLING_CHANCE)).count();
+        usual_ms << doublings
+    }
+
+    fn uniform(&mut self, range: &RangeInclusive<u64>) -> u64 {
+        self.rng.between(*range.start(), *range.end())
     }
 
     /// Returns the faults that are active at `at_ms` or end exactly then.
@@ -178,7 +278,8 @@ impl<'a> Planner<'a> {
         Some((zone, nodes))
     }
 
-    /// Frees the budget for `more` nodes to go down, by ending older faults early.
+    /// Frees the budget for `more` nodes to go down, by ending older faults early unless their
+    /// duration is fixed.
     pub(crate) fn make_room(&mut self, more: usize, at_ms: u64) -> Option<()> {
         self.make_room_among(self.members.count(), more, at_ms)
     }
@@ -197,6 +298,9 @@ impl<'a> Planner<'a> {
             faults.iter().filter(|p| disturbs(p)).map(|p| p.fault.cost().down_count()).sum()
         };
         while down(&self.faults) + more > max {
+            if self.params.fault_for_ms.is_some() {
+                return None;
+            }
             let mut ends = self.faults.iter_mut();
             let oldest = ends.find(|p| disturbs(p) && !p.fault.cost().is_permanent)?;
             let for_ms = at_ms.checked_sub(oldest.at_ms + MIN_FAULT_MS / 2)?;
@@ -238,7 +342,7 @@ impl<'a> Planner<'a> {
         let at_ms =
             if self.lost < self.params.may_lose { at_ms } else { self.maybe_quiet_point(at_ms)? };
         // Leave time for some load after the last loss.
-        if at_ms + MIN_FAULT_MS >= self.params.time_limit_ms {
+        if at_ms + MIN_FAULT_MS >= self.end_ms {
             return None;
         }
         self.lost += 1;
@@ -255,7 +359,7 @@ impl<'a> Planner<'a> {
         let begun = self.faults.last().map_or(0, |planned| planned.at_ms + MIN_FAULT_MS);
         let quiet_ms = at_ms.max(begun);
         let after_ms = quiet_ms + RESUME_MS;
-        if at_ms < earliest || after_ms + MIN_FAULT_MS >= self.params.time_limit_ms {
+        if at_ms < earliest || after_ms + MIN_FAULT_MS >= self.end_ms {
             return None;
         }
         for planned in &mut self.faults {

@@ -18,6 +18,7 @@ impl Schedule {
     pub fn with_single_faults(mut self) -> Self {
         let nodes: Vec<_> = (0..self.nodes).map(NodeNumber).collect();
         let mut rng = Rng::of(self.seed, STREAM);
+        self.faults.dedup_by_key(|planned| planned.at_ms);
         let mut next_at_ms: Option<u64> = None;
         for planned in self.faults.iter_mut().rev() {
             if let Some(next_at_ms) = next_at_ms {

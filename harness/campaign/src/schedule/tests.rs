@@ -6,10 +6,12 @@ use proptest::prelude::{any, prop_assert, prop_assert_eq, proptest};
 
 use crate::{
     fault::{
-        Fault, Join, Kill, Leave, NEMESES, Nemesis, NodeNumber, Rejoin, Remove, Wipe, ZoneDestroy,
-        ZoneKill, ZoneNumber,
+        Fault, Join, Kill, Leave, NEMESES, Nemesis, NodeNumber, Rejoin, Remove, Shape, Wipe,
+        ZoneDestroy, ZoneKill, ZoneNumber,
     },
-    schedule::{MIN_MEMBERS, Planned, Schedule, ScheduleError, ScheduleParams, max_nodes_down},
+    schedule::{
+        MIN_MEMBERS, Planned, Profile, Schedule, ScheduleError, ScheduleParams, max_nodes_down,
+    },
 };
 
 /// Parses a comma-separated list of nemesis names.
@@ -24,6 +26,7 @@ fn default_params() -> ScheduleParams {
         time_limit_ms: 60_000,
         nemeses: Nemesis::DEFAULT.to_vec(),
         fault_every_ms: 3_000,
+        fault_for_ms: None,
         may_lose: 1,
     }
 }
@@ -44,9 +47,9 @@ fn the_default_schedule_of_a_seed_is_stable() {
         .map(|planned| format!("{} {} {}", planned.at_ms, planned.for_ms, planned.fault))
         .collect();
     let expected = [
-        "1921 4903 pause n2",
-        "3873 3423 kill n5",
-        "6813 1007 partition one-way n4→n1 n4→n2 n4→n3 n5→n1 n5→n2 n5→n3",
+        "2000 21877 partition isolate n1→n3 n2→n3 n3→n1 n3→n2 n3→n4 n3→n5 n4→n3 n5→n3",
+        "14257 14512 partition ring n1→n4 n1→n5 n2→n3 n2→n4 n3→n2 n3→n5 n4→n1 n4→n2 n5→n1 n5→n3",
+        "16695 477 pause n1",
     ];
     assert_eq!(first, expected);
 }
@@ -67,7 +70,7 @@ fn schedules_with_all_nemeses_are_stable() {
     let hash = texts.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3)
     });
-    assert_eq!(hash, 0x664d_113a_b191_9ae2);
+    assert_eq!(hash, 0x2f51_980c_f5c5_6040);
 }
 
 #[test]
@@ -78,6 +81,53 @@ fn a_default_minute_has_more_than_five_kills_three_partitions_three_pauses() {
         assert!(counts["partition"] > 3, "seed {seed}: {counts:?}");
         assert!(counts["pause"] > 3, "seed {seed}: {counts:?}");
     }
+}
+
+#[test]
+fn a_default_minute_opens_with_a_long_isolation_of_the_leader_and_ends_calm() {
+    for seed in 0..200 {
+        let faults = Schedule::generate(seed, &default_params()).with_faults_at_leader().faults;
+        let first = &faults[0];
+        assert!(matches!(&first.fault, Fault::Partition(p) if p.shape == Shape::Isolate));
+        assert!(first.at_leader && first.for_ms > 15_000, "seed {seed}");
+        assert!(faults[1].at_ms >= first.at_ms + 12_000, "seed {seed}");
+        assert!(faults.iter().all(|p| p.at_ms + p.for_ms <= 55_000), "seed {seed}");
+    }
+}
+
+#[test]
+fn some_default_minutes_have_a_majority_down_or_a_second_long_fault() {
+    let mut outages = 0;
+    let mut long_faults = 0;
+    for seed in 0..200 {
+        let schedule = Schedule::generate(seed, &default_params()).with_faults_at_leader();
+        let is_outage = |planned: &Planned| disturbed(&schedule, planned.at_ms).1 == 3;
+        assert!(!schedule.faults.iter().any(|p| is_outage(p) && p.at_leader), "seed {seed}");
+        outages += usize::from(schedule.faults.iter().any(is_outage));
+        long_faults += usize::from(schedule.faults[1..].iter().any(|p| p.for_ms > 10_000));
+    }
+    assert!((60..140).contains(&outages), "{outages}");
+    assert!((60..140).contains(&long_faults), "{long_faults}");
+}
+
+#[test]
+fn a_fixed_duration_is_never_cut_short() {
+    let params = ScheduleParams { nodes: 3, fault_for_ms: Some(20_000), ..default_params() };
+    for seed in 0..200 {
+        let schedule = Schedule::generate(seed, &params);
+        assert_eq!(schedule.nemeses(), params.nemeses, "seed {seed}");
+        assert!(schedule.faults.iter().all(|planned| planned.for_ms == 20_000), "seed {seed}");
+        assert!(schedule.counts()["partition"] <= 2, "seed {seed}: partitions overlap");
+    }
+}
+
+#[test]
+fn a_membership_change_cannot_aim_at_the_leader() {
+    let leave = Leave { node: NodeNumber(0) }.into();
+    let mut schedule = schedule_of(&[(1, leave)], &[]).with_faults_at_leader();
+    schedule.check(&default_params()).expect("it is not aimed");
+    schedule.faults[0].at_leader = true;
+    assert!(refusal(&schedule).contains("only kill, pause and partition"));
 }
 
 #[test]
@@ -125,7 +175,8 @@ fn zone_faults_hit_exactly_one_whole_zone() {
 fn a_zero_budget_loses_no_disk() {
     for seed in 0..200 {
         // `generate` would draw ever denser schedules in search of a wipe.
-        let schedule = Schedule::draw(seed, 0, &ScheduleParams { may_lose: 0, ..long_params(5) });
+        let params = ScheduleParams { may_lose: 0, ..long_params(5) };
+        let schedule = Schedule::draw(seed, 0, Profile::Long, &params);
         assert!(
             schedule.faults.iter().all(|planned| planned.fault.cost().disks == 0),
             "seed {seed}"
@@ -174,11 +225,7 @@ fn corruption_counts_as_disk_loss_and_alternates_with_wipes() {
 
 /// A schedule of faults that begin at the given times and last for half a second.
 fn schedule_of(faults: &[(u64, Fault)], quiet_at_ms: &[u64]) -> Schedule {
-    let planned = |(at_ms, fault): &(u64, Fault)| Planned {
-        at_ms: *at_ms,
-        for_ms: 500,
-        fault: fault.clone(),
-    };
+    let planned = |(at_ms, fault): &(u64, Fault)| Planned::new(*at_ms, 500, fault.clone());
     let faults = faults.iter().map(planned).collect();
     let quiet_at_ms = quiet_at_ms.to_vec();
     Schedule { seed: 1, nodes: 5, zones: 1, time_limit_ms: 60_000, faults, quiet_at_ms }
@@ -271,11 +318,13 @@ proptest! {
         zones in 1_usize..4,
         time_limit_ms in 0_u64..90_000,
         fault_every_ms in 0_u64..10_000,
+        fault_for_ms in proptest::option::weighted(0.2, 100_u64..30_000),
         may_lose in 0_usize..3,
         nemeses in proptest::sample::subsequence(NEMESES.to_vec(), 0..=NEMESES.len()),
     ) {
-        let params =
-            ScheduleParams { nodes, zones, time_limit_ms, nemeses, fault_every_ms, may_lose };
+        let params = ScheduleParams {
+            nodes, zones, time_limit_ms, nemeses, fault_every_ms, fault_for_ms, may_lose
+        };
         let schedule = Schedule::generate(seed, &params);
         prop_assert_eq!(&schedule, &Schedule::generate(seed, &params));
         let checked = schedule.check(&params);
@@ -291,7 +340,10 @@ proptest! {
                     && count == members(&schedule, other.at_ms)
                     && (other.at_ms..other.at_ms + other.for_ms).contains(&planned.at_ms)
             };
-            let is_allowed = count <= max || schedule.faults.iter().any(is_blackout);
+            let kills = schedule.faults.iter().filter(|p| matches!(p.fault, Fault::Kill(_)));
+            let is_outage = count == members(&schedule, planned.at_ms) / 2 + 1
+                && count == kills.filter(|kill| kill.at_ms == planned.at_ms).count();
+            let is_allowed = count <= max || is_outage || schedule.faults.iter().any(is_blackout);
             prop_assert!(is_allowed, "{:?} of {}: {:?}", busy, max, planned);
             busy.sort_unstable();
             busy.dedup();

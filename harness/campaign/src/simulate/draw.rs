@@ -277,6 +277,7 @@ fn draw_schedule(
         time_limit_ms: rng.between(4, 16) * 1_000,
         nemeses,
         fault_every_ms: rng.between(200, max_interval_ms),
+        fault_for_ms: None,
         // A majority must survive to decide the replacement of the lost members.
         may_lose: (copies - 1).min(if zones > 1 { (zones - 1) / 2 } else { (nodes - 2) / 2 }),
     };

@@ -26,7 +26,7 @@ pub use mutants::{Kill, kill_all};
 pub use play::{Failure, Kind, Played, play, play_recorded, play_watching, play_with_proposers};
 pub use scenario::{ClientPlan, ClusterPlan, Fork, Scenario};
 pub use seeds::{Batch, Seed, Summary, play_batch};
-pub use shrink::Shrinking;
+pub use shrink::{Shrinking, drop_parts};
 
 #[cfg(test)]
 mod tests;

@@ -6,7 +6,10 @@ use std::{
     time::Duration,
 };
 
-use cartwheel_checker::{Event, EventType, Value, Verdict, cas_register, writable};
+use cartwheel_checker::{
+    Event, EventType, Value, Verdict, cas_register,
+    writable::{self, ErrorKind},
+};
 use cartwheel_simulator::{
     Behaviour, Cluster as Simulation, Counts, EntryEvent, Property, Settings, Subject,
     protocol::rules::Rules, with_node_names,
@@ -250,9 +253,8 @@ fn describe(violation: &cas_register::Violation) -> String {
     let is_refused = operation.outcome == cas_register::Outcome::ConditionFailed;
     let outcome = if is_refused { "failed its condition" } else { "succeeded" };
     let seconds = operation.completed.unwrap_or(operation.invoked).time_ns as f64 / 1e9;
-    let text = |value: &Option<i64>| value.map_or(Value::Nil, Value::Int).to_string();
-    let values = possible_values.iter().map(text).collect::<Vec<_>>().join(" or ");
-    let request = operation.request;
+    let values = possible_values.iter().map(Value::to_string).collect::<Vec<_>>().join(" or ");
+    let request = &operation.request;
     format!("{request} {outcome} at {seconds:.3} s, but register {key} could only hold {values}")
 }
 
@@ -260,13 +262,13 @@ fn judge_carts(scenario: &Scenario, history: &History, missing: &[String]) -> Op
     let check = history.check();
     let diverged: Vec<String> = check.diverged.iter().map(|cart| cart.cart.clone()).collect();
     let found = [
-        (Kind::Lost, check.lost_count, &check.lost),
+        (Kind::Lost, check.lost.len() as u64, &check.lost),
         (Kind::Resurrected, check.resurrected_count, &check.resurrected),
         (Kind::Invented, check.duplicated_count, &check.duplicated),
         (Kind::Invented, check.phantom_count, &check.phantom),
         (Kind::Denied, check.denied_count, &check.denied),
         (Kind::Stale, check.stale_strict_count, &check.stale_strict),
-        (Kind::Diverged, check.diverged_count, &diverged),
+        (Kind::Diverged, diverged.len() as u64, &diverged),
     ];
     // In the paper's carts removed additions may come back (§4.4): siblings are merged by union.
     let is_allowed =
@@ -294,8 +296,8 @@ fn judge_carts(scenario: &Scenario, history: &History, missing: &[String]) -> Op
     let reaps = scenario.cluster.reaping;
     let is_in_time =
         reaps.is_none_or(|reaps| u128::from(reaps.older_than_ms) >= plan.timeout.as_millis());
-    if let Some(may_miss) = scenario.may_miss() {
-        let found = writable::check(history.outline(), may_miss);
+    if let Some(quorums) = scenario.quorums() {
+        let found = writable::check(history.outline(), &quorums);
         let is_wrong = |refused: &&writable::Refused| is_in_time || !may_be_too_old(refused);
         if let Some(first) = found.refused.iter().find(is_wrong) {
             let why = first.error.as_ref().map(ToString::to_string).unwrap_or_default();
@@ -322,9 +324,7 @@ fn judge_carts(scenario: &Scenario, history: &History, missing: &[String]) -> Op
 /// unknown outcome if an earlier attempt timed out, since that attempt may have succeeded. The same
 /// happens when a node coordinates a write itself after forwarding it has timed out.
 fn may_be_too_old(refused: &writable::Refused) -> bool {
-    let reasons = ["the add_id is too old", "no answer: ", "outcome unknown: 0 of "];
-    let is_of = |why: &str| reasons.iter().any(|reason| why.contains(reason));
-    matches!(&refused.error, Some(Value::Text(why)) if is_of(why))
+    matches!(refused.error_kind, Some(ErrorKind::TooOld | ErrorKind::Unanswered))
 }
 
 /// Whether the event is an addition that failed without reaching any node. A pinned client produces
@@ -332,7 +332,7 @@ fn may_be_too_old(refused: &writable::Refused) -> bool {
 fn reached_no_node(event: &Event) -> bool {
     matches!(event.f.as_str(), "add" | "change")
         && event.event_type == EventType::Fail
-        && matches!(&event.error, Some(Value::Text(why)) if why.starts_with("no node could be"))
+        && ErrorKind::of(event) == Some(ErrorKind::Unreachable)
 }
 
 impl Failure {

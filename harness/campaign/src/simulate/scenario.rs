@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeMap, fmt, str::FromStr, time::Duration};
 
+use cartwheel_checker::writable::Quorums;
 use cartwheel_simulator::{
     Adversary, DiskSpeed, Network, Settings,
     protocol::{
@@ -239,6 +240,8 @@ impl Scenario {
                 strict: f64::from(clients.strict) / 100.0,
                 ..Mix::default()
             },
+            // A scenario may have only two clients, and its pinned one must issue both kinds.
+            has_strict_clients: false,
             pinned_clients: PINNED_CLIENTS,
             carts: clients.carts,
             cart_size: clients.cart_size,
@@ -249,6 +252,7 @@ impl Scenario {
             timeout: Duration::from_secs(2),
             // The network stays lossy after healing, and reaping with one-key pages takes minutes.
             quiet_within: Duration::from_secs(900),
+            repair_interval: None,
             nemeses: schedule.nemeses(),
             min_additions: 1,
             awaited_additions: 0,
@@ -262,10 +266,9 @@ impl Scenario {
         self.cluster.fallbacks && self.cluster.adversary.is_none() && !self.cluster.writes_all
     }
 
-    /// Returns how many owners of a key may be unavailable while its writes must still succeed;
-    /// `None` if write availability is not checked. Allows for members that have left, which can
-    /// leave a key with fewer than N owners.
-    pub(super) fn may_miss(&self) -> Option<usize> {
+    /// Returns the quorums by which write availability is judged, if it is. Allows for members that
+    /// have left, which can leave a key with fewer than N owners.
+    pub(super) fn quorums(&self) -> Option<Quorums> {
         let Self { cluster, schedule, .. } = self;
         let costs = schedule.faults.iter().map(|planned| planned.fault.cost());
         let shrinking = costs.filter(|cost| cost.leaves.is_some() && cost.joins.is_none());
@@ -273,7 +276,20 @@ impl Scenario {
         let members = schedule.nodes.saturating_sub(left).max(MIN_MEMBERS);
         let n = if cluster.uses_other { cluster.other_n } else { cluster.n };
         let spare = members.min(n.into()).checked_sub(majority(n).into())?;
-        self.must_be_writable().then_some(self.plan().may_miss()?.min(spare))
+        let plan = self.plan();
+        let fallback_after = Duration::from_millis(cluster.fallback_after_ms.into());
+        let may_miss = plan.quorums(fallback_after)?.may_miss?.min(spare);
+        let mut quorums = CampaignPlan { n, ..plan }.quorums(fallback_after)?;
+        quorums.may_miss = Some(may_miss);
+        // Lost messages and slow fsyncs are not in the history. One of them can fail a register
+        // put, and a few can fail a write that has spent its time on finding fallbacks.
+        if cluster.network.is_some() || cluster.disk.is_some() {
+            if quorums.has_registers {
+                return None;
+            }
+            quorums.sloppy = None;
+        }
+        self.must_be_writable().then_some(quorums)
     }
 
     /// Checks a scenario that was read from a file.

@@ -4,7 +4,10 @@
 //! The simulator's random numbers depend on the time, not on earlier draws. Removing one operation
 //! therefore leaves most of the run unchanged.
 
-use std::time::{Duration, Instant};
+use std::{
+    ops::Range,
+    time::{Duration, Instant},
+};
 
 use cartwheel_simulator::protocol::rules::Rules;
 
@@ -98,42 +101,21 @@ impl Shrinking {
     }
 
     fn drop_faults(&mut self) {
-        let count = self.scenario.schedule.faults.len();
-        self.drop_parts(count, |scenario, from, to| {
-            let faults = &mut scenario.schedule.faults;
-            faults.drain(from.min(faults.len())..to.min(faults.len()));
-        });
-        self.drop_parts(self.scenario.schedule.quiet_at_ms.len(), |scenario, from, to| {
-            let quiet = &mut scenario.schedule.quiet_at_ms;
-            quiet.drain(from.min(quiet.len())..to.min(quiet.len()));
-        });
+        self.drop_from(|scenario| &mut scenario.schedule.faults);
+        self.drop_from(|scenario| &mut scenario.schedule.quiet_at_ms);
     }
 
     fn drop_operations(&mut self) {
-        self.drop_parts(self.operations().len(), |scenario, from, to| {
-            if let Some(operations) = &mut scenario.operations {
-                operations.drain(from.min(operations.len())..to.min(operations.len()));
-            }
-        });
+        self.drop_from(|scenario| scenario.operations.get_or_insert_default());
     }
 
-    /// Delta debugging: tries to drop ever smaller ranges from a list of `count` elements.
-    fn drop_parts(&mut self, mut count: usize, drop: impl Fn(&mut Scenario, usize, usize)) {
-        let mut size = count.div_ceil(2);
-        while size > 0 && count > 0 {
-            let mut from = 0;
-            while from < count {
-                let mut smaller = self.scenario.clone();
-                let to = (from + size).min(count);
-                drop(&mut smaller, from, to);
-                if self.try_scenario(smaller) {
-                    count -= to - from;
-                } else {
-                    from = to;
-                }
-            }
-            size = if size == 1 { 0 } else { size.div_ceil(2) };
-        }
+    /// Drops the elements of one of the scenario's lists that the failure does not need.
+    fn drop_from<T>(&mut self, list: fn(&mut Scenario) -> &mut Vec<T>) {
+        drop_parts(list(&mut self.scenario.clone()).len(), |part| {
+            let mut smaller = self.scenario.clone();
+            list(&mut smaller).drain(part);
+            self.try_scenario(smaller)
+        });
     }
 
     /// Tries to simplify the cluster, one setting at a time.
@@ -170,5 +152,23 @@ impl Shrinking {
             smaller.cluster.limits.remove(&name);
             self.try_scenario(smaller);
         }
+    }
+}
+
+/// Delta debugging: tries to drop ever smaller ranges from a list of `count` elements. `try_drop`
+/// removes a range from the list if the failure persists without it, and returns whether it did.
+pub fn drop_parts(mut count: usize, mut try_drop: impl FnMut(Range<usize>) -> bool) {
+    let mut size = count.div_ceil(2);
+    while size > 0 && count > 0 {
+        let mut from = 0;
+        while from < count {
+            let to = (from + size).min(count);
+            if try_drop(from..to) {
+                count -= to - from;
+            } else {
+                from = to;
+            }
+        }
+        size = if size == 1 { 0 } else { size.div_ceil(2) };
     }
 }

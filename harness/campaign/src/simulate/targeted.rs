@@ -117,7 +117,7 @@ impl Scenario {
         };
         let at_ms = rng.between(1_000, 2_000);
         let for_ms = 1_500;
-        self.schedule.faults.extend(fault.map(|fault| Planned { at_ms, for_ms, fault }));
+        self.schedule.faults.extend(fault.map(|fault| Planned::new(at_ms, for_ms, fault)));
         self.cluster.adversary = Some(adversary);
     }
 
@@ -178,6 +178,7 @@ impl Scenario {
             time_limit_ms: rng.between(4, 12) * 1_000,
             nemeses: nemeses.copied().collect(),
             fault_every_ms: rng.between(500, 2_000),
+            fault_for_ms: None,
             may_lose: 0,
         };
         self.schedule = Schedule::generate(self.seed, &params);

@@ -128,7 +128,8 @@ impl Generator {
         }
     }
 
-    fn item(&mut self, now: Duration) -> Item {
+    /// Returns a new addition at campaign time `now`.
+    pub(crate) fn item(&mut self, now: Duration) -> Item {
         let sku = self.rng.pick(&SKUS).copied().unwrap_or_default().to_owned();
         let millis = u64::try_from((self.epoch + now).as_millis()).unwrap_or(u64::MAX);
         let add_id = self.add_id(millis.saturating_add_signed(self.ahead_ms));

@@ -100,6 +100,13 @@ pub struct Shown {
     pub versions: usize,
 }
 
+impl Shown {
+    /// Whether the cart has this addition.
+    pub(crate) fn has(&self, add_id: &str) -> bool {
+        self.items.iter().any(|item| item.add_id == add_id)
+    }
+}
+
 impl Workload {
     /// The workloads that `--workload` names.
     pub const ALL: [Self; 7] = [
@@ -196,8 +203,12 @@ impl Workload {
         action: Action,
         options: CallOptions,
     ) -> Result<Shown, CallError> {
+        Self::read(cluster, options.call(self.bucket(), cart, action)).await
+    }
+
+    /// Like [`Workload::show`], for a call that is already built.
+    pub(crate) async fn read(cluster: &dyn Cluster, call: Call) -> Result<Shown, CallError> {
         let definite = |error: CallError| CallError { definite: true, ..error };
-        let call = options.call(self.bucket(), cart, action);
         match cluster.call(call).await.map_err(definite)? {
             CallResponse::Cart { items, copy } => Ok(Shown { items, copy, versions: 0 }),
             CallResponse::Register { values, copy, .. } => {

@@ -13,6 +13,7 @@ const OWN_CLUSTER_FLAGS: &[&str] = &[
     "zones",
     "network",
     "hosts",
+    "fault_for",
     "long_cut",
     "single_faults",
     "mutant",

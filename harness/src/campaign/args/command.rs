@@ -8,9 +8,11 @@ use clap::{Arg, ArgMatches, Args as _, Command, FromArgMatches as _, parser::Val
 use super::{Backend, CampaignArgs};
 
 /// Flags that only affect the output.
-const OUTPUT_FLAGS: [&str; 3] = ["store", "keep_data", "verbose"];
+const OUTPUT_FLAGS: [&str; 4] = ["store", "keep_data", "verbose", "skip_simulator"];
 /// Flags whose values the harness replaces for each run.
 const REPLACED_FLAGS: [&str; 4] = ["seed", "seeds", "on", "schedule"];
+/// Flags whose defaults come from the file of `--schedule`.
+const ADOPTED_FLAGS: [&str; 3] = ["nodes", "zones", "time_limit"];
 
 /// The part of the command line that is repeated as it was typed.
 #[derive(Clone, Debug, Default)]
@@ -18,6 +20,8 @@ pub(in crate::campaign) struct Typed {
     /// The binary's name or relative path. An absolute path would not work on another machine.
     binary: Option<String>,
     words: Vec<String>,
+    /// The words of those flags that a schedule file does not replace.
+    beside_schedule: Vec<String>,
 }
 
 impl Typed {
@@ -46,15 +50,32 @@ impl CampaignArgs {
             let id = flag.get_id().as_str();
             !OUTPUT_FLAGS.contains(&id) && !REPLACED_FLAGS.contains(&id)
         });
-        let flags = flags.map(|flag| words_of(flag, &matches));
-        // A target file has its own default for --nodes, and --against refuses any --nemesis.
-        let is_needed = |words: &[String]| {
-            !is_default(words)
-                || (self.target.is_some() && words[0] == "--nodes")
-                || (!self.running.against.is_empty() && words[0] == "--nemesis")
-        };
-        let words = flags.filter(|words| !words.is_empty() && is_needed(words)).flatten().collect();
-        Ok(Self { typed: Typed { binary, words }, ..self })
+        let mut typed = Typed { binary, ..Typed::default() };
+        for flag in flags {
+            let id = flag.get_id().as_str();
+            let words = words_of(flag, &matches);
+            // Schedule and target files have their own defaults; --against refuses any --nemesis.
+            let is_always_needed = (self.schedule.is_some() && ADOPTED_FLAGS.contains(&id))
+                || (self.target.is_some() && id == "nodes")
+                || (!self.running.against.is_empty() && id == "nemesis");
+            if words.is_empty() || (!is_always_needed && is_default(&words)) {
+                continue;
+            }
+            if !ADOPTED_FLAGS.contains(&id) && flag.get_help_heading() != Some("Faults") {
+                typed.beside_schedule.extend(words.clone());
+            }
+            typed.words.extend(words);
+        }
+        Ok(Self { typed, ..self })
+    }
+
+    /// Returns the flags that repeat the campaign with the faults of any `--schedule`.
+    pub(crate) fn flags_beside_schedule(&self) -> Vec<String> {
+        let mut flags = self.typed.beside_schedule.clone();
+        if self.on == Backend::Simulator {
+            flags.extend(["--on", "simulator"].map(str::to_owned));
+        }
+        flags
     }
 
     /// Returns the command that reproduces the campaign with this seed.

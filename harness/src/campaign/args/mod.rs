@@ -3,14 +3,17 @@
 pub(super) mod against;
 mod command;
 mod network;
+mod platform;
+mod replay;
 
 use std::{path::PathBuf, time::Duration};
 
 use cartwheel_args::{duration_in, format_duration};
 use cartwheel_campaign::{
-    driver::{CampaignPlan, Sla, majority},
+    driver::{CampaignPlan, DEFAULT_REPAIR_INTERVAL, Sla, majority},
     simulate::SeedRange,
 };
+use cartwheel_simulator::protocol::{Config, id::ClusterId};
 use clap::Args;
 use uuid::Uuid;
 
@@ -23,6 +26,10 @@ use crate::{
 
 /// The replication factor of campaigns.
 pub(super) const N: u8 = 3;
+/// The maximum initial number of nodes.
+const MAX_NODES: u16 = 32;
+/// The maximum number of zones.
+const MAX_ZONES: u16 = 9;
 /// The default write quorum.
 const MAJORITY: u8 = majority(N);
 /// The minimum number of acknowledged additions in a valid campaign.
@@ -67,6 +74,7 @@ const COMMON_FLAGS: &[&str] = &[
     "time_limit",
     "seed",
     "seeds",
+    "shrink",
     "nemesis",
     "fault_every",
     "nodes",
@@ -95,6 +103,7 @@ const EXAMPLES: &str = "Examples:
   cartwheel campaign --sla 'p99.9<300ms' --rate 500 --single-faults
   cartwheel campaign --seeds 1..20 --time-limit 30s
   cartwheel campaign --schedule store/latest/schedule.json
+  cartwheel campaign --shrink store/latest
   cartwheel campaign --w 1 --carts 2 --node-option gossip-every=200ms
 
 Exit codes: 0 valid, 1 invalid, 2 unknown, 254 bad arguments, 255 crashed.";
@@ -103,14 +112,17 @@ Exit codes: 0 valid, 1 invalid, 2 unknown, 254 bad arguments, 255 crashed.";
 #[derive(Args, Clone, Debug)]
 #[command(mut_args = |flag| {
     let is_common = COMMON_FLAGS.contains(&flag.get_id().as_str());
+    // Shrinking uses the flags of the failed campaign.
+    let shrinking = ["shrink", "shrink_for"];
+    let is_shrinking = shrinking.contains(&flag.get_id().as_str());
+    let flag = if is_shrinking { flag } else { flag.conflicts_with_all(shrinking) };
     flag.hide_short_help(!is_common)
 })]
 #[command(after_help = "Use --help for all options, the list of nemeses and examples.")]
 #[command(after_long_help = format!("{}\n\n{EXAMPLES}", nemeses_help()))]
 pub struct CampaignArgs {
     /// How long the workload runs
-    #[arg(long, default_value = "60s", value_name = "DURATION",
-        value_parser = duration_in("1s", "1d"))]
+    #[arg(long, default_value = "60s", value_name = "DURATION", value_parser = parse_time_limit)]
     pub time_limit: Duration,
     /// Seed of the fault schedule and the workload [default: random]
     #[arg(long)]
@@ -118,6 +130,13 @@ pub struct CampaignArgs {
     /// Run one campaign per seed in this range (TO is excluded), and print a summary
     #[arg(long, value_name = "FROM..TO", conflicts_with = "seed")]
     pub seeds: Option<SeedRange>,
+    /// Rerun the invalid campaign in this directory with fewer faults
+    #[arg(long, value_name = "DIR")]
+    pub shrink: Option<PathBuf>,
+    /// Time limit of --shrink
+    #[arg(long, default_value = "15m", value_name = "DURATION", value_parser = parse_time_limit,
+        requires = "shrink")]
+    pub shrink_for: Duration,
     /// Comma-separated nemeses (--help lists them), or none
     #[arg(long, default_value_t = Nemeses(Nemesis::DEFAULT.to_vec()), value_name = "NAMES",
         value_parser = parse_nemeses, help_heading = "Faults")]
@@ -126,6 +145,10 @@ pub struct CampaignArgs {
     #[arg(long, default_value = "3s", value_name = "DURATION",
         value_parser = duration_in("100ms", "1h"), help_heading = "Faults")]
     pub fault_every: Duration,
+    /// Duration of each fault, except membership changes and lost disks [default: random]
+    #[arg(long, value_name = "DURATION", value_parser = duration_in("100ms", "1h"),
+        conflicts_with_all = ["schedule", "single_faults"], help_heading = "Faults")]
+    pub fault_for: Option<Duration>,
     /// Silently cut the clients off from all nodes once, for this long (needs --network kernel)
     #[arg(long, value_name = "DURATION", value_parser = duration_in("1s", "1h"),
         conflicts_with = "schedule", help_heading = "Faults")]
@@ -133,7 +156,7 @@ pub struct CampaignArgs {
     /// Kill, pause or isolate only one node at a time
     #[arg(long, conflicts_with_all = ["schedule", "long_cut"], help_heading = "Faults")]
     pub single_faults: bool,
-    /// Replay the schedule.json of an earlier campaign instead of generating faults
+    /// Replay the faults of a schedule.json, by default with its seed, nodes, zones and time limit
     #[arg(long, value_name = "FILE", help_heading = "Faults")]
     pub schedule: Option<PathBuf>,
     /// Where to run: processes, or simulator (virtual time)
@@ -151,18 +174,19 @@ pub struct CampaignArgs {
     /// Start the nodes on this Cartwheel binary, such as an older release [default: this binary]
     #[arg(long, value_name = "FILE", help_heading = "Cluster")]
     pub binary: Option<PathBuf>,
-    /// Test another store, which this TOML file describes, on a kernel network. Supports the
-    /// nemeses kill, pause, partition, loss and power
+    /// Test another store, which this TOML file describes, on a kernel network
     #[arg(long, value_name = "FILE", conflicts_with_all = CARTWHEEL_FLAGS,
         help_heading = "Cluster")]
     pub target: Option<PathBuf>,
     /// Initial number of nodes; a target file may set another default
     #[arg(long, default_value_t = 5, value_name = "N",
-        value_parser = clap::value_parser!(u16).range(1..=32), help_heading = "Cluster")]
+        value_parser = clap::value_parser!(u16).range(1..=i64::from(MAX_NODES)),
+        help_heading = "Cluster")]
     pub nodes: u16,
     /// Number of zones; with more than one, each cart's replicas are spread across zones
     #[arg(long, default_value_t = 1, value_name = "N",
-        value_parser = clap::value_parser!(u16).range(1..=9), help_heading = "Cluster")]
+        value_parser = clap::value_parser!(u16).range(1..=i64::from(MAX_ZONES)),
+        help_heading = "Cluster")]
     pub zones: u16,
     /// Break a protocol rule on purpose, or skip-fsync (requires a build with mutants)
     #[arg(long, value_name = "NAME", help_heading = "Cluster")]
@@ -212,7 +236,7 @@ pub struct CampaignArgs {
     #[arg(long, default_value_t = 0.5, value_name = "FRACTION", value_parser = parse_fraction,
         help_heading = "Workload")]
     pub add_fraction: f64,
-    /// Fraction of operations that use strict quorums, 0 to 1
+    /// Fraction of clients (with items: of reads) that use strict quorums, 0 to 1
     #[arg(long, default_value_t = 0.3, value_name = "FRACTION", value_parser = parse_fraction,
         help_heading = "Workload")]
     pub strict_fraction: f64,
@@ -235,6 +259,9 @@ pub struct CampaignArgs {
     /// Print all statistics and explain more anomalies
     #[arg(short, long, help_heading = "Output")]
     pub verbose: bool,
+    /// Do not try to reproduce a failure in the simulator; for the reruns of --shrink
+    #[arg(long, hide = true)]
+    pub skip_simulator: bool,
     #[arg(skip)]
     pub(super) typed: command::Typed,
 }
@@ -287,16 +314,13 @@ impl CampaignArgs {
         self.check_quorum()?;
         self.check_workload()?;
         self.check_sla()?;
+        self.check_hosts()?;
+        self.check_network()?;
         self.check_nemesis()?;
         let schedule = self.schedule(seed)?;
         self.check_engine(&schedule)?;
-        let nemeses = match self.schedule {
-            Some(_) => schedule.nemeses(),
-            None => self.nemesis.0.clone(),
-        };
-        let all = [nemeses.clone(), schedule.nemeses()].concat();
-        self.check_hosts(&all)?;
-        self.check_network(&all)?;
+        let nemeses = self.nemesis.0.clone();
+        self.check_platform(&[nemeses.clone(), schedule.nemeses()].concat())?;
         let (in_use, size) = if self.workload.is_cas() {
             (self.concurrency.div_ceil(CLIENTS_PER_REGISTER), REGISTER_OPERATIONS)
         } else if self.workload == Workload::Items {
@@ -312,6 +336,7 @@ impl CampaignArgs {
             sla: self.sla,
             time_limit: self.time_limit,
             mix: Mix { adds: self.add_fraction, strict: self.strict_fraction, ..Mix::default() },
+            has_strict_clients: self.workload.has_carts(),
             // A pinned client misses any SLA while its node is down.
             pinned_clients: self.pinned_clients.unwrap_or(u64::from(self.sla.is_none())),
             carts: self.carts.unwrap_or(in_use) as usize,
@@ -322,6 +347,7 @@ impl CampaignArgs {
             w: self.w,
             timeout: self.timeout,
             quiet_within: self.quiet_within,
+            repair_interval: self.repair_interval(),
             nemeses,
             min_additions: MIN_ADDITIONS,
             awaited_additions: self.awaited_additions(),
@@ -337,6 +363,16 @@ impl CampaignArgs {
         }
         let planned = self.rate as f64 * self.time_limit.as_secs_f64() * self.add_fraction;
         (planned as u64 / 4).clamp(MIN_ADDITIONS, MAX_AWAITED_ADDITIONS)
+    }
+
+    /// The nodes' repair interval, which is not known if an option changes the pace of repair.
+    fn repair_interval(&self) -> Option<Duration> {
+        let prefixes = ["handoff", "anti-entropy", "background", "transfer", "gossip"];
+        let changes_pace = |(name, value): &(String, String)| {
+            let is_off = cartwheel_args::parse_duration(value).is_ok_and(|pause| pause.is_zero());
+            !is_off && prefixes.iter().any(|prefix| name.replace('_', "-").starts_with(prefix))
+        };
+        (!self.node_option.iter().any(changes_pace)).then_some(DEFAULT_REPAIR_INTERVAL)
     }
 
     /// Checks that clients do not give up on a request that could still meet the SLA.
@@ -424,15 +460,28 @@ impl CampaignArgs {
             "only kill, pause and partition with --single-faults".to_owned()
         } else if self.zones < 2 && needs(Need::Zones) {
             format!("{}, or --zones 2 or more", without(Need::Zones))
-        } else if self.on == Backend::Simulator && needs(Need::Processes) {
-            format!("{}, or --on processes", without(Need::Processes))
         } else if self.may_lose() == 0 && needs(Need::SecondCopy) {
             let why = "a write on a single disk is lost with that disk";
             format!("{}, or --w 2 or more, because {why}", without(Need::SecondCopy))
         } else {
             return Ok(());
         };
-        Err(BadArguments::Field { field: "--nemesis", value: self.nemesis.to_string(), allowed })
+        let field = if self.schedule.is_some() { "the nemeses of --schedule" } else { "--nemesis" };
+        Err(BadArguments::Field { field, value: self.nemesis.to_string(), allowed })
+    }
+
+    /// Checks that faults of a fixed duration leave time for every nemesis.
+    fn check_fault_for(&self, schedule: &Schedule) -> Result<(), BadArguments> {
+        let Some(duration) = self.fault_for else { return Ok(()) };
+        let planned = schedule.nemeses();
+        let Some(omitted) = self.nemesis.0.iter().find(|nemesis| !planned.contains(nemesis)) else {
+            return Ok(());
+        };
+        Err(BadArguments::Field {
+            field: "--fault-for",
+            value: format_duration(duration),
+            allowed: format!("shorter faults or a longer --time-limit, so that {omitted} can act"),
+        })
     }
 
     /// Checks that no node has to start again that lost its records when it ended.
@@ -459,38 +508,44 @@ impl CampaignArgs {
         usize::from(self.w.unwrap_or(MAJORITY).min(MAJORITY)).saturating_sub(1)
     }
 
-    /// The schedule of the given file, or else the one of the seed.
-    fn schedule(&self, seed: u64) -> Result<Schedule, BadArguments> {
-        let params = ScheduleParams {
+    /// The parameters from which a schedule is generated, and against which it is checked.
+    pub(super) fn schedule_params(&self) -> ScheduleParams {
+        ScheduleParams {
             nodes: self.nodes.into(),
             zones: self.zones.into(),
             time_limit_ms: self.time_limit.as_millis() as u64,
             nemeses: self.nemesis.0.clone(),
             fault_every_ms: self.fault_every.as_millis() as u64,
+            fault_for_ms: self.fault_for.map(|duration| duration.as_millis() as u64),
             may_lose: self.may_lose(),
-        };
-        let Some(path) = &self.schedule else {
-            let schedule = Schedule::generate(seed, &params);
-            let schedule =
-                if self.single_faults { schedule.with_single_faults() } else { schedule };
-            return self.with_long_cut(schedule, &params);
-        };
-        let bad = |why: String| BadArguments::Field {
-            field: "--schedule",
-            value: path.display().to_string(),
-            allowed: format!("a readable schedule.json that fits this cluster ({why})"),
-        };
-        let text = std::fs::read_to_string(path).map_err(|error| bad(error.to_string()))?;
-        let schedule: Schedule =
-            serde_json::from_str(&text).map_err(|error| bad(error.to_string()))?;
-        schedule.check(&params).map_err(|error| bad(error.to_string()))?;
-        Ok(schedule)
+        }
+    }
+
+    /// The schedule of the given file, or else the one of the seed.
+    fn schedule(&self, seed: u64) -> Result<Schedule, BadArguments> {
+        if let Some(path) = &self.schedule {
+            return self.replayed(path, seed);
+        }
+        let params = self.schedule_params();
+        let schedule = Schedule::generate(seed, &params).with_faults_at_leader();
+        self.check_fault_for(&schedule)?;
+        let schedule = if self.single_faults { schedule.with_single_faults() } else { schedule };
+        self.with_long_cut(schedule, &params)
     }
 
     /// The rule that the nodes break on purpose, by whichever flag.
     pub fn mutant(&self) -> Option<String> {
         let mut options = self.node_options().into_iter();
         options.find(|(name, _)| name == "mutant").map(|(_, value)| value)
+    }
+
+    /// How long the nodes wait for an owner before they try a fallback.
+    pub(super) fn fallback_after(&self) -> anyhow::Result<Duration> {
+        let mut options = self.node_option.iter();
+        match options.rfind(|(name, _)| name.replace('_', "-") == "fallback-after") {
+            Some((_, value)) => cartwheel_args::parse_duration(value).map_err(anyhow::Error::msg),
+            None => Ok(Duration::from_millis(Config::new(ClusterId(0)).fallback_after_ms.into())),
+        }
     }
 
     /// The options for each node.
@@ -509,6 +564,10 @@ impl CampaignArgs {
         }
         options
     }
+}
+
+fn parse_time_limit(text: &str) -> Result<Duration, String> {
+    duration_in("1s", "1d")(text)
 }
 
 fn parse_nemeses(text: &str) -> Result<Nemeses, String> {

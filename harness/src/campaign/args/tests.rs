@@ -2,7 +2,7 @@
 
 use clap::Parser;
 
-use crate::campaign::args::CampaignArgs;
+use crate::{campaign::args::CampaignArgs, fault::Fault, schedule::Schedule};
 
 #[derive(Debug, Parser)]
 struct Command {
@@ -146,13 +146,16 @@ fn bad_values_are_named_with_what_is_allowed() {
 #[test]
 fn a_network_refuses_what_it_cannot_carry_out() {
     for (words, expected) in [
-        ("--nemesis kill,loss", "loss needs nftables: use --network kernel"),
-        ("--long-cut 30s", "client-cut needs nftables: use --network kernel"),
-        ("--network kernel --nemesis slow", "no nemesis slow"),
-        ("--network kernel --nemesis impostor", "no nemesis impostor"),
-        ("--network kernel --nemesis readdress", "no nemesis readdress"),
-        ("--network kernel --nemesis clone", "no nemesis clone"),
-        ("--network kernel --zones 3 --nemesis zone-destroy", "no nemesis zone-destroy"),
+        ("--nemesis kill,loss", "'loss' needs --network kernel"),
+        ("--long-cut 30s", "'client-cut' needs --network kernel"),
+        ("--network kernel --nemesis slow", "'slow' needs --network proxy"),
+        ("--network kernel --nemesis impostor", "'impostor' needs --network proxy"),
+        ("--network kernel --nemesis readdress", "'readdress' needs --network proxy"),
+        ("--network kernel --nemesis clone", "'clone' needs --network proxy"),
+        (
+            "--network kernel --zones 3 --nemesis zone-destroy",
+            "'zone-destroy' needs --network proxy",
+        ),
         ("--network kernel --workload items", "do not support TLS"),
         ("--network kernel --on simulator", "no such flag with --on simulator"),
         ("--network kernel --long-cut 45s", "--time-limit 65s or more"),
@@ -163,10 +166,71 @@ fn a_network_refuses_what_it_cannot_carry_out() {
 }
 
 #[test]
+fn a_fixed_duration_must_leave_time_for_every_nemesis() {
+    let plan = |words| parse(words).expect("good arguments").plan(1);
+    assert_eq!(plan("--fault-for 20s").expect("a plan").schedule.faults[0].for_ms, 20_000);
+    let error = plan("--fault-for 1m").expect_err("too long").to_string();
+    assert!(error.contains("a longer --time-limit, so that kill can act"), "{error}");
+}
+
+#[test]
 fn a_long_cut_is_added_to_the_schedule() {
     let args = parse("--network kernel --nodes 3 --long-cut 40s").expect("good arguments");
     let faults = args.plan(1).expect("a plan").schedule.faults;
     let cut = faults.iter().find(|planned| planned.for_ms == 40_000).expect("the long cut");
     assert_eq!(cut.fault.to_string(), "client-cut n1 n2 n3");
     assert!(faults.is_sorted_by_key(|planned| planned.at_ms));
+}
+
+#[test]
+fn schedule_file_sets_the_defaults_and_flags_override_them() {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let plan = |fields: &str, flags: &str| {
+        std::fs::write(&file, format!(r#"{{"seed": 4, "faults": [], {fields}}}"#))
+            .expect("written");
+        let args = parse(&format!("--schedule {} {flags}", file.path().display())).expect(flags);
+        let plan = args.with_schedule_applied().and_then(|args| args.plan(args.seed()));
+        plan.map(|plan| (plan.seed, plan.schedule.nodes, plan.time_limit.as_secs()))
+    };
+    let fields = r#""nodes": 6, "zones": 3, "time_limit_ms": 9000"#;
+    assert_eq!(plan(fields, "").expect("a plan"), (4, 6, 9));
+    assert_eq!(plan(fields, "--seed 1 --time-limit 60s").expect("a plan"), (1, 6, 60));
+    for (fields, flags, expected) in [
+        (fields, "--nodes 5", "it is for 6 nodes"),
+        (r#""nodes": 0, "time_limit_ms": 9000"#, "", "nodes is 0; expected 1 to 32"),
+        (r#""nodes": 3, "time_limit_ms": 0"#, "", "time_limit_ms"),
+    ] {
+        let error = plan(fields, flags).expect_err(expected).to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn shrinking_keeps_all_flags_but_those_of_the_schedule() {
+    let flags = |words| parse(words).expect(words).flags_beside_schedule().join(" ");
+    assert_eq!(flags("--target t.toml --nodes 3 --single-faults --seeds 1..3"), "--target t.toml");
+    assert_eq!(
+        flags("--on simulator --w 1 --time-limit 9s --nemesis kill"),
+        "--w 1 --on simulator"
+    );
+    for words in ["--shrink dir --rate 5", "--shrink-for 1m", "--shrink-for 1m --rate 5"] {
+        assert!(parse(words).expect_err(words).contains("--shrink"));
+    }
+}
+
+#[test]
+fn documented_schedule_format_has_every_kind_of_fault() {
+    let page = include_str!("../../../../docs/reference/faults.md");
+    let mut blocks = page.split("```").filter_map(|block| block.strip_prefix("json\n"));
+    serde_json::from_str::<Schedule>(blocks.next().expect("an example")).expect("a schedule");
+    let faults = blocks.next().expect("the list of faults");
+    for line in faults.lines() {
+        serde_json::from_str::<Fault>(line).expect(line);
+    }
+    // The error for an unknown kind lists the known ones, in backticks.
+    let error = serde_json::from_str::<Fault>(r#"{"kind": ""}"#).expect_err("no kind").to_string();
+    let (_, kinds) = error.split_once("expected one of").expect("a list");
+    for kind in kinds.split('`').skip(1).step_by(2) {
+        assert!(faults.contains(&format!(r#""kind": "{kind}""#)), "{kind} has no example");
+    }
 }

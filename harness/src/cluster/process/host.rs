@@ -31,13 +31,21 @@ impl Host {
         Self { prefix, directory: Some(directory) }
     }
 
+    /// The same host, with commands running as this user and group. `setpriv` does not fork.
+    pub(crate) fn with_user(&self, uid: u32, gid: u32) -> Self {
+        let mut host = self.clone();
+        let setpriv = format!("setpriv --reuid={uid} --regid={gid} --init-groups --");
+        host.prefix.extend(setpriv.split(' ').map(str::to_owned));
+        host
+    }
+
     /// The campaign's directory, if the host is remote.
     pub(super) fn directory(&self) -> Option<&str> {
         self.directory.as_deref()
     }
 
     /// Runs a program with its arguments, and returns its standard output.
-    pub(super) async fn run(&self, words: &[&str]) -> anyhow::Result<Vec<u8>> {
+    pub(crate) async fn run(&self, words: &[&str]) -> anyhow::Result<Vec<u8>> {
         if self.directory.is_some() {
             return self.run_script(&shell_words(words)).await;
         }

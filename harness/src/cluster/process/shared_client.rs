@@ -5,9 +5,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use anyhow::Context as _;
 use cartwheel_checker::cart::Item;
 use cartwheel_client::{
-    AddId, Addition, Atomic, AtomicError, Client, ClientConfig, Connecting, Context, Error, Held,
-    NodeId, Options, Target, Update, add_id_text, parse_add_id, service::Directory,
+    Addition, Atomic, AtomicError, Client, ClientConfig, Connecting, Context, Error, Held, NodeId,
+    Options, Target, Update, add_id_text, parse_add_id, service::Directory,
 };
+use cartwheel_simulator::protocol::requests::retry::Failure;
 use tokio::sync::OnceCell;
 
 use crate::{
@@ -216,6 +217,17 @@ fn own_copy<T>(held: &Held<T>) -> LocalCopy {
 }
 
 fn failed(error: Error) -> CallError {
-    let floor_ms = error.floor().map(AddId::time_ms);
-    CallError { definite: error.is_definite(), floor_ms, message: error.to_string() }
+    match error {
+        Error::Refused(refusal) => Failure::Refused(refusal).into(),
+        Error::Unknown(ambiguity) => Failure::Unknown(ambiguity).into(),
+        Error::Unreachable(why) => Failure::Unreachable(why).into(),
+        Error::Unavailable { .. }
+        | Error::CorruptContext
+        | Error::Forbidden
+        | Error::BucketName(_)
+        | Error::Unexpected(_)
+        | Error::BadValue(_)
+        | Error::Contended
+        | Error::Invalid(_) => CallError::new(error.is_definite(), error.to_string()),
+    }
 }

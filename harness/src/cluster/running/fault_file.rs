@@ -134,7 +134,7 @@ impl FaultFile {
                 Scope::Cluster => nodes.to_vec(),
             };
             let fault = Fault::Command(CommandFault { name: definition.name.clone(), nodes });
-            planned.push(Planned { at_ms, for_ms, fault });
+            planned.push(Planned::new(at_ms, for_ms, fault));
             at_ms += for_ms;
         }
     }

@@ -287,6 +287,10 @@ impl Cluster for RunningCluster {
         Box::pin(async move { self.shared.owners(bucket, &format!("{}{key}", self.prefix)).await })
     }
 
+    fn reports_repair(&self) -> bool {
+        false
+    }
+
     fn unexpected_errors(&self) -> Vec<String> {
         Vec::new()
     }

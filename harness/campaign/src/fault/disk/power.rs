@@ -1,9 +1,8 @@
 //! `power`: one node, one zone or all nodes lose power, and with it every write that was not
 //! fsynced.
 //!
-//! An acknowledged write is durable, so a power loss costs no disk of the fault budget. It is the
-//! only fault that takes more than a minority down: copies on running nodes would otherwise hide a
-//! missing fsync.
+//! An acknowledged write is durable, so a power loss costs no disk of the fault budget. It may
+//! take all nodes down, because copies on running nodes would hide a missing fsync.
 
 use serde::{Deserialize, Serialize};
 
@@ -84,6 +83,7 @@ mod tests {
             time_limit_ms: 60_000,
             nemeses: vec![&NEMESIS],
             fault_every_ms: 3_000,
+            fault_for_ms: None,
             may_lose: 0,
         };
         let mut sizes = BTreeSet::new();

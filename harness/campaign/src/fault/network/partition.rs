@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     fault::{
-        Condition, Connections, Events, Link, LinkFault, Need, Nemesis, NodeNumber, Shape,
+        Condition, Connections, Events, Fault, Link, LinkFault, Need, Nemesis, NodeNumber, Shape,
         describe::{Describe, link_map, spaced},
     },
     schedule::{Generated, Planner},
@@ -85,11 +85,42 @@ impl Describe for Partition {
         let link_fault = LinkFault { cut: Some(self.connections), ..LinkFault::default() };
         Condition { links: &self.cut, link_fault, ..Condition::default() }
     }
+
+    /// Swaps `node` with a node that loses the most links, which is on the smaller side.
+    fn aimed_at(&self, node: NodeNumber) -> Option<Fault> {
+        let ends = Link::ends(&self.cut);
+        let victim = *ends.iter().max_by_key(|one| ends.iter().filter(|end| end == one).count())?;
+        let swap = |end| match end {
+            _ if end == victim => node,
+            _ if end == node => victim,
+            _ => end,
+        };
+        let mut cut: Vec<_> =
+            self.cut.iter().map(|link| Link { from: swap(link.from), to: swap(link.to) }).collect();
+        cut.sort_unstable();
+        Some(Self { cut, ..*self }.into())
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::rng::Rng;
+
+    #[test]
+    fn aiming_puts_the_node_on_the_smaller_side() {
+        let nodes: Vec<_> = (0..5).map(NodeNumber).collect();
+        for (shape, unreachable) in [(Shape::Isolate, 4), (Shape::Halves, 3), (Shape::OneWay, 3)] {
+            let cut = shape.cut(&nodes, &mut Rng::new(1));
+            let partition = Partition { shape, connections: Connections::Stall, cut };
+            for node in &nodes {
+                let aimed = partition.aimed_at(*node).expect("a partition");
+                let cut = aimed.condition().links;
+                assert_eq!(cut.len(), partition.cut.len());
+                assert_eq!(cut.iter().filter(|link| link.from == *node).count(), unreachable);
+            }
+        }
+    }
 
     #[test]
     fn label_lists_both_sides_or_names_the_shape() {

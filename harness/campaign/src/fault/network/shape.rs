@@ -29,7 +29,7 @@ pub enum Shape {
 pub enum Connections {
     /// Connections hang, as if packets were dropped. Buffered data arrives when the link heals.
     Stall,
-    /// Connections are closed at both ends, and new ones are refused.
+    /// Connections are closed at both ends, and new ones are refused. Datagrams are dropped.
     Reset,
 }
 

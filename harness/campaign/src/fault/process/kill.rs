@@ -5,7 +5,7 @@ use std::slice::from_ref;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    fault::{Condition, Cost, Events, Nemesis, NodeNumber, describe::Describe},
+    fault::{Condition, Cost, Events, Fault, Nemesis, NodeNumber, describe::Describe},
     schedule::Generated,
 };
 
@@ -15,7 +15,6 @@ pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     needs: &[],
     costs_disks: false,
     restarts_nodes: true,
-    // Mostly short, but sometimes long enough for fallbacks to take over completely.
     lasts_ms: 300..=4_000,
     draw: |planner, at_ms| Some(Generated::new(at_ms, Kill { node: planner.pick_node(at_ms)? })),
 };
@@ -47,5 +46,9 @@ impl Describe for Kill {
 
     fn condition(&self) -> Condition<'_> {
         Condition { killed: from_ref(&self.node), ..Condition::default() }
+    }
+
+    fn aimed_at(&self, node: NodeNumber) -> Option<Fault> {
+        Some(Self { node }.into())
     }
 }

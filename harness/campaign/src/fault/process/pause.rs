@@ -5,7 +5,7 @@ use std::slice::from_ref;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    fault::{Condition, Cost, Events, Nemesis, NodeNumber, describe::Describe},
+    fault::{Condition, Cost, Events, Fault, Nemesis, NodeNumber, describe::Describe},
     schedule::Generated,
 };
 
@@ -46,5 +46,9 @@ impl Describe for Pause {
 
     fn condition(&self) -> Condition<'_> {
         Condition { paused: from_ref(&self.node), ..Condition::default() }
+    }
+
+    fn aimed_at(&self, node: NodeNumber) -> Option<Fault> {
+        Some(Self { node }.into())
     }
 }

@@ -10,7 +10,7 @@ use cartwheel_simulator::{
         id::{AddId, PutId},
         key::Key,
         object::{Addition, Object},
-        request::{Operation, Refusal, Request, Response},
+        request::{Operation, Request, Response},
         requests::retry::{Failure, GRACE, HEDGE_DELAY, Outcome},
         view::View,
     },
@@ -51,7 +51,7 @@ impl SimulatedCluster {
             self.try_foreign_context(&request, call.node, call.timeout).await;
         }
         let response = self.attempt(request, call.node, call.only, call.timeout).await;
-        Ok(match response.map_err(failed)? {
+        Ok(match response? {
             Response::Found { object, context, .. } => {
                 let mut state = self.state();
                 state.seen.insert(key, context.clone());
@@ -65,7 +65,7 @@ impl SimulatedCluster {
                 to_call_response(&object, is_cart, None, Some(copy))
             }
             Response::Written { .. } => CallResponse::Written,
-            Response::Refused(refusal) => return Err(failed(Failure::Refused(refusal))),
+            Response::Refused(refusal) => return Err(Failure::Refused(refusal).into()),
         })
     }
 
@@ -114,7 +114,7 @@ impl SimulatedCluster {
             Action::Change { cancel, add } => {
                 let cancel = cancel.iter().map(id).collect::<Result<Arc<[AddId]>, _>>()?;
                 let addition = |Item { add_id, sku, quantity }: Item| {
-                    Ok(Addition { add_id: id(&add_id)?, sku: sku.into(), quantity })
+                    id(&add_id).map(|add_id| Addition { add_id, sku: sku.into(), quantity })
                 };
                 let add = add.map(addition).transpose()?.as_slice().into();
                 // Nodes validate the context, but it must not affect the result (rule V4).
@@ -250,14 +250,6 @@ fn record(
         RequestOutcome::Refused => outcome.record_not_sent(format!("{host} is not running")),
         RequestOutcome::Closed => outcome.record_silence(format!("{host} closed the connection")),
     }
-}
-
-fn failed(failure: Failure) -> CallError {
-    let mut error = CallError::new(!matches!(failure, Failure::Unknown(_)), failure.to_string());
-    if let Failure::Refused(Refusal::TooOld(floor)) = failure {
-        error.floor_ms = Some(floor.time_ms());
-    }
-    error
 }
 
 /// Parses an `add_id` from its UUID form in a history.

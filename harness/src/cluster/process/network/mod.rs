@@ -14,7 +14,7 @@ pub(crate) use kernel::KernelNetwork;
 pub use kernel::{FaultPackets, NetworkReport};
 pub(crate) use namespaces::is_isolated;
 pub use namespaces::isolate;
-pub(super) use nftables::TABLE;
+pub(super) use nftables::table;
 
 use crate::{
     cluster::process::{Hosts, Prepared, Roster},

@@ -6,14 +6,13 @@
 use std::{collections::BTreeMap, net::Ipv4Addr};
 
 use anyhow::Context as _;
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
     cluster::process::{Host, Hosts},
     fault::{Connections, Fault, NodeNumber},
 };
 
-/// The harness's table, on each host.
-pub(in crate::cluster::process) const TABLE: &str = "inet cartwheel_campaign";
 /// The subnet of clients and nodes, from the range that RFC 2544 reserves for tests.
 const SUBNET: Ipv4Addr = Ipv4Addr::new(198, 18, 0, 0);
 
@@ -96,10 +95,24 @@ impl Rule {
             Action::Lose { percent: 100.. } => (String::new(), "drop"),
             Action::Lose { percent } => (format!(" numgen random mod 100 < {percent}"), "drop"),
         };
-        let statement =
-            |from| format!("ip saddr {from}{filter} counter name fault{} {verdict}", self.fault);
-        Ok(senders.iter().map(statement).collect())
+        let counter = format!("counter name fault{}", self.fault);
+        let mut statements = Vec::new();
+        for from in senders {
+            statements.push(format!("ip saddr {from}{filter} {counter} {verdict}"));
+            // Only TCP has resets, so UDP and other protocols are dropped.
+            if self.action == Action::Reset && hosts.is_none() {
+                statements.push(format!("ip saddr {from} meta l4proto != tcp {counter} drop"));
+            }
+        }
+        Ok(statements)
     }
+}
+
+/// Returns the harness's table on a host. On a remote host it is named after the campaign's
+/// directory, so that the lock on that directory covers it, and the next campaign there finds it.
+pub(in crate::cluster::process) fn table(host: &Host) -> String {
+    let directory = host.directory().unwrap_or_default();
+    format!("inet cartwheel_campaign_{:016x}", xxh3_64(directory.as_bytes()))
 }
 
 /// Replaces the rules of a host in one transaction. Counters keep their values.
@@ -108,16 +121,17 @@ pub(super) async fn replace_rules(
     rules: &[Rule],
     hosts: Option<&Hosts>,
 ) -> anyhow::Result<()> {
+    let table = table(host);
     let mut script = vec![
-        format!("add table {TABLE}"),
-        format!("add chain {TABLE} input {{ type filter hook input priority 0; }}"),
-        format!("flush chain {TABLE} input"),
+        format!("add table {table}"),
+        format!("add chain {table} input {{ type filter hook input priority 0; }}"),
+        format!("flush chain {table} input"),
     ];
     // The newest rule comes first, so that an older fault on the same link does not hide it.
     for rule in rules.iter().rev() {
-        script.push(format!("add counter {TABLE} fault{}", rule.fault));
+        script.push(format!("add counter {table} fault{}", rule.fault));
         for statement in rule.statements(hosts)? {
-            script.push(format!("add rule {TABLE} input {statement}"));
+            script.push(format!("add rule {table} input {statement}"));
         }
     }
     host.run(&["nft", &script.join("; ")]).await.map(drop)
@@ -125,7 +139,7 @@ pub(super) async fn replace_rules(
 
 /// Returns the number of packets that a fault's rules have matched on a host.
 pub(super) async fn packets(host: &Host, fault: usize) -> anyhow::Result<u64> {
-    let list = format!("list counter {TABLE} fault{fault}");
+    let list = format!("list counter {} fault{fault}", table(host));
     let listed = host.run(&["nft", "--json", &list]).await?;
     let listed: BTreeMap<String, Vec<serde_json::Value>> = serde_json::from_slice(&listed)?;
     let count = listed.values().flatten().find_map(|item| item["counter"]["packets"].as_u64());
@@ -141,6 +155,13 @@ mod tests {
         let rules = Rule::of(7, &fault.into());
         let text = |rule: &Rule| rule.statements(None).expect("a rule").join("; ");
         rules.iter().map(|rule| format!("{}: {}", rule.to.address(), text(rule))).collect()
+    }
+
+    #[test]
+    fn campaigns_share_a_table_only_if_they_share_the_locked_directory() {
+        let of = |prefix: &str, dir: &str| table(&Host::remote(vec![prefix.into()], dir.into()));
+        assert_ne!(of("ssh", "/a"), of("ssh", "/b"));
+        assert_eq!(of("ssh", "/a"), of("docker", "/a"));
     }
 
     #[test]
@@ -165,7 +186,10 @@ mod tests {
         assert_eq!(rules(cut(Connections::Stall)), [format!("{link} counter name fault7 drop")]);
         assert_eq!(
             rules(cut(Connections::Reset)),
-            [format!("{link} tcp flags & rst == 0 counter name fault7 reject with tcp reset")]
+            [format!(
+                "{link} tcp flags & rst == 0 counter name fault7 reject with tcp reset; \
+                 ip saddr 198.18.1.1 meta l4proto != tcp counter name fault7 drop"
+            )]
         );
         assert_eq!(
             rules(Loss { percent: 20, links }),

@@ -8,7 +8,7 @@ use futures::future::join_all;
 use tokio::{io::AsyncWriteExt as _, process::Child, task::JoinHandle};
 
 use super::{COMMAND_TIMEOUT, Hosts, finish, within};
-use crate::cluster::process::{Host, network::TABLE};
+use crate::cluster::process::{Host, network};
 
 /// The time without a heartbeat after which a host cleans up.
 const EXPIRY: Duration = Duration::from_secs(30);
@@ -73,7 +73,8 @@ impl Leases {
 impl Lease {
     async fn acquire(name: String, host: &Host) -> anyhow::Result<Self> {
         let expiry = EXPIRY.as_secs();
-        let script = format!("table='{TABLE}' expiry={expiry}\n{}", include_str!("lease.sh"));
+        let table = network::table(host);
+        let script = format!("table='{table}' expiry={expiry}\n{}", include_str!("lease.sh"));
         let mut shell = host
             .open(&script)
             .await

@@ -1,5 +1,7 @@
 //! Driver tests against the fake cluster, with and without injected bugs.
 
+mod final_phase;
+
 use std::time::Duration;
 
 use cartwheel_checker::{Verdict, cart, cas_register, writable};
@@ -24,6 +26,7 @@ fn params() -> ScheduleParams {
         time_limit_ms: 700,
         nemeses: Nemesis::DEFAULT.to_vec(),
         fault_every_ms: 100,
+        fault_for_ms: None,
         may_lose: 1,
     }
 }
@@ -38,6 +41,7 @@ fn plan(workload: Workload) -> CampaignPlan {
         sla: None,
         time_limit: Duration::from_millis(700),
         mix: Mix::default(),
+        has_strict_clients: true,
         pinned_clients: 1,
         carts: 3,
         cart_size: 20,
@@ -47,6 +51,7 @@ fn plan(workload: Workload) -> CampaignPlan {
         w: None,
         timeout: Duration::from_millis(20),
         quiet_within: Duration::from_millis(300),
+        repair_interval: None,
         nemeses: schedule.nemeses(),
         // Low, because the test machine may be busy.
         min_additions: 5,
@@ -82,7 +87,7 @@ async fn campaign_of(cluster: &FakeCluster, plan: CampaignPlan, stop: &Stop) -> 
     };
     let run = campaign.drive().await;
     recorder.finish().expect("written");
-    let writable = writable::check_file(&path, 1).expect("a history");
+    let writable = writable::check_file(&path, &writable::Quorums::DEFAULT).expect("a history");
     Results::new(&plan, run, found(cart::check_file(&path), Some(writable)))
 }
 
@@ -114,21 +119,46 @@ fn campaign_with_sla(sla: &str, faults: Vec<Planned>) -> Results {
         ..plan_of(&[], &[])
     };
     plan.schedule.faults = faults;
-    let settings = Settings { buckets: buckets(3, false), ..Settings::new(1, 5) };
+    simulated(&plan, true)
+}
+
+/// Runs a campaign on five simulated nodes, with or without sloppy quorums.
+fn simulated(plan: &CampaignPlan, fallbacks: bool) -> Results {
+    let mut settings = Settings { buckets: buckets(3, false), ..Settings::new(1, 5) };
+    settings.core.fallbacks = fallbacks;
+    let quorums = plan.quorums(Duration::from_millis(settings.core.fallback_after_ms.into()));
     let epoch = Duration::from_micros(settings.epoch_us);
     let cluster = SimulatedCluster::new(Simulation::new(settings).expect("a layout"));
     let recorder = Recorder::in_memory();
     let campaign = Campaign {
         cluster: &cluster,
         item_api: None,
-        plan: &plan,
+        plan,
         recorder: &recorder,
         stop: &Stop::default(),
         gate: &Gate::default(),
         epoch,
     };
     let run = cluster.run(campaign.drive()).expect("no invariant is violated");
-    Results::new(&plan, run, found(recorder.into_history().check(), None))
+    let history = recorder.into_history();
+    let writable = quorums.map(|quorums| writable::check(history.outline(), &quorums));
+    Results::new(plan, run, found(history.check(), writable))
+}
+
+#[test]
+fn with_three_nodes_down_only_a_cluster_with_fallbacks_is_writable() {
+    let kills = [2, 3, 4].map(|node| (0, Kill { node: NodeNumber(node) }.into()));
+    let mut plan = CampaignPlan {
+        rate: 100.0,
+        mix: Mix { adds: 1.0, ..Mix::default() },
+        timeout: Duration::from_secs(1),
+        quiet_within: Duration::from_secs(60),
+        ..plan_of(&kills, &[])
+    };
+    plan.schedule.faults.iter_mut().for_each(|planned| planned.for_ms = 3_000);
+    let verdict = |fallbacks| simulated(&plan, fallbacks).always_writable.map(|it| it.verdict());
+    assert_eq!(verdict(true), Some(Verdict::Valid));
+    assert_eq!(verdict(false), Some(Verdict::Invalid));
 }
 
 #[test]
@@ -136,11 +166,10 @@ fn a_paused_node_misses_the_sla_with_every_request_that_was_due_meanwhile() {
     let healthy = campaign_with_sla("p99<300ms", Vec::new());
     assert_eq!(healthy.check.valid, Verdict::Valid, "{:?}", healthy.check.error);
     let fault = Pause { node: NodeNumber(0) }.into();
-    let paused =
-        campaign_with_sla("p99<300ms", vec![Planned { at_ms: 1_000, for_ms: 2_000, fault }]);
+    let paused = campaign_with_sla("p99<300ms", vec![Planned::new(1_000, 2_000, fault)]);
     // The checker would report an error if two concurrent requests shared a process.
     assert_eq!(paused.check.error, None);
-    assert_eq!((paused.check.valid, paused.check.lost_count), (Verdict::Invalid, 0));
+    assert_eq!((paused.check.valid, paused.check.lost_count), (Verdict::Invalid, Some(0)));
     let sla = paused.sla.expect("it was judged");
     assert_eq!(sla.request_count, healthy.sla.expect("it was judged").request_count);
     // All but the last 300 ms of the pause cause misses. A closed loop would have had two or three.
@@ -209,7 +238,7 @@ async fn a_cluster_that_forgets_acknowledged_writes_is_invalid() {
     let flaws = Flaws { forgets_every: Some(10), ..Flaws::default() };
     let results = results(Workload::Cart, flaws).await;
     assert_eq!(results.check.valid, Verdict::Invalid);
-    assert!(results.check.lost_count > 0);
+    assert!(results.check.lost_count > Some(0));
 }
 
 #[tokio::test]
@@ -222,48 +251,19 @@ async fn an_unknown_outcome_retires_its_process_and_loses_nothing() {
     // No write is lost, but writes timed out although a quorum was available.
     let found = results.always_writable.expect("it was judged");
     assert!(found.refused_count > 0 && found.judged_count > found.refused_count, "{found:?}");
-    assert_eq!((results.check.lost_count, results.check.valid), (0, Verdict::Invalid));
+    assert_eq!((results.check.lost_count, results.check.valid), (Some(0), Verdict::Invalid));
 }
 
 #[tokio::test]
 async fn carts_in_registers_keep_additions_with_siblings_and_lose_them_without() {
     let paper = results(Workload::PaperCart, Flaws::default()).await;
-    assert_eq!(paper.check.lost_count, 0, "{:?}", paper.check.lost);
+    assert_eq!(paper.check.lost_count, Some(0), "{:?}", paper.check.lost);
     assert!(paper.check.acknowledged_count > 50);
     assert!(paper.versions.is_some_and(|versions| versions.reads()[0] > 0));
     let lww = Flaws { last_write_wins: true, ..Flaws::default() };
     let lww = results(Workload::LwwCart, lww).await;
     assert_eq!(lww.check.valid, Verdict::Invalid);
-    assert!(lww.check.lost_count > 0);
-}
-
-#[tokio::test]
-async fn a_cluster_that_does_not_become_quiet_is_unknown_and_the_cart_is_named() {
-    for (flaws, expected) in [
-        (Flaws { empty_copy: Some(NodeNumber(1)), ..Flaws::default() }, "of n1 and n2 differ"),
-        (Flaws { odd_copy: Some(NodeNumber(2)), ..Flaws::default() }, "of n1 and n3 differ"),
-        (Flaws { keeps: true, ..Flaws::default() }, "non-owner n5 still stores a copy"),
-        (Flaws { owes: true, ..Flaws::default() }, "n5 has a pending handoff to 1 owners"),
-    ] {
-        let results = results(Workload::Cart, flaws).await;
-        assert_eq!(results.check.valid, Verdict::Unknown);
-        let error = results.check.error.expect("a reason");
-        assert!(error.contains("not quiet within") && error.contains(expected), "{error}");
-    }
-}
-
-#[tokio::test]
-async fn under_replicated_additions_are_counted_before_read_repair() {
-    let sound = results(Workload::Cart, Flaws::default()).await;
-    assert_eq!(sound.under_replicated_count, Some(0));
-    let under_replicated =
-        results(Workload::Cart, Flaws { under_replicated: true, ..Flaws::default() }).await;
-    assert_eq!(under_replicated.check.valid, Verdict::Valid, "{:?}", under_replicated.check.error);
-    assert!(
-        under_replicated.under_replicated_count > Some(0),
-        "{:?}",
-        under_replicated.under_replicated_count
-    );
+    assert!(lww.check.lost_count > Some(0));
 }
 
 #[tokio::test]
@@ -327,17 +327,39 @@ async fn results_json_keeps_its_stable_keys() {
 
 /// Returns a plan with the given quiet points and faults. Each fault lasts 100 ms.
 fn plan_of(faults: &[(u64, Fault)], quiet_at_ms: &[u64]) -> CampaignPlan {
-    let planned = |(at_ms, fault): &(u64, Fault)| Planned {
-        at_ms: *at_ms,
-        for_ms: 100,
-        fault: fault.clone(),
-    };
+    let planned = |(at_ms, fault): &(u64, Fault)| Planned::new(*at_ms, 100, fault.clone());
     let faults = faults.iter().map(planned).collect();
     let quiet_at_ms = quiet_at_ms.to_vec();
     let schedule =
         Schedule { seed: 1, nodes: 5, zones: 1, time_limit_ms: 700, faults, quiet_at_ms };
     schedule.check(&params()).expect("it keeps within the budget");
     CampaignPlan { nemeses: schedule.nemeses(), schedule, ..plan(Workload::Cart) }
+}
+
+#[tokio::test]
+async fn an_aimed_fault_begins_and_ends_on_the_node_that_led_at_its_start() {
+    let kill = Fault::from(Kill { node: NodeNumber(4) });
+    let mut plan = plan_of(&[(0, kill.clone()), (100, kill.clone()), (200, kill)], &[]);
+    plan.schedule = plan.schedule.with_faults_at_leader();
+    let dir = tempfile::tempdir().expect("a directory");
+    let path = dir.path().join("history.jsonl");
+    let recorder = Recorder::create(&path).expect("a history");
+    let campaign = Campaign {
+        cluster: &FakeCluster::new(5, Flaws::default()),
+        item_api: None,
+        plan: &plan,
+        recorder: &recorder,
+        stop: &Stop::default(),
+        gate: &Gate::default(),
+        epoch: Duration::ZERO,
+    };
+    super::Injector::new(&campaign, Duration::ZERO).run().await;
+    recorder.finish().expect("written");
+    let history = std::fs::read_to_string(path).expect("a history");
+    let events = history.lines().map(|line| serde_json::from_str(line).expect("JSON"));
+    let mut nodes: Vec<_> = events.map(|event: serde_json::Value| event["value"].clone()).collect();
+    nodes.dedup();
+    assert_eq!(nodes, ["n1", "n5", "n3"]);
 }
 
 fn two_wipes() -> CampaignPlan {
@@ -399,7 +421,7 @@ async fn clients_talk_to_members_only() {
 #[tokio::test]
 async fn an_unexpected_node_exit_makes_the_verdict_unknown() {
     let plan = plan(Workload::Cart);
-    let final_phase = FinalPhase { missing: Vec::new(), quiet_after: None, under_replicated: None };
+    let final_phase = FinalPhase::default();
     let faults = [("kill", 2), ("pause", 1), ("partition", 1)].into();
     let run = Run { faults, ..Run::nothing(final_phase) };
     let mut check = results(Workload::Cart, Flaws::default()).await.check;
@@ -446,4 +468,19 @@ async fn a_campaign_waits_for_slow_clients_if_it_is_told_to() {
     };
     let results = campaign_of(&cluster, plan, &Stop::default()).await;
     assert_eq!(results.check.valid, Verdict::Valid, "{:?}", results.check.error);
+}
+
+#[test]
+fn strict_and_sloppy_operations_get_clients_of_their_own() {
+    let fractions = |concurrency, strict| {
+        let mix = Mix { strict, ..Mix::default() };
+        let plan = CampaignPlan { concurrency, mix, ..plan(Workload::Cart) };
+        (0..concurrency).map(|thread| plan.mix_of(thread).strict).collect::<Vec<_>>()
+    };
+    assert_eq!(fractions(5, 0.4), [1.0, 1.0, 0.0, 0.0, 0.0]);
+    assert_eq!(fractions(3, 0.01), [1.0, 0.0, 0.0]);
+    assert_eq!(fractions(3, 0.99), [1.0, 0.0, 0.0], "one is pinned, and one fails over");
+    assert_eq!(fractions(2, 0.0), [0.0, 0.0]);
+    assert_eq!(fractions(2, 1.0), [1.0, 1.0]);
+    assert_eq!(fractions(1, 0.3), [0.3], "a single client issues both");
 }

@@ -1,0 +1,242 @@
+//! Recorded faults: the nodes and links that they disturb, and for how long.
+
+use std::collections::BTreeSet;
+
+use super::{RECONNECT_NS, RECOVERY_NS};
+use crate::history::{Event, Value};
+
+/// The faults of links, whose values end in a map from each receiver to its senders. A slow or
+/// lossy link counts as cut.
+const OF_LINKS: [&str; 4] = ["start-partition", "start-zone-cut", "slow-links", "start-loss"];
+/// The faults after which nodes only have to reconnect.
+const INTERRUPTIONS: [&str; 3] = ["start-partition", "start-zone-cut", "pause"];
+/// The event that cuts the clients off from nodes, which still reach their peers.
+const CLIENT_CUT: &str = "start-client-cut";
+/// The event that starts a clock skew.
+const CLOCK_SKEW: &str = "skew-clocks";
+/// Transient faults, as pairs of start and end events.
+const TRANSIENT: [(&str, &str); 18] = [
+    ("kill", "start"),
+    ("pause", "resume"),
+    ("start-partition", "stop-partition"),
+    ("slow-links", "restore-links"),
+    ("start-loss", "stop-loss"),
+    (CLIENT_CUT, "stop-client-cut"),
+    ("start-rolling-restart", "stop-rolling-restart"),
+    ("start-upgrade", "stop-upgrade"),
+    ("start-downgrade", "stop-downgrade"),
+    ("start-zone-cut", "stop-zone-cut"),
+    ("zone-kill", "zone-start"),
+    ("power-off", "power-on"),
+    ("fill-disk", "free-disk"),
+    ("reap", "after-reap"),
+    ("start-command", "stop-command"),
+    ("start-impostor", "stop-impostor"),
+    (CLOCK_SKEW, "restore-clocks"),
+    ("readdress", "after-readdress"),
+];
+/// Faults that last until the next quiet point, each paired with its follow-up event.
+const PERSISTENT: [(&str, &str); 10] = [
+    ("join", "after-join"),
+    ("leave", "after-leave"),
+    ("remove", "after-remove"),
+    ("replace", "after-replace"),
+    ("weight", "after-weight"),
+    ("wipe", "after-wipe"),
+    ("zone-destroy", "after-zone-destroy"),
+    ("corrupt", "start-corrupted"),
+    ("start-clone", "stop-clone"),
+    ("copy-store", "roll-back"),
+];
+
+/// Returns whether the checker knows the fault with these start and end events. A known fault
+/// disturbs only the nodes that it names. An unknown one excuses every write until the next quiet
+/// point.
+pub fn is_known_fault(begin: &str, end: &str) -> bool {
+    TRANSIENT.iter().chain(&PERSISTENT).any(|known| *known == (begin, end))
+}
+
+/// A node's index: 0 for `n1`.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(super) struct Node(pub(super) usize);
+
+impl Node {
+    pub(super) fn parse(name: &str) -> Option<Self> {
+        let number: usize = name.strip_prefix('n')?.parse().ok()?;
+        number.checked_sub(1).map(Self)
+    }
+}
+
+/// The faults of a history so far.
+#[derive(Debug, Default)]
+pub(super) struct Faults {
+    /// The active and the recently ended faults.
+    recent: Vec<Fault>,
+    /// The nodes that were asked to join or leave. The history does not say whether they did.
+    pub(super) uncertain_members: BTreeSet<Node>,
+    /// The nodes that got a new address since the last quiet point. Some peers may not know it.
+    pub(super) moved: BTreeSet<Node>,
+}
+
+#[derive(Debug)]
+struct Fault {
+    f: String,
+    value: Value,
+    /// The nodes that the fault names; `None` for an unknown fault, which may affect any.
+    nodes: Option<BTreeSet<Node>>,
+    /// The affected links, if the fault leaves the nodes themselves alone.
+    links: Option<Vec<(Node, Node)>>,
+    /// Whether the fault lasts until the next quiet point.
+    lasts: bool,
+    /// The end time; `None` while the fault is active.
+    ended: Option<i64>,
+}
+
+/// The combined effect of the faults that overlap one write.
+#[derive(Debug, Default)]
+pub(super) struct Disturbance {
+    /// The nodes that a fault names, including both ends of its links.
+    pub(super) named: BTreeSet<Node>,
+    /// The nodes that may be unable to store a write.
+    down: BTreeSet<Node>,
+    cut_from_clients: BTreeSet<Node>,
+    cut: BTreeSet<(Node, Node)>,
+    pub(super) may_change_layout: bool,
+    pub(super) has_clock_skew: bool,
+}
+
+impl Faults {
+    /// Applies an event of the nemesis.
+    pub(super) fn observe(&mut self, event: &Event) {
+        let f = event.f.as_str();
+        if f == "quiet" && event.value == Value::Text("reached".into()) {
+            self.end_all(event.time, |fault| fault.lasts);
+            self.moved.clear();
+        } else if f == "heal" {
+            self.end_all(event.time, |fault| !fault.lasts);
+        } else if matches!(f, "quiet" | "waits-for")
+            || PERSISTENT.iter().any(|(_, later)| *later == f)
+        {
+            // These events neither start nor end a fault.
+        } else if let Some((begin, _)) = TRANSIENT.iter().find(|(_, end)| *end == f) {
+            // Each end event matches one start event, because equal faults may overlap. The nemesis
+            // records both twice, before and after it acts.
+            let mut active = self.recent.iter_mut().filter(|fault| fault.ended.is_none());
+            if let Some(fault) = active.find(|it| it.f == *begin && it.value == event.value) {
+                fault.ended = Some(event.time);
+            }
+        } else {
+            self.begin(f, &event.value);
+        }
+    }
+
+    fn begin(&mut self, f: &str, value: &Value) {
+        match f {
+            "join" | "leave" | "remove" | "replace" => self.uncertain_members.extend(nodes(value)),
+            "readdress" => self.moved.extend(nodes(value)),
+            _ => {}
+        }
+        let is_in = |table: &[(&str, &str)]| table.iter().any(|(begin, _)| *begin == f);
+        self.recent.push(Fault {
+            f: f.to_owned(),
+            value: value.clone(),
+            nodes: (is_in(&TRANSIENT) || is_in(&PERSISTENT)).then(|| nodes(value)),
+            links: links(value).filter(|_| OF_LINKS.contains(&f)),
+            lasts: !is_in(&TRANSIENT),
+            ended: None,
+        });
+    }
+
+    /// Sets the end time of all matching faults, including those that have already ended.
+    fn end_all(&mut self, time: i64, is_over: impl Fn(&Fault) -> bool) {
+        for fault in self.recent.iter_mut().filter(|fault| is_over(fault)) {
+            fault.ended = Some(time);
+        }
+    }
+
+    /// Drops the faults whose recovery period ended before the time `before`.
+    pub(super) fn forget(&mut self, before: i64) {
+        self.recent.retain(|fault| fault.recovered() >= before);
+    }
+
+    /// Returns what was disturbed at any moment since `time`; `None` during an unknown fault.
+    pub(super) fn since(&self, time: i64) -> Option<Disturbance> {
+        let mut all = Disturbance::default();
+        for fault in self.recent.iter().filter(|fault| fault.recovered() >= time) {
+            let nodes = fault.nodes.as_ref()?;
+            all.named.extend(nodes);
+            if fault.has_reconnected(time) {
+                continue;
+            }
+            match &fault.links {
+                Some(links) => all.cut.extend(links),
+                None if fault.f == CLIENT_CUT => all.cut_from_clients.extend(nodes),
+                None => all.down.extend(nodes),
+            }
+            all.may_change_layout |= fault.lasts;
+            all.has_clock_skew |= fault.f == CLOCK_SKEW;
+        }
+        Some(all)
+    }
+}
+
+impl Fault {
+    /// Returns whether the fault only interrupted connections, and they are back at `time`.
+    fn has_reconnected(&self, time: i64) -> bool {
+        INTERRUPTIONS.contains(&self.f.as_str())
+            && self.ended.is_some_and(|ended| ended.saturating_add(RECONNECT_NS) < time)
+    }
+
+    /// Returns the end of the fault's recovery period.
+    fn recovered(&self) -> i64 {
+        self.ended.map_or(i64::MAX, |ended| ended.saturating_add(RECOVERY_NS))
+    }
+}
+
+impl Disturbance {
+    /// Returns whether a node was up and the clients could reach it.
+    pub(super) fn serves_clients(&self, node: Node) -> bool {
+        !self.down.contains(&node) && !self.cut_from_clients.contains(&node)
+    }
+
+    /// Returns whether two nodes were up and could reach each other in both directions.
+    pub(super) fn are_connected(&self, one: Node, other: Node) -> bool {
+        let sends = |from, to| !self.down.contains(&from) && !self.cut.contains(&(from, to));
+        sends(one, other) && sends(other, one)
+    }
+}
+
+/// Parses the links of a fault as pairs of sender and receiver.
+fn links(value: &Value) -> Option<Vec<(Node, Node)>> {
+    let Value::Map(senders) = value.elements()?.pop()? else { return None };
+    let mut links = Vec::new();
+    for (to, from) in senders {
+        let to = Node::parse(to.name()?)?;
+        links.extend(nodes(from).into_iter().map(|from| (from, to)));
+    }
+    Some(links)
+}
+
+/// Recursively collects the node names (`n1`, `n2` and so on) in a value.
+pub(super) fn nodes(value: &Value) -> BTreeSet<Node> {
+    fn add(value: &Value, to: &mut BTreeSet<Node>) {
+        match value {
+            Value::Text(text) | Value::Keyword(text) => to.extend(Node::parse(text)),
+            Value::Vector(values) => values.iter().for_each(|value| add(value, to)),
+            Value::Set(values) => values.iter().for_each(|value| add(value, to)),
+            Value::Map(map) => map.iter().for_each(|(key, value)| {
+                add(key, to);
+                add(value, to);
+            }),
+            Value::Nil
+            | Value::Bool(_)
+            | Value::Int(_)
+            | Value::Float(_)
+            | Value::Symbol(_)
+            | Value::Tagged(..) => {}
+        }
+    }
+    let mut found = BTreeSet::new();
+    add(value, &mut found);
+    found
+}

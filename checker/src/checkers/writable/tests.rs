@@ -1,0 +1,243 @@
+//! Scripted histories of one write and the faults around it.
+
+use super::*;
+use crate::cart::{CartValue, Item};
+
+const S: i64 = 1_000_000_000;
+
+fn add(event_type: EventType, time: i64, node: Option<&str>) -> Event {
+    let item = Item { add_id: "a1".into(), sku: "milk".into(), quantity: 1 };
+    let value = CartValue::Add { cart: "c1".into(), item };
+    let event = Event::cart(event_type, 1, value).at(0, time);
+    match node {
+        Some(node) => event.with_node(node),
+        None => event,
+    }
+}
+
+/// A nemesis event: its time in seconds, its `f` and its value.
+type Step = (i64, &'static str, Value);
+
+/// Checks one write that is invoked at second 10 and ends with `completion`.
+fn check_write(faults: &[Step], completion: Event, quorums: &Quorums) -> Writable {
+    let nemesis = |(at, f, value): &Step| Event::nemesis(*f, value.clone()).at(0, at * S);
+    let mut events: Vec<Event> = faults.iter().map(nemesis).collect();
+    events.extend([add(EventType::Invoke, 10 * S, None), completion]);
+    events.sort_by_key(|event| event.time);
+    check(&events, quorums)
+}
+
+fn timed_out(node: Option<&str>) -> Event {
+    add(EventType::Info, 11 * S, node)
+}
+
+fn with(mut event: Event, key: &str, value: impl Into<Value>) -> Event {
+    event.extras.push((key.to_owned(), value.into()));
+    event
+}
+
+fn refused(faults: &[Step], node: Option<&str>, may_miss: usize) -> Writable {
+    check_write(faults, timed_out(node), &Quorums { may_miss: Some(may_miss), ..Quorums::DEFAULT })
+}
+
+fn is_violation(faults: &[Step], node: Option<&str>) -> bool {
+    refused(faults, node, 1).verdict() == Verdict::Invalid
+}
+
+#[test]
+fn write_refused_despite_a_quorum_is_a_violation() {
+    assert!(is_violation(&[], Some("n1")));
+    assert!(is_violation(&[(9, "kill", "n2".into())], Some("n1")), "one node is down");
+    assert!(is_violation(&[(9, "kill", "n2".into())], None), "no preferred node");
+    let over = [(1, "kill", "n1".into()), (2, "start", "n1".into())];
+    assert!(is_violation(&over, Some("n1")), "the node recovered long ago");
+    let quiet = [(1, "wipe", "n1".into()), (4, "quiet", "reached".into())];
+    assert!(is_violation(&quiet, Some("n1")), "the cluster has converged since");
+    let healed = [(1, "pause", "n1".into()), (2, "heal", "everything".into())];
+    assert!(is_violation(&healed, Some("n1")));
+    assert!(is_violation(&[(12, "kill", "n1".into())], Some("n1")), "a later fault");
+}
+
+#[test]
+fn write_excused_by_a_fault_is_not_judged() {
+    let pair = |f: &'static str, value: Value| [(9, f, value)];
+    assert!(!is_violation(&pair("kill", "n1".into()), Some("n1")), "its node is down");
+    let two = [(8, "kill", "n2".into()), (9, "pause", "n3".into())];
+    assert!(!is_violation(&two, Some("n1")), "two nodes are down");
+    assert_eq!(refused(&pair("kill", "n2".into()), Some("n1"), 0).verdict(), Verdict::Unknown);
+    let cut = Value::Map(BTreeMap::from([("n2".into(), Value::Vector(vec!["n3".into()]))]));
+    let cut = Value::Vector(vec!["halves".into(), cut]);
+    assert!(!is_violation(&pair("start-partition", cut), Some("n1")));
+    let just_back = [(1, "kill", "n1".into()), (7, "start", "n1".into())];
+    assert!(!is_violation(&just_back, Some("n1")));
+    let lasting = [(1, "wipe", "n1".into()), (2, "after-wipe", "n1".into())];
+    assert!(!is_violation(&lasting, Some("n1")), "a wipe lasts until the next quiet point");
+    assert!(
+        !is_violation(&pair("flood", "n9".into()), Some("n1")),
+        "an unknown fault excuses every write"
+    );
+    assert!(!is_violation(&[(10, "kill", "n1".into())], Some("n1")), "killed mid-write");
+}
+
+/// A stall between these milliseconds, recorded after the write has failed.
+fn stall(from_ms: i64, to_ms: i64) -> Step {
+    let cause = "cpu-wait".to_owned();
+    (20, STALL, Stall { from: from_ms * 1_000_000, to: to_ms * 1_000_000, cause }.into())
+}
+
+#[test]
+fn write_that_fails_in_a_stall_or_its_recovery_is_counted_and_not_judged() {
+    for stall in [stall(10_200, 10_900), stall(0, 19_000), stall(7_000, 8_000)] {
+        let found = refused(&[stall], None, 1);
+        assert_eq!((found.judged_count, found.verdict()), (0, Verdict::Unknown));
+        assert_eq!(found.stalled, BTreeMap::from([("cpu-wait".to_owned(), 1)]));
+    }
+}
+
+#[test]
+fn stall_at_another_time_excuses_nothing() {
+    assert!(is_violation(&[stall(11_001, 19_000)], None), "it began later");
+    assert!(is_violation(&[stall(8_800, 9_000)], None), "short stall, short recovery");
+    assert!(is_violation(&[stall(0, 4_900)], None), "recovery is limited");
+    assert!(is_violation(&[(9, STALL, Value::Nil)], None), "a malformed stall");
+}
+
+#[test]
+fn overload_rejection_is_not_judged() {
+    let failed = add(EventType::Fail, 11 * S, None).with_error("overloaded");
+    assert!(!is_judged(&[], with(failed.clone(), ERROR_KIND, "overloaded")));
+    assert!(is_judged(&[], failed), "a message excuses nothing");
+}
+
+#[test]
+fn expired_add_id_is_excused_only_during_clock_skew() {
+    let failed = with(add(EventType::Fail, 20 * S, None), ERROR_KIND, "too-old");
+    let judged = |faults: &[(i64, &str)]| {
+        let clocks = |(at, f): &(i64, &str)| Event::nemesis(*f, "n9").at(0, at * S);
+        let mut events: Vec<Event> = faults.iter().map(clocks).collect();
+        events.extend([add(EventType::Invoke, 19 * S, None), failed.clone()]);
+        check(&events, &Quorums::DEFAULT).judged_count
+    };
+    assert_eq!(judged(&[(9, "skew-clocks")]), 0);
+    assert_eq!(judged(&[(9, "skew-clocks"), (17, "restore-clocks")]), 0);
+    assert_eq!(judged(&[(9, "skew-clocks"), (13, "restore-clocks")]), 1);
+    assert_eq!(judged(&[]), 1);
+}
+
+#[test]
+fn writes_that_are_acknowledged_are_judged_and_reads_are_not() {
+    let mut read = add(EventType::Invoke, 1, None);
+    read.f = "read".into();
+    let mut failed = add(EventType::Fail, 2, None);
+    failed.f = "read".into();
+    let events = [read, failed, add(EventType::Invoke, 3, None), add(EventType::Ok, 4, None)];
+    let found = check(&events, &Quorums::DEFAULT);
+    assert_eq!((found.judged_count, found.refused_count), (1, 0));
+    assert_eq!(found.verdict(), Verdict::Valid);
+    assert_eq!(check(&[], &Quorums::DEFAULT).verdict(), Verdict::Unknown);
+}
+
+/// N = 3 and W = 2, with one node for each entry of `domains`.
+fn cluster(domains: &[usize]) -> Quorums {
+    let sloppy = SloppyQuorum { size: 2, domains: domains.to_vec(), max_skipped: 4 };
+    Quorums { sloppy: Some(sloppy), ..Quorums::DEFAULT }
+}
+
+/// Returns whether a failed write is a violation in a cluster of five nodes.
+fn is_judged(faults: &[Step], write: Event) -> bool {
+    check_write(faults, write, &cluster(&[0, 1, 2, 3, 4])).verdict() == Verdict::Invalid
+}
+
+fn pinned(node: &str) -> Event {
+    with(timed_out(Some(node)), PINNED, true)
+}
+
+fn names(nodes: &str) -> Value {
+    Value::Vector(nodes.split(' ').map(Value::from).collect())
+}
+
+fn down(nodes: &str) -> Step {
+    (1, "power-off", names(nodes))
+}
+
+/// A fault of the links from `senders` to `receiver`.
+fn one_way(f: &'static str, senders: &str, receiver: &str) -> Step {
+    let links = Value::Map(BTreeMap::from([(receiver.into(), names(senders))]));
+    (1, f, Value::Vector(vec!["one-way".into(), links]))
+}
+
+#[test]
+fn sloppy_write_needs_any_two_nodes_and_a_strict_one_its_owners() {
+    assert!(is_judged(&[down("n1 n2 n3")], timed_out(Some("n1"))));
+    assert!(!is_judged(&[down("n1 n2 n3 n4")], timed_out(None)));
+    assert!(is_judged(&[down("n1")], timed_out(None).with_strict(true)));
+    assert!(!is_judged(&[down("n1 n2")], timed_out(None).with_strict(true)));
+}
+
+#[test]
+fn coordinator_needs_healthy_links_in_both_directions() {
+    for f in ["start-partition", "start-zone-cut", "slow-links", "start-loss"] {
+        let deaf = [one_way(f, "n1 n2 n3 n4", "n5")];
+        assert!(is_judged(&deaf, timed_out(Some("n5"))), "the client fails over");
+        assert!(is_judged(&deaf, pinned("n1")));
+        assert!(!is_judged(&deaf, pinned("n5")));
+        assert!(is_judged(&[one_way(f, "n1 n2 n3", "n5")], pinned("n5")));
+        assert!(!is_judged(&[down("n1 n2 n3"), one_way(f, "n4", "n5")], timed_out(None)));
+    }
+}
+
+#[test]
+fn node_that_is_cut_off_from_clients_counts_only_as_a_replica() {
+    let cut = |nodes| [(1, "start-client-cut", names(nodes))];
+    assert!(is_judged(&cut("n1 n2 n3 n4"), timed_out(None)));
+    assert!(!is_judged(&cut("n1 n2 n3 n4 n5"), timed_out(None)));
+}
+
+#[test]
+fn quorum_must_span_zones_and_be_found_in_time() {
+    let quorums = cluster(&[0, 1, 0, 1, 0, 1, 0]);
+    let judged = |nodes| check_write(&[down(nodes)], timed_out(None), &quorums).judged_count;
+    assert_eq!(judged("n1 n2 n3 n4"), 1);
+    assert_eq!(judged("n2 n4 n6"), 0, "one zone is left");
+    assert_eq!(judged("n1 n2 n3 n4 n5"), 0, "too many nodes must be skipped");
+}
+
+#[test]
+fn former_member_and_moved_node_do_not_count() {
+    let after =
+        |f, end: Step| is_judged(&[down("n1 n2 n3"), (1, f, "n4".into()), end], timed_out(None));
+    assert!(after("wipe", (2, "quiet", "reached".into())));
+    assert!(!after("leave", (2, "quiet", "reached".into())));
+    assert!(!after("readdress", (2, "after-readdress", "n4".into())));
+}
+
+#[test]
+fn equal_faults_that_overlap_end_separately() {
+    let steps = [(1, "pause"), (2, "pause"), (3, "resume"), (4, "resume")];
+    let steps = steps.map(|(at, f)| (at, f, Value::from("n1")));
+    assert!(!is_judged(&steps[..3], pinned("n1")));
+    assert!(is_judged(&steps, pinned("n1")));
+}
+
+#[test]
+fn register_put_is_judged_by_the_nodes_that_it_goes_through() {
+    let quorums = Quorums { has_registers: true, ..cluster(&[0, 1, 2, 3, 4]) };
+    let is_judged = |faults: &[Step], put| check_write(faults, put, &quorums).refused_count == 1;
+    let via = |nodes| with(timed_out(Some("n1")), VIA, names(nodes));
+    assert!(is_judged(&[down("n2 n3 n4")], via("n1")));
+    assert!(is_judged(&[down("n5")], via("n1 n2 n3 n4")));
+    assert!(!is_judged(&[down("n4")], via("n1 n2 n3 n4")));
+    assert!(!is_judged(&[one_way("start-partition", "n2", "n1")], via("n1 n2 n3 n4")));
+    assert!(!is_judged(&[(1, "join", "n6".into())], via("n1")), "the owners may change");
+    assert!(is_judged(&[], timed_out(None)));
+    assert!(!is_judged(&[down("n5")], timed_out(None)), "the client may have chosen n5");
+}
+
+#[test]
+fn node_gets_two_seconds_to_reconnect_and_five_to_start() {
+    let ended = |begin, end, at| [(1, begin, Value::from("n1")), (at, end, "n1".into())];
+    assert!(is_judged(&ended("pause", "resume", 7), pinned("n1")));
+    assert!(!is_judged(&ended("pause", "resume", 8), pinned("n1")));
+    assert!(is_judged(&ended("kill", "start", 4), pinned("n1")));
+    assert!(!is_judged(&ended("kill", "start", 5), pinned("n1")));
+}

@@ -1,0 +1,59 @@
+//! `--schedule`: reads a schedule file, and adopts its seed, cluster and time limit.
+
+use std::path::Path;
+
+use anyhow::{Context as _, ensure};
+
+use super::{BadArguments, CampaignArgs, MAX_NODES, MAX_ZONES, Nemeses, parse_time_limit};
+use crate::schedule::Schedule;
+
+impl CampaignArgs {
+    /// Returns the arguments with the values of the schedule file, if there is one.
+    pub(in crate::campaign) fn with_schedule_applied(&self) -> Result<Self, BadArguments> {
+        let Some(path) = &self.schedule else { return Ok(self.clone()) };
+        read(path).and_then(|file| self.with_cluster_of(&file)).map_err(|why| unusable(path, &why))
+    }
+
+    /// Returns the arguments with a schedule's nemeses, and with its seed, nodes, zones and time
+    /// limit unless flags set them.
+    pub(in crate::campaign) fn with_cluster_of(&self, schedule: &Schedule) -> anyhow::Result<Self> {
+        let count = |field: &str, count: usize, max: u16| {
+            ensure!((1..=max.into()).contains(&count), "{field} is {count}; expected 1 to {max}");
+            Ok(count as u16)
+        };
+        let mut args = self.clone();
+        args.seed = self.seed.or(Some(schedule.seed));
+        args.nemesis = Nemeses(schedule.nemeses());
+        if !self.typed.contains("--nodes") {
+            args.nodes = count("nodes", schedule.nodes, MAX_NODES)?;
+        }
+        if !self.typed.contains("--zones") {
+            args.zones = count("zones", schedule.zones, MAX_ZONES)?;
+        }
+        if !self.typed.contains("--time-limit") {
+            let limit = parse_time_limit(&format!("{}ms", schedule.time_limit_ms));
+            args.time_limit = limit.map_err(anyhow::Error::msg).context("time_limit_ms")?;
+        }
+        Ok(args)
+    }
+
+    /// Returns the schedule of a file, with the seed and the time limit of this run.
+    pub(super) fn replayed(&self, path: &Path, seed: u64) -> Result<Schedule, BadArguments> {
+        let params = self.schedule_params();
+        let schedule = read(path).map_err(|why| unusable(path, &why))?;
+        schedule.check(&params).map_err(|why| unusable(path, &why.into()))?;
+        Ok(Schedule { seed, time_limit_ms: params.time_limit_ms, ..schedule })
+    }
+}
+
+fn read(path: &Path) -> anyhow::Result<Schedule> {
+    Ok(serde_json::from_slice(&std::fs::read(path)?)?)
+}
+
+fn unusable(path: &Path, why: &anyhow::Error) -> BadArguments {
+    BadArguments::Field {
+        field: "--schedule",
+        value: path.display().to_string(),
+        allowed: format!("a readable schedule.json that fits this cluster ({why:#})"),
+    }
+}

@@ -1,0 +1,219 @@
+//! `campaign --shrink`: reruns a failed campaign with fewer faults.
+//!
+//! Each rerun is a child process with the failed campaign's flags and a `--schedule`, so it works
+//! on every platform that replays schedules. A rerun counts only if it violates the same property.
+
+mod search;
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::{Output, Stdio},
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, bail};
+use cartwheel_checker::Verdict;
+use rustix::process::{Pid, Signal, kill_process};
+use serde::de::DeserializeOwned;
+use tokio::{process::Command, runtime::Runtime};
+
+use super::{BAD_ARGUMENTS, BadArguments, CampaignArgs, Outcome, Stop};
+use crate::{
+    orphans::die_with_harness,
+    progress::say,
+    report::{Failure, counted, relative},
+    runtime,
+    schedule::Schedule,
+};
+
+/// How often the smallest schedule runs, including the run that found it.
+const RUNS_OF_SMALLEST: usize = 3;
+/// The fraction of the time limit after which no new candidate starts, to leave time for those.
+const SEARCH_FRACTION: f64 = 0.75;
+
+/// The reruns of one failed campaign.
+struct Reruns<'a> {
+    binary: &'a Path,
+    flags: &'a [String],
+    /// The property that a rerun must violate.
+    property: &'a str,
+    store: PathBuf,
+    deadline: Instant,
+    runtime: Runtime,
+    stop: Stop,
+    finished: Vec<Rerun>,
+}
+
+/// A rerun that ended in time.
+struct Rerun {
+    schedule: Schedule,
+    /// Its directory and its command, if it violated the property.
+    failure: Option<(PathBuf, String)>,
+}
+
+/// Shrinks the campaign in `dir`, and prints the result. The outcome is invalid if the failure
+/// recurred, and otherwise unknown.
+pub(super) fn run(args: &CampaignArgs, dir: &Path, binary: &Path) -> anyhow::Result<Outcome> {
+    let bad = |why: anyhow::Error| BadArguments::Field {
+        field: "--shrink",
+        value: dir.display().to_string(),
+        allowed: format!("the directory of one invalid campaign ({why:#})"),
+    };
+    let failure: Failure = read_json(&dir.join(Failure::FILE)).map_err(bad)?;
+    let original: Schedule = read_json(&dir.join("schedule.json")).map_err(bad)?;
+    let property = failure.violated.first().context("it violated no property").map_err(bad)?;
+    if failure.flags.iter().any(|flag| flag == "--against") {
+        let why = "--shrink needs a schedule to replay, and a campaign with --against has none";
+        bail!(BadArguments::Unusable(why.to_owned()));
+    }
+    let params = args.with_cluster_of(&original).map_err(bad)?.schedule_params();
+    original.check(&params).map_err(|why| bad(why.into()))?;
+    say(&format!("shrinking {}: {}", size(&original), failure.command));
+    say(&format!("a run fails if it violates \"{property}\""));
+
+    let search_until = Instant::now() + args.shrink_for.mul_f64(SEARCH_FRACTION);
+    let mut reruns = Reruns {
+        binary,
+        flags: &failure.flags,
+        property,
+        store: dir.canonicalize()?.join("shrink"),
+        deadline: Instant::now() + args.shrink_for,
+        runtime: runtime::new()?,
+        stop: Stop::default(),
+        finished: Vec::new(),
+    };
+    reruns.runtime.spawn(runtime::request_on_interrupt(reruns.stop.clone()));
+    let mut last = Ok(false);
+    let mut is_complete = true;
+    let smallest = search::smallest(&original, &failure.anomalies_by_second, |candidate| {
+        is_complete &= last.is_ok() && Instant::now() < search_until;
+        // A candidate may name a node whose join it has dropped.
+        if !is_complete || candidate.check(&params).is_err() {
+            return false;
+        }
+        last = reruns.fails(candidate);
+        matches!(last, Ok(true))
+    });
+    last?;
+    if !is_complete || reruns.must_end() {
+        say("the search was cut short, so fewer faults may fail too; --shrink-for sets its limit");
+    }
+    while reruns.of(&smallest).count() < RUNS_OF_SMALLEST && !reruns.must_end() {
+        reruns.fails(&smallest)?;
+    }
+    Ok(reruns.conclude(&smallest))
+}
+
+impl Reruns<'_> {
+    /// Runs a schedule unless time is up, and returns whether it violated the property.
+    fn fails(&mut self, schedule: &Schedule) -> anyhow::Result<bool> {
+        if self.must_end() {
+            return Ok(false);
+        }
+        let Some(output) = self.runtime.block_on(self.execute(schedule))? else { return Ok(false) };
+        let error = String::from_utf8_lossy(&output.stderr);
+        let error = error.trim().trim_start_matches("error: ");
+        let exited_with = |code: u8| output.status.code() == Some(code.into());
+        let verdicts = [Verdict::Valid, Verdict::Invalid, Verdict::Unknown];
+        let mut failure = None;
+        let result = match verdicts.into_iter().find(|verdict| exited_with(verdict.exit_code())) {
+            Some(Verdict::Invalid) => {
+                let dir = self.store.join("latest").canonicalize()?;
+                let Failure { violated, command, .. } = read_json(&dir.join(Failure::FILE))?;
+                if violated.iter().any(|property| property == self.property) {
+                    failure = Some((dir, command));
+                    "failed".to_owned()
+                } else {
+                    format!("violated only \"{}\"", violated.join("\" and \""))
+                }
+            }
+            Some(verdict) => verdict.to_string(),
+            None if self.finished.is_empty() && exited_with(BAD_ARGUMENTS) => {
+                bail!(BadArguments::Unusable(format!(
+                    "--shrink needs the campaign's working directory, build and privileges: {error}"
+                )))
+            }
+            None => format!("no verdict ({}): {error}", output.status),
+        };
+        let has_failed = failure.is_some();
+        self.finished.push(Rerun { schedule: schedule.clone(), failure });
+        say(&format!("run {}: {}: {result}", self.finished.len(), size(schedule)));
+        Ok(has_failed)
+    }
+
+    /// Runs one campaign. At the deadline or an interrupt, stops it gracefully and returns `None`.
+    async fn execute(&self, schedule: &Schedule) -> anyhow::Result<Option<Output>> {
+        let file = self.store.join("candidate.json");
+        let json = serde_json::to_vec(schedule)?;
+        fs::create_dir_all(&self.store)
+            .and_then(|()| fs::write(&file, json))
+            .with_context(|| file.display().to_string())?;
+        let mut command = Command::new(self.binary);
+        command.args(["campaign", "--skip-simulator"]).args(self.flags);
+        command.arg("--schedule").arg(&file).arg("--store").arg(&self.store);
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).process_group(0);
+        die_with_harness(command.as_std_mut());
+        let mut child = command.spawn().with_context(|| self.binary.display().to_string())?;
+        let mut pipe = child.stderr.take().context("the campaign has no stderr")?;
+        let mut stderr = Vec::new();
+        let wait = async {
+            let in_time = tokio::time::timeout_at(self.deadline.into(), child.wait());
+            if let Some(Ok(status)) = self.stop.unless(in_time).await {
+                return status.map(Some);
+            }
+            if let Some(pid) = child.id().and_then(|id| Pid::from_raw(id as i32)) {
+                kill_process(pid, Signal::TERM)?;
+            }
+            child.wait().await.map(|_| None)
+        };
+        let (status, _) = tokio::try_join!(wait, tokio::io::copy(&mut pipe, &mut stderr))?;
+        fs::remove_file(&file).with_context(|| file.display().to_string())?;
+        Ok(status.map(|status| Output { status, stdout: Vec::new(), stderr }))
+    }
+
+    fn must_end(&self) -> bool {
+        self.stop.is_requested() || Instant::now() >= self.deadline
+    }
+
+    /// Returns the reruns of one schedule.
+    fn of(&self, schedule: &Schedule) -> impl Iterator<Item = &Rerun> {
+        self.finished.iter().filter(move |rerun| rerun.schedule == *schedule)
+    }
+
+    /// Prints the smallest schedule, and how often it failed.
+    fn conclude(&self, smallest: &Schedule) -> Outcome {
+        let failures: Vec<_> = self.of(smallest).filter_map(|run| run.failure.as_ref()).collect();
+        let Some((dir, command)) = failures.first() else {
+            let why = match self.finished.len() as u64 {
+                0 => "shrinking ended before any run had finished".to_owned(),
+                runs => format!("the failure did not recur in {}", counted(runs, "run")),
+            };
+            return Outcome::without_results(Verdict::Unknown.exit_code(), why);
+        };
+        let runs = counted(self.of(smallest).count() as u64, "run");
+        say(&format!("\nSMALLEST: {}, failed in {} of {runs}", size(smallest), failures.len()));
+        let seconds = |ms| format!("{:.1} s", Duration::from_millis(ms).as_secs_f64());
+        for planned in &smallest.faults {
+            let label = planned.fault.label();
+            let aim = if planned.at_leader { " (aimed at the leader, if any)" } else { "" };
+            let length = seconds(planned.for_ms);
+            say(&format!("  at {:<10} {label}{aim}, for {length}", seconds(planned.at_ms)));
+        }
+        say(&format!("  report        {}", relative(&dir.join("report.html")).display()));
+        say(&format!("  reproduce     {command}"));
+        let exit_code = Verdict::Invalid.exit_code();
+        Outcome { exit_code, error: None, totals: None, dir: Some(dir.clone()) }
+    }
+}
+
+/// Describes the size of a schedule: `2 faults in 25 s`.
+fn size(schedule: &Schedule) -> String {
+    let faults = counted(schedule.faults.len() as u64, "fault");
+    format!("{faults} in {} s", schedule.time_limit_ms / 1_000)
+}
+
+fn read_json<T: DeserializeOwned>(path: &Path) -> anyhow::Result<T> {
+    let bytes = fs::read(path).with_context(|| path.display().to_string())?;
+    serde_json::from_slice(&bytes).with_context(|| path.display().to_string())
+}

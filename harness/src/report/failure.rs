@@ -1,0 +1,47 @@
+//! `failure.json`: what `--shrink` needs to know about an invalid campaign.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Explained, Finished, Summary, property::Status};
+
+/// How a campaign was run, and how it failed.
+#[derive(Debug, Deserialize, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) struct Failure {
+    /// The command that repeats the campaign.
+    pub(crate) command: String,
+    /// The flags that repeat it with another schedule.
+    pub(crate) flags: Vec<String>,
+    /// The violated properties in the order of the verdict, after the simulator's invariant if any.
+    pub(crate) violated: Vec<String>,
+    /// The number of anomalies in each second since the first operation.
+    pub(crate) anomalies_by_second: BTreeMap<u64, u64>,
+}
+
+impl Failure {
+    /// The name of the file in a campaign's directory.
+    pub(crate) const FILE: &str = "failure.json";
+
+    pub(super) fn new(
+        campaign: &Finished<'_, impl Explained>,
+        summary: &Summary,
+        flags: Vec<String>,
+    ) -> Self {
+        let Finished { results, history, .. } = *campaign;
+        // A violation begins with the name of its invariant.
+        let invariant = results.violation.iter().filter_map(|text| text.split(':').next());
+        let properties = summary.properties.iter().filter(|of| of.status == Status::Violated);
+        let violated = invariant.chain(properties.map(|of| of.claim)).map(str::to_owned).collect();
+
+        let began_ns = history.operations.first().map_or(0, |first| first.invoked.time_ns);
+        let writable = results.always_writable.clone().unwrap_or_default();
+        let mut anomalies_by_second = BTreeMap::new();
+        for time_ns in results.check.times_ns(history, &writable) {
+            let second = time_ns.abs_diff(began_ns) / 1_000_000_000;
+            *anomalies_by_second.entry(second).or_default() += 1;
+        }
+        Self { command: results.command.clone(), flags, violated, anomalies_by_second }
+    }
+}
