@@ -57,6 +57,8 @@ async fn replacement_on_a_full_disk_requires_discarding_the_old_store() {
     let old = store_id(&data).expect("a store");
     fs::write(data.join("fjall/damaged"), "page 7").expect("a marker");
     allow_joining(&mut cluster, 2);
+    // The reserve is rounded down to a MiB, in which a small store could fit on an empty disk.
+    fs::write(data.with_extension("filler"), vec![1; 1 << 20]).expect("a file");
     let disk = rustix::fs::statvfs(&data).expect("a file system");
     cluster.configs[2].free_space_reserve_mib = Some(((disk.f_blocks * disk.f_frsize) >> 20) as _);
     let refused = cluster.restart(2).await.expect_err("the reserve is the whole disk");
