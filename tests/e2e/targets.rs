@@ -51,8 +51,9 @@ fn campaign(dir: &Path, target: &str) -> Option<(i32, String)> {
     arguments.extend(["--target", &file, "--store", &store]);
     let (code, said) = cartwheel(&arguments);
     if code == 254 && (said.contains("error: --target: ") || said.contains("not on PATH")) {
+        let (_, reason) = said.split_once("error: ").expect("a refusal has a reason");
         // libtest shows nothing that a passing test prints.
-        writeln!(std::io::stderr(), "skipped: {said}").expect("standard error is writable");
+        writeln!(std::io::stderr(), "skipped: {reason}").expect("standard error is writable");
         return None;
     }
     for pid in fs::read_to_string(dir.join("pids")).expect(&said).lines() {
