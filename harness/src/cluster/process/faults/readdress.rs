@@ -23,6 +23,11 @@ impl ProcessCluster {
         let mut moved = Vec::new();
         {
             let mut slots = self.slots.lock().await;
+            // A node with an unusable store finds its peers only through its seeds, which are fixed
+            // addresses here. If they all moved, it would never learn of its own replacement.
+            if slots.values().any(|slot| slot.damaged && slot.is_in_use()) {
+                return Ok(false);
+            }
             for number in nodes {
                 let Some(slot) = slots.get_mut(number).filter(|slot| serves(slot)) else {
                     continue;
