@@ -253,7 +253,7 @@ pub async fn greet<S: AsyncRead + AsyncWrite + Unpin>(
     }
 }
 
-/// Sends an [identity query](Kind::Inquiry) and returns what the node knows about the sender's
+/// Sends a [`Kind::IdentityQuery`] and returns what the node knows about the sender's
 /// runs. The timeout `deadline` covers both.
 ///
 /// # Errors
