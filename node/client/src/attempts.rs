@@ -207,7 +207,7 @@ impl<'a> Attempts<'a> {
         self.record(ended)
     }
 
-    /// Waits for the attempts that are in progress: nodes answer *unavailable* just when the time is
+    /// Waits for the attempts in progress: nodes answer *unavailable* just when the time is
     /// over.
     async fn give_up(mut self) -> OperationResult {
         while let Some(ended) = self.running.next().await {

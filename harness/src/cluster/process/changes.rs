@@ -165,7 +165,7 @@ impl Changes {
     }
 
     /// Counts of completed changes by name. Beside them: how many changes were staged again because
-    /// the node that had taken them ended before any other knew them, and how many were staged again
+    /// the node that took them ended before any other knew them, and how many were staged again
     /// because an amended change gave them up.
     pub fn completed(&self) -> BTreeMap<&'static str, u64> {
         let again =

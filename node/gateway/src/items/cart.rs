@@ -145,7 +145,7 @@ impl Cart {
 
     /// Cancels the items of which a sweep leaves nothing, and returns how many had expired.
     ///
-    /// The rest of a partly expired item is not stored again: that would undo a concurrent deletion.
+    /// The rest of a partly expired item is not rewritten: that would undo a concurrent deletion.
     pub(super) fn sweep(&mut self, reading: Reading) -> Result<u64> {
         let mut expired = 0;
         let mut swept = Vec::new();

@@ -46,7 +46,7 @@ proptest! {
         for reencode in [
             |bytes: &[u8]| decode_view(bytes).map(|view| encode_view(&view)),
             |bytes: &[u8]| decode_member_message(bytes).map(|m| encode_member_message(&m)),
-            |bytes: &[u8]| decode_persistent_state(bytes).map(|saved| encode_persistent_state(&saved)),
+            |bytes: &[u8]| decode_persistent_state(bytes).map(|it| encode_persistent_state(&it)),
             |bytes: &[u8]| decode_incarnations(bytes).map(|runs| encode_incarnations(&runs)),
         ] {
             if let Ok(written) = reencode(&bytes) {
